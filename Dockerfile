@@ -1,5 +1,5 @@
 # syntax=docker/dockerfile:1
-# One image for nodes, gateways and every other command: docs/deployment.md.
+# One image for nodes, gateways and every other command: docs/operations/deployment.md.
 #
 #   docker build -t taskmesh .
 #   docker run --rm taskmesh --help

@@ -1,4 +1,4 @@
-# Redis, three nodes and a gateway, each in a container: docs/deployment.md.
+# Redis, three nodes and a gateway, each in a container: docs/operations/deployment.md.
 #
 #   docker compose up --build     then http://localhost:5000
 #

@@ -1,4 +1,4 @@
-# What calls for a person, and where to begin. docs/metrics.md explains the metrics; each alert has a test
+# What calls for a person, and where to begin. docs/operations/monitoring.md explains the metrics; each alert has a test
 # in taskmesh.test.yml: promtool test rules taskmesh.test.yml
 groups:
   - name: taskmesh

@@ -1,4 +1,4 @@
-// The worker protocol without the library, as a program in any language would speak it: docs/worker-protocol.md
+// The worker protocol without the library, as a program in any language would speak it: docs/reference/worker-protocol.md
 // says why each step is there. `node docs/examples/protocol-worker.mjs` upper-cases texts.
 import { randomBytes } from "node:crypto";
 import { credentials, loadPackageDefinition } from "@grpc/grpc-js";

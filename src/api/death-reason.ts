@@ -1,7 +1,7 @@
 // Why a dead task is dead, in one word; gateway and nodes say the same.
 import { AttemptOutcome, type Task } from "../gen/mesh/v1/task.js";
 
-/** Stable words; docs/api.md explains them. */
+/** Stable words; docs/reference/http-api.md explains them. */
 export type DeathReason =
   "deadline_exceeded" | "node_lost" | "attempts_exhausted" | "timed_out" | "not_retryable";
 

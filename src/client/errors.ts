@@ -38,7 +38,7 @@ const REMEDIES = {
   cancelled: "retry() runs it again",
 } as const;
 
-/** As over HTTP, and a few that only a client has: docs/client.md. */
+/** As over HTTP, and a few that only a client has: docs/guide/client.md. */
 export type ErrorCode = keyof typeof REMEDIES;
 
 export interface ErrorDetails {

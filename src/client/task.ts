@@ -1,4 +1,4 @@
-// A task as a client sees it: field for field as over HTTP (docs/api.md), with dates for its times.
+// A task as a client sees it: field for field as over HTTP (docs/reference/http-api.md), with dates for its times.
 import { present } from "../calls/answers.js";
 import {
   type AttemptOutcomeWord,

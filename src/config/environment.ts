@@ -84,7 +84,7 @@ export function readEnvironment(env: Environment): {
         problem: "no such variable is known",
         remedy:
           meant === undefined
-            ? "unset it (docs/configuration.md tells the names)"
+            ? "unset it (docs/reference/configuration.md tells the names)"
             : `did you mean ${meant}?`,
       };
     });

@@ -11,7 +11,7 @@ export interface Backoff {
   readonly jitter: number;
 }
 
-/** What every task can be given, as over HTTP: docs/api.md has the bounds. */
+/** What every task can be given, as over HTTP: docs/reference/http-api.md has the bounds. */
 export interface TaskOptions {
   /** Default `default`. */
   readonly queue?: string | undefined;

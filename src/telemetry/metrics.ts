@@ -1,5 +1,5 @@
 // The metrics of one part of the house, in Prometheus' text format. Most are read when somebody asks for
-// them, and cost nothing until then. docs/metrics.md tells of each; a test holds the page against this.
+// them, and cost nothing until then. docs/operations/monitoring.md tells of each; a test holds the page against this.
 import { Counter, Gauge, Histogram, type Metric, Registry } from "prom-client";
 import { type BucketedSeries, BucketedHistogram } from "./bucketed-histogram.js";
 

@@ -32,7 +32,7 @@ export type MeshAnswer =
   | { readonly kind: "results"; readonly results: readonly StoredResult[] }
   | {
       readonly kind: "refused";
-      /** As over HTTP: docs/api.md. */
+      /** As over HTTP: docs/reference/http-api.md. */
       readonly code: string;
       readonly message: string;
       /** Empty: none is at fault. */

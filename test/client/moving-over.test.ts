@@ -1,4 +1,4 @@
-// The programs of docs/moving-over.md, one with BullMQ and one with taskmesh, run as they are printed.
+// The programs of docs/guide/migration.md, one with BullMQ and one with taskmesh, run as they are printed.
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -7,7 +7,7 @@ import { buildCli, packageRoot } from "../cli/built-cli.js";
 import { runProgram } from "../support/run-program.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 
-const page = readFileSync(path.join(packageRoot, "docs/moving-over.md"), "utf8");
+const page = readFileSync(path.join(packageRoot, "docs/guide/migration.md"), "utf8");
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-moving-over-"));
 let mesh: TestMesh;
 

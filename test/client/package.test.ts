@@ -67,7 +67,7 @@ describe("the program of the documentation", () => {
   });
 
   test("is the one on the page", () => {
-    const page = readFileSync(path.join(root, "docs/client.md"), "utf8");
+    const page = readFileSync(path.join(root, "docs/guide/client.md"), "utf8");
 
     expect(page).toContain(`\`\`\`ts\n${example}\`\`\``);
   });

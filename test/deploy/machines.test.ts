@@ -1,4 +1,4 @@
-// Three machines as docs/deployment.md sets them up, each an address of the loopback interface.
+// Three machines as docs/operations/deployment.md sets them up, each an address of the loopback interface.
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -19,9 +19,9 @@ afterAll(async () => {
 
 /** The config that the page has for the first machine. */
 function configOnPage(): string {
-  const page = readFileSync(path.join(packageRoot, "docs/deployment.md"), "utf8");
+  const page = readFileSync(path.join(packageRoot, "docs/operations/deployment.md"), "utf8");
   const [, config] = /```json\n(.*?)```/s.exec(page) ?? [];
-  if (config === undefined) throw new Error("docs/deployment.md has no config");
+  if (config === undefined) throw new Error("docs/operations/deployment.md has no config");
   return config;
 }
 

@@ -15,11 +15,7 @@ function filesBelow(folder: string): string[] {
 }
 
 const files = ["src", "test", "bench", "proto", "docs"].flatMap(filesBelow);
-const pages = ["docs", "docs/concepts"].flatMap((folder) =>
-  readdirSync(path.join(root, folder))
-    .filter((name) => name.endsWith(".md"))
-    .map((name) => `${folder}/${name}`),
-);
+const pages = filesBelow("docs").filter((file) => file.endsWith(".md"));
 
 /**
  * What stands in code quotes on a page and is the name of a file, with as much of its path as is told; a star
@@ -85,7 +81,7 @@ describe("the docs", () => {
   });
 
   test.each(["queue", "mesh"])("%s.md tells of every room of src/%s", (layer) => {
-    const text = readFileSync(path.join(root, "docs", `${layer}.md`), "utf8");
+    const text = readFileSync(path.join(root, "docs/internals", `${layer}.md`), "utf8");
     const rooms = readdirSync(path.join(root, "src", layer), { withFileTypes: true })
       .filter((entry) => entry.isDirectory())
       .map((entry) => `\`${entry.name}/\``);

@@ -24,8 +24,8 @@ function queries(): string[] {
 }
 
 describe("the alerts and the dashboard", () => {
-  test("ask for metrics that docs/metrics.md has", () => {
-    const page = read("docs/metrics.md");
+  test("ask for metrics that docs/operations/monitoring.md has", () => {
+    const page = read("docs/operations/monitoring.md");
     const asked = [rules, dashboard, scaling].flatMap(
       (text) => text.match(/\btaskmesh_\w+/g) ?? [],
     );

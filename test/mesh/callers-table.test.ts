@@ -18,7 +18,7 @@ const NODE = { role: "node", id: "n1" } as const;
 const CLIENT = { role: "client" } as const;
 const HOLDERS: readonly Holder[] = [NODE, { role: "gateway" }, CLIENT];
 
-/** As docs/security.md has it: what each role may do, and whose certificate counts where there are tokens. */
+/** As docs/operations/security.md has it: what each role may do, and whose certificate counts where there are tokens. */
 const MAY: Readonly<Record<string, readonly string[]>> = {
   nothing: ["public"],
   "a wrong token": ["public"],

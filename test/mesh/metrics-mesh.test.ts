@@ -1,4 +1,4 @@
-// The metrics of a mesh of real nodes: summed over all of them, whoever leads, and as docs/metrics.md has them.
+// The metrics of a mesh of real nodes: summed over all of them, whoever leads, and as docs/operations/monitoring.md has them.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -84,7 +84,7 @@ describe("the metrics of a mesh", () => {
     const exported = [...(await allNodes()), parseMetrics(await gatewayText())].flatMap((all) => [
       ...all,
     ]);
-    const page = readFileSync(path.join(root, "docs/metrics.md"), "utf8");
+    const page = readFileSync(path.join(root, "docs/operations/monitoring.md"), "utf8");
     const rows = Array.from(
       page.matchAll(/^\| `(\w+)` +\| (\w+) +\| (.*?) +\| (.*?) +\|$/gm),
       ([, name = "", type = "", labels = "", help = ""]) => ({ name, type, labels, help }),

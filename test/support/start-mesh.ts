@@ -1,6 +1,6 @@
 // A mesh of real nodes in this process: real logs on disk, real gRPC between them, a Redis and a
 // gateway of their own, and timings that are shorter than in production. Its links can be cut and
-// slowed by name, and what happened to it is checked against the invariants: see docs/testing.md.
+// slowed by name, and what happened to it is checked against the invariants: see docs/internals/testing.md.
 import { Metadata } from "@grpc/grpc-js";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

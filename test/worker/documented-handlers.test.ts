@@ -39,7 +39,7 @@ async function run(document: string, type: string, data: unknown): Promise<unkno
 test.each([
   ["README.md", "resize", { size: 8 }, { size: 4 }],
   ["README.md", "fibonacci", { n: 10 }, { value: 55 }],
-  ["docs/handlers.md", "primes", { below: 3_000 }, { count: 430 }],
+  ["docs/guide/handlers.md", "primes", { below: 3_000 }, { count: 430 }],
 ])("%s: %s", async (document, type, data, result) => {
   expect(await run(document, type, data)).toEqual(result);
 });

@@ -1,4 +1,4 @@
-"""The program of docs/python.md does what the page says, as it is printed there."""
+"""The program of docs/guide/python.md does what the page says, as it is printed there."""
 
 import subprocess
 import sys
@@ -12,7 +12,7 @@ DOCS = Path(__file__).parents[3] / "docs"
 def test_the_page_shows_the_program() -> None:
     program = (DOCS / "examples/tasks.py").read_text()
 
-    assert f"```python\n{program}```" in (DOCS / "python.md").read_text()
+    assert f"```python\n{program}```" in (DOCS / "guide/python.md").read_text()
 
 
 def test_the_program_submits_and_the_worker_runs(tmp_path: Path) -> None:

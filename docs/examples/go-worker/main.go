@@ -1,4 +1,4 @@
-// A worker in Go, by docs/worker-protocol.md alone: it upper-cases texts. In this folder:
+// A worker in Go, by docs/reference/worker-protocol.md alone: it upper-cases texts. In this folder:
 //
 //	npx buf generate && go run .
 //	npx taskmesh submit upper '"hello"' --wait

@@ -1,4 +1,4 @@
-// The mesh as `GET /overview` tells it (docs/api.md), as far as a terminal shows it.
+// The mesh as `GET /overview` tells it (docs/reference/http-api.md), as far as a terminal shows it.
 import { z } from "zod";
 import { ExitError } from "../exit.js";
 import { textOf } from "../gateway-client.js";

@@ -6,7 +6,7 @@ export const REFUSED = "taskmesh-refused";
 /** The gateway refused, or was not reached; `message` is for people. */
 export class CallFailed extends Error {
   override readonly name = "CallFailed";
-  /** As docs/api.md lists them; null where no answer came. */
+  /** As docs/reference/http-api.md lists them; null where no answer came. */
   readonly code: string | null;
 
   constructor(message: string, code: string | null) {

@@ -1,4 +1,4 @@
-// A task as the gateway's calls show it (docs/api.md), as far as views look at it.
+// A task as the gateway's calls show it (docs/reference/http-api.md), as far as views look at it.
 
 export type TaskStatus =
   "scheduled" | "pending" | "running" | "completed" | "failed" | "dead" | "cancelled";

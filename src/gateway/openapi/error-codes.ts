@@ -1,4 +1,4 @@
-// Every code that a problem of the gateway can have, with its status and when it comes. docs/api.md has the
+// Every code that a problem of the gateway can have, with its status and when it comes. docs/reference/http-api.md has the
 // same ones, which a test holds.
 
 interface DescribedError {

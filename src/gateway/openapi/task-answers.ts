@@ -145,7 +145,7 @@ export const deadLetter = fields
 
 export const reason = z
   .object({
-    code: z.string().describe("Stable; docs/api.md lists them."),
+    code: z.string().describe("Stable; docs/reference/http-api.md lists them."),
     message: z.string(),
     nodes: z
       .array(

@@ -4,7 +4,7 @@
 //
 // A voter's log is the beginning of some leader's, so that what is adopted keeps log matching (§3.5);
 // whatever is adopted is more up to date than the own log was, so that nothing committed is lost with
-// what gives way (§3.6.1). It counts for no commit, and is acknowledged to no leader. docs/raft.md has
+// what gives way (§3.6.1). It counts for no commit, and is acknowledged to no leader. docs/internals/raft.md has
 // the argument.
 import { checkForm, replaceFrom } from "./append-entries.js";
 import { invariant } from "./errors.js";

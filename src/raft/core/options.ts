@@ -72,7 +72,7 @@ export interface RaftCoreOptions {
   readonly preVote?: boolean;
   /**
    * A server that is refused for its outdated log asks the voter for what it lacks, and voters offer
-   * that (docs/raft.md). Default true.
+   * that (docs/internals/raft.md). Default true.
    */
   readonly catchUp?: boolean;
   /** Of a voter's log, kept aside until it is known to be worth adopting. Default 4 MiB. */

@@ -62,8 +62,11 @@ describe("the OpenAPI document", () => {
     ).toEqual([]);
   });
 
-  it("has the codes of docs/api.md", () => {
-    const page = readFileSync(new URL("../../../docs/api.md", import.meta.url), "utf8");
+  it("has the codes of docs/reference/http-api.md", () => {
+    const page = readFileSync(
+      new URL("../../../docs/reference/http-api.md", import.meta.url),
+      "utf8",
+    );
     const rows = page.matchAll(/^\| (\d{3}) +\| ((?:`\w+`(?:, )?)+) +\|/gm);
     const told = Array.from(rows, ([, status, codes = ""]) =>
       Array.from(codes.matchAll(/\w+/g), ([code]) => `${status} ${code}`),

@@ -1,4 +1,4 @@
-"""Submits tasks to a taskmesh, and runs them: see docs/python.md."""
+"""Submits tasks to a taskmesh, and runs them: see docs/guide/python.md."""
 
 from .app import App, Task
 from .current_task import CurrentTask, current_task

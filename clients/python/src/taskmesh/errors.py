@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 
 class TaskmeshError(Exception):
-    """Every error of this package. The codes are those of docs/api.md, and `timed_out`."""
+    """Every error of this package. The codes are those of docs/reference/http-api.md, and `timed_out`."""
 
     def __init__(
         self,

@@ -33,7 +33,7 @@ class Backoff:
 
 
 class Options(TypedDict, total=False):
-    """As over HTTP (docs/api.md), where everything is described, with Python's own types for times."""
+    """As over HTTP (docs/reference/http-api.md), where everything is described, with Python's own types for times."""
 
     queue: str
     #: 9 runs first.

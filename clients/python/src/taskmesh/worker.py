@@ -1,4 +1,4 @@
-"""A worker: it runs the tasks of an application in this process, and keeps to docs/worker-protocol.md."""
+"""A worker: it runs the tasks of an application in this process, and keeps to docs/reference/worker-protocol.md."""
 
 from __future__ import annotations
 

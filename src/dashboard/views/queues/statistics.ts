@@ -1,4 +1,4 @@
-// How tasks fared over the last hour, as `GET /statistics` tells it (docs/api.md).
+// How tasks fared over the last hour, as `GET /statistics` tells it (docs/reference/http-api.md).
 import { type AnswerOptions, useAnswer } from "../../state/answers.js";
 import type { Moment } from "../../state/frame.js";
 

@@ -1,6 +1,6 @@
 // What the form submits: the body of `POST /tasks`, made from its fields.
 
-/** Fields beside type and data, each as `POST /tasks` names it (docs/api.md). */
+/** Fields beside type and data, each as `POST /tasks` names it (docs/reference/http-api.md). */
 export const OPTIONS = [
   { name: "queue", title: "Queue", hint: "default" },
   { name: "priority", title: "Priority", hint: "0 to 9, high, normal or low" },

@@ -1,4 +1,4 @@
-// Why a task stands where it does, as `GET /tasks/{id}/why` tells it (docs/api.md).
+// Why a task stands where it does, as `GET /tasks/{id}/why` tells it (docs/reference/http-api.md).
 
 export interface Reason {
   readonly code: string;

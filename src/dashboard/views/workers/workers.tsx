@@ -1,5 +1,5 @@
 // Who runs tasks: slots, lease, what each node has done, and taking one out of work gently. The example to
-// follow for other views (docs/dashboard.md).
+// follow for other views (docs/internals/dashboard.md).
 import { confirmed, doAndTell } from "../../pieces/confirm.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { Empty } from "../../pieces/empty.js";
