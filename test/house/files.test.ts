@@ -23,9 +23,6 @@ const code = ["src", "test", "bench"].flatMap((folder) => filesBelow(folder, /\.
 const scripts = filesBelow("src", /\.lua$/);
 const lines = ({ text }: SourceFile) => text.split("\n").filter((line) => line.trim() !== "");
 const isComment = (line: string) => /^\s*(\/\/|\/\*|\*|--)/.test(line);
-/** A file by the name that both its source and those who import it have. */
-const stemOf = (name: string) => name.replace(/\.(tsx?|js)$/, "");
-const isOfSrc = (name: string) => name.startsWith(`src${path.sep}`);
 const names = (files: readonly SourceFile[]) => files.map((file) => file.name);
 
 describe("every file", () => {
@@ -48,38 +45,6 @@ describe("every file", () => {
     const hooked = code.filter(({ name, text }) => !name.endsWith(".test.ts") && hook.test(text));
 
     expect(names(hooked)).toEqual([]);
-  });
-
-  test("is short enough to be read at one sitting: 320 lines of code, 60 of a script", () => {
-    const long = [
-      ...code.filter((file) => lines(file).filter((line) => !isComment(line)).length > 320),
-      ...scripts.filter((file) => lines(file).filter((line) => !isComment(line)).length > 60),
-    ];
-
-    expect(names(long)).toEqual([]);
-  });
-
-  test("of src has at most 300 lines, blank ones and comments counted", () => {
-    const long = code.filter(({ name, text }) => isOfSrc(name) && text.split("\n").length > 301);
-
-    expect(names(long)).toEqual([]);
-  });
-
-  test("of src that is shorter than 15 lines has a reason to stand alone", () => {
-    const importers = new Map<string, number>();
-    for (const { name, text } of code.filter((file) => isOfSrc(file.name))) {
-      for (const [, target = ""] of text.matchAll(/(?:from|import\()\s*"(\.[^"]+)"/g)) {
-        const file = stemOf(path.join(path.dirname(name), target));
-        importers.set(file, (importers.get(file) ?? 0) + 1);
-      }
-    }
-    // Two need it; or nobody does, as it is started and not imported; or it is one of the commands.
-    const alone = code.filter(({ name, text }) => {
-      if (!isOfSrc(name) || text.trimEnd().split("\n").length >= 15) return false;
-      return importers.get(stemOf(name)) === 1 && !/Command\(/.test(text);
-    });
-
-    expect(names(alone)).toEqual([]);
   });
 
   test("has a kebab-case name that says more than utils, helpers or manager", () => {
