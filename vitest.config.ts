@@ -3,6 +3,7 @@ import { configDefaults, defineConfig } from "vitest/config";
 
 /** Half a minute to minutes each, for what changes seldom or is held in small by others. */
 const LONG = [
+  "test/**/*.long.test.ts",
   "test/cli/{recover-command,up}.test.ts",
   "test/deploy/{containers,machines,pods,redis-group,secured-containers,secured-pods}.test.ts",
   "test/mesh/{draining,growing,snapshots}-mesh.test.ts",

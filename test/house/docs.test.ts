@@ -14,7 +14,10 @@ function filesBelow(folder: string): string[] {
     .map((file) => file.split(path.sep).join("/"));
 }
 
-const files = ["src", "test", "bench", "proto", "docs"].flatMap(filesBelow);
+const files = [
+  ...readdirSync(root),
+  ...["src", "test", "bench", "proto", "docs"].flatMap(filesBelow),
+];
 const pages = filesBelow("docs").filter((file) => file.endsWith(".md"));
 
 /**
