@@ -1,0 +1,80 @@
+// The latest release is upgraded to this build, node by node, under load from its own SDKs.
+import { cpSync, mkdirSync, symlinkSync } from "node:fs";
+import path from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { buildCli, packageRoot } from "../cli/built-cli.js";
+import { waitFor } from "../support/wait-for.js";
+import { MixedMesh, NODE_IDS, type Started, WAIT_MS } from "./mixed-mesh.js";
+import { BUILD_MS, builtRelease, hasHistory, LATEST, releasedPython } from "./releases.js";
+
+const acknowledged = ({ stdout }: Started) => stdout.split("\n").slice(0, -1);
+
+test.skipIf(!hasHistory)(
+  "a rolling upgrade loses no task of released clients and workers (needs the git history)",
+  { timeout: BUILD_MS },
+  async () => {
+    buildCli();
+    const old = await builtRelease(LATEST);
+    const python = await releasedPython(LATEST);
+    const mesh = await MixedMesh.create();
+    onTestFinished(() => mesh.close());
+    const { http, folder } = mesh;
+    mkdirSync(path.join(folder, "node_modules"));
+    symlinkSync(old, path.join(folder, "node_modules/taskmesh"));
+    for (const file of ["application.mjs", "application.py"]) {
+      cpSync(new URL(file, import.meta.url), path.join(folder, file));
+    }
+    // The release rejects a type while its worker moves to another node.
+    mesh.configure({ tasks: { acceptUnknownTypes: true } });
+    await mesh.startAll(old);
+    await waitFor("the released format is active", () => http.speaks(LATEST.formatVersion));
+    const env = { TASKMESH_NODES: mesh.addresses.join() };
+    mesh.start("worker", python, ["-m", "taskmesh", "worker", "-A", "application"], env);
+    const producers = [
+      mesh.start("typescript", process.execPath, ["application.mjs"], env),
+      mesh.start("python", python, ["application.py"], env),
+    ];
+    const expectProgress = async () => {
+      for (const producer of producers) {
+        const next = acknowledged(producer).length + 10;
+        const id = await Promise.race([
+          waitFor("more tasks are acknowledged", () => acknowledged(producer)[next], WAIT_MS),
+          producer.end.then(({ stderr }) => expect.fail(stderr)),
+        ]);
+        expect((await http.ended(id)).status).toBe("completed");
+      }
+    };
+    const lead = (id: string) =>
+      waitFor(`${id} leads`, async () => {
+        await http.call("POST", "/cluster/transfer", { to: id });
+        return (await http.cluster()).leader?.id === id;
+      });
+
+    for (const id of NODE_IDS) {
+      // Both builds lead the mixed mesh in turn.
+      await lead(id);
+      await expectProgress();
+      expect((await http.cluster()).version).toBe(LATEST.formatVersion);
+      await mesh.stop(id);
+      mesh.startNode(id, packageRoot);
+      await mesh.ready();
+      await lead(id);
+      await expectProgress();
+    }
+    await mesh.stop("gateway");
+    mesh.startGateway(packageRoot);
+    await waitFor("the current format is active", () => http.speaks(SPOKEN_VERSION), WAIT_MS);
+    await expectProgress();
+
+    for (const { child, end } of producers) {
+      child.stdin?.end();
+      const { code, stderr } = await end;
+      expect(code, stderr).toBe(0);
+    }
+    await expect
+      .poll(async () => (await http.tasksOf("default", "completed")).map(({ id }) => id).sort())
+      .toEqual(producers.flatMap(acknowledged).sort());
+    await mesh.cli(old, "verify");
+  },
+);

@@ -1,0 +1,158 @@
+// Data written by each release is opened by this build. The expected values are the release's own responses.
+import { cpSync, readdirSync, rmSync } from "node:fs";
+import path from "node:path";
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { buildCli, packageRoot } from "../cli/built-cli.js";
+import { COMPACTING } from "../support/compacting.js";
+import { waitFor } from "../support/wait-for.js";
+import { MixedMesh, NODE_IDS, WAIT_MS } from "./mixed-mesh.js";
+import { BUILD_MS, builtRelease, hasHistory, RELEASES } from "./releases.js";
+
+const SECRET = "Zoë 注文 🧾 ".repeat(100);
+const DAY_MS = 86_400_000;
+
+describe.skipIf(!hasHistory).each(RELEASES)(
+  "data of format $formatVersion (needs the git history)",
+  { timeout: 3 * WAIT_MS },
+  (release) => {
+    // Format 1 had no encryption, metadata or backups.
+    const isFormat2 = release.formatVersion >= 2;
+    const encryption = isFormat2 ? { encryption: { keysFile: "keys.json" } } : {};
+    let mesh: MixedMesh;
+    let redisKeys: (readonly [string, Buffer])[];
+    /** Responses of the release, by path. */
+    const responses = new Map<string, object>();
+    /** Snapshots do not hold completed tasks: only Redis does. */
+    const onlyInRedis = new Set<string>();
+    const paused: string[] = [];
+    const keyed = { type: "process", data: 1, delayMs: DAY_MS, idempotencyKey: "order-1" };
+    let keyedId: string;
+    const saved = () => path.join(mesh.folder, "saved");
+
+    /** Leaves a task in every state that lasts. Returns their paths, the completed task's first. */
+    async function writeTasks(): Promise<string[]> {
+      const { http } = mesh;
+      const task = { type: "process", data: SECRET, ...(isFormat2 && { metadata: { a: "b" } }) };
+      const completed = await http.submit(task);
+      const dead = await http.submit({ type: "fail", data: { times: 9 }, maxAttempts: 1 });
+      const delayed = await http.submit({ ...task, delayMs: DAY_MS, priority: 8 });
+      const pending = await http.submit({ ...task, queue: "paused" });
+      const dependant = await http.submit({ ...task, after: [pending.id] });
+      await Promise.all([http.ended(completed.id), http.ended(dead.id)]);
+      paused.push(pending.id, dependant.id);
+      return [completed, dead, delayed, pending, dependant].map(({ id }) => `/tasks/${id}`);
+    }
+
+    const hasSnapshot = (id: string) =>
+      readdirSync(path.join(mesh.dataDir, "nodes", id), { recursive: true, encoding: "utf8" }).some(
+        (name) => /snapshot-\d+-\d+$/.test(name),
+      );
+
+    beforeAll(async () => {
+      buildCli();
+      const old = await builtRelease(release);
+      mesh = await MixedMesh.create();
+      const { http } = mesh;
+      if (isFormat2) await mesh.cli(old, "keys", "new");
+      mesh.configure({ ...encryption, raft: COMPACTING });
+      await mesh.startAll(old);
+      if (isFormat2)
+        await waitFor("the format is active", () => http.speaks(release.formatVersion));
+      await http.expectOk("PUT", "/queues/paused", { concurrency: 3, weight: 2 });
+      await http.expectOk("POST", "/queues/paused/pause");
+      await http.expectOk("PUT", "/schedules/leap", {
+        cron: "30 5 29 2 *",
+        timezone: "Europe/Berlin",
+        task: { type: "process", data: SECRET, maxAttempts: 4 },
+      });
+      keyedId = (await http.submit(keyed)).id;
+      const inSnapshot = await writeTasks();
+      onlyInRedis.add(inSnapshot[0] ?? "");
+      // Several segments, so that the beginning of the log is deleted.
+      for (let count = 0; count < 100 || !NODE_IDS.every(hasSnapshot); count++) {
+        await http.submit({ type: "process", data: SECRET });
+      }
+      await waitFor("only the paused task waits", async () => {
+        const { pending, running } = await http.counts();
+        return pending === 1 && running === 0;
+      });
+
+      // With the default snapshot interval, what follows is only in the log.
+      await mesh.killAll();
+      mesh.configure(encryption);
+      await mesh.startAll(old);
+      const inLog = await writeTasks();
+      const { commitIndex } = await http.cluster();
+      await waitFor("Redis and every node have the whole log", async () => {
+        const { redisAppliedIndex, members } = await http.cluster();
+        return Math.min(redisAppliedIndex, ...members.map((one) => one.matchIndex)) >= commitIndex;
+      });
+      for (const route of [...inSnapshot, ...inLog, "/queues/paused", "/schedules/leap"]) {
+        responses.set(route, await http.expectOk("GET", route));
+      }
+      if (isFormat2) await mesh.cli(old, "backup", "backup.tgz", "--id", "n1");
+      await mesh.killAll();
+      cpSync(mesh.dataDir, saved(), { recursive: true });
+      redisKeys = await mesh.redis.ask(async (redis) => {
+        const lasting: typeof redisKeys = [];
+        for (const key of await redis.keys("*")) {
+          // Registry records expire within seconds of their process.
+          const ttlMs = await redis.pttl(key);
+          if (ttlMs === -1 || ttlMs > WAIT_MS) lasting.push([key, await redis.dumpBuffer(key)]);
+        }
+        return lasting;
+      });
+    }, BUILD_MS);
+    beforeEach(async () => {
+      rmSync(mesh.dataDir, { recursive: true, force: true });
+      await mesh.redis.flush();
+    });
+    afterEach(() => mesh.killAll());
+    afterAll(() => mesh.close());
+
+    const restoreDisks = () => cpSync(saved(), mesh.dataDir, { recursive: true });
+    const restoreRedis = () =>
+      mesh.redis.ask((redis) =>
+        Promise.all(redisKeys.map(([key, value]) => redis.restore(key, 0, value))),
+      );
+
+    async function expectWhole(except = new Set<string>()): Promise<void> {
+      const { http } = mesh;
+      await mesh.startAll(packageRoot);
+      for (const [route, response] of responses) {
+        if (except.has(route)) continue;
+        await expect.poll(() => http.expectOk("GET", route)).toMatchObject(response);
+      }
+      expect((await http.submit(keyed)).id).toBe(keyedId);
+      await http.expectOk("POST", "/queues/paused/resume");
+      for (const id of paused) {
+        expect((await http.ended(id)).result).toEqual({ output: `Processed: ${SECRET}` });
+      }
+      await mesh.cli(packageRoot, "verify");
+    }
+
+    test("opens from the data directories and Redis", async () => {
+      restoreDisks();
+      await restoreRedis();
+      await expectWhole();
+    });
+
+    test("opens from snapshots and logs with an empty Redis", async () => {
+      restoreDisks();
+      await expectWhole(onlyInRedis);
+    });
+
+    if (isFormat2) {
+      test("opens from a backup", async () => {
+        await mesh.cli(packageRoot, "recover", "--from-backup", "backup.tgz", "--yes");
+        await expectWhole(onlyInRedis);
+      });
+
+      test("opens from Redis alone", async () => {
+        await restoreRedis();
+        await mesh.cli(packageRoot, "recover", "--from-redis", "--yes");
+        await expectWhole();
+      });
+    }
+  },
+);
