@@ -1,5 +1,6 @@
 // The Redis of deploy/kubernetes/production, started by its own scripts under the names of its pods, with a node and a
 // gateway that read the config of that overlay.
+import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { buildCli, cliEntry, packageRoot } from "../cli/built-cli.js";
@@ -11,6 +12,7 @@ import { Network } from "./network.js";
 
 const OVERLAY = path.join(packageRoot, "deploy/kubernetes/production");
 const PODS = ["redis-0", "redis-1", "redis-2"];
+const UNSECURED = { tls: { insecure: true }, access: {} };
 const PASSWORD = "secret";
 /** A sentinel that had to stand still for 2 s judges nothing for 30 s. */
 const PATIENCE_MS = 100_000;
@@ -25,8 +27,14 @@ describe("the Redis of production", { timeout: 3 * PATIENCE_MS }, () => {
     missing = hasPrograms ? await network.prepare() : `redis-cli beside ${redisBinary()}`;
     if (missing !== "") return;
     for (const pod of PODS) startPod(pod);
+    // The overlay's certificates and tokens are mounted secrets; secured-pods.test.ts covers them.
+    const overlay = JSON.parse(
+      readFileSync(path.join(OVERLAY, "cluster.config.json"), "utf8"),
+    ) as object;
+    const config = path.join(network.diskOf("gateway"), "cluster.config.json");
+    writeFileSync(config, JSON.stringify({ ...overlay, ...UNSECURED }));
     const settings = {
-      TASKMESH_CONFIG: path.join(OVERLAY, "cluster.config.json"),
+      TASKMESH_CONFIG: config,
       TASKMESH_REDIS_PASSWORD: PASSWORD,
     };
     network.start("node-0", [process.execPath, cliEntry, "node"], {

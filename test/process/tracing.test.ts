@@ -1,5 +1,5 @@
 // The trace of a task whose node is killed, as an OTLP receiver gets it from the processes of a mesh.
-import { mkdtempSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -44,6 +44,8 @@ test("a task whose node is killed has one trace, with the lost attempt and the n
     const found = await mesh.http.task(id);
     return found.status === "running" && inTrace("redis apply").length > 0 && found;
   });
+  // Otherwise the next attempt would be the first run, which never returns.
+  await waitFor("the handler has started", () => existsSync(path.join(folder, `${id}.first`)));
 
   process.kill(mesh.nodePid(lost.workerId ?? ""), "SIGKILL");
   const done = await waitFor("another node has run it", async () => {
