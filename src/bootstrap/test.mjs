@@ -1,6 +1,6 @@
 // The command `npm test`: sets up what is missing, checks the house, then runs every test. All checks
 // run even where one fails; the last line says how it went.
-import { mkdtempSync, readFileSync, rmSync, statSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runTool } from "./run-tool.mjs";
@@ -11,6 +11,7 @@ import { packageRoot, printSetupError, setup } from "./setup.mjs";
  * @typedef {{ passed: number, failed: number, skipped: number }} Figures
  */
 
+const VITEST = "node_modules/vitest/vitest.mjs";
 const BUF = "node_modules/@bufbuild/buf/bin/buf";
 
 /**
@@ -24,7 +25,7 @@ const CHECKS = [
     script: "node_modules/@typescript/native/bin/tsc",
     args: [
       "-p",
-      "tsconfig.json",
+      "tsconfig.check.json",
       "--noEmit",
       "--incremental",
       "--tsBuildInfoFile",
@@ -49,27 +50,24 @@ const CHECKS = [
   { name: "wire format", script: BUF, args: ["lint"] },
 ];
 
-/** @type {Check} */
-const BREAKING = {
-  name: "wire compatible with main",
-  script: BUF,
-  args: ["breaking", "--against", ".git#branch=main"],
-};
-
 /** As many as there are cores in the smallest machine this is meant for. */
 const CHECKS_AT_A_TIME = 2;
 
 /** @type {Figures} */
 const figures = { passed: 0, failed: 0, skipped: 0 };
+const scratch = mkdtempSync(join(tmpdir(), "taskmesh-test-"));
 
 try {
   await setup();
   const redisServer = await provideRedis();
-  await runChecks([...CHECKS, ...((await canCompareWithMain()) ? [BREAKING] : [])]);
+  await runChecks([...CHECKS, ...(await releaseChecks())]);
   await runTests(process.argv.slice(2), redisServer);
+  await reportLongTests();
 } catch (error) {
   figures.failed += 1;
   printSetupError(error);
+} finally {
+  rmSync(scratch, { recursive: true, force: true });
 }
 console.log(
   `${String(figures.passed)} passed, ${String(figures.failed)} failed, ${String(figures.skipped)} skipped`,
@@ -99,24 +97,18 @@ async function runChecks(checks) {
  * @param {string | undefined} redisServer
  */
 async function runTests(args, redisServer) {
-  const folder = mkdtempSync(join(tmpdir(), "taskmesh-test-"));
-  const figuresFile = join(folder, "figures.json");
+  const figuresFile = join(scratch, "figures.json");
   const reporters = ["--reporter=default", "--reporter=./src/bootstrap/figures-reporter.mjs"];
-  const result = await runTool(
-    process.execPath,
-    ["node_modules/vitest/vitest.mjs", "run", ...reporters, ...args],
-    {
-      cwd: packageRoot,
-      show: true,
-      env: {
-        ...process.env,
-        TASKMESH_FIGURES_FILE: figuresFile,
-        ...(redisServer === undefined ? {} : { TASKMESH_REDIS_SERVER: redisServer }),
-      },
+  const result = await runTool(process.execPath, [VITEST, "run", ...reporters, ...args], {
+    cwd: packageRoot,
+    show: true,
+    env: {
+      ...process.env,
+      TASKMESH_FIGURES_FILE: figuresFile,
+      ...(redisServer === undefined ? {} : { TASKMESH_REDIS_SERVER: redisServer }),
     },
-  );
+  });
   const told = readFigures(figuresFile);
-  rmSync(folder, { recursive: true, force: true });
   figures.passed += told?.passed ?? 0;
   figures.failed += told?.failed ?? 0;
   figures.skipped += told?.skipped.length ?? 0;
@@ -162,15 +154,37 @@ async function provideRedis() {
   }
 }
 
-// A shallow clone, an export or a worktree has no main to compare with.
-async function canCompareWithMain() {
-  try {
-    if (!statSync(join(packageRoot, ".git")).isDirectory()) return false;
-  } catch {
-    return false;
+/**
+ * Compares the protobuf definitions with those of the latest release.
+ * @returns {Promise<Check[]>}
+ */
+async function releaseChecks() {
+  const releases = readFileSync(join(packageRoot, "test/compatibility/releases.json"), "utf8");
+  /** @type {string} */
+  const commit = JSON.parse(releases).at(-1).commit;
+  const name = `wire compatible with release ${commit.slice(0, 7)}`;
+  const archive = join(scratch, "release.tar");
+  const args = ["archive", "--output", archive, commit, "buf.yaml", "proto"];
+  if ((await runTool("git", args, { cwd: packageRoot })).ok) {
+    return [{ name, script: BUF, args: ["breaking", "--against", archive] }];
   }
-  const git = (/** @type {string[]} */ ...args) => runTool("git", args, { cwd: packageRoot });
-  const shallow = await git("rev-parse", "--is-shallow-repository");
-  if (shallow.output !== "false") return false;
-  return (await git("cat-file", "-e", "main:buf.yaml")).ok;
+  console.log(`skipped  ${name}: needs the git history (git fetch --unshallow)`);
+  figures.skipped += 1;
+  return [];
+}
+
+/** Prints how many test files only `npm run test:all` runs. */
+async function reportLongTests() {
+  if (process.env["TASKMESH_ALL_TESTS"] === "true") return;
+  const count = async (/** @type {string} */ all) => {
+    const { output } = await runTool(process.execPath, [VITEST, "list", "--filesOnly"], {
+      cwd: packageRoot,
+      env: { ...process.env, TASKMESH_ALL_TESTS: all },
+    });
+    return output.split("\n").length;
+  };
+  const [all, short] = await Promise.all([count("true"), count("false")]);
+  console.log(
+    `${String(all - short)} long test files were left out; \`npm run test:all\` runs them`,
+  );
 }
