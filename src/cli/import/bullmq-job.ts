@@ -1,125 +1,148 @@
-// What a job of BullMQ is as a task.
+// Translates a BullMQ job into a task submission.
 import { createHash } from "node:crypto";
 import { jsonFaultOf } from "../../input/json-text.js";
 import { SUBMISSION_LIMITS as MAX } from "../../input/request-limits.js";
 import { isPlain } from "../../input/text-rule.js";
-import type { JsonObject } from "../gateway-client.js";
+import { type JsonObject, objectOf } from "../gateway-client.js";
+import type { BullJob } from "./bullmq-source.js";
 
-/** The fields of a job's hash that say what it is to do. */
-export const JOB_FIELDS = ["name", "data", "opts", "timestamp", "atm", "rjk", "parentKey"] as const;
-
-export type JobFields = Readonly<Partial<Record<(typeof JOB_FIELDS)[number], string>>>;
-
-export interface BullJob {
-  readonly id: string;
-  readonly fields: JobFields;
-  /** Milliseconds since the epoch; of a delayed job. */
-  readonly runAt?: number | undefined;
-}
+const MAX_KEY_LENGTH = 200;
+export const FLOW_REASON = "part of a flow; let BullMQ finish it";
 
 export interface Translation {
-  /** Name of the queue that it comes from, with the prefix of its keys. */
+  /** The BullMQ queue, including its key prefix. */
   readonly source: string;
-  /** Queue of the tasks. */
   readonly queue: string;
-  /** Type of all tasks. Default: the name of each job. */
+  /** Overrides the job name as the task type. */
   readonly type: string | undefined;
+  /** Whether to translate a job that a task can only approximate. */
+  readonly allowLosses: boolean;
 }
 
-/** The body of a submission, or why the job cannot be one. */
-export type Translated =
-  | { readonly kind: "task"; readonly body: JsonObject }
-  | { readonly kind: "left"; readonly why: string };
+/** Why a job or scheduler stays in BullMQ. */
+export interface Left {
+  readonly kind: "left";
+  readonly why: string;
+}
 
-/** How often a job is tried in BullMQ where it does not say. */
-const DEFAULT_ATTEMPTS = 1;
-const LONGEST_KEY = 200;
+export interface TaskDraft {
+  readonly kind: "task";
+  readonly body: JsonObject;
+  /** The parts of the job that the task lacks. */
+  readonly losses: readonly string[];
+}
 
-/** @param isFailed it has used up its attempts, and is to have all of them again */
-export function taskOfJob(
-  { id, fields, runAt }: BullJob,
-  translation: Translation,
-  isFailed = false,
-): Translated {
-  const { name = "", data = "null", opts = "{}", timestamp = "", atm, parentKey } = fields;
-  const options = objectIn(opts);
-  if (parentKey !== undefined) return left("belong to a flow: let BullMQ end it");
-  const fault = jsonFaultOf(data);
-  if (fault !== undefined) return left(`have data that ${fault.problem}`);
-  const { attempts = DEFAULT_ATTEMPTS } = options;
-  const made = isFailed ? 0 : Number(atm ?? 0);
-  const key = keyOf(translation.source, id, timestamp);
-  const body = {
-    ...templateOf(name, options, translation),
-    data: JSON.parse(data) as unknown,
-    runAt,
-    maxAttempts: Math.min(MAX.attempts, Math.max(1, Number(attempts) - made)),
-    // The first holds for a day, the second until the task has ended.
-    idempotencyKey: key,
-    uniqueKey: key,
-    metadata: metadataOf({ "bullmq-id": id, "bullmq-name": translation.type && name }),
+/** What jobs and scheduler templates have in common. */
+interface Template {
+  readonly name: string;
+  /** JSON text. */
+  readonly data: string | undefined;
+  readonly options: JsonObject;
+  readonly attemptsMade: number;
+  readonly metadata: Readonly<Record<string, string | undefined>>;
+  readonly losses: readonly string[];
+}
+
+export function taskOfJob(job: BullJob, translation: Translation): TaskDraft | Left {
+  const { name = "", data, opts, timestamp = "", priority, progress = "0" } = job.fields;
+  const { attemptsMade, atm, parentKey, defa, deid, rjk } = job.fields;
+  const options = parseOptions(opts);
+  const isFailed = job.state === "failed";
+  if (options === undefined) return left("opts is not valid JSON");
+  if (parentKey !== undefined || job.hasChildren) return left(FLOW_REASON);
+  if (job.hasSuccessor) return left("a deduplicated job is waiting for it; let BullMQ finish it");
+  if (defa !== undefined && !isFailed) return left("marked to fail; let BullMQ finish it");
+  if (options["repeat"] !== undefined && rjk === undefined && !isFailed) {
+    return left("repeats without a scheduler; recreate it with upsertJobScheduler");
+  }
+  const template: Template = {
+    name,
+    data,
+    // changePriority() updates the hash field and leaves the options as they were.
+    options: { ...options, priority: priority ?? options["priority"] },
+    // Releases before 5 wrote `attemptsMade`. A failed job gets all of its attempts back.
+    attemptsMade: isFailed ? 0 : Number(attemptsMade ?? atm ?? 0),
+    metadata: { "bullmq-id": job.id, "bullmq-deduplication": deid },
+    losses: [...(progress === "0" ? [] : ["progress"]), ...(job.logLines === 0 ? [] : ["logs"])],
   };
-  return { kind: "task", body };
+  const task = taskOfTemplate(template, translation);
+  if (task.kind === "left") return task;
+  // The idempotency key lasts for 24 hours, and the unique key until the task finishes.
+  const key = keyOf(translation.source, job.id, timestamp);
+  return {
+    ...task,
+    body: { ...task.body, runAt: job.runAtMs, idempotencyKey: key, uniqueKey: key },
+  };
 }
 
-/** What jobs and the templates of schedulers have in common. */
-export function templateOf(
-  name: string,
-  options: JsonObject,
-  { queue, type = name }: Translation,
-): JsonObject {
-  return { type, queue, priority: priorityOf(options["priority"]), backoff: backoffOf(options) };
+export function taskOfTemplate(template: Template, translation: Translation): TaskDraft | Left {
+  const { name, options, attemptsMade } = template;
+  const data = template.data || "{}";
+  const fault = jsonFaultOf(data);
+  if (fault !== undefined) return left(`data ${fault.problem}`);
+
+  const losses = [...template.losses];
+  const attempts = Math.max(1, Math.ceil(Number(options["attempts"] ?? 1)) - attemptsMade);
+  if (attempts > MAX.attempts) losses.push(`attempts above ${MAX.attempts}`);
+  const { backoff, loss } = backoffOf(options["backoff"], attemptsMade);
+  if (loss !== undefined && attempts > 1) losses.push(loss);
+  const metadata: Record<string, string> = {};
+  const labels = { ...template.metadata, "bullmq-name": translation.type && name };
+  for (const [label, text = ""] of Object.entries(labels)) {
+    if (text.length > MAX.metadataLength || !isPlain(text)) losses.push(`${label} metadata`);
+    else if (text !== "") metadata[label] = text;
+  }
+  if (losses.length > 0 && !translation.allowLosses) {
+    return left(`would lose its ${losses.join(" and ")}; pass --allow-lossy to accept that`);
+  }
+
+  const body = {
+    type: translation.type ?? name,
+    data: JSON.parse(data) as unknown,
+    queue: translation.queue,
+    priority: priorityOf(options["priority"]),
+    maxAttempts: Math.min(MAX.attempts, attempts),
+    backoff,
+    metadata,
+  };
+  return { kind: "task", body, losses };
 }
 
-/** An id is used again where a queue was emptied for good: the time of the job tells them apart. */
+/** BullMQ reuses IDs after a queue is obliterated; the timestamp distinguishes those jobs. */
 function keyOf(source: string, id: string, timestamp: string): string {
   const key = `bullmq:${source}:${id}:${timestamp}`;
-  if (key.length <= LONGEST_KEY && isPlain(key)) return key;
+  if (key.length <= MAX_KEY_LENGTH && isPlain(key)) return key;
   return `bullmq:${createHash("sha256").update(key).digest("hex")}`;
 }
 
-/**
- * BullMQ runs jobs without a priority first, then 1, 2 and so on up to two million. Here 5 is what is not set,
- * and each doubling is one less.
- */
+/** BullMQ runs jobs without a priority first, then 1, 2 and so on. Each doubling is one level lower. */
 export function priorityOf(priority: unknown): number {
   const value = Number(priority ?? 0);
   return value > 0 ? Math.max(0, 4 - Math.floor(Math.log2(value))) : 5;
 }
 
-function backoffOf({ backoff }: JsonObject): JsonObject | undefined {
-  if (typeof backoff === "number") return { type: "fixed", delayMs: bounded(backoff) };
-  if (typeof backoff !== "object" || backoff === null) return undefined;
-  const { type, delay, jitter } = backoff as JsonObject;
-  // One of the application's own is code.
-  if (type !== "fixed" && type !== "exponential") return undefined;
-  const waits = { type, delayMs: bounded(delay), maxMs: MAX.attemptMs };
-  return typeof jitter === "number" ? { ...waits, jitter } : waits;
+/** Sets every field, because BullMQ's defaults (no delay, no jitter) differ from the mesh's. */
+function backoffOf(option: unknown, attemptsMade: number): { backoff?: JsonObject; loss?: string } {
+  const given: JsonObject = typeof option === "number" ? { delay: option } : objectOf(option);
+  const { type = "fixed", delay, jitter } = given;
+  if (type !== "fixed" && type !== "exponential") return { loss: "custom backoff strategy" };
+  const firstMs = Math.max(0, Math.round(Number(delay ?? 0)));
+  // The task counts attempts from 1 again, so it starts at the delay that the job had reached.
+  const nextMs = type === "exponential" && firstMs > 0 ? firstMs * 2 ** attemptsMade : firstMs;
+  const maxMs = MAX.attemptMs;
+  const backoff = { type, delayMs: Math.min(nextMs, maxMs), maxMs, jitter: jitter ?? 0 };
+  return nextMs > maxMs ? { backoff, loss: "backoff above 24 hours" } : { backoff };
 }
 
-function bounded(ms: unknown): number {
-  return Math.min(MAX.attemptMs, Math.max(0, Math.round(Number(ms ?? 0))));
-}
-
-/** Without what could not be kept. */
-export function metadataOf(texts: Readonly<Record<string, string | undefined>>): JsonObject {
-  return Object.fromEntries(
-    Object.entries(texts).filter(
-      ([, text = ""]) => text !== "" && text.length <= MAX.metadataLength && isPlain(text),
-    ),
-  );
-}
-
-/** An object in JSON; an empty one for anything else. */
-export function objectIn(text: string): JsonObject {
+/** Returns undefined for invalid JSON. */
+export function parseOptions(text: string | undefined): JsonObject | undefined {
   try {
-    const value: unknown = JSON.parse(text);
-    return typeof value === "object" && value !== null ? (value as JsonObject) : {};
+    return objectOf(JSON.parse(text || "{}"));
   } catch {
-    return {};
+    return undefined;
   }
 }
 
-function left(why: string): Translated {
+export function left(why: string): Left {
   return { kind: "left", why };
 }

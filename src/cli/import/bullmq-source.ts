@@ -1,34 +1,115 @@
-// A queue of BullMQ as it lies in Redis.
-import type { Redis } from "ioredis";
-import { type BullJob, JOB_FIELDS, type JobFields } from "./bullmq-job.js";
-import type { BullScheduler } from "./bullmq-scheduler.js";
+// Reads and drains a BullMQ 5 or 6 queue through its Redis keys.
+import { createHash } from "node:crypto";
+import type { ChainableCommander, Redis } from "ioredis";
 
-/** Each holds ids of jobs: lists with the newest first, sorted sets with the next one first. */
-const LISTS = { waiting: "wait", paused: "paused" } as const;
-const SETS = { prioritized: "prioritized", delayed: "delayed", failed: "failed" } as const;
-/** Not taken over, and told of. */
-const OTHERS = { running: "active", parents: "waiting-children" } as const;
+/** The key that holds the job IDs of each state. */
+const STATE_KEYS = {
+  waiting: "wait",
+  paused: "paused",
+  prioritized: "prioritized",
+  delayed: "delayed",
+  failed: "failed",
+} as const;
+/** Suffixes of the keys in which a flow's parent tracks its children and their results. */
+const CHILD_KEYS = ["dependencies", "processed", "failed", "unsuccessful"];
+/** A delayed job's score is its due time multiplied by this, plus a sequence number. */
+const SCORES_PER_MS = 4_096;
+const PAGE_IDS = 10_000;
+const BATCH_JOBS = 200;
+/** Leaves room for the other task fields under 1 MiB, a common request limit of proxies. */
+const BATCH_DATA_BYTES = 800_000;
 
-export type JobState = keyof typeof LISTS | keyof typeof SETS;
+export type JobState = keyof typeof STATE_KEYS;
+type Hash = Readonly<Record<string, string>>;
 
-/** A delayed job's score is its time in milliseconds times this, and a number among those of that time. */
-const PARTS_OF_MS = 4_096;
-const PAGE = 10_000;
-/** What belongs to a job beside its hash. */
-const BESIDE = ["logs", "dependencies", "processed", "failed", "unsuccessful"];
-
-export interface JobPlace {
+export interface JobRef {
   readonly id: string;
   readonly state: JobState;
-  readonly runAt?: number;
+  /** Set in the states that are sorted sets. */
+  readonly score?: number;
 }
+
+export interface BullJob extends JobRef {
+  readonly fields: Hash;
+  /** Due time of a delayed job. */
+  readonly runAtMs: number | undefined;
+  readonly logLines: number;
+  readonly hasChildren: boolean;
+  /** Whether BullMQ adds another job when this one finishes (`keepLastIfActive`). */
+  readonly hasSuccessor: boolean;
+}
+
+export interface BullScheduler {
+  readonly id: string;
+  /** Empty for the repeatable jobs of early BullMQ releases. */
+  readonly fields: Hash;
+  readonly nextMs: number;
+  /** Starting this job creates the following one, so the scheduler stops without it. */
+  readonly nextJob: BullJob | undefined;
+}
+
+/** What to delete in one atomic step. */
+export interface Removal {
+  readonly job: BullJob | undefined;
+  readonly scheduler?: BullScheduler;
+}
+
+/**
+ * Applies each removal only if Redis still holds exactly what was read: the application may be running.
+ * KEYS[1] is the queue's key prefix. Returns the number of removals that were skipped.
+ */
+const REMOVE_UNCHANGED = `
+local prefix = KEYS[1]
+
+local function unchanged(key, index, seen)
+  if seen.score and tonumber(redis.call("ZSCORE", index, seen.id)) ~= seen.score then return false end
+  if redis.call("HLEN", key) ~= #seen.digests then return false end
+  for _, digest in ipairs(seen.digests) do
+    local value = redis.call("HGET", key, digest[1])
+    if not value or redis.sha1hex(value) ~= digest[2] then return false end
+  end
+  return true
+end
+
+local function removeJob(job)
+  local key, index = prefix .. job.id, prefix .. job.index
+  if not unchanged(key, index, job) then return false end
+  if redis.call("LLEN", key .. ":logs") ~= job.logLines then return false end
+  if redis.call("EXISTS", unpack(job.childKeys)) > 0 then return false end
+  -- The oldest jobs are removed first, and they are at the tail of a list.
+  local removed = job.score and redis.call("ZREM", index, job.id) or redis.call("LREM", index, -1, job.id)
+  if removed == 0 then return false end
+  -- A stale deduplication key would make BullMQ discard new jobs.
+  local deduplication = redis.call("HGET", key, "deid")
+  if deduplication and redis.call("GET", prefix .. "de:" .. deduplication) == job.id then
+    redis.call("DEL", prefix .. "de:" .. deduplication)
+  end
+  redis.call("DEL", key, key .. ":logs")
+  return true
+end
+
+local function remove(job, scheduler)
+  if not scheduler then return removeJob(job) end
+  local key, index = prefix .. "repeat:" .. scheduler.id, prefix .. "repeat"
+  if not unchanged(key, index, scheduler) then return false end
+  if job and not removeJob(job) then return false end
+  redis.call("ZREM", index, scheduler.id)
+  redis.call("DEL", key)
+  return true
+end
+
+local skipped = 0
+for _, removal in ipairs(cjson.decode(ARGV[1])) do
+  if not remove(removal.job, removal.scheduler) then skipped = skipped + 1 end
+end
+return skipped
+`;
 
 export class BullQueue {
   readonly #redis: Redis;
   readonly #prefix: string;
   readonly #name: string;
 
-  /** @param prefix of its keys, `bull` by default */
   constructor(redis: Redis, prefix: string, name: string) {
     this.#redis = redis;
     this.#prefix = prefix;
@@ -39,9 +120,9 @@ export class BullQueue {
     return `${this.#prefix}:${this.#name}`;
   }
 
-  /** Whether it has ever been used. */
+  /** Whether the queue has ever been used. */
   async exists(): Promise<boolean> {
-    const keys = ["meta", "id", "repeat", ...Object.values({ ...LISTS, ...SETS })];
+    const keys = ["meta", "id", "repeat", ...Object.values(STATE_KEYS)];
     return (await this.#redis.exists(...keys.map((key) => this.#key(key)))) > 0;
   }
 
@@ -49,109 +130,157 @@ export class BullQueue {
     return (await this.#redis.hexists(this.#key("meta"), "paused")) === 1;
   }
 
-  /** Its workers that are connected now, as far as the server tells. */
+  /** Counts connected workers. Returns 0 if the provider has disabled CLIENT LIST. */
   async workers(): Promise<number> {
     const own = `${this.#prefix}:${Buffer.from(this.#name).toString("base64")}`;
-    // Some providers do not have it.
     const clients = await this.#redis.client("LIST").catch(() => "");
     const names = Array.from(String(clients).matchAll(/ name=(\S+)/g), ([, name = ""]) => name);
     return names.filter((name) => name === own || name.startsWith(`${own}:w:`)).length;
   }
 
-  /** How many jobs stay in BullMQ, whatever is asked for. */
-  async others(): Promise<Readonly<Record<keyof typeof OTHERS, number>>> {
-    const running = await this.#redis.llen(this.#key(OTHERS.running));
-    return { running, parents: await this.#redis.zcard(this.#key(OTHERS.parents)) };
+  /** Counts the jobs in the states that are never imported. */
+  async others(): Promise<{ readonly running: number; readonly parents: number }> {
+    const running = await this.#redis.llen(this.#key("active"));
+    return { running, parents: await this.#redis.zcard(this.#key("waiting-children")) };
   }
 
-  /** Every job of the state, those first that BullMQ would run first. */
-  async places(state: JobState): Promise<readonly JobPlace[]> {
-    if (state in LISTS) {
-      const ids = await this.#paged((from, to) =>
-        this.#redis.lrange(this.#key(LISTS[state as keyof typeof LISTS]), from, to),
-      );
-      // Releases before 5 left a mark in the list.
-      return ids
-        .filter((id) => !id.startsWith("0:"))
-        .map((id) => ({ id, state }))
-        .reverse();
+  /** Lists the jobs of a state in the order in which BullMQ would run them. */
+  async list(state: JobState): Promise<readonly JobRef[]> {
+    const key = this.#key(STATE_KEYS[state]);
+    if (state !== "waiting" && state !== "paused") {
+      return Array.from(await this.#scores(key), ([id, score]) => ({ id, state, score }));
     }
-    const scored = await this.#paged((from, to) =>
-      this.#redis.zrange(
-        this.#key(SETS[state as keyof typeof SETS]),
-        from,
-        String(to),
-        "WITHSCORES",
-      ),
-    );
-    return scored.flatMap((id, at): JobPlace[] => {
-      if (at % 2 === 1) return [];
-      const score = Number(scored[at + 1]);
-      return [
-        state === "delayed" ? { id, state, runAt: Math.floor(score / PARTS_OF_MS) } : { id, state },
-      ];
-    });
+    // A job that is added between two pages shifts the list, which repeats an ID.
+    const ids = new Set(await paged((from, to) => this.#redis.lrange(key, from, to)));
+    // Releases before 5 kept a marker in the list.
+    return [...ids]
+      .filter((id) => !id.startsWith("0:"))
+      .map((id) => ({ id, state }))
+      .reverse();
   }
 
-  /** The jobs at these places that are there still. */
-  async jobs(places: readonly JobPlace[]): Promise<readonly BullJob[]> {
+  /** Reads jobs in batches limited by count and bytes. An oversized job gets its own batch. */
+  async *batches(refs: readonly JobRef[]): AsyncGenerator<readonly BullJob[]> {
+    for (let from = 0; from < refs.length; from += BATCH_JOBS) {
+      const page = refs.slice(from, from + BATCH_JOBS);
+      const lengths = this.#redis.pipeline();
+      for (const { id } of page) lengths.hstrlen(this.#key(id), "data");
+      const sizes = (await repliesOf(lengths)).map(Number);
+      let start = 0;
+      let bytes = 0;
+      for (const [at, size] of sizes.entries()) {
+        if (at > start && bytes + size > BATCH_DATA_BYTES) {
+          yield await this.#read(page.slice(start, at));
+          start = at;
+          bytes = 0;
+        }
+        bytes += size;
+      }
+      yield await this.#read(page.slice(start));
+    }
+  }
+
+  /** Reads job schedulers and repeatable jobs, and finds the next job of each among `refs`. */
+  async *schedulers(refs: readonly JobRef[]): AsyncGenerator<BullScheduler> {
+    const scores = await this.#scores(this.#key("repeat"));
+    // The middle of `repeat:…:time` differs between releases, so match on the `rjk` field.
+    const repeated = refs.filter(({ id, state }) => id.startsWith("repeat:") && state !== "failed");
+    const nextRefs = new Map<string, JobRef>();
+    for (const ref of repeated) {
+      const owner = await this.#redis.hget(this.#key(ref.id), "rjk");
+      if (owner !== null && ref.id.endsWith(`:${scores.get(owner)}`)) nextRefs.set(owner, ref);
+    }
+    for (const [id, nextMs] of scores) {
+      const ref = nextRefs.get(id);
+      const [nextJob] = ref === undefined ? [] : await this.#read([ref]);
+      yield { id, nextMs, nextJob, fields: await this.#redis.hgetall(this.#key(`repeat:${id}`)) };
+    }
+  }
+
+  /** @returns how many removals were skipped because BullMQ's copy changed after it was read */
+  async removeUnchanged(removals: readonly Removal[]): Promise<number> {
+    const seen = removals.map(({ job, scheduler }) => ({
+      job: job && {
+        id: job.id,
+        index: STATE_KEYS[job.state],
+        score: job.score,
+        digests: digestsOf(job.fields),
+        logLines: job.logLines,
+        childKeys: this.#childKeys(job.id),
+      },
+      scheduler: scheduler && {
+        id: scheduler.id,
+        score: scheduler.nextMs,
+        digests: digestsOf(scheduler.fields),
+      },
+    }));
+    return Number(await this.#redis.eval(REMOVE_UNCHANGED, 1, this.#key(""), JSON.stringify(seen)));
+  }
+
+  /** Omits jobs that were removed after they were listed. */
+  async #read(refs: readonly JobRef[]): Promise<readonly BullJob[]> {
     const pipeline = this.#redis.pipeline();
-    for (const { id } of places) pipeline.hmget(this.#key(id), ...JOB_FIELDS);
-    const found = (await pipeline.exec()) ?? [];
-    return places.flatMap(({ id, runAt }, at): BullJob[] => {
-      const [error, values] = found[at] ?? [];
-      if (error) throw error;
-      const fields = fieldsOf(values as readonly (string | null)[]);
-      return fields.name === undefined ? [] : [{ id, fields, runAt }];
-    });
-  }
-
-  async schedulers(): Promise<readonly BullScheduler[]> {
-    const ids = await this.#redis.zrange(this.#key("repeat"), 0, "-1");
-    return Promise.all(
-      ids.map(async (id) => ({ id, fields: await this.#redis.hgetall(this.#key(`repeat:${id}`)) })),
-    );
-  }
-
-  /** Removes jobs that the mesh has taken. */
-  async remove(places: readonly JobPlace[]): Promise<void> {
-    const changes = this.#redis.multi();
-    for (const { id, state } of places) {
-      if (state in LISTS) changes.lrem(this.#key(LISTS[state as keyof typeof LISTS]), 1, id);
-      else changes.zrem(this.#key(SETS[state as keyof typeof SETS]), id);
-      changes.del(this.#key(id), ...BESIDE.map((part) => this.#key(`${id}:${part}`)));
+    for (const { id } of refs) {
+      pipeline
+        .hgetall(this.#key(id))
+        .llen(this.#key(`${id}:logs`))
+        .exists(this.#childKeys(id));
     }
-    await changes.exec();
+    const replies = await repliesOf(pipeline);
+    const jobs = refs.map(async (ref, at): Promise<BullJob> => {
+      const [fields, logLines, childKeys] = replies.slice(at * 3, at * 3 + 3) as [
+        Hash,
+        number,
+        number,
+      ];
+      const { deid } = fields;
+      return {
+        ...ref,
+        fields,
+        runAtMs:
+          ref.state === "delayed" ? Math.floor(Number(ref.score) / SCORES_PER_MS) : undefined,
+        logLines,
+        hasChildren: childKeys > 0,
+        hasSuccessor: deid !== undefined && (await this.#redis.exists(this.#key(`dn:${deid}`))) > 0,
+      };
+    });
+    return (await Promise.all(jobs)).filter(({ fields }) => Object.keys(fields).length > 0);
   }
 
-  /** Removes a scheduler; its next job is removed as a job. */
-  async removeScheduler(id: string): Promise<void> {
-    await this.#redis
-      .multi()
-      .zrem(this.#key("repeat"), id)
-      .del(this.#key(`repeat:${id}`))
-      .exec();
+  async #scores(key: string): Promise<ReadonlyMap<string, number>> {
+    const flat = await paged((from, to) => this.#redis.zrange(key, from, String(to), "WITHSCORES"));
+    return new Map(flat.flatMap((id, at) => (at % 2 === 0 ? [[id, Number(flat[at + 1])]] : [])));
+  }
+
+  #childKeys(id: string): string[] {
+    return CHILD_KEYS.map((suffix) => this.#key(`${id}:${suffix}`));
   }
 
   #key(key: string): string {
     return `${this.source}:${key}`;
   }
+}
 
-  async #paged(read: (from: number, to: number) => Promise<string[]>): Promise<readonly string[]> {
-    const all: string[] = [];
-    for (let from = 0; ; from += PAGE) {
-      const page = await read(from, from + PAGE - 1);
-      if (page.length === 0) return all;
-      for (const one of page) all.push(one);
-    }
+async function paged(read: (from: number, to: number) => Promise<string[]>): Promise<string[]> {
+  const pages: string[][] = [];
+  for (let from = 0; ; from += PAGE_IDS) {
+    const page = await read(from, from + PAGE_IDS - 1);
+    if (page.length === 0) return pages.flat();
+    pages.push(page);
   }
 }
 
-function fieldsOf(values: readonly (string | null)[]): JobFields {
-  return Object.fromEntries(
-    JOB_FIELDS.flatMap((field, at) => {
-      const value = values[at];
-      return value === null || value === undefined ? [] : [[field, value]];
-    }),
-  );
+async function repliesOf(pipeline: ChainableCommander): Promise<readonly unknown[]> {
+  return ((await pipeline.exec()) ?? []).map(([error, reply]) => {
+    if (error) throw error;
+    return reply;
+  });
+}
+
+/** SHA-1 is the only digest that Redis scripts can compute. */
+function digestsOf(hash: Hash): readonly (readonly [string, string])[] {
+  return Object.entries(hash).map(([field, value]) => [
+    field,
+    createHash("sha1").update(value).digest("hex"),
+  ]);
 }

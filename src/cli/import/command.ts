@@ -1,23 +1,24 @@
-// `taskmesh import`: what waits in another queue, taken over.
-import { type Command, Command as Group } from "commander";
+// The `taskmesh import` command and its options.
+import { Command } from "commander";
 import { clientCommand } from "../context.js";
-import type { ImportOptions } from "./take-over.js";
+import type { ImportOptions } from "./import-bullmq.js";
 
-/** The command `import`; whose queue it is follows. */
+/** The `import` command, with one subcommand per source system. */
 export function importCommand(): Command {
-  return new Group("import").description("take over what waits in another queue").addCommand(
-    clientCommand("bullmq", "take over the jobs and schedulers of a queue of BullMQ, each once")
-      .argument("<redis>", "its Redis: redis://host:port")
-      .requiredOption("--queue <name>", "its queue")
-      .option("--prefix <prefix>", "what its keys begin with", "bull")
-      .option("--into <queue>", "queue of the tasks (default: of the same name)")
-      .option("--type <type>", "type of all tasks (default: the name of each job)")
-      .option("--timezone <zone>", "zone of schedulers that name none", "UTC")
-      .option("--failed", "have failed jobs run again, too")
-      .option("--drain", "remove from BullMQ what the mesh has taken")
-      .option("--dry-run", "say what would be done, and do nothing")
+  return new Command("import").description("import jobs from another queue system").addCommand(
+    clientCommand("bullmq", "import the jobs and schedulers of a BullMQ queue")
+      .argument("<redis>", "URL of BullMQ's Redis: redis://host:port")
+      .requiredOption("--queue <name>", "BullMQ queue to import")
+      .option("--prefix <prefix>", "BullMQ key prefix", "bull")
+      .option("--into <queue>", "destination queue (default: the same name)")
+      .option("--type <type>", "task type for all jobs (default: each job's name)")
+      .option("--timezone <zone>", "time zone of cron patterns without one (default: UTC)")
+      .option("--failed", "also import failed jobs and run them again")
+      .option("--drain", "delete fully imported jobs and schedulers from BullMQ")
+      .option("--allow-lossy", "let --drain move jobs that lose logs, progress or retry settings")
+      .option("--dry-run", "report what would be imported without changing anything")
       .action(async (redis: string, options: ImportOptions) => {
-        const { importBullmq } = await import("./take-over.js");
+        const { importBullmq } = await import("./import-bullmq.js");
         await importBullmq(redis, options);
       }),
   );

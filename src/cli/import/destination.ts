@@ -1,0 +1,176 @@
+// The mesh's side of an import: stores tasks and schedules, or predicts the result for a dry run.
+import { isDeepStrictEqual } from "node:util";
+import type { Config } from "../../config/schema.js";
+import { submission } from "../../gateway/submission-schema.js";
+import { SUBMISSION_LIMITS } from "../../input/request-limits.js";
+import {
+  type GatewayClient,
+  gatewayProblem,
+  type JsonObject,
+  noGateway,
+  objectOf,
+  objectsOf,
+  textOf,
+} from "../gateway-client.js";
+import { exitLineOf } from "../exit.js";
+import { type Left, left } from "./bullmq-job.js";
+import type { ScheduleDraft } from "./bullmq-scheduler.js";
+
+const BATCH_TIMEOUT_MS = 75_000;
+/** The leader's limit on the data of a schedule. */
+const SCHEDULE_DATA_BYTES = 65_536;
+/** A server that rejects a large body may close the connection before its 413 can be read. */
+const CLOSED_CODES: readonly unknown[] = ["EPIPE", "ECONNRESET", "UND_ERR_SOCKET"];
+/** A shorter body fits in the socket buffers, so its size cannot explain a closed connection. */
+const LARGE_BODY_LENGTH = 65_536;
+const HIDDEN = "already in the mesh, but this token cannot read payloads to verify the copy";
+
+/** "stored" means that the mesh holds an equal copy, so the original can be deleted. */
+export type Receipt = { readonly kind: "stored"; readonly createdAtMs: number } | Left;
+
+export interface Destination {
+  /** Returns one receipt per task, in order. */
+  submit(tasks: readonly JsonObject[]): Promise<readonly Receipt[]>;
+  /** Never overwrites an existing schedule. */
+  schedule(draft: ScheduleDraft): Promise<Receipt>;
+}
+
+export function meshDestination(gateway: GatewayClient): Destination {
+  return {
+    submit: (tasks) => submit(gateway, tasks),
+    async schedule(draft) {
+      const known = await checkSchedule(gateway, draft);
+      if (known !== undefined) return known;
+      const put = { method: "PUT", body: draft.body, accept: [413, 422] } as const;
+      const response = await gateway.call(`/schedules/${draft.name}`, put);
+      return "cron" in response ? stored(response) : rejected(response);
+    },
+  };
+}
+
+/** @param config stands in for the mesh's settings, which the gateway does not expose */
+export async function dryRunDestination(
+  gateway: GatewayClient,
+  config: Config,
+): Promise<Destination> {
+  const workers = objectsOf((await gateway.call("/workers"))["workers"]);
+  const handled = new Set(workers.flatMap(({ types }) => types));
+  const predict = (task: JsonObject): Receipt => {
+    const issue = submission.safeParse(task).error?.issues[0];
+    if (issue !== undefined) return left(`${issue.path.join(".")}: ${issue.message}`);
+    if (Number(task["runAt"]) > Date.now() + SUBMISSION_LIMITS.aheadMs) {
+      return left("runAt must be within ten years");
+    }
+    if (dataBytes(task) > config.limits.bodyBytes) {
+      return left(`data exceeds limits.bodyBytes (${config.limits.bodyBytes})`);
+    }
+    if (!config.tasks.acceptUnknownTypes && !handled.has(task["type"])) {
+      return left(`no worker handles type "${textOf(task["type"])}"; start one or pass --type`);
+    }
+    return { kind: "stored", createdAtMs: Date.now() };
+  };
+  return {
+    submit: (tasks) => Promise.resolve(tasks.map(predict)),
+    schedule: async (draft) => (await checkSchedule(gateway, draft)) ?? predict(draft.body.task),
+  };
+}
+
+/** Returns undefined if the schedule still has to be created. */
+async function checkSchedule(
+  gateway: GatewayClient,
+  { name, body }: ScheduleDraft,
+): Promise<Receipt | undefined> {
+  if (dataBytes(body.task) > SCHEDULE_DATA_BYTES) {
+    return left(`data exceeds the limit for schedules (${SCHEDULE_DATA_BYTES} bytes)`);
+  }
+  const existing = await gateway.call(`/schedules/${name}`, { accept: [404] });
+  if (!("cron" in existing)) return undefined;
+  const task = objectOf(existing["task"]);
+  if (task["payloadHidden"] === true) return left(HIDDEN);
+  const fields = [
+    ...differences(body, existing, ["cron", "timezone"]),
+    ...differences(body.task, task, Object.keys(body.task)),
+  ];
+  if (fields.length === 0) return stored(existing);
+  return left(
+    `schedule ${name} exists with different ${fields.join(", ")}; delete it to import again`,
+  );
+}
+
+/** Halves a batch that exceeds a limit of the gateway or a proxy. Idempotency keys make resending safe. */
+async function submit(
+  gateway: GatewayClient,
+  tasks: readonly JsonObject[],
+): Promise<readonly Receipt[]> {
+  if (tasks.length === 0) return [];
+  const results = await postBatch(gateway, JSON.stringify(tasks));
+  if (Array.isArray(results))
+    return tasks.map((task, at) => receiptOf(task, objectOf(results[at])));
+  if (tasks.length === 1) return [results];
+  const half = Math.ceil(tasks.length / 2);
+  const first = await submit(gateway, tasks.slice(0, half));
+  return [...first, ...(await submit(gateway, tasks.slice(half)))];
+}
+
+/** Returns the result of each item, or a rejection that a smaller batch may avoid. */
+async function postBatch(gateway: GatewayClient, body: string): Promise<unknown[] | Left> {
+  try {
+    const response = await gateway.fetch(`${gateway.url}/tasks/batch`, {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body,
+      signal: AbortSignal.timeout(BATCH_TIMEOUT_MS),
+    });
+    if (response.ok) return [...objectsOf(objectOf(await response.json())["results"])];
+    const problem = await gatewayProblem(response);
+    if (response.status !== 413 && response.status !== 422) throw problem;
+    return left(`rejected: ${problem.exitLine}`);
+  } catch (error) {
+    if (exitLineOf(error) !== undefined) throw error;
+    const { code } = objectOf(objectOf(error)["cause"]);
+    if (body.length < LARGE_BODY_LENGTH || !CLOSED_CODES.includes(code))
+      throw noGateway(gateway.url, error);
+    return left(
+      "connection closed during the upload; check limits.batchBodyBytes and any proxy's limit",
+    );
+  }
+}
+
+/** A known key returns the task of an earlier import, and the job may have changed since then. */
+function receiptOf(sent: JsonObject, result: JsonObject): Receipt {
+  if (!("task" in result)) return rejected(objectOf(result["error"]));
+  const task = objectOf(result["task"]);
+  if (task["payloadHidden"] === true) return left(HIDDEN);
+  const fields = differences(sent, task, ["type", "data", "queue"]);
+  // Retries change the remaining fields once the task has started.
+  if (task["attempts"] === 0) {
+    fields.push(...differences(sent, task, ["priority", "maxAttempts"]));
+    const earlyMs = Number(sent["runAt"] ?? 0) - Date.parse(textOf(task["runAt"]));
+    const isDelayed = task["status"] === "scheduled";
+    if (earlyMs > 0 || (earlyMs < 0 && isDelayed)) fields.push("runAt");
+  }
+  if (fields.length === 0) return stored(task);
+  return left(
+    `imported earlier with different ${fields.join(", ")}; reconcile the two copies manually`,
+  );
+}
+
+function differences(sent: JsonObject, held: JsonObject, fields: readonly string[]): string[] {
+  // Compare what was on the wire: JSON.stringify writes -0 as 0.
+  const wire = objectOf(JSON.parse(JSON.stringify(sent)));
+  return fields.filter((field) => field in wire && !isDeepStrictEqual(wire[field], held[field]));
+}
+
+function dataBytes({ data }: JsonObject): number {
+  return Buffer.byteLength(JSON.stringify(data));
+}
+
+function stored({ createdAt }: JsonObject): Receipt {
+  return { kind: "stored", createdAtMs: Date.parse(textOf(createdAt)) };
+}
+
+function rejected({ code, detail }: JsonObject): Left {
+  if (code === "gone")
+    return left("imported earlier, but the task has been removed and cannot be verified");
+  return left(`rejected: ${textOf(detail)}`);
+}

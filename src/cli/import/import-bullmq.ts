@@ -1,0 +1,248 @@
+// Runs `taskmesh import bullmq` and reports what was imported and what stays in BullMQ.
+import { isName, NAME_RULE } from "../../input/name-rule.js";
+import { createClient } from "../../redis/client.js";
+import { describeEndpoint } from "../../redis/endpoint.js";
+import { inspectRedis } from "../../redis/inspection.js";
+import { type ClientOptions, configOf, gatewayOf } from "../context.js";
+import { ExitError, exitCode, exitLineOf } from "../exit.js";
+import { textOf } from "../gateway-client.js";
+import { pairs, print, printJson } from "../output.js";
+import { type Standing, withProgress } from "../terminal/progress.js";
+import { FLOW_REASON, type Left, left, taskOfJob, type Translation } from "./bullmq-job.js";
+import { scheduleOfScheduler } from "./bullmq-scheduler.js";
+import {
+  type BullJob,
+  BullQueue,
+  type BullScheduler,
+  type JobRef,
+  type JobState,
+  type Removal,
+} from "./bullmq-source.js";
+import { type Destination, dryRunDestination, meshDestination } from "./destination.js";
+
+const REDIS_TIMEOUT_MS = 10_000;
+const CHANGED = "changed in BullMQ during the import; the mesh has the earlier version";
+
+export interface ImportOptions extends ClientOptions {
+  readonly queue: string;
+  readonly prefix: string;
+  readonly into?: string;
+  readonly type?: string;
+  readonly timezone?: string;
+  readonly failed?: boolean;
+  readonly drain?: boolean;
+  readonly allowLossy?: boolean;
+  readonly dryRun?: boolean;
+}
+
+/** The output of `--json`. */
+export interface ImportReport {
+  readonly found: Record<JobState | "schedulers", number>;
+  tasks: number;
+  schedules: number;
+  /** How many jobs and schedulers stay in BullMQ, by reason. */
+  readonly left: Record<string, number>;
+  /** How many were imported incompletely, by the missing part. */
+  readonly omitted: Record<string, number>;
+}
+
+/** @param url of BullMQ's Redis */
+export async function importBullmq(url: string, options: ImportOptions): Promise<void> {
+  if (!URL.canParse(url) || !/^rediss?:/.test(url)) {
+    throw new ExitError("<redis> must be a URL such as redis://host:6379", exitCode.usage);
+  }
+  const { queue, prefix, into = queue } = options;
+  if (!isName(into)) {
+    throw new ExitError(
+      `the destination queue "${into}" ${NAME_RULE}; set it with --into`,
+      exitCode.usage,
+    );
+  }
+  const endpoint = describeEndpoint({ url });
+  const finding = await withProgress(`waiting for ${endpoint}`, () =>
+    inspectRedis({ url }, REDIS_TIMEOUT_MS, undefined),
+  );
+  if (finding.kind === "away") throw new ExitError(`cannot reach ${endpoint} (${finding.reason})`);
+  const redis = createClient({ url }, REDIS_TIMEOUT_MS, { retryStrategy: () => null });
+  // The command in flight reports connection errors.
+  redis.on("error", () => undefined);
+  let importer: Importer | undefined;
+  try {
+    const report = await withProgress(
+      () => importer?.progress ?? { text: "reading the queue" },
+      async () => {
+        const source = new BullQueue(redis, prefix, queue);
+        await requireIdleQueue(source, options);
+        const gateway = gatewayOf(options);
+        const destination =
+          options.dryRun === true
+            ? await dryRunDestination(gateway, configOf(options).config)
+            : meshDestination(gateway);
+        importer = new Importer(source, destination, options);
+        return importer.run();
+      },
+    );
+    if (options.json === true) printJson(report);
+    else printReport(report, options);
+  } catch (error) {
+    if (importer === undefined && exitLineOf(error) !== undefined) throw error;
+    const reason = exitLineOf(error) ?? `import from ${endpoint} failed: ${String(error)}`;
+    const tasks = importer?.report.tasks ?? 0;
+    if (tasks === 0 || options.dryRun === true) throw new ExitError(reason);
+    throw new ExitError(
+      `${reason}; imported ${counted(tasks, "job")}, run the command again to continue`,
+    );
+  } finally {
+    redis.disconnect();
+  }
+}
+
+/** A job that a BullMQ worker starts during the import would run in both systems. */
+async function requireIdleQueue(
+  source: BullQueue,
+  { queue, prefix, dryRun }: ImportOptions,
+): Promise<void> {
+  if (!(await source.exists())) {
+    throw new ExitError(
+      `there is no queue ${queue} with the prefix ${prefix} in this Redis; check --queue and --prefix`,
+    );
+  }
+  if (dryRun === true || (await source.isPaused())) return;
+  const workers = await source.workers();
+  if (workers === 0) return;
+  throw new ExitError(
+    `queue ${queue} has ${counted(workers, "connected BullMQ worker")}; stop all workers or call queue.pause() so that no job runs twice`,
+  );
+}
+
+class Importer {
+  readonly #source: BullQueue;
+  readonly #destination: Destination;
+  readonly #options: ImportOptions;
+  readonly #translation: Translation;
+  readonly report: ImportReport = {
+    found: { waiting: 0, paused: 0, prioritized: 0, delayed: 0, failed: 0, schedulers: 0 },
+    tasks: 0,
+    schedules: 0,
+    left: {},
+    omitted: {},
+  };
+  progress: Standing | undefined;
+
+  constructor(source: BullQueue, destination: Destination, options: ImportOptions) {
+    const { queue, into = queue, type, drain, allowLossy } = options;
+    this.#source = source;
+    this.#destination = destination;
+    this.#options = options;
+    const allowLosses = drain !== true || allowLossy === true;
+    this.#translation = { source: source.source, queue: into, type, allowLosses };
+  }
+
+  async run(): Promise<ImportReport> {
+    const refs = await this.#listJobs();
+    for await (const scheduler of this.#source.schedulers([...refs.values()])) {
+      this.report.found.schedulers += 1;
+      // A scheduler and its next job move together or stay together.
+      if (scheduler.nextJob !== undefined) refs.delete(scheduler.nextJob.id);
+      const kept = await this.#importScheduler(scheduler);
+      if (kept !== undefined) tally(this.report.left, `scheduler ${scheduler.id}: ${kept.why}`);
+    }
+    let done = 0;
+    for await (const jobs of this.#source.batches([...refs.values()])) {
+      this.progress = { text: "jobs", done, total: refs.size };
+      await this.#importJobs(jobs);
+      done += jobs.length;
+    }
+    return this.report;
+  }
+
+  async #listJobs(): Promise<Map<string, JobRef>> {
+    const refs = new Map<string, JobRef>();
+    for (const state of ["waiting", "paused", "prioritized", "delayed", "failed"] as const) {
+      const found = await this.#source.list(state);
+      this.report.found[state] = found.length;
+      if (state === "failed" && this.#options.failed !== true) {
+        tally(this.report.left, "failed; pass --failed to run them again", found.length);
+      } else for (const ref of found) refs.set(ref.id, ref);
+    }
+    const { running, parents } = await this.#source.others();
+    tally(this.report.left, "active; import again after BullMQ has finished them", running);
+    tally(this.report.left, FLOW_REASON, parents);
+    return refs;
+  }
+
+  async #importScheduler(scheduler: BullScheduler): Promise<Left | undefined> {
+    const draft = scheduleOfScheduler(scheduler, this.#translation, this.#options.timezone);
+    if (draft.kind === "left") return draft;
+    const receipt = await this.#destination.schedule(draft);
+    if (receipt.kind === "left") return receipt;
+    this.report.schedules += 1;
+    for (const loss of draft.losses) tally(this.report.omitted, loss);
+    // A schedule fires only for times after its creation.
+    if (draft.nextTask !== undefined && draft.nextAtMs <= receipt.createdAtMs) {
+      const [next] = await this.#destination.submit([draft.nextTask.body]);
+      if (next?.kind === "left") return left(`imported without its next job: ${next.why}`);
+      this.report.tasks += 1;
+    }
+    const changed = await this.#drain([{ scheduler, job: scheduler.nextJob }]);
+    return changed > 0 ? left(CHANGED) : undefined;
+  }
+
+  async #importJobs(jobs: readonly BullJob[]): Promise<void> {
+    const drafts = jobs.flatMap((job) => {
+      const draft = taskOfJob(job, this.#translation);
+      if (draft.kind === "task") return [{ job, ...draft }];
+      tally(this.report.left, draft.why);
+      return [];
+    });
+    const receipts = await this.#destination.submit(drafts.map(({ body }) => body));
+    for (const receipt of receipts) {
+      if (receipt.kind === "left") tally(this.report.left, receipt.why);
+    }
+    const imported = drafts.filter((_, at) => receipts[at]?.kind === "stored");
+    this.report.tasks += imported.length;
+    for (const loss of imported.flatMap(({ losses }) => losses)) tally(this.report.omitted, loss);
+    tally(this.report.left, CHANGED, await this.#drain(imported));
+  }
+
+  /** @returns how many had changed and were kept */
+  async #drain(removals: readonly Removal[]): Promise<number> {
+    const { drain, dryRun } = this.#options;
+    return drain === true && dryRun !== true ? this.#source.removeUnchanged(removals) : 0;
+  }
+}
+
+function tally(counts: Record<string, number>, key: string, count = 1): void {
+  if (count > 0) counts[key] = (counts[key] ?? 0) + count;
+}
+
+function counted(count: number, noun: string): string {
+  return `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+function printReport(report: ImportReport, { dryRun }: ImportOptions): void {
+  const found = Object.entries(report.found)
+    .filter(([, count]) => count > 0)
+    .map(([state, count]) =>
+      state === "schedulers"
+        ? counted(count, "scheduler")
+        : `${count.toLocaleString("en")} ${state}`,
+    );
+  const rows: [string, string][] = [
+    ["found", found.join(", ") || "nothing"],
+    [
+      dryRun === true ? "would import" : "imported",
+      `${counted(report.tasks, "task")}, ${counted(report.schedules, "schedule")}`,
+    ],
+  ];
+  for (const [part, count] of Object.entries(report.omitted)) {
+    rows.push(["omitted", `${counted(count, "job")}: ${part}`]);
+  }
+  for (const [why, count] of Object.entries(report.left)) {
+    rows.push([
+      "left",
+      textOf(why.startsWith("scheduler ") ? why : `${counted(count, "job")}: ${why}`),
+    ]);
+  }
+  for (const line of pairs(rows)) print(line);
+}
