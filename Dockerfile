@@ -12,7 +12,7 @@ FROM node:${NODE} AS build
 WORKDIR /src
 # Packages in a layer of their own: they change less often than the code.
 COPY package.json package-lock.json ./
-RUN npm ci --no-audit --no-fund
+RUN npm ci --ignore-scripts --no-audit --no-fund
 COPY . .
 RUN sh deploy/release.sh /app
 

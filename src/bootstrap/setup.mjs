@@ -46,7 +46,12 @@ export class SetupError extends Error {
 export async function setup() {
   checkNode();
   // An installed package comes built and has no sources to build from.
-  if (!existsSync(join(packageRoot, "src/cli/main.ts"))) return;
+  if (!existsSync(join(packageRoot, "src/cli/main.ts"))) {
+    if (existsSync(join(packageRoot, "dist/cli/main.js"))) return;
+    throw new SetupError(
+      'this package was installed without its build; a git install needs the "prepare" script, so reinstall with --ignore-scripts=false or install a tarball made by "npm pack"',
+    );
+  }
   if (missingSteps().length === 0) return;
   const lock = await waitForLock(join(packageRoot, "dist"), ".setup", (by) =>
     say(`another process (${describeHolder(by)}) is setting this clone up; waiting for it`),
@@ -107,6 +112,10 @@ async function installPackages() {
   const viaNode = npm !== undefined && /npm-cli\.c?js$/.test(npm);
   // NODE_ENV=production would leave out the compiler.
   const args = ["ci", "--no-audit", "--no-fund", "--include=dev"];
+  // No dependency needs its install script, and "prepare" must not re-enter this setup.
+  args.push("--ignore-scripts");
+  // An outer npm exports its own flags to scripts as environment variables.
+  args.push("--global=false", "--location=project", "--dry-run=false", `--prefix=${packageRoot}`);
   await step(
     "installing packages (npm ci)",
     viaNode ? process.execPath : "npm",
