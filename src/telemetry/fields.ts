@@ -31,6 +31,8 @@ export const logField = {
   exitCode: "exitCode",
   signal: "signal",
   retryInMs: "retryInMs",
+  /** Number of identical lines that this one replaces. */
+  repeated: "repeated",
   error: "err",
 } as const;
 

@@ -1,9 +1,12 @@
 // The logger of a process: pretty for a person at a terminal, JSON lines for everything else.
 import { isatty } from "node:tty";
+import { format } from "node:util";
+import { setLogger } from "@grpc/grpc-js";
 import { type DestinationStream, destination, type Logger, pino, stdTimeFunctions } from "pino";
 import { PinoPretty } from "pino-pretty";
 import type { Config } from "../config/schema.js";
 import type { LogField } from "./fields.js";
+import { limitRepeats } from "./repeat-limit.js";
 
 export type { Logger } from "pino";
 
@@ -35,7 +38,7 @@ export function createLogger(options: LoggerOptions): Logger {
     formatters: { level: (label: string) => ({ level: label }) },
   };
   const stream = options.stream ?? destination({ dest: STDOUT, sync: true });
-  if (!isPretty(format)) return pino(settings, stream);
+  if (!isPretty(format)) return pino(settings, limitRepeats(stream));
   const pretty = PinoPretty({
     colorize: process.env["NO_COLOR"] === undefined || process.env["NO_COLOR"] === "",
     destination: stream,
@@ -43,5 +46,12 @@ export function createLogger(options: LoggerOptions): Logger {
     translateTime: "SYS:HH:MM:ss.l",
     sync: true,
   });
-  return pino(settings, pretty);
+  return pino(settings, limitRepeats(pretty));
+}
+
+/** Sends gRPC's own errors through `logger`. By default it prints one per failed attempt, unlimited. */
+export function captureGrpcLog(logger: Logger): void {
+  // Someone who debugs gRPC wants its raw output.
+  if (process.env["GRPC_VERBOSITY"] || process.env["GRPC_NODE_VERBOSITY"]) return;
+  setLogger({ error: (...parts: unknown[]) => logger.warn(`gRPC: ${format(...parts)}`) });
 }
