@@ -4,7 +4,7 @@ import { Command } from "commander";
 import { configLeaves } from "../config/leaves.js";
 import type { LoadedConfig, ValueSource } from "../config/load.js";
 import { shownValue } from "../config/explain.js";
-import { baseCommand, type CommonOptions, configOf } from "./context.js";
+import { baseCommand, type CommonOptions, configOf, serverConfigOf } from "./context.js";
 import { paint, print, printJson } from "./output.js";
 import { table } from "./table.js";
 
@@ -32,7 +32,7 @@ export function configCommand(): Command {
 
 // Faults are thrown by the reading itself, and told like those of every command.
 function check(options: ConfigOptions): void {
-  const { file } = configOf(options);
+  const { file } = serverConfigOf(options);
   if (options.json === true) printJson({ valid: true, file: file ?? null });
   else print(`${paint("green", "valid")}: ${placeOf(file)} and the environment`);
 }

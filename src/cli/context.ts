@@ -10,6 +10,7 @@ import {
   gatewayClient,
   type JsonObject,
 } from "./gateway-client.js";
+import { printError } from "./output.js";
 import { fetchOf } from "./own-certificate.js";
 import { gatewayUrl } from "./places.js";
 import { withProgress } from "./terminal/progress.js";
@@ -46,9 +47,29 @@ export function clientCommand(name: string, description: string): Command {
     .option("--json", "print the answer as JSON");
 }
 
-/** Reads the configuration; `flags` win over environment and file. */
-export function configOf(options: CommonOptions, flags: readonly Override[] = []): LoadedConfig {
-  return loadConfig({ file: options.config, flags });
+/** The configuration of a client command. Unknown TASKMESH_ variables do not stop it. */
+export function configOf(options: CommonOptions): LoadedConfig {
+  return loadConfig({ file: options.config, allowsUnknownVariables: true, onWarning: warnOnce });
+}
+
+/**
+ * The configuration of a server; `flags` win over environment and file. Unknown TASKMESH_ variables
+ * are errors here, because a misspelled one could leave TLS or access control off.
+ */
+export function serverConfigOf(
+  options: CommonOptions,
+  flags: readonly Override[] = [],
+): LoadedConfig {
+  // A child of `up` would repeat the warnings of its parent.
+  const onWarning = process.send === undefined ? warnOnce : undefined;
+  return loadConfig({ file: options.config, flags, onWarning });
+}
+
+const warned = new Set<string>();
+
+function warnOnce(warning: string): void {
+  if (!warned.has(warning)) printError(`taskmesh: WARNING: ${warning}`);
+  warned.add(warning);
 }
 
 /**
@@ -56,7 +77,12 @@ export function configOf(options: CommonOptions, flags: readonly Override[] = []
  * not count as whole without them.
  */
 export function unfinishedConfigOf(options: CommonOptions): LoadedConfig {
-  return loadConfig({ file: options.config, isUnfinished: true });
+  return loadConfig({
+    file: options.config,
+    isUnfinished: true,
+    allowsUnknownVariables: true,
+    onWarning: warnOnce,
+  });
 }
 
 /** The gateway that the options, else the configuration, name. */

@@ -1,7 +1,7 @@
 // `taskmesh gateway`: the HTTP edge of the mesh, in this process.
 import type { Command } from "commander";
 import { logField } from "../telemetry/fields.js";
-import { baseCommand, type CommonOptions, configOf, integer } from "./context.js";
+import { baseCommand, type CommonOptions, serverConfigOf, integer } from "./context.js";
 import { host } from "./hosted.js";
 import { processControl } from "./process-requests.js";
 import { stopBounds } from "./stop-bounds.js";
@@ -18,14 +18,15 @@ export function gatewayCommand(): Command {
       const { port } = options;
       const flags =
         port === undefined ? [] : [{ variable: "--port", path: ["gateway", "port"], value: port }];
-      const { config } = configOf(options, flags);
+      const { config } = serverConfigOf(options, flags);
       // Loaded here: the client commands need none of it.
-      const { createLogger } = await import("../telemetry/logger.js");
+      const { captureGrpcLog, createLogger } = await import("../telemetry/logger.js");
       const { startGateway } = await import("../gateway/gateway.js");
       const logger = createLogger({
         log: config.log,
         fields: { [logField.component]: "gateway" },
       });
+      captureGrpcLog(logger);
       await host({
         start: () => startGateway({ config, logger, processes: processControl() }),
         logger,

@@ -3,7 +3,7 @@ import type { Command } from "commander";
 import type { Override } from "../config/environment.js";
 import type { RunningNode } from "../mesh/node/node.js";
 import { logField } from "../telemetry/fields.js";
-import { baseCommand, type CommonOptions, configOf, integer } from "./context.js";
+import { baseCommand, type CommonOptions, serverConfigOf, integer } from "./context.js";
 import type { ChildMessage, ParentMessage } from "./child-message.js";
 import { ExitError, exitCode, reasonLineOf } from "./exit.js";
 import { host } from "./hosted.js";
@@ -26,14 +26,15 @@ export function nodeCommand(): Command {
       integer("--port", 1, 65_535),
     )
     .action(async (options: NodeOptions) => {
-      const { config } = configOf(options, flagsOf(options));
+      const { config } = serverConfigOf(options, flagsOf(options));
       const { id, grpcPort: port } = config.nodes;
       if (id === undefined) throw new ExitError(NO_ID, exitCode.usage);
       const fields = { [logField.component]: "node", [logField.nodeId]: id };
       // Loaded here: the client commands need none of it.
-      const { createLogger } = await import("../telemetry/logger.js");
+      const { captureGrpcLog, createLogger } = await import("../telemetry/logger.js");
       const { startNode } = await import("../mesh/node/node.js");
       const logger = createLogger({ log: config.log, fields });
+      captureGrpcLog(logger);
       await host({
         start: async () => {
           const running = await startNode({ config, id, port, logger });

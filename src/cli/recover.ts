@@ -4,7 +4,7 @@ import type { Command } from "commander";
 import type { Config } from "../config/schema.js";
 import type { SurvivorPlan } from "../mesh/recovery/recovery.js";
 import type { RedisPlace } from "../mesh/recovery/redis-evidence.js";
-import { baseCommand, type CommonOptions, configOf } from "./context.js";
+import { baseCommand, type CommonOptions, serverConfigOf } from "./context.js";
 import { ExitError, exitCode } from "./exit.js";
 import { print, printJson } from "./output.js";
 import { joinHostPort } from "../input/host-port.js";
@@ -48,7 +48,7 @@ async function recover(options: RecoverOptions): Promise<void> {
     options.data === undefined
       ? []
       : [{ variable: "--data", path: ["nodes", "dataDir"], value: options.data }];
-  const { config } = configOf(options, flags);
+  const { config } = serverConfigOf(options, flags);
   const nodes = path.join(config.nodes.dataDir, "nodes");
   if (options.fromRedis === true) return fromRedis(options, config, nodes);
   if (options.fromBackup !== undefined) return fromBackup(options, options.fromBackup, config);

@@ -6,7 +6,7 @@ import type { Config } from "../config/schema.js";
 import { placeOf, type RedisEndpoint } from "../redis/endpoint.js";
 import { logField } from "../telemetry/fields.js";
 import { createLogger } from "../telemetry/logger.js";
-import { type CommonOptions, configOf } from "./context.js";
+import { type CommonOptions, serverConfigOf } from "./context.js";
 import { ExitError, exitCode } from "./exit.js";
 import { awaitLeftBehind } from "./left-behind.js";
 import { MeshLauncher } from "./mesh-launcher.js";
@@ -19,6 +19,7 @@ import { Progress, withProgress } from "./terminal/progress.js";
 
 /** More are shown as a range. */
 const NODES_SHOWN = 5;
+const EXIT_GRACE_MS = 500;
 const NOTHING_TO_WATCH =
   "--watch has nothing to watch: name a module with worker.handlers or TASKMESH_WORKER_HANDLERS";
 
@@ -32,7 +33,7 @@ export interface UpOptions extends CommonOptions {
 
 /** Runs the mesh until it is told to stop. */
 export async function up(options: UpOptions): Promise<void> {
-  const { config, file } = configOf(options, flagsOf(options));
+  const { config, file } = serverConfigOf(options, flagsOf(options));
   const { handlers } = config.worker;
   if (options.watch === true && handlers === undefined) {
     throw new ExitError(NOTHING_TO_WATCH, exitCode.usage);
@@ -78,6 +79,8 @@ export async function up(options: UpOptions): Promise<void> {
     progress.end();
     await withProgress("ending", () => launcher.stop());
     lock.release();
+    // Every child has exited. A probe or installer that is still pending must not delay the exit.
+    setTimeout(() => process.exit(), EXIT_GRACE_MS).unref();
   }
 }
 

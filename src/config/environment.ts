@@ -28,10 +28,22 @@ const SHORT_NAMES: ReadonlyMap<string, string> = new Map([
   ["TASKMESH_DATA", "nodes.dataDir"],
 ]);
 
+const BOOLEANS: ReadonlyMap<string, boolean> = new Map([
+  ...["true", "yes", "on", "1"].map((word) => [word, true] as const),
+  ...["false", "no", "off", "0"].map((word) => [word, false] as const),
+]);
+
+/** Log levels as Python and syslog name them. */
+const LOG_LEVEL_ALIASES: ReadonlyMap<string, string> = new Map([
+  ["warning", "warn"],
+  ["critical", "fatal"],
+]);
+
 /** TASKMESH_ names that are no part of the configuration. */
 export const OTHER_VARIABLES: ReadonlyMap<string, string> = new Map([
   ["TASKMESH_CONFIG", "config file, where --config names none"],
   ["TASKMESH_FIGURES_FILE", "where `npm test` has the figures of its run written"],
+  ["TASKMESH_USE_PROXY", "connect to nodes through the proxy that https_proxy names"],
   ["TASKMESH_TOKEN", "token that commands show"],
   ["TASKMESH_TOKEN_FILE", "file with that token"],
   ["TASKMESH_REDIS_SERVER", "redis-server or valkey-server to start where none is on PATH"],
@@ -56,10 +68,22 @@ export function variables(): ReadonlyMap<string, ConfigLeaf> {
   return result;
 }
 
-/** Reads the overrides; an empty variable counts as not set. Unknown TASKMESH_ names are faults. */
-export function readEnvironment(env: Environment): {
+/** Whether a value of TASKMESH_NODES holds addresses, for clients and workers, instead of a count. */
+export function isAddressList(text: string): boolean {
+  return text.includes(":");
+}
+
+/**
+ * Reads the overrides; an empty variable counts as not set. Unknown TASKMESH_ names are faults,
+ * unless `allowsUnknown` is set: then only likely misspellings are reported, as warnings.
+ */
+export function readEnvironment(
+  env: Environment,
+  allowsUnknown = false,
+): {
   overrides: Override[];
   faults: ConfigFault[];
+  warnings: ConfigFault[];
 } {
   const known = variables();
   const links = serviceLinks(env);
@@ -68,13 +92,14 @@ export function readEnvironment(env: Environment): {
   for (const [variable, leaf] of known) {
     const text = env[variable];
     if (text === undefined || text === "" || links.has(variable)) continue;
+    if (variable === "TASKMESH_NODES" && isAddressList(text)) continue;
     if (mayBeGarbled(text)) {
       garbled.push({ source: variable, problem: "is not in UTF-8", remedy: "set it in UTF-8" });
     }
     overrides.push({ variable, path: leaf.path, value: valueOf(leaf, text) });
   }
   const names = [...known.keys(), ...OTHER_VARIABLES.keys()];
-  const faults = Object.keys(env)
+  const unknown = Object.keys(env)
     .filter((variable) => variable.startsWith(PREFIX) && !names.includes(variable))
     .filter((variable) => !links.has(variable))
     .map((variable): ConfigFault => {
@@ -88,21 +113,24 @@ export function readEnvironment(env: Environment): {
             : `did you mean ${meant}?`,
       };
     });
-  return { overrides, faults: [...garbled, ...faults] };
+  if (!allowsUnknown) return { overrides, faults: [...garbled, ...unknown], warnings: [] };
+  // Compared without the prefix, which would make any two short names look alike.
+  const suffixes = names.map((name) => name.replace(PREFIX, ""));
+  const warnings = unknown.filter(
+    ({ source }) => nearest(source.replace(PREFIX, ""), suffixes) !== undefined,
+  );
+  return { overrides, faults: garbled, warnings };
 }
 
 // A text that is not of the leaf's type is passed on as it is: the schema then refuses it by name.
 function valueOf(leaf: ConfigLeaf, text: string): unknown {
+  const word = text.trim().toLowerCase();
   switch (leaf.type) {
     case "integer":
     case "number":
       return /^-?\d+(\.\d+)?$/.test(text.trim()) ? Number(text) : text;
     case "boolean":
-      return text === "true" || text === "1"
-        ? true
-        : text === "false" || text === "0"
-          ? false
-          : text;
+      return BOOLEANS.get(word) ?? text;
     case "list":
       return text
         .split(",")
@@ -114,7 +142,9 @@ function valueOf(leaf: ConfigLeaf, text: string): unknown {
       } catch {
         return text;
       }
-    case "string":
-      return text;
+    case "string": {
+      const meant = LOG_LEVEL_ALIASES.get(word) ?? word.replaceAll("_", "-");
+      return leaf.choices.find((choice) => [word, meant].includes(choice.toLowerCase())) ?? text;
+    }
   }
 }

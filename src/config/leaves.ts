@@ -10,6 +10,8 @@ export interface ConfigLeaf {
   readonly description?: string;
   /** What may stand here, in words: "an integer from 1 to 65535". */
   readonly accepts: string;
+  /** The values of an enumeration; empty for other leaves. */
+  readonly choices: readonly string[];
 }
 
 /** The JSON Schema of the config file, as docs/cluster.config.schema.json holds it. */
@@ -50,7 +52,8 @@ function collect(node: z.core.JSONSchema._JSONSchema, path: readonly string[]): 
       key === "$schema" ? [] : collect(child, [...path, key]),
     );
   }
-  const leaf = { path, type: leafType(node.type), accepts: acceptsWords(node) };
+  const choices = node.enum?.map(String) ?? [];
+  const leaf = { path, type: leafType(node.type), accepts: acceptsWords(node), choices };
   return [node.description === undefined ? leaf : { ...leaf, description: node.description }];
 }
 

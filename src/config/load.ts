@@ -4,8 +4,9 @@ import { isUtf8 } from "node:buffer";
 import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
+import { checkDataDirectory, chooseDataDirectory } from "./data-directory.js";
 import { type Environment, type Override, readEnvironment } from "./environment.js";
-import { ConfigError } from "./errors.js";
+import { ConfigError, faultLine } from "./errors.js";
 import { explainIssue } from "./explain.js";
 import { JsonSyntaxError, parseJson, type Position } from "./json-source.js";
 import { type Config, configSchema, unfinishedConfigSchema } from "./schema.js";
@@ -26,6 +27,10 @@ export interface LoadOptions {
   readonly packageRoot?: string;
   /** What one setting asks for beside it may be missing: for the commands that make it. Default: no. */
   readonly isUnfinished?: boolean;
+  /** Whether unknown TASKMESH_ variables are ignored instead of rejected. Default: no. */
+  readonly allowsUnknownVariables?: boolean;
+  /** Receives problems that do not prevent loading. */
+  readonly onWarning?: ((warning: string) => void) | undefined;
 }
 
 export interface LoadedConfig {
@@ -70,13 +75,20 @@ interface FileContent {
  * Reads the configuration. The file is `file`, else TASKMESH_CONFIG, else cluster.config.json in the
  * working folder, else in the package's folder. Relative paths in it are relative to the file; those
  * in the environment or in flags, and the default without a file, are relative to the working folder.
+ * So is the data directory when the package's file is used as the fallback.
  * @throws ConfigError with every fault of file and environment.
  */
 export function loadConfig(options: LoadOptions = {}): LoadedConfig {
   const env = options.env ?? process.env;
   const cwd = options.cwd ?? process.cwd();
-  const content = readFile(findFile(options, env, cwd));
-  const { overrides: variables, faults } = readEnvironment(env);
+  const userFile = findUserFile(options, env, cwd);
+  const root = options.packageRoot ?? fileURLToPath(new URL("../..", import.meta.url));
+  const content = readFile(userFile ?? configFileIn(root));
+  const {
+    overrides: variables,
+    faults,
+    warnings,
+  } = readEnvironment(env, options.allowsUnknownVariables);
   const overrides = [...variables, ...(options.flags ?? [])];
   const merged = overrides.reduce(withOverride, content.value);
   const schema = options.isUnfinished === true ? unfinishedConfigSchema : configSchema;
@@ -86,21 +98,30 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
     ? []
     : parsed.error.issues.flatMap((issue) => explainIssue(issue, merged, sourceOf));
   if (!parsed.success || faults.length > 0) throw new ConfigError([...refused, ...faults]);
+  const config = withAbsolutePaths(parsed.data, content, overrides, cwd);
+  const isDefaultData =
+    userFile === undefined && overrideOf(["nodes", "dataDir"], overrides) === undefined;
+  const data = isDefaultData
+    ? chooseDataDirectory(path.resolve(cwd, parsed.data.nodes.dataDir), config.nodes.dataDir)
+    : checkDataDirectory(config.nodes.dataDir);
+  for (const warning of warnings) options.onWarning?.(faultLine(warning));
+  if (data.warning !== undefined) options.onWarning?.(data.warning);
   return {
-    config: withAbsolutePaths(parsed.data, content, overrides, cwd),
+    config: { ...config, nodes: { ...config.nodes, dataDir: data.directory } },
     file: content.file,
     sourceOf: valueSources(content, overrides, cwd),
   };
 }
 
-function findFile(options: LoadOptions, env: Environment, cwd: string): string | undefined {
+function findUserFile(options: LoadOptions, env: Environment, cwd: string): string | undefined {
   const named =
     options.file ?? (env["TASKMESH_CONFIG"] === "" ? undefined : env["TASKMESH_CONFIG"]);
-  if (named !== undefined) return path.resolve(cwd, named);
-  const root = options.packageRoot ?? fileURLToPath(new URL("../..", import.meta.url));
-  return [cwd, root]
-    .map((folder) => path.join(folder, CONFIG_FILE))
-    .find((file) => existsSync(file));
+  return named === undefined ? configFileIn(cwd) : path.resolve(cwd, named);
+}
+
+function configFileIn(directory: string): string | undefined {
+  const file = path.join(directory, CONFIG_FILE);
+  return existsSync(file) ? file : undefined;
 }
 
 function readFile(file: string | undefined): FileContent {

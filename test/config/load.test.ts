@@ -170,7 +170,99 @@ describe("where the configuration comes from", () => {
   });
 });
 
+describe("the default data directory", () => {
+  const INSTALLED = "node_modules/taskmesh";
+
+  function loadFrom(packageDirectory: string, options: LoadOptions = {}) {
+    const file = write(
+      { nodes: { dataDir: ".taskmesh" } },
+      `${packageDirectory}/cluster.config.json`,
+    );
+    const warnings: string[] = [];
+    const { config } = load({
+      packageRoot: path.dirname(file),
+      onWarning: (line) => warnings.push(line),
+      ...options,
+    });
+    return { directory: path.relative(folder, config.nodes.dataDir), warnings };
+  }
+
+  test("is in the working directory", () => {
+    expect(loadFrom(INSTALLED)).toEqual({ directory: ".taskmesh", warnings: [] });
+  });
+
+  test("stays in the package while the only mesh is there, with the command that moves it", () => {
+    write("", `${INSTALLED}/.taskmesh/nodes/n1/log`);
+
+    expect(loadFrom(INSTALLED)).toEqual({
+      directory: `${INSTALLED}/.taskmesh`,
+      warnings: [expect.stringContaining("&& mv ")],
+    });
+    expect(loadFrom(INSTALLED, { env: { TASKMESH_DATA: "own" } })).toEqual({
+      directory: "own",
+      warnings: [],
+    });
+  });
+
+  test("is the working directory's if both hold a mesh, and the other is named", () => {
+    write("", `${INSTALLED}/.taskmesh/nodes/n1/log`);
+    write("", ".taskmesh/nodes/n1/log");
+
+    expect(loadFrom(INSTALLED)).toEqual({
+      directory: ".taskmesh",
+      warnings: [expect.stringContaining("also holds a mesh")],
+    });
+  });
+
+  test("of a checkout is still found from elsewhere", () => {
+    write("", "checkout/.taskmesh/nodes/n1/log");
+
+    expect(loadFrom("checkout")).toEqual({ directory: "checkout/.taskmesh", warnings: [] });
+  });
+
+  test("gets a warning if the package's config file is named explicitly", () => {
+    const { warnings } = loadFrom(INSTALLED, { file: `${INSTALLED}/cluster.config.json` });
+
+    expect(warnings).toEqual([expect.stringContaining("inside node_modules")]);
+  });
+});
+
 describe("environment variables", () => {
+  test.each([
+    ["TASKMESH_CHAOS_ENABLED", ["True", "TRUE", "yes", "On", "1\r"], "chaos.enabled", true],
+    ["TASKMESH_METRICS_ENABLED", ["False", "NO", " off ", "0"], "metrics.enabled", false],
+    ["TASKMESH_LOG_LEVEL", ["INFO", "Info "], "log.level", "info"],
+    ["TASKMESH_LOG_LEVEL", ["WARN", "WARNING"], "log.level", "warn"],
+    ["TASKMESH_LOG_LEVEL", ["CRITICAL"], "log.level", "fatal"],
+    ["TASKMESH_LOG_FORMAT", ["JSON"], "log.format", "json"],
+    ["TASKMESH_BALANCER_POLICY", ["LABEL_AWARE"], "balancer.policy", "label-aware"],
+    ["TASKMESH_REDIS_PASSWORD", [" True_"], "redis.password", " True_"],
+    ["TASKMESH_NODES", ["localhost:50051", "a:1,[::1]:2"], "nodes.count", 3],
+  ])("%s accepts %j", (variable, spellings, key, value) => {
+    for (const text of spellings) {
+      const env = { REDIS_URL: "redis://localhost", [variable]: text };
+      expect(load({ env }).config).toHaveProperty(key, value);
+    }
+  });
+
+  test.each(["TASKMESH_CHAOS_ENABLED", "TASKMESH_LOG_LEVEL", "TASKMESH_NODES"])(
+    "%s rejects another word as it was typed",
+    (variable) => {
+      expect(faultsOf({ env: { [variable]: "Maybe" } })).toEqual([
+        expect.stringContaining(`${variable} = "Maybe"`),
+      ]);
+    },
+  );
+
+  test("a client ignores unknown names, and warns about likely misspellings", () => {
+    const warnings: string[] = [];
+    const env = { TASKMESH_URL: "x", TASKMESH_TEAM: "x", TASKMESH_GATWAY_PORT: "1" };
+
+    load({ env, allowsUnknownVariables: true, onWarning: (line) => warnings.push(line) });
+
+    expect(warnings).toEqual([expect.stringContaining("did you mean TASKMESH_GATEWAY_PORT?")]);
+  });
+
   test("values are read by the type of their leaf", () => {
     const { config } = load({
       env: {
