@@ -4,6 +4,7 @@ import { availableParallelism } from "node:os";
 import path from "node:path";
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { fileURLToPath } from "node:url";
+import { isAddressList } from "../config/environment.js";
 import type { Config } from "../config/schema.js";
 import { keyPrefix } from "../redis/key-prefix.js";
 import { endpointOf, type RedisEndpoint } from "../redis/endpoint.js";
@@ -54,6 +55,7 @@ export class MeshLauncher {
   #nodes: readonly SupervisedChild[] = [];
   #gateway: SupervisedChild | undefined;
   #stopped: Promise<void> | undefined;
+  readonly #installation = new AbortController();
   readonly #processes = new NodeProcesses(
     (id) => this.#startedNode(id),
     (held) => this.#gateway?.tell({ kind: "held", held }),
@@ -184,6 +186,7 @@ export class MeshLauncher {
   }
 
   async #stopInOrder(): Promise<void> {
+    this.#installation.abort();
     await this.#gateway?.stop();
     await Promise.all(this.#nodes.map((node) => node.stop()));
     await this.#redis?.stop();
@@ -197,7 +200,7 @@ export class MeshLauncher {
       await requireRedis(named, REDIS_PING_MS, prefix, say);
       return named;
     }
-    const program = await ensureRedisServer(say, this.#environment());
+    const program = await ensureRedisServer(say, this.#environment(), this.#installation.signal);
     const folder = path.join(config.nodes.dataDir, "redis");
     const port = await redisPort(folder, config.redis.port, say);
     this.#checkNotStopped();
@@ -275,13 +278,15 @@ export class MeshLauncher {
   // What flags and search have settled here must hold in the children whatever their folder is.
   #childEnvironment(): NodeJS.ProcessEnv {
     const { config } = this.#options;
+    // Handlers may need the addresses in TASKMESH_NODES to connect.
+    const hasAddresses = isAddressList(this.#environment()["TASKMESH_NODES"] ?? "");
     return {
       ...this.#environment(),
       ...(this.#endpoint !== undefined && "url" in this.#endpoint
         ? { REDIS_URL: this.#endpoint.url }
         : {}),
       // To a node it says how many found a mesh together.
-      TASKMESH_NODES: String(this.#founders),
+      [hasAddresses ? "TASKMESH_NODES_COUNT" : "TASKMESH_NODES"]: String(this.#founders),
       TASKMESH_DATA: config.nodes.dataDir,
       TASKMESH_GRPC_PORT: String(config.nodes.grpcPort),
       TASKMESH_GATEWAY_PORT: String(config.gateway.port),

@@ -3,14 +3,15 @@ import { accessSync, constants, statSync } from "node:fs";
 import path from "node:path";
 import type { Environment } from "../config/environment.js";
 import { ExitError } from "./exit.js";
-import { installRedisServer } from "./redis-install.js";
+import { installRedisServer, userRedisDirectory } from "./redis-install.js";
 
 const NAMES = ["redis-server", "valkey-server"];
 // brew may put its programs where PATH does not look.
 const MORE_FOLDERS = ["/opt/homebrew/bin", "/usr/local/bin"];
 
 /**
- * Path of the server to start: TASKMESH_REDIS_SERVER, else redis-server or valkey-server on PATH.
+ * Path of the server to start: TASKMESH_REDIS_SERVER, else redis-server or valkey-server on PATH,
+ * else the one that was installed for this user.
  * @throws ExitError if TASKMESH_REDIS_SERVER names no program.
  */
 export function findRedisServer(env: Environment = process.env): string | undefined {
@@ -21,7 +22,8 @@ export function findRedisServer(env: Environment = process.env): string | undefi
     if (found !== undefined && isProgram(found)) return found;
     throw new ExitError(`TASKMESH_REDIS_SERVER = ${named}: no such program; name one or unset it`);
   }
-  return NAMES.map((name) => onPath(name, folders)).find((found) => found !== undefined);
+  const ofSystem = NAMES.map((name) => onPath(name, folders)).find((found) => found !== undefined);
+  return ofSystem ?? onPath("redis-server", [userRedisDirectory(env)]);
 }
 
 /**
@@ -32,15 +34,16 @@ export function findRedisServer(env: Environment = process.env): string | undefi
 export async function ensureRedisServer(
   say: (line: string) => void,
   env: Environment = process.env,
+  signal?: AbortSignal,
 ): Promise<string> {
   const found = findRedisServer(env);
   if (found !== undefined) return found;
-  const installed = await installRedisServer(say);
+  const failures = await installRedisServer(say, env, signal);
   const now = findRedisServer(env);
   if (now !== undefined) return now;
-  throw new ExitError(
-    `no Redis server is here${installed.reason}: install redis-server or valkey-server, or set REDIS_URL to one that runs`,
-  );
+  const remedy =
+    "no Redis server was found, and none could be installed with apt, Homebrew or conda; install redis-server (6.2 or newer) or valkey-server, or set REDIS_URL to a running one";
+  throw new ExitError([...failures, remedy].join("\n"));
 }
 
 function onPath(name: string, folders: readonly string[]): string | undefined {
