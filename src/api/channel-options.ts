@@ -3,6 +3,8 @@ import type { ClientOptions } from "@grpc/grpc-js";
 
 import { MAX_MESSAGE_BYTES } from "./fixed-bounds.js";
 
+const USES_PROXY = /^\s*(true|yes|on|1)\s*$/i.test(process.env["TASKMESH_USE_PROXY"] ?? "");
+
 /** Options of a channel to a node. gRPC's own bound of 4 MiB is too small for a batch's answer. */
 export const NODE_CHANNEL_OPTIONS: Partial<ClientOptions> = {
   "grpc.max_receive_message_length": MAX_MESSAGE_BYTES,
@@ -23,4 +25,6 @@ export const NODE_CHANNEL_OPTIONS: Partial<ClientOptions> = {
   "grpc.use_local_subchannel_pool": 1,
   // What may be resent is decided by the forwarder alone.
   "grpc.enable_retries": 0,
+  // https_proxy is usually meant for the internet, and no_proxy cannot list nodes discovered later.
+  "grpc.enable_http_proxy": USES_PROXY ? 1 : 0,
 };

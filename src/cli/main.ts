@@ -25,6 +25,8 @@ import { logsCommand } from "./logs.js";
 import { nodeCommand } from "./node.js";
 import { printError } from "./output.js";
 import { probeCommand } from "./probe.js";
+import { exemptLoopback } from "./proxy-exemptions.js";
+import { runPythonWorker } from "./python-worker.js";
 import { recoverCommand } from "./recover.js";
 import { scenarioCommand } from "./scenario/command.js";
 import { queueCommand, queuesCommand } from "./queues.js";
@@ -47,7 +49,9 @@ export async function run(args: readonly string[]): Promise<void> {
   });
   try {
     requireText(args);
-    await program().parseAsync(args, { from: "user" });
+    exemptLoopback(process.env);
+    if (args[0] === "worker") process.exitCode = await runPythonWorker(args);
+    else await program().parseAsync(args, { from: "user" });
   } catch (error) {
     if (error instanceof CommanderError) {
       process.exitCode = endOfParsing(error);

@@ -1,5 +1,6 @@
 // Asks one node directly over gRPC, past the gateway, which would turn to another node.
 import { credentials } from "@grpc/grpc-js";
+import { NODE_CHANNEL_OPTIONS } from "../../api/channel-options.js";
 import { callUnary } from "../../api/unary-client.js";
 import {
   ClusterServiceClient,
@@ -24,7 +25,7 @@ export async function clusterSeenBy({
   address,
   channel = credentials.createInsecure(),
 }: CalledNode): Promise<NodeSight> {
-  const client = new ClusterServiceClient(address, channel);
+  const client = new ClusterServiceClient(address, channel, NODE_CHANNEL_OPTIONS);
   try {
     const bounds = { deadlineMs: Date.now() + CALL_MS };
     const answer = await callUnary(client.getCluster.bind(client), { withoutCounts: true }, bounds);
@@ -40,7 +41,7 @@ export async function refusalOf({
   address,
   channel = credentials.createInsecure(),
 }: CalledNode): Promise<string | undefined> {
-  const client = new TaskServiceClient(address, channel);
+  const client = new TaskServiceClient(address, channel, NODE_CHANNEL_OPTIONS);
   // An empty message decodes to one with every default.
   const defaults = SubmitTaskRequest.decode(new Uint8Array());
   const task: SubmitTaskRequest = { ...defaults, type: "process", data: "1", queue: QUEUE };

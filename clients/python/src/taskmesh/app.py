@@ -26,6 +26,13 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 
+def nodes_from_environment() -> list[str]:
+    """The addresses in `TASKMESH_NODES`. A plain number there is the node count of `taskmesh up`."""
+    text = os.environ.get("TASKMESH_NODES", "").strip()
+    addresses = [] if text.isdigit() else text.replace(",", " ").split()
+    return addresses or ["localhost:50051"]
+
+
 class App:
     """A mesh, by the address of one node or more, and the tasks of this application.
 
@@ -49,7 +56,7 @@ class App:
         tls: Tls | str | Path | None = None,
     ) -> None:
         if not nodes:
-            nodes = os.environ.get("TASKMESH_NODES", "localhost:50051").split(",")
+            nodes = nodes_from_environment()
         self.nodes = (nodes,) if isinstance(nodes, str) else tuple(nodes)
         token = token or os.environ.get("TASKMESH_TOKEN") or None
         self.channels = Channels(None if tls is None else Tls.of(tls), token, insecure)

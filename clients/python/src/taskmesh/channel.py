@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import ipaddress
+import os
 from typing import Any, NamedTuple
 
 import grpc
 
 from .options import invalid
 from .tls import Tls
+
+USES_PROXY = os.environ.get("TASKMESH_USE_PROXY", "").strip().lower() in ("true", "yes", "on", "1")
 
 CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", 64 * 1024 * 1024),
@@ -24,6 +27,8 @@ CHANNEL_OPTIONS = [
     ("grpc.use_local_subchannel_pool", 1),
     # What may be sent again is decided here.
     ("grpc.enable_retries", 0),
+    # https_proxy is usually meant for the internet, and no_proxy cannot list nodes discovered later.
+    ("grpc.enable_http_proxy", int(USES_PROXY)),
 ]
 
 

@@ -7,15 +7,22 @@ import asyncio
 import importlib
 import logging
 import os
+import shutil
 import signal
 import sys
+import time
 
 from .app import App
 from .errors import TaskmeshError
 from .worker import Worker
 
+NODE_COMMAND = "taskmesh-js"
+# Signals closer together count as one: a wrapper relays the Ctrl+C that the terminal also sent here.
+SAME_SIGNAL_SECONDS = 0.5
+
 
 def main() -> None:
+    forward_node_command(sys.argv[1:])
     options = parser().parse_args()
     logging.basicConfig(
         level=options.loglevel.upper(), format="%(asctime)s %(levelname)s %(name)s: %(message)s"
@@ -39,8 +46,23 @@ def main() -> None:
         os._exit(1)
 
 
+def forward_node_command(args: list[str]) -> None:
+    """The Node.js package also installs `taskmesh`. Every subcommand but `worker` belongs to it."""
+    if not args or args[0] in ("worker", "-h", "--help"):
+        return
+    program = shutil.which(NODE_COMMAND)
+    if program is None:
+        parser().error(
+            f'"{args[0]}" is not a command of the Python package, and {NODE_COMMAND} is not on PATH; '
+            f'in a project with the Node.js package, run "node_modules/.bin/taskmesh {args[0]}"'
+        )
+    os.execv(program, [program, *args])
+
+
 def parser() -> argparse.ArgumentParser:
-    top = argparse.ArgumentParser(prog="taskmesh")
+    top = argparse.ArgumentParser(
+        prog="taskmesh", epilog=f"Other commands are forwarded: see {NODE_COMMAND} --help."
+    )
     worker = top.add_subparsers(required=True).add_parser("worker", help="run tasks")
     add = worker.add_argument
     add("-A", "--app", required=True, help="module with the App, or module:name")
@@ -72,13 +94,20 @@ def find_app(place: str) -> App:
 async def run_until_signal(worker: Worker) -> None:
     """The first one lets handlers end; the next one ends the process."""
     running = asyncio.ensure_future(worker.run())
+    loop = asyncio.get_running_loop()
+    first_at: float | None = None
 
-    def stop() -> None:
-        for number in (signal.SIGTERM, signal.SIGINT):
-            asyncio.get_running_loop().remove_signal_handler(number)
+    def on_signal(number: int, _frame: object) -> None:
+        nonlocal first_at
+        if first_at is None:
+            first_at = time.monotonic()
+        elif time.monotonic() - first_at > SAME_SIGNAL_SECONDS:
             signal.signal(number, signal.SIG_DFL)
-        worker.stop()
+            signal.raise_signal(number)
 
     for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stop)
+        # The loop is notified through its wakeup descriptor, whichever handler is installed. The
+        # handler below also runs while a task blocks the loop.
+        loop.add_signal_handler(number, worker.stop)
+        signal.signal(number, on_signal)
     await running
