@@ -42,6 +42,9 @@ spec:
             - redis-server
             - --appendonly
             - "yes"
+            # Half of the memory limit: rewriting the append-only file can double what Redis uses.
+            - --maxmemory
+            - 512mb
             - --maxmemory-policy
             - noeviction
             - --requirepass
@@ -65,7 +68,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           resources:
-            requests: { cpu: 100m, memory: 256Mi }
+            requests: { cpu: 100m, memory: 512Mi }
             limits: { memory: 1Gi }
           securityContext:
             allowPrivilegeEscalation: false

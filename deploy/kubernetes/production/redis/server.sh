@@ -4,5 +4,7 @@ set -eu
 
 primary=$(primary)
 if [ "$primary" != "$self" ]; then set -- --replicaof "$primary" 6379 "$@"; fi
-exec redis-server --appendonly yes --maxmemory-policy noeviction --replica-announce-ip "$self" \
+# maxmemory is half of the memory limit in base/redis.yaml.
+exec redis-server --appendonly yes --maxmemory 512mb --maxmemory-policy noeviction \
+  --replica-announce-ip "$self" \
   --requirepass "$REDISCLI_AUTH" --masterauth "$REDISCLI_AUTH" "$@"
