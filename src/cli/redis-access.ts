@@ -5,6 +5,7 @@ import type { Config } from "../config/schema.js";
 import { whyUnusable } from "../queue/redis/applier.js";
 import { RedisKeys } from "../queue/redis/keys.js";
 import { createClient } from "../redis/client.js";
+import { connectToShard } from "../redis/cluster.js";
 import { endpointOf, placeOf, type RedisEndpoint } from "../redis/endpoint.js";
 import type { CommonOptions } from "./context.js";
 import { configOf } from "./context.js";
@@ -60,7 +61,9 @@ export async function withRedis(
   // What it throws is told by the call that is under way.
   redis.on("error", () => undefined);
   try {
-    const unusable = await whyUnusable(redis, new RedisKeys(config.mesh), undefined);
+    const keys = new RedisKeys(config.mesh);
+    await connectToShard(redis, keys.prefix);
+    const unusable = await whyUnusable(redis, keys, undefined);
     if (unusable !== undefined) throw new ExitError(unusable);
     await look({ redis, mesh: config.mesh, place: placeOf(endpoint) });
   } finally {

@@ -43,7 +43,8 @@ export const redis = z
       )
       .optional()
       .describe(
-        "A Redis that is running already. Without it, `taskmesh up` starts one of its own.",
+        "An existing Redis server, or any node of a Redis Cluster. Without it, `taskmesh up` " +
+          "starts its own Redis.",
       ),
     port: port
       .optional()

@@ -6,6 +6,7 @@ import { type FormationOutcome, joinFormation } from "./formation.js";
 import { RegistryKeys } from "./keys.js";
 import type { NodeRecord } from "./node-record.js";
 import { RedisConnection, type RedisConnectionOptions } from "../redis/connection.js";
+import { keyPrefix } from "../redis/key-prefix.js";
 import { RegistryScripts } from "./registry-scripts.js";
 import { RegistryWatch } from "./registry-watch.js";
 import { startTurn } from "./start-turn.js";
@@ -61,9 +62,15 @@ export class Registry {
     const { logger } = options;
     const keys = new RegistryKeys(options.mesh);
     const connect = (name: string, told?: Logger): RedisConnection =>
-      new RedisConnection({ ...options.redis, name, logger: told });
+      new RedisConnection({
+        ...options.redis,
+        keyPrefix: keyPrefix(options.mesh),
+        name,
+        logger: told,
+      });
     this.#redis = connect("taskmesh-registry", logger);
     this.#subscriber = connect("taskmesh-registry-watch");
+    this.#subscriber.followShardOf(this.#redis);
     this.#scripts = new RegistryScripts(this.#redis.client, keys);
     this.watch = new RegistryWatch({
       redis: this.#redis,

@@ -66,5 +66,5 @@ export function redisConnector(ends: LinkEnds): RedisConnectorClass {
 }
 
 function secured(linked: LinkedSocket, host: string, tls: ConnectionOptions): Socket {
-  return connectTls({ servername: host, ...tls, socket: linked });
+  return connectTls({ host, ...tls, socket: linked });
 }

@@ -1,7 +1,9 @@
 // Makes the client of an endpoint: the one place that knows how ioredis is told of it.
 import { Redis, type RedisOptions } from "ioredis";
 import { readFileSync } from "node:fs";
-import type { ConnectionOptions } from "node:tls";
+import { isIP } from "node:net";
+import { checkServerIdentity, type ConnectionOptions } from "node:tls";
+import type { HostPort } from "../input/host-port.js";
 import type { Credentials, RedisEndpoint, RedisTlsFiles, SentinelGroup } from "./endpoint.js";
 import { selectFailureOf } from "./error-reply.js";
 
@@ -28,13 +30,72 @@ export function createClient(
   };
   const redis =
     "url" in endpoint
-      ? new Redis(endpoint.url, bounded)
+      ? clientOfUrl(endpoint.url, bounded)
       : new Redis({ ...groupOptions(endpoint, timeoutMs), ...bounded });
   // It goes on in database 0, where another mesh may be. The error comes before it counts as connected.
   redis.on("error", (error: Error) => {
     if (selectFailureOf(error) !== undefined) redis.disconnect(true);
   });
   return redis;
+}
+
+/** The server that a client created from a URL connects to. */
+export function addressOf({ options }: Redis): HostPort {
+  return { host: options.host ?? "localhost", port: options.port ?? 6_379 };
+}
+
+/** Takes effect on the client's next connection. */
+export function setAddress({ options }: Redis, { host, port }: HostPort): void {
+  options.host = host;
+  options.port = port;
+}
+
+function clientOfUrl(text: string, options: ClientOptions): Redis {
+  const url = new URL(text);
+  // If a URL has only one of the two credentials, ioredis overrides the other with an empty string.
+  const username = decodeURIComponent(url.username) || (options.username ?? "");
+  const password = decodeURIComponent(url.password) || (options.password ?? "");
+  url.username = "";
+  url.password = "";
+  const tls = options.tls ?? (url.protocol === "rediss:" ? {} : undefined);
+  const redis = new Redis(url.href, {
+    ...options,
+    ...{ username, password, lazyConnect: true },
+    ...(tls === undefined ? {} : { tls }),
+  });
+  if (tls !== undefined) identifyServer(redis, tls);
+  // A failure is also emitted as an "error" event.
+  if (options.lazyConnect !== true) redis.connect().catch(() => undefined);
+  return redis;
+}
+
+/**
+ * Sends SNI, which Node.js does not do by default. Cluster nodes often announce IP addresses but share
+ * a certificate for the name in the URL, so a certificate may match either.
+ */
+function identifyServer(redis: Redis, tls: ConnectionOptions): void {
+  const urlHost = addressOf(redis).host;
+  Object.defineProperty(tls, "servername", {
+    enumerable: true,
+    get: () => [addressOf(redis).host, urlHost].find(isHostName),
+  });
+  tls.checkServerIdentity = (_name, certificate) =>
+    checkServerIdentity(urlHost, certificate) &&
+    checkServerIdentity(addressOf(redis).host, certificate);
+}
+
+/** SNI must not be an IP address. */
+function isHostName(host: string): boolean {
+  return isIP(host) === 0;
+}
+
+/** ioredis passes the result of `natMap` to tls.connect, which is how a sentinel's primary gets SNI. */
+function withServerName(address: string): (HostPort & { readonly servername: string }) | null {
+  const colon = address.lastIndexOf(":");
+  const host = address.slice(0, colon);
+  return isHostName(host)
+    ? { host, port: Number(address.slice(colon + 1)), servername: host }
+    : null;
 }
 
 function groupOptions(group: SentinelGroup, timeoutMs: number): ClientOptions {
@@ -47,7 +108,9 @@ function groupOptions(group: SentinelGroup, timeoutMs: number): ClientOptions {
     // A primary that was cut off goes on to answer: its clients leave it when the sentinels say so.
     failoverDetector: true,
     sentinelReconnectStrategy: () => timeoutMs,
-    ...(tls === undefined ? {} : { enableTLSForSentinelMode: true, sentinelTLS: tlsOptions(tls) }),
+    ...(tls === undefined
+      ? {}
+      : { enableTLSForSentinelMode: true, sentinelTLS: tlsOptions(tls), natMap: withServerName }),
     ...(sentinelUsername === undefined ? {} : { sentinelUsername }),
     ...(sentinelPassword === undefined ? {} : { sentinelPassword }),
   };

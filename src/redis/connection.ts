@@ -3,7 +3,8 @@
 // watched.
 import type { AbstractConnector, Redis } from "ioredis";
 import type { Logger } from "../telemetry/logger.js";
-import { type ClientOptions, createClient } from "./client.js";
+import { addressOf, type ClientOptions, createClient } from "./client.js";
+import { isClusterDown, movedTo, ShardRouter } from "./cluster.js";
 import type { RedisEndpoint } from "./endpoint.js";
 import { selectFailureOf } from "./error-reply.js";
 
@@ -24,6 +25,8 @@ const NOT_WRITABLE = /^Stream isn't writeable/;
 
 export interface RedisConnectionOptions {
   readonly endpoint: RedisEndpoint;
+  /** Prefix of the keys that will be used. It selects the shard of a Redis Cluster. */
+  readonly keyPrefix?: string;
   /** After this long without an answer a command fails and the connection is made anew. */
   readonly commandTimeoutMs: number;
   /** A connection on which nothing arrives is asked this often whether it lives. Default 5,000. */
@@ -55,6 +58,7 @@ export interface RedisConnectionState {
 export class RedisConnection {
   readonly #options: RedisConnectionOptions;
   readonly client: Redis;
+  readonly #router: ShardRouter | undefined;
   #current: RedisConnectionState = { connected: false, error: undefined };
   readonly #listeners = new Set<(state: RedisConnectionState) => void>();
   readonly #probe: NodeJS.Timeout;
@@ -67,8 +71,11 @@ export class RedisConnection {
 
   constructor(options: RedisConnectionOptions) {
     this.#options = options;
-    const { endpoint, commandTimeoutMs } = options;
+    const { endpoint, commandTimeoutMs, keyPrefix } = options;
     this.client = createClient(endpoint, commandTimeoutMs, this.#clientOptions(options));
+    if ("url" in endpoint && keyPrefix !== undefined) {
+      this.#router = new ShardRouter(this.client, keyPrefix);
+    }
     this.client.on("connect", () => this.#asksWhetherItLoads());
     this.client.on("ready", () => void this.#check());
     this.client.on("close", () => this.#become({ connected: false, error: this.#current.error }));
@@ -91,6 +98,19 @@ export class RedisConnection {
     return () => this.#listeners.delete(listener);
   }
 
+  /**
+   * Keeps this connection on the same cluster node as `other`. A subscriber is never sent MOVED, and
+   * would silently miss messages on a node that has been removed from the cluster.
+   */
+  followShardOf(other: RedisConnection): void {
+    other.onChange(({ connected }) => {
+      const own = addressOf(this.client);
+      const target = addressOf(other.client);
+      const hasMoved = own.host !== target.host || own.port !== target.port;
+      if (connected && hasMoved) this.#router?.redirect(target);
+    });
+  }
+
   /** Ends the connection for good; commands under way fail. */
   close(): void {
     clearInterval(this.#probe);
@@ -103,9 +123,15 @@ export class RedisConnection {
   async #check(): Promise<void> {
     const { check } = this.#options;
     const connection = ++this.#connections;
+    const isCurrent = (): boolean =>
+      connection === this.#connections &&
+      this.client.status === "ready" &&
+      this.#router?.isRedirecting !== true;
+    let reason = await this.#router?.locate().catch(() => undefined);
+    if (!isCurrent()) return;
     // What says nothing of the server's use is for those to meet who use it.
-    const reason = await check?.(this.client).catch(() => undefined);
-    if (connection !== this.#connections || this.client.status !== "ready") return;
+    reason ??= await check?.(this.client).catch(() => undefined);
+    if (!isCurrent()) return;
     this.#become({ connected: reason === undefined, error: reason });
     // Made anew by #tryAgain.
     if (reason !== undefined) this.client.disconnect();
@@ -197,9 +223,13 @@ export class RedisConnection {
       sentinelRetryStrategy: () => RECONNECT_MAX_MS,
       // After a failover the old primary answers READONLY: a new connection finds the new one.
       reconnectOnError: (error: Error) => {
-        if (!READ_ONLY.test(error.message)) return false;
+        const target = movedTo(this.client, error);
+        if (target !== undefined) this.#router?.redirect(target);
+        // A primary that is cut off from its cluster replies CLUSTERDOWN; another node may have the slot.
+        const isCutOff = this.#current.connected && isClusterDown(error);
+        if (!isCutOff && !READ_ONLY.test(error.message)) return false;
         this.#noteError(error);
-        return true;
+        return !this.client.stream.writableEnded;
       },
     };
   }

@@ -4,6 +4,7 @@ import type { Redis } from "ioredis";
 import { joinHostPort } from "../input/host-port.js";
 import { ACCESS_REMEDY, deniedAccess, deniedChannel } from "./access.js";
 import { createClient } from "./client.js";
+import { connectToShard, isCluster } from "./cluster.js";
 import type { RedisEndpoint } from "./endpoint.js";
 import { errorCode, isErrorReply, selectFailureOf } from "./error-reply.js";
 
@@ -19,8 +20,6 @@ const REPLICA_REMEDY = "name its primary, or the sentinels of its group as redis
 const DATABASE_REMEDY =
   "name a database that it has and that the user may SELECT, at the end of redis.url or as redis.database " +
   "(`databases` of redis.conf says how many there are; a Redis Cluster has 0 alone)";
-const CLUSTER_REMEDY =
-  "name one server, or a group that sentinels watch; a Redis Cluster is not supported yet";
 
 /** The oldest that has all that the scripts call: XTRIM MINID, for the logs of tasks, came with it. */
 const OLDEST_VERSION = { major: 6, minor: 2 } as const;
@@ -31,7 +30,6 @@ const LASTING: ReadonlyMap<string, string> = new Map([
   ["WRONGPASS", PASSWORD_REMEDY],
   ["NOAUTH", PASSWORD_REMEDY],
   ["NOPERM", ACCESS_REMEDY],
-  ["MOVED", CLUSTER_REMEDY],
 ]);
 
 /**
@@ -58,6 +56,7 @@ export async function inspectRedis(
   redis.on("error", (error: Error) => (told ??= error));
   try {
     await redis.connect();
+    if (prefix !== undefined) await connectToShard(redis, prefix);
     const finding = findingOf(await redis.info());
     if (finding.kind !== "usable" || prefix === undefined) return finding;
     const channel = `${prefix}access:channel`;
@@ -101,7 +100,7 @@ function findingOf(info: string): RedisFinding {
   if (old !== undefined) {
     return { kind: "unusable", reason: `it is ${old}`, remedy: VERSION_REMEDY };
   }
-  if (/^role:slave/m.test(info) && !/^slave_read_only:0/m.test(info)) {
+  if (!isCluster(info) && /^role:slave/m.test(info) && !/^slave_read_only:0/m.test(info)) {
     const host = /^master_host:(\S+)/m.exec(info)?.[1] ?? "?";
     const port = /^master_port:(\d+)/m.exec(info)?.[1] ?? "0";
     const reason = `it is a read-only replica of ${joinHostPort(host, Number(port))}`;

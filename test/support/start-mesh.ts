@@ -39,6 +39,8 @@ const NOTHING_ASKED = SubmitTaskRequest.decode(new Uint8Array());
 const SILENT = { level: "silent", format: "json" } as const;
 
 export interface MeshOptions {
+  /** Default "test". */
+  readonly name?: string;
   /** Nodes that form the mesh, n1 and up. Default 3. */
   readonly nodes?: number;
   readonly worker?: Readonly<Record<string, unknown>>;
@@ -109,7 +111,7 @@ export class TestMesh {
       (certificates?.fetch() ?? Promise.resolve(fetch)).then((send) => tokens?.fetch(send) ?? send),
     );
     this.config = configSchema.parse({
-      mesh: "test",
+      mesh: options.name ?? "test",
       chaos: { enabled: true, ...options.chaos },
       redis: { commandTimeoutMs: 1_000, ...(options.redis?.settings ?? { url: redis.url }) },
       nodes: { count: options.nodes ?? 3, dataDir: this.#folder, ...options.membership },

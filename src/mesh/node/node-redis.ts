@@ -64,11 +64,12 @@ export class NodeRedis {
   /** Connects in the background: a node starts without Redis too, once it has Raft state. */
   constructor({ config, nodeId, endpoint, connector, seals }: NodeRedisOptions) {
     const { commandTimeoutMs } = config.redis;
+    const keys = new RedisKeys(config.mesh);
+    const shared = { endpoint, commandTimeoutMs, connector, keyPrefix: keys.prefix };
     const connect = (role: string, check?: RedisConnectionOptions["check"]): RedisConnection => {
       const name = `taskmesh-${nodeId}-${role}`;
-      return new RedisConnection({ endpoint, commandTimeoutMs, connector, name, check });
+      return new RedisConnection({ ...shared, name, check });
     };
-    const keys = new RedisKeys(config.mesh);
     this.#keys = keys;
     const owner = (): QueueOwner | undefined => this.#owner;
     const unusable = (redis: Redis) => whyUnusable(redis, keys, owner());
@@ -77,6 +78,7 @@ export class NodeRedis {
       return (await deniedAccess(redis, keys.prefix)) ?? unusable(redis);
     });
     this.#subscriber = connect("subscriber", (redis) => deniedChannel(redis, keys.appliedChannel));
+    this.#subscriber.followShardOf(this.#reader);
     const reading = { redis: this.#reader.client, keys, seals };
     this.reader = new TaskReader(reading);
     this.operations = new OperationReader(reading);

@@ -7,6 +7,7 @@ import { callRedis } from "../../queue/redis/errors.js";
 import { RedisKeys } from "../../queue/redis/keys.js";
 import { taskSequence } from "../../queue/state/task-sequence.js";
 import { createClient } from "../../redis/client.js";
+import { connectToShard } from "../../redis/cluster.js";
 import type { RedisEndpoint } from "../../redis/endpoint.js";
 import type { Logger } from "../../telemetry/logger.js";
 
@@ -37,7 +38,7 @@ export interface RedisPlace {
 }
 
 /** A connection for one command line: it fails at once where Redis is away, and is closed by who made it. */
-export async function connectRedis({ endpoint, timeoutMs }: RedisPlace): Promise<Redis> {
+export async function connectRedis({ endpoint, mesh, timeoutMs }: RedisPlace): Promise<Redis> {
   const redis = createClient(endpoint, timeoutMs, {
     lazyConnect: true,
     maxRetriesPerRequest: 0,
@@ -45,7 +46,13 @@ export async function connectRedis({ endpoint, timeoutMs }: RedisPlace): Promise
     sentinelRetryStrategy: () => null,
   });
   redis.on("error", () => undefined);
-  await callRedis(() => redis.connect());
+  try {
+    await callRedis(() => redis.connect());
+    await callRedis(() => connectToShard(redis, new RedisKeys(mesh).prefix));
+  } catch (error) {
+    redis.disconnect();
+    throw error;
+  }
   return redis;
 }
 

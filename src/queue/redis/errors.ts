@@ -120,7 +120,7 @@ const PASSING_CODES = new Set([
   "READONLY",
   "MASTERDOWN",
   "CLUSTERDOWN",
-  "TRYAGAIN",
+  "MOVED",
   "BUSY",
   "OOM",
   "MISCONF",
@@ -129,6 +129,10 @@ const PASSING_CODES = new Set([
 
 /** Somebody has ended a script that took long; Redis lets that be only before its first write. */
 const KILLED = /Script killed by user/;
+
+/** Replies of a Redis Cluster while the keys of a slot are split between two shards. */
+const MIGRATING_CODES = new Set(["ASK", "TRYAGAIN"]);
+const MIGRATING = "the mesh's hash slot is being migrated to another shard";
 
 const FULL = "it has reached its maxmemory and takes no more writes: raise maxmemory (OOM)";
 
@@ -140,6 +144,7 @@ export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {
   if (cause instanceof Error) Reflect.deleteProperty(cause, "command");
   if (!isErrorReply(cause)) return new RedisUnavailable(cause);
   const code = errorCode(cause);
+  if (MIGRATING_CODES.has(code)) return new RedisUnavailable(new Error(MIGRATING, { cause }));
   if (!PASSING_CODES.has(code) && !KILLED.test(cause.message)) return new RedisRefused(cause);
   return new RedisUnavailable(code === "OOM" ? new Error(FULL, { cause }) : cause);
 }

@@ -2,6 +2,8 @@
 -- KEYS[1] is the mesh's prefix "{tm:<mesh>}:". Names are made here from it and not passed one by
 -- one: a batch touches thousands of tasks. The hash tag in the prefix puts every one of them into
 -- the same slot, so Redis Cluster runs these scripts on the one node that has them all.
+-- The prefix itself must never be a key: because it is missing, a shard that is migrating the slot
+-- replies ASK instead of running a script on some of the keys.
 local PREFIX = KEYS[1]
 local APPLIED = PREFIX .. "applied"
 local STATE = PREFIX .. "task:"

@@ -1,0 +1,120 @@
+// Two meshes on different shards of a real Redis Cluster. The tests run in order and share both.
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { withRedis } from "../../../src/cli/redis-access.js";
+import { connectRedis } from "../../../src/mesh/recovery/redis-evidence.js";
+import { RedisKeys } from "../../../src/queue/redis/keys.js";
+import { inspectRedis } from "../../../src/redis/inspection.js";
+import { createLogger } from "../../../src/telemetry/logger.js";
+import { keyCount, RedisCluster } from "../../support/redis-cluster.js";
+import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+
+let cluster: RedisCluster;
+/** Starts on shard 0 and suffers every fault. */
+let moving: TestMesh;
+/** Stays on shard 1. */
+let staying: TestMesh;
+
+beforeAll(async () => {
+  cluster = await RedisCluster.start();
+  // Neither URL names the server that holds the mesh's keys.
+  moving = await startMesh({
+    name: await cluster.meshNameOn(0),
+    redis: { server: cluster.primary(2) },
+  });
+  staying = await startMesh({
+    name: await cluster.meshNameOn(1),
+    nodes: 1,
+    redis: { server: cluster.replica(0) },
+  });
+}, 120_000);
+
+afterAll(async () => {
+  try {
+    await Promise.all([moving.close(), staying.close()]);
+  } finally {
+    await cluster.stop();
+  }
+}, 60_000);
+
+async function expectNoLossDuring(fault: () => Promise<void>): Promise<void> {
+  const meshes = [moving, staying];
+  const loads = meshes.map((mesh) => mesh.load());
+  try {
+    for (const mesh of meshes) await mesh.workGoesOn(30);
+    await fault();
+    for (const mesh of meshes) await mesh.healthy();
+    for (const mesh of meshes) await mesh.workGoesOn(30);
+  } finally {
+    await Promise.all(loads.map((load) => load.stop()));
+  }
+  for (const mesh of meshes) {
+    expect(await mesh.violations()).toEqual([]);
+    const { id } = await mesh.http.submit({ type: "note" });
+    expect(await mesh.http.ended(id)).toMatchObject({ status: "completed" });
+  }
+}
+
+function shardsOf({ config }: TestMesh): Promise<boolean[]> {
+  return Promise.all(
+    [0, 1, 2].map(async (shard) => (await keyCount(cluster.primary(shard), config.mesh)) > 0),
+  );
+}
+
+describe("Redis Cluster", { timeout: 120_000 }, () => {
+  test("each mesh keeps its keys on its own shard", async () => {
+    expect(await shardsOf(moving)).toEqual([true, false, false]);
+    expect(await shardsOf(staying)).toEqual([false, true, false]);
+  });
+
+  test("commands reach the right shard through any node", async () => {
+    const { mesh } = moving.config;
+    const keys = new RedisKeys(mesh);
+    const logger = createLogger({ log: { level: "silent", format: "json" } });
+    for (const { url } of cluster.servers) {
+      expect(await inspectRedis({ url }, 10_000, keys.prefix)).toMatchObject({ kind: "usable" });
+      const client = await connectRedis({ endpoint: { url }, mesh, timeoutMs: 10_000, logger });
+      expect(await client.exists(keys.applied).finally(() => client.disconnect())).toBe(1);
+      await withRedis({ redis: url }, async (open) => {
+        expect(await open.redis.exists(new RedisKeys(open.mesh).applied)).toBe(0);
+      });
+    }
+  });
+
+  test("a slot migration under load loses nothing", async () => {
+    const { mesh } = moving.config;
+    await expectNoLossDuring(() =>
+      cluster.migrate(mesh, cluster.primary(0), cluster.primary(2), async () => {
+        await moving.degraded(/slot is being migrated/);
+        await moving.workGoesOn(30);
+        await staying.healthy();
+      }),
+    );
+
+    expect(await shardsOf(moving)).toEqual([false, false, true]);
+    // Subscribers have left too, so the old shard can be removed.
+    await expect
+      .poll(() => cluster.primary(0).ask((client) => client.pubsub("CHANNELS")))
+      .toEqual([]);
+  });
+
+  test("a failover of the URL's server to a stale replica loses nothing", async () => {
+    const [primary, replica] = [cluster.primary(2), cluster.replica(2)];
+    await expectNoLossDuring(async () => {
+      // An unknown user keeps the replica from reconnecting, so it misses the next writes.
+      await replica.set("masteruser", "nobody");
+      await replica.set("masterauth", "wrong");
+      await replica.set("cluster-replica-validity-factor", 0);
+      await primary.ask((client) => client.call("CLIENT", "KILL", "TYPE", "replica"));
+      const { id } = await moving.http.submit({ type: "note" });
+      await moving.http.ended(id);
+      await moving.workGoesOn(30);
+      expect(await replica.ask((client) => client.keys(`*${id}`))).toEqual([]);
+
+      await primary.kill();
+      await moving.degraded(/Redis/);
+      await replica.set("cluster-replica-no-failover", "no");
+    });
+
+    expect(await replica.ask((client) => client.info("replication"))).toContain("role:master");
+  });
+});
