@@ -43,6 +43,9 @@ const EMPTY_REDIS: LeaderReader = {
   deadlines: () => Promise.resolve({ overdue: [], nextMs: undefined }),
   isSettling: () => Promise.resolve(false),
   ended: () => Promise.resolve([]),
+  memory: () => Promise.resolve(undefined),
+  reclaimable: () => Promise.resolve({ hasExpiredKeys: false, eventRecords: 0 }),
+  byteCutoff: () => Promise.resolve({ endedBeforeMs: undefined, tasksMeasured: 0 }),
 };
 
 class Bench {

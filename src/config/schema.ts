@@ -189,6 +189,15 @@ const retained = (maxAgeMs: number, maxCount: number) =>
         .max(1_000_000_000)
         .default(maxCount)
         .describe("Most tasks that are kept; past it those that ended first go."),
+      maxBytes: z
+        .int()
+        .min(0)
+        .optional()
+        .describe(
+          "Maximum total size of the retained tasks; the oldest are removed first. By default, " +
+            "completed and cancelled tasks are trimmed when Redis nears its maxmemory, or to 1 GiB " +
+            "each if it has none, and dead letters have no size limit.",
+        ),
     })
     .prefault({});
 

@@ -140,6 +140,18 @@ export class SimulatedRedis implements Applier, LeaderReader {
     });
   }
 
+  memory(): Promise<undefined> {
+    return Promise.resolve(undefined);
+  }
+
+  reclaimable(): Promise<never> {
+    return Promise.reject(new Error("the simulation has no memory limit"));
+  }
+
+  byteCutoff(): Promise<never> {
+    return Promise.reject(new Error("the simulation has no size limits"));
+  }
+
   ended(): Promise<readonly EndedTasks[]> {
     return this.#call(() => []);
   }

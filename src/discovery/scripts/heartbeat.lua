@@ -32,6 +32,9 @@ if mesh ~= '' and before ~= '' and before ~= record then
   end
 end
 
+-- Nodes must be able to start and stay registered when Redis is full. Redis checks maxmemory only
+-- until a script's first write, and always accepts DEL.
+redis.pcall('DEL', index .. ':unused')
 local current = redis.call('GET', formation) or ''
 local changed = false
 if mesh ~= '' then

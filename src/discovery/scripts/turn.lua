@@ -10,6 +10,9 @@ local starter, life = ARGV[1], tonumber(ARGV[2])
 
 local holder = redis.call('GET', turn)
 if holder and holder ~= starter then return holder end
+-- Nodes must be able to start and stay registered when Redis is full. Redis checks maxmemory only
+-- until a script's first write, and always accepts DEL.
+redis.pcall('DEL', turn .. ':unused')
 if life > 0 then
   redis.call('SET', turn, starter, 'PX', life)
   return starter

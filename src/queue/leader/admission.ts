@@ -3,6 +3,7 @@ import { QueueError } from "../errors.js";
 import type { CountedLog } from "./counted-log.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { Foresight } from "./foresight.js";
+import type { MemoryMonitor } from "./memory-monitor.js";
 import {
   MAX_OPERATION_BYTES,
   MAX_OPERATIONS,
@@ -17,6 +18,7 @@ const RETRY_AFTER_MS = 1_000;
 
 export interface AdmissionParts {
   readonly log: Pick<CountedLog, "unappliedBytes">;
+  readonly memory: Pick<MemoryMonitor, "fullReason">;
   readonly proposer: Pick<EntryProposer, "backlog" | "waitingOperations">;
   readonly foresight: Pick<Foresight, "operationsUnderWay">;
   /** The calls that are remembered until their expiry. */
@@ -38,6 +40,8 @@ export class Admission {
     if (waiting >= MAX_WAITING_SUBMISSIONS) {
       throw overloaded(`${waiting} submissions wait for the log`);
     }
+    const { fullReason } = this.#parts.memory;
+    if (fullReason !== undefined) throw overloaded(fullReason);
     this.#refuseUnapplied();
   }
 

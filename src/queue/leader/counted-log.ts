@@ -7,6 +7,7 @@ export class CountedLog implements CommandLog {
   /** Bytes by entry, in the order of the log. The leader takes nothing new past a number of bytes. */
   readonly #unapplied: { readonly index: number; readonly bytes: number }[] = [];
   #unappliedBytes = 0;
+  #appliedBytes = 0;
 
   constructor(log: CommandLog) {
     this.#log = log;
@@ -15,6 +16,11 @@ export class CountedLog implements CommandLog {
   /** What was proposed and is not in Redis yet. */
   get unappliedBytes(): number {
     return this.#unappliedBytes;
+  }
+
+  /** Total size of this leader's entries that Redis has applied. */
+  get appliedBytes(): number {
+    return this.#appliedBytes;
   }
 
   nextIndex(): number {
@@ -37,7 +43,9 @@ export class CountedLog implements CommandLog {
   /** Redis reflects the log up to here. */
   redisReached(index: number): void {
     while ((this.#unapplied[0]?.index ?? Infinity) <= index) {
-      this.#unappliedBytes -= this.#unapplied.shift()?.bytes ?? 0;
+      const bytes = this.#unapplied.shift()?.bytes ?? 0;
+      this.#unappliedBytes -= bytes;
+      this.#appliedBytes += bytes;
     }
   }
 }

@@ -11,6 +11,7 @@ import type { DefinitionCache } from "../state/definition-cache.js";
 import type { DrainTable } from "../state/drain-table.js";
 import type { DependentsReader } from "./dependents.js";
 import type { CommandLog } from "./entry-proposer.js";
+import type { MemoryReader } from "./memory-monitor.js";
 import type { PendingLimits } from "../pending/pending-set.js";
 import type { AttemptLines } from "../redis/log-writer.js";
 import type { AttemptProgress } from "../redis/progress-writer.js";
@@ -40,7 +41,7 @@ export interface LeaderSettings {
 }
 
 export interface LeaderReader
-  extends BacklogReader, SubmissionReader, DependentsReader, RetentionReader {
+  extends BacklogReader, SubmissionReader, DependentsReader, RetentionReader, MemoryReader {
   nextScheduledAtMs(): Promise<number | undefined>;
 }
 

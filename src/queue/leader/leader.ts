@@ -18,6 +18,7 @@ import { Foresight } from "./foresight.js";
 import { KnownTypes } from "./known-types.js";
 import type { LeaderParts } from "./leader-parts.js";
 import { EntryProposer } from "./entry-proposer.js";
+import { MemoryMonitor } from "./memory-monitor.js";
 import { Operations } from "./operations.js";
 import { PendingSet } from "../pending/pending-set.js";
 import { PromotionClock } from "./promotion-clock.js";
@@ -56,6 +57,7 @@ export class QueueLeader {
   readonly #proposer: EntryProposer;
   readonly #dependents: Dependents;
   readonly #retention: Retention;
+  readonly #memory: MemoryMonitor;
   readonly #progress: RedisProgress;
   readonly #sync: RedisSync;
   #sweep: NodeJS.Timeout | undefined;
@@ -90,9 +92,14 @@ export class QueueLeader {
     });
     const backlog = new Backlog(pending, reader, foresight, parts.backlogReadLimit);
     const dependents = new Dependents({ now, reader, table, proposer, promotions });
-    const retention = new Retention({ settings: settings.retention, now, reader, proposer });
+    const memory = new MemoryMonitor(reader, log);
+    const retention = new Retention({
+      ...{ now, reader, proposer, memory },
+      settings: settings.retention,
+      version: parts.version,
+    });
     const progress = new RedisProgress({
-      ...{ log, pending, backlog, foresight, promotions, dependents, retention, turn },
+      ...{ log, pending, backlog, foresight, promotions, dependents, retention, memory, turn },
       ...{ startIndex: parts.startIndex, definitions: parts.definitions },
       ...{ committedLog, reader, logger: parts.logger },
     });
@@ -103,7 +110,7 @@ export class QueueLeader {
     });
     const { maxUnappliedBytes } = settings;
     const admission = new Admission({
-      ...{ log, proposer, foresight, maxUnappliedBytes },
+      ...{ log, proposer, foresight, memory, maxUnappliedBytes },
       operations: parts.operations,
     });
     const operations = new Operations({ table: parts.operations, proposer, admission, now });
@@ -138,11 +145,13 @@ export class QueueLeader {
     this.#proposer = proposer;
     this.#dependents = dependents;
     this.#retention = retention;
+    this.#memory = memory;
     this.#progress = progress;
   }
 
   start(): void {
     this.#sync.start();
+    this.#memory.start();
     this.#retention.start();
     this.schedules.start();
     this.#followConfiguration();
@@ -157,6 +166,7 @@ export class QueueLeader {
     this.#turn.stop();
     this.#redisTurn.stop();
     this.#promotions.stop();
+    this.#memory.stop();
     this.#retention.stop();
     this.#dependents.stop();
     this.schedules.stop();
@@ -167,7 +177,9 @@ export class QueueLeader {
   }
 
   get redisState(): SyncState {
-    return this.#progress.state;
+    const { state } = this.#progress;
+    const reason = this.#memory.fullReason;
+    return state.kind === "in-step" && reason !== undefined ? { kind: "waiting", reason } : state;
   }
 
   /** Resolves with the index of the committed command. */

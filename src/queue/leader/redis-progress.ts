@@ -12,6 +12,7 @@ import type { Dependents } from "./dependents.js";
 import type { EndOfTurn } from "./end-of-turn.js";
 import type { Foresight } from "./foresight.js";
 import type { LeaderLogger, LeaderReader } from "./leader-parts.js";
+import type { MemoryMonitor } from "./memory-monitor.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import type { CommittedLog, RedisSyncEvents, SyncState } from "./redis-sync.js";
 import type { Retention } from "./retention.js";
@@ -37,6 +38,7 @@ export interface RedisProgressParts {
   readonly promotions: PromotionClock;
   readonly dependents: Dependents;
   readonly retention: Retention;
+  readonly memory: MemoryMonitor;
   readonly turn: EndOfTurn;
   readonly logger: LeaderLogger;
 }
@@ -110,6 +112,7 @@ export class RedisProgress implements RedisSyncEvents {
     this.#redisIndex = redisIndex;
     for (const { index, settle } of this.#waiting) if (index <= redisIndex) settle(true);
     log.redisReached(redisIndex);
+    this.#parts.memory.entriesApplied();
     this.#learnAll(redisIndex, outcomes);
     // Only now: what an outcome tells may be overtaken by a later entry of the same batch.
     const hasPromoted = foresight.redisReached(redisIndex);

@@ -1,18 +1,43 @@
-// Keeps what has ended within its bounds of age and count: looks now and then, and while something
+// Keeps what has ended within its bounds of age, count and size: looks now and then, and while something
 // is past them proposes its removal, a bounded number of tasks an entry.
-import type { ExpireRule } from "../../gen/mesh/v1/command.js";
+// The leader turns a size limit into a finish time before it proposes a removal, so applying the log
+// never depends on a measurement.
+import type { ExpireCommand, ExpireRule } from "../../gen/mesh/v1/command.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
+import type { ByteCutoff, Reclaimable, RedisMemory } from "../redis/memory.js";
 import type { EndedTasks } from "../redis/reader.js";
+import { RECLAIM_SINCE, SPOKEN_VERSION } from "../state/mesh-version.js";
 import type { EntryProposer } from "./entry-proposer.js";
+import type { MemoryMonitor } from "./memory-monitor.js";
 
 /** Time between two looks. What has ended is kept at most this much longer than asked for. */
 const LOOK_MS = 1_000;
 /** Removed by one entry: some milliseconds of Redis's time. */
 const MAX_EXPIRED_PER_ENTRY = 1_000;
+/** Limits the load that measuring sizes puts on Redis: 10,000 tasks per second on average. */
+const TASKS_MEASURED_PER_MS = 10;
+
+/** The default size limit if Redis has no maxmemory. */
+const DEFAULT_MAX_BYTES = 1_073_741_824;
+/** Otherwise, the share of maxmemory that a status keeps once Redis has used a given share of it. */
+const PRESSURE_LEVELS = [
+  { used: 0.95, kept: 0.05 },
+  { used: 0.8, kept: 0.25 },
+] as const;
+/** Clients need a chance to read the newest results, however full Redis is. */
+const MIN_DEFAULT_BYTES = 1_048_576;
+/** Under pressure, the event stream keeps this share of maxmemory, assuming full records of 128 ids. */
+const EVENTS_SHARE = 0.05;
+const EVENT_RECORD_BYTES = 4_096;
+const MIN_EVENT_RECORDS = 100;
+
+const FINISHED = [TaskStatus.COMPLETED, TaskStatus.DEAD, TaskStatus.CANCELLED] as const;
 
 export interface RetentionBounds {
   readonly maxAgeMs: number;
   readonly maxCount: number;
+  /** For the default, see `byteLimit`. */
+  readonly maxBytes?: number | undefined;
 }
 
 export interface RetentionSettings {
@@ -26,12 +51,17 @@ export interface RetentionReader {
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
   /** Rejects while Redis cannot tell. */
   ended(): Promise<readonly EndedTasks[]>;
+  byteCutoff(status: TaskStatus, maxBytes: number): Promise<ByteCutoff>;
+  reclaimable(nowMs: number): Promise<Reclaimable>;
 }
 
 export interface RetentionParts {
   readonly settings: RetentionSettings;
   readonly now: () => number;
   readonly reader: RetentionReader;
+  readonly memory: Pick<MemoryMonitor, "latest">;
+  /** The active mesh version. Default: the latest. */
+  readonly version?: (() => number) | undefined;
   readonly proposer: Pick<EntryProposer, "command">;
 }
 
@@ -44,6 +74,12 @@ export class Retention {
   /** Nothing is to be removed before, unless Redis reflects more than this by then. */
   #restsUntilMs = 0;
   #lookedAt = -1;
+  /** By status: tasks that finished before this time exceed the size limit. */
+  readonly #cutoffsMs = new Map<TaskStatus, number>();
+  /** By status: the applied index and the limit of the last measurement. */
+  readonly #measured = new Map<TaskStatus, { readonly index: number; readonly maxBytes: number }>();
+  /** Infinity while a measurement is in flight. */
+  #nextMeasurementMs = 0;
   #busy = false;
   #stopped = false;
 
@@ -52,7 +88,10 @@ export class Retention {
   }
 
   start(): void {
-    this.#timer = setInterval(() => void this.#look(), LOOK_MS);
+    this.#timer = setInterval(() => {
+      void this.#measure();
+      void this.#look();
+    }, LOOK_MS);
   }
 
   stop(): void {
@@ -68,23 +107,60 @@ export class Retention {
     void this.#look();
   }
 
+  /** Runs alongside `#look`, so that a long scan does not delay removal by age and count. */
+  async #measure(): Promise<void> {
+    const { now } = this.#parts;
+    if (now() < this.#nextMeasurementMs) return;
+    this.#nextMeasurementMs = Infinity;
+    let tasksMeasured = 0;
+    try {
+      for (const status of FINISHED) tasksMeasured += await this.#measureStatus(status);
+    } catch {
+      // Redis is unavailable; the next tick tries again.
+    }
+    this.#nextMeasurementMs = now() + tasksMeasured / TASKS_MEASURED_PER_MS;
+    if (this.#cutoffsMs.size > 0) await this.#look();
+  }
+
+  /** Updates the cutoff of a status and returns the number of tasks measured. */
+  async #measureStatus(status: TaskStatus): Promise<number> {
+    const { reader, memory, settings } = this.#parts;
+    const index = this.#reached;
+    const maxBytes = byteLimit(status, settings, memory.latest);
+    const last = this.#measured.get(status);
+    if (last?.index === index && last.maxBytes === maxBytes) return 0;
+    this.#cutoffsMs.delete(status);
+    this.#measured.delete(status);
+    // The common case: everything in Redis together is within the limit.
+    if (this.#stopped || (memory.latest?.usedBytes ?? Infinity) <= maxBytes) return 0;
+    const cutoff = await reader.reflecting(index, () => reader.byteCutoff(status, maxBytes));
+    this.#measured.set(status, { index, maxBytes });
+    if (cutoff.endedBeforeMs !== undefined) {
+      this.#cutoffsMs.set(status, cutoff.endedBeforeMs);
+      this.#restsUntilMs = 0;
+    }
+    return cutoff.tasksMeasured;
+  }
+
   async #look(): Promise<void> {
     if (this.#busy || this.#stopped || this.#awaited > 0) return;
     const reached = this.#reached;
-    if (reached === this.#lookedAt && this.#parts.now() < this.#restsUntilMs) return;
+    const isResting = reached === this.#lookedAt && this.#parts.now() < this.#restsUntilMs;
+    if (isResting && keptShare(this.#parts.memory.latest) === undefined) return;
     this.#busy = true;
     try {
       const { reader, proposer } = this.#parts;
+      const reclaim = await this.#reclaim();
       const ended = await reader.reflecting(reached, () => reader.ended());
       const nowMs = this.#parts.now();
-      const rules = rulesFor(ended, this.#parts.settings, nowMs);
-      if (rules.length === 0) {
+      const rules = rulesFor(ended, this.#parts.settings, nowMs, this.#cutoffsMs);
+      if (rules.length === 0 && reclaim === undefined) {
         this.#lookedAt = reached;
         this.#restsUntilMs = nextEndMs(ended, this.#parts.settings);
         return;
       }
       if (this.#isStopped()) return;
-      const value = { rules, limit: MAX_EXPIRED_PER_ENTRY };
+      const value = { rules, limit: MAX_EXPIRED_PER_ENTRY, ...reclaim };
       const index = await proposer.command({ $case: "expire", value });
       if (index > this.#reached) this.#awaited = index;
     } catch {
@@ -94,10 +170,48 @@ export class Retention {
     }
   }
 
+  /**
+   * Expired idempotency keys and old events are normally displaced by new ones. A full Redis gets no
+   * new tasks, so they have to be removed explicitly. Undefined if there is nothing to remove.
+   */
+  async #reclaim(): Promise<Pick<ExpireCommand, "keyLimit" | "maxEventRecords"> | undefined> {
+    const { reader, memory, now, version } = this.#parts;
+    const { latest } = memory;
+    if (latest === undefined || keptShare(latest) === undefined) return undefined;
+    if ((version?.() ?? SPOKEN_VERSION) < RECLAIM_SINCE) return undefined;
+    const { hasExpiredKeys, eventRecords } = await reader.reclaimable(now());
+    const fitting = Math.floor((EVENTS_SHARE * latest.maxBytes) / EVENT_RECORD_BYTES);
+    const maxEventRecords = Math.max(MIN_EVENT_RECORDS, fitting);
+    // The slack keeps each new event from causing another log entry.
+    if (!hasExpiredKeys && eventRecords <= 2 * maxEventRecords) return undefined;
+    return { keyLimit: MAX_EXPIRED_PER_ENTRY, maxEventRecords };
+  }
+
   /** Read again after each await: the leader may have closed meanwhile. */
   #isStopped(): boolean {
     return this.#stopped;
   }
+}
+
+/** The size limit of a status. Dead letters are unfinished work, so they have none by default. */
+export function byteLimit(
+  status: TaskStatus,
+  settings: RetentionSettings,
+  memory: RedisMemory | undefined,
+): number {
+  const configured = boundsOf(status, settings)?.maxBytes;
+  if (configured !== undefined) return configured;
+  if (status === TaskStatus.DEAD || memory === undefined) return Infinity;
+  if (memory.maxBytes === Infinity) return DEFAULT_MAX_BYTES;
+  const share = keptShare(memory);
+  if (share === undefined) return Infinity;
+  return Math.max(MIN_DEFAULT_BYTES, Math.floor(share * memory.maxBytes));
+}
+
+/** Undefined unless Redis is near its maxmemory. */
+function keptShare(memory: RedisMemory | undefined): number | undefined {
+  if (memory === undefined) return undefined;
+  return PRESSURE_LEVELS.find(({ used }) => memory.usedBytes >= used * memory.maxBytes)?.kept;
 }
 
 /** The rules of those statuses that are past their bounds. */
@@ -105,11 +219,12 @@ export function rulesFor(
   ended: readonly EndedTasks[],
   settings: RetentionSettings,
   nowMs: number,
+  cutoffsMs: ReadonlyMap<TaskStatus, number>,
 ): ExpireRule[] {
   return ended.flatMap(({ status, count, oldestMs }) => {
     const bounds = boundsOf(status, settings);
     if (bounds === undefined || oldestMs === undefined) return [];
-    const endedBeforeMs = nowMs - bounds.maxAgeMs;
+    const endedBeforeMs = Math.max(nowMs - bounds.maxAgeMs, cutoffsMs.get(status) ?? -Infinity);
     if (oldestMs >= endedBeforeMs && count <= bounds.maxCount) return [];
     return [{ status, endedBeforeMs, maxCount: bounds.maxCount }];
   });

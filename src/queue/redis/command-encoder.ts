@@ -130,14 +130,15 @@ function writeCommand(w: PackedWriter, { kind }: Command, sequence: number, atMs
       w.array(2).number(KIND.settle).number(Math.min(kind.value.limit, MAX_SETTLED));
       break;
     case "expire": {
-      const { rules, limit } = kind.value;
-      w.array(3)
+      const { rules, limit, keyLimit = 0, maxEventRecords = 0 } = kind.value;
+      w.array(5)
         .number(KIND.expire)
         .number(Math.min(limit, MAX_EXPIRED))
         .array(rules.length * 3);
       for (const { status, endedBeforeMs, maxCount } of rules) {
         w.number(status).number(endedBeforeMs).number(maxCount);
       }
+      w.number(Math.min(keyLimit, MAX_EXPIRED)).number(maxEventRecords);
       break;
     }
     case "promote":

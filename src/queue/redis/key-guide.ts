@@ -64,7 +64,7 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
       "string",
       "until when an idempotency key holds, and its task; or a call, and what it did",
     ),
-    kind(own("idempotent-until"), "zset", "idempotency keys by the time when they cease to hold"),
+    kind(keys.idempotentUntil, "zset", "idempotency keys by the time when they cease to hold"),
     kind(keys.unique("<key>"), "string", "the unfinished task that has a unique key"),
     kind(own("dependents:<id>"), "zset", "tasks that wait for the end of a task, by sequence"),
     kind(keys.settling, "zset", "tasks that have ended and that others have yet to be told of"),

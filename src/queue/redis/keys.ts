@@ -35,6 +35,8 @@ export class RedisKeys {
   readonly deadlines: string;
   /** ZSET of tasks that have ended and that others wait for. */
   readonly settling: string;
+  /** ZSET of idempotency keys by their expiry, in milliseconds. */
+  readonly idempotentUntil: string;
   /** Stream of the changes of tasks, see event-record.ts. */
   readonly events: string;
   /** Hash: what is set in the mesh, and the entry that it is of, see settings-writer.ts. */
@@ -60,6 +62,7 @@ export class RedisKeys {
     this.endedCancelled = `${this.prefix}ended:cancelled`;
     this.deadlines = `${this.prefix}deadlines`;
     this.settling = `${this.prefix}settling`;
+    this.idempotentUntil = `${this.prefix}idempotent-until`;
     this.events = `${this.prefix}events`;
     this.settings = `${this.prefix}settings`;
   }

@@ -7,6 +7,14 @@ import { isEnd } from "../task/task-end.js";
 import { readAppliedEntry } from "./applier.js";
 import type { StoredPendingTask } from "../task/pending-task.js";
 import { laneName, parseLaneName, type RedisKeys } from "./keys.js";
+import {
+  type ByteCutoff,
+  findByteCutoff,
+  readMemory,
+  readReclaimable,
+  type Reclaimable,
+  type RedisMemory,
+} from "./memory.js";
 import { asNumber, asText, readPackedSequence } from "./packed-reader.js";
 import { runPipeline } from "./pipeline.js";
 import { decodeRunState, type RunState } from "./run-state.js";
@@ -241,6 +249,21 @@ export class TaskReader {
       const oldestMs = oldest === undefined ? undefined : Number(oldest);
       return { status, count: replies[2 * i] as number, oldestMs };
     });
+  }
+
+  /** Undefined if the server does not report its memory. */
+  async memory(): Promise<RedisMemory | undefined> {
+    return readMemory(this.#redis);
+  }
+
+  /** What can be removed at `nowMs` besides tasks. */
+  async reclaimable(nowMs: number): Promise<Reclaimable> {
+    return readReclaimable(this.#redis, this.#keys, nowMs);
+  }
+
+  /** How far back the finished tasks of a status fit into `maxBytes`. */
+  async byteCutoff(status: TaskStatus, maxBytes: number): Promise<ByteCutoff> {
+    return findByteCutoff(this.#redis, this.#keys, status, maxBytes);
   }
 
   /** Which of `ids` are tasks. */

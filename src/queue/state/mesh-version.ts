@@ -7,11 +7,13 @@ import type { CommandBatch } from "../../gen/mesh/v1/command.js";
  * The latest version that this program understands. Counted up with anything in the log, in a snapshot, in
  * Redis or on the wire that a program of before would misread; what is new then asks `MeshVersion.active`.
  */
-export const SPOKEN_VERSION = 2;
+export const SPOKEN_VERSION = 3;
 /** That of a mesh which has decided none, and of a node that does not say. */
 export const FIRST_VERSION = 1;
 /** From here on the definitions of tasks have a parent and metadata. */
 export const METADATA_SINCE = 2;
+/** From this version on, an expire command can also remove expired idempotency keys and old events. */
+export const RECLAIM_SINCE = 3;
 
 /** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */
 export class VersionTooNew extends Error {

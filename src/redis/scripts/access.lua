@@ -27,7 +27,7 @@ local calls = {
   { "ZSCAN", sorted, "0" }, { "ZREM", sorted, "1" }, { "XADD", stream, "1-1", "field", "1" },
   { "XRANGE", stream, "-", "+" }, { "XREVRANGE", stream, "+", "-" }, { "XREAD", "STREAMS", stream, "0" },
   { "XTRIM", stream, "MAXLEN", 0 }, { "PUBLISH", at .. "channel", "1" }, { "DEL", other },
-  { "UNLINK", text, list, hash, set, sorted, stream },
+  { "STRLEN", text }, { "XLEN", stream }, { "UNLINK", text, list, hash, set, sorted, stream },
 }
 for _, call in ipairs(calls) do
   local reply = redis.pcall(unpack(call))

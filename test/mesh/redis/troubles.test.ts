@@ -57,14 +57,6 @@ story("its password is changed, and those that are connected are thrown out", (m
   }),
 );
 
-story("it is full", (mesh) =>
-  suffer(mesh, {
-    begin: (redis) => redis.set("maxmemory", 1),
-    reason: /behind the log: .*OOM/,
-    end: (redis) => redis.set("maxmemory", 0),
-  }),
-);
-
 story("it becomes a replica that cannot be written to", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.ask((client) => client.replicaof("127.0.0.1", 1)),

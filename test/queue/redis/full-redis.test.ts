@@ -1,9 +1,26 @@
-// A Redis that has reached its maxmemory: it takes an entry whole or not at all, and says what it needs.
+// Writing to a Redis that is over its maxmemory, and finding what to remove from it.
 import type { Redis } from "ioredis";
-import { describe, expect, it } from "vitest";
-import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
-import { type AppliedLog, cancel, entry, submit } from "./applied-log.js";
+import { afterEach, describe, expect, it, onTestFinished } from "vitest";
+import { configSchema } from "../../../src/config/schema.js";
+import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
+import { byteLimit, Retention } from "../../../src/queue/leader/retention.js";
+import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
+import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
+import {
+  type AppliedLog,
+  assign,
+  AT_MS,
+  cancel,
+  completed,
+  definition,
+  finish,
+  submit,
+} from "./applied-log.js";
 import { taskOf, withFreshRedis } from "./fresh-redis.js";
+
+const MIB = 1_048_576;
+const DAY_MS = 86_400_000;
+const DEFAULTS = configSchema.parse({}).retention;
 
 let redis: Redis;
 let log: AppliedLog;
@@ -13,31 +30,108 @@ withFreshRedis((freshRedis, freshLog) => {
   log = freshLog;
 });
 
-/** Every key with the bytes of what it holds. */
-async function everything(): Promise<Readonly<Record<string, string>>> {
-  const keys = (await redis.keys("*")).sort();
-  const values = await Promise.all(keys.map((key) => redis.dumpBuffer(key)));
-  return Object.fromEntries(keys.map((key, at) => [key, values[at]?.toString("hex") ?? ""]));
-}
+afterEach(() => redis.config("SET", "maxmemory", "0"));
 
-describe("a Redis that is full", () => {
-  it("refuses what would grow it, changes nothing, and goes on when it is given more", async () => {
-    await log.append(submit("a"));
-    const before = await everything();
+describe("a full Redis", () => {
+  it("applies committed entries", async () => {
     await redis.config("SET", "maxmemory", "1kb");
-    try {
-      for (const command of [submit("b"), cancel("a")]) {
-        const refused = log.applier.apply([entry(2, [command])]);
-        await expect(refused).rejects.toThrow(RedisUnavailable);
-        await expect(refused).rejects.toThrow("raise maxmemory");
+    await expect(redis.set("other", "1")).rejects.toThrow("OOM");
+
+    await log.append([submit("a"), cancel("a")]);
+
+    expect(await taskOf(log, "a")).toMatchObject({ status: TaskStatus.CANCELLED });
+  });
+
+  it("can be snapshotted and restored", async () => {
+    await log.append(submit(definition("a", { idempotencyKey: "key" })));
+    await redis.config("SET", "maxmemory", "1kb");
+
+    const dump = await RedisDump.begin({ redis, keys: log.keys });
+    const content: DumpPiece[] = [];
+    for await (const piece of dump?.pieces() ?? []) content.push(piece);
+    await redis.flushall();
+    const options = { found: 0, leaderTerm: 1, signal: new AbortController().signal };
+    await new RedisRestorer(redis, log.keys).restore({ index: 1, term: 1, content }, options);
+
+    expect(await taskOf(log, "a")).toMatchObject({ status: TaskStatus.PENDING });
+  });
+
+  it.each([
+    { version: 2, keys: 251, events: 254 },
+    { version: 3, keys: 1, events: 100 },
+  ])(
+    "keeps $keys idempotency keys and $events events at mesh version $version",
+    async ({ version, keys, events }) => {
+      for (let i = 0; i < 252; i++) {
+        await log.append(submit(definition(`t${i}`, { idempotencyKey: `old-${i}` })));
       }
-      expect(await everything()).toEqual(before);
-    } finally {
-      await redis.config("SET", "maxmemory", "0");
-    }
+      await log.append(cancel("t0"));
+      const nowMs = AT_MS + 30 * DAY_MS;
+      // This displaces two of the expired keys.
+      await log.append(submit(definition("new", { idempotencyKey: "live" })), nowMs);
+      await redis.config("SET", "maxmemory", "1kb");
 
-    await log.append(submit("b"));
+      const retention = new Retention({
+        settings: DEFAULTS,
+        now: () => nowMs,
+        version: () => version,
+        reader: log.reader,
+        memory: { latest: await log.reader.memory() },
+        proposer: { command: async (kind) => (await log.append(kind, nowMs)).index },
+      });
+      retention.start();
+      onTestFinished(() => retention.stop());
+      await expect.poll(() => log.reader.getTask("t0")).toBeUndefined();
 
-    expect(await taskOf(log, "b")).toMatchObject({ id: "b" });
+      expect(await redis.keys(log.keys.idempotent("*"))).toHaveLength(keys);
+      expect(await log.reader.idempotent(["live"], nowMs)).toEqual(new Map([["live", "new"]]));
+      expect(await redis.xlen(log.keys.events)).toBe(events);
+    },
+  );
+});
+
+describe("the size limit", () => {
+  it("finds one large task behind several pages of small ones", async () => {
+    const small = Array.from({ length: 1_200 }, (_, i) => `small-${i}`);
+    const data = JSON.stringify("x".repeat(MIB));
+    await log.append(submit("oldest", definition("large", { data }), ...small));
+    await log.append(cancel("oldest"), AT_MS + 10);
+    await log.append(cancel("large"), AT_MS + 20);
+    await log.append(cancel(...small), AT_MS + 30);
+
+    expect(await log.reader.byteCutoff(TaskStatus.CANCELLED, 1.5 * MIB)).toEqual({
+      endedBeforeMs: AT_MS + 21,
+      tasksMeasured: 1_201,
+    });
+    expect(await log.reader.byteCutoff(TaskStatus.CANCELLED, 2 * MIB)).toEqual({
+      endedBeforeMs: undefined,
+      tasksMeasured: 1_202,
+    });
+  });
+
+  it("counts data, result and log lines", async () => {
+    const text = JSON.stringify("x".repeat(10_000));
+    await log.append([
+      submit(definition("a", { data: text })),
+      assign(["a"]),
+      finish(completed("a", 1, text)),
+    ]);
+    await redis.xadd(log.keys.log("a"), `1-${text.length}`, "line", text);
+    const fits = async (bytes: number): Promise<boolean> =>
+      (await log.reader.byteCutoff(TaskStatus.COMPLETED, bytes)).endedBeforeMs === undefined;
+
+    expect([await fits(30_000), await fits(31_000)]).toEqual([false, true]);
+  });
+
+  it.each([
+    [5, Infinity, 1_024],
+    [79, 100, Infinity],
+    [80, 100, 25],
+    [96, 100, 5],
+    [4, 4, 1],
+  ])("with %d of %d MiB used defaults to %d MiB, except for dead letters", (used, max, limit) => {
+    const memory = { usedBytes: used * MIB, maxBytes: max * MIB };
+    expect(byteLimit(TaskStatus.COMPLETED, DEFAULTS, memory)).toBe(limit * MIB);
+    expect(byteLimit(TaskStatus.DEAD, DEFAULTS, memory)).toBe(Infinity);
   });
 });

@@ -12,7 +12,6 @@ import {
   definition,
   drop,
   entry,
-  expire,
   failed,
   finish,
   operate,
@@ -122,10 +121,14 @@ const ruleRecipe = fc.record({
   maxCount: fc.nat(4),
 });
 const expireRecipe = fc
-  .record({ rules: fc.array(ruleRecipe, { minLength: 1, maxLength: 3 }), limit: fc.nat(4) })
-  .map(({ rules, limit }): Recipe => (atMs) => {
+  .record({
+    rules: fc.array(ruleRecipe, { minLength: 1, maxLength: 3 }),
+    limit: fc.nat(4),
+    keyLimit: fc.nat(2),
+  })
+  .map(({ rules, limit, keyLimit }): Recipe => (atMs) => {
     const made = rules.map(({ ageMs, ...rule }) => ({ ...rule, endedBeforeMs: atMs - ageMs }));
-    return expire(limit, ...made);
+    return { $case: "expire", value: { limit, rules: made, keyLimit } };
   });
 
 /** Few operations, so that they come again, in time and late. */

@@ -76,6 +76,7 @@ for _, entry in ipairs(entries) do
   end
 end
 load(ids)
+--- @include "allow-oom.lua"
 if #entries > 0 then position.write(NOT_WHOLE, 0, position.index) end
 for _, entry in ipairs(entries) do
   for _, command in ipairs(entry[3]) do transitions[command[1]](entry, command) end

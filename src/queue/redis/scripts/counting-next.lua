@@ -6,6 +6,7 @@
 -- Returns  {done, queue, status, count that is kept, tasks that there are, …}: done is 1 at the end;
 --          error "COUNTINGLOST …" where the count is not there as this step knows it: Redis was emptied,
 --          lost writes, is being restored, or another audit counts
+--- @include "allow-oom.lua"
 --- @include "keys.lua"
 --- @include "state.lua"
 --- @include "counts.lua"

@@ -5,6 +5,7 @@
 -- Returns  {"tasks", id, state, data or "", …}, {"keys", key, value, …}, or {"end"};
 --          error "DUMPLOST …" where the dump is not there as this step knows it: Redis was emptied,
 --          lost writes, or ended the dump since it grew too large or its owner was silent
+--- @include "allow-oom.lua"
 --- @include "keys.lua"
 --- @include "state.lua"
 --- @include "dump-record.lua"

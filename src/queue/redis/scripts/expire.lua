@@ -1,8 +1,11 @@
 -- Expire: removes ended tasks that are past what the retention allows, the first to end first, up to
 -- a limit over all rules. It looks at no task that stays but at those of which others that wait for
 -- them do not know yet that they have ended: a snapshot tells them by the task itself.
--- command: kind, limit, rules (status, ended before, most that are kept)
-local function expire(_, command)
+-- command: kind, limit, rules (status, ended before, most that are kept),
+--          expired idempotency keys to remove, event records to keep (0: all)
+local function expire(entry, command)
+  if command[4] > 0 then remove_expired_keys(entry[2], command[4]) end
+  if command[5] > 0 then redis.call("XTRIM", EVENTS, "MAXLEN", command[5]) end
   flush() -- what this batch ended so far counts
   local left, rules = command[2], command[3]
   for i = 1, #rules, 3 do

@@ -7,6 +7,7 @@
 -- Returns  "OK"; error "RESTOREINTERRUPTED …" where Redis is not as it was found, or where a leader
 --          of a later term restores; error "FOREIGNMESH <identity>" where this is another mesh's queue;
 --          error "LATERLAYOUT <layout>" where a later release has written it
+--- @include "allow-oom.lua"
 --- @include "keys.lua"
 --- @include "applied.lua"
 local refused = position.open(ARGV[5])

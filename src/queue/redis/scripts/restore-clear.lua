@@ -5,6 +5,7 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  token   ARGV[2] step   ARGV[3] about how many keys
 -- Returns  1 while there is more to do, 0 at the end
+--- @include "allow-oom.lua"
 --- @include "keys.lua"
 --- @include "state.lua"
 --- @include "dump-record.lua"

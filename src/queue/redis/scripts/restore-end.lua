@@ -3,6 +3,7 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  token   ARGV[2] step   ARGV[3] index of the snapshot   ARGV[4] its term
 -- ARGV[5]  identity of the mesh, "-" for none
+--- @include "allow-oom.lua"
 --- @include "keys.lua"
 --- @include "applied.lua"
 --- @include "restoring.lua"

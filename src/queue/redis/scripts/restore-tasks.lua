@@ -2,6 +2,7 @@
 -- others wait for it and do not know yet that it is.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  token   ARGV[2] step   ARGV[3…] id, state, data or "", and so on
+--- @include "allow-oom.lua"
 --- @include "keys.lua"
 --- @include "state.lua"
 --- @include "dump-record.lua"

@@ -3,6 +3,7 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  index of the entry that it is of   ARGV[2] the tables, as frames of a snapshot
 -- Returns  1; 0 where a later one is kept
+--- @include "allow-oom.lua"
 --- @include "keys.lua"
 local kept = tonumber(redis.call("HGET", SETTINGS, "index") or "0")
 if kept > tonumber(ARGV[1]) then return 0 end

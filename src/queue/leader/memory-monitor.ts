@@ -1,0 +1,72 @@
+// Tracks how full Redis is. Committed entries are applied even over maxmemory, because the entries that
+// free memory are behind them in the log. The limit is enforced before the log, on new submissions.
+import type { RedisMemory } from "../redis/memory.js";
+import type { CountedLog } from "./counted-log.js";
+
+const REFRESH_MS = 1_000;
+/** A burst of large tasks can fill Redis between two timed readings. */
+const REFRESH_AFTER_BYTES = 262_144;
+
+export interface MemoryReader {
+  memory(): Promise<RedisMemory | undefined>;
+}
+
+type LogBytes = Pick<CountedLog, "appliedBytes" | "unappliedBytes">;
+
+export class MemoryMonitor {
+  readonly #reader: MemoryReader;
+  readonly #log: LogBytes;
+  #latest: RedisMemory | undefined;
+  /** The log's `appliedBytes` that `#latest` includes. */
+  #measuredBytes = 0;
+  #isReading = false;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(reader: MemoryReader, log: LogBytes) {
+    this.#reader = reader;
+    this.#log = log;
+  }
+
+  /** Undefined while Redis does not report its memory. */
+  get latest(): RedisMemory | undefined {
+    return this.#latest;
+  }
+
+  /** Why there is no room for new tasks, counting the entries on their way to Redis; else undefined. */
+  get fullReason(): string | undefined {
+    if (this.#latest === undefined) return undefined;
+    const { usedBytes, maxBytes } = this.#latest;
+    const { appliedBytes, unappliedBytes } = this.#log;
+    const unmeasuredBytes = appliedBytes - this.#measuredBytes + unappliedBytes;
+    if (usedBytes + unmeasuredBytes < maxBytes) return undefined;
+    return (
+      `Redis has reached its maxmemory of ${maxBytes} bytes (OOM), so new tasks are rejected until ` +
+      "others finish or expire: raise maxmemory, add workers or delete dead letters"
+    );
+  }
+
+  start(): void {
+    this.#timer = setInterval(() => void this.#refresh(), REFRESH_MS);
+    void this.#refresh();
+  }
+
+  stop(): void {
+    clearInterval(this.#timer);
+  }
+
+  /** Call after Redis has applied entries. */
+  entriesApplied(): void {
+    const hasGrown = this.#log.appliedBytes - this.#measuredBytes >= REFRESH_AFTER_BYTES;
+    if (hasGrown || this.fullReason !== undefined) void this.#refresh();
+  }
+
+  async #refresh(): Promise<void> {
+    if (this.#isReading) return;
+    this.#isReading = true;
+    const { appliedBytes } = this.#log;
+    // During an outage, limits.unappliedBytes alone bounds submissions.
+    this.#latest = await this.#reader.memory().catch(() => undefined);
+    this.#measuredBytes = appliedBytes;
+    this.#isReading = false;
+  }
+}

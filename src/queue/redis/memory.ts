@@ -1,0 +1,76 @@
+// Measures memory in Redis: the server's total, and what retention can free.
+import type { Redis } from "ioredis";
+import type { TaskStatus } from "../../gen/mesh/v1/task.js";
+import { callRedis } from "./errors.js";
+import type { RedisKeys } from "./keys.js";
+import { runPipeline } from "./pipeline.js";
+import { RedisScript } from "./script.js";
+
+/** Redis serves no other client while it measures a page. */
+const TASKS_PER_PAGE = 500;
+
+const retainedBytesScript = new RedisScript("retained-bytes.lua");
+
+export interface RedisMemory {
+  /** What counts towards maxmemory, including the keys of other applications. */
+  readonly usedBytes: number;
+  /** Infinity if maxmemory is not set. */
+  readonly maxBytes: number;
+}
+
+export interface ByteCutoff {
+  /** Removing the tasks that finished before this time meets the limit. Undefined if all tasks fit. */
+  readonly endedBeforeMs: number | undefined;
+  readonly tasksMeasured: number;
+}
+
+/** What can be removed besides tasks. */
+export interface Reclaimable {
+  readonly hasExpiredKeys: boolean;
+  readonly eventRecords: number;
+}
+
+/** @param nowMs log time */
+export async function readReclaimable(
+  redis: Redis,
+  keys: RedisKeys,
+  nowMs: number,
+): Promise<Reclaimable> {
+  const [expired, eventRecords] = (await runPipeline(redis, (pipeline) =>
+    pipeline.zrangebyscore(keys.idempotentUntil, "-inf", nowMs, "LIMIT", 0, 1).xlen(keys.events),
+  )) as [string[], number];
+  return { hasExpiredKeys: expired.length > 0, eventRecords };
+}
+
+/** Undefined if the server does not report its memory. */
+export async function readMemory(redis: Redis): Promise<RedisMemory | undefined> {
+  const info = await callRedis(() => redis.info("memory"));
+  const field = (name: string): number =>
+    Number(new RegExp(`^${name}:(\\d+)`, "m").exec(info)?.[1] ?? 0);
+  const usedBytes = field("used_memory") - field("mem_not_counted_for_evict");
+  return usedBytes > 0 ? { usedBytes, maxBytes: field("maxmemory") || Infinity } : undefined;
+}
+
+/** Finds how far back the finished tasks of a status fit into `maxBytes`. */
+export async function findByteCutoff(
+  redis: Redis,
+  keys: RedisKeys,
+  status: TaskStatus,
+  maxBytes: number,
+): Promise<ByteCutoff> {
+  let cursor = "";
+  let budget = maxBytes;
+  let tasksMeasured = 0;
+  do {
+    const args = [status, cursor, TASKS_PER_PAGE, budget];
+    const reply = await callRedis(() => retainedBytesScript.run(redis, keys.prefix, args));
+    const [tasks, bytes, next, endedAt] = reply as [number, number, Buffer, Buffer];
+    tasksMeasured += tasks;
+    if (endedAt.length > 0) {
+      return { endedBeforeMs: Math.floor(Number(endedAt.toString())) + 1, tasksMeasured };
+    }
+    budget -= bytes;
+    cursor = next.toString();
+  } while (cursor !== "");
+  return { endedBeforeMs: undefined, tasksMeasured };
+}

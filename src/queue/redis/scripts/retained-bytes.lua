@@ -1,0 +1,31 @@
+-- Measures one page of finished tasks, newest first, until a byte budget is exceeded. Read-only.
+-- KEYS[1]  prefix of the mesh, see keys.lua
+-- ARGV[1]  status   ARGV[2] last id of the previous page, or ""   ARGV[3] page size   ARGV[4] budget
+-- Returns  {tasks measured, their bytes, id to continue from or "",
+--           finish time of the first task that exceeds the budget or ""}
+--- @include "keys.lua"
+--- @include "state.lua"
+local TASK_OVERHEAD_BYTES = 400 -- allowance for a task's key and its entries in three sorted sets
+local MAX_LOG_BYTES = 65536 -- as in log.lua
+
+local function bytes_of(id)
+  local bytes = TASK_OVERHEAD_BYTES + redis.call("STRLEN", STATE .. id)
+  if redis.call("EXISTS", DATA .. id, RESULT_OF .. id, LOG .. id) == 0 then return bytes end
+  local line = redis.call("XREVRANGE", LOG .. id, "+", "-", "COUNT", 1)[1]
+  if line then
+    local offset, length = string.match(line[1], "^(%d+)-(%d+)$")
+    bytes = bytes + math.min(offset + length, MAX_LOG_BYTES)
+  end
+  return bytes + redis.call("STRLEN", DATA .. id) + redis.call("STRLEN", RESULT_OF .. id)
+end
+
+local key, budget = ENDED_INDEX[tonumber(ARGV[1])], tonumber(ARGV[4])
+-- If the cursor's task has been removed, the scan ends and the next one starts over.
+local older = ARGV[2] == "" and redis.call("ZCARD", key) or redis.call("ZRANK", key, ARGV[2]) or 0
+if older == 0 then return { 0, 0, "", "" } end
+local ids, total = redis.call("ZRANGE", key, math.max(0, older - ARGV[3]), older - 1), 0
+for i = #ids, 1, -1 do
+  total = total + bytes_of(ids[i])
+  if total > budget then return { #ids - i + 1, total, "", redis.call("ZSCORE", key, ids[i]) } end
+end
+return { #ids, total, older > #ids and ids[1] or "", "" }
