@@ -1,43 +1,71 @@
-// The keys of an identity provider, fetched from its address. jose dates what it has fetched by the wall clock: set back by
-// a day, it would take keys that are withdrawn, and look for no new ones, for a day. So they are then fetched anew.
-import { createRemoteJWKSet } from "jose";
+// Caches an identity provider's JSON Web Key Set. jose's own cache follows the wall clock and stops serving keys
+// when a refresh fails, so only its download is used here.
+import { createLocalJWKSet, createRemoteJWKSet, errors, type JWTVerifyGetKey } from "jose";
+import type { FileLog } from "./watched-file.js";
 
-/** By as much the two clocks may drift apart without anybody setting one. */
-const SAME_CLOCK_MS = 1_000;
-
-type RemoteKeys = ReturnType<typeof createRemoteJWKSet>;
+/** Keys are trusted for this long after the last successful download. */
+const MAX_AGE_MS = 3_600_000;
+/** Minimum time between downloads that tokens trigger, so that callers cannot flood the provider. */
+const COOLDOWN_MS = { afterSuccess: 30_000, afterFailure: 5_000 } as const;
 
 export class FetchedKeys {
-  readonly #url: URL;
-  readonly #lastMs: number;
-  #keys: RemoteKeys;
-  /** How far the wall clock was ahead of the monotonic one when `keys` was made. */
-  #wallAheadMs: number;
+  readonly #remote: ReturnType<typeof createRemoteJWKSet>;
+  readonly #log: FileLog | undefined;
+  #keys: JWTVerifyGetKey | undefined;
+  /** Both times are on the monotonic clock. */
+  #expiresAtMs = 0;
+  #cooldownEndsAtMs = 0;
+  #download: Promise<void> | undefined;
+  #isFailing = false;
 
-  /** @param lastMs after so long they are fetched again */
-  constructor(url: string, lastMs: number) {
-    this.#url = new URL(url);
-    this.#lastMs = lastMs;
-    this.#keys = this.#unfetched();
-    this.#wallAheadMs = wallAheadMs();
+  constructor(url: string, log: FileLog | undefined) {
+    this.#remote = createRemoteJWKSet(new URL(url));
+    this.#log = log;
   }
 
-  get current(): RemoteKeys {
-    if (Math.abs(wallAheadMs() - this.#wallAheadMs) > SAME_CLOCK_MS) this.renew();
-    return this.#keys;
+  /** Finds the key of a token. Waits for the provider only if the key is not cached. */
+  readonly find: JWTVerifyGetKey = async (header, token) => {
+    try {
+      const cached = this.#unexpired();
+      if (cached !== undefined) return await cached(header, token);
+    } catch (error) {
+      if (!(error instanceof errors.JWKSNoMatchingKey)) throw error;
+    }
+    await (performance.now() >= this.#cooldownEndsAtMs ? this.refresh() : this.#download);
+    const keys = this.#unexpired();
+    if (keys === undefined) throw new Error("the identity provider's keys are unavailable");
+    return keys(header, token);
+  };
+
+  /** Downloads the keys, or joins a download in flight. A failure is logged and leaves the cache unchanged. */
+  refresh(): Promise<void> {
+    this.#download ??= this.#fetch().finally(() => {
+      const { afterFailure, afterSuccess } = COOLDOWN_MS;
+      this.#cooldownEndsAtMs = performance.now() + (this.#isFailing ? afterFailure : afterSuccess);
+      this.#download = undefined;
+    });
+    return this.#download;
   }
 
-  /** Has them fetched when they are needed next. */
-  renew(): void {
-    this.#keys = this.#unfetched();
-    this.#wallAheadMs = wallAheadMs();
+  #unexpired(): JWTVerifyGetKey | undefined {
+    return performance.now() < this.#expiresAtMs ? this.#keys : undefined;
   }
 
-  #unfetched(): RemoteKeys {
-    return createRemoteJWKSet(this.#url, { cacheMaxAge: this.#lastMs });
+  async #fetch(): Promise<void> {
+    try {
+      await this.#remote.reload();
+      this.#keys = createLocalJWKSet(this.#remote.jwks() ?? { keys: [] });
+      this.#expiresAtMs = performance.now() + MAX_AGE_MS;
+      if (this.#isFailing) this.#log?.info("access.jwt.keysUrl is available again");
+      this.#isFailing = false;
+    } catch (error) {
+      if (this.#isFailing) return;
+      this.#isFailing = true;
+      const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error;
+      const minutes = Math.ceil((this.#expiresAtMs - performance.now()) / 60_000);
+      const effect =
+        minutes > 0 ? `the cached keys expire in ${minutes} min` : "new JWTs are rejected";
+      this.#log?.warn(`cannot fetch access.jwt.keysUrl (${String(cause)}); ${effect}`);
+    }
   }
-}
-
-function wallAheadMs(): number {
-  return Date.now() - performance.now();
 }

@@ -58,11 +58,10 @@ export class SignedTokens {
     this.#settings = settings;
     const { keysFile, keysUrl } = settings;
     if (keysFile === undefined) {
-      const fetched = new FetchedKeys(keysUrl ?? "", fetchedKeysLastMs);
-      this.#keys = () => fetched.current;
+      const fetched = new FetchedKeys(keysUrl ?? "", log);
+      this.#keys = () => fetched.find;
       this.#refetch = setInterval(() => {
-        fetched.renew();
-        void this.#judgeAnew();
+        void fetched.refresh().then(() => this.#judgeAnew());
       }, fetchedKeysLastMs).unref();
     } else {
       const file = new WatchedFile({ file: keysFile, read: keysIn, log });
@@ -82,7 +81,10 @@ export class SignedTokens {
     if (holds(this.#judged.get(token), nowMs)) return undefined;
     return this.#verify(token).then((judged) => {
       this.#judged.delete(token);
-      this.#judged.set(token, judged ?? refused("cannot be checked just now"));
+      this.#judged.set(
+        token,
+        judged ?? refused("cannot be verified: the identity provider's keys are unavailable"),
+      );
       const [oldest = ""] = this.#judged.keys();
       if (this.#judged.size > MAX_JUDGED) this.#judged.delete(oldest);
     });
@@ -129,14 +131,18 @@ export class SignedTokens {
       const untilMs = (payload.exp ?? 0) * 1_000;
       return { principal: this.#principalOf(payload), untilMs, againAtMs: Infinity };
     } catch (error) {
-      if (!saysOfToken(error)) return undefined;
+      if (!(error instanceof errors.JOSEError)) return undefined;
       return refused(`does not count: ${error.message}`);
     }
   }
 
   #principalOf(payload: JWTPayload): Principal {
     const { sub = "" } = payload;
-    const grants = this.#grantsIn(payload);
+    const { rolesClaim } = this.#settings;
+    const claim = claimAt(payload, rolesClaim);
+    if (claim === undefined)
+      return stranger(`has no claim "${rolesClaim}": check access.jwt.rolesClaim`);
+    const grants = this.#grantsIn(claim);
     const fault = grantsFault(grants);
     if (fault !== undefined) return stranger(`gives no role here: its claim ${fault}`);
     // So that nobody is taken for the holder of a token of that name.
@@ -144,14 +150,8 @@ export class SignedTokens {
   }
 
   /** What the claim says is a role by itself, or stands for one by the configuration. */
-  #grantsIn(payload: JWTPayload): readonly Grant[] {
-    const { rolesClaim, roles } = this.#settings;
-    const said = rolesClaim
-      .split(".")
-      .reduce<unknown>(
-        (value, key) => (isObject(value) ? Reflect.get(value, key) : undefined),
-        payload,
-      );
+  #grantsIn(said: unknown): readonly Grant[] {
+    const { roles } = this.#settings;
     const names = typeof said === "string" ? said.split(" ") : Array.isArray(said) ? said : [];
     const known = new Map<unknown, string[]>();
     for (const one of roles) {
@@ -178,13 +178,18 @@ function keysIn(file: string): ReturnType<typeof createLocalJWKSet> {
   }
 }
 
-const isObject = (value: unknown): value is object => typeof value === "object" && value !== null;
-
-/** Whether a fault is one of the token, and not of the way to the keys. */
-function saysOfToken(error: unknown): error is errors.JOSEError {
-  if (!(error instanceof errors.JOSEError)) return false;
-  // A provider that answers no keys has no class of its own.
-  return error.code !== errors.JWKSTimeout.code && error.code !== errors.JOSEError.code;
+/**
+ * The value at a dotted path. A dot may also be part of a name, as in `https://shop.example/roles`. If both readings
+ * exist, the nested one wins.
+ */
+function claimAt(value: unknown, path: string): unknown {
+  if (typeof value !== "object" || value === null) return undefined;
+  const claims = new Map<string, unknown>(Object.entries(value));
+  for (const { index } of path.matchAll(/\./g)) {
+    const nested = claimAt(claims.get(path.slice(0, index)), path.slice(index + 1));
+    if (nested !== undefined) return nested;
+  }
+  return claims.get(path);
 }
 
 function refused(why: string): Judged {

@@ -22,7 +22,7 @@ const jwt = z
       .min(1)
       .default("roles")
       .describe(
-        "Claim with the roles of the holder; dots lead into objects, as in realm_access.roles.",
+        "Claim that lists the roles: a name such as https://shop.example/roles, or a path such as realm_access.roles.",
       ),
     roles: z
       .array(

@@ -1,4 +1,5 @@
 // Tokens of an identity provider, signed here with keys of its own.
+import { randomUUID } from "node:crypto";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -8,6 +9,7 @@ import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from "jose";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { KnownTokens } from "../../src/access/known-tokens.js";
 import { SignedTokens } from "../../src/access/signed-tokens.js";
+import type { FileLog } from "../../src/access/watched-file.js";
 import { configSchema } from "../../src/config/schema.js";
 import { TestTokens } from "../support/tokens.js";
 import { waitFor } from "../support/wait-for.js";
@@ -163,11 +165,11 @@ test("one whose key the provider has withdrawn opens nothing more, and others do
 const HOUR_MS = 3_600_000;
 
 /** Signed tokens of a configuration, judged anew by whoever asks. */
-function signedTokens(settings: object): SignedTokens {
+function signedTokens(settings: object, log?: FileLog): SignedTokens {
   const files = { tokensFile: tokens.file, meshTokenFile: tokens.meshFile };
   const { access } = configSchema.parse({ access: { ...files, jwt: { ...ISSUER, ...settings } } });
   if (access.jwt === undefined) throw new Error("it was given");
-  return new SignedTokens(access.jwt, undefined);
+  return new SignedTokens(access.jwt, log);
 }
 
 test("one that was refused by a clock that was ahead counts soon after that is set right", async () => {
@@ -192,10 +194,11 @@ test("one that is signed with a new key counts though the clock was set back sin
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   const { port } = server.address() as AddressInfo;
   const signed = signedTokens({ keysUrl: `http://127.0.0.1:${port}/jwks` });
-  vi.useFakeTimers({ toFake: ["Date"] });
+  vi.useFakeTimers({ toFake: ["Date", "performance"] });
   await signed.judge(await sign({ roles: ["admin"] }));
 
   vi.setSystemTime(Date.now() - 24 * HOUR_MS);
+  vi.advanceTimersByTime(30_000);
   keys = keySet;
   const token = await sign({ roles: ["read"] });
   await signed.judge(token);
@@ -205,3 +208,65 @@ test("one that is signed with a new key counts though the clock was set back sin
   server.closeAllConnections();
   server.close();
 });
+
+test.for([
+  ["https://shop.example/roles", { "https://shop.example/roles": ["read"] }],
+  ["https://shop.example/app.roles", { "https://shop.example/app": { roles: ["read"] } }],
+  ["resource_access.shop.api.roles", { resource_access: { "shop.api": { roles: ["read"] } } }],
+  ["app.roles", { app: { roles: ["read"] }, "app.roles": ["admin"] }],
+] as const)("rolesClaim %s finds the roles", async ([rolesClaim, claims]) => {
+  const holder = await holderOf(await sign(claims), { rolesClaim });
+
+  expect(holder).toEqual({ ...ADA, grants: [{ role: "read" }] });
+});
+
+test("the error for a missing roles claim names the claim and the setting", async () => {
+  expect(await holderOf(await sign({ groups: ["read"] }))).toMatchObject({
+    reason: expect.stringContaining('no claim "roles": check access.jwt.rolesClaim') as string,
+  });
+});
+
+test.for([
+  [503, ""],
+  [200, "<h1>Maintenance</h1>"],
+  [200, '{"error":"maintenance"}'],
+] as const)(
+  "cached keys last an hour while the provider returns %i %s",
+  async (failure, context) => {
+    let reply: readonly [number, string] = [200, keySet];
+    let requests = 0;
+    const server = createServer((_request, response) => {
+      requests += 1;
+      response.writeHead(reply[0], { connection: "close" }).end(reply[1]);
+    });
+    await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+    const { port } = server.address() as AddressInfo;
+    vi.useFakeTimers({ toFake: ["performance", "setInterval", "clearInterval"] });
+    const log = { info: vi.fn<FileLog["info"]>(), warn: vi.fn<FileLog["warn"]>() };
+    const signed = signedTokens({ keysUrl: `http://127.0.0.1:${port}/jwks` }, log);
+    context.onTestFinished(() => void server.close());
+    const acceptsNewToken = async (): Promise<boolean> => {
+      const token = await sign({ roles: ["read"], jti: randomUUID() });
+      await signed.judge(token);
+      return signed.holderOf(token).kind === "granted";
+    };
+    expect(await acceptsNewToken()).toBe(true);
+
+    reply = failure;
+    vi.advanceTimersByTime(HOUR_MS - 1_000);
+    expect(await acceptsNewToken()).toBe(true);
+    await waitFor("the failed refresh is logged", () => log.warn.mock.calls.length > 0);
+    expect(await acceptsNewToken()).toBe(true);
+
+    vi.advanceTimersByTime(2_000);
+    expect(await acceptsNewToken()).toBe(false);
+    const requestsSoFar = requests;
+    expect(await acceptsNewToken()).toBe(false);
+    expect(requests).toBe(requestsSoFar);
+
+    reply = [200, keySet];
+    vi.advanceTimersByTime(5_000);
+    expect(await acceptsNewToken()).toBe(true);
+    signed.close();
+  },
+);
