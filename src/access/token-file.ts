@@ -1,6 +1,7 @@
 // The file of tokens: who they were made for, what they may do, and their hashes. `taskmesh tokens` writes it.
 import { readFileSync } from "node:fs";
 import { z } from "zod";
+import { parseDateTime } from "../input/date-time.js";
 import { isName, NAME_RULE } from "../input/name-rule.js";
 import { AccessError } from "./errors.js";
 import { grantsFault, ROLES } from "./grants.js";
@@ -17,6 +18,25 @@ const bytes = (count: number) =>
   z
     .string()
     .refine((text) => Buffer.from(text, "base64url").length === count, `must be ${count} bytes`);
+
+const utcTimestamp = z.iso.datetime();
+
+/** A time with any offset. It is converted to UTC, so that older releases can read the file when it is written back. */
+const timestamp = z
+  .string({ error: 'must be a string with a time zone, such as "2030-01-31T12:00:00Z"' })
+  .transform((text, context) => {
+    if (utcTimestamp.safeParse(text).success) return text;
+    const parsed = parseDateTime(text);
+    if (parsed.kind === "time") return new Date(parsed.atMs).toISOString();
+    context.addIssue({ code: "custom", message: parsed.reason });
+    return z.NEVER;
+  });
+
+/** Null counts as absent, because the `list --json` commands print it that way. */
+export const optionalTimestamp = timestamp
+  .nullable()
+  .transform((text) => text ?? undefined)
+  .optional();
 
 const grant = z.strictObject({
   role: z.enum(ROLES),
@@ -36,8 +56,8 @@ const keptToken = z.strictObject({
       const message = grantsFault(grants);
       if (message !== undefined) context.addIssue({ code: "custom", message });
     }),
-  createdAt: z.iso.datetime(),
-  expiresAt: z.iso.datetime().optional(),
+  createdAt: timestamp,
+  expiresAt: optionalTimestamp,
 });
 
 const tokenFile = z.strictObject({ tokens: z.array(keptToken).max(MAX_TOKENS) });
@@ -88,7 +108,8 @@ export function readSmallFile(file: string, maxBytes: number, remedy: string): s
       code === "ENOENT" ? `there is no ${file}: ${remedy}` : `${file} cannot be read (${code})`,
     );
   }
-  if (content.length <= maxBytes) return content.toString();
+  // TextDecoder drops the byte order mark that some editors write.
+  if (content.length <= maxBytes) return new TextDecoder().decode(content);
   throw new AccessError(`${file} has ${content.length} bytes: at most ${maxBytes} are read`);
 }
 

@@ -3,7 +3,7 @@ import { randomBytes } from "node:crypto";
 import { z } from "zod";
 import { AccessError } from "../access/errors.js";
 import { isMissing, replaceFile } from "../access/replaced-file.js";
-import { readSmallFile } from "../access/token-file.js";
+import { optionalTimestamp, readSmallFile } from "../access/token-file.js";
 import type { SealingKey } from "./sealed-text.js";
 
 const MAX_KEYS = 100;
@@ -19,7 +19,7 @@ const keptKey = z.strictObject({
       (text) => Buffer.from(text, "base64").length === SECRET_BYTES,
       `must be ${SECRET_BYTES} bytes in base64`,
     ),
-  createdAt: z.iso.datetime().optional(),
+  createdAt: optionalTimestamp,
 });
 
 const keyFile = z.strictObject({ keys: z.array(keptKey).min(1).max(MAX_KEYS) });
