@@ -78,11 +78,16 @@ export async function issueCertificate(
 ): Promise<IssuedCertificate> {
   const keys = await newKeys();
   const issuer = new X509Certificate(authority.certificate);
+  const isServer = identity.role !== "client";
+  // Clients that can only verify a host name, such as Python and Prometheus, rely on this one.
+  const allHosts = new Set(isServer ? [...hosts, `${identity.role}.${identity.mesh}`] : hosts);
   const names: JsonGeneralName[] = [
     { type: "url", value: identityUri(identity) },
-    ...hosts.map((host): JsonGeneralName => ({ type: isIP(host) ? "ip" : "dns", value: host })),
+    ...Array.from(allHosts, (host): JsonGeneralName => ({
+      type: isIP(host) ? "ip" : "dns",
+      value: host,
+    })),
   ];
-  const isServer = identity.role !== "client";
   const certificate = await X509CertificateGenerator.create({
     ...validity(span),
     serialNumber: newSerial(),

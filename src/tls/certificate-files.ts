@@ -92,7 +92,8 @@ export function readCertificates(files: CertificateFiles): Certificates {
   const authority = authorityOf(pair.chain, trusted);
   if (authority === undefined) {
     throw new CertificateError(
-      `${files.certificate} was issued by none of the CAs in ${files.ca}: both must be of the same mesh`,
+      `${files.certificate} was issued by none of the CAs in ${files.ca}: its issuer is ${quotedName(pair.chain[0].issuer)}. ` +
+        "Use the CA file of the same mesh, or append the intermediate CAs to the certificate in order",
     );
   }
   const fingerprint = fingerprintOf(pair.certificate, pair.key, ca);
@@ -122,7 +123,13 @@ function fingerprintOf(...files: readonly Buffer[]): string {
   return hash.digest("base64");
 }
 
-function isIssuedBy(certificate: X509Certificate, authority: X509Certificate): boolean {
+/** A distinguished name on one line, for messages. */
+export function quotedName(name: string): string {
+  return `"${name.replaceAll("\n", ", ")}"`;
+}
+
+/** Checks both the issuer's name and the signature. */
+export function isIssuedBy(certificate: X509Certificate, authority: X509Certificate): boolean {
   return certificate.checkIssued(authority) && certificate.verify(authority.publicKey);
 }
 

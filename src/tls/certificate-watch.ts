@@ -12,6 +12,7 @@ import {
   readCertificates,
 } from "./certificate-files.js";
 import { CertificateError } from "./errors.js";
+import { handshakeProblem, type KeyUsage } from "./handshake-problem.js";
 import { identityOf, identityWords, makingWords } from "./identity.js";
 
 /** Three small files; secrets of Kubernetes are replaced by links, which the system's own watches miss. */
@@ -135,6 +136,8 @@ export interface CertificateWatchOptions extends Omit<WatchOptions<Certificates>
   /** Whom the certificate must name. */
   readonly holder: Holder;
   readonly files: CertificateFiles;
+  /** Whether the process also accepts connections with this certificate. Default: false. */
+  readonly isServer?: boolean;
 }
 
 /** The certificate of a process in its mesh, with the CAs that it trusts. */
@@ -143,9 +146,9 @@ export class CertificateWatch extends KeyPairWatch<Certificates> {
   #context: { readonly of: Certificates; readonly context: SecureContext } | undefined;
 
   /** @throws CertificateError where the files cannot be used */
-  constructor({ mesh, holder, files, ...options }: CertificateWatchOptions) {
-    super({ ...options, read: () => readOwn(mesh, holder, files) });
-    this.mesh = mesh;
+  constructor(options: CertificateWatchOptions) {
+    super({ ...options, read: checkedReader(options) });
+    this.mesh = options.mesh;
   }
 
   /** For connections that this process opens from now on. */
@@ -157,6 +160,33 @@ export class CertificateWatch extends KeyPairWatch<Certificates> {
     }
     return this.#context.context;
   }
+}
+
+/**
+ * Nodes and gateways reject a certificate that would fail in a handshake. A client only gets a warning, because it
+ * may authenticate with a token instead.
+ */
+function checkedReader({
+  mesh,
+  holder,
+  files,
+  isServer = false,
+  log,
+}: CertificateWatchOptions): () => Certificates {
+  const usages: readonly KeyUsage[] = isServer ? ["serverAuth", "clientAuth"] : ["clientAuth"];
+  let checkedFingerprint: string | undefined;
+  return () => {
+    const certificates = readOwn(mesh, holder, files);
+    if (certificates.fingerprint === checkedFingerprint) return certificates;
+    const problem = handshakeProblem(certificates, files.ca, usages);
+    if (problem !== undefined) {
+      if (holder.role !== "client") throw new CertificateError(problem);
+      if (log === undefined) process.emitWarning(problem, "CertificateWarning");
+      else log.warn(problem);
+    }
+    checkedFingerprint = certificates.fingerprint;
+    return certificates;
+  };
 }
 
 function readOwn(mesh: string, holder: Holder, files: CertificateFiles): Certificates {
@@ -185,10 +215,13 @@ function readOwn(mesh: string, holder: Holder, files: CertificateFiles): Certifi
  * @throws CertificateError
  */
 export function watchCertificates(
-  config: Pick<Config, "mesh" | "tls">,
+  config: Pick<Config, "mesh" | "tls"> & Partial<Pick<Config, "gateway">>,
   holder: Holder,
   log?: CertificateLog,
 ): CertificateWatch | undefined {
   const files = certificateFiles(config, holder);
-  return files && new CertificateWatch({ mesh: config.mesh, holder, files, log });
+  const isServer =
+    holder.role === "node" ||
+    (holder.role === "gateway" && config.gateway?.certificate === undefined);
+  return files && new CertificateWatch({ mesh: config.mesh, holder, files, isServer, log });
 }

@@ -48,12 +48,16 @@ export class TestCertificates {
   }
 
   /** Makes, or makes anew, the certificate of one; tells where its files are. */
-  async issue(holder: Holder, span: Span = daysFromNow(90)): Promise<CertificateFiles> {
+  async issue(
+    holder: Holder,
+    span: Span = daysFromNow(90),
+    hosts: readonly string[] = HOSTS,
+  ): Promise<CertificateFiles> {
     const [authority] = this.#authorities;
     if (authority === undefined) throw new Error("there is no CA");
     const { role } = holder;
     const identity = { mesh: this.mesh, role, name: role === "node" ? holder.id : role };
-    const { certificate, key } = await issueCertificate(authority, identity, HOSTS, span);
+    const { certificate, key } = await issueCertificate(authority, identity, hosts, span);
     const files = this.filesOf(holder);
     this.#write(files.key, key);
     this.#write(files.certificate, certificate);
