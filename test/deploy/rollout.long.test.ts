@@ -1,0 +1,126 @@
+// Rollouts of the production overlay under the real StatefulSet controller. The test reports pod status as a kubelet would.
+import path from "node:path";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { packageRoot } from "../cli/built-cli.js";
+import { waitFor } from "../support/wait-for.js";
+import { type ControlPlane, missingTools, startControlPlane } from "./control-plane.js";
+
+const CORE = "/api/v1/namespaces/taskmesh";
+const SETS = "/apis/apps/v1/namespaces/taskmesh/statefulsets";
+const CONTROLLER = "system:serviceaccount:kube-system:statefulset-controller";
+const TIMEOUT_MS = 240_000;
+
+const cleanups: (() => unknown)[] = [];
+let cluster: ControlPlane;
+
+interface Resource {
+  readonly metadata: { readonly uid: string };
+  readonly status: { readonly replicas: number };
+}
+
+const get = async (url: string): Promise<Resource> =>
+  JSON.parse(await cluster.request("GET", url)) as Resource;
+
+const uidOf = (pod: string): Promise<string> =>
+  waitFor(`${pod} exists`, async () => (await get(`${CORE}/pods/${pod}`)).metadata.uid);
+
+/** By default the pod has been in this state for longer than minReadySeconds. */
+async function setReady(
+  pod: string,
+  isReady: boolean,
+  sinceMs = Date.now() - 60_000,
+): Promise<void> {
+  await uidOf(pod);
+  const condition = {
+    type: "Ready",
+    status: isReady ? "True" : "False",
+    lastTransitionTime: new Date(sinceMs),
+  };
+  await cluster.request("PATCH", `${CORE}/pods/${pod}/status`, {
+    status: { phase: "Running", conditions: [condition] },
+  });
+}
+
+async function replaced(pod: string, oldUid: string | undefined): Promise<void> {
+  await waitFor(`${pod} is replaced`, async () => (await uidOf(pod)) !== oldUid, TIMEOUT_MS);
+}
+
+/** Whether the controller would be kept from deleting the pod. */
+function isGuarded(pod: string): Promise<boolean> {
+  return cluster.kubectl("delete", "pod", pod, "--dry-run=server", `--as=${CONTROLLER}`).then(
+    () => false,
+    (error: unknown) => String(error).includes("the rollout waits"),
+  );
+}
+
+describe.skipIf(missingTools.length > 0)(
+  "a rollout (needs etcd, kube-apiserver, kube-controller-manager and kubectl)",
+  { timeout: TIMEOUT_MS },
+  () => {
+    beforeAll(async () => {
+      cluster = await startControlPlane((cleanup) => cleanups.push(cleanup));
+      await cluster.kubectl("apply", "-k", path.join(packageRoot, "deploy/kubernetes/production"));
+    }, TIMEOUT_MS);
+    afterAll(async () => {
+      for (const cleanup of cleanups.toReversed()) await cleanup();
+    });
+
+    test.for(["node", "redis"])(
+      "of %s pauses while pod 0 is not ready, then completes",
+      async (set) => {
+        const pods = [0, 1, 2].map((ordinal) => `${set}-${ordinal}`);
+        for (const pod of pods) await setReady(pod, pod !== `${set}-0`);
+        const before = await Promise.all(pods.map(uidOf));
+        await waitFor("the policy is loaded", () => isGuarded(`${set}-2`));
+
+        await cluster.kubectl("rollout", "restart", `statefulset/${set}`);
+        const events = `${CORE}/events?fieldSelector=involvedObject.name=${set}`;
+        await waitFor("the controller has tried to delete a pod", async () =>
+          /(Failed|Successful)Delete/.test(await cluster.request("GET", events)),
+        );
+        expect(await Promise.all(pods.map(uidOf))).toEqual(before);
+
+        await setReady(`${set}-0`, true);
+        for (const ordinal of [2, 1, 0]) {
+          await replaced(`${set}-${ordinal}`, before[ordinal]);
+          await setReady(`${set}-${ordinal}`, true);
+        }
+      },
+    );
+
+    test("waits for minReadySeconds", async () => {
+      await waitFor("all pods are available", async () => !(await isGuarded("node-1")));
+
+      await setReady("node-2", true, Date.now() + 3_600_000);
+
+      await expect.poll(() => isGuarded("node-1")).toBe(true);
+      await setReady("node-2", true);
+    });
+
+    test("of a release that never becomes ready can be undone", async () => {
+      const healthy = await Promise.all(["node-0", "node-1"].map(uidOf));
+      const old = await uidOf("node-2");
+      await cluster.kubectl("set", "image", "statefulset/node", "node=taskmesh:broken");
+      await replaced("node-2", old);
+      const broken = await uidOf("node-2");
+
+      await cluster.kubectl("rollout", "undo", "statefulset/node");
+
+      await replaced("node-2", broken);
+      expect(await Promise.all(["node-0", "node-1"].map(uidOf))).toEqual(healthy);
+    });
+
+    test("guard lets people scale down and delete pods while one is not ready", async () => {
+      await cluster.kubectl("scale", "statefulset/node", "--replicas=4");
+      await setReady("node-3", true);
+      const replicas = async (): Promise<number> => (await get(`${SETS}/node`)).status.replicas;
+      await expect.poll(replicas).toBe(4);
+
+      await cluster.kubectl("scale", "statefulset/node", "--replicas=3");
+
+      await expect.poll(replicas).toBe(3);
+      expect(await isGuarded("node-1")).toBe(true);
+      await cluster.kubectl("delete", "pod", "node-1", "--wait=false");
+    });
+  },
+);
