@@ -3,6 +3,34 @@
 groups:
   - name: taskmesh
     rules:
+      # The first part names the mesh if there are several. absent() covers a mesh that was never scraped.
+      - alert: TaskmeshDown
+        expr: >-
+          (group by (job) (last_over_time(taskmesh_node_info[1d])) unless on (job) taskmesh_node_info)
+          or on () absent(taskmesh_node_info)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No node of the mesh can be scraped
+          description: The mesh is down, or Prometheus cannot discover or reach it. Check GET /health and the Targets page of Prometheus.
+
+      - alert: TaskmeshTargetDown
+        expr: up{job=~".*taskmesh.*"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: The node or gateway is down or unreachable. The Targets page of Prometheus shows the error.
+
+      # The range keeps the alert active when a nearly full Redis accepts an occasional write.
+      - alert: TaskmeshRedisRejectsWrites
+        expr: max by (job) (max_over_time(taskmesh_redis_write_failing[30s])) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Redis is connected, but writes to it fail
+          description: Redis may be full, read-only, short of replicas, unable to save or being rebuilt. GET /health shows the cause.
+
       - alert: TaskmeshNoLeader
         expr: max by (job) (taskmesh_raft_has_leader) == 0
         for: 1m
@@ -66,8 +94,14 @@ groups:
           summary: "Queue {{ $labels.queue }} has tasks of a type that no node handles"
           description: They wait until a node starts whose worker.handlers has the type.
 
+      # increase() misses a counter whose first sample is above 0. The other parts cover a new series and a restarted node.
       - alert: TaskmeshDeadLettersGrow
-        expr: sum by (job, queue) (increase(taskmesh_tasks_dead_total[15m])) > 0
+        expr: >-
+          sum by (job, queue) (
+            increase(taskmesh_tasks_dead_total[15m]) > 0
+            or (max_over_time(taskmesh_tasks_dead_total[15m]) unless last_over_time(taskmesh_tasks_dead_total[30m] offset 15m))
+            or (taskmesh_tasks_dead_total and on (job, instance) (time() - process_start_time_seconds < 15 * 60))
+          ) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

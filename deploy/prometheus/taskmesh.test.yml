@@ -162,22 +162,22 @@ tests:
     input_series:
       - {
           series: 'taskmesh_tasks_dead_total{job="a", instance="n1", queue="mail", type="send"}',
-          values: "0 0 1 2 3 3x20",
+          values: "0x21 1 2 3 3x20",
         }
       - {
           series: 'taskmesh_tasks_dead_total{job="a", instance="n2", queue="mail", type="send"}',
-          values: "0x25",
+          values: "0x45",
         }
       - {
           series: 'taskmesh_tasks_dead_total{job="a", instance="n1", queue="default", type="send"}',
-          values: "7x25",
+          values: "7x45",
         }
     promql_expr_test:
       - expr: 'count by (queue) (ALERTS{alertname="TaskmeshDeadLettersGrow", alertstate="firing"})'
-        eval_time: 8m
+        eval_time: 28m
         exp_samples: [{ labels: '{queue="mail"}', value: 1 }]
       - expr: 'count by (queue) (ALERTS{alertname="TaskmeshDeadLettersGrow", alertstate="firing"})'
-        eval_time: 24m
+        eval_time: 44m
         exp_samples: []
 
   - name: a disk that loses a tenth in ten minutes is full within 4 hours
@@ -218,3 +218,60 @@ tests:
       - expr: 'count by (instance) (ALERTS{alertname="TaskmeshEventLoopStalls", alertstate="firing"})'
         eval_time: 12m
         exp_samples: [{ labels: '{instance="n1"}', value: 1 }]
+
+  - name: a dead letter counts even if Prometheus never saw its counter at 0
+    interval: 1m
+    input_series:
+      - series: 'taskmesh_tasks_dead_total{job="a", instance="n1", queue="new"}'
+        values: "_x40 1x30"
+      - series: 'taskmesh_tasks_dead_total{job="a", instance="n2", queue="restarted"}'
+        values: "1x70"
+      - series: 'process_start_time_seconds{job="a", instance="n2"}'
+        values: "0x39 2400x30"
+      - series: 'taskmesh_tasks_dead_total{job="a", instance="n3", queue="missed-scrapes"}'
+        values: "1x20 stale _x15 1x35"
+    promql_expr_test:
+      - expr: 'count by (queue) (ALERTS{alertname="TaskmeshDeadLettersGrow", alertstate="firing"})'
+        eval_time: 47m
+        exp_samples:
+          - { labels: '{queue="new"}', value: 1 }
+          - { labels: '{queue="restarted"}', value: 1 }
+      - expr: 'ALERTS{alertname="TaskmeshDeadLettersGrow"}'
+        eval_time: 57m
+        exp_samples: []
+
+  - name: one mesh is down, and another has lost one node
+    interval: 1m
+    input_series:
+      - { series: 'taskmesh_node_info{job="a", instance="n1"}', values: "1 stale" }
+      - { series: 'taskmesh_node_info{job="b", instance="n1"}', values: "1 stale" }
+      - { series: 'taskmesh_node_info{job="b", instance="n2"}', values: "1x5" }
+    promql_expr_test:
+      - expr: 'count by (job) (ALERTS{alertname="TaskmeshDown", alertstate="firing"})'
+        eval_time: 3m
+        exp_samples: [{ labels: '{job="a"}', value: 1 }]
+
+  - name: the gateway is down, and no node was ever discovered
+    interval: 1m
+    input_series:
+      - { series: 'up{job="taskmesh-gateway"}', values: "0x5" }
+      - { series: 'up{job="unrelated"}', values: "0x5" }
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="TaskmeshDown"}', value: 1 }
+          - { labels: '{alertname="TaskmeshTargetDown"}', value: 1 }
+
+  - name: Redis rejects writes, constantly or on and off, but not just once
+    interval: 10s
+    input_series:
+      - { series: 'taskmesh_redis_write_failing{job="a"}', values: "0 1x12" }
+      - { series: 'taskmesh_redis_write_failing{job="b"}', values: "0 1 0 1 0 1 0 1 0 1 0 1 0" }
+      - { series: 'taskmesh_redis_write_failing{job="c"}', values: "0x5 1 0x6" }
+    promql_expr_test:
+      - expr: 'count by (job) (ALERTS{alertname="TaskmeshRedisRejectsWrites", alertstate="firing"})'
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{job="a"}', value: 1 }
+          - { labels: '{job="b"}', value: 1 }

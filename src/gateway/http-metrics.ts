@@ -20,13 +20,13 @@ export function measureRequests(
   addCertificateMetric(metrics, certificateEndsAtMs);
   const answered = metrics.counter({
     name: "taskmesh_http_requests_total",
-    help: "HTTP requests that were answered, by status code.",
+    help: "HTTP responses, by status code.",
     labels: ["method", "route", "code"],
   });
   const duration = metrics.histogram(
     {
       name: "taskmesh_http_request_seconds",
-      help: "From the head of a request until its answer was sent; waiting on purpose counts, too.",
+      help: "Time from request headers to response, including long polling.",
       labels: ["method", "route"],
     },
     doubling(0.001, 14),

@@ -6,7 +6,7 @@ export function addCertificateMetric(metrics: Metrics, endsAtMs: () => number | 
   metrics.gauge(
     {
       name: "taskmesh_certificate_remaining_seconds",
-      help: "Until the certificate of this process, or its CA, has expired. Divided by 86400: days.",
+      help: "Time until this process's certificate or its CA expires.",
     },
     () => {
       const atMs = endsAtMs();

@@ -1,7 +1,9 @@
 // What is measured: /metrics of this gateway, and where Prometheus finds the nodes, each of which serves its
 // own; /statistics, the last hour of the tasks for charts.
 import type { FastifyInstance } from "fastify";
+import { orUndefined } from "../../calls/mesh-refusal.js";
 import { Metrics } from "../../telemetry/metrics.js";
+import { MetricsTargets } from "../metrics-targets.js";
 import { statisticsRequestFrom } from "../query-schema.js";
 import type { RouteContext } from "../route-context.js";
 import { statisticsView } from "../statistics-json.js";
@@ -12,7 +14,7 @@ import { statisticsView } from "../statistics-json.js";
  */
 export function metricsRoutes(
   app: FastifyInstance,
-  { directory, meshOf, certificates }: RouteContext,
+  { directory, mesh, meshOf, certificates }: RouteContext,
   text: () => Promise<string>,
 ): void {
   app.get("/metrics", async (_request, reply) =>
@@ -22,12 +24,17 @@ export function metricsRoutes(
   // Nodes have TLS where the gateway has a certificate for them; Prometheus goes by this label.
   const scheme = certificates?.mesh === undefined ? {} : { __scheme__: "https" };
 
-  app.get("/metrics/targets", () =>
-    directory.records().flatMap(({ id, metrics }) => {
-      // By its name a node is the same one after a restart, on whichever port it serves then.
-      const labels = { instance: id, ...scheme };
-      return metrics === undefined ? [] : [{ targets: [metrics], labels }];
-    }),
+  const targets = new MetricsTargets({
+    records: () => directory.records(),
+    members: async () => (await orUndefined(mesh.cluster("short")))?.members,
+  });
+
+  app.get("/metrics/targets", async () =>
+    Array.from(await targets.list(), ([id, address]) => ({
+      targets: [address],
+      // The id survives a restart; the port may not.
+      labels: { instance: id, ...scheme },
+    })),
   );
 
   app.get("/statistics", async (request) =>

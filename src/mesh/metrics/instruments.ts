@@ -13,28 +13,28 @@ export class Instruments {
   readonly #fsync = this.metrics.histogram(
     {
       name: "taskmesh_raft_fsync_seconds",
-      help: "How long the disk took to make an append to the log durable.",
+      help: "Time to sync a log append to disk.",
     },
     doubling(0.001, 14),
   );
   readonly #append = this.metrics.histogram(
     {
       name: "taskmesh_raft_append_bytes",
-      help: "What one sync of the log made durable: entries that came together share it.",
+      help: "Bytes written per log sync, which can cover several entries.",
     },
     doubling(KIB / 4, 16),
   );
   readonly #commit = this.metrics.histogram(
     {
       name: "taskmesh_raft_commit_seconds",
-      help: "From the proposal of an entry by this leader until it was committed and applied here.",
+      help: "Time from proposing an entry to applying it on the leader.",
     },
     doubling(0.001, 14),
   );
   readonly #roundTrip = this.metrics.histogram(
     {
       name: "taskmesh_peer_round_trip_seconds",
-      help: "To another node and back, measured about once a second along with Raft's messages.",
+      help: "Round-trip time of Raft messages, sampled about once a second.",
       labels: ["peer"],
     },
     doubling(0.0001, 16),
@@ -42,7 +42,7 @@ export class Instruments {
   readonly #submission = this.metrics.histogram(
     {
       name: "taskmesh_submit_seconds",
-      help: "From when a call with submissions reached this leader until they were acknowledged.",
+      help: "Time for the leader to acknowledge a submit call.",
     },
     doubling(0.001, 14),
   );
@@ -55,7 +55,7 @@ export class Instruments {
   );
   readonly #calls = this.metrics.counter({
     name: "taskmesh_grpc_calls_total",
-    help: "gRPC calls that have ended, by status code; a stream is one call.",
+    help: "Finished gRPC calls; a stream counts as one.",
     labels: ["service", "method", "code"],
   });
   readonly #peers = new Set<string>();
@@ -67,21 +67,21 @@ export class Instruments {
     this.metrics.gauge(
       {
         name: "taskmesh_raft_proposals_pending",
-        help: "Entries that this leader has proposed and that are not committed yet.",
+        help: "Proposals of this leader that are not yet committed.",
       },
       () => this.#pending,
     );
     this.metrics.total(
       {
         name: "taskmesh_raft_proposals_committed_total",
-        help: "Entries that were proposed here and committed.",
+        help: "Proposals of this node that were committed.",
       },
       () => this.#committed,
     );
     this.metrics.total(
       {
         name: "taskmesh_raft_proposals_failed_total",
-        help: "Entries that were refused, or whose leader lost its office before they were committed.",
+        help: "Proposals rejected, or interrupted by a loss of leadership.",
       },
       () => this.#failed,
     );

@@ -14,6 +14,7 @@ export interface NodeMetricsParts {
   readonly links: () => readonly { readonly connected: boolean; readonly impaired: boolean }[];
   readonly redis: {
     readonly isConnected: () => boolean;
+    readonly isWriteFailing: () => boolean;
     /** What of the log Redis has yet to apply; undefined where this node does not lead. */
     readonly lag: () => { readonly entries: number; readonly bytes: number } | undefined;
   };
@@ -25,65 +26,72 @@ export function addNodeMetrics(metrics: Metrics, parts: NodeMetricsParts): void 
   metrics.gauges(
     {
       name: "taskmesh_node_info",
-      help: "Always 1; its labels say which node this is.",
+      help: "Always 1; the labels identify the node.",
       labels: ["mesh", "node", "version"],
     },
     () => [[{ mesh, node, version }, 1]],
   );
   metrics.gauge(
-    { name: "taskmesh_worker_slots", help: "Tasks that this node runs at most at a time." },
+    { name: "taskmesh_worker_slots", help: "Maximum number of concurrent tasks on this node." },
     () => slots.all,
   );
   metrics.gauge(
-    { name: "taskmesh_worker_slots_used", help: "Tasks that this node runs now." },
+    { name: "taskmesh_worker_slots_used", help: "Tasks running on this node." },
     slots.used,
   );
   metrics.gauge(
     {
       name: "taskmesh_worker_lease_held",
-      help: "1 while this node holds the lease without which it runs nothing, else 0.",
+      help: "1 if this node holds the lease to run tasks, otherwise 0.",
     },
     () => Number(parts.holdsLease()),
   );
   metrics.total(
     {
       name: "taskmesh_event_loop_stalls_total",
-      help: "How often the event loop of this node stood still for longer than a lease.",
+      help: "Event loop stalls longer than a lease.",
     },
     parts.stalls,
   );
   metrics.gauge(
     {
       name: "taskmesh_links_cut",
-      help: "Links from this node to others that do not stand, by fault or on purpose.",
+      help: "Outgoing peer links that are down, including injected faults.",
     },
     () => links().filter(({ connected }) => !connected).length,
   );
   metrics.gauge(
     {
       name: "taskmesh_links_impaired",
-      help: "Links from this node to others that are cut, slowed or made lossy on purpose.",
+      help: "Outgoing peer links with an injected cut, delay or loss.",
     },
     () => links().filter(({ impaired }) => impaired).length,
   );
   metrics.gauge(
     {
       name: "taskmesh_redis_connected",
-      help: "1 while all connections of this node to Redis stand, else 0.",
+      help: "1 if all Redis connections of this node are up, otherwise 0.",
     },
     () => Number(redis.isConnected()),
   );
   metrics.gauge(
     {
+      name: "taskmesh_redis_write_failing",
+      help: "1 if Redis is connected but rejects writes or is being rebuilt, otherwise 0.",
+    },
+    () => Number(redis.isConnected() && redis.isWriteFailing()),
+  );
+  metrics.gauge(
+    {
       name: "taskmesh_redis_lag_entries",
-      help: "Committed entries that Redis has yet to apply. From the leader alone.",
+      help: "Committed entries not yet applied to Redis. Leader only.",
     },
     () => redis.lag()?.entries,
   );
   metrics.gauge(
     {
       name: "taskmesh_redis_lag_bytes",
-      help: "What the entries that Redis has yet to apply take in the log. From the leader alone.",
+      help: "Size of the entries not yet applied to Redis. Leader only.",
     },
     () => redis.lag()?.bytes,
   );

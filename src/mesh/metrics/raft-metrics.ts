@@ -18,14 +18,14 @@ export function addRaftMetrics(metrics: Metrics, parts: RaftMetricsParts): void 
   metrics.gauge(
     {
       name: "taskmesh_raft_log_bytes",
-      help: "Entries of the log on this node's disk.",
+      help: "Size of the log on disk.",
     },
     () => storage.sizeBytes(storage.firstIndex(), storage.lastIndex() + 1),
   );
   metrics.gauge(
     {
       name: "taskmesh_raft_snapshot_bytes",
-      help: "Newest snapshot on this node's disk; 0 where there is none.",
+      help: "Size of the latest snapshot; 0 if there is none.",
     },
     () => storage.snapshot()?.sizeBytes ?? 0,
   );
@@ -46,11 +46,12 @@ function addLeadership(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
     known = leader;
   });
   metrics.gauge(
-    { name: "taskmesh_raft_has_leader", help: "1 where this node knows a leader, else 0." },
+    { name: "taskmesh_raft_has_leader", help: "1 if this node knows a leader, otherwise 0." },
     () => Number(raft.softState.leader !== undefined),
   );
-  metrics.gauge({ name: "taskmesh_raft_is_leader", help: "1 where this node leads, else 0." }, () =>
-    Number(raft.softState.role === "leader"),
+  metrics.gauge(
+    { name: "taskmesh_raft_is_leader", help: "1 if this node is the leader, otherwise 0." },
+    () => Number(raft.softState.role === "leader"),
   );
   metrics.gauge(
     { name: "taskmesh_raft_term", help: "Newest term that this node knows." },
@@ -59,7 +60,7 @@ function addLeadership(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
   metrics.total(
     {
       name: "taskmesh_raft_leader_changes_total",
-      help: "How often this node learnt of a leader, also of the same one again after an election.",
+      help: "Leader changes seen by this node, including re-elections.",
     },
     () => changes,
   );
@@ -72,13 +73,13 @@ function addVoters(metrics: Metrics, raft: RaftMetricsParts["raft"]): void {
     return status.role === "leader" ? read(status) : undefined;
   };
   metrics.gauge(
-    { name: "taskmesh_raft_voters", help: "Voters of the mesh. From the leader alone." },
+    { name: "taskmesh_raft_voters", help: "Number of voters. Leader only." },
     asLeader(({ membership }) => membership.voters.length),
   );
   metrics.gauge(
     {
       name: "taskmesh_raft_voters_active",
-      help: "Voters that have answered the leader of late, itself included. From the leader alone.",
+      help: "Recently responsive voters, including the leader. Leader only.",
     },
     asLeader(({ id, membership, peers }) => {
       const active = new Set(peers.filter(({ recentActive }) => recentActive).map((one) => one.id));

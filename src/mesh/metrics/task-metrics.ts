@@ -12,13 +12,13 @@ const BUCKETS = BUCKET_POWERS.map((power) => 2 ** power / 1_000);
 
 const HELP: Readonly<Record<Outcome, string>> = {
   submitted: "Tasks that were accepted.",
-  started: "Attempts that were given to a node.",
+  started: "Attempts assigned to a worker.",
   completed: "Tasks that completed.",
-  failed: "Attempts whose handler failed or ran out of time.",
-  retried: "Attempts that failed and are followed by another.",
-  dead: "Tasks that failed for good, or whose deadline passed.",
-  lapsed: "Attempts that were taken from a node which lives, but let its lease run out.",
-  lost: "Attempts that were taken from a node which was gone.",
+  failed: "Attempts that failed or timed out.",
+  retried: "Failed attempts that will be retried.",
+  dead: "Tasks that failed permanently or missed their deadline.",
+  lapsed: "Attempts revoked from a live worker whose lease expired.",
+  lost: "Attempts revoked from a lost worker.",
 };
 
 const STATES = ["pending", "running", "scheduled", "dead"] as const;
@@ -65,7 +65,7 @@ export function addTaskMetrics(metrics: Metrics, parts: TaskMetricsParts): void 
   metrics.bucketed(
     {
       name: "taskmesh_task_waiting_seconds",
-      help: "From when a task could run until it was given to a node.",
+      help: "Time from becoming runnable to assignment.",
       labels: ["queue", "type"],
     },
     BUCKETS,
@@ -74,7 +74,7 @@ export function addTaskMetrics(metrics: Metrics, parts: TaskMetricsParts): void 
   metrics.bucketed(
     {
       name: "taskmesh_task_running_seconds",
-      help: "How long attempts took, however they ended.",
+      help: "Duration of attempts, whatever their outcome.",
       labels: ["queue", "type"],
     },
     BUCKETS,
@@ -94,7 +94,7 @@ function addDepths(metrics: Metrics, { depths, handles }: TaskMetricsParts): voi
   metrics.gauges(
     {
       name: "taskmesh_tasks",
-      help: "Tasks that have not ended, and dead ones that are kept, by state.",
+      help: "Unfinished tasks and retained dead tasks, by state.",
       labels: ["queue", "state"],
     },
     function* () {
@@ -108,7 +108,7 @@ function addDepths(metrics: Metrics, { depths, handles }: TaskMetricsParts): voi
   metrics.gauges(
     {
       name: "taskmesh_oldest_waiting_seconds",
-      help: "How long the task that has waited longest has been able to run; 0 where none waits.",
+      help: "How long the oldest runnable task has waited; 0 if there is none.",
       labels: ["queue"],
     },
     () => byQueue(({ oldestWaitingMs = 0 }) => oldestWaitingMs / 1_000),

@@ -65,7 +65,7 @@ export async function exportMetrics(
 
 /** Ties every value to where it comes from; returns what puts the text together. */
 function textOf(
-  { config, id, storage, redis, certificates, links: own }: NodeParts,
+  { config, id, storage, redis, writer, certificates, links: own }: NodeParts,
   metrics: Metrics,
   consensus: Consensus,
   { statistics, agent, stalls }: MetricSources,
@@ -97,6 +97,10 @@ function textOf(
       })),
     redis: {
       isConnected: () => redis.state.connected,
+      // The registry heartbeat is the only write on an idle mesh.
+      isWriteFailing: () =>
+        writer.refusal !== undefined ||
+        (leadership.leader?.redisState.kind ?? "in-step") !== "in-step",
       lag: () =>
         leads() ? lagBehind(storage, machine.appliedIndex, redis.appliedWatch.applied) : undefined,
     },
