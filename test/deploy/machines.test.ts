@@ -3,7 +3,9 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
-import { buildCli, ended, packageRoot, startCli } from "../cli/built-cli.js";
+import { readCertificates } from "../../src/tls/certificate-files.js";
+import { gatewayFetch } from "../../src/tls/gateway-fetch.js";
+import { buildCli, cli, ended, packageRoot, startCli } from "../cli/built-cli.js";
 import { freePorts } from "../support/free-ports.js";
 import { MeshHttp } from "../support/mesh-http.js";
 import { RedisServer } from "../support/redis-server.js";
@@ -34,6 +36,13 @@ describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs L
       const redis = await RedisServer.start({ appendOnly: true, password: PASSWORD });
       cleanups.push(() => redis.stop());
       const [gatewayPort = 0, grpcPort = 0, metricsPort = 0] = await freePorts(3);
+      const certs = path.join(folder, "certs");
+      expect(await cli(["certs", "init", "--folder", certs])).toMatchObject({ code: 0 });
+      const client = readCertificates({
+        ca: path.join(certs, "ca.crt"),
+        certificate: path.join(certs, "client.crt"),
+        key: path.join(certs, "client.key"),
+      });
       const start = (at: number, command: string) => {
         const text = configOnPage()
           .replace("redis://10.0.0.1:6379", redis.url)
@@ -54,7 +63,10 @@ describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs L
       const machines = [1, 2, 3].map((at) => start(at, "node"));
       start(2, "gateway");
 
-      const http = new MeshHttp(`http://127.0.0.2:${gatewayPort}`);
+      const http = new MeshHttp(
+        `https://127.0.0.2:${gatewayPort}`,
+        gatewayFetch(() => client, "taskmesh"),
+      );
       const workers = await waitFor("all take work", async () => {
         const found = await http.workers();
         return found.length === 3 && found;
