@@ -2,12 +2,30 @@
 
 from __future__ import annotations
 
+import base64
+import binascii
+import re
+import ssl
+import warnings
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 import grpc
 
 from .options import invalid
+
+PEM_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
+# DER stores names as plain text, so these patterns need no X.509 parser.
+MESH_URI = re.compile(rb"taskmesh://([a-z0-9-]+)/")
+BUILT_IN_CA = re.compile(rb"taskmesh [a-z0-9-]+ CA [0-9a-f]{8}")
+#: By OpenSSL verification code.
+REMEDIES = {
+    2: "add the root CA to the CA file, because an intermediate CA alone is not trusted",
+    10: "renew it",
+    20: "use the CA file of the same mesh, or append the intermediate CAs to the certificate",
+    26: "reissue it with the extended key usage clientAuth",
+}
 
 
 @dataclass(frozen=True)
@@ -18,6 +36,9 @@ class Tls:
     ca: str | Path
     certificate: str | Path
     key: str | Path
+    #: The DNS name to verify in the certificates of nodes. The default is `node.<mesh>` if
+    #: `taskmesh certs` created the CA, and otherwise the host being dialed.
+    server_name: str | None = None
 
     @classmethod
     def of(cls, place: Tls | str | Path) -> Tls:
@@ -38,10 +59,71 @@ class Tls:
 
     def credentials(self) -> grpc.ChannelCredentials:
         """:raises RefusedError: "invalid_field", for files that cannot be read"""
+        ca, certificate, key = (read(file) for file in (self.ca, self.certificate, self.key))
+        # Only a warning: the client may authenticate with a token, or be halfway through a renewal.
+        if problem := self._problem():
+            warnings.warn(problem, RuntimeWarning, stacklevel=1)
+        return grpc.ssl_channel_credentials(ca, key, certificate)
+
+    def channel_options(self) -> list[tuple[str, str]]:
+        """Lets gRPC verify a node whose address, such as a pod IP, is not in its certificate."""
+        name = self.server_name or self._shared_node_name()
+        return [("grpc.ssl_target_name_override", name)] if name else []
+
+    def _shared_node_name(self) -> str | None:
+        # Certificates from another CA need not contain the shared name.
+        if not all(BUILT_IN_CA.search(ca) for ca in certificates_in(self.ca)):
+            return None
+        uri = MESH_URI.search(b"".join(certificates_in(self.certificate)))
+        return f"node.{uri[1].decode()}" if uri else None
+
+    def _problem(self) -> str | None:
+        """Why a node would reject these files. gRPC reports only that the node is unavailable."""
         try:
-            ca, certificate, key = (
-                Path(file).read_bytes() for file in (self.ca, self.certificate, self.key)
+            self._handshake_in_memory()
+        except ssl.SSLCertVerificationError as error:
+            remedy = REMEDIES.get(error.verify_code, "reissue it")
+            return (
+                f"TLS certificate {self.certificate} fails verification against {self.ca} "
+                f"({error.verify_message}): {remedy}"
             )
         except OSError as error:
-            raise invalid("tls", f"cannot be read: {error}") from error
-        return grpc.ssl_channel_credentials(ca, key, certificate)
+            return (
+                f"TLS cannot use {self.ca}, {self.certificate} and {self.key} ({error}): "
+                "they must be PEM files, and the key must be unencrypted and match the certificate"
+            )
+        return None
+
+    def _handshake_in_memory(self) -> None:
+        client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        client.check_hostname = False
+        client.verify_mode = ssl.CERT_NONE
+        server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        server.verify_mode = ssl.CERT_REQUIRED
+        server.load_verify_locations(self.ca)
+        for context in (client, server):
+            context.load_cert_chain(self.certificate, self.key, password="")
+        to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
+        ends = (
+            client.wrap_bio(to_client, to_server),
+            server.wrap_bio(to_server, to_client, server_side=True),
+        )
+        # The server has verified the client after two round trips.
+        for end in ends * 2:
+            with suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+
+
+def read(file: str | Path) -> bytes:
+    try:
+        return Path(file).read_bytes()
+    except OSError as error:
+        raise invalid("tls", f"cannot be read: {error}") from error
+
+
+def certificates_in(file: str | Path) -> list[bytes]:
+    """The certificates of a PEM file, in DER; none if the file is corrupt."""
+    try:
+        return [base64.b64decode(body) for body in PEM_CERTIFICATE.findall(read(file))]
+    except binascii.Error:
+        return []
