@@ -59,6 +59,11 @@ describe.skipIf(missingTools.length > 0)(
   () => {
     beforeAll(async () => {
       cluster = await startControlPlane((cleanup) => cleanups.push(cleanup));
+      await cluster.kubectl(
+        "apply",
+        "-f",
+        path.join(packageRoot, "deploy/kubernetes/rollout-guard.yaml"),
+      );
       await cluster.kubectl("apply", "-k", path.join(packageRoot, "deploy/kubernetes/production"));
     }, TIMEOUT_MS);
     afterAll(async () => {

@@ -14,7 +14,6 @@ resources:
   - gateway.yaml
   - redis.yaml
   - network-policies.yaml
-  - rollout-guard.yaml
 configMapGenerator:
   # What every process reads; what differs from pod to pod is in its environment. Its name ends with a hash of its
   # content, so that a change starts the pods again, one after the other.

@@ -20,7 +20,7 @@ spec:
   replicas: 3
   # The first three found the mesh together, so none may wait until another one is ready.
   podManagementPolicy: Parallel
-  # Lets a restarted voter catch up before the next one stops. rollout-guard.yaml enforces it.
+  # Lets a restarted voter catch up before the next one stops. ../rollout-guard.yaml enforces it.
   minReadySeconds: 10
   selector:
     matchLabels: { app.kubernetes.io/name: node }

@@ -13,6 +13,7 @@
 #   taskmesh tokens add ada --role admin
 #   kubectl -n taskmesh create secret generic tokens --from-file=tokens.json
 #
+#   kubectl apply -f deploy/kubernetes/rollout-guard.yaml
 #   kubectl apply -k deploy/kubernetes/production
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

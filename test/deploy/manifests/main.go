@@ -12,7 +12,6 @@ import (
 	"os"
 
 	"github.com/compose-spec/compose-go/v2/cli"
-	admissionv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -24,17 +23,15 @@ import (
 
 // types has an empty object of every type that the manifests use.
 var types = map[string]func() any{
-	"v1/ConfigMap":        func() any { return &corev1.ConfigMap{} },
-	"v1/Namespace":        func() any { return &corev1.Namespace{} },
-	"v1/Secret":           func() any { return &corev1.Secret{} },
-	"v1/Service":          func() any { return &corev1.Service{} },
-	"apps/v1/Deployment":  func() any { return &appsv1.Deployment{} },
-	"apps/v1/StatefulSet": func() any { return &appsv1.StatefulSet{} },
-	"admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy":        func() any { return &admissionv1.ValidatingAdmissionPolicy{} },
-	"admissionregistration.k8s.io/v1/ValidatingAdmissionPolicyBinding": func() any { return &admissionv1.ValidatingAdmissionPolicyBinding{} },
-	"networking.k8s.io/v1/NetworkPolicy":                               func() any { return &networkingv1.NetworkPolicy{} },
-	"policy/v1/PodDisruptionBudget":                                    func() any { return &policyv1.PodDisruptionBudget{} },
-	"keda.sh/v1alpha1/ScaledObject":                                    func() any { return &scaledObject{} },
+	"v1/ConfigMap":                       func() any { return &corev1.ConfigMap{} },
+	"v1/Namespace":                       func() any { return &corev1.Namespace{} },
+	"v1/Secret":                          func() any { return &corev1.Secret{} },
+	"v1/Service":                         func() any { return &corev1.Service{} },
+	"apps/v1/Deployment":                 func() any { return &appsv1.Deployment{} },
+	"apps/v1/StatefulSet":                func() any { return &appsv1.StatefulSet{} },
+	"networking.k8s.io/v1/NetworkPolicy": func() any { return &networkingv1.NetworkPolicy{} },
+	"policy/v1/PodDisruptionBudget":      func() any { return &policyv1.PodDisruptionBudget{} },
+	"keda.sh/v1alpha1/ScaledObject":      func() any { return &scaledObject{} },
 }
 
 func main() {

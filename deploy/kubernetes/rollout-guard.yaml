@@ -3,6 +3,9 @@
 # With podManagementPolicy: Parallel, the StatefulSet controller replaces node-2 even if node-0 is down, which loses
 # the quorum. It ignores minReadySeconds and the PodDisruptionBudget too. OrderedReady is no alternative, because no
 # node becomes ready before a majority runs. This policy rejects the deletion, and the controller retries it.
+#
+# Apply it once per cluster. It is not part of the overlays, so that `kubectl delete -k` leaves it in place: if it is
+# deleted and recreated, the API server (seen in 1.34) evaluates it against stale StatefulSets.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
