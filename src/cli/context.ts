@@ -1,6 +1,6 @@
 // What every command needs: its options read in one way, its configuration, its gateway.
 import { Command } from "commander";
-import { parseDateTime } from "../input/date-time.js";
+import { parseInstant } from "../input/date-time.js";
 import type { Override } from "../config/environment.js";
 import { type LoadedConfig, loadConfig } from "../config/load.js";
 import { ExitError, exitCode } from "./exit.js";
@@ -14,6 +14,7 @@ import { printError } from "./output.js";
 import { fetchOf } from "./own-certificate.js";
 import { gatewayUrl } from "./places.js";
 import { withProgress } from "./terminal/progress.js";
+import { DURATION_RULE, isBareNumber, parseDurationMs } from "../input/duration.js";
 
 /** Options that every command has. */
 export interface CommonOptions {
@@ -103,37 +104,33 @@ export function askGateway(
 /** Parses an option that is a whole number from `min` to `max`. */
 export function integer(flag: string, min: number, max: number): (text: string) => number {
   return (text) => {
-    const value = Number(text);
+    const value = text.trim() === "" ? Number.NaN : Number(text);
     if (Number.isInteger(value) && value >= min && value <= max) return value;
     throw new ExitError(`${flag} ${text}: give an integer from ${min} to ${max}`, exitCode.usage);
   };
 }
 
-const UNIT_MS: Readonly<Record<string, number>> = {
-  "": 1,
-  ms: 1,
-  s: 1_000,
-  m: 60_000,
-  h: 3_600_000,
-};
+/** Prints a warning about the user's input to standard error. */
+export function warn(message: string): void {
+  printError(`taskmesh: warning: ${message}`);
+}
 
-/** Parses an option that is a time: `250`, `250ms`, `10s`, `5m`, `1h`; in milliseconds. */
+/** Parses a duration option such as `250ms` or `1h30m` into milliseconds. */
 export function duration(flag: string): (text: string) => number {
   return (text) => {
-    const [, amount, unit = ""] = /^(\d+(?:\.\d+)?)(ms|s|m|h)?$/.exec(text) ?? [];
-    const factor = UNIT_MS[unit];
-    if (amount !== undefined && factor !== undefined) return Math.round(Number(amount) * factor);
-    throw new ExitError(
-      `${flag} ${text}: give a time such as 500ms, 10s, 5m or 1h`,
-      exitCode.usage,
-    );
+    const ms = parseDurationMs(text, "ms");
+    if (ms === undefined) throw new ExitError(`${flag} ${text}: ${DURATION_RULE}`, exitCode.usage);
+    if (ms > 0 && isBareNumber(text)) {
+      warn(`${flag}: ${text} has no unit and is read as milliseconds; write ${text}ms or ${text}s`);
+    }
+    return ms;
   };
 }
 
 /** Checks an option that is a date: `2030-01-31T12:00:00Z`; the text itself. */
 export function dateTime(flag: string): (text: string) => string {
   return (text) => {
-    const parsed = parseDateTime(text);
+    const parsed = parseInstant(text);
     if (parsed.kind === "time") return text;
     throw new ExitError(`${flag} ${text}: it ${parsed.reason}`, exitCode.usage);
   };

@@ -71,7 +71,7 @@ export function queueCommand(): Command {
       "with set: tasks that run at a time over the whole mesh",
       integer("--concurrency", 1, 1_000_000),
     )
-    .option("--rate <count/time>", "with set: starts in a time, such as 10/1s or 100/1m", rate)
+    .option("--rate <count/time>", "with set: starts in a time, such as 10/s or 100/min", rate)
     .option(
       "--burst <count>",
       "with set and --rate: starts at once after a pause",
@@ -160,9 +160,9 @@ function perText(perMs: number): string {
 }
 
 function rate(text: string): Rate {
-  const [count = "", time, ...rest] = text.split("/");
+  const [count = "", time = "", ...rest] = text.split("/").map((part) => part.trim());
   const isOne = /^\d+$/.test(count) && Number(count) >= 1 && rest.length === 0;
-  if (!isOne || time === undefined) {
+  if (!isOne || time === "") {
     throw new ExitError(`--rate ${text}: give starts in a time, such as 10/1s`, exitCode.usage);
   }
   // "10/s" is 10/1s.

@@ -1,6 +1,13 @@
 // `taskmesh schedules` and `taskmesh schedule`: what is submitted again and again.
 import type { Command } from "commander";
-import { askGateway, clientCommand, type ClientOptions, gatewayOf, integer } from "./context.js";
+import {
+  askGateway,
+  clientCommand,
+  type ClientOptions,
+  gatewayOf,
+  integer,
+  warn,
+} from "./context.js";
 import { exitCode, ExitError } from "./exit.js";
 import { type JsonObject, objectOf, objectsOf, searchOf, textOf } from "./gateway-client.js";
 import { pairs, print, printJson, printMore } from "./output.js";
@@ -68,12 +75,18 @@ async function list(options: ListOptions): Promise<void> {
     return;
   }
   const schedules = objectsOf(answer["schedules"]);
+  schedules.forEach(printWarnings);
   if (schedules.length === 0) {
     print("no schedules");
     return;
   }
   for (const line of table(COLUMNS, schedules.map(row))) print(line);
   printMore(textOf(answer["nextCursor"]));
+}
+
+function printWarnings({ name, warnings }: JsonObject): void {
+  if (!Array.isArray(warnings)) return;
+  for (const warning of warnings) warn(`schedule ${textOf(name)}: ${textOf(warning)}`);
 }
 
 function row(one: JsonObject): string[] {
@@ -92,9 +105,12 @@ async function schedule(name: string, options: ScheduleOptions): Promise<void> {
   const gateway = gatewayOf(options);
   const path = `/schedules/${encodeURIComponent(name)}`;
   const answer = await askGateway(gateway, path, requestOf(options));
+  printWarnings(answer);
   if (options.json === true) printJson(answer);
   else {
-    const rows = Object.entries(answer).map(([key, value]) => [key, textOf(value)] as const);
+    const rows = Object.entries(answer)
+      .filter(([key]) => key !== "warnings")
+      .map(([key, value]) => [key, textOf(value)] as const);
     for (const line of pairs(rows)) print(line);
   }
 }

@@ -8,6 +8,7 @@ import {
   duration,
   gatewayOf,
   integer,
+  warn,
 } from "./context.js";
 import { jsonFaultOf } from "../input/json-text.js";
 import { exitCode, ExitError } from "./exit.js";
@@ -15,6 +16,7 @@ import { type GatewayClient, type JsonObject, textOf } from "./gateway-client.js
 import { paint, print, printJson } from "./output.js";
 import { taskDetails } from "./task-view.js";
 import { withProgress } from "./terminal/progress.js";
+import { splitList } from "../input/text-rule.js";
 
 interface SubmitOptions extends ClientOptions {
   readonly queue?: string;
@@ -63,9 +65,7 @@ export function submitCommand(): Command {
     )
     .option("--backoff-delay <time>", "wait before the second attempt", duration("--backoff-delay"))
     .option("--timeout <time>", "bound of one attempt", duration("--timeout"))
-    .option("--requires <labels>", "labels that a node must have: gpu,eu", (text) =>
-      text.split(","),
-    )
+    .option("--requires <labels>", "labels that a node must have: gpu,eu", splitList)
     .option("--idempotency-key <key>", "the same key gives the same task")
     .option(
       "--deadline <time>",
@@ -73,7 +73,7 @@ export function submitCommand(): Command {
       duration("--deadline"),
     )
     .option("--unique <key>", "while a task with the key has not ended, it is that task")
-    .option("--after <ids>", "not before these tasks have ended: ID,ID", (text) => text.split(","))
+    .option("--after <ids>", "not before these tasks have ended: ID,ID", splitList)
     .addOption(
       new Option("--on-dependency-failure <what>", "default: cancel").choices(["cancel", "run"]),
     )
@@ -148,7 +148,11 @@ function requestBody(type: string, data: string | undefined, options: SubmitOpti
 export function parseData(text: string): unknown {
   const fault = jsonFaultOf(text);
   if (fault === undefined) return JSON.parse(text);
-  if (fault.isSyntax) return text;
+  if (fault.isSyntax) {
+    if (/^\s*'?[[{]/.test(text))
+      warn(`data is not valid JSON and is sent as a string: ${fault.problem}`);
+    return text;
+  }
   throw new ExitError(`${["data", ...fault.path].join(".")} ${fault.problem}`, exitCode.usage);
 }
 
@@ -183,7 +187,7 @@ async function waitForEnd(
     while (!ENDED.includes(textOf(task["status"]))) {
       const leftMs = deadline - performance.now();
       if (leftMs <= 0) break;
-      const callMs = Math.min(leftMs, CALL_WAIT_MS);
+      const callMs = Math.min(Math.ceil(leftMs), CALL_WAIT_MS);
       const path = `/tasks/${encodeURIComponent(id)}?wait=${callMs}ms`;
       task = await gateway.call(path, { waitMs: callMs });
     }

@@ -29,7 +29,7 @@ export function isObject(value: unknown): value is object {
 /** Whether a value is an object that has something under each of these names. */
 export function hasEach(...names: readonly string[]): (value: unknown) => boolean {
   return (value) =>
-    isObject(value) && names.every((name) => Reflect.get(value, name) !== undefined);
+    isObject(value) && names.every((name) => (Reflect.get(value, name) ?? null) !== null);
 }
 
 /** Whether a value is one of the words that are the keys of `words`. */
@@ -78,4 +78,17 @@ export function requireEach<Options extends object>(
 /** @throws RefusedError "invalid_field" */
 export function requireText(field: string, value: unknown): void {
   if (!isText(value)) throw invalidField(field, "must be a string");
+}
+
+type WithoutNulls<Options> = { [Name in keyof Options]: Exclude<Options[Name], null> };
+
+/** Treats null options as omitted. Anything but an object is returned for `holdTo` to reject. */
+export function withoutNulls<Options>(given: Options): WithoutNulls<Options> {
+  if (!isObject(given) || !Object.values(given).includes(null))
+    return given as WithoutNulls<Options>;
+  const entries = Object.entries(given as Record<string, unknown>).map(([name, value]) => [
+    name,
+    value ?? undefined,
+  ]);
+  return Object.fromEntries(entries) as WithoutNulls<Options>;
 }

@@ -6,7 +6,7 @@ import type { Operation } from "../gen/mesh/v1/operation.js";
 import type { Queue as WireQueue } from "../gen/mesh/v1/queue_service.js";
 import { PAGE_ITEMS } from "./fixed-bounds.js";
 import type { CallOptions, OpenCalls } from "./open-calls.js";
-import { hasEach, holdTo, requireText, type Rules, WHOLE } from "./option-rules.js";
+import { hasEach, holdTo, requireText, type Rules, WHOLE, withoutNulls } from "./option-rules.js";
 import { itemsOf } from "./pages.js";
 
 /** What can be set for a queue; what is left out has no limit, and weight 1. */
@@ -72,9 +72,10 @@ export class Queues {
 
   /** Puts these limits in the place of those that were. */
   async limit(name: string, limits: QueueLimits, options: CallOptions = {}): Promise<Queue> {
-    holdTo(LIMITS, limits);
-    const { concurrency = 0, rate, weight = 0 } = limits;
-    if (rate !== undefined) holdTo(RATE, rate, "rate.");
+    const given = withoutNulls(limits);
+    holdTo(LIMITS, given);
+    const { concurrency = 0, rate, weight = 0 } = given;
+    if (rate !== undefined) holdTo(RATE, withoutNulls(rate), "rate.");
     const wireRate = rate && { ...rate, burst: rate.burst ?? 0 };
     const asked = { concurrency, rate: wireRate, weight };
     return this.#change(name, options, (operation, limits) =>

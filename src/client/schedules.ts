@@ -15,10 +15,13 @@ import {
   requireText,
   type Rules,
   TEXT,
+  isObject,
+  withoutNulls,
 } from "./option-rules.js";
 import { itemsOf } from "./pages.js";
 import { dataTextOf, submissionOf } from "./submission.js";
 import { backoffFrom, dateOf, hiddenIn, textOf, valueOf } from "./task.js";
+import { invalidField } from "./errors.js";
 
 /** The task of a schedule: its type, the data of that type, and options. */
 export type ScheduledTask<Types extends TaskTypes> = {
@@ -70,6 +73,16 @@ export interface Schedule {
   readonly updatedAt: Date;
 }
 
+const READ_ONLY: ReadonlySet<string> = new Set<keyof Schedule>([
+  "name",
+  "nextAt",
+  "lastFiredAt",
+  "lastTaskId",
+  "fired",
+  "createdAt",
+  "updatedAt",
+]);
+
 const MISFIRES = { once: MisfirePolicy.ONCE, skip: MisfirePolicy.SKIP } as const;
 
 const RULES: Rules<ScheduleOptions<TaskTypes>> = {
@@ -95,13 +108,20 @@ export class Schedules<Types extends TaskTypes> {
   /** Makes a schedule, or puts it in the place of the one of that name. */
   async put(
     name: string,
-    schedule: ScheduleOptions<Types>,
+    given: ScheduleOptions<Types> | Schedule,
     options: CallOptions = {},
   ): Promise<Schedule> {
     requireText("name", name);
+    const schedule = settingsOf(name, given);
     holdTo(RULES, schedule);
     requireEach(RULES, schedule, "cron", "task");
     const { cron, timezone = "", paused = false, misfire = "once" } = schedule;
+    if ("payloadHidden" in schedule.task) {
+      throw invalidField(
+        "task.payloadHidden",
+        "means that data and metadata were hidden from you: supply them and remove this field",
+      );
+    }
     const { type, data, ...others } = schedule.task;
     const text = await dataTextOf(data, this.#types?.[type]);
     const request = {
@@ -116,6 +136,8 @@ export class Schedules<Types extends TaskTypes> {
     const answer = await this.#calls.run(options, ({ limits }) =>
       this.#schedules.put(request, limits),
     );
+    if (answer.warning !== undefined)
+      process.emitWarning(`schedule ${name}: ${answer.warning}`, "TaskmeshWarning");
     return scheduleFrom(present(answer.schedule));
   }
 
@@ -149,6 +171,17 @@ export class Schedules<Types extends TaskTypes> {
       await this.#calls.run(options, ({ limits }) => this.#schedules.delete(request, limits)),
     );
   }
+}
+
+/** Drops the read-only fields, so that the result of `get` can be passed to `put`. */
+function settingsOf(name: string, given: unknown): ScheduleOptions<TaskTypes> {
+  if (!isObject(given)) throw invalidField("options", "must be an object");
+  if ("name" in given && given.name !== name)
+    throw invalidField("name", "must match the first argument, or be omitted");
+  const settings: unknown = Object.fromEntries(
+    Object.entries(given).filter(([field]) => !READ_ONLY.has(field)),
+  );
+  return withoutNulls(settings as ScheduleOptions<TaskTypes>);
 }
 
 function scheduleFrom(state: ScheduleState): Schedule {

@@ -21,6 +21,7 @@ import {
   TEXT,
   TEXTS,
   WHOLE,
+  withoutNulls,
 } from "./option-rules.js";
 
 const BACKOFF_TYPES = { exponential: BackoffType.EXPONENTIAL, fixed: BackoffType.FIXED } as const;
@@ -67,14 +68,12 @@ const BACKOFF_RULES: Rules<Backoff> = {
  * One submission on the wire, without an id.
  * @throws RefusedError "invalid_field"
  */
-export function submissionOf(
-  type: string,
-  data: string,
-  options: SubmitOptions,
-): SubmitTaskRequest {
+export function submissionOf(type: string, data: string, given: SubmitOptions): SubmitTaskRequest {
   requireText("type", type);
+  const options = withoutNulls(given);
   holdTo(RULES, options);
-  const { priority, backoff, onDependencyFailure } = options;
+  const { priority, onDependencyFailure } = options;
+  const backoff = options.backoff && withoutNulls(options.backoff);
   if (backoff !== undefined) holdTo(BACKOFF_RULES, backoff, "backoff.");
   return {
     type,

@@ -1,7 +1,15 @@
 // Which tasks a listing is asked for: by state, type, queue, node, time and text.
 import { statusByName } from "../calls/task-words.js";
 import { type TaskFilter as WireFilter, TaskOrder } from "../gen/mesh/v1/task_selection.js";
-import { holdTo, isOneOf, isText, type Rule, type Rules, TEXT } from "./option-rules.js";
+import {
+  holdTo,
+  isOneOf,
+  isText,
+  type Rule,
+  type Rules,
+  TEXT,
+  withoutNulls,
+} from "./option-rules.js";
 
 type OneOrMore<Value> = Value | readonly Value[];
 
@@ -47,10 +55,11 @@ const RULES: Rules<TaskFilter> = {
 };
 
 /** On the wire. @throws RefusedError "invalid_field" */
-export function selectionOf(filter: TaskFilter): {
+export function selectionOf(given: TaskFilter): {
   readonly filter: WireFilter;
   readonly order: TaskOrder;
 } {
+  const filter = withoutNulls(given);
   holdTo(RULES, filter);
   return {
     filter: {

@@ -4,6 +4,7 @@ import type { DeadLetterSelection } from "../gen/mesh/v1/task_service.js";
 import { SUBMISSION_LIMITS } from "../input/request-limits.js";
 import { name, pageLimit, plainText } from "./query-schema.js";
 import { validated } from "./validated.js";
+import { splitList } from "../input/text-rule.js";
 
 const MAX_SELECTED = 1_000;
 
@@ -24,7 +25,7 @@ export const deadLetterBody = z.strictObject({
 export const deadLetterQuery = z.strictObject({
   ids: z
     .string()
-    .transform((text) => text.split(","))
+    .transform(splitList)
     .pipe(ids)
     .describe("Ids with commas between them; not together with the rest.")
     .optional(),

@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { WORKER_ID, WORKER_ID_RULE } from "../input/external-worker-id.js";
 import { NAME, NAME_RULE } from "../input/name-rule.js";
-import { isPlain, PLAIN_RULE } from "../input/text-rule.js";
+import { isPlain, PLAIN_RULE, splitList } from "../input/text-rule.js";
 import { SUBMISSION_LIMITS } from "../input/request-limits.js";
 import type { ListTaskLogsRequest } from "../gen/mesh/v1/task_log.js";
 import type { GetStatisticsRequest } from "../gen/mesh/v1/statistics.js";
@@ -10,15 +10,9 @@ import type { GetTaskRequest } from "../gen/mesh/v1/task_service.js";
 import { invalidFields } from "./problem.js";
 import type { WatchRequest } from "../calls/task-watch.js";
 import { validated } from "./validated.js";
+import { DURATION_RULE, parseDurationMs } from "../input/duration.js";
 
 const HOUR_MS = 3_600_000;
-const UNIT_MS = new Map([
-  ["ms", 1],
-  ["s", 1_000],
-  ["m", 60_000],
-  ["h", HOUR_MS],
-]);
-const DURATION = /^(\d{1,9})(ms|s|m|h)?$/;
 
 const CURSOR = "`nextCursor` of the page before.";
 
@@ -105,7 +99,7 @@ export function eventsRequestFrom(query: unknown): EventsRequest {
   const { id, type, queue, from, only } = validated(eventsQuery, query);
   return {
     watch: {
-      ids: id === undefined ? [] : id.split(","),
+      ids: id === undefined ? [] : splitList(id),
       type: type ?? "",
       queue: queue ?? "",
       from: from === undefined ? undefined : { index: from, position: 0 },
@@ -155,18 +149,10 @@ export function getRequestFrom(id: string, query: unknown, maxWaitMs: number): A
 }
 
 function checkedMs(field: string, text: string, maxMs: number): number {
-  const ms = parseDurationMs(text);
+  const ms = parseDurationMs(text, "s");
   if (ms === undefined) {
-    throw invalidFields([{ field, message: "must be a time such as 10s, 500ms or 10" }]);
+    throw invalidFields([{ field, message: DURATION_RULE }]);
   }
   if (ms > maxMs) throw invalidFields([{ field, message: `must be at most ${maxMs}ms` }]);
   return ms;
-}
-
-/** A time as people write it: 10s, 500ms, 2m; a bare number means seconds. Undefined where it is none. */
-function parseDurationMs(text: string): number | undefined {
-  const match = DURATION.exec(text);
-  if (match === null) return undefined;
-  const [, amount, unit = "s"] = match;
-  return Number(amount) * (UNIT_MS.get(unit) ?? 1);
 }

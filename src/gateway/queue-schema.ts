@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { QUEUE_LIMITS as MAX } from "../input/request-limits.js";
 import type { LimitQueueRequest, Queue } from "../gen/mesh/v1/queue_service.js";
-import { validated } from "./validated.js";
+import { ignoredField, repeatedName, requireSameName, validated } from "./validated.js";
 
 /** The body of PUT /queues/{name}. */
 export const queueLimits = z.strictObject({
@@ -30,13 +30,24 @@ export const queueLimits = z.strictObject({
     .max(MAX.weight)
     .describe("Starts for each one of a queue with weight 1. Default 1.")
     .nullish(),
+  name: repeatedName,
+  paused: z
+    .boolean()
+    .describe("Must match the current state. Use `/pause` and `/resume` to change it.")
+    .nullish(),
+  counts: ignoredField,
 });
 
 /** What is not named has no limit, and weight 1. @throws HttpProblem 422 naming every field at fault */
-export function limitsFrom(name: string, body: unknown): LimitQueueRequest {
-  const { concurrency, rate, weight } = validated(queueLimits, body);
+export function limitsFrom(
+  name: string,
+  body: unknown,
+): LimitQueueRequest & { readonly paused: boolean | undefined } {
+  const { concurrency, rate, weight, paused, name: nameInBody } = validated(queueLimits, body);
+  requireSameName(name, nameInBody);
   return {
     name,
+    paused: paused ?? undefined,
     limits: {
       concurrency: concurrency ?? 0,
       rate: rate ? { ...rate, burst: rate.burst ?? 0 } : undefined,

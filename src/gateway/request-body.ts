@@ -4,6 +4,8 @@ import { isUtf8 } from "node:buffer";
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { HttpProblem } from "./problem.js";
 
+const UTF8 = new TextDecoder();
+
 /**
  * Takes bodies of these media types.
  * @param bodyLimit bytes; default: that of the server
@@ -46,5 +48,6 @@ function bodyText(request: FastifyRequest, body: Buffer): string {
   if (!isUtf8(body)) {
     throw new HttpProblem(400, "malformed_json", "the body is not in UTF-8: send JSON in UTF-8");
   }
-  return body.toString("utf8");
+  // TextDecoder drops the byte order mark that Windows tools write.
+  return UTF8.decode(body);
 }

@@ -3,11 +3,13 @@ import { MisfirePolicy, type ScheduleState } from "../gen/mesh/v1/schedule.js";
 import type { TaskDefinition } from "../gen/mesh/v1/task.js";
 import { present } from "../calls/answers.js";
 import { backoffJson, hiddenJson } from "./task-json.js";
+import { scheduleWarnings } from "../input/cron-dialects.js";
 
 /** A schedule as JSON text: the data of its task is taken over as it is, not parsed. */
 export function scheduleJson(state: ScheduleState): string {
   const { name, cron, timezone, task, paused, misfire } = present(state.schedule);
   const head = { name, cron, timezone };
+  const warnings = scheduleWarnings(cron, timezone);
   const rest = {
     paused,
     misfire: misfire === MisfirePolicy.SKIP ? "skip" : "once",
@@ -18,6 +20,7 @@ export function scheduleJson(state: ScheduleState): string {
     revision: state.revision,
     createdAt: timeOf(state.createdAtMs),
     updatedAt: timeOf(state.updatedAtMs),
+    warnings: warnings.length === 0 ? undefined : warnings,
   };
   const taskText = task === undefined ? "null" : templateJson(task);
   return `${open(head)},"task":${taskText},${JSON.stringify(rest).slice(1)}`;

@@ -4,7 +4,7 @@ import { SCHEDULE_LIMITS as MAX } from "../input/request-limits.js";
 import { MisfirePolicy } from "../gen/mesh/v1/schedule.js";
 import type { PutScheduleRequest } from "../gen/mesh/v1/schedule_service.js";
 import { requestOf, type SubmissionContext, taskTemplate } from "./submission-schema.js";
-import { validated } from "./validated.js";
+import { ignoredField, repeatedName, requireSameName, validated } from "./validated.js";
 
 /** The body of PUT /schedules/{name}. */
 export const schedule = z.strictObject({
@@ -18,17 +18,29 @@ export const schedule = z.strictObject({
     .min(1)
     .max(MAX.timezoneLength)
     .describe('IANA name such as `Europe/Berlin`. Default `"UTC"`.')
-    .optional(),
+    .nullish(),
   task: taskTemplate.extend({
     after: z
       .never("makes no sense: each occurrence would wait for tasks that have long ended")
       .optional(),
+    payloadHidden: z
+      .never("means that data and metadata were hidden from you: supply them and remove this field")
+      .optional(),
   }),
-  paused: z.boolean().describe("Kept, and nothing is submitted.").optional(),
+  paused: z.boolean().describe("Kept, and nothing is submitted.").nullish(),
   misfire: z
     .enum(["once", "skip"])
     .describe("Times that were missed for want of a leader: one task for all of them, or none.")
-    .optional(),
+    .nullish(),
+  name: repeatedName,
+  nextAt: ignoredField,
+  lastFiredAt: ignoredField,
+  lastTaskId: ignoredField,
+  fired: ignoredField,
+  revision: ignoredField,
+  createdAt: ignoredField,
+  updatedAt: ignoredField,
+  warnings: ignoredField,
 });
 
 /** @throws HttpProblem 422 naming every field at fault */
@@ -38,6 +50,7 @@ export function scheduleFrom(
   backoff: SubmissionContext["backoff"],
 ): PutScheduleRequest {
   const value = validated(schedule, body);
+  requireSameName(name, value.name);
   const context = { backoff, idempotencyKey: undefined, traceparent: undefined };
   return {
     name,

@@ -1,7 +1,7 @@
 // What POST /tasks takes, and its form on the wire. Every default that has to do with HTTP is
 // resolved here; the node checks once more and resolves the rest.
 import { z } from "zod";
-import { type ParsedDateTime, parseDateTime } from "../input/date-time.js";
+import { INSTANT_RULE, parseInstant } from "../input/date-time.js";
 import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../input/request-limits.js";
 import { isUlid } from "../input/ulid-rule.js";
 import type { Config } from "../config/schema.js";
@@ -10,8 +10,6 @@ import type { SubmitTaskRequest } from "../gen/mesh/v1/task_service.js";
 import { isPlainSubmission } from "./plain-submission.js";
 import { name, plainText } from "./query-schema.js";
 import { validated } from "./validated.js";
-
-const MAX_EPOCH_MS = 253_402_300_799_999;
 
 const milliseconds = z.int().min(0).max(MAX.attemptMs);
 
@@ -26,26 +24,21 @@ const priority = z.union(
 
 const ulid = z.string().refine(isUlid, "must be the id of a task");
 
-const TIME_RULE =
-  "must be an ISO 8601 time with a time zone such as 2030-01-31T12:00:00Z, or milliseconds since 1970";
 /** Milliseconds since the epoch, in whichever of its forms. */
-const runAt = z.union([z.string(), z.number()], TIME_RULE).transform((value, context): number => {
-  const parsed = typeof value === "string" ? parseDateTime(value) : epochTime(value);
-  if (parsed.kind === "time") return parsed.atMs;
-  context.addIssue({ code: "custom", message: parsed.reason });
-  return z.NEVER;
-});
-
-function epochTime(atMs: number): ParsedDateTime {
-  const isTime = Number.isInteger(atMs) && atMs >= 0 && atMs <= MAX_EPOCH_MS;
-  return isTime ? { kind: "time", atMs } : { kind: "refused", reason: TIME_RULE };
-}
+const runAt = z
+  .union([z.string(), z.number()], INSTANT_RULE)
+  .transform((value, context): number => {
+    const parsed = parseInstant(value);
+    if (parsed.kind === "time") return parsed.atMs;
+    context.addIssue({ code: "custom", message: parsed.reason });
+    return z.NEVER;
+  });
 
 const backoff = z.strictObject({
-  type: z.enum(["exponential", "fixed"]).optional(),
-  delayMs: milliseconds.describe("The first wait.").optional(),
-  maxMs: milliseconds.min(1).describe("The longest wait, all counted in.").optional(),
-  jitter: z.number().min(0).max(1).describe("Random share of a wait.").optional(),
+  type: z.enum(["exponential", "fixed"]).nullish(),
+  delayMs: milliseconds.describe("The first wait.").nullish(),
+  maxMs: milliseconds.min(1).describe("The longest wait, all counted in.").nullish(),
+  jitter: z.number().min(0).max(1).describe("Random share of a wait.").nullish(),
 });
 
 const METADATA_RULE = `must have at most ${MAX.metadata} names`;
@@ -54,39 +47,39 @@ const METADATA_RULE = `must have at most ${MAX.metadata} names`;
 export const taskTemplate = z.strictObject({
   type: plainText(MAX.typeLength).describe("One that some live node handles."),
   data: z.unknown().describe("Any JSON value, given to the handler. Default `null`.").optional(),
-  queue: name.describe('Default `"default"`.').optional(),
+  queue: name.describe('Default `"default"`.').nullish(),
   priority: priority
     .describe('9 runs first; `"high"` is 8, `"normal"` 5, the default, `"low"` 2.')
-    .optional(),
+    .nullish(),
   maxAttempts: z
     .int()
     .min(1)
     .max(MAX.attempts)
     .describe("Default: `retries.maxAttempts` of the configuration, 3.")
-    .optional(),
+    .nullish(),
   backoff: backoff
     .describe("Waits between attempts; what is left out is as in the configuration.")
-    .optional(),
-  timeoutMs: milliseconds.describe("Bound of one attempt; 0, the default: none.").optional(),
+    .nullish(),
+  timeoutMs: milliseconds.describe("Bound of one attempt; 0, the default: none.").nullish(),
   requires: z
     .array(plainText(MAX.typeLength))
     .max(MAX.labels)
     .describe("Labels that a node must have.")
-    .optional(),
+    .nullish(),
   deadlineMs: z
     .int()
     .min(1)
     .max(MAX.aheadMs)
     .describe("From the submission to the end, whatever the task waits for.")
-    .optional(),
+    .nullish(),
   metadata: z
     .record(name, plainText(MAX.metadataLength))
     .refine((given) => Object.keys(given).length <= MAX.metadata, METADATA_RULE)
     .describe("Texts by name, kept with the task and shown; `q` finds tasks by them.")
-    .optional(),
+    .nullish(),
   uniqueKey: plainText(MAX.keyLength)
     .describe("While a task with this key has not ended, that task is the answer.")
-    .optional(),
+    .nullish(),
 });
 
 /** The body of POST /tasks, and each item of a batch. */
@@ -97,30 +90,30 @@ export const submission = taskTemplate
       .min(0)
       .max(MAX.aheadMs)
       .describe("Not before so many milliseconds have passed; not together with `runAt`.")
-      .optional(),
+      .nullish(),
     runAt: runAt
-      .describe("Not before this time: an RFC 3339 date, or milliseconds since 1970.")
-      .optional(),
+      .describe("Not before this time: an RFC 3339 date, or seconds or milliseconds since 1970.")
+      .nullish(),
     idempotencyKey: plainText(MAX.keyLength)
       .describe("The same key gives the same task, for 24 hours. Wins over the header.")
-      .optional(),
+      .nullish(),
     after: z
       .array(ulid)
       .max(MAX.dependencies)
       .describe("Ids of tasks that must end first.")
-      .optional(),
+      .nullish(),
     onDependencyFailure: z
       .enum(["cancel", "run"])
       .describe(
         "What becomes of this task where one of `after` does not complete. Default `cancel`.",
       )
-      .optional(),
+      .nullish(),
   })
-  .refine((value) => value.delayMs === undefined || value.runAt === undefined, {
+  .refine((value) => typeof value.delayMs !== "number" || typeof value.runAt !== "number", {
     path: ["runAt"],
     error: "cannot be given together with delayMs",
   })
-  .refine((value) => value.onDependencyFailure === undefined || value.after !== undefined, {
+  .refine((value) => !value.onDependencyFailure || Array.isArray(value.after), {
     path: ["onDependencyFailure"],
     error: "has a meaning only together with after",
   });
@@ -166,17 +159,19 @@ export function requestOf(value: Submission, context: SubmissionContext): Submit
     data: value.data === undefined ? "" : JSON.stringify(value.data),
     queue: value.queue ?? "",
     priority:
-      typeof value.priority === "string" ? PRIORITY_BY_WORD[value.priority] : value.priority,
-    delayMs: value.delayMs,
-    runAtMs: value.runAt,
-    maxAttempts: value.maxAttempts,
-    backoff: value.backoff === undefined ? undefined : backoffOf(value.backoff, context.backoff),
-    timeoutMs: value.timeoutMs,
+      typeof value.priority === "string"
+        ? PRIORITY_BY_WORD[value.priority]
+        : (value.priority ?? undefined),
+    delayMs: value.delayMs ?? undefined,
+    runAtMs: value.runAt ?? undefined,
+    maxAttempts: value.maxAttempts ?? undefined,
+    backoff: value.backoff ? backoffOf(value.backoff, context.backoff) : undefined,
+    timeoutMs: value.timeoutMs ?? undefined,
     requires: value.requires ?? [],
     idempotencyKey: key ?? "",
     id: "",
     traceparent: context.traceparent ?? "",
-    deadlineMs: value.deadlineMs,
+    deadlineMs: value.deadlineMs ?? undefined,
     uniqueKey: value.uniqueKey ?? "",
     after: value.after ?? [],
     onDependencyFailure: DEPENDENCY_FAILURES[value.onDependencyFailure ?? "unspecified"],

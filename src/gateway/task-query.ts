@@ -4,11 +4,12 @@ import { statusByName } from "../calls/task-words.js";
 import { TaskStatus } from "../gen/mesh/v1/task.js";
 import { type TaskFilter, TaskOrder } from "../gen/mesh/v1/task_selection.js";
 import type { ListTasksRequest } from "../gen/mesh/v1/task_service.js";
-import { parseDateTime } from "../input/date-time.js";
+import { parseInstant } from "../input/date-time.js";
 import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../input/request-limits.js";
 import { fieldMessage } from "./field-message.js";
 import { name, pageQuery, plainText, workerId } from "./query-schema.js";
 import { validated } from "./validated.js";
+import { splitList } from "../input/text-rule.js";
 
 /** The words for the states of a task. */
 export const status = z.enum(Object.keys(statusByName) as [keyof typeof statusByName]);
@@ -16,7 +17,7 @@ const type = plainText(SUBMISSION_LIMITS.typeLength);
 const searchText = plainText(SEARCH_LIMITS.textLength);
 
 /** Several values: a list, or text with commas between them. Errors name the field, not a place in it. */
-function listOf<T>(value: z.ZodType<T>, split = (text: string): string[] => text.split(",")) {
+function listOf<T>(value: z.ZodType<T>, split = splitList) {
   const list = z.array(value).min(1).max(SEARCH_LIMITS.values);
   return z
     .unknown()
@@ -33,11 +34,12 @@ function listOf<T>(value: z.ZodType<T>, split = (text: string): string[] => text
 /** A type may have commas in it: text is then one type as well. */
 const types = listOf(type, (text) => {
   const isOne = !text.includes(",") || text.length > SUBMISSION_LIMITS.typeLength;
-  return isOne ? text.split(",") : [text, ...text.split(",")];
+  return isOne ? text.split(",") : [...new Set([text, ...text.split(","), ...splitList(text)])];
 });
 
 const date = z.string().transform((text, context) => {
-  const parsed = parseDateTime(text);
+  // An unescaped "+" before the offset arrives as a space.
+  const parsed = parseInstant(text.replace(/(?<=:\d\d(?:\.\d+)?) (?=\d\d:?\d\d$)/, "+"));
   if (parsed.kind === "time") return parsed.atMs;
   context.addIssue({ code: "custom", message: parsed.reason });
   return z.NEVER;
@@ -64,7 +66,9 @@ const filterFields = {
 /** Which tasks, as a JSON object. */
 export const filterBody = z.strictObject({
   ...filterFields,
-  status: listOf(status).describe("In one of these states.").optional(),
+  status: listOf(status)
+    .describe("In one of these states. `failed` is an alias of `dead`.")
+    .optional(),
 });
 
 const order = z.enum(["newest", "oldest"]).describe("Submitted first or last.").optional();

@@ -1,9 +1,29 @@
 // Checks a value from outside against a schema; what is wrong comes out as one problem naming fields.
-import type { z } from "zod";
+import { z } from "zod";
 import { illFormedIn, WELL_FORMED_RULE } from "../input/text-rule.js";
 import { fieldMessage } from "./field-message.js";
 import { MAX_LISTED_ERRORS } from "./fixed-bounds.js";
 import { type FieldError, invalidFields } from "./problem.js";
+
+/** A response field that a request may repeat, so that a GET response can be sent back with PUT. */
+export const ignoredField: z.ZodOptional<z.ZodUnknown> = z
+  .unknown()
+  .meta({ description: "Ignored.", readOnly: true })
+  .optional();
+
+/** The name of a resource, repeated in the body of its PUT request. */
+export const repeatedName: z.ZodOptional<z.ZodNullable<z.ZodString>> = z
+  .string()
+  .describe("Must match the name in the path.")
+  .nullish();
+
+/** @throws HttpProblem 422 if the body tries to rename the resource */
+export function requireSameName(inPath: string, inBody: string | null | undefined): void {
+  if ((inBody ?? inPath) === inPath) return;
+  throw invalidFields([
+    { field: "name", message: "must match the name in the path, or be omitted" },
+  ]);
+}
 
 /** The parsed value. Throws HttpProblem 422 "invalid_field". */
 export function validated<T>(schema: z.ZodType<T>, value: unknown): T {

@@ -6,9 +6,12 @@ const FIRST_YEAR = 1970;
 const LAST_YEAR = 9_999;
 
 const FORM =
-  /^(?<year>\d{4})-(?<month>\d\d)-(?<day>\d\d)[Tt ](?<hour>\d\d):(?<minute>\d\d)(?::(?<second>\d\d)(?:\.(?<fraction>\d{1,18}))?)?(?<zone>[Zz]|(?<sign>[+-])(?<zoneHour>\d\d)(?::?(?<zoneMinute>\d\d))?)?$/;
+  /^(?<year>\d{4})-(?<month>\d\d)-(?<day>\d\d)[Tt ](?<hour>\d\d):(?<minute>\d\d)(?::(?<second>\d\d)(?:\.(?<fraction>\d{1,18}))?)?(?<zone>[Zz]| UTC| ?(?<sign>[+-])(?<zoneHour>\d\d)(?::?(?<zoneMinute>\d\d))?)?$/;
 
 const EXAMPLE = "2030-01-31T12:00:00Z";
+
+/** Follows a field name in an error message. */
+export const INSTANT_RULE: string = `must be an ISO 8601 time with a time zone such as ${EXAMPLE}, or seconds or milliseconds since 1970`;
 
 export type ParsedDateTime =
   | { readonly kind: "time"; readonly atMs: number }
@@ -22,6 +25,9 @@ export type ParsedDateTime =
 export function parseDateTime(text: string): ParsedDateTime {
   const parts = FORM.exec(text)?.groups;
   if (parts === undefined) {
+    if (/^\d{4}-\d\d-\d\d$/.test(text)) {
+      return refused(`has no time and no time zone: write ${text}T00:00Z for midnight UTC`);
+    }
     return refused(`must be an ISO 8601 time with a time zone such as ${EXAMPLE}`);
   }
   if (parts["zone"] === undefined) {
@@ -52,6 +58,32 @@ export function parseDateTime(text: string): ParsedDateTime {
     return refused(`must not be after ${LAST_YEAR}`);
   }
   return { kind: "time", atMs };
+}
+
+/** Ten digits are the years 2001 to 2286 in seconds, but early 1970 in milliseconds. */
+function isUnixSeconds(timestamp: number): boolean {
+  return timestamp >= 1e9 && timestamp < 1e10;
+}
+
+/** Converts a Unix timestamp in seconds or milliseconds to milliseconds. */
+export function timestampMs(timestamp: number): number {
+  return isUnixSeconds(timestamp) ? Math.round(timestamp * 1_000) : timestamp;
+}
+
+/** Parses a date or a Unix timestamp into the milliseconds to send to a node. */
+export function parseInstant(value: string | number): ParsedDateTime {
+  // Other digit strings, such as 20300131, are more likely dates than timestamps.
+  if (typeof value === "string" && !/^(\d{10}(\.\d+)?|\d{13})$/.test(value)) {
+    const parsed = parseDateTime(value);
+    // The node would take a date in early 1970 for seconds. Any earlier time has the same effect.
+    return parsed.kind === "time" && isUnixSeconds(parsed.atMs)
+      ? { kind: "time", atMs: 1 }
+      : parsed;
+  }
+  const atMs = timestampMs(Number(value));
+  return Number.isInteger(atMs) && atMs >= 0 && atMs < Date.UTC(LAST_YEAR + 1, 0)
+    ? { kind: "time", atMs }
+    : refused(INSTANT_RULE);
 }
 
 function isMonthBegin(atMs: number): boolean {

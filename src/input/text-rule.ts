@@ -44,3 +44,8 @@ export function illFormedIn(value: unknown): readonly string[] | undefined {
   }
   return undefined;
 }
+
+/** Splits a comma-separated list and trims each value. */
+export function splitList(text: string): string[] {
+  return text.split(",").map((value) => value.trim());
+}

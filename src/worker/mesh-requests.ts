@@ -27,7 +27,9 @@ export class MeshRequests {
 
   /** See `HandlerContext.submit`. */
   async submit(type: string, data: unknown, options: ChildOptions = {}): Promise<ChildTask> {
-    const { key, ...others } = options;
+    // Null means omitted. It is dropped here because JSON also turns NaN and invalid dates into null.
+    const given = Object.entries(options).filter(([, value]) => value !== null);
+    const { key, ...others }: ChildOptions = Object.fromEntries(given);
     if (typeof type !== "string") throw new TypeError("type must be a string");
     if (key !== undefined && typeof key !== "string") throw new TypeError("key must be a string");
     const child = key === undefined ? `#${this.#next(type)}` : `key ${key}`;

@@ -316,7 +316,7 @@ describe("mistakes on the command line", () => {
     [["task"], "missing required argument 'id'"],
     [["frobnicate"], "unknown command 'frobnicate'"],
     [["tasks", "--limit", "many"], "--limit many: give an integer from 1 to 1000"],
-    [["submit", "process", "--delay", "soon"], "--delay soon: give a time such as"],
+    [["submit", "process", "--delay", "soon"], "--delay soon: must be a duration such as"],
     [["submit", "process", "--run-at", "noon"], "--run-at noon: it must be an ISO 8601 time"],
     [["submit", "process", "--metadata", "ada"], '--metadata must be key=value, not "ada"'],
     [["chaos", "cut", "n1"], "missing required argument 'b'"],

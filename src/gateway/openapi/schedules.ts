@@ -35,6 +35,10 @@ export const schedule = z
     revision: count,
     createdAt: date,
     updatedAt: date,
+    warnings: z
+      .array(z.string())
+      .describe("Present if the expression or time zone may not mean what was intended.")
+      .optional(),
   })
   .meta({
     examples: [

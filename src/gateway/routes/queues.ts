@@ -6,6 +6,7 @@ import { namedPageFrom } from "../query-schema.js";
 import { limitsFrom, queueView } from "../queue-schema.js";
 import { requireBody } from "../request-body.js";
 import type { RouteContext } from "../route-context.js";
+import { invalidFields } from "../problem.js";
 
 interface ByName {
   readonly Params: { readonly name: string };
@@ -24,12 +25,13 @@ export function queueRoutes(app: FastifyInstance, { meshOf }: RouteContext): voi
 
   app.put<ByName>("/queues/:name", { preHandler: takesNoQuery }, async (request) => {
     requireBody(request.body, "a JSON object");
-    return queueView(
-      await meshOf(request).queues.limit({
-        ...limitsFrom(request.params.name, request.body),
-        operation: operationOf(request),
-      }),
-    );
+    const { paused, ...limits } = limitsFrom(request.params.name, request.body);
+    const { queues } = meshOf(request);
+    if (paused !== undefined && paused !== (await queues.get(limits.name)).controls?.paused) {
+      const message = `cannot be changed here: use POST /queues/${limits.name}/${paused ? "pause" : "resume"}`;
+      throw invalidFields([{ field: "paused", message }]);
+    }
+    return queueView(await queues.limit({ ...limits, operation: operationOf(request) }));
   });
 
   app.post<ByName>("/queues/:name/pause", { preHandler: takesNothing }, async (request) =>

@@ -18,14 +18,14 @@ const actionByName = {
   drop: TaskAction.DROP,
 } as const;
 
-/** The body of POST /tasks/actions. */
+/** The body of POST /tasks/actions. Selectors reject null: ignoring one would change more tasks. */
 export const taskActionBody = z.strictObject({
   action: z.enum(Object.keys(actionByName) as [keyof typeof actionByName]),
   ids: z.array(z.string().min(1).max(64)).min(1).max(SEARCH_LIMITS.ids).optional(),
   filter: filterBody.optional(),
   dryRun: z.boolean().describe("Only say how many tasks there are.").optional(),
   limit: z.int().min(1).max(SEARCH_LIMITS.ids).optional(),
-  cursor: pageQuery.cursor,
+  cursor: pageQuery.cursor.nullable(),
 });
 
 /** Adds `POST /tasks/actions`. */
@@ -33,7 +33,8 @@ export function taskActionRoutes(app: FastifyInstance, { meshOf }: RouteContext)
   app.post("/tasks/actions", { preHandler: takesNoQuery }, async (request) => {
     requireBody(request.body, "a JSON object");
     const asked = validated(taskActionBody, request.body);
-    const { ids, limit = 0, cursor = "" } = asked;
+    const { ids, limit = 0 } = asked;
+    const cursor = asked.cursor ?? "";
     if (ids === undefined && asked.filter === undefined) {
       const message = "is missing: give ids or a filter; {} is every task";
       throw invalidFields([{ field: "filter", message }]);

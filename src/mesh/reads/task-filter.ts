@@ -8,6 +8,7 @@ import { requireThat } from "../../queue/errors.js";
 import type { Order } from "../../queue/redis/sequence-index.js";
 import type { TaskFilter } from "../../queue/redis/task-filter.js";
 import { requireQueueName } from "./queue-name.js";
+import { timestampMs } from "../../input/date-time.js";
 
 const NO_FILTER = AskedFilter.decode(new Uint8Array());
 
@@ -45,7 +46,19 @@ export function taskFilterOf(asked: AskedFilter | undefined): TaskFilter {
     requireThat(value.length <= textLength, field, `must have at most ${textLength} characters`);
     requireThat(isPlain(value), field, PLAIN_RULE);
   }
-  return { statuses, types, queues, workerIds, ids: [...new Set(ids)], text, error, ...rest };
+  return {
+    ...rest,
+    types,
+    queues,
+    workerIds,
+    ids: [...new Set(ids)],
+    text,
+    error,
+    // No task is stored as FAILED. It is the name that other queues use for dead tasks.
+    statuses: statuses.map((status) => (status === TaskStatus.FAILED ? TaskStatus.DEAD : status)),
+    fromMs: rest.fromMs && timestampMs(rest.fromMs),
+    toMs: rest.toMs && timestampMs(rest.toMs),
+  };
 }
 
 /** @throws QueueError "invalid_field" */

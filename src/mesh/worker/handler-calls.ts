@@ -5,7 +5,7 @@ import { isOfTheMoment } from "../../api/call-outcome.js";
 import { problemFrom } from "../../api/status.js";
 import { MeshRefusal } from "../../calls/mesh-refusal.js";
 import { statusName } from "../../calls/task-words.js";
-import { RefusedError } from "../../client/errors.js";
+import { RefusedError, invalidField } from "../../client/errors.js";
 import { submissionOf } from "../../client/submission.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type {
@@ -111,9 +111,16 @@ async function patiently<T>(signal: AbortSignal, call: () => Promise<T>): Promis
   }
 }
 
+/** NaN, Infinity and invalid dates arrive as null, and must not pass for omitted options. */
+function rejectNull(field: string, value: unknown): unknown {
+  if (value === null)
+    throw invalidField(field, "must not be NaN, Infinity, null or an invalid Date");
+  return value;
+}
+
 /** @throws RefusedError "invalid_field" */
 function childOf(parent: AskingTask, { type, dataJson, optionsJson, child }: ChildRequest) {
-  const { runAt, ...options } = JSON.parse(optionsJson) as SubmitOptions;
+  const { runAt, ...options } = JSON.parse(optionsJson, rejectNull) as SubmitOptions;
   const context = attemptContext(parent.traceparent, parent.taskId, parent.fence);
   const request = submissionOf(type, dataJson, {
     ...options,

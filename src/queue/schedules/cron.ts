@@ -6,6 +6,7 @@ import { Cron, CronPattern } from "croner";
 import { SCHEDULE_LIMITS } from "../../input/request-limits.js";
 import { QueueError } from "../errors.js";
 import { type TimeZone, timeZone } from "./time-zone.js";
+import { translateCron } from "../../input/cron-dialects.js";
 
 const MODE = "5-or-6-parts";
 /** Longer than any hour or day that comes twice or never: there is one change of a clock in it at most. */
@@ -34,6 +35,21 @@ export function nextOccurrence(
 ): number | undefined {
   const zone = checkedZone(timezone);
   return firstSince(expression(cron), zone, afterMs + 1);
+}
+
+/**
+ * The expression to store for the one that a user wrote. A schedule's current expression is never
+ * translated, so pausing it or editing its task cannot change when it fires.
+ *
+ * @throws QueueError "invalid_field"
+ */
+export function cronToStore(cron: string, current: string | undefined): string {
+  try {
+    if (cron.length > SCHEDULE_LIMITS.cronLength) throw new RangeError("it is too long");
+    return cron === current ? cron : translateCron(cron);
+  } catch (cause) {
+    throw invalidCron(cause);
+  }
 }
 
 /** The first occurrence that is not before `fromMs`; it looks from one change of the clock to the next. */
@@ -91,12 +107,21 @@ function expression(cron: string): Expression {
       first: (wallMs) => runs.nextRun(new Date(wallMs - 1))?.getTime(),
     };
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message.replace(/^CronPattern: /, "") : "";
-    throw new QueueError(
-      "invalid_field",
-      'cron must have five fields, or six with seconds first, such as "*/5 9-17 * * 1-5" or ' +
-        `"@daily": ${reason}`,
-      { field: "cron", cause },
-    );
+    throw invalidCron(cause);
   }
+}
+
+function invalidCron(cause: unknown): QueueError {
+  const reason = (cause instanceof Error ? cause.message : "")
+    .replace(/^CronPattern: /, "")
+    // Croner reports days and months counted from zero.
+    .replace(/(?<=Invalid value for (?:day|month|nearestWeekdays): )-?\d+/, (index) =>
+      String(Number(index) + 1),
+    );
+  return new QueueError(
+    "invalid_field",
+    'cron must have five fields, or six with seconds first, such as "*/5 9-17 * * 1-5" or ' +
+      `"@daily": ${reason}`,
+    { field: "cron", cause },
+  );
 }

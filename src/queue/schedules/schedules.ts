@@ -15,9 +15,10 @@ import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { QueueError, requireThat } from "../errors.js";
 import { isName, NAME_RULE } from "../../input/name-rule.js";
-import { nextOccurrence } from "./cron.js";
+import { cronToStore, nextOccurrence } from "./cron.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
+import { scheduleWarnings } from "../../input/cron-dialects.js";
 
 /** All schedules together must fit the memory of every node, and an entry many of them. */
 const MAX_DATA_BYTES = 64 * 1024;
@@ -109,7 +110,8 @@ export class Schedules {
     return this.#inTurn(name, async () => {
       const nextAtMs = paused ? undefined : nextOccurrence(cron, timezone, now());
       const command = { $case: "putSchedule", value: { schedule, nextAtMs } } as const;
-      return putAnswer(await operations.run(operation, command));
+      const warning = scheduleWarnings(cron, timezone).join("\n") || undefined;
+      return { ...putAnswer(await operations.run(operation, command)), warning };
     });
   }
 
@@ -176,7 +178,8 @@ export class Schedules {
   }
 
   async #define(request: PutScheduleRequest): Promise<Schedule> {
-    const { name, cron, timezone, task, paused, misfire } = request;
+    const { name, timezone, task, paused, misfire } = request;
+    const cron = cronToStore(request.cron, this.#parts.table.get(name)?.schedule.cron);
     if (task === undefined) {
       throw new QueueError("invalid_field", "task must say what is submitted", { field: "task" });
     }

@@ -13,6 +13,7 @@ import { DEFAULT_QUEUE, isName, NAME_RULE } from "../../input/name-rule.js";
 import { isPlain, PLAIN_RULE } from "../../input/text-rule.js";
 import { isUlid } from "../../input/ulid-rule.js";
 import { SUBMISSION_LIMITS as LIMITS } from "../../input/request-limits.js";
+import { timestampMs } from "../../input/date-time.js";
 
 export const DEFAULT_PRIORITY = 5;
 export const MAX_PRIORITY: number = LIMITS.priority;
@@ -179,7 +180,7 @@ function runAt(request: SubmitTaskRequest, nowMs: number): number {
     "runAt",
     "and delayMs exclude each other",
   );
-  const at = runAtMs ?? nowMs + (delayMs ?? 0);
+  const at = runAtMs === undefined ? nowMs + (delayMs ?? 0) : timestampMs(runAtMs);
   const field = runAtMs === undefined ? "delayMs" : "runAt";
   requireThat(delayMs === undefined || delayMs >= 0, "delayMs", "must not be negative");
   requireThat(runAtMs === undefined || runAtMs >= 0, "runAt", "must not be before 1970");

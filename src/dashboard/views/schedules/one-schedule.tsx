@@ -55,7 +55,7 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
       <div class="parts">
         <section>
           <h3>{paused ? "Would submit next, if it were not paused" : "Submits next"}</h3>
-          <Occurrences cron={cron} timezone={timezone} nowMs={moment.nowMs} />
+          <Occurrences cron={cron} storedCron={cron} timezone={timezone} nowMs={moment.nowMs} />
           <Facts>
             <Fact name="Cron">
               <code>{cron}</code> in {timezone}

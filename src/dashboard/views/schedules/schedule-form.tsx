@@ -5,6 +5,7 @@ import { tell } from "../../pieces/confirm.js";
 import { askAgain } from "../../state/answers.js";
 import { Occurrences } from "./occurrences.js";
 import { putSchedule, type Schedule, type Template, withoutNulls } from "./schedule.js";
+import { parseFormJson } from "../form-json.js";
 
 export interface ScheduleFormProps {
   /** The one to change; a new one without it. */
@@ -21,6 +22,7 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
   const timezone = useSignal(
     schedule?.timezone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
   );
+  const typedCron = (): string => (cron.value === schedule?.cron ? cron.value : cron.value.trim());
   const problem = useSignal<string | null>(null);
   const save = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
@@ -33,7 +35,7 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
     try {
       if (schedule === undefined) await refuseTaken(name);
       await putSchedule(name, {
-        cron: cron.value.trim(),
+        cron: typedCron(),
         timezone: timezone.value.trim(),
         task: templateFrom(textOf("task")),
         paused: schedule?.paused ?? false,
@@ -92,7 +94,12 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
         </div>
         <section>
           <h3>Submits next</h3>
-          <Occurrences cron={cron.value} timezone={timezone.value} nowMs={nowMs} />
+          <Occurrences
+            cron={typedCron()}
+            storedCron={schedule?.cron}
+            timezone={timezone.value.trim()}
+            nowMs={nowMs}
+          />
         </section>
       </div>
       {problem.value === null ? null : <p role="alert">{problem.value}</p>}
@@ -119,8 +126,9 @@ async function refuseTaken(name: string): Promise<void> {
 /** @throws Error that names what is wrong with the text */
 function templateFrom(text: string): Template {
   try {
-    return JSON.parse(text) as Template;
+    return parseFormJson("task", text) as Template;
   } catch (error) {
+    if (error instanceof RangeError) throw error;
     throw new Error(`The task is not JSON: ${reasonOf(error)}`, { cause: error });
   }
 }

@@ -30,7 +30,7 @@ export function putSchedule(name: string, settings: ScheduleSettings): Promise<S
   return call("PUT", pathOf(name), {
     cron,
     timezone,
-    task: withoutNulls(task),
+    task,
     paused,
     misfire,
   });
@@ -49,7 +49,7 @@ export function deleteSchedule(name: string): Promise<Schedule> {
 
 /** Submits the task of a schedule once, apart from its occurrences. @throws CallFailed */
 export function runNow({ task }: Schedule): Promise<Task> {
-  return call("POST", "tasks", withoutNulls(task));
+  return call("POST", "tasks", task);
 }
 
 /** Of settings: `data` may be null. */

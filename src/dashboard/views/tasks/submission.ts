@@ -1,12 +1,14 @@
 // What the form submits: the body of `POST /tasks`, made from its fields.
+import { DURATION_RULE, parseDurationMs } from "../../../input/duration.js";
+import { parseFormJson } from "../form-json.js";
 
 /** Fields beside type and data, each as `POST /tasks` names it (docs/reference/http-api.md). */
 export const OPTIONS = [
   { name: "queue", title: "Queue", hint: "default" },
   { name: "priority", title: "Priority", hint: "0 to 9, high, normal or low" },
-  { name: "delayMs", title: "Delay in ms", hint: "runs at once", isNumber: true },
+  { name: "delayMs", title: "Delay in ms", hint: "none; 500, 10s, 1h30m", isDuration: true },
   { name: "maxAttempts", title: "Attempts at most", hint: "as configured", isNumber: true },
-  { name: "timeoutMs", title: "Timeout in ms", hint: "none", isNumber: true },
+  { name: "timeoutMs", title: "Timeout in ms", hint: "none; 500, 10s, 1h30m", isDuration: true },
   { name: "uniqueKey", title: "Unique key", hint: "one at a time has it" },
   { name: "idempotencyKey", title: "Idempotency key", hint: "submitted once with it" },
   { name: "after", title: "Runs after", hint: "ids of tasks, commas between them" },
@@ -37,6 +39,11 @@ export function submissionOf(fields: FormData): Record<string, unknown> {
 
 function valueOf(option: (typeof OPTIONS)[number], text: string): unknown {
   if (option.name === "after") return text.split(/[\s,]+/).filter((id) => id !== "");
+  if ("isDuration" in option) {
+    const ms = parseDurationMs(text, "ms");
+    if (ms === undefined) throw new Error(`${option.title} ${DURATION_RULE}.`);
+    return ms;
+  }
   // What is no number is sent as it is: the gateway's refusal names field and remedy.
   const isNumber = "isNumber" in option || option.name === "priority";
   return isNumber && /^\d+$/.test(text) ? Number(text) : text;
@@ -45,8 +52,9 @@ function valueOf(option: (typeof OPTIONS)[number], text: string): unknown {
 function dataOf(text: string): unknown {
   if (text === "") return null;
   try {
-    return JSON.parse(text);
+    return parseFormJson("data", text);
   } catch (error) {
+    if (error instanceof RangeError) throw error;
     const reason = error instanceof Error ? error.message : String(error);
     throw new Error(`The data is no JSON: ${reason}. Text stands in quotes: "Hello World".`, {
       cause: error,
