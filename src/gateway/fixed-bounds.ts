@@ -5,6 +5,8 @@ export const EVENT_HEARTBEAT_MS = 15_000;
 
 /** Problems of one request that are listed. */
 export const MAX_LISTED_ERRORS = 20;
+/** Largest array or object that is validated entry by entry. No field allows this many. */
+export const MAX_VALIDATED_ENTRIES = 10_000;
 
 /** Bound of the time in which a request must have come, its body included. */
 export const REQUEST_TIMEOUT_MS = 30_000;

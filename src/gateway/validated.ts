@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { illFormedIn, WELL_FORMED_RULE } from "../input/text-rule.js";
 import { fieldMessage } from "./field-message.js";
-import { MAX_LISTED_ERRORS } from "./fixed-bounds.js";
+import { MAX_LISTED_ERRORS, MAX_VALIDATED_ENTRIES } from "./fixed-bounds.js";
 import { type FieldError, invalidFields } from "./problem.js";
 
 /** A response field that a request may repeat, so that a GET response can be sent back with PUT. */
@@ -27,6 +27,7 @@ export function requireSameName(inPath: string, inBody: string | null | undefine
 
 /** The parsed value. Throws HttpProblem 422 "invalid_field". */
 export function validated<T>(schema: z.ZodType<T>, value: unknown): T {
+  rejectHugeCollections(value, []);
   const illFormed = illFormedIn(value);
   if (illFormed !== undefined) {
     throw invalidFields([{ field: illFormed.join("."), message: WELL_FORMED_RULE }]);
@@ -34,6 +35,22 @@ export function validated<T>(schema: z.ZodType<T>, value: unknown): T {
   const parsed = schema.safeParse(value, { error: fieldMessage });
   if (parsed.success) return parsed.data;
   throw invalidFields(onePerField(parsed.error.issues.flatMap(fieldErrors)));
+}
+
+/** Zod builds an issue for every bad element, which for one 1 MiB array can exhaust the heap. */
+function rejectHugeCollections(value: unknown, path: readonly string[]): void {
+  if (typeof value !== "object" || value === null) return;
+  const keys = Array.isArray(value) ? [] : Object.keys(value);
+  const { length } = Array.isArray(value) ? value : keys;
+  if (length > MAX_VALIDATED_ENTRIES) {
+    throw invalidFields([
+      { field: path.join("."), message: `has too many entries (${length}); /docs lists its limit` },
+    ]);
+  }
+  for (const key of keys) {
+    // No schema looks inside a task's data.
+    if (key !== "data") rejectHugeCollections(Reflect.get(value, key), [...path, key]);
+  }
 }
 
 function fieldErrors(issue: z.core.$ZodIssue): readonly FieldError[] {

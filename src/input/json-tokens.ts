@@ -79,7 +79,7 @@ function isRepeated(object: Open, literal: string): boolean {
 }
 
 /** Behind the closing quote of the string that begins at `start`. */
-function endOfString(text: string, start: number): number {
+export function endOfString(text: string, start: number): number {
   for (let at = start + 1; ; at += 1) {
     const character = text[at];
     if (character === "\\") at += 1;

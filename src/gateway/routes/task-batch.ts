@@ -1,7 +1,7 @@
 // POST /tasks/batch: many submissions, each kept or refused on its own.
 import type { FastifyInstance } from "fastify";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
-import { type BatchItem, batchItems, NdjsonText } from "../batch-body.js";
+import { type BatchBody, type BatchItem, batchItems } from "../batch-body.js";
 import { takesNoQuery } from "../no-input.js";
 import type { CallerMesh } from "../mesh.js";
 import { HttpProblem, problemBody } from "../problem.js";
@@ -23,22 +23,29 @@ type ItemResult = { readonly kind: "task"; readonly json: string } | Refused;
 /** Adds `POST /tasks/batch`: a JSON array or NDJSON, each item taken or refused by itself. */
 export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): void {
   const { config } = context;
-  const { batchItems: maxItems, batchBodyBytes } = config.limits;
+  const { batchBodyBytes } = config.limits;
 
   // NDJSON is taken by this call alone.
   app.register((scope, _options, registered) => {
     takeBodies(
       scope,
       ["application/x-ndjson", "application/ndjson", "application/jsonl"],
-      (text) => new NdjsonText(text),
+      (text): BatchBody => ({ format: "ndjson", text }),
       batchBodyBytes,
     );
-    scope.post(
+    scope.removeContentTypeParser("application/json");
+    takeBodies(
+      scope,
+      ["application/json"],
+      (text): BatchBody | undefined => (text === "" ? undefined : { format: "json", text }),
+      batchBodyBytes,
+    );
+    scope.post<{ Body: BatchBody }>(
       "/tasks/batch",
       { bodyLimit: batchBodyBytes, preHandler: takesNoQuery },
       async (request, reply) => {
         requireBody(request.body, "a JSON array");
-        const items = batchItems(request.body, maxItems);
+        const items = batchItems(request.body, config.limits);
         const shared = submissionContext(request, config);
         if (shared.idempotencyKey !== undefined) {
           const detail = "give idempotencyKey in the items: a batch is no single task";
@@ -56,11 +63,11 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
 
 /** What is no submission is refused here; the others go together. */
 async function submitItems(
-  items: readonly BatchItem[],
+  items: Iterable<BatchItem>,
   shared: SubmissionContext,
   mesh: Pick<CallerMesh, "submitAll">,
 ): Promise<readonly ItemResult[]> {
-  const read = items.map((item) => readItem(item, shared));
+  const read = Array.from(items, (item) => readItem(item, shared));
   const asked = read.flatMap((item) => (item.kind === "asked" ? item.submission : []));
   const outcomes = (await mesh.submitAll(asked)).values();
   return read.map((item) => {
