@@ -11,6 +11,7 @@ import { ANYBODY, nameOf, type Principal, refusalOf } from "../access/principal.
 import { StandingCalls } from "../access/standing-calls.js";
 import { HttpProblem } from "./problem.js";
 import { pageOf, type SessionCookie } from "./session-cookie.js";
+import { pathPrefix } from "./public-address.js";
 
 const STATUS = { unauthenticated: 401, forbidden: 403, rate_limited: 429 } as const;
 const UNSHOWN: Principal = { kind: "stranger", reason: "this call takes a token: none was shown" };
@@ -101,7 +102,10 @@ function writeDown(app: FastifyInstance, audit: AuditLog): void {
         who: nameOf(callerOf(request)),
         call: `${request.method} ${route}`,
         // The query may say more than is to be kept.
-        target: typeof location === "string" ? location : (request.url.split("?", 1)[0] ?? ""),
+        target:
+          typeof location === "string"
+            ? location.slice(pathPrefix(request).length)
+            : (request.url.split("?", 1)[0] ?? ""),
         from: request.ip,
         outcome: String(reply.statusCode),
       });

@@ -45,6 +45,7 @@ import { workerRoutes } from "./routes/workers.js";
 import { addSafeHeaders } from "./safe-headers.js";
 import { SessionCookie } from "./session-cookie.js";
 import { toProblem } from "./to-problem.js";
+import { pathPrefix } from "./public-address.js";
 
 /** How often requests that have not come whole are looked at: of itself Node.js does so every 30 s. */
 const REQUEST_LOOK_MS = 1_000;
@@ -199,7 +200,7 @@ function answerError(
   reply
     .code(problem.status)
     .header("content-type", PROBLEM_CONTENT_TYPE)
-    .send(JSON.stringify(problemBody(problem, pathOf(request))));
+    .send(JSON.stringify(problemBody(problem, pathPrefix(request) + pathOf(request))));
 }
 
 function pathOf(request: FastifyRequest): string {

@@ -4,9 +4,7 @@ import { ADDRESS } from "../openapi/page/curl-text.js";
 import { PAGE_HEADERS, pageText } from "../openapi/page/frame.js";
 import { takesNothing } from "../no-input.js";
 import { sendJson } from "../route-context.js";
-
-/** Anything else in `Host` is no address that could be copied. */
-const HOST = /^[\w.:[\]-]{1,255}$/;
+import { pathPrefix, publicAddress, VARY_BY_ADDRESS } from "../public-address.js";
 
 /** Adds `/openapi.json`, `/docs` and `/docs/grpc`. Each is loaded and made when it is first asked for. */
 export function referenceRoutes(app: FastifyInstance): void {
@@ -14,7 +12,6 @@ export function referenceRoutes(app: FastifyInstance): void {
     const { openApi } = await import("../openapi/document.js");
     return openApi();
   });
-  const json = once(async () => JSON.stringify(await document()));
   const http = once(async () => {
     const { httpPage } = await import("../openapi/page/http-page.js");
     return pageText(httpPage(await document()));
@@ -24,14 +21,15 @@ export function referenceRoutes(app: FastifyInstance): void {
     return pageText(grpcPage());
   });
 
-  app.get("/openapi.json", { preHandler: takesNothing }, async (_request, reply) =>
-    sendJson(reply, await json()),
-  );
+  app.get("/openapi.json", { preHandler: takesNothing }, async (request, reply) => {
+    const servers = [{ url: pathPrefix(request) || "/" }];
+    reply.header("vary", VARY_BY_ADDRESS);
+    return sendJson(reply, JSON.stringify({ ...(await document()), servers }));
+  });
 
   app.get("/docs", { preHandler: takesNothing }, async (request, reply) => {
-    const { host } = request;
-    const text = HOST.test(host) ? (await http()).replaceAll(ADDRESS, host) : await http();
-    return reply.headers(PAGE_HEADERS).send(text);
+    const text = (await http()).replaceAll(ADDRESS, publicAddress(request) ?? ADDRESS);
+    return reply.headers(PAGE_HEADERS).header("vary", VARY_BY_ADDRESS).send(text);
   });
 
   app.get("/docs/grpc", { preHandler: takesNothing }, async (_request, reply) =>

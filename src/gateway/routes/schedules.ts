@@ -8,6 +8,7 @@ import { requireBody } from "../request-body.js";
 import { type RouteContext, sendJson } from "../route-context.js";
 import { scheduleJson } from "../schedule-json.js";
 import { scheduleFrom } from "../schedule-schema.js";
+import { pathPrefix } from "../public-address.js";
 
 interface ByName {
   readonly Params: { readonly name: string };
@@ -37,7 +38,7 @@ export function scheduleRoutes(app: FastifyInstance, { meshOf, config }: RouteCo
       operation: operationOf(request),
     });
     const body = scheduleJson(present(schedule));
-    reply.code(created ? 201 : 200).header("location", `/schedules/${name}`);
+    reply.code(created ? 201 : 200).header("location", `${pathPrefix(request)}/schedules/${name}`);
     return sendJson(reply, body);
   });
 

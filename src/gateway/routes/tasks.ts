@@ -14,6 +14,7 @@ import { submissionFrom } from "../submission-schema.js";
 import { submittedJson } from "../submission-json.js";
 import { listRequestFrom } from "../task-query.js";
 import { whyView } from "../why-json.js";
+import { pathPrefix } from "../public-address.js";
 
 interface ById {
   readonly Params: { readonly id: string };
@@ -28,7 +29,7 @@ export function taskRoutes(app: FastifyInstance, context: RouteContext): void {
     const item = submissionFrom(request.body, submissionContext(request, config));
     const submitted = await meshOf(request).submit(item);
     reply.code(submitted.created ? 201 : 200);
-    reply.header("location", `/tasks/${submitted.task?.id ?? ""}`);
+    reply.header("location", `${pathPrefix(request)}/tasks/${submitted.task?.id ?? ""}`);
     return sendJson(reply, submittedJson(submitted, item));
   });
 
@@ -44,7 +45,7 @@ export function taskRoutes(app: FastifyInstance, context: RouteContext): void {
     try {
       const task = await meshOf(request).get(read.request, signal);
       const goesOn = read.next !== undefined && !isEnd(task.status);
-      if (goesOn) reply.header("link", `<${read.next}>; rel="next"`);
+      if (goesOn) reply.header("link", `<${pathPrefix(request)}${read.next}>; rel="next"`);
       return await sendJson(reply, taskJson(task));
     } catch (error) {
       throw signal.aborted ? givenUp() : error;

@@ -44,10 +44,12 @@ const PAGES = [
 
 /** The text of a page. */
 export function pageText({ title, path, places, main }: Page): string {
+  // Relative links work under any path prefix.
+  const root = path === "/docs" ? "." : "..";
   const links = PAGES.map((page) =>
     page.path === path
-      ? html`<a href="${page.path}" aria-current="page">${page.title}</a>`
-      : html`<a href="${page.path}">${page.title}</a>`,
+      ? html`<a href="${root}${page.path}" aria-current="page">${page.title}</a>`
+      : html`<a href="${root}${page.path}">${page.title}</a>`,
   );
   return html`<!doctype html>
     <html lang="en">
