@@ -4,7 +4,7 @@ import { isSpanContextValid, trace } from "@opentelemetry/api";
 import { BackoffType, OnDependencyFailure } from "../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../gen/mesh/v1/task_service.js";
 import { PRIORITY_BY_WORD } from "../input/request-limits.js";
-import { formatTraceparent } from "../telemetry/tracing/trace-context.js";
+import type { TraceCarrier } from "../telemetry/tracing/trace-context.js";
 import { checkValue } from "../tasks/check-value.js";
 import type { Backoff, SubmitOptions, TaskType } from "../tasks/index.js";
 import { invalidField } from "./errors.js";
@@ -23,6 +23,7 @@ import {
   WHOLE,
   withoutNulls,
 } from "./option-rules.js";
+import { carrierOf } from "../telemetry/tracing/propagation.js";
 
 const BACKOFF_TYPES = { exponential: BackoffType.EXPONENTIAL, fixed: BackoffType.FIXED } as const;
 const FAILURES = { cancel: OnDependencyFailure.CANCEL, run: OnDependencyFailure.RUN } as const;
@@ -55,6 +56,7 @@ const RULES: Rules<SubmitOptions> = {
   after: TEXTS,
   onDependencyFailure: [isOneOf(FAILURES), 'must be "cancel" or "run"'],
   traceparent: TEXT,
+  tracestate: TEXT,
 };
 
 const BACKOFF_RULES: Rules<Backoff> = {
@@ -75,6 +77,8 @@ export function submissionOf(type: string, data: string, given: SubmitOptions): 
   const { priority, onDependencyFailure } = options;
   const backoff = options.backoff && withoutNulls(options.backoff);
   if (backoff !== undefined) holdTo(BACKOFF_RULES, backoff, "backoff.");
+  const carrier: TraceCarrier =
+    options.traceparent === undefined ? activeTrace() : { traceparent: options.traceparent };
   return {
     type,
     data,
@@ -93,7 +97,8 @@ export function submissionOf(type: string, data: string, given: SubmitOptions): 
     requires: [...(options.requires ?? [])],
     idempotencyKey: options.idempotencyKey ?? "",
     id: "",
-    traceparent: options.traceparent ?? activeTraceparent(),
+    traceparent: carrier.traceparent,
+    tracestate: options.tracestate ?? carrier.tracestate,
     deadlineMs: options.deadlineMs,
     uniqueKey: options.uniqueKey ?? "",
     after: [...(options.after ?? [])],
@@ -131,7 +136,9 @@ function jsonOf(data: unknown): string {
 }
 
 /** Of the active span: what becomes of the task hangs below it. Empty without an OpenTelemetry SDK. */
-function activeTraceparent(): string {
+function activeTrace(): TraceCarrier {
   const context = trace.getActiveSpan()?.spanContext();
-  return context === undefined || !isSpanContextValid(context) ? "" : formatTraceparent(context);
+  return context === undefined || !isSpanContextValid(context)
+    ? { traceparent: "" }
+    : carrierOf(context);
 }

@@ -4,6 +4,7 @@ import { parseTraceparent } from "../telemetry/tracing/trace-context.js";
 import type { RouteContext } from "./route-context.js";
 import { idempotencyKeyOf } from "./idempotency-key.js";
 import type { SubmissionContext } from "./submission-schema.js";
+import { boundedTracestate } from "../input/tracestate.js";
 
 /** @throws HttpProblem 422 for an Idempotency-Key that is none */
 export function submissionContext(
@@ -14,6 +15,7 @@ export function submissionContext(
     backoff: config.retries.backoff,
     idempotencyKey: idempotencyKeyOf(request),
     traceparent: traceparent(request),
+    tracestate: boundedTracestate(request.headers["tracestate"]?.toString()),
   };
 }
 

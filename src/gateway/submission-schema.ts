@@ -131,6 +131,7 @@ export interface SubmissionContext {
   /** The header Idempotency-Key, where there was one. */
   readonly idempotencyKey: string | undefined;
   readonly traceparent: string | undefined;
+  readonly tracestate?: string | undefined;
 }
 
 const isPlain = (body: unknown): body is Submission => isPlainSubmission(body);
@@ -171,6 +172,7 @@ export function requestOf(value: Submission, context: SubmissionContext): Submit
     idempotencyKey: key ?? "",
     id: "",
     traceparent: context.traceparent ?? "",
+    tracestate: context.tracestate,
     deadlineMs: value.deadlineMs ?? undefined,
     uniqueKey: value.uniqueKey ?? "",
     after: value.after ?? [],

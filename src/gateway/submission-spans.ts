@@ -1,6 +1,6 @@
 // Spans of what clients submit over HTTP: one for each task that is traced, and one in it for the call that
 // took it to the mesh, which others may have shared.
-import { ROOT_CONTEXT, type Span, SpanKind, trace } from "@opentelemetry/api";
+import { type Span, SpanKind } from "@opentelemetry/api";
 import {
   beginSend,
   endSend,
@@ -9,10 +9,11 @@ import {
   type Submit,
 } from "../telemetry/tracing/send-spans.js";
 import { rpcAttributes, spanAttribute } from "../telemetry/tracing/span-names.js";
-import { isSampled, parseTraceparent } from "../telemetry/tracing/trace-context.js";
+import { isSampled, type TraceCarrier } from "../telemetry/tracing/trace-context.js";
 import type { Tracing } from "../telemetry/tracing/tracing.js";
 import { MeshRefusal } from "../calls/mesh-refusal.js";
 import type { SendBatch } from "../calls/submission-batcher.js";
+import { contextOf } from "../telemetry/tracing/propagation.js";
 
 const SUBMIT_TASKS = "mesh.v1.TaskService/SubmitTasks";
 
@@ -36,8 +37,8 @@ export class SubmissionSpans {
   calling(send: SendBatch): SendBatch {
     return async (items) => {
       const spans: Span[] = [];
-      for (const { traceparent } of items) {
-        if (isSampled(traceparent)) spans.push(this.#beginCall(traceparent));
+      for (const item of items) {
+        if (isSampled(item.traceparent)) spans.push(this.#beginCall(item));
       }
       try {
         const results = await send(items);
@@ -50,9 +51,8 @@ export class SubmissionSpans {
     };
   }
 
-  #beginCall(traceparent: string): Span {
-    const parent = parseTraceparent(traceparent);
-    const context = parent ? trace.setSpanContext(ROOT_CONTEXT, parent) : ROOT_CONTEXT;
+  #beginCall(carrier: TraceCarrier): Span {
+    const context = contextOf(carrier, "local");
     const options = { kind: SpanKind.CLIENT, attributes: rpcAttributes(SUBMIT_TASKS) };
     return this.#tracing.tracer.startSpan(SUBMIT_TASKS, options, context);
   }

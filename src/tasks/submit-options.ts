@@ -46,10 +46,15 @@ export interface SubmitOptions extends TaskOptions {
   readonly onDependencyFailure?: "cancel" | "run" | undefined;
   /** W3C trace context that the task belongs to. Default: that of the active OpenTelemetry span. */
   readonly traceparent?: string | undefined;
+  /** W3C tracestate. Default: that of the active span, unless `traceparent` is set. */
+  readonly tracestate?: string | undefined;
 }
 
 /** What the handler of a task can give a task that it submits. */
-export interface ChildOptions extends Omit<SubmitOptions, "idempotencyKey" | "traceparent"> {
+export interface ChildOptions extends Omit<
+  SubmitOptions,
+  "idempotencyKey" | "traceparent" | "tracestate"
+> {
   /**
    * Names the task among those of its type that the handler submits, so that another attempt submits none twice.
    * Default: its place among them, in the order of the calls.

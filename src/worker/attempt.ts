@@ -25,6 +25,7 @@ export interface TaskAssignment {
   readonly priority: number;
   /** W3C traceparent of the task; empty where it is not traced. */
   readonly traceparent: string;
+  readonly tracestate?: string | undefined;
   /** Tasks whose end it has waited for. */
   readonly after: readonly string[];
   readonly metadata: Readonly<Record<string, string>>;

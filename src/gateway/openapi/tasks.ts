@@ -37,6 +37,8 @@ export const taskCalls: DescribedCalls = {
       headers: {
         "Idempotency-Key": "As `idempotencyKey` in the body, which wins.",
         traceparent: "W3C Trace Context that the task goes on with.",
+        tracestate:
+          "W3C vendor data that accompanies `traceparent`. Up to 512 characters are kept.",
       },
       statuses: { 201: "The task was kept.", 200: "It is known already: this is the first one." },
       answer: submittedTask,

@@ -139,5 +139,13 @@ function taskToRun({ assignment, fence }: RunningTask, definition: TaskDefinitio
   const { taskId, attempt, maxAttempts, deadlineAtMs } = assignment;
   const { type, data, timeoutMs, queue, priority, traceparent, after, metadata } = definition;
   const told = { type, data, timeoutMs, queue, priority, traceparent, after, metadata };
-  return { taskId, fence, attempt, maxAttempts, deadlineAtMs, ...told };
+  return {
+    taskId,
+    fence,
+    attempt,
+    maxAttempts,
+    deadlineAtMs,
+    ...told,
+    tracestate: definition.tracestate,
+  };
 }

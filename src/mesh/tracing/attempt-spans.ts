@@ -8,7 +8,8 @@ import { isSealed } from "../../sealing/sealed-text.js";
 import { messagingAttributes, spanAttribute } from "../../telemetry/tracing/span-names.js";
 import { attemptContext } from "../../telemetry/tracing/trace-context.js";
 import type { Tracing } from "../../telemetry/tracing/tracing.js";
-import { parentOf, type TracedTask, type TracedTasks } from "./traced-tasks.js";
+import type { TracedTask, TracedTasks } from "./traced-tasks.js";
+import { contextOf } from "../../telemetry/tracing/propagation.js";
 
 /** How an attempt ended, as its span tells it. */
 interface AttemptEnd {
@@ -95,7 +96,7 @@ export class AttemptSpans {
           [spanAttribute.nodeId]: nodeId,
         },
       },
-      parentOf(task),
+      contextOf(task, "remote"),
     );
     if (end.error !== undefined) fail(span, end.error, end.endedAtMs);
     span.end(Math.max(end.startedAtMs, end.endedAtMs));

@@ -1,6 +1,6 @@
 // Spans of what clients submit to this node over gRPC: one for the call, and in it one for each task, as the
 // gateway makes them for HTTP. The context comes in the metadata, unless a task brings one of its own.
-import { ROOT_CONTEXT, type Span, SpanKind, trace } from "@opentelemetry/api";
+import { ROOT_CONTEXT, type Span, SpanKind } from "@opentelemetry/api";
 import { isOfMesh } from "../../api/caller-identity.js";
 import type { TracedSubmissions } from "../../api/task-service.js";
 import type { CallContext, UnaryMethod } from "../../api/unary-call.js";
@@ -13,8 +13,9 @@ import type {
 import { QueueError } from "../../queue/errors.js";
 import { beginSend, endSend, failSend, failSpan } from "../../telemetry/tracing/send-spans.js";
 import { rpcAttributes, spanAttribute } from "../../telemetry/tracing/span-names.js";
-import { formatTraceparent, parseTraceparent } from "../../telemetry/tracing/trace-context.js";
+import type { TraceCarrier } from "../../telemetry/tracing/trace-context.js";
 import type { Tracing } from "../../telemetry/tracing/tracing.js";
+import { carrierOf, contextOf } from "../../telemetry/tracing/propagation.js";
 
 const SERVICE = "mesh.v1.TaskService";
 
@@ -30,8 +31,8 @@ export class CallSpans implements TracedSubmissions {
     submit: UnaryMethod<SubmitTaskRequest, SubmitTaskResponse>,
   ): UnaryMethod<SubmitTaskRequest, SubmitTaskResponse> {
     return (request, context) =>
-      this.#within("SubmitTask", context, async (traceparent) => {
-        const { item, span } = beginSend(this.#tracing, withTrace(request, traceparent));
+      this.#within("SubmitTask", context, async (carrier) => {
+        const { item, span } = beginSend(this.#tracing, withTrace(request, carrier));
         if (span === undefined) return submit(item, context);
         try {
           const response = await submit(item, context);
@@ -49,9 +50,9 @@ export class CallSpans implements TracedSubmissions {
     submit: UnaryMethod<SubmitTasksRequest, SubmitTasksResponse>,
   ): UnaryMethod<SubmitTasksRequest, SubmitTasksResponse> {
     return (request, context) =>
-      this.#within("SubmitTasks", context, async (traceparent) => {
+      this.#within("SubmitTasks", context, async (carrier) => {
         const begun = request.items.map((item) =>
-          beginSend(this.#tracing, withTrace(item, traceparent)),
+          beginSend(this.#tracing, withTrace(item, carrier)),
         );
         const items = begun.map(({ item }) => item);
         const fail = (error: unknown): never => {
@@ -79,19 +80,17 @@ export class CallSpans implements TracedSubmissions {
   #within<Response>(
     method: string,
     { metadata }: CallContext,
-    call: (traceparent: string) => Promise<Response>,
+    call: (carrier: TraceCarrier) => Promise<Response>,
   ): Promise<Response> | undefined {
     if (isOfMesh(metadata)) return undefined;
     const [given] = metadata.get("traceparent");
-    const parent = typeof given === "string" ? parseTraceparent(given) : undefined;
-    const outer = parent
-      ? trace.setSpanContext(ROOT_CONTEXT, { ...parent, isRemote: true })
-      : ROOT_CONTEXT;
+    const tracestate = metadata.get("tracestate").join(",");
+    const outer = contextOf({ traceparent: String(given ?? ""), tracestate }, "remote");
     const name = `${SERVICE}/${method}`;
     const options = { kind: SpanKind.SERVER, attributes: rpcAttributes(name) };
     const span = this.#tracing.tracer.startSpan(name, options, outer);
-    if (!span.isRecording() && parent === undefined) return undefined;
-    return ended(span, call(formatTraceparent(span.spanContext())));
+    if (!span.isRecording() && outer === ROOT_CONTEXT) return undefined;
+    return ended(span, call(carrierOf(span.spanContext())));
   }
 }
 
@@ -106,8 +105,8 @@ async function ended<Response>(span: Span, answer: Promise<Response>): Promise<R
   }
 }
 
-function withTrace(item: SubmitTaskRequest, traceparent: string): SubmitTaskRequest {
-  return item.traceparent === "" ? { ...item, traceparent } : item;
+function withTrace(item: SubmitTaskRequest, carrier: TraceCarrier): SubmitTaskRequest {
+  return item.traceparent === "" ? { ...item, ...carrier } : item;
 }
 
 function errorTypeOf(error: unknown): string {

@@ -6,7 +6,8 @@ import type { Command, CommandBatch } from "../../gen/mesh/v1/command.js";
 import { failSpan } from "../../telemetry/tracing/send-spans.js";
 import { spanAttribute } from "../../telemetry/tracing/span-names.js";
 import type { Tracing } from "../../telemetry/tracing/tracing.js";
-import { parentOf, type TracedTasks } from "./traced-tasks.js";
+import type { TracedTask, TracedTasks } from "./traced-tasks.js";
+import { contextOf } from "../../telemetry/tracing/propagation.js";
 
 /** Traces that one entry has spans in: it may hold thousands of tasks. */
 const MAX_TRACES_PER_ENTRY = 100;
@@ -26,6 +27,11 @@ interface Part {
   readonly commit: Span;
   readonly persist: Span;
   apply: Span | undefined;
+}
+
+interface TracedCommands {
+  readonly task: TracedTask;
+  readonly names: string[];
 }
 
 interface Entry {
@@ -49,13 +55,13 @@ export class EntrySpans {
 
   /** This node leads, and has put an entry into its log. */
   proposed({ index, term, batch }: ProposedEntry): void {
-    const commands = new Map<string, string[]>();
+    const commands = new Map<string, TracedCommands>();
     for (const command of batch.commands) this.#note(command, commands);
     if (commands.size === 0 || this.#entries.size >= MAX_ENTRIES) return;
     const parts: Part[] = [];
-    for (const [traceparent, names] of commands) {
+    for (const { task, names } of commands.values()) {
       if (parts.length === MAX_TRACES_PER_ENTRY) break;
-      parts.push(this.#begin(index, term, traceparent, names));
+      parts.push(this.#begin(index, term, task, names));
     }
     const stage = { isPersisted: false, isCommitted: false, isShown: false };
     this.#entries.set(index, { term, parts, ...stage });
@@ -105,12 +111,12 @@ export class EntrySpans {
   }
 
   /** Adds what a command does to traced tasks: names of commands by the trace that they are part of. */
-  #note({ kind }: Command, found: Map<string, string[]>): void {
+  #note({ kind }: Command, found: Map<string, TracedCommands>): void {
     const add = (taskId: string): void => {
       const task = this.#tasks.get(taskId);
       if (task === undefined || kind === undefined) return;
-      const names = found.get(task.traceparent);
-      if (names === undefined) found.set(task.traceparent, [kind.$case]);
+      const names = found.get(task.traceparent)?.names;
+      if (names === undefined) found.set(task.traceparent, { task, names: [kind.$case] });
       else if (names.at(-1) !== kind.$case) names.push(kind.$case);
     };
     switch (kind?.$case) {
@@ -135,13 +141,13 @@ export class EntrySpans {
     }
   }
 
-  #begin(index: number, term: number, traceparent: string, names: readonly string[]): Part {
+  #begin(index: number, term: number, task: TracedTask, names: readonly string[]): Part {
     const attributes = {
       [spanAttribute.index]: index,
       [spanAttribute.term]: term,
       [spanAttribute.commands]: [...names],
     };
-    const place = { parent: parentOf({ traceparent }), attributes };
+    const place = { parent: contextOf(task, "remote"), attributes };
     const commit = this.#start("raft commit", place);
     return { ...place, commit, persist: this.#start("raft persist", place), apply: undefined };
   }

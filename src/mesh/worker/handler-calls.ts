@@ -40,7 +40,7 @@ export interface MeshAccess {
   get(request: GetTaskRequest, signal: AbortSignal): Promise<Task>;
 }
 
-type AskingTask = Pick<TaskAssignment, "taskId" | "fence" | "traceparent" | "after">;
+type AskingTask = Pick<TaskAssignment, "taskId" | "fence" | "traceparent" | "tracestate" | "after">;
 
 export class HandlerCalls {
   readonly #mesh: MeshAccess;
@@ -126,6 +126,7 @@ function childOf(parent: AskingTask, { type, dataJson, optionsJson, child }: Chi
     ...options,
     runAt: runAt === undefined ? undefined : new Date(runAt),
     traceparent: context === undefined ? "" : formatTraceparent(context),
+    tracestate: parent.tracestate,
   });
   return { ...request, id: childId(parent.taskId, type, child), parent: parent.taskId };
 }

@@ -228,6 +228,7 @@ export class WorkerAgent {
       queue: definition.queue,
       priority: definition.priority,
       traceparent: definition.traceparent,
+      tracestate: definition.tracestate,
       after: definition.after,
       metadata: definition.metadata,
     });

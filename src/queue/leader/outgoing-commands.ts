@@ -170,7 +170,9 @@ function textOfTask(task: TaskDefinition): number {
   const { data, type, requires, idempotencyKey, traceparent, uniqueKey, after } = task;
   const names = [...requires, ...after].reduce((sum, name) => sum + name.length, 0);
   const keys = idempotencyKey.length + uniqueKey.length;
-  return data.length + type.length + names + keys + traceparent.length;
+  return (
+    data.length + type.length + names + keys + traceparent.length + (task.tracestate?.length ?? 0)
+  );
 }
 
 /** Length of what the handler returned or threw. */

@@ -75,7 +75,12 @@ export class Schedules {
     this.#parts = parts;
     const { table, now, proposer, traceOf } = parts;
     const traced = (fire: Fire): Fire =>
-      traceOf ? { ...fire, task: { ...fire.task, traceparent: traceOf(fire.task) } } : fire;
+      traceOf
+        ? {
+            ...fire,
+            task: { ...fire.task, traceparent: traceOf(fire.task), tracestate: undefined },
+          }
+        : fire;
     this.#clock = new ScheduleClock({
       ...{ table, now },
       fire: (fires) => proposer.fire(fires.map(traced)),

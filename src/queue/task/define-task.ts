@@ -14,6 +14,7 @@ import { isPlain, PLAIN_RULE } from "../../input/text-rule.js";
 import { isUlid } from "../../input/ulid-rule.js";
 import { SUBMISSION_LIMITS as LIMITS } from "../../input/request-limits.js";
 import { timestampMs } from "../../input/date-time.js";
+import { boundedTracestate } from "../../input/tracestate.js";
 
 export const DEFAULT_PRIORITY = 5;
 export const MAX_PRIORITY: number = LIMITS.priority;
@@ -91,6 +92,7 @@ export function defineTask(
     runAtMs,
     // A bad one is dropped, not refused: so the W3C standard has it.
     traceparent: request.traceparent.length > MAX_TRACEPARENT_LENGTH ? "" : request.traceparent,
+    tracestate: request.traceparent === "" ? undefined : boundedTracestate(request.tracestate),
     ...lifecycleOf(request, id, runAtMs - nowMs),
     schedule: "",
     parent: request.parent,

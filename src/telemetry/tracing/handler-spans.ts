@@ -1,10 +1,11 @@
 // Puts the user's handlers into the trace of their task, wherever they run: spans that they start nest below
 // the attempt's, and calls that they make through instrumented clients carry it on.
-import { context, ROOT_CONTEXT, type Span, SpanStatusCode, trace } from "@opentelemetry/api";
+import { context, type Span, SpanStatusCode, trace } from "@opentelemetry/api";
 import { spanAttribute } from "./span-names.js";
-import { attemptContext } from "./trace-context.js";
+import { attemptContext, formatTraceparent } from "./trace-context.js";
 import { registerSdk } from "./sdk.js";
 import type { TracingSubject } from "./tracing.js";
+import { contextOf } from "./propagation.js";
 
 /** What is to be known of an attempt. */
 export interface TracedAttempt {
@@ -14,6 +15,7 @@ export interface TracedAttempt {
   readonly attempt: number;
   /** Of its task; empty where that is not traced. */
   readonly traceparent: string;
+  readonly tracestate?: string | undefined;
 }
 
 export interface HandlerSpans {
@@ -36,7 +38,10 @@ export async function openHandlerSpans(subject: TracingSubject): Promise<Handler
     if (attempt.traceparent === "") return run();
     const parent = attemptContext(attempt.traceparent, attempt.taskId, attempt.fence);
     if (parent === undefined) return run();
-    const outer = trace.setSpanContext(ROOT_CONTEXT, { ...parent, isRemote: true });
+    const outer = contextOf(
+      { traceparent: formatTraceparent(parent), tracestate: attempt.tracestate },
+      "remote",
+    );
     const attributes = {
       [spanAttribute.taskType]: attempt.type,
       [spanAttribute.attempt]: attempt.attempt,

@@ -1,11 +1,12 @@
 // The span of a submission, `send {queue}`: everything that becomes of the task hangs below it. Whether a task
 // is traced is decided here, once; one that is not carries nothing through the log.
-import { ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
+import { ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode } from "@opentelemetry/api";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { messagingAttributes, spanAttribute } from "./span-names.js";
-import { formatTraceparent, parseTraceparent } from "./trace-context.js";
+import { formatTraceparent } from "./trace-context.js";
 import type { Tracing } from "./tracing.js";
+import { carrierOf, contextOf } from "./propagation.js";
 
 /** What tells that a caller has given up: an AbortSignal, or what costs less. */
 export type GivenUp = Pick<AbortSignal, "aborted" | "reason">;
@@ -24,18 +25,14 @@ export interface BegunSend {
 
 /** Begins below the context that the client gave, where it gave one. */
 export function beginSend({ tracer }: Tracing, item: SubmitTaskRequest): BegunSend {
-  const given = item.traceparent === "" ? undefined : parseTraceparent(item.traceparent);
-  const parent =
-    given === undefined
-      ? ROOT_CONTEXT
-      : trace.setSpanContext(ROOT_CONTEXT, { ...given, isRemote: true });
+  const parent = contextOf(item, "remote");
   const span = tracer.startSpan("send", { kind: SpanKind.PRODUCER }, parent);
   if (span.isRecording()) {
-    return { item: { ...item, traceparent: formatTraceparent(span.spanContext()) }, span };
+    return { item: { ...item, ...carrierOf(span.spanContext()) }, span };
   }
-  if (given === undefined) return { item, span: undefined };
+  if (parent === ROOT_CONTEXT) return { item, span: undefined };
   // The client's trace goes on, unrecorded.
-  return { item: { ...item, traceparent: formatTraceparent(span.spanContext()) }, span: undefined };
+  return { item: { ...item, ...carrierOf(span.spanContext()) }, span: undefined };
 }
 
 /** The mesh has answered: the task is kept. */

@@ -14,6 +14,12 @@ export interface TraceContext {
   readonly traceFlags: number;
 }
 
+/** The W3C trace headers, as submissions, tasks and attempts carry them. */
+export interface TraceCarrier {
+  readonly traceparent: string;
+  readonly tracestate?: string | undefined;
+}
+
 /** Undefined for what is no traceparent of version 00. */
 export function parseTraceparent(text: string): TraceContext | undefined {
   const [, traceId, spanId, flags] = TRACEPARENT.exec(text) ?? [];
