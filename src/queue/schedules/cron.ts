@@ -8,6 +8,8 @@ import { QueueError } from "../errors.js";
 import { type TimeZone, timeZone } from "./time-zone.js";
 import { translateCron } from "../../input/cron-dialects.js";
 
+export const TIME_ZONE_RULE = "must be an IANA time zone such as Europe/Berlin, or UTC";
+
 const MODE = "5-or-6-parts";
 /** Longer than any hour or day that comes twice or never: there is one change of a clock in it at most. */
 const LOOK_MS = 26 * 3_600_000;
@@ -87,11 +89,10 @@ function checkedZone(timezone: string): TimeZone {
     if (timezone.length > SCHEDULE_LIMITS.timezoneLength) throw new RangeError("it is too long");
     return timeZone(timezone);
   } catch (cause) {
-    throw new QueueError(
-      "invalid_field",
-      "timezone must be an IANA time zone such as Europe/Berlin, or UTC",
-      { field: "timezone", cause },
-    );
+    throw new QueueError("invalid_field", `timezone ${TIME_ZONE_RULE}`, {
+      field: "timezone",
+      cause,
+    });
   }
 }
 

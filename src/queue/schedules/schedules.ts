@@ -15,10 +15,11 @@ import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { QueueError, requireThat } from "../errors.js";
 import { isName, NAME_RULE } from "../../input/name-rule.js";
-import { cronToStore, nextOccurrence } from "./cron.js";
+import { cronToStore, nextOccurrence, TIME_ZONE_RULE } from "./cron.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
 import { scheduleWarnings } from "../../input/cron-dialects.js";
+import { isNativeZone } from "./time-zone.js";
 
 /** All schedules together must fit the memory of every node, and an entry many of them. */
 const MAX_DATA_BYTES = 64 * 1024;
@@ -184,7 +185,8 @@ export class Schedules {
 
   async #define(request: PutScheduleRequest): Promise<Schedule> {
     const { name, timezone, task, paused, misfire } = request;
-    const cron = cronToStore(request.cron, this.#parts.table.get(name)?.schedule.cron);
+    const current = this.#parts.table.get(name)?.schedule;
+    const cron = cronToStore(request.cron, current?.cron);
     if (task === undefined) {
       throw new QueueError("invalid_field", "task must say what is submitted", { field: "task" });
     }
@@ -200,6 +202,7 @@ export class Schedules {
     if (nextOccurrence(cron, zone, this.#parts.now()) === undefined) {
       throw new QueueError("invalid_field", "cron never comes true", { field: "cron" });
     }
+    requireThat(zone === current?.timezone || isNativeZone(zone), "timezone", TIME_ZONE_RULE);
     return schedule;
   }
 

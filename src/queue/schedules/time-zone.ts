@@ -24,12 +24,28 @@ export function timeZone(name: string): TimeZone {
   return zone;
 }
 
+/** Whether this runtime knows the zone itself, as an older release on the same runtime requires. */
+export function isNativeZone(name: string): boolean {
+  try {
+    Intl.DateTimeFormat("en-US", { timeZone: name });
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 export class TimeZone {
   readonly #format: Intl.DateTimeFormat;
 
+  readonly #fixedOffsetMs: number;
+
   constructor(name: string) {
+    // Node.js 22 accepts "+05:30" and Node.js 20 does not, but either may have to run the schedule.
+    const [, sign, hours = "0", minutes = "0"] =
+      /^([+-])([01]\d|2[0-3])(?::?([0-5]\d))?$/.exec(name) ?? [];
+    this.#fixedOffsetMs = (sign === "-" ? -1 : 1) * (Number(hours) * 60 + Number(minutes)) * 60_000;
     this.#format = new Intl.DateTimeFormat("en-US", {
-      timeZone: name,
+      timeZone: sign === undefined ? name : "UTC",
       calendar: "gregory",
       hourCycle: "h23",
       ...{ era: "short", year: "numeric", month: "numeric", day: "numeric" },
@@ -46,7 +62,7 @@ export class TimeZone {
       ...([part("year"), part("month") - 1, part("day")] as const),
       ...([part("hour"), part("minute"), part("second")] as const),
     );
-    return shown - wholeMs;
+    return shown - wholeMs + this.#fixedOffsetMs;
   }
 
   /** The change after `fromMs`, up to `toMs`; the two are so near that there is one at most. */
