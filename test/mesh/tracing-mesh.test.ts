@@ -118,6 +118,7 @@ test("a client of gRPC brings its trace in the metadata", async () => {
   const { traceId, traceparent } = newTrace();
   const metadata = new Metadata();
   metadata.set("traceparent", traceparent);
+  metadata.set("tracestate", "vendor=1");
   const request = { ...SubmitTaskRequest.decode(new Uint8Array()), type: "charge" };
 
   await new Promise<void>((resolve, reject) => {
@@ -134,6 +135,7 @@ test("a client of gRPC brings its trace in the metadata", async () => {
     "  send default",
   ]);
   expect(spans.find(({ kind }) => kind === 2)).toMatchObject({ parentSpanId: CLIENT_SPAN });
+  expect(new Set(spans.map(({ traceState }) => traceState))).toEqual(new Set(["vendor=1"]));
 });
 
 test("a task that is not sampled has no span, and its handler carries the client's trace on", async () => {
@@ -151,3 +153,22 @@ test("a task that is not sampled has no span, and its handler carries the client
     traceparent: expect.stringMatching(new RegExp(`^00-${unsampled.traceId}-.*-00$`)) as string,
   });
 });
+
+test.each(["charge", "charge-apart"])(
+  "tracestate reaches every span and the outgoing calls of %s",
+  async (type) => {
+    const { traceId, traceparent } = newTrace();
+    const headers = {
+      traceparent,
+      tracestate: `rojo=00f0, not valid,long=${"x".repeat(600)},congo=t61`,
+    };
+    const tracestate = "rojo=00f0,congo=t61";
+
+    const { body } = await mesh.http.call<TaskView>("POST", "/tasks", { type }, headers);
+
+    expect((await mesh.http.ended(body.id)).result).toMatchObject({ tracestate });
+    for (const name of ["send default", "raft commit", "charge card"]) await whole(traceId, name);
+    const spans = await whole(traceId, "process default");
+    expect(new Set(spans.map(({ traceState }) => traceState))).toEqual(new Set([tracestate]));
+  },
+);

@@ -8,6 +8,7 @@ type Value = string | number | boolean | readonly Value[] | undefined;
 export interface ReceivedSpan {
   readonly traceId: string;
   readonly spanId: string;
+  readonly traceState?: string | undefined;
   /** Empty for a root. */
   readonly parentSpanId: string;
   readonly name: string;
@@ -35,6 +36,7 @@ type OtlpAttributes = readonly { readonly key: string; readonly value: OtlpValue
 interface OtlpSpan {
   readonly traceId: string;
   readonly spanId: string;
+  readonly traceState?: string;
   readonly parentSpanId?: string;
   readonly name: string;
   readonly kind: number;
@@ -133,6 +135,7 @@ function received(span: OtlpSpan, instance: Value): ReceivedSpan {
   const startNs = BigInt(span.startTimeUnixNano);
   return {
     ...{ traceId, spanId, parentSpanId, name, kind, instance },
+    traceState: span.traceState,
     startMs: Number(startNs) / NS_PER_MS,
     durationMs: Number(BigInt(span.endTimeUnixNano) - startNs) / NS_PER_MS,
     attributes: recordOf(span.attributes),

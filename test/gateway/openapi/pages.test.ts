@@ -30,7 +30,8 @@ describe.each(["/docs", "/docs/grpc"])("the page %s", (path) => {
 
     expect(new Set(ids).size).toBe(ids.length);
     expect(found(body, /href="#([^"]+)"/g).filter((id) => !ids.includes(id))).toEqual([]);
-    expect(found(body, /href="([^#"][^"]*)"/g)).toEqual([
+    const links = found(body, /href="([^#"][^"]*)"/g);
+    expect(links.map((link) => new URL(link, `http://mesh.test${path}`).pathname)).toEqual([
       "/docs",
       "/docs/grpc",
       "/openapi.json",

@@ -64,6 +64,34 @@ describe("a child", () => {
     expect(taken[0]?.traceparent).toMatch(new RegExp(`^00-${traceId}-(?!b7ad6b7169203331)`));
   });
 
+  test("inherits the tracestate of its parent", async () => {
+    const { taken, calls } = taking();
+    const traceparent = `00-${"a".repeat(32)}-b7ad6b7169203331-01`;
+
+    await calls.answer(
+      assignmentOf("p", { taskId: ulid(), traceparent, tracestate: "a=1" }),
+      child(),
+      goingOn(),
+    );
+
+    expect(taken[0]?.tracestate).toBe("a=1");
+  });
+
+  test.each([{ runAt: new Date("soon") }, { delayMs: Number.NaN }])(
+    "is rejected, not run immediately, with %o",
+    async (options) => {
+      const asked = child({ optionsJson: JSON.stringify(options) });
+
+      const answer = await taking().calls.answer(
+        assignmentOf("p", { taskId: ulid() }),
+        asked,
+        goingOn(),
+      );
+
+      expect(answer).toMatchObject({ kind: "refused", field: Object.keys(options)[0] });
+    },
+  );
+
   test("is sent again while there is no leader, as the same task", async () => {
     const { taken, calls } = taking(new QueueError("no_leader", "none"));
 
