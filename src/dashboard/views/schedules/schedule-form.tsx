@@ -22,24 +22,22 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
   const timezone = useSignal(
     schedule?.timezone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
   );
-  const typedCron = (): string => (cron.value === schedule?.cron ? cron.value : cron.value.trim());
+  const timing = (): Pick<Schedule, "cron" | "timezone"> => ({
+    cron: cron.value === schedule?.cron ? cron.value : cron.value.trim(),
+    timezone: timezone.value.trim(),
+  });
   const problem = useSignal<string | null>(null);
   const save = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     const fields = new FormData(event.currentTarget as HTMLFormElement);
-    const textOf = (name: string): string => {
-      const value = fields.get(name);
-      return typeof value === "string" ? value.trim() : "";
-    };
-    const name = schedule?.name ?? textOf("name");
+    const name = schedule?.name ?? textOf(fields, "name");
     try {
       if (schedule === undefined) await refuseTaken(name);
       await putSchedule(name, {
-        cron: typedCron(),
-        timezone: timezone.value.trim(),
-        task: templateFrom(textOf("task")),
+        ...timing(),
+        task: templateFrom(textOf(fields, "task")),
         paused: schedule?.paused ?? false,
-        misfire: textOf("misfire") === "skip" ? "skip" : "once",
+        misfire: textOf(fields, "misfire") === "skip" ? "skip" : "once",
       });
       tell(`${name} is saved.`);
       askAgain();
@@ -94,12 +92,7 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
         </div>
         <section>
           <h3>Submits next</h3>
-          <Occurrences
-            cron={typedCron()}
-            storedCron={schedule?.cron}
-            timezone={timezone.value.trim()}
-            nowMs={nowMs}
-          />
+          <Occurrences {...timing()} storedCron={schedule?.cron} nowMs={nowMs} />
         </section>
       </div>
       {problem.value === null ? null : <p role="alert">{problem.value}</p>}
@@ -111,6 +104,11 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
       </div>
     </form>
   );
+}
+
+function textOf(fields: FormData, name: string): string {
+  const value = fields.get(name);
+  return typeof value === "string" ? value.trim() : "";
 }
 
 /** @throws Error where a new schedule would put another one away */
