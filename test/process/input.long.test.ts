@@ -248,10 +248,14 @@ describe("a gateway with a 256 MB heap rejects 32 MiB of", () => {
       failed("requires", 32),
     ],
   ])("%s", async (_name, type, text, expected) => {
-    const { body } = await http.call("POST", "/tasks/batch", text(), {
-      "content-type": `application/${type}`,
+    const headers = { "content-type": `application/${type}` };
+
+    const response = await fetch(`${http.url}/tasks/batch`, {
+      method: "POST",
+      headers,
+      body: text(),
     });
 
-    expect(body).toMatchObject(expected);
+    expect(await response.json()).toMatchObject(expected);
   });
 });

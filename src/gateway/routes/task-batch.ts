@@ -17,8 +17,14 @@ interface Refused {
   readonly error: unknown;
 }
 
-type ReadItem = { readonly kind: "asked"; readonly submission: SubmitTaskRequest } | Refused;
-type ItemResult = { readonly kind: "task"; readonly json: string } | Refused;
+/** Kept as text: an Error's stack trace can keep the whole parsed item alive. */
+interface Invalid {
+  readonly kind: "invalid";
+  readonly json: string;
+}
+
+type ReadItem = { readonly kind: "asked"; readonly submission: SubmitTaskRequest } | Invalid;
+type ItemResult = { readonly kind: "task"; readonly json: string } | Refused | Invalid;
 
 /** Adds `POST /tasks/batch`: a JSON array or NDJSON, each item taken or refused by itself. */
 export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): void {
@@ -71,7 +77,7 @@ async function submitItems(
   const asked = read.flatMap((item) => (item.kind === "asked" ? item.submission : []));
   const outcomes = (await mesh.submitAll(asked)).values();
   return read.map((item) => {
-    if (item.kind === "error") return item;
+    if (item.kind === "invalid") return item;
     const outcome = outcomes.next().value;
     if (outcome?.$case !== "submitted") return { kind: "error", error: outcome?.error };
     return readable(() => ({
@@ -82,8 +88,12 @@ async function submitItems(
 }
 
 function readItem(item: BatchItem, shared: SubmissionContext): ReadItem {
-  if (item.kind === "problem") return { kind: "error", error: item.problem };
-  return readable(() => ({ kind: "asked", submission: submissionFrom(item.value, shared) }));
+  if (item.kind === "problem") return { kind: "invalid", json: errorJson(item.problem) };
+  try {
+    return { kind: "asked", submission: submissionFrom(item.value, shared) };
+  } catch (error) {
+    return { kind: "invalid", json: errorJson(error) };
+  }
 }
 
 /** What is wrong with one item is said of it alone. */
@@ -113,7 +123,13 @@ function resultJson(result: ItemResult): string {
   switch (result.kind) {
     case "task":
       return `{"task":${result.json}}`;
+    case "invalid":
+      return result.json;
     case "error":
-      return `{"error":${JSON.stringify(problemBody(toProblem(result.error)))}}`;
+      return errorJson(result.error);
   }
+}
+
+function errorJson(error: unknown): string {
+  return `{"error":${JSON.stringify(problemBody(toProblem(error)))}}`;
 }
