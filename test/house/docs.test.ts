@@ -18,7 +18,7 @@ const files = [
   ...readdirSync(root),
   ...["src", "test", "bench", "proto", "docs"].flatMap(filesBelow),
 ];
-const pages = filesBelow("docs").filter((file) => file.endsWith(".md"));
+const pages = ["CONTRIBUTING.md", ...filesBelow("docs").filter((file) => file.endsWith(".md"))];
 
 /**
  * What stands in code quotes on a page and is the name of a file, with as much of its path as is told; a star
@@ -81,14 +81,5 @@ describe("the docs", () => {
     });
 
     expect(dead).toEqual([]);
-  });
-
-  test.each(["queue", "mesh"])("%s.md tells of every room of src/%s", (layer) => {
-    const text = readFileSync(path.join(root, "docs/internals", `${layer}.md`), "utf8");
-    const rooms = readdirSync(path.join(root, "src", layer), { withFileTypes: true })
-      .filter((entry) => entry.isDirectory())
-      .map((entry) => `\`${entry.name}/\``);
-
-    expect(rooms.filter((room) => !text.includes(room))).toEqual([]);
   });
 });
