@@ -79,6 +79,8 @@ test("it shows its certificate to a mesh with TLS", { timeout: RUN_MS }, async (
   if (mesh === undefined) context.skip(`${missing} is missing`);
   const holders = [{ role: "node", id: "n1" }, { role: "gateway" }, { role: "client" }] as const;
   const certificates = await TestCertificates.create("test", holders);
+  // As in Kubernetes, the certificate does not contain the address of the node.
+  await certificates.issue(holders[0], undefined, []);
   const secured = await startMesh({ nodes: 1, certificates });
   const place = [
     `TASKMESH_TLS_NODE=${secured.addressOf("n1")}`,

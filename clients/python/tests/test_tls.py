@@ -1,6 +1,8 @@
 """A mesh with TLS, where the tests are told of one."""
 
 import os
+import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -27,3 +29,42 @@ def test_files_that_are_not_there_are_named() -> None:
     with pytest.raises(RefusedError, match=r"client\.crt|ca\.crt") as refused:
         App("localhost:1", tls="nowhere").submit("process")
     assert refused.value.field == "tls"
+
+
+def issue(folder: Path, name: str, issuer: str | None, extensions: str) -> None:
+    (folder / "extensions").write_text(extensions)
+    signer = f"-CA {issuer}.crt -CAkey {issuer}.key" if issuer else f"-signkey {name}.key"
+    for command in (
+        f"ecparam -name prime256v1 -genkey -noout -out {name}.key",
+        f"req -new -key {name}.key -subj /CN={name} -out request",
+        f"x509 -req -in request {signer} -set_serial 1 -extfile extensions -out {name}.crt",
+    ):
+        subprocess.run(["openssl", *command.split()], cwd=folder, check=True, capture_output=True)
+
+
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl is missing")
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+def test_certificates_from_an_external_ca(tmp_path: Path) -> None:
+    def files(ca: str, name: str, key: str, server_name: str | None = None) -> Tls:
+        return Tls(
+            tmp_path / f"{ca}.crt", tmp_path / f"{name}.crt", tmp_path / f"{key}.key", server_name
+        )
+
+    uri = "subjectAltName=URI:taskmesh://shop/client/app"
+    issue(tmp_path, "root", None, "basicConstraints=CA:true")
+    issue(tmp_path, "issuing", "root", "basicConstraints=CA:true")
+    issue(tmp_path, "good", "root", uri)
+    issue(tmp_path, "deep", "issuing", uri)
+    issue(tmp_path, "web", "root", "extendedKeyUsage=serverAuth")
+
+    files("root", "good", "good").credentials()
+    assert files("root", "good", "good").channel_options() == []
+    assert files("root", "good", "good", "nodes.shop").channel_options()[0][1] == "nodes.shop"
+    for tls, remedy in (
+        (files("issuing", "deep", "deep"), "add the root CA"),
+        (files("root", "deep", "deep"), "append the intermediate"),
+        (files("root", "web", "web"), "clientAuth"),
+        (files("root", "good", "web"), "match the certificate"),
+    ):
+        with pytest.warns(RuntimeWarning, match=remedy):
+            tls.credentials()

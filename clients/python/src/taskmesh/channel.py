@@ -56,7 +56,8 @@ class Channels:
         return grpc.intercept_channel(channel, WithToken(self._token))
 
     def _secure(self, address: str, tls: Tls) -> grpc.Channel:
-        return grpc.secure_channel(address, tls.credentials(), CHANNEL_OPTIONS)
+        options = [*CHANNEL_OPTIONS, *tls.channel_options()]
+        return grpc.secure_channel(address, tls.credentials(), options)
 
     def _plain(self, address: str) -> grpc.Channel:
         if self._token is not None and not self._insecure and not is_loopback(address):
