@@ -27,8 +27,9 @@ export default defineConfig({
     setupFiles: ["test/support/patient-waits.ts"],
     // For two processors: tests of meshes wait for half of their time, but start processes of their own.
     maxWorkers: 3,
-    testTimeout: 30_000,
-    hookTimeout: 30_000,
+    // Only a guard against hangs: CPU-bound property tests share two cores with meshes.
+    testTimeout: 90_000,
+    hookTimeout: 90_000,
     // As test/support/patient-waits.ts has it for `vi.waitFor`: by itself it is a second.
     expect: { poll: { timeout: 20_000 } },
     projects: [

@@ -71,7 +71,12 @@ export function judge(input: HealthInput): Judgement {
     const { connected = false, error = "" } = cluster.redis ?? {};
     if (!connected) {
       degraded("redis-unreachable", withReason("the nodes do not reach Redis", error));
-    } else if (error !== "") degraded("redis-behind", `Redis is behind the log: ${error}`);
+    } else if (error !== "") {
+      degraded(
+        "redis-behind",
+        error.includes("(OOM)") ? error : `Redis is behind the log: ${error}`,
+      );
+    }
     for (const one of cluster.contradictions) {
       degraded("contradiction", `the log contradicts itself: ${one}`);
     }

@@ -13,6 +13,7 @@ const worker = createWorker({
 await worker.start();
 const mesh = await connect({ nodes });
 
+/** @type {{ result(): Promise<unknown> }[]} */
 const handles = [];
 process.stdin.resume();
 while (!process.stdin.readableEnded) {

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import { isName } from "../../input/name-rule.js";
-import { nextOccurrence } from "../../queue/schedules/cron.js";
+import { cronToStore, nextOccurrence } from "../../queue/schedules/cron.js";
 import { type JsonObject, objectOf, textOf } from "../gateway-client.js";
 import {
   type Left,
@@ -113,7 +113,7 @@ function timingOf(
   const timezone = ownZone || (defaultZone ?? "UTC");
   let firstMs: number | undefined;
   try {
-    firstMs = nextOccurrence(pattern, timezone, nextAtMs - 1);
+    firstMs = nextOccurrence(cronToStore(pattern, undefined), timezone, nextAtMs - 1);
   } catch (error) {
     return left(error instanceof Error ? error.message : String(error));
   }

@@ -53,6 +53,7 @@ export const measurementCalls: DescribedCalls = {
       summary: "List where the metrics of the nodes are read",
       description: "For `http_sd_configs` of Prometheus.",
       local: true,
+      errors: ["not_ready"],
       answer: z.array(
         z.object({ targets: z.array(address), labels: z.object({ instance: aNode }) }),
       ),
