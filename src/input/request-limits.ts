@@ -36,8 +36,13 @@ export const SEARCH_LIMITS = {
   ids: 1_000,
 } as const;
 
-/** Bounds of a schedule, in characters. */
-export const SCHEDULE_LIMITS = { cronLength: 256, timezoneLength: 64 } as const;
+/** Limits of a schedule. Lengths are in characters. */
+export const SCHEDULE_LIMITS = {
+  cronLength: 256,
+  timezoneLength: 64,
+  /** Every node keeps all schedules in memory, and one log entry can fire many of them. */
+  dataBytes: 64 * 1024,
+} as const;
 
 /** Bounds of what is set for a queue. */
 export const QUEUE_LIMITS = {

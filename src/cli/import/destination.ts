@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import type { Config } from "../../config/schema.js";
 import { submission } from "../../gateway/submission-schema.js";
-import { SUBMISSION_LIMITS } from "../../input/request-limits.js";
+import { SCHEDULE_LIMITS, SUBMISSION_LIMITS } from "../../input/request-limits.js";
 import {
   type GatewayClient,
   gatewayProblem,
@@ -17,8 +17,6 @@ import { type Left, left } from "./bullmq-job.js";
 import type { ScheduleDraft } from "./bullmq-scheduler.js";
 
 const BATCH_TIMEOUT_MS = 75_000;
-/** The leader's limit on the data of a schedule. */
-const SCHEDULE_DATA_BYTES = 65_536;
 /** A server that rejects a large body may close the connection before its 413 can be read. */
 const CLOSED_CODES: readonly unknown[] = ["EPIPE", "ECONNRESET", "UND_ERR_SOCKET"];
 /** A shorter body fits in the socket buffers, so its size cannot explain a closed connection. */
@@ -80,8 +78,8 @@ async function checkSchedule(
   gateway: GatewayClient,
   { name, body }: ScheduleDraft,
 ): Promise<Receipt | undefined> {
-  if (dataBytes(body.task) > SCHEDULE_DATA_BYTES) {
-    return left(`data exceeds the limit for schedules (${SCHEDULE_DATA_BYTES} bytes)`);
+  if (dataBytes(body.task) > SCHEDULE_LIMITS.dataBytes) {
+    return left(`data exceeds the limit for schedules (${SCHEDULE_LIMITS.dataBytes} bytes)`);
   }
   const existing = await gateway.call(`/schedules/${name}`, { accept: [404] });
   if (!("cron" in existing)) return undefined;

@@ -15,14 +15,13 @@ import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { QueueError, requireThat } from "../errors.js";
 import { isName, NAME_RULE } from "../../input/name-rule.js";
+import { SCHEDULE_LIMITS } from "../../input/request-limits.js";
 import { cronToStore, nextOccurrence, TIME_ZONE_RULE } from "./cron.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
 import { scheduleWarnings } from "../../input/cron-dialects.js";
 import { isNativeZone } from "./time-zone.js";
 
-/** All schedules together must fit the memory of every node, and an entry many of them. */
-const MAX_DATA_BYTES = 64 * 1024;
 const MAX_LISTED = 1_000;
 const DEFAULT_LISTED = 100;
 /** Changes of schedules that wait for the log. */
@@ -221,8 +220,8 @@ export class Schedules {
         "makes no sense: each occurrence would wait for tasks that have long ended",
       );
     }
-    if (Buffer.byteLength(data) > MAX_DATA_BYTES) {
-      throw inTask("data", `must have at most ${MAX_DATA_BYTES} bytes as JSON`);
+    if (Buffer.byteLength(data) > SCHEDULE_LIMITS.dataBytes) {
+      throw inTask("data", `must have at most ${SCHEDULE_LIMITS.dataBytes} bytes as JSON`);
     }
     try {
       const definition = await this.#parts.templates.define({ ...request, id: ulid() });
