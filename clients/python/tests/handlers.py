@@ -88,3 +88,8 @@ def stumble(how: str) -> int:
 @app.task
 def unusable() -> object:
     return object()
+
+
+@app.task
+def trace_state() -> str:
+    return current_task().tracestate

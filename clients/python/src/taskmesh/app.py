@@ -13,6 +13,7 @@ from typing import Any, Generic, ParamSpec, TypeVar, Unpack, cast, overload
 from .channel import Channels
 from .connection import Connection
 from .errors import NonRetryableError
+from .gen.task_service_pb2 import SubmitTaskRequest
 from .handle import Handle, Status, TaskInfo
 from .listing import Listing
 from .options import Options, submission_of
@@ -92,10 +93,10 @@ class App:
 
         :param data: JSON. A handler in Python takes an object as its keyword arguments
         """
-        return self.connection.run(self._submit(name, data, options))
+        return self.connection.run(self._submit(submission_of(name, data, options)))
 
     async def asubmit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
-        return await self.connection.arun(self._submit(name, data, options))
+        return await self.connection.arun(self._submit(submission_of(name, data, options)))
 
     def handle(self, id: str) -> Handle[Any]:
         """The handle of a task that was submitted elsewhere, or before."""
@@ -123,8 +124,7 @@ class App:
     def schedules(self) -> Schedules:
         return Schedules(self.connection)
 
-    async def _submit(self, name: str, data: Any, options: Options) -> Handle[Any]:
-        task = submission_of(name, data, options)
+    async def _submit(self, task: SubmitTaskRequest) -> Handle[Any]:
         answer = await self.connection.submit(task)
         # Where it was sent again, the mesh had it from the time before.
         created = answer.created or answer.task.id == task.id

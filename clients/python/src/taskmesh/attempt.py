@@ -43,6 +43,7 @@ class Attempt:
             attempt=assigned.attempt,
             fence=assigned.fence,
             traceparent=assigned.traceparent,
+            tracestate=assigned.tracestate,
         )
         #: Once it has ended here, until the log says that it has ended.
         self.report: TaskReport | None = None

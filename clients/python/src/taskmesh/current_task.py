@@ -33,6 +33,8 @@ class CurrentTask:
     is_cancelled: bool = False
     percent: float | None = None
     lines: deque[TaskLogLine] = field(default_factory=lambda: deque(maxlen=MOST_LINES), repr=False)
+    #: W3C tracestate that accompanies `traceparent`.
+    tracestate: str = ""
 
     def progress(self, percent: float) -> None:
         """Tells how much is done, 0 to 100."""

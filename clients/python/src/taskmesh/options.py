@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import sys
+import traceback
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -61,11 +64,22 @@ class Options(TypedDict, total=False):
     metadata: Mapping[str, str]
     #: W3C trace context that it belongs to; default: that of the task whose handler submits it.
     traceparent: str
+    #: W3C tracestate. It is inherited from the current task unless `traceparent` is given.
+    tracestate: str
 
 
 def milliseconds(duration: Duration) -> int:
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
     return round(seconds * 1000)
+
+
+def wire_run_at(time: datetime) -> int:
+    if time.utcoffset() is None:
+        warn_caller(
+            "run_at has no time zone and is read as this machine's local time; "
+            "pass an aware datetime, such as datetime.now(UTC)"
+        )
+    return round(time.timestamp() * 1000)
 
 
 def wire_backoff(backoff: Backoff) -> task_pb2.Backoff:
@@ -82,7 +96,7 @@ ON_THE_WIRE: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "timeout": ("timeout_ms", milliseconds),
     "deadline": ("deadline_ms", milliseconds),
     "delay": ("delay_ms", milliseconds),
-    "run_at": ("run_at_ms", lambda time: round(time.timestamp() * 1000)),
+    "run_at": ("run_at_ms", wire_run_at),
     "priority": ("priority", lambda priority: PRIORITIES.get(priority, priority)),
     "backoff": ("backoff", wire_backoff),
     "on_dependency_failure": (
@@ -98,15 +112,36 @@ def submission_of(type: str, data: Any, options: Options) -> SubmitTaskRequest:
         task = SubmitTaskRequest(type=type, data=json_of(data))
     except (TypeError, ValueError) as error:
         raise invalid("data", f"cannot be sent: {error}") from error
-    for name, value in {"traceparent": current_task().traceparent, **options}.items():
+    for name, value in with_trace_context(options).items():
         if name not in Options.__annotations__:
             raise invalid(name, f"is none of the options: {', '.join(Options.__annotations__)}")
+        if value is None:
+            continue
         field, converted = ON_THE_WIRE.get(name, (name, lambda value: value))
         try:
             task.MergeFrom(SubmitTaskRequest(**{field: converted(value)}))
         except (AttributeError, TypeError, ValueError) as error:
             raise invalid(name, f"cannot be {value!r}") from error
     return task
+
+
+def with_trace_context(options: Options) -> Mapping[str, object]:
+    """Adds the current task's trace context, unless the options name another trace."""
+    if options.get("traceparent") is not None:
+        return options
+    parent = current_task()
+    state = options.get("tracestate")
+    if state is None:
+        state = parent.tracestate or None
+    return {**options, "traceparent": parent.traceparent, "tracestate": state}
+
+
+def warn_caller(message: str) -> None:
+    """Attributes a warning to the first frame outside this package. Call it on the caller's thread."""
+    for level, (frame, _) in enumerate(traceback.walk_stack(sys._getframe()), start=1):
+        if not frame.f_globals.get("__name__", "").startswith("taskmesh."):
+            warnings.warn(message, stacklevel=level)
+            return
 
 
 def json_of(value: Any) -> str:

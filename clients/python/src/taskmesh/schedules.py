@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, Literal, Unpack, cast
+from typing import Any, Literal, Unpack
 
 from .connection import Connection
 from .gen import schedule_pb2, schedule_service_pb2
 from .listing import Listing, Page
-from .options import Options, submission_of
+from .options import Options, submission_of, warn_caller
 
 PAGE = 100
 
@@ -85,7 +85,7 @@ class Schedules:
         :param misfire: for times that were missed for want of a leader: one task for all of them, or none
         """
         request = _request(name, cron, type, data, timezone, paused, misfire, options)
-        return self._connection.run(self._put(request))
+        return _stored(self._connection.run(self._put(request)))
 
     async def aput(
         self,
@@ -100,7 +100,7 @@ class Schedules:
         **options: Unpack[Options],
     ) -> Schedule:
         request = _request(name, cron, type, data, timezone, paused, misfire, options)
-        return await self._connection.arun(self._put(request))
+        return _stored(await self._connection.arun(self._put(request)))
 
     def get(self, name: str) -> Schedule:
         return self._connection.run(self._get(name))
@@ -120,9 +120,13 @@ class Schedules:
         answer = await self._connection.read(lambda node: node.schedules.ListSchedules, request)
         return [Schedule.of(schedule) for schedule in answer.schedules], answer.next_after
 
-    async def _put(self, request: schedule_service_pb2.PutScheduleRequest) -> Schedule:
-        answer = await self._connection.change(lambda node: node.schedules.PutSchedule, request)
-        return Schedule.of(answer.schedule)
+    async def _put(
+        self, request: schedule_service_pb2.PutScheduleRequest
+    ) -> schedule_service_pb2.PutScheduleResponse:
+        response: schedule_service_pb2.PutScheduleResponse = await self._connection.change(
+            lambda node: node.schedules.PutSchedule, request
+        )
+        return response
 
     async def _get(self, name: str) -> Schedule:
         request = schedule_service_pb2.GetScheduleRequest(name=name)
@@ -148,10 +152,18 @@ def _request(
         name=name,
         cron=cron,
         timezone=timezone,
-        task=submission_of(type, data, cast(Options, {"traceparent": "", **options})),
+        task=submission_of(
+            type, data, {**options, "traceparent": options.get("traceparent") or ""}
+        ),
         paused=paused,
         misfire=f"MISFIRE_POLICY_{misfire.upper()}",
     )
+
+
+def _stored(response: schedule_service_pb2.PutScheduleResponse) -> Schedule:
+    if response.warning:
+        warn_caller(response.warning)
+    return Schedule.of(response.schedule)
 
 
 def _time(at_ms: int) -> datetime:

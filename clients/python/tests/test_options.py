@@ -1,0 +1,68 @@
+"""Defaults, trace context and warnings for task and schedule options."""
+
+import asyncio
+from datetime import UTC, datetime
+from typing import Any
+from uuid import uuid4
+
+import pytest
+from handlers import add, app, trace_state
+
+from taskmesh import RefusedError
+from taskmesh.current_task import CurrentTask, running
+from taskmesh.options import Options, submission_of
+
+pytestmark = [pytest.mark.usefixtures("worker"), pytest.mark.filterwarnings("error::UserWarning")]
+
+PARENT = f"00-{'a' * 32}-{'b' * 16}-01"
+OTHER = f"00-{'c' * 32}-{'d' * 16}-01"
+
+
+def test_none_means_the_default() -> None:
+    options: Any = dict.fromkeys(Options.__annotations__)
+    assert submission_of("add", {}, options) == submission_of("add", {}, {})
+    options["dellay"] = None
+    with pytest.raises(RefusedError, match="dellay"):
+        submission_of("add", {}, options)
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({}, (PARENT, "a=1")),
+        ({"traceparent": None, "tracestate": None}, (PARENT, "a=1")),
+        ({"tracestate": "b=2"}, (PARENT, "b=2")),
+        ({"traceparent": OTHER}, (OTHER, "")),
+    ],
+)
+def test_tracestate_is_inherited_within_a_trace(
+    options: Options, expected: tuple[str, str]
+) -> None:
+    with running(CurrentTask(traceparent=PARENT, tracestate="a=1")):
+        task = submission_of("add", {}, options)
+    assert (task.traceparent, task.tracestate) == expected
+
+
+def test_tracestate_reaches_the_handler() -> None:
+    handle = trace_state.with_options(traceparent=PARENT, tracestate="a=1").submit()
+    assert handle.result(timeout=60) == "a=1"
+
+
+def test_only_a_naive_run_at_warns() -> None:
+    aware = datetime(2020, 1, 1, tzinfo=UTC)
+    add.with_options(run_at=aware).submit(1).result(timeout=60)
+    with pytest.warns(UserWarning, match="run_at has no time zone") as caught:
+        handle = add.with_options(run_at=aware.replace(tzinfo=None)).submit(1)
+    assert caught.pop(UserWarning).filename == __file__
+    assert handle.result(timeout=60) == 2
+
+
+def test_only_an_ambiguous_schedule_warns() -> None:
+    name = uuid4().hex
+    app.schedules.put(name, "@daily", "add", paused=True)
+    with pytest.warns(UserWarning, match="BST") as caught:
+        app.schedules.put(name, "@daily", "add", paused=True, timezone="BST")
+    assert caught.pop(UserWarning).filename == __file__
+    with pytest.warns(UserWarning, match="BST"):
+        asyncio.run(app.schedules.aput(name, "@daily", "add", paused=True, timezone="BST"))
+    app.schedules.delete(name)
