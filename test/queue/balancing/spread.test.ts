@@ -1,4 +1,4 @@
-// How each policy spreads ten thousand tasks over five nodes, as a table: what docs/internals/balancing.md shows.
+// How each policy spreads ten thousand tasks over five nodes, as a table: what docs/reference/benchmarks.md shows.
 import { describe, expect, test } from "vitest";
 import { seededRandom } from "../../../src/links/random.js";
 import { createPolicy } from "../../../src/queue/balancing/create-policy.js";
