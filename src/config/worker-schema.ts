@@ -41,6 +41,12 @@ export const worker = z
           "`export default { type: async (task, ctx) => result }`; `{ handler, thread: true }` in place of " +
           "the function runs it in a thread.",
       ),
+    builtinTypes: z
+      .boolean()
+      .default(true)
+      .describe(
+        "Run the example handlers process, sleep, fail and cpu. Set it to false if your own workers use these names.",
+      ),
     isolation: z
       .enum(["thread", "process"])
       .default("thread")

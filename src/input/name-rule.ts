@@ -11,3 +11,6 @@ export function isName(text: string): boolean {
 
 /** The queue of tasks that name none. */
 export const DEFAULT_QUEUE = "default";
+
+/** The types of the example handlers that nodes run unless `worker.builtinTypes` is false. */
+export const BUILTIN_TYPE_NAMES: readonly string[] = ["process", "sleep", "fail", "cpu"];

@@ -23,8 +23,9 @@ export interface RenewableRegistry extends HandlerRegistry {
 /** The built-in types and the user's; a type of the user's replaces a built-in of the same name. */
 export function createHandlerRegistry(
   userTypes: ReadonlyMap<string, RegisteredType> = new Map(),
+  { builtinTypes }: { readonly builtinTypes: boolean } = { builtinTypes: true },
 ): RenewableRegistry {
-  const builtin = [...BUILTIN_TYPES].map(
+  const builtin = (builtinTypes ? [...BUILTIN_TYPES] : []).map(
     ([type, { handler, thread }]): [string, RegisteredType] => [
       type,
       thread ? { place: "thread" } : { place: "node", handler },

@@ -25,6 +25,7 @@ const DAY_MS = 86_400_000;
 /** Half a day from now, so that it never fires during a test. */
 const DAILY = { pattern: `0 ${(new Date().getUTCHours() + 12) % 24} * * *`, tz: "UTC" };
 const PROCESS = { name: "process" };
+const BUILTIN_WARNING = /^taskmesh: warning: "\w+" is a built-in type.*\n/gm;
 const SLOW = { timeout: 120_000 };
 
 let mesh: TestMesh;
@@ -63,7 +64,7 @@ function closing<T extends { close(): Promise<void> }>(resource: T): T {
 
 async function runImport(...more: string[]): Promise<ImportReport> {
   const { code, stdout, stderr } = await cli(args("--json", ...more));
-  expect([code, stderr]).toEqual([0, ""]);
+  expect([code, stderr.replace(BUILTIN_WARNING, "")]).toEqual([0, ""]);
   return JSON.parse(stdout) as ImportReport;
 }
 
@@ -429,4 +430,16 @@ test("bad arguments are reported with their cause", SLOW, async () => {
   expect((await cli(args())).stderr).toContain(`there is no queue ${name} with the prefix bull`);
   expect((await cli(args("--into", "a b"))).stderr).toContain("set it with --into");
   expect((await cli(["import", "bullmq", "localhost", "--queue", "a"])).code).toBe(2);
+});
+
+test("warns once about each built-in type", SLOW, async () => {
+  const queue = closing(new bullmq6.Queue(name, redis()));
+  for (const type of ["process", "process", "email"]) await queue.add(type, {});
+  await queue.upsertJobScheduler("nap", DAILY, { name: "sleep" });
+
+  expect((await cli(args("--dry-run"))).stderr.match(BUILTIN_WARNING)).toEqual([
+    expect.stringContaining('"sleep"'),
+    expect.stringContaining('"process"'),
+  ]);
+  expect((await cli(args("--dry-run", "--type", "email"))).stderr).toBe("");
 });

@@ -1,11 +1,11 @@
 // Runs `taskmesh import bullmq` and reports what was imported and what stays in BullMQ.
-import { isName, NAME_RULE } from "../../input/name-rule.js";
+import { BUILTIN_TYPE_NAMES, isName, NAME_RULE } from "../../input/name-rule.js";
 import { createClient } from "../../redis/client.js";
 import { describeEndpoint } from "../../redis/endpoint.js";
 import { inspectRedis } from "../../redis/inspection.js";
-import { type ClientOptions, configOf, gatewayOf } from "../context.js";
+import { type ClientOptions, configOf, gatewayOf, warn } from "../context.js";
 import { ExitError, exitCode, exitLineOf } from "../exit.js";
-import { textOf } from "../gateway-client.js";
+import { type JsonObject, textOf } from "../gateway-client.js";
 import { pairs, print, printJson } from "../output.js";
 import { type Standing, withProgress } from "../terminal/progress.js";
 import { FLOW_REASON, type Left, left, taskOfJob, type Translation } from "./bullmq-job.js";
@@ -120,6 +120,7 @@ class Importer {
   readonly #destination: Destination;
   readonly #options: ImportOptions;
   readonly #translation: Translation;
+  readonly #unwarnedTypes: Set<string> = new Set(BUILTIN_TYPE_NAMES);
   readonly report: ImportReport = {
     found: { waiting: 0, paused: 0, prioritized: 0, delayed: 0, failed: 0, schedulers: 0 },
     tasks: 0,
@@ -174,6 +175,7 @@ class Importer {
   async #importScheduler(scheduler: BullScheduler): Promise<Left | undefined> {
     const draft = scheduleOfScheduler(scheduler, this.#translation, this.#options.timezone);
     if (draft.kind === "left") return draft;
+    this.#warnIfBuiltin(draft.body.task);
     const receipt = await this.#destination.schedule(draft);
     if (receipt.kind === "left") return receipt;
     this.report.schedules += 1;
@@ -195,6 +197,7 @@ class Importer {
       tally(this.report.left, draft.why);
       return [];
     });
+    for (const { body } of drafts) this.#warnIfBuiltin(body);
     const receipts = await this.#destination.submit(drafts.map(({ body }) => body));
     for (const receipt of receipts) {
       if (receipt.kind === "left") tally(this.report.left, receipt.why);
@@ -203,6 +206,15 @@ class Importer {
     this.report.tasks += imported.length;
     for (const loss of imported.flatMap(({ losses }) => losses)) tally(this.report.omitted, loss);
     tally(this.report.left, CHANGED, await this.#drain(imported));
+  }
+
+  /** The gateway lists the types of a node, but not whose handlers they are. */
+  #warnIfBuiltin(task: JsonObject): void {
+    const type = textOf(task["type"]);
+    if (!this.#unwarnedTypes.delete(type)) return;
+    warn(
+      `"${type}" is a built-in type: an example handler will run these jobs unless the nodes replace it or set worker.builtinTypes to false; --type chooses another type`,
+    );
   }
 
   /** @returns how many had changed and were kept */

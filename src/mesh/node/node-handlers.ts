@@ -41,12 +41,12 @@ export async function startHost(
 }
 
 /** The built-in types and the user's, which change where the host takes up newer code. */
-export function registryOf(host: HostSupervisor | undefined): HandlerRegistry {
+export function registryOf({ worker }: Config, host: HostSupervisor | undefined): HandlerRegistry {
   const userTypes = (): ReadonlyMap<string, RegisteredType> =>
     new Map(
       host?.types.map(({ name, thread }) => [name, { place: thread ? "thread" : "host" }] as const),
     );
-  const registry = createHandlerRegistry(userTypes());
+  const registry = createHandlerRegistry(userTypes(), worker);
   host?.onRenewed(() => registry.replaceUserTypes(userTypes()));
   return registry;
 }

@@ -1,4 +1,5 @@
 // The wiring of what this node does for external workers: their streams, and one to the leader for each.
+import { BUILTIN_TYPE_NAMES } from "../../input/name-rule.js";
 import { advertisedAddress, type NodeParts } from "./node-parts.js";
 import { LeaderLink } from "../worker/leader-link.js";
 import { ExternalWorkers } from "../relay/external-workers.js";
@@ -7,13 +8,17 @@ import { members } from "./raft-members.js";
 
 /** Serves external workers once the node's server hands their streams over. */
 export function createExternalWorkers(
-  { config, id, meshId, port, redis, seals, spans, logger }: NodeParts,
+  { config, id, meshId, port, host, redis, seals, spans, logger }: NodeParts,
   { machine, raft, leadership, addressOf, peerCredentials, caller }: Consensus,
 ): ExternalWorkers {
   const address = advertisedAddress(config, port);
   return new ExternalWorkers({
     ...{ nodeId: id, address, meshId, machine, seals, logger },
     leaseMs: config.worker.leaseMs,
+    runsBuiltin: (type) =>
+      config.worker.builtinTypes &&
+      BUILTIN_TYPE_NAMES.includes(type) &&
+      host?.types.some(({ name }) => name === type) !== true,
     addresses: () => [
       ...new Set([address, ...members(raft).flatMap((member) => addressOf(member.id) ?? [])]),
     ],

@@ -89,7 +89,7 @@ async function assemble(
   if (tracing !== undefined) cleanups.push(() => tracing.close());
   const host = await startHost(config, tracing && subject, logger);
   if (host !== undefined) cleanups.push(() => host.close());
-  const handlers = registryOf(host);
+  const handlers = registryOf(config, host);
   const dir = join(config.nodes.dataDir, "nodes", id);
   const instruments = config.metrics.enabled ? new Instruments() : undefined;
   const storage = await openRaftStorage({

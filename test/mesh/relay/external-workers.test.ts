@@ -77,8 +77,11 @@ class Leader {
 function node() {
   const leader = new Leader();
   const machine = new QueueMachine();
-  const logger = { debug: () => undefined, info: () => undefined };
+  const warnings: unknown[] = [];
+  const warn = (fields: unknown): void => void warnings.push(fields);
+  const logger = { debug: () => undefined, info: () => undefined, warn };
   const workers = new ExternalWorkers({
+    runsBuiltin: (type) => type === "process",
     ...{ nodeId: "n1", address: "127.0.0.1:1", meshId: "mesh", leaseMs: 1_000, machine },
     addresses: () => ["127.0.0.1:1"],
     fetchDefinitions: () => Promise.resolve(new Map()),
@@ -106,10 +109,19 @@ function node() {
     stream.written = () => relay.written();
     return stream;
   };
-  return { apply, connect, leader };
+  return { apply, connect, leader, warnings };
 }
 
 describe("a node that relays for an external worker", () => {
+  test("warns if a built-in handler competes for the worker's tasks", () => {
+    const { connect, warnings } = node();
+
+    connect({ types: ["email"] });
+    connect({ types: ["email", "process"], attachment: 2 });
+
+    expect(warnings).toEqual([{ worker: ID, types: ["process"] }]);
+  });
+
   test("passes on what the log says of it, and nothing of others", () => {
     const { apply, connect } = node();
     const stream = connect();
