@@ -3,7 +3,9 @@ import type { ClientOptions } from "@grpc/grpc-js";
 
 import { MAX_MESSAGE_BYTES } from "./fixed-bounds.js";
 
-const USES_PROXY = /^\s*(true|yes|on|1)\s*$/i.test(process.env["TASKMESH_USE_PROXY"] ?? "");
+// Unlike https_proxy, grpc_proxy is set on purpose for gRPC.
+const { grpc_proxy = "", TASKMESH_USE_PROXY = String(grpc_proxy !== "") } = process.env;
+const USES_PROXY = /^\s*(true|yes|on|1)\s*$/i.test(TASKMESH_USE_PROXY);
 
 /** Options of a channel to a node. gRPC's own bound of 4 MiB is too small for a batch's answer. */
 export const NODE_CHANNEL_OPTIONS: Partial<ClientOptions> = {

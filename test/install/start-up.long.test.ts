@@ -85,7 +85,6 @@ describe("Ctrl+C during start-up", { timeout: TIMEOUT_MS }, () => {
     const up = startCli(["up"], {
       ...(await meshEnvironment()),
       TASKMESH_NODES_HOST: "127.0.0.2",
-      TASKMESH_USE_PROXY: "True",
       grpc_proxy: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`,
       no_grpc_proxy: "localhost",
     });

@@ -11,7 +11,9 @@ import grpc
 from .options import invalid
 from .tls import Tls
 
-USES_PROXY = os.environ.get("TASKMESH_USE_PROXY", "").strip().lower() in ("true", "yes", "on", "1")
+# Unlike https_proxy, grpc_proxy is set on purpose for gRPC.
+PROXY_SETTING = os.environ.get("TASKMESH_USE_PROXY", str(bool(os.environ.get("grpc_proxy"))))
+USES_PROXY = PROXY_SETTING.strip().lower() in ("true", "yes", "on", "1")
 
 CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", 64 * 1024 * 1024),
