@@ -9,7 +9,7 @@ import { MeshProcess } from "../support/mesh-process.js";
 import { RedisServer } from "../support/redis-server.js";
 import { waitFor } from "../support/wait-for.js";
 
-/** Tasks that wait when Redis loses everything; the figure in docs/operations/cluster.md is of 20,000. */
+/** Tasks that wait when Redis loses everything. */
 const PENDING = Number(process.env["PENDING_TASKS"] ?? 4_000);
 
 /** One submission after the other, for as long as it is not stopped. */

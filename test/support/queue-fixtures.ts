@@ -44,6 +44,7 @@ export function taskDefinition(
     createdAtMs: NOW_MS,
     runAtMs: NOW_MS,
     traceparent: "",
+    tracestate: undefined,
     deadlineMs: 0,
     uniqueKey: "",
     after: [],
