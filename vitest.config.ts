@@ -19,7 +19,11 @@ const isAll = process.env["TASKMESH_ALL_TESTS"] === "true";
  * Files that one worker runs share their modules: to load them for each took longer than to run it. These set
  * the clock, under which no other file may have timers, or look at what a module does when it is first used.
  */
-const APART = ["test/queue/leader/**/*.test.ts", "test/access/early-exit.test.ts"];
+const APART = [
+  "test/mesh/presence/*.test.ts",
+  "test/queue/leader/**/*.test.ts",
+  "test/access/early-exit.test.ts",
+];
 
 export default defineConfig({
   test: {

@@ -7,6 +7,7 @@ import { ClusterServiceService } from "../gen/mesh/v1/cluster_service.js";
 import { ExternalWorkerServiceService } from "../gen/mesh/v1/external_worker_service.js";
 import { LivenessServiceService } from "../gen/mesh/v1/liveness_service.js";
 import { MembershipServiceService } from "../gen/mesh/v1/membership_service.js";
+import { PresenceServiceService } from "../gen/mesh/v1/presence_service.js";
 import { QueueServiceService } from "../gen/mesh/v1/queue_service.js";
 import { ScheduleServiceService } from "../gen/mesh/v1/schedule_service.js";
 import { TaskServiceService } from "../gen/mesh/v1/task_service.js";
@@ -68,6 +69,7 @@ export const GRPC_RIGHTS: ReadonlyMap<string, Right> = new Map([
   ...rights(ChaosServiceService, { listLinks: "read", setLink: "admin", healLinks: "admin" }),
   // It is given the data of tasks, and says what came of them.
   ...rights(ExternalWorkerServiceService, { work: "operate" }),
+  ...rights(PresenceServiceService, { hold: "operate", inquire: "mesh" }),
   ...rights(RaftServiceService, { exchange: "mesh" }),
   ...rights(MembershipServiceService, { joinMesh: "mesh" }),
   ...rights(LivenessServiceService, { probe: "mesh" }),

@@ -11,6 +11,7 @@ import { ChaosServiceClient } from "../gen/mesh/v1/chaos_service.js";
 import { ClusterServiceClient } from "../gen/mesh/v1/cluster_service.js";
 import { LivenessServiceClient } from "../gen/mesh/v1/liveness_service.js";
 import { MembershipServiceClient } from "../gen/mesh/v1/membership_service.js";
+import { PresenceServiceClient } from "../gen/mesh/v1/presence_service.js";
 import { QueueServiceClient } from "../gen/mesh/v1/queue_service.js";
 import { ScheduleServiceClient } from "../gen/mesh/v1/schedule_service.js";
 import { TaskServiceClient } from "../gen/mesh/v1/task_service.js";
@@ -30,6 +31,7 @@ export interface PeerClients {
   readonly queues: QueueServiceClient;
   readonly membership: MembershipServiceClient;
   readonly liveness: LivenessServiceClient;
+  readonly presence: PresenceServiceClient;
   readonly chaos: ChaosServiceClient;
 }
 
@@ -126,8 +128,9 @@ export class ClientPool implements PeerPool {
     const queues = new QueueServiceClient(address, this.#credentials, shared);
     const membership = new MembershipServiceClient(address, this.#credentials, shared);
     const liveness = new LivenessServiceClient(address, this.#credentials, shared);
+    const presence = new PresenceServiceClient(address, this.#credentials, shared);
     const chaos = new ChaosServiceClient(address, this.#credentials, shared);
-    return { tasks, cluster, schedules, queues, membership, liveness, chaos };
+    return { tasks, cluster, schedules, queues, membership, liveness, presence, chaos };
   }
 }
 

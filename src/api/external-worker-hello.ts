@@ -7,7 +7,7 @@ import {
   WORKER_NAME_RULE,
 } from "../input/external-worker-id.js";
 import { isName, NAME_RULE } from "../input/name-rule.js";
-import { SUBMISSION_LIMITS } from "../input/request-limits.js";
+import { LEASE_LIMITS, SUBMISSION_LIMITS } from "../input/request-limits.js";
 import { isPlain } from "../input/text-rule.js";
 import { requireThat } from "../queue/errors.js";
 
@@ -49,4 +49,12 @@ export function checkWorkerHello(hello: ExternalWorkerHello): void {
   requireThat(isBounded(host), "hello.host", boundedRule);
   requireThat(isBounded(version), "hello.version", boundedRule);
   requireThat(isBounded(meshId), "hello.mesh_id", boundedRule);
+  const { stuck = "", longLeaseMs = 0 } = hello;
+  requireThat(isBounded(stuck), "hello.stuck", boundedRule);
+  const { minMs, maxMs } = LEASE_LIMITS;
+  requireThat(
+    longLeaseMs === 0 || (longLeaseMs >= minMs && longLeaseMs <= maxMs),
+    "hello.long_lease_ms",
+    `must be ${minMs} to ${maxMs}, or 0 for the default`,
+  );
 }

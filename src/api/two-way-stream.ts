@@ -38,9 +38,7 @@ export class TwoWayStream<Request, Response> {
         this.refuse(error);
       }
     });
-    this.#call.on("end", () => {
-      if (this.#end()) this.#call.end();
-    });
+    this.#call.on("end", () => this.finish());
     this.#call.on("cancelled", () => void this.#end());
     this.#call.on("error", (error: unknown) => {
       this.#log.debug({ err: error, peer: this.#call.getPeer() }, `${whose} stream ended`);
@@ -76,6 +74,11 @@ export class TwoWayStream<Request, Response> {
 
   resume(): void {
     this.#call.resume();
+  }
+
+  /** Ends it with status OK, unless it is over. */
+  finish(): void {
+    if (this.#end()) this.#call.end();
   }
 
   /** Ends it with the status of an error; nothing where it is over. */

@@ -38,9 +38,18 @@ export class MeshLink {
   ) {
     this.#options = options;
     this.#listener = listener;
-    const { place, proofs, name, labels } = options;
+    const { place, proofs, name, labels, leaseMs, fastTakeover } = options;
     const lease = this.#lease.buffer;
-    const setting: ThreadSetting = { place, proofs, name, labels, ...lane, lease };
+    const setting: ThreadSetting = {
+      place,
+      proofs,
+      name,
+      labels,
+      leaseMs,
+      fastTakeover,
+      ...lane,
+      lease,
+    };
     const { port1, port2 } = new MessageChannel();
     this.#port = port1;
     this.#thread = new Thread(THREAD_FILE, {

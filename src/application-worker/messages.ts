@@ -32,6 +32,8 @@ export interface ThreadSetting {
   readonly labels: readonly string[];
   readonly queues: readonly string[];
   readonly slots: number;
+  readonly leaseMs: number | undefined;
+  readonly fastTakeover: boolean;
   /** Memory of a `LeaseCell`. */
   readonly lease: SharedArrayBuffer;
 }

@@ -3,6 +3,7 @@ import { isWorkerName, WORKER_NAME_RULE } from "../input/external-worker-id.js";
 import type { MeshPlace } from "../client/mesh-place.js";
 import type { Proofs } from "../client/secured.js";
 import { parseHostPort } from "../input/host-port.js";
+import { LEASE_LIMITS } from "../input/request-limits.js";
 import type { TaskTypes } from "../tasks/index.js";
 import type { HandlersOf } from "./handlers.js";
 import type { Concurrency } from "./lanes.js";
@@ -28,6 +29,16 @@ export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
     readonly queues?: readonly string[] | undefined;
     /** Labels that tasks may require. Default: none. */
     readonly labels?: readonly string[] | undefined;
+    /**
+     * How long the worker keeps its tasks while it is frozen or cannot reach the leader, 100 to 3,600,000
+     * milliseconds. Default: `worker.leaseMs` of the mesh, 30,000 unless set.
+     */
+    readonly leaseMs?: number | undefined;
+    /**
+     * Whether the mesh releases the worker's tasks about a second after all its connections close. If
+     * false, they wait until its lease expires. Default: true.
+     */
+    readonly fastTakeover?: boolean | undefined;
     /** How long handlers may go on once the worker is to stop, in milliseconds. Default: 10,000. */
     readonly stopGraceMs?: number | undefined;
     /**
@@ -45,6 +56,8 @@ export interface ResolvedOptions {
   readonly name: string;
   readonly labels: readonly string[];
   readonly queues: readonly string[];
+  readonly leaseMs: number | undefined;
+  readonly fastTakeover: boolean;
   readonly stopGraceMs: number;
   readonly stopOnSignals: boolean;
   readonly log: WorkerLog;
@@ -56,6 +69,8 @@ export function resolveOptions(options: WorkerOptions): ResolvedOptions {
     name = "worker",
     labels = [],
     queues = [],
+    leaseMs,
+    fastTakeover = true,
     stopGraceMs = DEFAULT_STOP_GRACE_MS,
     stopOnSignals = true,
     log = writeWarning,
@@ -65,9 +80,26 @@ export function resolveOptions(options: WorkerOptions): ResolvedOptions {
   } = options;
   requireOption(isWorkerName(name), `name ${WORKER_NAME_RULE}`);
   requireOption(stopGraceMs >= 0, "stopGraceMs must be a number of milliseconds");
+  const { minMs, maxMs } = LEASE_LIMITS;
+  requireOption(
+    leaseMs === undefined || (Number.isInteger(leaseMs) && leaseMs >= minMs && leaseMs <= maxMs),
+    `leaseMs must be a whole number of milliseconds from ${minMs} to ${maxMs}`,
+  );
+  requireOption(typeof fastTakeover === "boolean", "fastTakeover must be true or false");
   const place = placeOf(options);
   const proofs = { tls, token, insecure };
-  return { place, proofs, name, labels, queues, stopGraceMs, stopOnSignals, log };
+  return {
+    place,
+    proofs,
+    name,
+    labels,
+    queues,
+    leaseMs,
+    fastTakeover,
+    stopGraceMs,
+    stopOnSignals,
+    log,
+  };
 }
 
 /** What else can be wrong with it is found where the nodes are looked up, and `start` rejects with it. */

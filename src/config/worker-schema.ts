@@ -1,5 +1,6 @@
 // The section `worker`: what a node runs, how much of it, and for how long.
 import { z } from "zod";
+import { LEASE_LIMITS } from "../input/request-limits.js";
 import { milliseconds, name } from "./value-types.js";
 
 const threads = z
@@ -61,9 +62,19 @@ export const worker = z
           "its attempt with it.",
       ),
     threads,
-    leaseMs: milliseconds(100, 60_000)
-      .default(600)
-      .describe("A node that the leader has not answered for this long stops its handlers."),
+    leaseMs: milliseconds(LEASE_LIMITS.minMs, LEASE_LIMITS.maxMs)
+      .optional()
+      .describe(
+        "How long a worker keeps its tasks without a response from the leader, unless the worker sets its " +
+          "own lease. Default: 30000, or 600 for workers that do not support long leases.",
+      ),
+    fastTakeover: z
+      .boolean()
+      .default(true)
+      .describe(
+        "Release the tasks of a worker about a second after all its connections close. If false, they " +
+          "wait until its lease expires.",
+      ),
     stopGraceMs: milliseconds(0, 600_000)
       .default(10_000)
       .describe("How long a stopping node lets its handlers finish before it hands them back."),
@@ -72,3 +83,15 @@ export const worker = z
       .describe("How long a node that is drained lets them finish before it hands them back."),
   })
   .prefault({});
+
+type LeaseSetting = Pick<z.infer<typeof worker>, "leaseMs">;
+
+/** How long a silent worker keeps its tasks. */
+export function longLeaseMs({ leaseMs = 30_000 }: LeaseSetting): number {
+  return leaseMs;
+}
+
+/** The lease of workers that do not ask for a long one. It also paces probes and stall reports. */
+export function shortLeaseMs({ leaseMs = 600 }: LeaseSetting): number {
+  return leaseMs;
+}

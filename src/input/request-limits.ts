@@ -51,3 +51,6 @@ export const QUEUE_LIMITS = {
   ratePerMs: DAY_MS,
   weight: 1_000,
 } as const;
+
+/** Range of the lease that a worker can ask for. */
+export const LEASE_LIMITS = { minMs: 100, maxMs: 3_600_000 } as const;

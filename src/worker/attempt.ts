@@ -46,7 +46,7 @@ export interface AttemptOwner {
     signal: AbortSignal,
   ) => Promise<MeshAnswer>;
   readonly nowMs: () => number;
-  /** Called once, unless the attempt was aborted before. */
+  /** Called once, unless the attempt was aborted before. A lost lease does not suppress a result. */
   readonly onSettled: (attempt: Attempt, result: AttemptResult) => void;
 }
 
@@ -62,6 +62,7 @@ export class Attempt implements AttemptListener {
   #stopTimeout: (() => void) | undefined;
   /** Once true nothing of the handler's is heard any more. */
   #over = false;
+  #hasLostLease = false;
 
   constructor(assignment: TaskAssignment, taskType: RegisteredType, owner: AttemptOwner) {
     this.#owner = owner;
@@ -91,9 +92,10 @@ export class Attempt implements AttemptListener {
     void this.#run();
   }
 
-  /** Tells the handler to stop; the owner hears no more of it. */
+  /** Tells the handler to stop. */
   abort(reason: AbortReason): void {
     if (!this.#end()) return;
+    this.#hasLostLease = reason === "lease-lost";
     this.#order.give(reason);
   }
 
@@ -111,7 +113,9 @@ export class Attempt implements AttemptListener {
   }
 
   async #run(): Promise<void> {
-    this.#settle(await this.#owner.run(this, this.#order));
+    const result = await this.#owner.run(this, this.#order);
+    if (this.#hasLostLease && result.kind === "result") this.#owner.onSettled(this, result);
+    else this.#settle(result);
   }
 
   #settle(result: AttemptResult): void {

@@ -8,7 +8,7 @@ import type { LogLine } from "./log-line.js";
 import type { MeshAnswer, MeshRequest } from "./mesh-request.js";
 import type { AttemptResult } from "./outcome.js";
 
-/** Why the mesh takes a task away from this node; nothing is reported for it. */
+/** Why the mesh takes a task away from this node; only a result after a lost lease is still reported. */
 export type TakenAway = Extract<
   AbortReason,
   "cancelled" | "deadline-exceeded" | "lease-lost" | "superseded"

@@ -14,7 +14,7 @@ export interface HandlerPlace {
   /**
    * Runs an attempt; never rejects.
    *
-   * @param order to stop; what is resolved with after it was given is worth nothing
+   * @param order to stop; after that, only a result counts, and only if the lease was lost
    */
   run(
     assignment: TaskAssignment,

@@ -3,6 +3,15 @@
 /** Keepalives whose answer is awaited; past it the oldest is forgotten, its late answer ignored. */
 export const MAX_OUTSTANDING_KEEPALIVES = 64;
 
+/** Some may be late or lost. */
+const KEEPALIVES_PER_LEASE = 4;
+/** However long the lease is, a worker that is silent for a second gets no new tasks. */
+const MAX_KEEPALIVE_INTERVAL_MS = 250;
+
+export function keepaliveIntervalMs(leaseMs: number): number {
+  return Math.min(MAX_KEEPALIVE_INTERVAL_MS, leaseMs / KEEPALIVES_PER_LEASE);
+}
+
 /**
  * The lease that the leader grants by answering keepalives.
  *
@@ -16,6 +25,7 @@ export class WorkerLease {
   /** In the order of sending; sequences ascend. */
   readonly #sentAtMs = new Map<number, number>();
   #expiresAtMs = Number.NEGATIVE_INFINITY;
+  #renewedAtMs = Number.NEGATIVE_INFINITY;
 
   /** A keepalive leaves. `sequence` must be greater than every one before. */
   sent(sequence: number, nowMs: number): void {
@@ -39,6 +49,7 @@ export class WorkerLease {
       this.#sentAtMs.delete(known);
     }
     this.#expiresAtMs = Math.max(this.#expiresAtMs, sentAtMs + leaseMs);
+    this.#renewedAtMs = sentAtMs;
     return true;
   }
 
@@ -51,6 +62,11 @@ export class WorkerLease {
   /** First moment at which the lease is not held; -Infinity before the first grant. */
   expiresAtMs(): number {
     return this.#expiresAtMs;
+  }
+
+  /** When the latest answered keepalive was sent; -Infinity before the first grant. */
+  renewedAtMs(): number {
+    return this.#renewedAtMs;
   }
 
   isHeld(nowMs: number): boolean {

@@ -27,8 +27,8 @@ export type AroundHandler = (assignment: TaskAssignment, run: () => unknown) => 
 const WORTHLESS: AttemptResult = { kind: "given-back", reason: "it was told to stop", lost: false };
 
 /**
- * Runs one attempt; its synchronous part runs before this returns. Never rejects. What it resolves
- * with after it was told to stop is worth nothing.
+ * Runs one attempt; its synchronous part runs before this returns. Never rejects. After an order to
+ * stop, only a result counts: see `StopOrder.voidsResult`.
  */
 export async function runHandler(options: RunHandlerOptions): Promise<AttemptResult> {
   const { handler, assignment, order, maxResultBytes, around } = options;
@@ -43,9 +43,11 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
       ? handler(task, context)
       : around(assignment, () => handler(task, context)));
     // Serialising runs the user's toJSON and costs time: not for a result that nobody awaits.
-    if (order.isGiven) return WORTHLESS;
+    if (order.voidsResult) return WORTHLESS;
     return resultOf(value, maxResultBytes);
   } catch (error) {
+    // Obeying the signal is not a failure of the task.
+    if (order.voidsResult) return WORTHLESS;
     return { kind: "failure", failure: failureOf(error) };
   } finally {
     attemptContext.close();

@@ -22,6 +22,14 @@ export class StopOrder {
     return this.#reason !== undefined;
   }
 
+  /**
+   * Whether the handler's return value must be ignored. A handler that has the signal may return early
+   * with partial work. One that never asked for it has finished, even if the lease expired meanwhile.
+   */
+  get voidsResult(): boolean {
+    return this.isGiven && (this.#reason !== "lease-lost" || this.#controller !== undefined);
+  }
+
   /** Its reason is an `AttemptAborted`. */
   get signal(): AbortSignal {
     if (this.#reason === undefined) this.#look?.();

@@ -124,6 +124,7 @@ describe.skipIf(!hasGrpcurl)("the reflection of a node (needs grpcurl)", () => {
       "mesh.v1.ExternalWorkerService",
       "mesh.v1.LivenessService",
       "mesh.v1.MembershipService",
+      "mesh.v1.PresenceService",
       "mesh.v1.QueueService",
       "mesh.v1.ScheduleService",
       "mesh.v1.TaskService",

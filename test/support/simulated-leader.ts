@@ -7,7 +7,9 @@ import type { QueueLimits } from "../../src/gen/mesh/v1/queue.js";
 import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
 import type { SubmitTaskRequest } from "../../src/gen/mesh/v1/task_service.js";
 import { LogClock } from "../../src/queue/log-time/log-clock.js";
-import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
+import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { LEASE_HAD_RUN_OUT } from "../../src/queue/task/attempt-ending.js";
+import { AssignmentTable, type QueueChange } from "../../src/queue/state/assignment-table.js";
 import type { Operated } from "../../src/queue/leader/operations.js";
 import { pendingAnswer } from "../../src/queue/state/operation-answers.js";
 import { stepsOf } from "../../src/queue/state/operation-steps.js";
@@ -55,7 +57,10 @@ export class SimulatedLeader {
   readonly calls: { kind: NonNullable<Command["kind"]>; asked: Operation }[] = [];
   /** What must never happen, as it happened. */
   readonly wrong: string[] = [];
-  readonly nodes = new Map<string, { readonly concurrency: number; attached: boolean }>();
+  readonly nodes = new Map<
+    string,
+    { readonly concurrency: number; attached: boolean; readonly leaseMs: number | undefined }
+  >();
   readonly clocks = new FakeClocks(NOW_MS);
   readonly #logClock = new LogClock({
     nodeId: "n0",
@@ -71,6 +76,11 @@ export class SimulatedLeader {
   readonly #watch = new LimitsWatch();
   readonly #definitions = new DefinitionCache(1_000_000);
   #open = 0;
+  /** The mesh version. */
+  version = SPOKEN_VERSION;
+  /** What workers believe of their leases: by worker, and by attempt. */
+  readonly #leaseEndMs = new Map<string, number>();
+  readonly #ownedUntilMs = new Map<string, number>();
 
   constructor() {
     this.#log = new ManualLog(1);
@@ -82,10 +92,24 @@ export class SimulatedLeader {
     return this.#open;
   }
 
-  attach(nodeId: string, concurrency = 2): void {
-    this.nodes.set(nodeId, { concurrency, attached: true });
-    this.leader.attach(workerHello(nodeId, { concurrency }));
-    this.leader.granted(nodeId);
+  attach(nodeId: string, concurrency = 2, leaseMs = this.nodes.get(nodeId)?.leaseMs): void {
+    this.nodes.set(nodeId, { concurrency, attached: true, leaseMs });
+    this.leader.attach(workerHello(nodeId, { concurrency, leaseMs }));
+    this.grant(nodeId);
+  }
+
+  /** Returns the length of the lease. */
+  grant(nodeId: string): number {
+    const leaseMs = this.leader.granted(nodeId);
+    for (const { assignment, fence } of this.table.ofNode(nodeId)) {
+      // After a gap, a worker has aborted the attempt, and a new lease does not revive it.
+      const key = `${assignment.taskId} ${fence}`;
+      const nowMs = this.clocks.monotonicMs();
+      if (nowMs < (this.#ownedUntilMs.get(key) ?? Infinity))
+        this.#ownedUntilMs.set(key, nowMs + leaseMs);
+    }
+    this.#leaseEndMs.set(nodeId, this.clocks.monotonicMs() + leaseMs);
+    return leaseMs;
   }
 
   detach(nodeId: string): void {
@@ -178,9 +202,7 @@ export class SimulatedLeader {
     this.#log = new ManualLog(this.entries.length + 1);
     this.leader = this.#elect();
     for (const [nodeId, { concurrency, attached }] of this.nodes) {
-      if (!attached) continue;
-      this.leader.attach(workerHello(nodeId, { concurrency }));
-      this.leader.granted(nodeId);
+      if (attached) this.attach(nodeId, concurrency);
     }
   }
 
@@ -193,7 +215,7 @@ export class SimulatedLeader {
   async pass(ms: number): Promise<void> {
     this.clocks.pass(ms);
     this.#hearClocks();
-    for (const [nodeId, { attached }] of this.nodes) if (attached) this.leader.granted(nodeId);
+    for (const [nodeId, { attached }] of this.nodes) if (attached) this.grant(nodeId);
     await vi.advanceTimersByTimeAsync(ms);
     await turns(2);
   }
@@ -264,13 +286,28 @@ export class SimulatedLeader {
       if (operationId !== undefined && answer !== undefined) {
         this.operations.answered(operationId, answer());
       }
-      return this.table.apply(entry.index, batch);
+      return this.table.apply(entry.index, batch, this.version);
     });
     this.wrong.push(...this.#watch.wrongs(entry, this.table));
     for (const change of changes) {
       if (change.kind === "submitted") this.#definitions.add([change.task]);
+      this.#checkLease(change);
     }
     leader?.committed(changes);
+  }
+
+  /** No leader releases a task while its worker can still believe that it holds the lease. */
+  #checkLease(change: QueueChange): void {
+    if (change.kind !== "assigned" && change.kind !== "released") return;
+    const { nodeId, assignment, fence } = change.running;
+    const key = `${assignment.taskId} ${fence}`;
+    if (change.kind === "assigned") this.#ownedUntilMs.set(key, this.#leaseEndMs.get(nodeId) ?? 0);
+    else if (
+      change.release.cause === LEASE_HAD_RUN_OUT &&
+      this.clocks.monotonicMs() < (this.#ownedUntilMs.get(key) ?? 0)
+    ) {
+      this.wrong.push(`released ${key} within the lease of ${nodeId}`);
+    }
   }
 
   /** Stamps never go back, and stay with real time. */
@@ -329,6 +366,7 @@ export class SimulatedLeader {
       definitions: this.#definitions,
       now: () => this.#logClock.now(),
       monotonicMs: () => this.clocks.monotonicMs(),
+      version: () => this.version,
       pendingLimits: LIMITS,
       backlogReadLimit: READ_LIMIT,
       random: () => 0.5,

@@ -4,6 +4,7 @@ import { hostname } from "node:os";
 import type { WorkerWelcome } from "../../gen/mesh/v1/external_worker_service.js";
 import { FoundNodes } from "../../client/found-nodes.js";
 import type { NodeDirectory } from "../../calls/peers.js";
+import { grpcDialer, PresenceStreams } from "../../mesh/presence/presence-streams.js";
 import { HandlerCalls } from "../../mesh/worker/handler-calls.js";
 import { StallWatch } from "../../mesh/worker/stall-watch.js";
 import { WorkerAgent } from "../../mesh/worker/worker-agent.js";
@@ -23,6 +24,9 @@ import { NodeStream, type ReachedMesh } from "./node-stream.js";
 
 /** How long the last stream is given to end well. */
 const LAST_WORDS_MS = 50;
+/** The first lease waits this long for a witness: the first task may be the one that crashes the process. */
+const FIRST_WITNESS_MS = 200;
+const REPORTED_STALL_MS = 1_000;
 
 export interface MeshWorkerOptions {
   readonly mesh: ReachedMesh;
@@ -42,6 +46,11 @@ export class MeshWorker {
   readonly #startedAtMs = Date.now();
   #agent: WorkerAgent | undefined;
   #stalls: StallWatch | undefined;
+  #presence: PresenceStreams | undefined;
+  #witnessed = Promise.resolve();
+  #channel: LeaderChannel | undefined;
+  /** Fixed by the first welcome that names it: nodes may have different defaults. */
+  #longLeaseMs: number | undefined;
   /** Empty before the first welcome. */
   #meshId = "";
   /** Of the last welcome, until a lease shows that the leader has the worker, too, and knows its types. */
@@ -81,7 +90,10 @@ export class MeshWorker {
           }
         }
       },
-      onBroken: (channel) => this.#agent?.detached(channel),
+      onBroken: (channel) => {
+        this.#channel = undefined;
+        this.#agent?.detached(channel);
+      },
       onRefused: (message) => this.#tell({ kind: "refused", message }),
       onNone: () => this.#say("warn", `no node is found: ${reasonOf(mesh.directory)}`),
       onLeft: (node, why) => this.#say("warn", `node ${node} was left for another one: ${why}`),
@@ -99,6 +111,7 @@ export class MeshWorker {
     await this.#agent?.stop(graceMs);
     this.#stalls?.stop();
     this.#stream.stop();
+    this.#presence?.stop();
     this.#submissions.stop();
     await new Promise((resolve) => setTimeout(resolve, LAST_WORDS_MS));
     this.#tell({ kind: "stopped" });
@@ -118,6 +131,7 @@ export class MeshWorker {
       draining: this.#draining,
       seenIndex: this.#tasks.seenIndex,
       meshId: this.#meshId,
+      longLeaseMs: this.#longLeaseMs ?? setting.leaseMs ?? 0,
       held: this.#tasks.held(),
       host: hostname(),
       pid: process.pid,
@@ -125,12 +139,34 @@ export class MeshWorker {
     };
   }
 
-  #welcomed({ workerId, leaseMs, meshId }: WorkerWelcome, channel: LeaderChannel): void {
+  #welcomed(welcome: WorkerWelcome, channel: LeaderChannel): void {
+    const { workerId, leaseMs, longLeaseMs, fastTakeover = false, meshId } = welcome;
     if (meshId !== this.#meshId) this.#tasks.forgetIndex();
     this.#meshId = meshId;
-    this.#agent ??= this.#createAgent(leaseMs);
-    this.#agent.attached(channel);
+    this.#longLeaseMs ??= longLeaseMs;
+    const agent = (this.#agent ??= this.#createAgent(leaseMs));
+    if (fastTakeover && this.#options.setting.fastTakeover && this.#presence === undefined) {
+      this.#witnessed = this.#findWitnesses(workerId, agent);
+    }
+    this.#channel = channel;
     this.#welcomedAs = workerId;
+    void this.#witnessed.then(() => {
+      if (this.#channel === channel) agent.attached(channel);
+    });
+  }
+
+  #findWitnesses(workerId: string, agent: WorkerAgent): Promise<void> {
+    return new Promise((resolve) => {
+      setTimeout(resolve, agent.leaseLeftMs === undefined ? FIRST_WITNESS_MS : 0);
+      this.#presence = new PresenceStreams({
+        workerId,
+        addresses: () => this.#stream.nodes,
+        dial: grpcDialer(this.#options.mesh.channel),
+        monotonicMs: () => performance.now(),
+        onEstablished: resolve,
+        onUncovered: () => agent.disconnected(),
+      });
+    });
   }
 
   #tellAttached(): void {
@@ -143,11 +179,14 @@ export class MeshWorker {
     const { setting, application } = this.#options;
     const stalls = new StallWatch({
       monotonicMs: () => performance.now(),
-      countedMs: leaseMs,
-      onCounted: () => this.#say("warn", "the process stood still for longer than its lease"),
+      countedMs: Math.min(REPORTED_STALL_MS, this.#longLeaseMs ?? leaseMs),
+      onCounted: (stallMs) => {
+        this.#say("warn", `the process stalled for ${Math.round(stallMs)} ms`);
+        if (stallMs > (this.#longLeaseMs ?? leaseMs)) agent.stalled();
+      },
     });
     const calls = new HandlerCalls(this.#submissions);
-    const agent = new WorkerAgent({
+    const agent: WorkerAgent = new WorkerAgent({
       nodeId: this.#name,
       leaseMs,
       table: this.#tasks,
@@ -179,7 +218,6 @@ export class MeshWorker {
         debug: () => undefined,
       },
     });
-    stalls.onStall(leaseMs, () => agent.stalled());
     stalls.start();
     agent.start();
     this.#stalls = stalls;

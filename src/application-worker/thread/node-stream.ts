@@ -163,8 +163,8 @@ export class NodeStream {
 
   #received(tie: Tie, message: ToWorker): void {
     if (message.$case === "welcome") {
-      const { leaseMs, nodes } = message.value;
-      this.#leaseMs = leaseMs;
+      const { leaseMs, longLeaseMs = leaseMs, nodes } = message.value;
+      this.#leaseMs = Math.min(leaseMs, longLeaseMs);
       // The node names itself first, perhaps otherwise than here: it is not to be its own successor.
       const [itself = tie.node, ...others] = nodes;
       this.#named = [...new Set([tie.node, ...others, itself])];

@@ -12,7 +12,6 @@ import { QueueError } from "../../queue/errors.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
 
 export interface LeaderSessionsOptions {
-  readonly leaseMs: number;
   readonly term: () => number;
   /** Last entry of this node's log. */
   readonly lastIndex: () => number;
@@ -88,8 +87,8 @@ export class LeaderSessions implements WorkerSessions {
       void this.#confirm(this.#leader);
       return;
     }
-    this.#leader.granted(session.nodeId);
-    const { leaseMs, term, lastIndex } = this.#options;
+    const leaseMs = this.#leader.granted(session.nodeId);
+    const { term, lastIndex } = this.#options;
     session.sendLease(sequence, { leaseMs, term: term(), index: lastIndex() });
   }
 

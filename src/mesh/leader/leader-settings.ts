@@ -1,4 +1,5 @@
 // What the configuration means for a leader.
+import { shortLeaseMs } from "../../config/worker-schema.js";
 import type { Config } from "../../config/schema.js";
 import type { BalancerSettings } from "../../queue/balancing/create-policy.js";
 import { BackoffType } from "../../gen/mesh/v1/task.js";
@@ -9,7 +10,7 @@ export function leaderSettings(config: Config): LeaderSettings {
   const { raft, retries, worker, limits, tasks, retention, queue, queues, balancer } = config;
   const { type, delayMs, maxMs, jitter } = retries.backoff;
   return {
-    leaseMs: worker.leaseMs,
+    leaseMs: shortLeaseMs(worker),
     // A leader that is cut off notices within two election timeouts, and grants no lease after.
     handoverMs: 2 * raft.electionTicks * raft.tickMs,
     losses: {

@@ -39,7 +39,10 @@ export interface ProbingLeader {
 export interface WorkerProbesOptions {
   readonly nodeId: string;
   readonly meshId: string;
+  /** The short lease, of which the times above are shares. */
   readonly leaseMs: number;
+  /** A node is not told to give up before this lease has nearly expired. Default: the short one. */
+  readonly longLeaseMs?: number;
   /** Undefined while this node does not lead, or may not. */
   readonly leader: () => ProbingLeader | undefined;
   readonly term: () => number;
@@ -155,8 +158,9 @@ export class WorkerProbes {
 
   /** While it may still be renewed by the node itself its lease is left alone. */
   #request(worker: AttachedWorker, direct: boolean): ProbeRequest {
-    const { meshId, term, lastIndex } = this.#options;
-    const mayRenew = direct && this.#silentFor(worker) < REVOKE_AFTER;
+    const { meshId, term, lastIndex, leaseMs, longLeaseMs = leaseMs } = this.#options;
+    const beforeLastShortLease = longLeaseMs / leaseMs - 1;
+    const mayRenew = this.#silentFor(worker) < beforeLastShortLease + (direct ? REVOKE_AFTER : 0);
     const revocation = mayRenew ? undefined : { term: term(), index: lastIndex() };
     const { startedAtMs } = worker.hello;
     return { meshId, nodeId: worker.id, direct, revocation, startedAtMs };

@@ -23,6 +23,7 @@ import { createLogAudit } from "./log-auditor.js";
 import type { Consensus } from "./node-consensus.js";
 import { NodeHealth } from "./node-health.js";
 import type { NodeParts } from "./node-parts.js";
+import { createPresenceService } from "./node-presence.js";
 import { type NodeServer, serveNode } from "./node-server.js";
 
 /** Where a node is on its way from its start to its end. */
@@ -166,6 +167,7 @@ export function serveCalls(
     health: health.service,
     onCall: instruments && ((path, code) => instruments.called(path, code)),
     sessions,
+    presence: createPresenceService(parts, consensus, agent),
     answerProbe: (request) => answerProbe(parts, consensus, agent, request),
     addressOf: consensus.addressOf,
     certificates,

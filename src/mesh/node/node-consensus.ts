@@ -1,5 +1,6 @@
 // The wiring of a node's log and what stands on it: Raft with its links, the state machine, the members,
 // and while it leads the queue's leader and what asks after silent nodes.
+import { longLeaseMs, shortLeaseMs } from "../../config/worker-schema.js";
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { Caller } from "../../api/caller-identity.js";
 import type { ClientPool } from "../../api/client-pool.js";
@@ -110,7 +111,6 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
   incarnations.follow(raft.status().membership);
   raft.onMembership((membership) => incarnations.follow(membership));
   const sessions = new LeaderSessions({
-    leaseMs: config.worker.leaseMs,
     term: () => raft.softState.term,
     lastIndex: () => raft.lastIndex,
     confirmLeadership: () => raft.readIndex(),
@@ -198,7 +198,8 @@ export function createProbes(
   return new WorkerProbes({
     nodeId: id,
     meshId,
-    leaseMs: config.worker.leaseMs,
+    leaseMs: shortLeaseMs(config.worker),
+    longLeaseMs: longLeaseMs(config.worker),
     // One that stood still itself hears of nobody for a moment.
     leader: () => (sessions.isDoubted ? undefined : leadership.leader),
     term: () => raft.softState.term,

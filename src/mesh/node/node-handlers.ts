@@ -1,4 +1,5 @@
 // Where the handlers of a node run: its built-in types, the threads, and the host of the user's module.
+import { shortLeaseMs } from "../../config/worker-schema.js";
 import { availableParallelism } from "node:os";
 import type { Config } from "../../config/schema.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
@@ -9,11 +10,10 @@ import {
   type HandlerRegistry,
   type RegisteredType,
 } from "../../worker/handler-registry.js";
+import { keepaliveIntervalMs } from "../../worker/lease.js";
 import { HostSupervisor } from "../../worker/supervision/host-supervisor.js";
 import { ThreadPool } from "../../worker/threads/thread-pool.js";
 
-/** Signs of life of the handler host in one lease. */
-const BEATS_PER_LEASE = 4;
 const MIN_BEAT_MS = 50;
 
 /**
@@ -32,7 +32,7 @@ export async function startHost(
     isolation: worker.isolation,
     userModule: worker.handlers,
     heapMb: nodes.heapMb,
-    beatMs: Math.max(MIN_BEAT_MS, Math.floor(worker.leaseMs / BEATS_PER_LEASE)),
+    beatMs: Math.max(MIN_BEAT_MS, Math.floor(keepaliveIntervalMs(shortLeaseMs(worker)))),
     maxBlockMs: worker.maxBlockMs,
     abortGraceMs: worker.threads.abortGraceMs,
     tracing,

@@ -32,6 +32,7 @@ export function servingOf(condition: NodeCondition): Readonly<Record<HealthServi
     // Workers are tied to the leader alone.
     "mesh.v1.WorkerService": answers && leadership === "self",
     "mesh.v1.LivenessService": answers,
+    "mesh.v1.PresenceService": answers,
     "raft.v1.RaftService": answers,
     "grpc.health.v1.Health": answers,
     "grpc.reflection.v1.ServerReflection": answers,

@@ -1,5 +1,6 @@
 // The wiring of what this node does for external workers: their streams, and one to the leader for each.
 import { BUILTIN_TYPE_NAMES } from "../../input/name-rule.js";
+import { longLeaseMs, shortLeaseMs } from "../../config/worker-schema.js";
 import { advertisedAddress, type NodeParts } from "./node-parts.js";
 import { LeaderLink } from "../worker/leader-link.js";
 import { ExternalWorkers } from "../relay/external-workers.js";
@@ -14,11 +15,13 @@ export function createExternalWorkers(
   const address = advertisedAddress(config, port);
   return new ExternalWorkers({
     ...{ nodeId: id, address, meshId, machine, seals, logger },
-    leaseMs: config.worker.leaseMs,
     runsBuiltin: (type) =>
       config.worker.builtinTypes &&
       BUILTIN_TYPE_NAMES.includes(type) &&
       host?.types.some(({ name }) => name === type) !== true,
+    leaseMs: shortLeaseMs(config.worker),
+    longLeaseMs: longLeaseMs(config.worker),
+    fastTakeover: config.worker.fastTakeover,
     addresses: () => [
       ...new Set([address, ...members(raft).flatMap((member) => addressOf(member.id) ?? [])]),
     ],

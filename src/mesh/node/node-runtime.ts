@@ -13,6 +13,7 @@ import { endProcess } from "./errors.js";
 import { exportMetrics } from "./metrics-export.js";
 import type { NodeDrain } from "./node-drain.js";
 import type { NodeParts } from "./node-parts.js";
+import { startCrashDetection } from "./node-presence.js";
 import type { NodeServer } from "./node-server.js";
 import { createStatistics } from "./node-statistics.js";
 import { createExternalWorkers } from "./node-relay.js";
@@ -94,6 +95,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     },
   );
   const probes = createProbes(parts, consensus, server.clients);
+  const stopCrashDetection = startCrashDetection(parts, consensus);
   guardName(parts, stage);
   raft.start();
   stage.up = true;
@@ -118,6 +120,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     link.stop();
     keeper.stop();
     probes.stop();
+    stopCrashDetection();
     clearInterval(introducing);
     statistics.stop();
     await metrics?.close();

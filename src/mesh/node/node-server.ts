@@ -17,6 +17,7 @@ import type { LinkControl } from "../../api/link-control.js";
 import { createLivenessService } from "../../api/liveness-service.js";
 import { narrowedServices } from "../../api/narrowing/narrowed-services.js";
 import { createMembershipService, type LeaderAdmissions } from "../../api/membership-service.js";
+import type { PresenceService } from "../../api/presence-service.js";
 import { createRaftService } from "../../api/raft-service.js";
 import { createQueueService } from "../../api/queue-service.js";
 import { createReflectionServices } from "../../api/reflection-service.js";
@@ -85,6 +86,7 @@ export interface NodeServerOptions {
   readonly self: SelfReads;
   readonly sessions: LeaderSessions;
   readonly externalWorkers: ExternalWorkerBackend;
+  readonly presence: PresenceService;
   readonly health: HealthService;
   /** Told how each call ended. */
   readonly onCall: CallListener | undefined;
@@ -158,6 +160,7 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
     },
     createWorkerAttachService({ leadership, sessions: options.sessions, log }),
     createExternalWorkerService({ workers: options.externalWorkers, log }),
+    options.presence.served(),
     {
       definition: RaftServiceService,
       implementation: createRaftService({
@@ -188,6 +191,7 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
     submissions,
     close: (graceMs) => {
       chaos?.close();
+      options.presence.stop();
       return server.close(graceMs);
     },
   };

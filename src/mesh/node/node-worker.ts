@@ -1,5 +1,6 @@
 // The wiring of what a node works: its handlers, the agent that runs them while it holds the lease, the
 // stream to the leader, and the end of all that when the node is to leave.
+import { longLeaseMs, shortLeaseMs } from "../../config/worker-schema.js";
 import type { Logger } from "../../telemetry/logger.js";
 import type { TaskAssignment } from "../../worker/attempt.js";
 import { Executor } from "../../worker/executor.js";
@@ -33,7 +34,7 @@ export function createAgent(
     spans === undefined ? parts.logger : spans.loggerOf(parts.logger, assignment);
   const agent = new WorkerAgent({
     nodeId: id,
-    leaseMs: config.worker.leaseMs,
+    leaseMs: shortLeaseMs(config.worker),
     table: machine.table,
     definitions: machine.definitions,
     bornAtIndex: storage.lastIndex(),
@@ -65,12 +66,23 @@ export function createAgent(
     lookForStall: () => stalls.look(),
     logger: parts.logger,
   });
-  stalls.onStall(config.worker.leaseMs, () => agent.stalled());
+  stalls.onStall(longLeaseMs(config.worker), () => agent.stalled());
   return agent;
 }
 
 export function createLeaderLink(
-  { description, handlers, host, writer, meshId, id, certificates, access, keys }: NodeParts,
+  {
+    config,
+    description,
+    handlers,
+    host,
+    writer,
+    meshId,
+    id,
+    certificates,
+    access,
+    keys,
+  }: NodeParts,
   { leadership, peerCredentials, caller }: Consensus,
   agent: WorkerAgent,
   state: () => Pick<WorkerHello, "draining" | "stalls" | "longestStallMs">,
@@ -89,6 +101,7 @@ export function createLeaderLink(
       meshId,
       ...hostHello(host),
       certificateTrouble: certificates?.trouble ?? access.trouble ?? keys.trouble ?? "",
+      leaseMs: longLeaseMs(config.worker),
       speaks: SPOKEN_VERSION,
       attachedBy: "",
       attachment: 0,
@@ -132,13 +145,13 @@ export function createDrain(
 
 /** @param announce tells the leader what is counted */
 export function createStallWatch({ config, logger }: NodeParts, announce: () => void): StallWatch {
-  const { leaseMs } = config.worker;
+  const leaseMs = longLeaseMs(config.worker);
   return new StallWatch({
     monotonicMs: () => performance.now(),
-    countedMs: leaseMs,
+    countedMs: shortLeaseMs(config.worker),
     onCounted: (stallMs) => {
       const fields = { stallMs: Math.round(stallMs), leaseMs };
-      logger.warn(fields, "the event loop stood still for longer than the lease");
+      logger.warn(fields, "the event loop stalled");
       announce();
     },
   });

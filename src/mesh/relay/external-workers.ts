@@ -27,7 +27,11 @@ export interface ExternalWorkersOptions extends Pick<
   /** host:port of this node. */
   readonly address: string;
   readonly meshId: string;
+  /** The short lease. */
   readonly leaseMs: number;
+  /** For workers that ask for the default long lease. */
+  readonly longLeaseMs: number;
+  readonly fastTakeover: boolean;
   readonly machine: Pick<QueueMachine, "table" | "definitions" | "appliedIndex">;
   /** host:port of every member. */
   readonly addresses: () => readonly string[];
@@ -61,14 +65,15 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     }
     before?.close(superseded());
     const { machine, fetchDefinitions, seals, link, logger } = this.#options;
+    const leaseMs = hello.longLeaseMs === 0 ? this.#options.longLeaseMs : hello.longLeaseMs;
     const worker = new ExternalWorker({
       ...{ id, connection, fetchDefinitions, seals, link, logger },
       hello: this.#ofThisMesh(hello),
       table: machine.table,
       appliedIndex: () => machine.appliedIndex,
       definitions: machine.definitions,
-      describe: (newest) => this.#describe(id, hello.attachment, newest),
-      welcome: () => this.#welcome(id),
+      describe: (newest) => ({ ...this.#describe(id, hello.attachment, newest), leaseMs }),
+      welcome: () => this.#welcome(id, leaseMs),
       onEnded: () => {
         if (this.#workers.get(id) === worker) this.#workers.delete(id);
         this.#ahead.delete(worker);
@@ -130,14 +135,23 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     return isForeign ? { ...hello, seenIndex: 0 } : hello;
   }
 
-  #welcome(workerId: string): WorkerWelcome {
-    const { nodeId, leaseMs, meshId, addresses } = this.#options;
-    return { workerId, leaseMs, nodeId, meshId, nodes: [...addresses()] };
+  #welcome(workerId: string, longLeaseMs: number | undefined): WorkerWelcome {
+    const { nodeId, leaseMs, fastTakeover, meshId, addresses } = this.#options;
+    return {
+      workerId,
+      leaseMs,
+      longLeaseMs,
+      fastTakeover,
+      nodeId,
+      meshId,
+      nodes: [...addresses()],
+    };
   }
 
   #describe(id: string, attachment: number, hello: ExternalWorkerHello): WorkerHello {
     const { nodeId, address, meshId } = this.#options;
     const { slots, types, labels, queues, host, pid, version, draining, startedAtMs } = hello;
+    const { stuck = "" } = hello;
     return {
       nodeId: id,
       attachedBy: nodeId,
@@ -157,8 +171,8 @@ export class ExternalWorkers implements ExternalWorkerBackend {
       concurrency: slots,
       stalls: 0,
       longestStallMs: 0,
-      heldTypes: [],
-      handlerTrouble: "",
+      heldTypes: stuck === "" ? [] : types,
+      handlerTrouble: stuck,
       certificateTrouble: "",
       blockingTypes: [],
       speaks: 0,

@@ -1,10 +1,8 @@
 // The lease with its timers: when to ask the leader for it anew, and when it has run out.
-import { WorkerLease } from "../../worker/lease.js";
-
-/** Keepalives in one lease: some may be late or lost. */
-const KEEPALIVES_PER_LEASE = 4;
+import { keepaliveIntervalMs, WorkerLease } from "../../worker/lease.js";
 
 export interface TimedLeaseOptions {
+  /** Expected length, until a grant names it. */
   readonly leaseMs: number;
   /** Monotonic, milliseconds. */
   readonly monotonicMs: () => number;
@@ -20,6 +18,7 @@ export class TimedLease {
   readonly #lease = new WorkerLease();
   #sequence = 0;
   #wasHeld = false;
+  #beatMs = 0;
   #beat: NodeJS.Timeout | undefined;
   /** Not later than the lease runs out: one that is early looks at the clock and is set anew. */
   #expiry: NodeJS.Timeout | undefined;
@@ -29,12 +28,12 @@ export class TimedLease {
   }
 
   start(): void {
-    const { leaseMs, onBeat } = this.#options;
-    this.#beat = setInterval(onBeat, leaseMs / KEEPALIVES_PER_LEASE);
+    this.#pace(this.#options.leaseMs);
   }
 
   stop(): void {
     clearInterval(this.#beat);
+    this.#beat = undefined;
     clearTimeout(this.#expiry);
   }
 
@@ -48,6 +47,7 @@ export class TimedLease {
   /** False where the answer is to no keepalive that still counts. */
   granted(sequence: number, leaseMs: number): boolean {
     if (!this.#lease.granted(sequence, leaseMs)) return false;
+    if (this.#beat !== undefined) this.#pace(leaseMs);
     this.#noteChange();
     this.#arm();
     return true;
@@ -78,6 +78,19 @@ export class TimedLease {
     return this.#lease.expiresAtMs() - this.#options.monotonicMs();
   }
 
+  /** Time since it was last renewed; Infinity before the first grant. */
+  ageMs(): number {
+    return this.#options.monotonicMs() - this.#lease.renewedAtMs();
+  }
+
+  #pace(leaseMs: number): void {
+    const beatMs = keepaliveIntervalMs(leaseMs);
+    if (beatMs === this.#beatMs) return;
+    this.#beatMs = beatMs;
+    clearInterval(this.#beat);
+    this.#beat = setInterval(this.#options.onBeat, beatMs);
+  }
+
   #noteChange(): boolean {
     const isHeld = this.isHeld();
     if (isHeld !== this.#wasHeld) {
@@ -94,6 +107,6 @@ export class TimedLease {
         this.check();
       },
       Math.max(0, this.leftMs()),
-    );
+    ).unref();
   }
 }

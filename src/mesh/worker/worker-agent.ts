@@ -3,7 +3,13 @@
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { LeaseGrant, TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import type { RunningTask } from "../../queue/state/assignment-table.js";
-import { LEASE_LOST, LEASE_REVOKED, RESTARTED, STALLED } from "../../queue/task/attempt-ending.js";
+import {
+  DISCONNECTED,
+  LEASE_LOST,
+  LEASE_REVOKED,
+  RESTARTED,
+  STALLED,
+} from "../../queue/task/attempt-ending.js";
 import { openedDefinition } from "../../sealing/opened.js";
 import { CannotOpen, NO_SEALS } from "../../sealing/seals.js";
 import type { Executor } from "../../worker/executor.js";
@@ -59,7 +65,8 @@ export class WorkerAgent {
     this.executor = options.executor(
       (report) => {
         this.#options.lookForStall?.();
-        this.#outbox.add(report);
+        // The log may have released an attempt that finished after the lease was lost.
+        if (options.table.get(report.taskId)?.fence === report.fence) this.#outbox.add(report);
       },
       (progress) => this.#progress.add(progress),
       () => {
@@ -97,6 +104,11 @@ export class WorkerAgent {
     return this.#lease.isHeld() ? this.#lease.leftMs() : undefined;
   }
 
+  /** Time since the lease was last renewed; Infinity before the first grant. */
+  get leaseAgeMs(): number {
+    return this.#lease.ageMs();
+  }
+
   /** A leader answers: ask for the lease, and tell it what an earlier one may not have heard. */
   attached(channel: LeaderChannel): void {
     this.#channel = channel;
@@ -113,11 +125,10 @@ export class WorkerAgent {
   /** A node that was frozen or cut off applies assignments that others have long since been given. */
   leaseGranted({ sequence, leaseMs, index }: LeaseGrant): void {
     this.#options.lookForStall?.();
-    const wasHeld = this.#lease.isHeld();
+    const wasHeld = this.#lease.check();
     if (!this.#lease.granted(sequence, leaseMs)) return;
     this.#options.onLease?.(this.#lease.leftMs());
     if (!wasHeld) this.#awaiting.doubtThrough(index);
-    if (!wasHeld) this.#outbox.resend();
     this.#awaiting.startAll();
   }
 
@@ -125,6 +136,12 @@ export class WorkerAgent {
   stalled(): void {
     this.#lease.revoke();
     this.#giveUp(STALLED);
+  }
+
+  /** The leader may conclude that this process has crashed, whatever is left of the lease. */
+  disconnected(): void {
+    this.#lease.revoke();
+    this.#giveUp(DISCONNECTED);
   }
 
   /**
@@ -253,20 +270,12 @@ export class WorkerAgent {
     }
   }
 
-  /**
-   * Without a lease nothing that ended here may count any more: it is told once there is a new one,
-   * unless the log has ended the attempt by then. Whether it counts the leader sees by the fence.
-   */
+  /** Needs no lease: the leader accepts a report exactly if the log has not ended its attempt. */
   #send(reports: readonly TaskReport[]): void {
-    this.#options.lookForStall?.();
-    const told = this.#lease.isHeld()
-      ? reports
-      : reports.filter(({ outcome }) => outcome?.$case === "handedBack");
-    if (told.length === 0) return;
     // What was said before the end: after it the leader takes nothing more of the attempt.
     this.#progress.flush();
     this.#logs.flush();
-    this.#channel?.reports(told);
+    this.#channel?.reports(reports);
   }
 
   #handBack({ assignment, fence, assignedAtMs }: RunningTask, reason: string): void {

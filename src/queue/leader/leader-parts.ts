@@ -24,6 +24,7 @@ import type { SubmissionReader } from "./known-tasks.js";
 import type { Seals } from "../../sealing/seals.js";
 
 export interface LeaderSettings {
+  /** The short lease: that of workers and assignments that name none. */
   readonly leaseMs: number;
   /** How long after the election an earlier leader may still have granted leases. */
   readonly handoverMs: number;

@@ -48,7 +48,11 @@ export function matchTasks(
     if (assignments === undefined) byNode.set(id, [assignmentOf(task)]);
     else assignments.push(assignmentOf(task));
   }
-  const assigns = [...byNode].map(([nodeId, assignments]) => ({ nodeId, assignments }));
+  const assigns = [...byNode].map(([nodeId, assignments]) => ({
+    nodeId,
+    assignments,
+    leaseMs: workers.get(nodeId)?.hello.leaseMs,
+  }));
   return { assigns, openings: open, opensAtMs: turn.opensAtMs, overdue: turn.overdue };
 }
 

@@ -13,6 +13,8 @@ import {
   endingOfRevocation,
   type EndingRules,
   LEASE_HAD_RUN_OUT,
+  type Loss,
+  PROCESS_EXITED,
 } from "../task/attempt-ending.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 
@@ -122,20 +124,33 @@ export class RunningAttempts {
 
   /** Takes their tasks from nodes whose lease has surely run out. */
   releaseLost(nowMs: number): void {
-    const { table, workers, logger } = this.#parts;
-    const rules = this.#rules();
+    const { table, workers } = this.#parts;
     workers.review();
     // First, so that what is released is not given to a silent node once more.
     workers.noteSilent(nowMs);
     for (const nodeId of [...table.nodes()]) {
-      if (!workers.isLost(nodeId, nowMs)) continue;
-      const loss = workers.lossOf(nodeId);
-      const lost = [...table.ofNode(nodeId)];
-      const endings = lost.map((running) => endingOfLoss(running, loss, rules, LEASE_HAD_RUN_OUT));
-      const tasks = endings.filter((ending) => this.#end(ending)).length;
-      if (tasks === 0) continue;
-      logger.warn({ worker: nodeId, tasks, loss }, "worker lost: its tasks go to others");
+      // A worker has one lease for all its tasks, so the limit recorded with any of them applies.
+      const [oldest] = table.ofNode(nodeId);
+      if (workers.isLost(nodeId, nowMs, oldest?.leaseMs)) {
+        this.#releaseAll(nodeId, workers.lossOf(nodeId), LEASE_HAD_RUN_OUT);
+      }
     }
+  }
+
+  /** Releases the tasks of a worker whose process is dead, without waiting for its lease. */
+  releaseCrashed(nodeId: string): void {
+    this.#releaseAll(nodeId, "gone", PROCESS_EXITED);
+  }
+
+  #releaseAll(nodeId: string, loss: Loss, cause: string): void {
+    const { table, logger } = this.#parts;
+    const rules = this.#rules();
+    const endings = Array.from(table.ofNode(nodeId), (running) =>
+      endingOfLoss(running, loss, rules, cause),
+    );
+    const tasks = endings.filter((ending) => this.#end(ending)).length;
+    if (tasks === 0) return;
+    logger.warn({ worker: nodeId, tasks, loss, cause }, "worker lost: its tasks go to others");
   }
 
   #end(ending: Ending): boolean {

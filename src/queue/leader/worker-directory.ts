@@ -11,6 +11,8 @@ import type { Loss } from "../task/attempt-ending.js";
 
 /** Clocks of two machines may run apart; the leader waits this much longer than the lease. */
 const LEASE_MARGIN = 0.25;
+/** A worker with a long lease gets no new tasks after this long without a keepalive. */
+const OVERDUE_MS = 1_000;
 
 /** With attempts shorter than this, how soon a slot is filled again decides how many a node runs. */
 const SHORT_ATTEMPT_MS = 50;
@@ -29,8 +31,14 @@ export interface AttachedWorker extends Candidate {
   connected: boolean;
   /** It has been granted a lease since it attached: what is assigned before that it would hand back. */
   leased: boolean;
-  /** Its stream stands, but it has let its lease run out: frozen, or cut off unseen. */
+  /** Its keepalives are late, so it gets no new tasks. */
+  overdue: boolean;
+  /** It is overdue for longer than the short lease, and is shown as lost. It may still own tasks. */
   silent: boolean;
+  /** It became silent while its stream was open: frozen or partitioned, not crashed. */
+  stalled: boolean;
+  /** Length of its latest lease. */
+  leaseMs: number;
   reachability: Reachability;
   /** Leader's monotonic clock when it last granted a lease, or attached. */
   lastGrantMs: number;
@@ -85,6 +93,7 @@ export class WorkerDirectory {
       known.hello = hello;
       known.connected = true;
       known.leased = false;
+      known.overdue = false;
       known.silent = false;
       known.reachability = "direct";
       known.draining = draining;
@@ -96,7 +105,10 @@ export class WorkerDirectory {
       hello,
       connected: true,
       leased: false,
+      overdue: false,
       silent: false,
+      stalled: false,
+      leaseMs: this.#leaseMs,
       reachability: "direct",
       lastGrantMs: nowMs,
       running,
@@ -114,12 +126,15 @@ export class WorkerDirectory {
     if (worker !== undefined) worker.connected = false;
   }
 
-  granted(id: string, nowMs: number): void {
+  granted(id: string, nowMs: number, leaseMs = this.#leaseMs): void {
     const worker = this.#workers.get(id);
     if (worker === undefined) return;
     worker.lastGrantMs = nowMs;
     worker.leased = true;
+    worker.leaseMs = leaseMs;
+    worker.overdue = false;
     worker.silent = false;
+    worker.stalled = false;
     worker.reachability = "direct";
   }
 
@@ -143,7 +158,11 @@ export class WorkerDirectory {
    */
   noteSilent(nowMs: number): void {
     for (const worker of this.#workers.values()) {
-      worker.silent = this.isLost(worker.id, nowMs);
+      const hasExpired = this.isLost(worker.id, nowMs, worker.leaseMs);
+      const isLate = worker.hello.leaseMs !== undefined && nowMs - worker.lastGrantMs > OVERDUE_MS;
+      worker.overdue = hasExpired || isLate;
+      worker.silent = hasExpired || (isLate && this.isLost(worker.id, nowMs));
+      worker.stalled ||= worker.silent && worker.connected;
       const hasLeft = worker.silent && !worker.connected && worker.running === 0;
       if (hasLeft && isExternalWorker(worker.id)) this.#workers.delete(worker.id);
     }
@@ -157,14 +176,14 @@ export class WorkerDirectory {
 
   /** Whether it is given work at all, as soon as a slot is free. */
   takesWork(worker: AttachedWorker): boolean {
-    const { connected, leased, silent, reachability } = worker;
-    const isHeard = connected && !silent && reachability === "direct";
+    const { connected, leased, overdue, reachability } = worker;
+    const isHeard = connected && !overdue && reachability === "direct";
     return isHeard && leased && !this.isDraining(worker);
   }
 
   /** In one word, for people. */
   stateOf(worker: AttachedWorker): NodeStanding["state"] {
-    if (!worker.connected || worker.silent) return "lost";
+    if (!worker.connected || worker.overdue) return "lost";
     if (this.isDraining(worker)) return "draining";
     return worker.leased ? "active" : "joining";
   }
@@ -254,15 +273,14 @@ export class WorkerDirectory {
     return false;
   }
 
-  /**
-   * Whether the lease of the node has surely run out, so that its tasks may be given away. A node
-   * that never attached in this term may hold one of an earlier leader.
-   */
-  isLost(id: string, nowMs: number): boolean {
-    const leaseMs = this.#leaseMs * (1 + LEASE_MARGIN);
-    const worker = this.#workers.get(id);
-    if (worker === undefined) return nowMs - this.#termStartMs > this.#handoverMs + leaseMs;
-    return nowMs - worker.lastGrantMs > leaseMs;
+  /** Whether a lease of this length has certainly expired, so that the worker's tasks can be released. */
+  isLost(id: string, nowMs: number, leaseMs = this.#leaseMs): boolean {
+    return this.silentForMs(id, nowMs) > leaseMs * (1 + LEASE_MARGIN);
+  }
+
+  /** Time since any leader can have granted the worker a lease; negative while an earlier one still can. */
+  silentForMs(id: string, nowMs: number): number {
+    return nowMs - (this.#workers.get(id)?.lastGrantMs ?? this.#termStartMs + this.#handoverMs);
   }
 
   /**
@@ -270,7 +288,8 @@ export class WorkerDirectory {
    * says that the process lives. A node that has not attached in this term may have ended before.
    */
   lossOf(id: string): Loss {
-    return this.#workers.get(id)?.connected === true ? "lapsed" : "gone";
+    const worker = this.#workers.get(id);
+    return worker !== undefined && (worker.connected || worker.stalled) ? "lapsed" : "gone";
   }
 }
 

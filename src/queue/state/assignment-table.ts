@@ -3,6 +3,7 @@
 // the slots of the mesh: a task is in it from Assign to Finish, Release or Cancel.
 import type { Assignment, CommandBatch, Finish, Release } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "./mesh-version.js";
 
 /** A running task. `fence` is the index of the log entry that assigned it. */
 export interface RunningTask {
@@ -10,6 +11,8 @@ export interface RunningTask {
   readonly fence: number;
   readonly assignedAtMs: number;
   readonly assignment: Assignment;
+  /** No leader grants its owner a longer lease. Undefined: the short lease. */
+  readonly leaseMs?: number | undefined;
 }
 
 /** What applying one entry changed, in order: for waiters, executors, the leader and events. */
@@ -71,7 +74,7 @@ export class AssignmentTable {
   }
 
   /** Applies the commands of the entry at `index`. Reads no clock; the same log gives the same table. */
-  apply(index: number, batch: CommandBatch): readonly QueueChange[] {
+  apply(index: number, batch: CommandBatch, version = SPOKEN_VERSION): readonly QueueChange[] {
     const changes: QueueChange[] = [];
     for (const { kind } of batch.commands) {
       if (kind === undefined) continue;
@@ -88,6 +91,8 @@ export class AssignmentTable {
               fence: index,
               assignedAtMs: batch.atMs,
               assignment,
+              // An older node would leave it out of its snapshot, and the tables would diverge.
+              leaseMs: version >= LONG_LEASES_SINCE ? kind.value.leaseMs : undefined,
             };
             if (this.#insert(running)) changes.push({ kind: "assigned", running });
           }

@@ -14,6 +14,8 @@ export const FIRST_VERSION = 1;
 export const METADATA_SINCE = 2;
 /** From this version on, an expire command can also remove expired idempotency keys and old events. */
 export const RECLAIM_SINCE = 3;
+/** From this version on, assignments record the lease of their worker, and leaders grant long leases. */
+export const LONG_LEASES_SINCE = 3;
 
 /** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */
 export class VersionTooNew extends Error {

@@ -215,7 +215,7 @@ export class QueueMachine implements StateMachine {
     if (operationId !== undefined && answer !== undefined) {
       this.operations.answered(operationId, answer());
     }
-    return this.table.apply(index, batch);
+    return this.table.apply(index, batch, this.version.active);
   }
 
   /** @param submissions what is left of the entry's submissions, as they are encoded */

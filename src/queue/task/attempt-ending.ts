@@ -13,7 +13,10 @@ export const STALLED = "the node stood still for longer than its lease";
 /** Why a worker hands back what it may own no more. */
 export const LEASE_LOST = "the lease was lost";
 export const LEASE_HAD_RUN_OUT = "the lease had run out";
+export const DISCONNECTED = "all connections to the mesh were closed";
 export const LEASE_REVOKED = "the leader did not hear of the node";
+/** Why the leader releases tasks before the lease has expired. */
+export const PROCESS_EXITED = "the worker's process exited or closed all its connections";
 
 /**
  * How the node was lost, as far as the leader can tell. "gone": its process ended, or may have. "lapsed":

@@ -183,10 +183,10 @@ export class HandlerHost {
       this.#waiting.delete(number);
       this.#giveBack(number, why);
     }
-    for (const number of this.#running.keys()) {
+    for (const [number, order] of this.#running) {
       this.#abort(number, reason);
-      // On a stop the handlers are waited for.
-      if (this.#stopping) continue;
+      // On a stop the handlers are waited for. So is one whose result may still count.
+      if (this.#stopping || !order.voidsResult) continue;
       this.#running.delete(number);
       this.#giveBack(number, why);
     }

@@ -30,7 +30,6 @@ function session(nodeId: string) {
 
 function sessions(confirmLeadership: () => Promise<unknown> = () => Promise.resolve()) {
   return new LeaderSessions({
-    leaseMs: 1_000,
     term: () => 3,
     lastIndex: () => 7,
     confirmLeadership,

@@ -82,6 +82,8 @@ function node() {
   const logger = { debug: () => undefined, info: () => undefined, warn };
   const workers = new ExternalWorkers({
     runsBuiltin: (type) => type === "process",
+    longLeaseMs: 30_000,
+    fastTakeover: true,
     ...{ nodeId: "n1", address: "127.0.0.1:1", meshId: "mesh", leaseMs: 1_000, machine },
     addresses: () => ["127.0.0.1:1"],
     fetchDefinitions: () => Promise.resolve(new Map()),

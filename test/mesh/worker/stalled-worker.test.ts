@@ -29,8 +29,8 @@ describe("a node's worker whose event loop stood still", () => {
     expect(started).toEqual(["a"]);
   });
 
-  test("tells what ended meanwhile only once it holds a lease again", async () => {
-    const { agent, apply, finish, channel, grant, pass, stall } = workerBench();
+  test("reports a result without waiting for a new lease", async () => {
+    const { agent, apply, finish, channel, grant, stall } = workerBench();
     agent.attached(channel);
     grant();
     apply(submit("a"), assign("a"));
@@ -39,12 +39,26 @@ describe("a node's worker whose event loop stood still", () => {
     stall.now = true;
     finish.get("a")?.(1);
     await turns();
-    expect(channel.told).toEqual([]);
-    await pass(LEASE_MS / 4);
-    grant();
-    await turns();
 
     expect(channel.told).toEqual(["a result"]);
+  });
+
+  test("reports a result that came after the lease expired, unless the handler saw the signal", async () => {
+    const { agent, apply, finish, contexts, channel, grant, pass } = workerBench();
+    agent.attached(channel);
+    grant();
+    apply(submit("a", "b"), assign("a"), assign("b"));
+    await turns();
+    agent.detached(channel);
+    await pass(2 * LEASE_MS);
+
+    finish.get("a")?.("complete");
+    expect(contexts.get("b")?.signal.aborted).toBe(true);
+    finish.get("b")?.("partial");
+    await turns();
+    agent.attached(channel);
+
+    expect(channel.told).toEqual(["a result", "b handedBack the lease was lost"]);
   });
 
   test("starts no second handler when the first one has held up the loop past the lease", async () => {

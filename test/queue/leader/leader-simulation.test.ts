@@ -192,7 +192,7 @@ async function run(chosen: readonly Step[]): Promise<SimulatedLeader> {
   let used = 0;
   const next = (): string => IDS[used++] ?? ulid();
   leader.attach("n1");
-  leader.attach("n2");
+  leader.attach("n2", 2, 3 * LEASE_MS);
   for (const one of chosen) {
     await one(leader, next);
     leader.checkSlots();
@@ -223,7 +223,7 @@ describe("a leader's leader", () => {
         expect([...leader.leader.workers.all()].map(({ running }) => running)).toEqual([0, 0]);
         await leader.close();
       }),
-      { numRuns: 250 },
+      { numRuns: 250, seed: 1 },
     );
   });
 

@@ -1,0 +1,102 @@
+import fc from "fast-check";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { type SimulatedNode, SimulatedPresence } from "./simulated-presence.js";
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+const pass = (ms: number) => vi.advanceTimersByTimeAsync(ms);
+
+async function started(delaysMs = [1, 5, 50], workerId?: string) {
+  vi.clearAllTimers();
+  const mesh = new SimulatedPresence(delaysMs, workerId);
+  await pass(500);
+  return mesh;
+}
+
+const FAULTS = {
+  reset: (node: SimulatedNode) => node.reset(),
+  lockOut: (node: SimulatedNode) => Object.assign(node, { rejects: true }).reset(),
+  blackhole: (node: SimulatedNode) => node.blackhole(),
+  kill: (node: SimulatedNode) => node.stop(false),
+  stop: (node: SimulatedNode) => node.stop(true),
+  cutFromLeader: (node: SimulatedNode) => void (node.isCutFromLeader = true),
+  repair: (node: SimulatedNode) => {
+    Object.assign(node, { rejects: false, isCutFromLeader: false }).heal();
+    node.start();
+  },
+};
+
+test("a live worker has always aborted before the leader declares it dead", async () => {
+  const step = fc.record({
+    fault: fc.constantFrom(
+      ...(Object.keys(FAULTS) as (keyof typeof FAULTS)[]),
+      "lockOut",
+      "repair",
+    ),
+    nodes: fc.subarray([0, 1, 2, 3], { minLength: 1 }),
+    elects: fc.boolean(),
+    waitMs: fc.oneof(fc.nat(1_500), fc.nat(1_500), fc.nat(11_000)),
+  });
+  const delays = fc.array(fc.nat(100), { minLength: 1, maxLength: 4 });
+  let runsWithVerdict = 0;
+  await fc.assert(
+    fc.asyncProperty(
+      delays,
+      fc.array(step, { minLength: 4, maxLength: 14 }),
+      async (delaysMs, steps) => {
+        const mesh = await started(delaysMs);
+        for (const { fault, nodes, elects, waitMs } of steps) {
+          mesh.nodes.filter((_, at) => nodes.includes(at)).forEach(FAULTS[fault]);
+          if (elects) mesh.elect();
+          await pass(waitMs);
+        }
+        if (mesh.verdicts.length > 0) runsWithVerdict += 1;
+        const isSafe = (atMs: number) => mesh.aborts.some((ms) => ms < atMs && ms > atMs - 900);
+        expect(mesh.verdicts.filter((atMs) => !isSafe(atMs))).toEqual([]);
+      },
+    ),
+    { seed: Number(process.env["SEED"] ?? 1), numRuns: Number(process.env["RUNS"] ?? 300) },
+  );
+  expect(runsWithVerdict).toBeGreaterThan(30);
+});
+
+test.for([
+  ["reset", 3],
+  ["blackhole", 3],
+  ["stop", 3],
+  ["kill", 2],
+  ["lockOut", 2],
+] as const)("%s of %i nodes for 20 s interrupts nothing", async ([fault, count]) => {
+  const mesh = await started();
+  mesh.nodes.slice(0, count).forEach(FAULTS[fault]);
+  await pass(20_000);
+  mesh.nodes.forEach(FAULTS.repair);
+  await pass(10_000);
+
+  expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
+});
+
+test.for([0, 1])("a crash is detected within 1.2 s with %i nodes down", async (down) => {
+  const mesh = await started([1, 1, 1]);
+  mesh.nodes.slice(0, down).forEach(FAULTS.kill);
+  mesh.worker.stop();
+  await pass(1_200);
+
+  expect(mesh.verdicts).not.toEqual([]);
+});
+
+test("a node is dead only if its streams closed and its port rejects connections", async () => {
+  const verdicts = async (closes: boolean, rejects: boolean) => {
+    const mesh = await started([1, 1, 1], "n1");
+    if (closes) mesh.worker.stop();
+    else mesh.nodes.forEach(FAULTS.blackhole);
+    if (rejects) mesh.node("n1").stop(false);
+    await pass(20_000);
+    return mesh.verdicts.length;
+  };
+
+  expect(await verdicts(true, false)).toBe(0);
+  expect(await verdicts(false, true)).toBe(0);
+  expect(await verdicts(true, true)).toBeGreaterThan(0);
+});

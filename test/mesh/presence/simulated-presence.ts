@@ -1,0 +1,131 @@
+// The real streams, witnesses and crash detector over a simulated network, under fake timers. The worker
+// is never attached to the leader, so only its presence streams protect it.
+import type { InquiryResult } from "../../../src/api/presence-service.js";
+import type { HoldRequest } from "../../../src/gen/mesh/v1/presence_service.js";
+import { CrashDetector } from "../../../src/mesh/presence/crash-detector.js";
+import { type DialWitness, PresenceStreams } from "../../../src/mesh/presence/presence-streams.js";
+import { HEALTHY_MS } from "../../../src/mesh/presence/timing.js";
+import { Witness } from "../../../src/mesh/presence/witness.js";
+
+const now = () => Date.now();
+
+export class SimulatedNode {
+  /** Undefined while its process is down. */
+  witness: Witness | undefined = new Witness(now);
+  /** A proxy rejects the worker's new connections. */
+  rejects = false;
+  isCutFromLeader = false;
+  readonly #streams = new Set<(isOk: boolean) => void>();
+  #held: (() => void)[] | undefined;
+
+  constructor(
+    readonly id: string,
+    readonly delayMs: number,
+  ) {}
+
+  /** Holds back everything between the worker and this node. */
+  blackhole(): void {
+    this.#held ??= [];
+  }
+
+  heal(): void {
+    const held = this.#held ?? [];
+    this.#held = undefined;
+    for (const deliver of held) this.#send(deliver);
+  }
+
+  /** Both ends see a reset: that is the assumption of the protocol. */
+  reset(isOk = false): void {
+    this.heal();
+    for (const end of this.#streams) end(isOk);
+  }
+
+  stop(isGraceful: boolean): void {
+    this.witness = undefined;
+    this.reset(isGraceful);
+  }
+
+  start(): void {
+    this.witness ??= new Witness(now);
+  }
+
+  readonly dial: DialWitness = (_, listener) => {
+    let lastPing: HoldRequest | undefined;
+    let silence: NodeJS.Timeout | undefined;
+    const end = (isOk: boolean) => {
+      if (!this.#streams.delete(end)) return;
+      clearTimeout(silence);
+      if (!isOk && lastPing !== undefined) this.witness?.closed(lastPing, end);
+      this.#send(() => listener.ended(isOk));
+    };
+    this.#streams.add(end);
+    if (this.rejects || this.witness === undefined) end(false);
+    return {
+      ping: (ping) =>
+        this.#send(() => {
+          if (!this.#streams.has(end)) return;
+          lastPing = ping;
+          this.witness?.pinged(ping, end);
+          clearTimeout(silence);
+          silence = setTimeout(() => end(true), HEALTHY_MS);
+          this.#send(() => listener.answered({ vouches: true }));
+        }),
+      close: () => this.#send(() => end(false)),
+    };
+  };
+
+  async inquire(workerId: string): Promise<InquiryResult> {
+    const travel = () => new Promise((resolve) => setTimeout(resolve, this.delayMs));
+    await travel();
+    if (this.isCutFromLeader) return { kind: "unreachable" };
+    if (this.witness === undefined) return { kind: "not-listening" };
+    const testimony = this.witness.testify(workerId);
+    await travel();
+    return { kind: "answered", testimonies: new Map(testimony ? [[workerId, testimony]] : []) };
+  }
+
+  #send(deliver: () => void): void {
+    if (this.#held === undefined) setTimeout(deliver, this.delayMs);
+    else this.#held.push(deliver);
+  }
+}
+
+export class SimulatedPresence {
+  readonly nodes: SimulatedNode[];
+  readonly worker: PresenceStreams;
+  /** When the worker aborted its tasks, and when the leader declared it dead. */
+  readonly aborts: number[] = [];
+  readonly verdicts: number[] = [];
+  #detector: CrashDetector | undefined;
+
+  constructor(
+    delaysMs: readonly number[],
+    readonly workerId = "worker~12345678",
+  ) {
+    this.nodes = delaysMs.map((delayMs, at) => new SimulatedNode(`n${at + 1}`, delayMs));
+    this.worker = new PresenceStreams({
+      workerId,
+      addresses: () => this.nodes.map(({ id }) => id).filter((id) => id !== workerId),
+      dial: (address, listener) => this.node(address).dial(address, listener),
+      monotonicMs: now,
+      onUncovered: () => this.aborts.push(now()),
+    });
+    this.elect();
+  }
+
+  node(id: string): SimulatedNode {
+    return this.nodes.find((node) => node.id === id) as SimulatedNode;
+  }
+
+  elect(): void {
+    this.#detector?.stop();
+    this.#detector = new CrashDetector({
+      workers: { get: () => undefined, silentForMs: () => 0 },
+      owners: () => [this.workerId],
+      members: () => this.nodes.map(({ id }) => id),
+      inquire: (member) => this.node(member).inquire(this.workerId),
+      onCrashed: () => this.verdicts.push(now()),
+      monotonicMs: now,
+    });
+  }
+}

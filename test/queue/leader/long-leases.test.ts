@@ -1,0 +1,79 @@
+import { ulid } from "ulid";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { LONG_LEASES_SINCE } from "../../../src/queue/state/mesh-version.js";
+import { submission, turns } from "../../support/queue-fixtures.js";
+import { LEASE_MS, SimulatedLeader } from "../../support/simulated-leader.js";
+
+const LONG_MS = 30_000;
+let mesh: SimulatedLeader;
+
+beforeEach(() => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
+  mesh = new SimulatedLeader();
+});
+afterEach(async () => {
+  await mesh.close();
+  vi.useRealTimers();
+  expect(mesh.wrong).toEqual([]);
+});
+
+async function pass(ms: number) {
+  await mesh.pass(ms);
+  await turns(10);
+  mesh.commit(10);
+}
+
+async function submit() {
+  await pass(0);
+  mesh.submit(submission({ id: ulid() }));
+  await pass(0);
+  await pass(0);
+}
+
+/** Its stream stays open, and it sends no keepalives. */
+const freeze = () => Object.assign(mesh.nodes.get("n1") ?? {}, { attached: false });
+
+test("a silent worker gets no new tasks after a second, and keeps its own for the lease", async () => {
+  mesh.attach("n1", 2, LONG_MS);
+  await submit();
+  freeze();
+
+  await pass(1_100);
+  await submit();
+  await pass(LONG_MS);
+  expect(mesh.table.size).toBe(1);
+
+  await pass(LONG_MS / 4);
+  expect(mesh.table.size).toBe(0);
+});
+
+test("a new leader that never saw the worker waits for the lease recorded in the log", async () => {
+  mesh.attach("n1", 2, LONG_MS);
+  await submit();
+  freeze();
+  await mesh.changeLeader(0);
+
+  await pass(LONG_MS);
+  expect(mesh.table.size).toBe(1);
+  await pass(LONG_MS / 3);
+  expect(mesh.table.size).toBe(0);
+});
+
+test("a worker that does not ask for a long lease gets the short one", () => {
+  mesh.attach("n1");
+  expect(mesh.grant("n1")).toBe(LEASE_MS);
+});
+
+test("leases stay short until the mesh is upgraded and earlier attempts have finished", async () => {
+  mesh.version = LONG_LEASES_SINCE - 1;
+  mesh.attach("n1", 2, LONG_MS);
+  expect(mesh.grant("n1")).toBe(LEASE_MS);
+  await submit();
+
+  mesh.version = LONG_LEASES_SINCE;
+  expect(mesh.grant("n1")).toBe(LEASE_MS);
+
+  mesh.report(0);
+  await pass(0);
+  expect(mesh.grant("n1")).toBe(LONG_MS);
+});
