@@ -12,6 +12,7 @@ export const HEALTH_SERVICES = [
   "mesh.v1.QueueService",
   "mesh.v1.MembershipService",
   "mesh.v1.LivenessService",
+  "mesh.v1.PresenceService",
   "mesh.v1.WorkerService",
   "mesh.v1.ExternalWorkerService",
   "raft.v1.RaftService",

@@ -49,6 +49,11 @@ export class WorkerLink {
     }
   }
 
+  /** Resets every connection, as a proxy does when it reloads. */
+  reset(): void {
+    for (const socket of this.#sockets) socket.resetAndDestroy();
+  }
+
   close(): void {
     this.#server.close();
     for (const socket of this.#sockets) socket.destroy();
