@@ -68,9 +68,14 @@ async function up(args: readonly string[] = []): Promise<Up> {
   return result;
 }
 
-async function workersOf({ gateway }: Up): Promise<readonly Worker[]> {
-  const response = await fetch(`${gateway}/workers`);
-  return ((await response.json()) as { workers: Worker[] }).workers;
+/** Waits until every node has attached: before that its pid is 0, and a signal to 0 hits the test runner. */
+function workersOf({ gateway }: Up): Promise<readonly Worker[]> {
+  return vi.waitFor(async () => {
+    const response = await fetch(`${gateway}/workers`);
+    const { workers } = (await response.json()) as { workers: Worker[] };
+    expect(workers.filter(({ pid }) => pid === 0)).toEqual([]);
+    return workers;
+  }, WAIT);
 }
 
 const redisInfo = (): { pid: number; url: string } =>
