@@ -2,6 +2,7 @@
 // is elsewhere, and not passed over.
 import type { FastifyRequest } from "fastify";
 import { z } from "zod";
+import { HttpProblem } from "./problem.js";
 import { validated } from "./validated.js";
 
 const nothing = z.strictObject({});
@@ -12,6 +13,20 @@ export function takesNoQuery(request: FastifyRequest, _reply: unknown, done: () 
   const isEmpty = Object.keys(request.query ?? {}).length === 0;
   if (!isEmpty) validated(nothing, request.query);
   done();
+}
+
+/** `takesNoQuery` for submissions, on which callers often try `wait`. @throws HttpProblem 422 */
+export function rejectSubmissionQuery(
+  request: FastifyRequest,
+  reply: unknown,
+  done: () => void,
+): void {
+  if (Object.hasOwn(request.query ?? {}, "wait")) {
+    const detail =
+      "wait: nothing was submitted; submit without it, then call GET /tasks/{id}?wait=10s";
+    throw new HttpProblem(422, "invalid_field", detail, { field: "wait" });
+  }
+  takesNoQuery(request, reply, done);
 }
 
 /** Of a call with neither a query string nor a body. @throws HttpProblem 422 */

@@ -16,7 +16,19 @@ export function submittedJson(
   const task = present(given);
   const differs = created ? [] : differences(task, asked);
   const warning = differs.length === 0 ? "" : `,"differs":${JSON.stringify(differs)}`;
-  return `${openTaskJson(task)},"durability":{"level":"quorum","index":${index}}${warning}}`;
+  return `${openTaskJson(task)},"durability":{"level":"quorum","index":${index}}${warning}${runAtWarning(asked)}}`;
+}
+
+/** September 2001. Dates written as digits (20300131, 203001311200) and delays (60000) are below it. */
+const MIN_PLAUSIBLE_RUN_AT_MS = 1e12;
+
+/** Such values are valid timestamps, so they cannot be rejected. Zero is a common way to say "now". */
+function runAtWarning({ runAtMs = 0 }: SubmitTaskRequest): string {
+  if (runAtMs === 0 || runAtMs >= MIN_PLAUSIBLE_RUN_AT_MS) return "";
+  const warning =
+    `runAt was read as ${new Date(runAtMs).toISOString()}, so the task is due immediately; ` +
+    "write a date as 2030-01-31T00:00Z, or use delayMs for a delay";
+  return `,"warnings":${JSON.stringify([warning])}`;
 }
 
 /** Of what says what a task is to do, and never changes. */

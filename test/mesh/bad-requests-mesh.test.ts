@@ -68,3 +68,24 @@ test("a type that no node handles is refused with those that there are", async (
   expect(status).toBe(422);
   expect(body.detail).toMatch(/^no live node handles type "proces": there are .*\bprocess\b/);
 });
+
+test.each(["/tasks", "/tasks/batch"])(
+  "POST %s rejects wait and names the request that takes it",
+  async (path) => {
+    const { status, body } = await mesh.http.call<ProblemView>("POST", `${path}?wait=10`, {
+      type: "process",
+    });
+
+    expect(status).toBe(422);
+    expect(body.detail).toContain("GET /tasks/{id}?wait=");
+  },
+);
+
+test.each([
+  [20_300_131, true],
+  [203_001_311_200, true],
+  [0, false],
+  [1_700_000_000, false],
+])("runAt %d produces a warning: %s", async (runAt, warns) => {
+  expect("warnings" in (await mesh.http.submit({ type: "process", runAt }))).toBe(warns);
+});

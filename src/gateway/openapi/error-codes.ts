@@ -26,7 +26,7 @@ export const ERRORS = {
   unsupported_media_type: { status: 415, when: "The body is not announced as JSON in UTF-8." },
   invalid_field: { status: 422, when: "A field is missing, unknown or out of bounds." },
   key_reused: { status: 422, when: "The `Idempotency-Key` came with another body before." },
-  unknown_type: { status: 422, when: "No live node handles this type." },
+  unknown_type: { status: 422, when: "No worker has declared this type." },
   invalid_cursor: { status: 422, when: "The cursor is none." },
   too_many_items: { status: 422, when: "A batch over its limit; nothing was kept." },
   rate_limited: {

@@ -127,8 +127,13 @@ const differs = z
   )
   .optional();
 
+const warnings = z
+  .array(z.string())
+  .describe("Accepted input that is probably a mistake.")
+  .optional();
+
 export const submittedTask = fields
-  .extend({ durability, differs })
+  .extend({ durability, differs, warnings })
   .meta({ examples: [{ ...EXAMPLE, durability: { level: "quorum", index: 41 } }] });
 
 const deathReason = z.enum([

@@ -2,7 +2,7 @@
 import type { FastifyInstance } from "fastify";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { type BatchBody, type BatchItem, batchItems } from "../batch-body.js";
-import { takesNoQuery } from "../no-input.js";
+import { rejectSubmissionQuery } from "../no-input.js";
 import type { CallerMesh } from "../mesh.js";
 import { HttpProblem, problemBody } from "../problem.js";
 import { requireBody, takeBodies } from "../request-body.js";
@@ -48,7 +48,7 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
     );
     scope.post<{ Body: BatchBody }>(
       "/tasks/batch",
-      { bodyLimit: batchBodyBytes, preHandler: takesNoQuery },
+      { bodyLimit: batchBodyBytes, preHandler: rejectSubmissionQuery },
       async (request, reply) => {
         requireBody(request.body, "a JSON array");
         const items = batchItems(request.body, config.limits);

@@ -3,7 +3,7 @@ import type { FastifyInstance } from "fastify";
 import { clientSignal } from "../client-gone.js";
 import { HttpProblem } from "../problem.js";
 import { logJson, pageEnd, taskJson } from "../task-json.js";
-import { takesNoQuery, takesNothing } from "../no-input.js";
+import { rejectSubmissionQuery, takesNothing } from "../no-input.js";
 import { operationOf } from "../operation.js";
 import { isEnd } from "../../calls/task-words.js";
 import { getRequestFrom, logsRequestFrom } from "../query-schema.js";
@@ -24,7 +24,7 @@ interface ById {
 export function taskRoutes(app: FastifyInstance, context: RouteContext): void {
   const { meshOf, config, stopping } = context;
 
-  app.post("/tasks", { preHandler: takesNoQuery }, async (request, reply) => {
+  app.post("/tasks", { preHandler: rejectSubmissionQuery }, async (request, reply) => {
     requireBody(request.body, "a JSON object");
     const item = submissionFrom(request.body, submissionContext(request, config));
     const submitted = await meshOf(request).submit(item);
