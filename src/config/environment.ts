@@ -3,7 +3,7 @@
 import { mayBeGarbled } from "../input/text-rule.js";
 import type { ConfigFault } from "./errors.js";
 import { configLeaves, type ConfigLeaf } from "./leaves.js";
-import { nearest } from "./nearest.js";
+import { nearest } from "../input/nearest.js";
 import { serviceLinks } from "./service-links.js";
 
 /** Environment as process.env gives it. */

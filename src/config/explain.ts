@@ -2,7 +2,7 @@
 import type { z } from "zod";
 import type { ConfigFault } from "./errors.js";
 import { keysOf, leafAt } from "./leaves.js";
-import { nearest } from "./nearest.js";
+import { nearest } from "../input/nearest.js";
 
 /** Names the place of the value at `path`: a file position or an environment variable. */
 export type SourceOf = (path: readonly string[]) => string;

@@ -215,7 +215,9 @@ const tasks = z
     acceptUnknownTypes: z
       .boolean()
       .default(false)
-      .describe("Take tasks of a type that no live node handles; they wait for one that does."),
+      .describe(
+        "Accept tasks of a type that no worker has ever declared; they wait for one that does.",
+      ),
   })
   .prefault({});
 

@@ -46,7 +46,7 @@ export const worker = z
       .boolean()
       .default(true)
       .describe(
-        "Run the example handlers process, sleep, fail and cpu. Set it to false if your own workers use these names.",
+        "Run the example handlers process, sleep, fail and cpu. Each is disabled once an external worker declares its type.",
       ),
     isolation: z
       .enum(["thread", "process"])

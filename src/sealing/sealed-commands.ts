@@ -53,6 +53,7 @@ function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
     case "drainNode":
     case "deleteSchedule":
     case "fireSchedule":
+    case "declareTypes":
     case "activateVersion":
     case "transfer":
     case undefined:

@@ -184,6 +184,7 @@ export class TaskStates {
       case "fireSchedule":
       case "drainNode":
       case "configureQueue":
+      case "declareTypes":
       case "activateVersion":
       case "transfer":
       case "operate":

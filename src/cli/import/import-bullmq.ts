@@ -213,7 +213,7 @@ class Importer {
     const type = textOf(task["type"]);
     if (!this.#unwarnedTypes.delete(type)) return;
     warn(
-      `"${type}" is a built-in type: an example handler will run these jobs unless the nodes replace it or set worker.builtinTypes to false; --type chooses another type`,
+      `"${type}" is a built-in type: an example handler will run these jobs unless your own handler for it has connected before; --type chooses another type`,
     );
   }
 

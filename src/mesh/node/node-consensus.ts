@@ -264,6 +264,7 @@ function openLeader(
     queues: machine.queues,
     operations: machine.operations,
     drains: machine.drains,
+    types: machine.types,
     definitions: machine.definitions,
     now,
     monotonicMs: () => clocks.monotonicMs(),

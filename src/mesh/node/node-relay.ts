@@ -1,5 +1,4 @@
 // The wiring of what this node does for external workers: their streams, and one to the leader for each.
-import { BUILTIN_TYPE_NAMES } from "../../input/name-rule.js";
 import { longLeaseMs, shortLeaseMs } from "../../config/worker-schema.js";
 import { advertisedAddress, type NodeParts } from "./node-parts.js";
 import { LeaderLink } from "../worker/leader-link.js";
@@ -9,16 +8,12 @@ import { members } from "./raft-members.js";
 
 /** Serves external workers once the node's server hands their streams over. */
 export function createExternalWorkers(
-  { config, id, meshId, port, host, redis, seals, spans, logger }: NodeParts,
+  { config, id, meshId, port, redis, seals, spans, logger }: NodeParts,
   { machine, raft, leadership, addressOf, peerCredentials, caller }: Consensus,
 ): ExternalWorkers {
   const address = advertisedAddress(config, port);
   return new ExternalWorkers({
     ...{ nodeId: id, address, meshId, machine, seals, logger },
-    runsBuiltin: (type) =>
-      config.worker.builtinTypes &&
-      BUILTIN_TYPE_NAMES.includes(type) &&
-      host?.types.some(({ name }) => name === type) !== true,
     leaseMs: shortLeaseMs(config.worker),
     longLeaseMs: longLeaseMs(config.worker),
     fastTakeover: config.worker.fastTakeover,

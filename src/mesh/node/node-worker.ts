@@ -98,6 +98,9 @@ export function createLeaderLink(
       nodeId: id,
       labels: [...description.labels],
       types: [...handlers.types],
+      examples: {
+        types: handlers.types.filter((type) => !host?.types.some(({ name }) => name === type)),
+      },
       meshId,
       ...hostHello(host),
       certificateTrouble: certificates?.trouble ?? access.trouble ?? keys.trouble ?? "",

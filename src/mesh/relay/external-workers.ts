@@ -18,11 +18,8 @@ const RETRY_AFTER_MS = 1_000;
 
 export interface ExternalWorkersOptions extends Pick<
   ExternalWorkerOptions,
-  "fetchDefinitions" | "seals" | "link"
+  "fetchDefinitions" | "seals" | "link" | "logger"
 > {
-  readonly logger: ExternalWorkerOptions["logger"] & {
-    warn(fields: object, message: string): void;
-  };
   readonly nodeId: string;
   /** host:port of this node. */
   readonly address: string;
@@ -35,8 +32,6 @@ export interface ExternalWorkersOptions extends Pick<
   readonly machine: Pick<QueueMachine, "table" | "definitions" | "appliedIndex">;
   /** host:port of every member. */
   readonly addresses: () => readonly string[];
-  /** Whether this node runs the type with an example handler. */
-  readonly runsBuiltin: (type: string) => boolean;
 }
 
 export class ExternalWorkers implements ExternalWorkerBackend {
@@ -82,13 +77,6 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     });
     this.#workers.set(id, worker);
     logger.info({ worker: id, concurrency: hello.slots }, "external worker attached");
-    const types = hello.types.filter((type) => this.#options.runsBuiltin(type));
-    if (types.length > 0) {
-      logger.warn(
-        { worker: id, types },
-        "built-in example handlers will take some of this worker's tasks; set worker.builtinTypes to false or rename the types",
-      );
-    }
     if (!worker.caughtUp(machine.appliedIndex)) this.#ahead.add(worker);
     return worker;
   }

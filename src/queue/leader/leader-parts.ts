@@ -9,6 +9,7 @@ import type { QueueTable } from "../state/queue-table.js";
 import type { OperationTable } from "../state/operation-table.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
 import type { DrainTable } from "../state/drain-table.js";
+import type { TypeTable } from "../state/type-table.js";
 import type { DependentsReader } from "./dependents.js";
 import type { CommandLog } from "./entry-proposer.js";
 import type { MemoryReader } from "./memory-monitor.js";
@@ -68,6 +69,8 @@ export interface LeaderParts {
   readonly operations: OperationTable;
   /** Default: no node is to leave. */
   readonly drains?: DrainTable;
+  /** Default: types are not remembered. */
+  readonly types?: TypeTable;
   readonly definitions: DefinitionCache;
   /** Log time, milliseconds since the epoch: it never goes back and never stands. */
   readonly now: () => number;

@@ -29,6 +29,7 @@ import { Retention } from "./retention.js";
 import { RunningAttempts } from "./running-attempts.js";
 import { Schedules } from "../schedules/schedules.js";
 import { Submissions } from "./submissions.js";
+import { TypeRecorder } from "./type-recorder.js";
 import { HoldUps } from "../why/hold-ups.js";
 import { Placements } from "../why/placements.js";
 import { type AttachedWorker, WorkerDirectory } from "./worker-directory.js";
@@ -50,6 +51,8 @@ export class QueueLeader {
   readonly holdUps: HoldUps;
   readonly #monotonicMs: () => number;
   readonly #types: KnownTypes;
+  readonly #recorder: TypeRecorder | undefined;
+  readonly #pending: PendingSet;
   readonly #turn = new EndOfTurn(() => this.#propose());
   /** Redis comes last: who waits for an entry is answered before, and the news of its commit handed on. */
   readonly #redisTurn = new EndOfTurn(() => this.#sync.wake());
@@ -76,8 +79,7 @@ export class QueueLeader {
     );
     const gates = new QueueGates(parts.queues, table.all());
     const policy = createPolicy(settings.balancer, parts.random);
-    const { agingMs } = settings;
-    const pending = new PendingSet({ limits: parts.pendingLimits, gate: gates, agingMs });
+    const pending = createPendingSet(parts, gates, workers);
     const log = new CountedLog(parts.log);
     const turn = this.#turn;
     const promotions = new PromotionClock(now, () => turn.request());
@@ -104,7 +106,9 @@ export class QueueLeader {
       ...{ startIndex: parts.startIndex, definitions: parts.definitions },
       ...{ committedLog, reader, logger: parts.logger },
     });
+    this.#recorder = createRecorder(parts, proposer);
     const types = new KnownTypes({
+      remembered: this.#recorder,
       workers,
       acceptUnknown: settings.acceptUnknownTypes,
       monotonicMs: this.#monotonicMs,
@@ -141,6 +145,7 @@ export class QueueLeader {
     this.operations = operations;
     this.workers = workers;
     this.#types = types;
+    this.#pending = pending;
     this.#promotions = promotions;
     this.#foresight = foresight;
     this.#proposer = proposer;
@@ -156,7 +161,11 @@ export class QueueLeader {
     this.#retention.start();
     this.schedules.start();
     this.#followConfiguration();
-    this.#sweep = setInterval(() => this.#releaseSilent(), SWEEP_MS);
+    this.#sweep = setInterval(() => {
+      this.#releaseSilent();
+      // Workers come and go without a log entry, and that changes which tasks are worth reading.
+      if (this.#pending.needsRead) this.#sync.requestRead();
+    }, SWEEP_MS);
   }
 
   /** Refuses what waits, and ends the writing to Redis. */
@@ -196,12 +205,17 @@ export class QueueLeader {
       this.#monotonicMs(),
     );
     logger.info({ worker: hello.nodeId, concurrency: hello.concurrency }, "worker attached");
+    this.#recorder?.record(hello);
+    this.workers.retireExamples((type) => this.#recorder?.isExternal(type) === true);
     this.#types.attached();
     this.#turn.request();
     return worker;
   }
 
   detach(nodeId: string): void {
+    const worker = this.workers.get(nodeId);
+    // Its types may have been evicted while it was connected.
+    if (worker !== undefined) this.#recorder?.record(worker.hello);
     this.workers.detach(nodeId);
     this.#types.detached();
   }
@@ -238,6 +252,7 @@ export class QueueLeader {
   committed(changes: readonly QueueChange[]): void {
     this.#foresight.committed(changes);
     this.attempts.committed();
+    this.#recorder?.flush();
     // Behind what this turn has yet to put off, the news of the commit.
     queueMicrotask(() => this.#redisTurn.request());
   }
@@ -265,4 +280,21 @@ export class QueueLeader {
     this.attempts.releaseLost(this.#monotonicMs());
     this.#turn.request();
   }
+}
+
+function createPendingSet(
+  { pendingLimits: limits, settings: { agingMs } }: LeaderParts,
+  gate: QueueGates,
+  workers: WorkerDirectory,
+): PendingSet {
+  return new PendingSet({ limits, gate, agingMs, isServed: (need) => workers.serves(need) });
+}
+
+function createRecorder(parts: LeaderParts, proposer: EntryProposer): TypeRecorder | undefined {
+  if (parts.types === undefined) return undefined;
+  return new TypeRecorder({
+    table: parts.types,
+    version: parts.version ?? (() => SPOKEN_VERSION),
+    propose: (types) => proposer.command({ $case: "declareTypes", value: { types } }),
+  });
 }

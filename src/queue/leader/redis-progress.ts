@@ -134,7 +134,7 @@ export class RedisProgress implements RedisSyncEvents {
   async #read(redisIndex: number, hasPromoted: boolean): Promise<void> {
     const { backlog, committedLog, dependents, log, promotions, reader } = this.#parts;
     const isOpening = !backlog.open;
-    const entriesWait = (): boolean => committedLog.appliedIndex() > redisIndex;
+    const entriesWait = (): boolean => this.#closed || committedLog.appliedIndex() > redisIndex;
     await backlog.supply(redisIndex, log.nextIndex() - 1, entriesWait);
     if (isOpening) await dependents.opened();
     if (hasPromoted || isOpening) {

@@ -72,6 +72,7 @@ export class RedisSync {
   readonly #belief = new RedisBelief();
   #redisIndex: number | undefined;
   #stopped = false;
+  #isReadRequested = false;
   #wake: (() => void) | undefined;
   #retry: (() => void) | undefined;
   #loop: Promise<void> | undefined;
@@ -112,6 +113,12 @@ export class RedisSync {
     this.#wake?.();
   }
 
+  /** Calls `onProgress` even if there is nothing to apply. */
+  requestRead(): void {
+    this.#isReadRequested = true;
+    this.wake();
+  }
+
   /** Redis may answer again. */
   retryNow(): void {
     this.#retry?.();
@@ -142,7 +149,8 @@ export class RedisSync {
       this.#redisIndex = found;
       return this.#progress("read", []);
     }
-    if (next > last) return this.#watchOver(found);
+    if (next > last)
+      return this.#isReadRequested ? this.#progress("read", []) : this.#watchOver(found);
     const entries = this.#log.read(next, MAX_ENTRIES_PER_READ);
     const through = entries.at(-1)?.index ?? found;
     const outcomes = await this.#apply(entries, through);
@@ -192,6 +200,7 @@ export class RedisSync {
   }
 
   async #progress(how: "read" | "written", outcomes: readonly ApplyOutcome[]): Promise<void> {
+    this.#isReadRequested = false;
     // A Redis that can be read may still refuse every write; one that takes them may have far to go.
     const behind = this.#log.appliedIndex() - (this.#redisIndex ?? 0);
     if (behind <= (how === "read" ? 0 : MAX_ENTRIES_PER_READ)) {

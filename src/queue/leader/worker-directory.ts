@@ -2,7 +2,8 @@
 // and when a silent one may be taken for lost. One directory per leader's term.
 import { isExternalWorker } from "../../input/external-worker-id.js";
 import { DrainTable } from "../state/drain-table.js";
-import type { Candidate } from "../balancing/candidate.js";
+import { type Candidate, fits, takesQueue } from "../balancing/candidate.js";
+import type { QueuedNeed } from "../balancing/queue-openings.js";
 import type { BalancerPolicy, Opening } from "../balancing/policy.js";
 import { NodePace, ServiceTimes } from "../balancing/service-times.js";
 import type { TaskReport, WorkerHello } from "../../gen/mesh/v1/worker_service.js";
@@ -257,6 +258,25 @@ export class WorkerDirectory {
     if (worker === undefined) return;
     worker.running += change;
     if (change > 0) worker.recentAssignments += 1;
+  }
+
+  /** Removes from every node the example types that an application has taken over. */
+  retireExamples(isTakenOver: (type: string) => boolean): void {
+    for (const worker of this.#workers.values()) {
+      const { hello } = worker;
+      const retired = hello.examples?.types.filter(isTakenOver) ?? [];
+      if (retired.length === 0) continue;
+      worker.hello = { ...hello, types: hello.types.filter((type) => !retired.includes(type)) };
+    }
+  }
+
+  /** Whether a live worker could run such a task, given a free slot. */
+  serves({ queue, type, requires }: QueuedNeed): boolean {
+    for (const worker of this.#workers.values()) {
+      const isLive = worker.connected && !worker.overdue && !this.isDraining(worker);
+      if (isLive && takesQueue(worker, queue) && fits(worker, type, requires)) return true;
+    }
+    return false;
   }
 
   /** Every type that a live node handles, by name. */

@@ -5,6 +5,9 @@
 // the band is `complete`, so are those past the cursor. Else those past the cursor are in Redis, by
 // the time it reflects `skippedTo`, or in the tail: newcomers, kept so that the band is complete
 // again as soon as Redis has been read up to them.
+//
+// The exception is a parked line. If tasks that no live worker can run fill the band, their lines are
+// dropped and skipped from then on, so that the cursor can pass them. It rewinds when a worker returns.
 import { Fifo } from "./fifo.js";
 import type { PendingTask } from "../task/pending-task.js";
 import { taskSequence } from "../state/task-sequence.js";
@@ -20,10 +23,21 @@ export interface BacklogRead {
   readonly redisIndex: number;
 }
 
+type LineNeed = Pick<Line, "queue" | "type" | "requires">;
+
+/** Whether a live worker, busy or not, can run the tasks of a line. */
+export type IsServed = (need: LineNeed) => boolean;
+
+interface ParkedLine extends LineNeed {
+  /** The lowest sequence that was skipped. */
+  firstSequence: number;
+}
+
 export class PendingBand {
   readonly #waiting: WaitingLines;
   /** Tasks that only some nodes can run wait apart, so that none stands in another's way. */
   readonly #lines = new Map<string, Line>();
+  readonly #parked = new Map<string, ParkedLine>();
   #size = 0;
   #cursor = -1;
   #complete: boolean;
@@ -62,7 +76,51 @@ export class PendingBand {
 
   /** Nothing is pending in it: a new band would be the same. */
   get idle(): boolean {
-    return this.#complete && this.#size === 0 && this.#tail.size === 0;
+    return this.#complete && this.#size === 0 && this.#tail.size === 0 && !this.hasParked;
+  }
+
+  get hasParked(): boolean {
+    return this.#parked.size > 0;
+  }
+
+  /** Whether it has too few tasks for live workers, and has or can make room for more. */
+  isStarved(lowWater: number, capacity: number, isServed: IsServed): boolean {
+    if (this.#size < lowWater) return true;
+    let served = 0;
+    for (const line of this.#lines.values()) {
+      if (isServed(line)) served += line.tasks.size;
+      if (served >= lowWater) return false;
+    }
+    return this.#size < capacity || this.#parked.size < capacity;
+  }
+
+  /** Parks the lines that have no live worker, if the band is full. */
+  makeRoom(capacity: number, isServed: IsServed): void {
+    if (this.#size < capacity) return;
+    for (const [key, line] of this.#lines) {
+      const { queue, type, requires, tasks } = line;
+      const first = tasks.first();
+      if (first === undefined || isServed(line)) continue;
+      this.#parked.set(key, { queue, type, requires, firstSequence: first.sequence });
+      this.#size -= tasks.size;
+      for (let task = tasks.pop(); task !== undefined; task = tasks.pop()) this.#dropped.push(task);
+      this.#close(line, first);
+    }
+  }
+
+  canResume(isServed: IsServed): boolean {
+    for (const line of this.#parked.values()) if (isServed(line)) return true;
+    return false;
+  }
+
+  /** Rewinds to the parked lines that have a worker again. Must not be called during a read. */
+  resume(isServed: IsServed): void {
+    for (const [key, line] of this.#parked) {
+      if (!isServed(line)) continue;
+      this.#parked.delete(key);
+      this.#evictDownTo(0);
+      this.#cursor = Math.min(this.#cursor, line.firstSequence - 1);
+    }
   }
 
   /** Tasks that were dropped from memory because Redis has them; each is told once. */
@@ -181,6 +239,12 @@ export class PendingBand {
       if (!line.tasks.insert(task)) return;
       this.#size += 1;
       if (line.tasks.first() === task) this.#waiting.headChanged(line);
+      return;
+    }
+    const parked = this.#parked.get(key);
+    if (parked !== undefined) {
+      parked.firstSequence = Math.min(parked.firstSequence, task.sequence);
+      this.#dropped.push(task);
       return;
     }
     const { type, requires } = task;

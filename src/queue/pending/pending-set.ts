@@ -32,7 +32,7 @@
 // there. Where it does not fit it waits in Redis, until `toRefill` names its band and `refill` brings
 // in what was read.
 import type { QueueGate } from "../controls/queue-gates.js";
-import { type BacklogRead, PendingBand } from "./pending-band.js";
+import { type BacklogRead, type IsServed, PendingBand } from "./pending-band.js";
 import type { PendingTask } from "../task/pending-task.js";
 import { PendingTurn } from "./pending-turn.js";
 import { MAX_PRIORITY } from "../task/define-task.js";
@@ -66,6 +66,8 @@ export interface PendingSetOptions {
   readonly gate?: QueueGate | undefined;
   /** A task's priority rises by one for each such time that it waits; 0, the default: never. */
   readonly agingMs?: number | undefined;
+  /** Default: every task has a live worker. */
+  readonly isServed?: IsServed | undefined;
 }
 
 const OPEN_GATE: QueueGate = {
@@ -84,9 +86,12 @@ export class PendingSet {
   readonly #paused = new Set<PendingBand>();
   /** Those that have to be read in Redis, sooner or later. */
   readonly #incomplete = new Set<PendingBand>();
+  readonly #withParked = new Set<PendingBand>();
+  readonly #isServed: IsServed;
   readonly #byId = new Map<string, PendingTask>();
 
-  constructor({ limits, gate, agingMs }: PendingSetOptions = {}) {
+  constructor({ limits, gate, agingMs, isServed }: PendingSetOptions = {}) {
+    this.#isServed = isServed ?? (() => true);
     this.#limits = limits ?? PENDING_LIMITS;
     this.#gate = gate ?? OPEN_GATE;
     this.#lines = new WaitingLines(agingMs);
@@ -168,14 +173,30 @@ export class PendingSet {
     }
   }
 
-  /** A band that should read on in Redis, the most urgent first. */
+  /** Whether Redis may hold tasks that live workers are waiting for. */
+  get needsRead(): boolean {
+    for (const band of this.#withParked) if (band.canResume(this.#isServed)) return true;
+    for (const band of this.#incomplete) if (this.#isStarved(band)) return true;
+    return false;
+  }
+
+  /** Picks the most urgent band to read from Redis and makes room in it. Call it only between reads. */
   toRefill(redisIndex: number, except?: ReadonlySet<PendingBand>): PendingBand | undefined {
+    for (const band of this.#withParked) {
+      band.resume(this.#isServed);
+      if (!band.hasParked) this.#withParked.delete(band);
+      this.#changed(band);
+    }
     let next: PendingBand | undefined;
     for (const band of this.#incomplete) {
       if (next !== undefined && band.priority <= next.priority) continue;
-      if (band.size >= this.#lowWater(band) || redisIndex < band.readableFrom) continue;
-      if (except?.has(band) !== true && !this.#paused.has(band)) next = band;
+      if (redisIndex < band.readableFrom) continue;
+      if (except?.has(band) !== true && this.#isStarved(band)) next = band;
     }
+    if (next === undefined) return undefined;
+    next.makeRoom(this.#capacity(next), this.#isServed);
+    if (next.hasParked) this.#withParked.add(next);
+    this.#changed(next);
     return next;
   }
 
@@ -225,6 +246,11 @@ export class PendingSet {
     const { maxTasks, minBandCapacity } = this.#limits;
     const running = Math.max(1, this.#bands.size - this.#paused.size);
     return Math.max(minBandCapacity, Math.floor(maxTasks / running));
+  }
+
+  #isStarved(band: PendingBand): boolean {
+    if (this.#paused.has(band)) return false;
+    return band.isStarved(this.#lowWater(band), this.#capacity(band), this.#isServed);
   }
 
   #lowWater(band: PendingBand): number {

@@ -152,6 +152,7 @@ function writeCommand(w: PackedWriter, { kind }: Command, sequence: number, atMs
     case "fireSchedule":
     case "drainNode":
     case "configureQueue":
+    case "declareTypes":
     case "activateVersion":
     case "transfer":
     case undefined:

@@ -59,6 +59,7 @@ export function taskCount(batch: CommandBatch | undefined): number {
       case "fireSchedule":
       case "drainNode":
       case "configureQueue":
+      case "declareTypes":
       case "activateVersion":
       case "transfer":
       case undefined:
@@ -76,6 +77,7 @@ export function concernsTasks({ kind }: Command): boolean {
     case "fireSchedule":
     case "drainNode":
     case "configureQueue":
+    case "declareTypes":
     case "activateVersion":
     case "transfer":
     case undefined:

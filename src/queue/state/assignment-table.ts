@@ -136,6 +136,7 @@ export class AssignmentTable {
         case "fireSchedule":
         case "drainNode":
         case "configureQueue":
+        case "declareTypes":
         case "activateVersion":
         case "transfer":
           break;

@@ -16,6 +16,8 @@ export const METADATA_SINCE = 2;
 export const RECLAIM_SINCE = 3;
 /** From this version on, assignments record the lease of their worker, and leaders grant long leases. */
 export const LONG_LEASES_SINCE = 3;
+/** From this version on, the log and snapshots record the task types that workers declare. */
+export const TYPES_SINCE = 3;
 
 /** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */
 export class VersionTooNew extends Error {

@@ -25,6 +25,7 @@ import { pendingAnswer } from "./operation-answers.js";
 import { replicatedTables } from "./replicated-tables.js";
 import { tableFrames } from "./snapshot-format.js";
 import { readTables } from "./snapshot-tables.js";
+import { TypeTable } from "./type-table.js";
 import { WorkerStatistics } from "./worker-stats.js";
 
 /** Definitions kept for assignees and for submissions that are sent twice. */
@@ -62,6 +63,7 @@ export class QueueMachine implements StateMachine {
   readonly schedules = new ScheduleTable();
   readonly drains = new DrainTable();
   readonly queues = new QueueTable();
+  readonly types = new TypeTable();
   readonly version = new MeshVersion();
   readonly operations = new OperationTable();
   readonly definitions = new DefinitionCache(MAX_DEFINITION_BYTES);
@@ -212,6 +214,7 @@ export class QueueMachine implements StateMachine {
     this.schedules.apply(index, batch);
     this.drains.apply(batch);
     this.queues.apply(batch);
+    this.types.apply(batch);
     if (operationId !== undefined && answer !== undefined) {
       this.operations.answered(operationId, answer());
     }
@@ -274,6 +277,7 @@ function isSetting({ kind }: Command): boolean {
     case "deleteSchedule":
     case "fireSchedule":
     case "drainNode":
+    case "declareTypes":
     case "activateVersion":
       return true;
     default:

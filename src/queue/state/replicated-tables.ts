@@ -7,6 +7,7 @@ import {
   RunningRecord,
   VersionRecord,
 } from "../../gen/mesh/v1/snapshot.js";
+import { DeclaredType } from "../../gen/mesh/v1/command.js";
 import { QueueRecord } from "../../gen/mesh/v1/queue.js";
 import { ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { AssignmentTable, RunningTask } from "./assignment-table.js";
@@ -15,6 +16,7 @@ import type { QueueTable } from "./queue-table.js";
 import type { DrainTable } from "./drain-table.js";
 import { type MeshVersion, understood } from "./mesh-version.js";
 import type { ScheduleTable } from "./schedule-table.js";
+import type { TypeTable } from "./type-table.js";
 import type { WorkerStatistics } from "./worker-stats.js";
 
 /** A table that changes by applying the log alone, in records of its own making. */
@@ -49,11 +51,12 @@ export function replicatedTables(tables: {
   readonly schedules: ScheduleTable;
   readonly drains: DrainTable;
   readonly queues: QueueTable;
+  readonly types: TypeTable;
   readonly operations: OperationTable;
   readonly statistics: WorkerStatistics;
   readonly version: MeshVersion;
 }): readonly ReplicatedTable[] {
-  const { table, schedules, drains, queues, operations, statistics, version } = tables;
+  const { table, schedules, drains, queues, types, operations, statistics, version } = tables;
   return [
     {
       // First, so that a node which is too old to read on says that, and not what it stumbled over.
@@ -89,6 +92,13 @@ export function replicatedTables(tables: {
       isSetting: true,
       records: () => queues.toSnapshot().map((one) => QueueRecord.encode(one).finish()),
       read: reading(QueueRecord, (all) => queues.restore(all)),
+    },
+    {
+      // Empty before TYPES_SINCE. An empty table writes no frame, so older nodes never see its name.
+      name: "types",
+      isSetting: true,
+      records: () => types.toSnapshot().map((one) => DeclaredType.encode(one).finish()),
+      read: reading(DeclaredType, (all) => types.restore(all)),
     },
     {
       name: "operations",

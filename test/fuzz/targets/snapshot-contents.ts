@@ -25,6 +25,7 @@ const RECORDS = {
   schedules: "ScheduleState",
   drains: "DrainedNode",
   queues: "QueueRecord",
+  types: "DeclaredType",
   operations: "OperationRecord",
   statistics: "NodeStatistics",
 } as const;

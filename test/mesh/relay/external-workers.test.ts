@@ -77,11 +77,8 @@ class Leader {
 function node() {
   const leader = new Leader();
   const machine = new QueueMachine();
-  const warnings: unknown[] = [];
-  const warn = (fields: unknown): void => void warnings.push(fields);
-  const logger = { debug: () => undefined, info: () => undefined, warn };
+  const logger = { debug: () => undefined, info: () => undefined };
   const workers = new ExternalWorkers({
-    runsBuiltin: (type) => type === "process",
     longLeaseMs: 30_000,
     fastTakeover: true,
     ...{ nodeId: "n1", address: "127.0.0.1:1", meshId: "mesh", leaseMs: 1_000, machine },
@@ -111,19 +108,10 @@ function node() {
     stream.written = () => relay.written();
     return stream;
   };
-  return { apply, connect, leader, warnings };
+  return { apply, connect, leader };
 }
 
 describe("a node that relays for an external worker", () => {
-  test("warns if a built-in handler competes for the worker's tasks", () => {
-    const { connect, warnings } = node();
-
-    connect({ types: ["email"] });
-    connect({ types: ["email", "process"], attachment: 2 });
-
-    expect(warnings).toEqual([{ worker: ID, types: ["process"] }]);
-  });
-
   test("passes on what the log says of it, and nothing of others", () => {
     const { apply, connect } = node();
     const stream = connect();

@@ -1,0 +1,46 @@
+// The task types that workers have declared. Replicated, so that a type outlives its workers and the leader.
+import type { CommandBatch, DeclaredType } from "../../gen/mesh/v1/command.js";
+import { BUILTIN_TYPE_NAMES } from "../../input/name-rule.js";
+
+/** Eviction is part of applying the log, so changing this limit needs a new mesh version. */
+export const MAX_REMEMBERED_TYPES = 4_096;
+
+export class TypeTable {
+  /** Least recently declared first. */
+  readonly #byName = new Map<string, DeclaredType>();
+
+  get size(): number {
+    return this.#byName.size;
+  }
+
+  get(name: string): DeclaredType | undefined {
+    return this.#byName.get(name);
+  }
+
+  apply({ commands }: CommandBatch): void {
+    for (const { kind } of commands) {
+      if (kind?.$case !== "declareTypes") continue;
+      for (const type of kind.value.types) this.declare(type);
+    }
+  }
+
+  declare({ name, external }: DeclaredType): void {
+    const wasExternal = this.get(name)?.external === true;
+    this.#byName.delete(name);
+    this.#byName.set(name, { name, external: external || wasExternal });
+    for (const oldest of this.#byName.keys()) {
+      if (this.size <= MAX_REMEMBERED_TYPES) return;
+      // Evicting one of these would give an application's tasks back to the example handler.
+      if (!BUILTIN_TYPE_NAMES.includes(oldest)) this.#byName.delete(oldest);
+    }
+  }
+
+  toSnapshot(): readonly DeclaredType[] {
+    return [...this.#byName.values()];
+  }
+
+  restore(types: readonly DeclaredType[]): void {
+    this.#byName.clear();
+    for (const type of types) this.declare(type);
+  }
+}

@@ -1,0 +1,79 @@
+import { expect, test } from "vitest";
+import { TypeRecorder } from "../../../src/queue/leader/type-recorder.js";
+import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
+import { TYPES_SINCE } from "../../../src/queue/state/mesh-version.js";
+import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
+import { replicatedTables } from "../../../src/queue/state/replicated-tables.js";
+import { MAX_REMEMBERED_TYPES } from "../../../src/queue/state/type-table.js";
+import { workerHello } from "../../support/queue-fixtures.js";
+
+const EXTERNAL = "app~01234567";
+
+function recorderOf(
+  { types: table }: QueueMachine,
+  version = (): number => TYPES_SINCE,
+): TypeRecorder {
+  return new TypeRecorder({
+    table,
+    version,
+    propose: (types) => {
+      table.apply({ atMs: 0, commands: [{ kind: { $case: "declareTypes", value: { types } } }] });
+      return Promise.resolve();
+    },
+  });
+}
+
+test("types reach the log, the settings and snapshots only once the mesh version allows it", () => {
+  const machine = new QueueMachine();
+  const settings = (): string => Buffer.from(machine.settings().tables).toString();
+  let version = TYPES_SINCE - 1;
+  const recorder = recorderOf(machine, () => version);
+
+  recorder.record(workerHello(EXTERNAL, { types: ["email"] }));
+  expect(recorder.has("email")).toBe(true);
+  expect(settings()).not.toContain("types");
+
+  version = TYPES_SINCE;
+  recorder.flush();
+  expect(settings()).toContain("email");
+  const restored = new QueueMachine();
+  const records = replicatedTables(machine).map((table) => table.records());
+  replicatedTables(restored).forEach((table, at) => table.read(records[at] ?? [])());
+  expect(restored.types.toSnapshot()).toEqual([{ name: "email", external: true }]);
+});
+
+test("the least recently declared type is evicted, unless it replaced an example", async () => {
+  const machine = new QueueMachine();
+  const recorder = recorderOf(machine);
+  const rest = Array.from({ length: MAX_REMEMBERED_TYPES - 1 }, (_, at) => `t${at}`);
+  recorder.record(workerHello(EXTERNAL, { types: ["process", ...rest] }));
+  await expect.poll(() => machine.types.size).toBe(MAX_REMEMBERED_TYPES);
+
+  recorder.record(workerHello(EXTERNAL, { types: ["t0", "new"] }));
+
+  expect(["process", "t0", "t1", "t2", "new"].filter((type) => !recorder.has(type))).toEqual([
+    "t1",
+  ]);
+});
+
+test("an external worker disables the example, but not a node's own handler", () => {
+  const recorder = recorderOf(new QueueMachine());
+  const workers = new WorkerDirectory(1_000, 0, 0);
+  const types = ["process", "sleep"];
+  for (const hello of [
+    workerHello("examples", { types, examples: { types } }),
+    workerHello("own", { types, examples: { types: [] } }),
+    workerHello(EXTERNAL, { types: ["process"] }),
+  ]) {
+    workers.attach(hello, 0, 0);
+    recorder.record(hello);
+  }
+
+  workers.retireExamples((type) => recorder.isExternal(type));
+
+  expect(Array.from(workers.all(), ({ hello }) => hello.types)).toEqual([
+    ["sleep"],
+    types,
+    ["process"],
+  ]);
+});
