@@ -81,14 +81,22 @@ export class PresenceService {
     };
     const silence = setTimeout(dismiss, maxSilenceMs);
     this.#dismissals.add(dismiss);
+    // A half-close counts as a close, so it must not get the default status OK, which says that it does not.
+    call.on("end", () => {
+      stream.refuse(
+        new QueueError("invalid_field", "keep the presence stream open while the worker runs"),
+      );
+    });
     stream.listen("a presence", {
       received: (ping) => {
-        const { workerId } = ping;
+        const { workerId, slot } = ping;
         const isSame = workerId === (lastPing?.workerId ?? workerId);
+        const isSameSlot = slot === (lastPing?.slot ?? slot);
         // A rejected ping ends the stream from this side, which is no evidence of a crash.
         lastPing = undefined;
         const isValid = isSame && workerId !== "" && workerId.length <= MAX_WORKER_ID_LENGTH;
         requireThat(isValid, "worker_id", "must be the worker_id of the welcome");
+        requireThat(isSameSlot, "slot", "must be the same in every ping of a stream");
         if (!isExternalWorker(workerId)) requireCertifiedName(call.metadata, workerId);
         if (scope !== "all" && !queuesOf(workerId).every((queue) => scope.has(queue))) {
           throw notItsOwn();

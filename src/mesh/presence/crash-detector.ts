@@ -23,6 +23,8 @@ export class CrashDetector {
   readonly #options: CrashDetectorOptions;
   /** Since when every round has found the worker absent. */
   #absentSinceMs = new Map<string, number>();
+  /** Members that responded in the previous round. */
+  #responders: readonly string[] = [];
   readonly #timer: NodeJS.Timeout;
   #isAsking = false;
   #isStopped = false;
@@ -58,7 +60,12 @@ export class CrashDetector {
     const endMs = monotonicMs();
     const before = this.#absentSinceMs;
     this.#absentSinceMs = new Map();
+    const responders = asked.filter((id) => results.get(id)?.kind === "answered");
+    const hasLostWitness = this.#responders.some((id) => !responders.includes(id));
+    this.#responders = responders;
     for (const id of suspects) {
+      // A member that is gone cannot report the cover that it gave since the previous round.
+      if (hasLostWitness && isExternalWorker(id)) before.delete(id);
       const absentForMs = absenceOf(id, results);
       if (absentForMs === undefined) continue;
       // The responses are not simultaneous: only the time from the end of one round to the start of a

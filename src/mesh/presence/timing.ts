@@ -16,7 +16,7 @@ export const COVER_MS = 8_000;
 /** The witness reports the worker as present for longer. */
 export const VOUCH_MS = 10_000;
 
-/** A witness reports a closed stream for this long. */
+/** A witness reports a closed stream for at most this long, and never beyond the worker's exposure. */
 export const TESTIMONY_MS = 5_000;
 /** The worker expects that report for longer. */
 export const EXPOSURE_MS = 6_000;

@@ -20,12 +20,17 @@ const FAULTS = {
   blackhole: (node: SimulatedNode) => node.blackhole(),
   kill: (node: SimulatedNode) => node.stop(false),
   stop: (node: SimulatedNode) => node.stop(true),
-  cutFromLeader: (node: SimulatedNode) => void (node.isCutFromLeader = true),
+  cutFromLeader: (node: SimulatedNode) => void (node.cutFromLeaderAtMs ??= Date.now()),
+  lag: (node: SimulatedNode) => void (node.closeLagMs = 2_000),
   repair: (node: SimulatedNode) => {
-    Object.assign(node, { rejects: false, isCutFromLeader: false }).heal();
+    Object.assign(node, { rejects: false, cutFromLeaderAtMs: undefined, closeLagMs: 0 }).heal();
     node.start();
   },
 };
+
+function unsafeVerdicts({ verdicts, aborts }: SimulatedPresence): number[] {
+  return verdicts.filter((atMs) => !aborts.some((ms) => ms < atMs && ms > atMs - 900));
+}
 
 test("a live worker has always aborted before the leader declares it dead", async () => {
   const step = fc.record({
@@ -52,13 +57,70 @@ test("a live worker has always aborted before the leader declares it dead", asyn
           await pass(waitMs);
         }
         if (mesh.verdicts.length > 0) runsWithVerdict += 1;
-        const isSafe = (atMs: number) => mesh.aborts.some((ms) => ms < atMs && ms > atMs - 900);
-        expect(mesh.verdicts.filter((atMs) => !isSafe(atMs))).toEqual([]);
+        expect(unsafeVerdicts(mesh)).toEqual([]);
       },
     ),
     { seed: Number(process.env["SEED"] ?? 1), numRuns: Number(process.env["RUNS"] ?? 300) },
   );
   expect(runsWithVerdict).toBeGreaterThan(30);
+});
+
+test("a close that is noticed late is not reported after the worker's exposure", async () => {
+  const mesh = await started([1, 1]);
+  FAULTS.lag(mesh.node("n1"));
+  FAULTS.lockOut(mesh.node("n1"));
+  await pass(5_600);
+  FAULTS.stop(mesh.node("n2"));
+  await pass(5_000);
+
+  expect(unsafeVerdicts(mesh)).toEqual([]);
+});
+
+test.for(["kill", "lockOut"] as const)(
+  "cover between two inquiries that ends with a %s restarts the grace period",
+  async (fault) => {
+    for (let offsetMs = 0; offsetMs < 100; offsetMs += 10) {
+      const mesh = await started([1, 1]);
+      const node = mesh.node("n2");
+      await pass(offsetMs);
+      FAULTS.lockOut(mesh.node("n1"));
+      node.reset();
+      node.blackhole();
+      await pass(550);
+      node.heal();
+      await pass(10);
+      FAULTS[fault](node);
+      await pass(2_000);
+
+      expect(mesh.verdicts).not.toEqual([]);
+      expect(unsafeVerdicts(mesh)).toEqual([]);
+    }
+  },
+);
+
+test.for([5, 14, 20, 31])(
+  "a worker is safe if its last witness lost the leader %i s ago",
+  async (seconds) => {
+    const mesh = await started([1, 1]);
+    FAULTS.cutFromLeader(mesh.node("n2"));
+    await pass(seconds * 1_000);
+    FAULTS.lockOut(mesh.node("n1"));
+    await pass(6_000);
+
+    expect(unsafeVerdicts(mesh)).toEqual([]);
+    expect(mesh.verdicts.length > 0).toBe(seconds > 30);
+  },
+);
+
+test("a worker stops relying on a silent witness before that witness forgets it", async () => {
+  const mesh = await started([1, 1]);
+  mesh.node("n2").blackhole();
+  await pass(7_000);
+  FAULTS.lockOut(mesh.node("n1"));
+  await pass(6_000);
+
+  expect(mesh.verdicts).not.toEqual([]);
+  expect(unsafeVerdicts(mesh)).toEqual([]);
 });
 
 test.for([

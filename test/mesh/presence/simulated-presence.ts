@@ -4,7 +4,7 @@ import type { InquiryResult } from "../../../src/api/presence-service.js";
 import type { HoldRequest } from "../../../src/gen/mesh/v1/presence_service.js";
 import { CrashDetector } from "../../../src/mesh/presence/crash-detector.js";
 import { type DialWitness, PresenceStreams } from "../../../src/mesh/presence/presence-streams.js";
-import { HEALTHY_MS } from "../../../src/mesh/presence/timing.js";
+import { HEALTHY_MS, WITNESS_CONTACT_MS } from "../../../src/mesh/presence/timing.js";
 import { Witness } from "../../../src/mesh/presence/witness.js";
 
 const now = () => Date.now();
@@ -14,7 +14,9 @@ export class SimulatedNode {
   witness: Witness | undefined = new Witness(now);
   /** A proxy rejects the worker's new connections. */
   rejects = false;
-  isCutFromLeader = false;
+  cutFromLeaderAtMs: number | undefined;
+  /** How late the node notices a closed stream, as it does when it stalls. */
+  closeLagMs = 0;
   readonly #streams = new Set<(isOk: boolean) => void>();
   #held: (() => void)[] | undefined;
 
@@ -22,6 +24,10 @@ export class SimulatedNode {
     readonly id: string,
     readonly delayMs: number,
   ) {}
+
+  get silentForMs(): number {
+    return now() - (this.cutFromLeaderAtMs ?? now());
+  }
 
   /** Holds back everything between the worker and this node. */
   blackhole(): void {
@@ -55,7 +61,8 @@ export class SimulatedNode {
     const end = (isOk: boolean) => {
       if (!this.#streams.delete(end)) return;
       clearTimeout(silence);
-      if (!isOk && lastPing !== undefined) this.witness?.closed(lastPing, end);
+      const ping = isOk ? undefined : lastPing;
+      if (ping !== undefined) setTimeout(() => this.witness?.closed(ping, end), this.closeLagMs);
       this.#send(() => listener.ended(isOk));
     };
     this.#streams.add(end);
@@ -68,7 +75,8 @@ export class SimulatedNode {
           this.witness?.pinged(ping, end);
           clearTimeout(silence);
           silence = setTimeout(() => end(true), HEALTHY_MS);
-          this.#send(() => listener.answered({ vouches: true }));
+          const vouches = this.silentForMs < WITNESS_CONTACT_MS;
+          this.#send(() => listener.answered({ vouches }));
         }),
       close: () => this.#send(() => end(false)),
     };
@@ -77,7 +85,7 @@ export class SimulatedNode {
   async inquire(workerId: string): Promise<InquiryResult> {
     const travel = () => new Promise((resolve) => setTimeout(resolve, this.delayMs));
     await travel();
-    if (this.isCutFromLeader) return { kind: "unreachable" };
+    if (this.cutFromLeaderAtMs !== undefined) return { kind: "unreachable" };
     if (this.witness === undefined) return { kind: "not-listening" };
     const testimony = this.witness.testify(workerId);
     await travel();
@@ -120,7 +128,7 @@ export class SimulatedPresence {
   elect(): void {
     this.#detector?.stop();
     this.#detector = new CrashDetector({
-      workers: { get: () => undefined, silentForMs: () => 0 },
+      workers: { get: () => undefined, silentForMs: (id) => this.node(id).silentForMs },
       owners: () => [this.workerId],
       members: () => this.nodes.map(({ id }) => id),
       inquire: (member) => this.node(member).inquire(this.workerId),
