@@ -28,8 +28,16 @@ export class Cover {
     return nowMs < this.#exposedUntilMs;
   }
 
+  /** The worker has lost its cover, and can still save its tasks by reconnecting. */
+  isReconnecting(nowMs: number): boolean {
+    return this.isExposed(nowMs) && this.#uncoveredForMs(nowMs) >= 0 && !this.mustAbort(nowMs);
+  }
+
   mustAbort(nowMs: number): boolean {
-    const uncoveredSinceMs = Math.max(this.#exposedSinceMs, ...this.#untilMs.values());
-    return this.isExposed(nowMs) && nowMs - uncoveredSinceMs >= RECONNECT_MS;
+    return this.isExposed(nowMs) && this.#uncoveredForMs(nowMs) >= RECONNECT_MS;
+  }
+
+  #uncoveredForMs(nowMs: number): number {
+    return nowMs - Math.max(this.#exposedSinceMs, ...this.#untilMs.values());
   }
 }

@@ -17,6 +17,8 @@ import { PING_EVERY_MS, VOUCH_MS, WITNESSES } from "./timing.js";
 
 const FIRST_RETRY_MS = 25;
 const MAX_RETRY_MS = 1_000;
+/** A longer backoff would sleep through the time that the worker has to reconnect. */
+const MAX_URGENT_RETRY_MS = 50;
 const CHECK_COVER_MS = 50;
 
 export interface PresenceConnection {
@@ -93,7 +95,8 @@ export class PresenceStreams {
       this.#cover.ended(slot.number, isAbrupt, monotonicMs());
       this.#checkCover();
       slot.failures = isEstablished ? 0 : slot.failures + 1;
-      const waitMs = Math.min(MAX_RETRY_MS, FIRST_RETRY_MS * (2 ** slot.failures - 1));
+      const maxMs = this.#cover.isReconnecting(monotonicMs()) ? MAX_URGENT_RETRY_MS : MAX_RETRY_MS;
+      const waitMs = Math.min(maxMs, FIRST_RETRY_MS * (2 ** slot.failures - 1));
       schedule(slot, waitMs, () => this.#open(slot));
     };
     const ping = (): void => {

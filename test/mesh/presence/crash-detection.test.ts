@@ -139,6 +139,52 @@ test.for([
   expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
 });
 
+test.for([100, 300, 500])("a lockout of %i ms interrupts nothing", async (ms) => {
+  const mesh = await started([1, 1, 1]);
+  mesh.nodes.forEach(FAULTS.lockOut);
+  await pass(ms);
+  mesh.nodes.forEach(FAULTS.repair);
+  await pass(10_000);
+
+  expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
+});
+
+test("a slow inquiry does not count toward the grace period", async () => {
+  const mesh = await started([1, 1]);
+  mesh.nodes.forEach(FAULTS.lockOut);
+  await pass(150);
+  mesh.node("n2").delayMs = 450;
+  await pass(100);
+  FAULTS.repair(mesh.node("n1"));
+  await pass(3_000);
+
+  expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
+});
+
+test("a lease granted between two inquiries restarts the grace period", async () => {
+  const mesh = await started([1, 1]);
+  mesh.nodes.forEach(FAULTS.lockOut);
+  await pass(850);
+  mesh.lastGrantMs = Date.now();
+  await pass(2_000);
+
+  expect(mesh.verdicts[0]).toBeGreaterThanOrEqual(mesh.lastGrantMs + 900);
+});
+
+test("repeated resets by a witness that gives no cover do not postpone the abort", async () => {
+  const mesh = await started([1, 1]);
+  FAULTS.cutFromLeader(mesh.node("n2"));
+  await pass(31_000);
+  FAULTS.lockOut(mesh.node("n1"));
+  for (let resets = 0; resets < 6; resets += 1) {
+    await pass(300);
+    mesh.node("n2").reset();
+  }
+
+  expect(mesh.verdicts).not.toEqual([]);
+  expect(unsafeVerdicts(mesh)).toEqual([]);
+});
+
 test.for([0, 1])("a crash is detected within 1.2 s with %i nodes down", async (down) => {
   const mesh = await started([1, 1, 1]);
   mesh.nodes.slice(0, down).forEach(FAULTS.kill);

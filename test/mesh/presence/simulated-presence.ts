@@ -6,6 +6,7 @@ import { CrashDetector } from "../../../src/mesh/presence/crash-detector.js";
 import { type DialWitness, PresenceStreams } from "../../../src/mesh/presence/presence-streams.js";
 import { HEALTHY_MS, WITNESS_CONTACT_MS } from "../../../src/mesh/presence/timing.js";
 import { Witness } from "../../../src/mesh/presence/witness.js";
+import type { AttachedWorker } from "../../../src/queue/leader/worker-directory.js";
 
 const now = () => Date.now();
 
@@ -22,7 +23,7 @@ export class SimulatedNode {
 
   constructor(
     readonly id: string,
-    readonly delayMs: number,
+    public delayMs: number,
   ) {}
 
   get silentForMs(): number {
@@ -104,6 +105,7 @@ export class SimulatedPresence {
   /** When the worker aborted its tasks, and when the leader declared it dead. */
   readonly aborts: number[] = [];
   readonly verdicts: number[] = [];
+  lastGrantMs = -Infinity;
   #detector: CrashDetector | undefined;
 
   constructor(
@@ -128,7 +130,10 @@ export class SimulatedPresence {
   elect(): void {
     this.#detector?.stop();
     this.#detector = new CrashDetector({
-      workers: { get: () => undefined, silentForMs: (id) => this.node(id).silentForMs },
+      workers: {
+        get: () => ({ connected: false, lastGrantMs: this.lastGrantMs }) as AttachedWorker,
+        silentForMs: (id) => this.node(id).silentForMs,
+      },
       owners: () => [this.workerId],
       members: () => this.nodes.map(({ id }) => id),
       inquire: (member) => this.node(member).inquire(this.workerId),
