@@ -1,5 +1,6 @@
 // What lies between an application's process and the nodes: its connections pass it as an HTTP proxy, and
 // can be cut. What is sent under a cut arrives behind it, as TCP has it; nobody is told that a connection has ended.
+// It can also reset the connections and reject new ones, as a restarting load balancer does.
 import { once } from "node:events";
 import { createServer, type IncomingMessage, type Server } from "node:http";
 import { connect, type Socket } from "node:net";
@@ -13,12 +14,14 @@ export class WorkerLink {
   readonly #sockets = new Set<Socket>();
   /** What happened under a cut, in order; undefined where there is none. */
   readonly #held: Record<Way, (() => void)[] | undefined> = { up: undefined, down: undefined };
+  #isRejecting = false;
 
   private constructor(server: Server) {
     this.#server = server;
     server.on("connect", (request: IncomingMessage, worker: Socket) => {
       this.#keep(worker);
-      this.#pass("up", () => this.#relay(request.url ?? "", worker));
+      if (this.#isRejecting) worker.resetAndDestroy();
+      else this.#pass("up", () => this.#relay(request.url ?? "", worker));
     });
   }
 
@@ -41,17 +44,28 @@ export class WorkerLink {
     for (const way of ways) this.#held[way] ??= [];
   }
 
+  /** Resets both sides of every connection. To the nodes, this looks like a crash of the worker. */
+  reset(): void {
+    for (const socket of this.#sockets) {
+      // libuv cannot reset a socket that is shutting down.
+      if (socket.connecting || !socket.writable) socket.destroy();
+      else socket.resetAndDestroy();
+    }
+  }
+
+  /** Resets every connection, and rejects new ones until `heal`. */
+  lockOut(): void {
+    this.#isRejecting = true;
+    this.reset();
+  }
+
   heal(): void {
+    this.#isRejecting = false;
     for (const way of WAYS) {
       const held = this.#held[way] ?? [];
       this.#held[way] = undefined;
       for (const act of held) act();
     }
-  }
-
-  /** Resets every connection, as a proxy does when it reloads. */
-  reset(): void {
-    for (const socket of this.#sockets) socket.resetAndDestroy();
   }
 
   close(): void {

@@ -18,7 +18,13 @@ import {
 } from "./redis-faults.js";
 
 /** Those of workers in an application's process. */
-export const WORKER_FAULTS = ["kill-worker", "freeze-worker", "cut-worker"] as const;
+export const WORKER_FAULTS = [
+  "kill-worker",
+  "freeze-worker",
+  "cut-worker",
+  "reset-worker",
+  "lock-out-worker",
+] as const;
 
 export const FAULTS = [
   "kill-node",
@@ -38,8 +44,15 @@ export const FAULTS = [
 export type Fault = (typeof FAULTS)[number];
 
 const CUT_MS = { min: 500, max: 5_000 };
+/** From shorter than a worker may take to reconnect, to well after the leader declares it dead. */
+const LOCK_OUT_MS = { min: 100, max: 3_000 };
 /** A cut between a worker and the nodes is one of these. */
 const CUT_WAYS: readonly (readonly Way[])[] = [["up", "down"], ["up"], ["down"]];
+
+/** No fault outlasts the default lease, so odd seeds use one that expires during freezes and cuts. */
+export function leaseSettingOf(seed: number): { readonly leaseMs?: number } {
+  return seed % 2 === 1 ? { leaseMs: 2_000 } : {};
+}
 
 /** Thrown where the mesh did not let itself be hurt, so that a run would show nothing. */
 export class FaultRefused extends Error {
@@ -105,6 +118,11 @@ export class Hurting {
         return this.#freeze(this.#workers.pid(this.#someWorker()));
       case "cut-worker":
         return this.#cutWorker(this.#someWorker());
+      case "reset-worker":
+        this.#workers.link(this.#someWorker()).reset();
+        return;
+      case "lock-out-worker":
+        return this.#lockOutWorker(this.#someWorker());
       case "set-clock":
       case "second-process":
         return this.#machine.hurt(fault, this.#mesh, this.#someNode(), this.#random);
@@ -161,6 +179,13 @@ export class Hurting {
     const link = this.#workers.link(at);
     link.cut(this.#random.pick(CUT_WAYS));
     await pauseWithin(this.#random, CUT_MS);
+    link.heal();
+  }
+
+  async #lockOutWorker(at: number): Promise<void> {
+    const link = this.#workers.link(at);
+    link.lockOut();
+    await pauseWithin(this.#random, LOCK_OUT_MS);
     link.heal();
   }
 

@@ -7,7 +7,7 @@ import { COMPACTING } from "../support/compacting.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { Journal, journalHandlers } from "../support/journal.js";
 import { ApplicationWorkers } from "./application-workers.js";
-import { type Fault, FaultRefused, Hurting, WORKER_FAULTS } from "./faults.js";
+import { type Fault, FaultRefused, Hurting, leaseSettingOf, WORKER_FAULTS } from "./faults.js";
 import { type Life, LifeClients } from "./life-clients.js";
 import { MACHINE_FAULTS, MachineFaults } from "./machine-faults.js";
 import { OwnRedis } from "./own-redis.js";
@@ -67,7 +67,7 @@ export async function histories(options: HistoriesOptions): Promise<HistoriesRep
     env: machine.environment,
     config: {
       raft,
-      worker: { handlers: journalHandlers },
+      worker: { handlers: journalHandlers, ...leaseSettingOf(seed) },
       chaos: { enabled: true },
       retention: { completed: { maxCount: 1_000_000 } },
     },

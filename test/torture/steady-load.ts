@@ -8,6 +8,8 @@ const BATCH_ITEMS = 30;
 /** Batches under way; a mesh that answers none is not asked for more. */
 const MAX_UNDER_WAY = 20;
 const MAX_RUN_MS = 300;
+/** One task per batch outlasts a takeover. Shorter ones finish before they could have a second owner. */
+const LONG_RUN_MS = 4_000;
 
 export const QUEUE = "torture";
 
@@ -52,11 +54,14 @@ export class SteadyLoad {
 
   async #batch(): Promise<void> {
     this.#underWay += 1;
-    const items = Array.from({ length: BATCH_ITEMS }, () => ({
+    const items = Array.from({ length: BATCH_ITEMS }, (_, at) => ({
       type: "hold",
       queue: QUEUE,
       priority: this.#random.below(10),
-      data: { ms: this.#random.below(MAX_RUN_MS), failures: this.#random.below(10) === 0 ? 1 : 0 },
+      data: {
+        ms: at === 0 ? LONG_RUN_MS : this.#random.below(MAX_RUN_MS),
+        failures: this.#random.below(10) === 0 ? 1 : 0,
+      },
       maxAttempts: 20,
       backoff: { type: "fixed", delayMs: 100 },
     }));

@@ -10,7 +10,7 @@ import { MeshProcess } from "../support/mesh-process.js";
 import { RedisGroup } from "../support/redis-group.js";
 import { waitFor } from "../support/wait-for.js";
 import { ApplicationWorkers } from "./application-workers.js";
-import { type Fault, FaultRefused, Hurting } from "./faults.js";
+import { type Fault, FaultRefused, Hurting, leaseSettingOf } from "./faults.js";
 import { GroupRedis } from "./group-redis.js";
 import { Journaled, type Violation } from "./journal-check.js";
 import { MachineFaults } from "./machine-faults.js";
@@ -44,6 +44,8 @@ export interface TortureReport {
   readonly refused: Readonly<Record<string, number>>;
   /** Tasks that workers of applications have completed. */
   readonly byWorkers: number;
+  /** Attempts by outcome: shows whether the faults caused any takeovers. */
+  readonly attempts: Readonly<Record<string, number>>;
   readonly faults: Readonly<Record<string, number>>;
   /** Of a group of Redis servers. */
   readonly failovers: Failovers | undefined;
@@ -79,7 +81,9 @@ async function tortureWith(
     config: {
       ...(group === undefined ? {} : { redis: group.settings }),
       raft,
-      worker: { handlers: journalHandlers, concurrency: SLOTS },
+      worker: { handlers: journalHandlers, concurrency: SLOTS, ...leaseSettingOf(seed) },
+      // A long task can lose its worker many times without being the cause.
+      retries: { maxLosses: 100, maxLapses: 100 },
       chaos: { enabled: true },
       retention: { completed: { maxCount: 1_000_000 } },
       events: { maxEntries: 1_000_000 },
@@ -125,6 +129,7 @@ async function tortureWith(
       acknowledged: load.acknowledged.size,
       refused: load.refused,
       byWorkers: [...records.values()].filter(isByWorker).length,
+      attempts: countOutcomes(records),
       faults: hurting.done,
       failovers: await redis.failovers(),
       healedMs,
@@ -146,6 +151,14 @@ async function tortureWith(
     machine.remove();
     journal.remove();
   }
+}
+
+function countOutcomes(records: ReadonlyMap<string, TaskView>): Record<string, number> {
+  const counts: Record<string, number> = {};
+  for (const { history } of records.values()) {
+    for (const { outcome } of history) counts[outcome] = (counts[outcome] ?? 0) + 1;
+  }
+  return counts;
 }
 
 /** Ids of nodes have no `~`. */
