@@ -1,5 +1,6 @@
 // The worker protocol without the library, as a program in any language would speak it: docs/reference/worker-protocol.md
 // says why each step is there. `node docs/examples/protocol-worker.mjs` upper-cases texts.
+// Its handler returns immediately, so it uses the short lease and has nothing to abort. For long tasks, see go-worker.
 import { randomBytes } from "node:crypto";
 import { credentials, loadPackageDefinition } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
@@ -30,6 +31,8 @@ const held = new Map();
 /** When each keepalive was sent, and until when all that is held is this worker's own. */
 const sentAt = new Map();
 let leaseUntil = 0;
+/** Assignments up to this log index may have been reassigned while there was no lease. */
+let staleThrough = 0;
 
 function attach() {
   attachment += 1;
@@ -40,14 +43,15 @@ function attach() {
   const send = (/** @type {object} */ message) => stream.write(message);
   const report = () => {
     const reports = [...held.values()].flatMap((one) => one.report ?? []);
-    if (reports.length > 0 && performance.now() < leaseUntil) send({ reports: { reports } });
+    // No lease is needed: the mesh accepts a report unless it has released the attempt.
+    if (reports.length > 0 && beat !== undefined) send({ reports: { reports } });
   };
   stream.on("data", (/** @type {any} */ message) => {
     switch (message.kind) {
       case "welcome": {
         const { worker_id, lease_ms, mesh_id } = message.welcome;
         nodes = message.welcome.nodes;
-        if (mesh_id !== meshId) seenIndex = 0;
+        if (mesh_id !== meshId) [seenIndex, staleThrough] = [0, 0];
         meshId = mesh_id;
         const keepalive = () => {
           const sequence = Math.max(0, ...sentAt.keys()) + 1;
@@ -55,9 +59,9 @@ function attach() {
           send({ keepalive: { sequence } });
         };
         keepalive();
-        report();
         clearInterval(beat);
         beat = setInterval(keepalive, lease_ms / 4);
+        report();
         console.log(`${worker_id} takes tasks`);
         break;
       }
@@ -66,7 +70,7 @@ function attach() {
         const isNew = performance.now() >= leaseUntil;
         leaseUntil = Math.max(leaseUntil, (sentAt.get(sequence) ?? -Infinity) + lease_ms);
         for (const known of sentAt.keys()) if (known < sequence) sentAt.delete(known);
-        if (isNew) giveBackThrough(index);
+        if (isNew) staleThrough = Math.max(staleThrough, index);
         report();
         break;
       }
@@ -77,6 +81,11 @@ function attach() {
           /** @type {{ task_id: string, fence: number, report?: object }} */
           const attempt = { task_id, fence };
           held.set(task_id, attempt);
+          if (performance.now() >= leaseUntil || fence <= staleThrough) {
+            attempt.report = { task_id, fence, handed_back: "the lease had run out" };
+            report();
+            continue;
+          }
           const started_at_ms = Date.now();
           void run(task)
             .then((value) => ({ result: JSON.stringify(value) }))
@@ -85,7 +94,7 @@ function attach() {
             }))
             .then((outcome) => {
               const finished_at_ms = Date.now();
-              attempt.report ??= { task_id, fence, started_at_ms, finished_at_ms, ...outcome };
+              attempt.report = { task_id, fence, started_at_ms, finished_at_ms, ...outcome };
               report();
             });
         }
@@ -107,14 +116,6 @@ function attach() {
   const attempts = [...held.values()].map(({ task_id, fence }) => ({ task_id, fence }));
   const known = { seen_index: seenIndex, mesh_id: meshId, held: attempts };
   send({ hello: { name: "upper", session, attachment, slots: 8, types, ...known } });
-}
-
-/** After a time without a lease others may have what was assigned before. @param {number} index */
-function giveBackThrough(index) {
-  for (const attempt of held.values()) {
-    const { task_id, fence } = attempt;
-    if (fence <= index) attempt.report ??= { task_id, fence, handed_back: "the lease had run out" };
-  }
 }
 
 attach();

@@ -3,7 +3,8 @@
 //	npx buf generate && go run .
 //	npx taskmesh submit upper '"hello"' --wait
 //
-// One goroutine owns all that the worker knows; handlers run in goroutines of their own.
+// One goroutine owns the work stream and the attempts. lease.go stops the handlers when the worker may
+// no longer own their tasks, and presence.go lets the mesh detect a crash.
 package main
 
 import (
@@ -14,20 +15,37 @@ import (
 	"errors"
 	"log"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/proto"
 
 	"taskmesh/go-worker/mesh"
 )
 
+// A handler that stops early because its context is done must return an error.
 var handlers = map[string]func(context.Context, string) (any, error){
 	"upper": func(_ context.Context, data string) (any, error) {
 		var text string
 		err := json.Unmarshal([]byte(data), &text)
 		return map[string]string{"upper": strings.ToUpper(text)}, err
+	},
+	"wait": func(ctx context.Context, data string) (any, error) {
+		var ms int64
+		if err := json.Unmarshal([]byte(data), &ms); err != nil {
+			return nil, err
+		}
+		log.Printf("waiting %d ms", ms)
+		select {
+		case <-time.After(time.Duration(ms) * time.Millisecond):
+			return ms, nil
+		case <-ctx.Done():
+			log.Printf("aborted: %v", context.Cause(ctx))
+			return nil, ctx.Err()
+		}
 	},
 }
 
@@ -41,18 +59,20 @@ type attempt struct {
 
 type ending struct {
 	*attempt
-	result any
-	err    error
+	result  any
+	err     error
+	aborted error // why its context was cancelled, if it was
 }
 
 type worker struct {
 	hello      *mesh.ExternalWorkerHello
 	nodes      []string
-	lease      time.Duration
+	shortLease time.Duration // paces keepalives and node switches
 	slowest    time.Duration // answer of late
-	leaseUntil time.Time
-	doubted    uint64 // what was assigned up to here may have been given to others (rule 2)
-	isWelcome  bool   // before the welcome nothing but the hello may be sent
+	lease      lease
+	presence   *presence // nil until a welcome offers crash detection
+	doubted    uint64    // what was assigned up to here may have been given to others (rule 2)
+	isWelcome  bool      // before the welcome nothing but the hello may be sent
 	sequence   uint64
 	sentAt     map[uint64]time.Time
 	held       map[string]*attempt
@@ -68,16 +88,17 @@ func main() {
 	session := make([]byte, 8)
 	rand.Read(session)
 	hello := &mesh.ExternalWorkerHello{Name: "go", Session: hex.EncodeToString(session), Slots: 8}
+	hello.LongLeaseMs = proto.Uint32(0) // the mesh's default
 	for name := range handlers {
 		hello.Types = append(hello.Types, name)
 	}
 	w := &worker{
-		hello:  hello,
-		nodes:  strings.Split(nodes, ","),
-		lease:  2 * time.Second, // until a node says how long it is
-		sentAt: map[uint64]time.Time{},
-		held:   map[string]*attempt{},
-		ended:  make(chan ending, hello.Slots),
+		hello:      hello,
+		nodes:      strings.Split(nodes, ","),
+		shortLease: 2 * time.Second, // until a node says how long it is
+		sentAt:     map[uint64]time.Time{},
+		held:       map[string]*attempt{},
+		ended:      make(chan ending, hello.Slots),
 	}
 	for {
 		node := w.nodes[0]
@@ -94,7 +115,10 @@ func (w *worker) stayAt(node string) error {
 		return err
 	}
 	defer connection.Close()
+	// A frozen node accepts the connection and never completes the handshake.
+	timeout := time.AfterFunc(max(w.patience(), 2*time.Second), func() { connection.Close() })
 	stream, err := mesh.NewExternalWorkerServiceClient(connection).Work(context.Background())
+	timeout.Stop()
 	if err != nil {
 		return err
 	}
@@ -122,14 +146,14 @@ func (w *worker) stayAt(node string) error {
 			}
 		}
 	}()
-	beat, beatAt, silence := time.NewTicker(w.lease/4), time.Now(), time.Duration(0)
+	beat, beatAt, silence := time.NewTicker(w.keepaliveInterval()), time.Now(), time.Duration(0)
 	defer beat.Stop()
 	for {
 		select {
 		case message := <-messages:
 			w.receive(message)
 			if message.GetWelcome() != nil {
-				beat.Reset(w.lease / 4)
+				beat.Reset(w.keepaliveInterval())
 			}
 			if message.GetWelcome() != nil || message.GetLease() != nil {
 				silence = 0
@@ -137,8 +161,8 @@ func (w *worker) stayAt(node string) error {
 		case end := <-w.ended:
 			w.finished(end)
 		case <-beat.C:
-			silence += w.lease / 4
-			if time.Since(beatAt) > w.lease/2 {
+			silence += w.keepaliveInterval()
+			if time.Since(beatAt) > 2*w.keepaliveInterval() {
 				silence = 0 // this process stood still: it has asked for no lease, and has yet to read what came
 			}
 			beatAt = time.Now()
@@ -155,24 +179,20 @@ func (w *worker) stayAt(node string) error {
 	}
 }
 
+func (w *worker) keepaliveInterval() time.Duration {
+	return min(w.shortLease/4, 250*time.Millisecond)
+}
+
 // patience is how long a node may bring no lease. Until another one brings the first, as much time passes as
 // several answers take: on a busy machine a worker that left sooner would lose the lease that it was to save.
 func (w *worker) patience() time.Duration {
-	return min(max(w.lease/2, 4*w.slowest), 5*time.Second)
+	return min(max(w.shortLease/2, 4*w.slowest), 5*time.Second)
 }
 
 func (w *worker) receive(message *mesh.WorkResponse) {
-	w.checkLease()
 	switch kind := message.Kind.(type) {
 	case *mesh.WorkResponse_Welcome:
-		if kind.Welcome.MeshId != w.hello.MeshId {
-			w.hello.MeshId, w.hello.SeenIndex = kind.Welcome.MeshId, 0
-		}
-		w.isWelcome = true
-		w.nodes = kind.Welcome.Nodes
-		w.lease = time.Duration(kind.Welcome.LeaseMs) * time.Millisecond
-		w.keepalive()
-		w.report()
+		w.welcomed(kind.Welcome)
 	case *mesh.WorkResponse_Lease:
 		w.leased(kind.Lease)
 	case *mesh.WorkResponse_Assignments:
@@ -191,8 +211,27 @@ func (w *worker) receive(message *mesh.WorkResponse) {
 	}
 }
 
+func (w *worker) welcomed(welcome *mesh.WorkerWelcome) {
+	if welcome.MeshId != w.hello.MeshId {
+		w.hello.MeshId, w.hello.SeenIndex, w.doubted = welcome.MeshId, 0, 0
+	}
+	if w.hello.GetLongLeaseMs() == 0 {
+		w.hello.LongLeaseMs = proto.Uint32(welcome.GetLongLeaseMs())
+	}
+	w.isWelcome = true
+	// The node lists itself first, possibly under a name that this worker cannot reach.
+	w.nodes = slices.Concat(w.nodes[:1], welcome.Nodes[1:])
+	w.shortLease = time.Duration(welcome.LeaseMs) * time.Millisecond
+	if w.presence != nil {
+		w.presence.setNodes(w.nodes)
+	} else if welcome.GetFastTakeover() {
+		w.presence = startPresence(welcome.WorkerId, w.nodes, w.lease.revoke)
+	}
+	w.keepalive()
+	w.report()
+}
+
 func (w *worker) keepalive() {
-	w.checkLease()
 	w.sequence++
 	w.sentAt[w.sequence] = time.Now()
 	w.send(&mesh.WorkRequest{Kind: &mesh.WorkRequest_Keepalive{
@@ -202,12 +241,11 @@ func (w *worker) keepalive() {
 
 // leased counts from when the keepalive was sent: the leader counts from when it answered, which is later.
 func (w *worker) leased(grant *mesh.LeaseGrant) {
-	if !w.holdsLease() {
-		w.doubted = max(w.doubted, grant.Index)
-		log.Print("takes tasks")
-	}
 	if sentAt, isKnown := w.sentAt[grant.Sequence]; isKnown {
-		w.leaseUntil = sentAt.Add(time.Duration(grant.LeaseMs) * time.Millisecond)
+		if isNew := w.lease.renew(sentAt, time.Duration(grant.LeaseMs)*time.Millisecond); isNew {
+			w.doubted = max(w.doubted, grant.Index)
+			log.Print("takes tasks")
+		}
 		w.slowest = max(time.Since(sentAt), w.slowest*9/10)
 	}
 	for sequence := range w.sentAt {
@@ -218,60 +256,36 @@ func (w *worker) leased(grant *mesh.LeaseGrant) {
 	w.report()
 }
 
-func (w *worker) holdsLease() bool { return time.Now().Before(w.leaseUntil) }
-
-// checkLease gives everything back once the lease has run out (rule 1).
-func (w *worker) checkLease() {
-	if w.holdsLease() {
-		return
-	}
-	for _, one := range w.held {
-		w.giveBack(one)
-	}
-}
-
-func (w *worker) giveBack(one *attempt) {
-	one.stop()
-	reason := &mesh.TaskReport_HandedBack{HandedBack: "the lease had run out"}
-	w.endWith(one, &mesh.TaskReport{Outcome: reason})
-}
-
 func (w *worker) start(task *mesh.TaskToRun) {
-	ctx, stop := context.WithCancel(context.Background())
+	ctx, stop := context.WithCancel(w.lease.context())
 	one := &attempt{task: task, started: time.Now(), stop: stop}
 	w.held[task.TaskId] = one
-	if !w.holdsLease() || task.Fence <= w.doubted {
-		w.giveBack(one)
-		w.report()
+	if ctx.Err() != nil || task.Fence <= w.doubted {
+		w.finished(ending{one, nil, errExpired, errExpired})
 		return
 	}
 	go func() {
 		result, err := handlers[task.Type](ctx, task.Data)
-		w.ended <- ending{one, result, err}
+		w.ended <- ending{one, result, err, context.Cause(ctx)}
 	}()
 }
 
+// finished needs no lease: the mesh accepts a result unless it has released the attempt (rule 1).
 func (w *worker) finished(end ending) {
-	w.checkLease()
-	report := &mesh.TaskReport{}
+	end.stop()
+	report := &mesh.TaskReport{TaskId: end.task.TaskId, Fence: end.task.Fence}
+	report.StartedAtMs, report.FinishedAtMs = end.started.UnixMilli(), time.Now().UnixMilli()
 	text, err := json.Marshal(end.result)
 	if err = errors.Join(end.err, err); err == nil {
 		report.Outcome = &mesh.TaskReport_Result{Result: string(text)}
+	} else if end.aborted != nil {
+		report.Outcome = &mesh.TaskReport_HandedBack{HandedBack: end.aborted.Error()}
 	} else {
 		failure := &mesh.TaskFailure{Error: &mesh.TaskError{Name: "Error", Message: err.Error()}, Retryable: true}
 		report.Outcome = &mesh.TaskReport_Failure{Failure: failure}
 	}
-	w.endWith(end.attempt, report)
+	end.report = report
 	w.report()
-}
-
-func (w *worker) endWith(one *attempt, report *mesh.TaskReport) {
-	if one.report != nil {
-		return
-	}
-	report.TaskId, report.Fence = one.task.TaskId, one.task.Fence
-	report.StartedAtMs, report.FinishedAtMs = one.started.UnixMilli(), time.Now().UnixMilli()
-	one.report = report
 }
 
 // report says what the log does not show yet, as often as it takes: the mesh takes each once.
@@ -282,7 +296,7 @@ func (w *worker) report() {
 			reports = append(reports, one.report)
 		}
 	}
-	if len(reports) > 0 && w.isWelcome && w.holdsLease() {
+	if len(reports) > 0 && w.isWelcome {
 		w.send(&mesh.WorkRequest{Kind: &mesh.WorkRequest_Reports{Reports: &mesh.TaskReports{Reports: reports}}})
 	}
 }
