@@ -1,12 +1,15 @@
-// How long work stands still where a process is killed: a worker with tasks in hand, and the leader.
+// Tasks restarted by a freeze, and takeover time after a kill. Leases and locks have their default settings.
 // npm run bench -- failover
 import { setTimeout as pause } from "node:timers/promises";
 import { waitFor } from "../test/support/wait-for.js";
 import { run } from "./measuring/command.js";
+import type { Part } from "./measuring/cpu-time.js";
 import { openLoop } from "./measuring/loops.js";
 import { Results } from "./measuring/results.js";
+import { Applications } from "./systems/applications.js";
+import { BullMq } from "./systems/bullmq.js";
 import { chosen, comparison, type ComparisonOptions } from "./systems/options.js";
-import type { QueueSystem } from "./systems/queue-system.js";
+import type { QueueSystem, Task } from "./systems/queue-system.js";
 import { Taskmesh } from "./systems/taskmesh.js";
 import { inTurn } from "./systems/turns.js";
 
@@ -15,18 +18,30 @@ const TASKS = 30;
 const TASK_MS = 2_000;
 const SUBMISSIONS_PER_SECOND = 50;
 const KILLED_AFTER_MS = 1_000;
-const WATCHED_MS = 10_000;
+const WATCHED_MS = 5_000;
+const FREEZES_S = [1, 3, 10];
+const RECOVERY_S = 2;
+/** Still running after the last freeze. */
+const LONG_TASK_MS = 1_000 * FREEZES_S.reduce((sum, seconds) => sum + seconds + RECOVERY_S, 0);
+
+const FROZEN = `tasks restarted, of ${TASKS}, by freezes of ${FREEZES_S.join(", ")} s`;
+const KILLED = "seconds until all its tasks run again after kill -9";
+const WORKERS = "all workers";
+const SERVERS = "all servers (nodes; BullMQ's Redis)";
+
+type Report = (work: string, figure: string, value: number) => void;
 
 const command = comparison(
   "failover",
-  "Kills a worker that runs tasks, and the leader where there is one. BullMQ finds dead workers after " +
-    "30 to 60 s, Asynq after 1 to 3 min: a round takes that long.",
+  "Freezes and kills processes while tasks run. A round takes about 3.5 minutes. Asynq takes up to " +
+    "3 more, so it is measured only if --only names it, and only with a killed worker.",
+  { rounds: 1 },
 ).action(measure);
 await run(command);
 
 async function measure(options: ComparisonOptions): Promise<void> {
-  const systems = await chosen(options);
-  const results = new Results("After a process was killed", [...systems.keys()]);
+  const systems = await chosen({ only: ["taskmesh", "BullMQ"], ...options });
+  const results = new Results("Frozen and killed processes", [...systems.keys()]);
   await inTurn({
     rounds: options.rounds,
     systems,
@@ -35,23 +50,94 @@ async function measure(options: ComparisonOptions): Promise<void> {
       await system.idle();
     },
     measure: async (system) => {
-      const work = `a worker killed that runs some of ${TASKS} tasks`;
-      results.add(system.name, work, "all run again after, s", await withoutWorker(system));
-      if (!(system instanceof Taskmesh)) return;
-      const outageS = await withoutLeader(system);
-      results.add(system.name, "the leader killed", "longest wait of a submission, s", outageS);
+      const report: Report = (...row) => results.add(system.name, ...row);
+      if (system instanceof Taskmesh) return measureMesh(system, options, report);
+      if (system instanceof BullMq) {
+        report(FROZEN, WORKERS, await restarts(system, await partsOf(system, "each worker")));
+        report(FROZEN, SERVERS, await restarts(system, await partsOf(system, "Redis")));
+      }
+      report(KILLED, "a worker", await takeoverS(system, () => system.killWorker()));
     },
   });
   results.print();
   results.write(options);
 }
 
-/** Seconds until the last task that was lost with its worker has started elsewhere. */
-async function withoutWorker(system: QueueSystem): Promise<number> {
-  await system.submit(TASKS, { type: "sleep", data: { ms: TASK_MS } });
+async function measureMesh(
+  system: Taskmesh,
+  { workers, concurrency }: ComparisonOptions,
+  report: Report,
+): Promise<void> {
+  const nodeS = await takeoverS(system, () => system.killWorker());
+  const outageS = await withoutLeader(system);
+  const applications = await Applications.start(system, workers, concurrency);
+  try {
+    const requires = ["application"];
+    report(FROZEN, WORKERS, await restarts(system, [applications.part], requires));
+    const nodes = await partsOf(system, "leader", "each follower");
+    report(FROZEN, SERVERS, await restarts(system, nodes, requires));
+    // The first freeze causes an election, so each one needs the current leader.
+    report(FROZEN, "the leader", await restarts(system, () => partsOf(system, "leader"), requires));
+    report(
+      KILLED,
+      "a worker",
+      await takeoverS(system, () => killBusyApplication(system), requires),
+    );
+  } finally {
+    await applications.stop();
+  }
+  report(KILLED, "a node that runs tasks", nodeS);
+  report("the leader killed", "longest wait of a submission, s", outageS);
+}
+
+async function partsOf(system: QueueSystem, ...names: readonly string[]): Promise<Part[]> {
+  return (await system.parts()).filter(({ name }) => names.includes(name));
+}
+
+async function killBusyApplication({ mesh }: Taskmesh): Promise<void> {
+  const busy = (await mesh.http.workers()).find(({ running }) => running > 0);
+  if (busy === undefined) throw new Error("no worker runs a task");
+  process.kill(busy.pid, "SIGKILL");
+}
+
+async function startTasks(
+  system: QueueSystem,
+  ms: number,
+  requires: Task["requires"],
+): Promise<void> {
+  await system.submit(TASKS, { type: "sleep", data: { ms }, ...(requires && { requires }) });
   await waitFor("all tasks run", async () => (await system.running()) === TASKS);
+}
+
+/** How many running tasks start again if the processes are frozen for each of `FREEZES_S` in turn. */
+async function restarts(
+  system: Taskmesh | BullMq,
+  frozen: Part[] | (() => Promise<Part[]>),
+  requires?: Task["requires"],
+): Promise<number> {
+  const before = await system.restarted();
+  await startTasks(system, LONG_TASK_MS, requires);
+  for (const seconds of FREEZES_S) {
+    const parts = Array.isArray(frozen) ? frozen : await frozen();
+    const pids = parts.flatMap(({ processes }) => processes.flat());
+    for (const pid of pids) process.kill(pid, "SIGSTOP");
+    await pause(seconds * 1_000);
+    for (const pid of pids) process.kill(pid, "SIGCONT");
+    await pause(RECOVERY_S * 1_000);
+  }
+  await system.idle();
+  return (await system.restarted()) - before;
+}
+
+/** Seconds until the last task that was lost with its worker has started elsewhere. */
+async function takeoverS(
+  system: QueueSystem,
+  kill: () => Promise<void>,
+  requires?: Task["requires"],
+): Promise<number> {
+  await startTasks(system, TASK_MS, requires);
   const killedMs = performance.now();
-  await system.killWorker();
+  await kill();
   await system.idle();
   return (performance.now() - killedMs - TASK_MS) / 1_000;
 }

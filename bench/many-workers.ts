@@ -56,7 +56,8 @@ async function measure({ workers, rate, seconds, kills, ...output }: Options): P
     await openLoop(rate / BATCH, seconds * 1_000, () => system.submit(BATCH, held(SHORT_MS)));
     await system.idle();
     const ended = await system.mesh.http.tasksOf(QUEUE, "completed");
-    const again = ended.filter(({ attempts }) => attempts > 1).length;
+    // `attempts` does not count attempts that were lost or handed back.
+    const again = ended.filter(({ history }) => history.length > 1).length;
     results.add("taskmesh", load, "tasks completed", ended.length);
     add(load, "of these run again, as a lease was lost", again, 0);
     const leader = residentMemory(system.mesh.nodePid(await system.mesh.leaderId()));

@@ -89,6 +89,12 @@ export class BullMq implements QueueSystem {
     return jobs.map((job) => ({ data: job.data as unknown, atMs: job.finishedOn ?? Number.NaN }));
   }
 
+  /** How many completed tasks were started more than once. */
+  async restarted(): Promise<number> {
+    const jobs = await this.#queue.getCompleted();
+    return jobs.filter(({ attemptsStarted }) => attemptsStarted > 1).length;
+  }
+
   pause(): Promise<void> {
     return this.#queue.pause();
   }

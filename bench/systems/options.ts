@@ -34,15 +34,19 @@ export function ofTasks(command: Command): Command {
 }
 
 /** A benchmark of every system, or of those that `--only` names. */
-export function comparison(name: string, description: string): Command {
+export function comparison(
+  name: string,
+  description: string,
+  defaults?: { readonly rounds: number },
+): Command {
   const only = new Option("--only <names...>", "measure these alone").choices(SYSTEMS);
-  return settled(name, description).addOption(only);
+  return settled(name, description, defaults).addOption(only);
 }
 
 /** A benchmark of systems that are started with one setting. */
-export function settled(name: string, description: string): Command {
+export function settled(name: string, description: string, { rounds } = { rounds: 3 }): Command {
   return benchmark(name, description)
-    .option("--rounds <count>", "times that each is measured", integer("--rounds", 1, 100), 3)
+    .option("--rounds <count>", "times that each is measured", integer("--rounds", 1, 100), rounds)
     .option("--workers <count>", "worker processes of each", integer("--workers", 1, 50), 3)
     .option(
       "--concurrency <count>",

@@ -15,6 +15,8 @@ export interface Setting {
 export interface Task {
   readonly type: "process" | "sleep";
   readonly data: unknown;
+  /** Labels that a taskmesh worker must have. Other systems ignore them. */
+  readonly requires?: readonly string[];
 }
 
 export interface Completion {

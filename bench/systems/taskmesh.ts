@@ -145,6 +145,12 @@ export class Taskmesh implements QueueSystem {
     return found;
   }
 
+  /** How many completed tasks were assigned more than once. */
+  async restarted(): Promise<number> {
+    const tasks = await this.mesh.http.tasksOf(QUEUE, "completed");
+    return tasks.filter(({ history }) => history.length > 1).length;
+  }
+
   async pause(): Promise<void> {
     await this.#call("POST", `/queues/${QUEUE}/pause`);
   }
