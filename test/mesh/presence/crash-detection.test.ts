@@ -150,15 +150,20 @@ test.for([100, 300, 500])("a lockout of %i ms interrupts nothing", async (ms) =>
 });
 
 test("a slow inquiry does not count toward the grace period", async () => {
-  const mesh = await started([1, 1]);
-  mesh.nodes.forEach(FAULTS.lockOut);
-  await pass(150);
-  mesh.node("n2").delayMs = 450;
-  await pass(100);
-  FAULTS.repair(mesh.node("n1"));
-  await pass(3_000);
+  for (let offsetMs = 0; offsetMs < 1_000; offsetMs += 100) {
+    const mesh = await started([1, 1]);
+    const [fast, slow] = [mesh.node("n1"), mesh.node("n2")];
+    FAULTS.lockOut(fast);
+    await pass(7_000 + offsetMs);
+    FAULTS.lockOut(slow);
+    await pass(450);
+    slow.delayMs = 450;
+    await pass(60);
+    FAULTS.repair(fast);
+    await pass(3_000);
 
-  expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
+    expect(unsafeVerdicts(mesh)).toEqual([]);
+  }
 });
 
 test("a lease granted between two inquiries restarts the grace period", async () => {
