@@ -94,6 +94,14 @@ groups:
           summary: "Queue {{ $labels.queue }} has tasks of a type that no node handles"
           description: They wait until a node starts whose worker.handlers has the type.
 
+      - alert: TaskmeshWorkerStuck
+        expr: max by (job) (taskmesh_workers_stuck) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A worker has been unable to start tasks for a minute
+          description: A handler is blocking it. GET /health names the worker and its running tasks. Restart the worker if it does not recover.
+
       # increase() misses a counter whose first sample is above 0. The other parts cover a new series and a restarted node.
       - alert: TaskmeshDeadLettersGrow
         expr: >-

@@ -275,3 +275,13 @@ tests:
         exp_samples:
           - { labels: '{job="a"}', value: 1 }
           - { labels: '{job="b"}', value: 1 }
+
+  - name: a worker stays stuck, and another recovers
+    interval: 10s
+    input_series:
+      - { series: 'taskmesh_workers_stuck{job="a"}', values: "0 1x12" }
+      - { series: 'taskmesh_workers_stuck{job="b"}', values: "0x9 1 1 1 0" }
+    promql_expr_test:
+      - expr: 'count by (job) (ALERTS{alertname="TaskmeshWorkerStuck", alertstate="firing"})'
+        eval_time: 2m
+        exp_samples: [{ labels: '{job="a"}', value: 1 }]

@@ -4,6 +4,7 @@ import type { AttemptListener } from "../worker/attempt-context.js";
 import type { TaskHandler } from "../worker/handler.js";
 import { BatchSender } from "../worker/protocol/batch-sender.js";
 import type { AttemptNumber } from "../worker/protocol/messages.js";
+import type { SharedCell } from "../worker/protocol/shared-cell.js";
 import { OpenQuestions } from "../worker/open-questions.js";
 import { runHandler } from "../worker/run-handler.js";
 import { StopOrder } from "../worker/stop-order.js";
@@ -15,10 +16,11 @@ type Assign = Extract<ToApplication, { kind: "assign" }>;
 export interface HandlerRunnerOptions {
   readonly handlers: ReadonlyMap<string, TaskHandler>;
   readonly lease: Pick<LeaseCell, "isHeld">;
+  readonly cell: Pick<SharedCell, "claim">;
   readonly send: (batch: readonly FromApplication[]) => void;
 }
 
-/** Invariant: each assign is answered by one report. */
+/** Invariant: each assign is answered by one report, unless it is recalled. */
 export class HandlerRunner {
   readonly #options: HandlerRunnerOptions;
   readonly #outbox: BatchSender<FromApplication>;
@@ -26,7 +28,6 @@ export class HandlerRunner {
   readonly #waiting = new PassingMap<AttemptNumber, Assign>();
   readonly #running = new PassingMap<AttemptNumber, StopOrder>();
   readonly #questions = new OpenQuestions();
-  #scheduled = false;
 
   constructor(options: HandlerRunnerOptions) {
     this.#options = options;
@@ -35,13 +36,9 @@ export class HandlerRunner {
 
   assign(message: Assign): void {
     this.#waiting.set(message.number, message);
-    if (this.#scheduled) return;
-    this.#scheduled = true;
+    // One callback each, so that a handler that finishes immediately settles before the next can block.
     setImmediate(() => {
-      this.#scheduled = false;
-      const due = [...this.#waiting.values()];
-      this.#waiting.clear();
-      for (const assign of due) this.#start(assign);
+      if (this.#waiting.delete(message.number)) this.#start(message);
     });
   }
 
@@ -67,6 +64,13 @@ export class HandlerRunner {
       this.#giveBack(number, "the lease had run out");
       return;
     }
+    if (!this.#options.cell.claim(number)) return;
+    // The other thread runs the timeout. It must learn of the start and the end before a handler can block.
+    const isTimed = assignment.timeoutMs > 0;
+    if (isTimed) {
+      this.#outbox.add({ kind: "started", number });
+      this.#outbox.flush();
+    }
     const order = new StopOrder();
     this.#running.set(number, order);
     const listener: AttemptListener = {
@@ -82,6 +86,7 @@ export class HandlerRunner {
       (result) => {
         this.#running.delete(number);
         this.#outbox.add({ kind: "report", number, result });
+        if (isTimed) this.#outbox.flush();
       },
     );
   }

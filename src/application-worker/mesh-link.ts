@@ -1,6 +1,7 @@
 // The application's end of the thread that speaks to the mesh.
 import { MessageChannel, type MessagePort, Worker as Thread } from "node:worker_threads";
 import type { TaskHandler } from "../worker/handler.js";
+import { SharedCell } from "../worker/protocol/shared-cell.js";
 import { HandlerRunner } from "./handler-runner.js";
 import type { Lane } from "./lanes.js";
 import { LeaseCell } from "./lease-cell.js";
@@ -40,6 +41,7 @@ export class MeshLink {
     this.#listener = listener;
     const { place, proofs, name, labels, leaseMs, fastTakeover } = options;
     const lease = this.#lease.buffer;
+    const cell = new SharedCell();
     const setting: ThreadSetting = {
       place,
       proofs,
@@ -48,6 +50,7 @@ export class MeshLink {
       leaseMs,
       fastTakeover,
       ...lane,
+      cell: cell.buffer,
       lease,
     };
     const { port1, port2 } = new MessageChannel();
@@ -61,6 +64,7 @@ export class MeshLink {
     this.#runner = new HandlerRunner({
       handlers,
       lease: this.#lease,
+      cell,
       send: (batch) => this.#send(batch),
     });
     this.#ended = new Promise((resolve) => (this.#onEnded = resolve));
@@ -93,6 +97,9 @@ export class MeshLink {
         break;
       case "answer":
         this.#runner.answered(message);
+        break;
+      case "ping":
+        this.#send([{ kind: "pong" }]);
         break;
       case "attached":
         this.#listener.attached(message.workerId);

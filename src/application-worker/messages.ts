@@ -5,7 +5,7 @@ import type { Proofs } from "../client/secured.js";
 import type { FromHost, ToHost } from "../worker/protocol/messages.js";
 
 export type ToApplication =
-  | Extract<ToHost, { readonly kind: "assign" | "cancel" | "answer" }>
+  | Extract<ToHost, { readonly kind: "assign" | "cancel" | "answer" | "ping" }>
   | { readonly kind: "attached"; readonly workerId: string }
   | { readonly kind: "said"; readonly line: SaidLine }
   /** The mesh takes no such worker. */
@@ -14,7 +14,10 @@ export type ToApplication =
   | { readonly kind: "stopped" };
 
 export type FromApplication =
-  | Extract<FromHost, { readonly kind: "progress" | "line" | "ask" | "report" }>
+  | Extract<
+      FromHost,
+      { readonly kind: "progress" | "line" | "ask" | "report" | "started" | "pong" }
+    >
   | { readonly kind: "stop"; readonly graceMs: number };
 
 export interface SaidLine {
@@ -36,4 +39,6 @@ export interface ThreadSetting {
   readonly fastTakeover: boolean;
   /** Memory of a `LeaseCell`. */
   readonly lease: SharedArrayBuffer;
+  /** Memory of a `SharedCell`. */
+  readonly cell: SharedArrayBuffer;
 }

@@ -2,6 +2,7 @@
 import {
   type GetClusterResponse,
   type ListWorkersResponse,
+  NodeRole,
   type Worker,
   WorkerState,
 } from "../gen/mesh/v1/cluster_service.js";
@@ -92,8 +93,9 @@ export function judge(input: HealthInput): Judgement {
   }
   const workers = leader?.workers;
   for (const reason of leader?.logTime?.reasons ?? []) degraded("clock", reason);
-  for (const { id, handlerTrouble, certificateTrouble: trouble } of workers ?? []) {
-    if (handlerTrouble !== "") degraded("handlers", `node ${id}: ${handlerTrouble}`);
+  for (const { id, role, handlerTrouble, certificateTrouble: trouble } of workers ?? []) {
+    const kind = role === NodeRole.EXTERNAL ? "worker" : "node";
+    if (handlerTrouble !== "") degraded("handlers", `${kind} ${id}: ${handlerTrouble}`);
     if (trouble !== "") degraded("certificate", `node ${id}: ${trouble}`);
   }
   if (certificateTrouble !== undefined) {

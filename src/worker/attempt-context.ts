@@ -18,6 +18,8 @@ export const PROGRESS_INTERVAL_MS = 200;
 
 /** Who hears what a running handler says. */
 export interface AttemptListener {
+  /** A host is about to call the handler. Reported only for attempts that have a timeout. */
+  started?(): void;
   /** 0 to 100; at most every 200 ms, and once more at the end. */
   progress(percent: number): void;
   line(line: LogLine): void;

@@ -82,14 +82,20 @@ export class Attempt implements AttemptListener {
 
   /** Runs the handler; where that is in this thread, its synchronous part runs before this returns. */
   start(): void {
+    // In a host, the attempt may have to wait behind a handler that blocks the event loop.
+    if (this.taskType.place !== "host") this.started();
+    void this.#run();
+  }
+
+  /** Starts the timeout. */
+  started(): void {
     const { timeoutMs } = this.assignment;
-    if (timeoutMs > 0) {
+    if (timeoutMs > 0 && !this.#over) {
       this.#stopTimeout = startTimeout(timeoutMs, () => {
         this.#settle({ kind: "failure", failure: timeoutFailure(timeoutMs) });
         this.#order.give("timed-out");
       });
     }
-    void this.#run();
   }
 
   /** Tells the handler to stop. */

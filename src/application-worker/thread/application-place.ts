@@ -7,23 +7,34 @@ import type { AttemptResult } from "../../worker/outcome.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import { hearWords } from "../../worker/protocol/heard-words.js";
 import type { AttemptNumber } from "../../worker/protocol/messages.js";
+import type { SharedCell } from "../../worker/protocol/shared-cell.js";
 import type { StopOrder } from "../../worker/stop-order.js";
+import { NOT_STARTED, StuckWatch } from "../../worker/stuck-watch.js";
 import type { FromApplication, ToApplication } from "../messages.js";
 
 interface Attempt {
+  readonly assignment: TaskAssignment;
   readonly listener: AttemptListener;
   readonly settle: (result: AttemptResult) => void;
 }
 
 export class ApplicationPlace implements HandlerPlace {
   readonly hasFree = true;
-  readonly refusal = undefined;
+  readonly #watch: StuckWatch;
+  readonly #listeners: (() => void)[] = [];
   readonly #outbox: BatchSender<ToApplication>;
   readonly #attempts = new PassingMap<AttemptNumber, Attempt>();
   #lastNumber = 0;
 
-  constructor(send: (batch: readonly ToApplication[]) => void) {
+  constructor(send: (batch: readonly ToApplication[]) => void, cell: SharedCell) {
     this.#outbox = new BatchSender(send);
+    this.#watch = new StuckWatch({
+      attempts: this.#attempts,
+      lastNumber: () => this.#lastNumber,
+      cell,
+      ping: () => this.#outbox.add({ kind: "ping" }),
+      onChange: () => this.#listeners.forEach((listener) => listener()),
+    });
   }
 
   /** Something else than an attempt. */
@@ -31,9 +42,17 @@ export class ApplicationPlace implements HandlerPlace {
     this.#outbox.add(message);
   }
 
-  /** Nothing about it ever changes. */
-  onChange(): void {
-    // There is one application, for as long as this thread lives.
+  /** Why the application starts nothing; undefined if its event loop is responsive. */
+  get stuck(): string | undefined {
+    return this.#watch.cause;
+  }
+
+  get refusal(): string | undefined {
+    return this.stuck === undefined ? undefined : NOT_STARTED;
+  }
+
+  onChange(listener: () => void): void {
+    this.#listeners.push(listener);
   }
 
   run(
@@ -45,7 +64,7 @@ export class ApplicationPlace implements HandlerPlace {
     this.#lastNumber += 1;
     const number = this.#lastNumber;
     return new Promise((settle) => {
-      this.#attempts.set(number, { listener, settle });
+      this.#attempts.set(number, { assignment, listener, settle });
       this.#outbox.add({ kind: "assign", number, assignment, maxResultBytes });
       order.onGiven((reason) => {
         if (this.#attempts.has(number)) this.#outbox.add({ kind: "cancel", number, reason });
@@ -54,9 +73,16 @@ export class ApplicationPlace implements HandlerPlace {
   }
 
   /** What the application says of its attempts. */
-  take(message: Extract<FromApplication, { readonly number: AttemptNumber }>): void {
+  take(message: Exclude<FromApplication, { readonly kind: "stop" }>): void {
+    if (message.kind === "pong") {
+      this.#watch.pong();
+      return;
+    }
     const attempt = this.#attempts.get(message.number);
     switch (message.kind) {
+      case "started":
+        attempt?.listener.started?.();
+        break;
       case "progress":
       case "line":
       case "ask":
@@ -71,6 +97,7 @@ export class ApplicationPlace implements HandlerPlace {
 
   /** Sends what was said. */
   close(): Promise<void> {
+    this.#watch.stop();
     this.#outbox.flush();
     return Promise.resolve();
   }

@@ -1,7 +1,11 @@
 // The worker as the mesh knows it: the same agent that runs tasks in a node, but for the log, which is told
 // by the node that it is attached to.
+import { write } from "node:fs";
 import { hostname } from "node:os";
-import type { WorkerWelcome } from "../../gen/mesh/v1/external_worker_service.js";
+import type {
+  ExternalWorkerHello,
+  WorkerWelcome,
+} from "../../gen/mesh/v1/external_worker_service.js";
 import { FoundNodes } from "../../client/found-nodes.js";
 import type { NodeDirectory } from "../../calls/peers.js";
 import { grpcDialer, PresenceStreams } from "../../mesh/presence/presence-streams.js";
@@ -15,6 +19,7 @@ import type { FailedResult } from "../../worker/executor-options.js";
 import { NOWHERE } from "../../worker/handler-place.js";
 import type { HandlerRegistry } from "../../worker/handler-registry.js";
 import type { LogLine } from "../../worker/log-line.js";
+import { NOT_STARTED } from "../../worker/stuck-watch.js";
 import { LeaseCell } from "../lease-cell.js";
 import type { SaidLine, ThreadSetting, ToApplication } from "../messages.js";
 import type { ApplicationPlace } from "./application-place.js";
@@ -27,6 +32,8 @@ const LAST_WORDS_MS = 50;
 /** The first lease waits this long for a witness: the first task may be the one that crashes the process. */
 const FIRST_WITNESS_MS = 200;
 const REPORTED_STALL_MS = 1_000;
+const STUCK_LOG_INTERVAL_MS = 60_000;
+const STDERR_FD = 2;
 
 export interface MeshWorkerOptions {
   readonly mesh: ReachedMesh;
@@ -36,6 +43,8 @@ export interface MeshWorkerOptions {
   readonly version: string;
   readonly application: ApplicationPlace;
 }
+
+type Availability = Pick<ExternalWorkerHello, "stuck" | "draining">;
 
 export class MeshWorker {
   readonly #options: MeshWorkerOptions;
@@ -56,6 +65,10 @@ export class MeshWorker {
   /** Of the last welcome, until a lease shows that the leader has the worker, too, and knows its types. */
   #welcomedAs: string | undefined;
   #draining = false;
+  #nodeIgnoresStuck = false;
+  /** As of the last hello. */
+  #announced: Availability | undefined;
+  #stuckLoggedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: MeshWorkerOptions) {
     this.#options = options;
@@ -101,6 +114,10 @@ export class MeshWorker {
   }
 
   start(): void {
+    this.#options.application.onChange(() => {
+      this.#announce();
+      this.#logStuck();
+    });
     this.#stream.start();
   }
 
@@ -122,13 +139,43 @@ export class MeshWorker {
     return this.#options.setting.name;
   }
 
+  /** An older node would assign returned tasks here again and again, so it is told that the worker is draining. */
+  get #availability(): Availability {
+    const { stuck } = this.#options.application;
+    return { stuck, draining: this.#draining || (stuck !== undefined && this.#nodeIgnoresStuck) };
+  }
+
+  #announce(): void {
+    const { stuck, draining } = this.#availability;
+    if (stuck !== this.#announced?.stuck || draining !== this.#announced?.draining) {
+      this.#stream.helloChanged();
+    }
+  }
+
+  /** Both the application's logger and `process.stderr` depend on the blocked thread. */
+  #logStuck(): void {
+    const { stuck } = this.#options.application;
+    if (stuck === undefined || performance.now() - this.#stuckLoggedAtMs < STUCK_LOG_INTERVAL_MS)
+      return;
+    this.#stuckLoggedAtMs = performance.now();
+    const remedy = "move synchronous work to a thread or a child process";
+    write(
+      STDERR_FD,
+      `taskmesh worker: taking no new tasks: ${stuck}; ${remedy}\n`,
+      () => undefined,
+    );
+    // Delivered when the event loop resumes.
+    this.#say("warn", "the event loop was blocked and has resumed", { cause: stuck });
+  }
+
   #hello(attachment: number) {
+    this.#announced = this.#availability;
     const { session, version, setting } = this.#options;
     const { name, slots, types, labels, queues } = setting;
     return {
       ...{ name, session, version, attachment, slots, types: [...types], labels: [...labels] },
       queues: [...queues],
-      draining: this.#draining,
+      ...this.#announced,
       seenIndex: this.#tasks.seenIndex,
       meshId: this.#meshId,
       longLeaseMs: this.#longLeaseMs ?? setting.leaseMs ?? 0,
@@ -144,6 +191,9 @@ export class MeshWorker {
     if (meshId !== this.#meshId) this.#tasks.forgetIndex();
     this.#meshId = meshId;
     this.#longLeaseMs ??= longLeaseMs;
+    // Long leases and `stuck` entered the protocol together.
+    this.#nodeIgnoresStuck = longLeaseMs === undefined;
+    this.#announce();
     const agent = (this.#agent ??= this.#createAgent(leaseMs));
     if (fastTakeover && this.#options.setting.fastTakeover && this.#presence === undefined) {
       this.#witnessed = this.#findWitnesses(workerId, agent);
@@ -227,7 +277,8 @@ export class MeshWorker {
   #failed({ taskId, type, attempt }: TaskAssignment, result: FailedResult): void {
     const fields = { taskId, taskType: type, attempt };
     if (result.kind === "given-back") {
-      this.#say("warn", `an attempt was handed back: ${result.reason}`, fields);
+      const level = result.reason === NOT_STARTED ? "debug" : "warn";
+      this.#say(level, `an attempt was handed back: ${result.reason}`, fields);
       return;
     }
     const { name = "", message = "", stack = "" } = result.failure.error ?? {};

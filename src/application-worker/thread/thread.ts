@@ -5,6 +5,7 @@ import { type MessagePort, workerData } from "node:worker_threads";
 import { VERSION } from "../../config/version.js";
 import { directoryOf } from "../../client/mesh-place.js";
 import { securedBy } from "../../client/secured.js";
+import { SharedCell } from "../../worker/protocol/shared-cell.js";
 import type { FromApplication, ThreadSetting, ToApplication } from "../messages.js";
 import { ApplicationPlace } from "./application-place.js";
 import { MeshWorker } from "./mesh-worker.js";
@@ -12,7 +13,10 @@ import { MeshWorker } from "./mesh-worker.js";
 const SESSION_BYTES = 8;
 
 const { port, ...setting } = workerData as ThreadSetting & { readonly port: MessagePort };
-const application = new ApplicationPlace((batch) => port.postMessage(batch));
+const application = new ApplicationPlace(
+  (batch) => port.postMessage(batch),
+  new SharedCell(setting.cell),
+);
 const session = randomBytes(SESSION_BYTES).toString("hex");
 
 /** The mesh is nowhere: the application is told why, and stops. */

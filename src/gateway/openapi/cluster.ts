@@ -20,7 +20,14 @@ export const worker = z
     id: z.string(),
     address: z.string(),
     role: role.or(z.literal("external")).describe("`external`: a process that is no node."),
-    state: z.enum(["active", "draining", "drained", "lost", "unknown"]),
+    state: z
+      .enum(["active", "draining", "drained", "lost", "unknown"])
+      .describe("`lost`: not responding. It may still own tasks; see `releaseInMs`."),
+    releaseInMs: count
+      .describe(
+        "For a silent worker that still owns tasks: the maximum time until they are released.",
+      )
+      .optional(),
     concurrency: count,
     running: count,
     completed: count,
@@ -35,8 +42,11 @@ export const worker = z
       .describe("How many times longer than the middle node it takes for the same types."),
     stalls: count.describe("How often its event loop stood still for longer than its lease."),
     longestStallMs: count,
-    heldTypes: z.array(z.string()).describe("Types that wait for its handler host."),
-    handlerTrouble: z.string().describe("What is wrong with its handler host.").nullable(),
+    heldTypes: z.array(z.string()).describe("Types that it cannot start now."),
+    handlerTrouble: z
+      .string()
+      .describe("Why it is stuck, or why its handler host restarts.")
+      .nullable(),
     certificateTrouble: z
       .string()
       .describe("What is wrong with its certificate, its tokens or its keys, or soon will be.")

@@ -7,6 +7,8 @@ export interface NodeMetricsParts {
   readonly version: string;
   /** Tasks that the node runs at most, and runs now. */
   readonly slots: { readonly all: number; readonly used: () => number };
+  /** Counts for the whole mesh; undefined unless this node is the leader. */
+  readonly workers: () => { readonly stuck: number; readonly silent: number } | undefined;
   readonly holdsLease: () => boolean;
   /** Of the event loop, longer than a lease. */
   readonly stalls: () => number;
@@ -45,6 +47,20 @@ export function addNodeMetrics(metrics: Metrics, parts: NodeMetricsParts): void 
       help: "1 if this node holds the lease to run tasks, otherwise 0.",
     },
     () => Number(parts.holdsLease()),
+  );
+  metrics.gauge(
+    {
+      name: "taskmesh_workers_stuck",
+      help: "Workers whose handlers are blocked or restarting. Leader only.",
+    },
+    () => parts.workers()?.stuck,
+  );
+  metrics.gauge(
+    {
+      name: "taskmesh_workers_silent",
+      help: "Unresponsive workers that still own tasks. Leader only.",
+    },
+    () => parts.workers()?.silent,
   );
   metrics.total(
     {

@@ -7,12 +7,13 @@ import { refusalOf } from "../../access/principal.js";
 import { BindFailed, PortTaken } from "../../api/errors.js";
 import { joinHostPort } from "../../input/host-port.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
+import { releaseInMs } from "../../queue/why/worker-trouble.js";
 import { addCertificateMetric } from "../../telemetry/certificate-metric.js";
 import type { Metrics } from "../../telemetry/metrics.js";
 import { type MetricsServer, serveMetrics } from "../../telemetry/metrics-server.js";
 import { processMetricsText, watchProcess } from "../../telemetry/process-metrics.js";
 import { secureContextOptions } from "../../tls/certificate-files.js";
-import { addNodeMetrics } from "../metrics/node-metrics.js";
+import { addNodeMetrics, type NodeMetricsParts } from "../metrics/node-metrics.js";
 import { addRaftMetrics, lagBehind } from "../metrics/raft-metrics.js";
 import { addTaskMetrics } from "../metrics/task-metrics.js";
 import type { WorkerAgent } from "../worker/worker-agent.js";
@@ -88,6 +89,7 @@ function textOf(
     nodeId: id,
     version: VERSION,
     slots: { all: config.worker.concurrency, used: () => agent.executor.assignments().length },
+    workers: () => (leads() ? troubledWorkers(consensus) : undefined),
     holdsLease: () => agent.leaseLeftMs !== undefined,
     stalls: () => stalls.counts().stalls,
     links: () =>
@@ -112,6 +114,21 @@ function textOf(
       freeBytesAt(config.nodes.dataDir),
     ]);
     return `${await metrics.text()}\n${await processMetricsText()}`;
+  };
+}
+
+function troubledWorkers({
+  leadership,
+  machine: { table },
+}: Consensus): ReturnType<NodeMetricsParts["workers"]> {
+  const workers = leadership.leader?.workers;
+  if (workers === undefined) return undefined;
+  const sources = { workers, table, nowMs: performance.now() };
+  return {
+    stuck: [...workers.all()].filter(
+      ({ connected, hello }) => connected && hello.heldTypes.length > 0,
+    ).length,
+    silent: [...table.nodes()].filter((id) => releaseInMs(id, sources) !== undefined).length,
   };
 }
 

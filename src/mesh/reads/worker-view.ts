@@ -9,6 +9,7 @@ import {
 import { isExternalWorker } from "../../input/external-worker-id.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
 import type { AttachedWorker, Reachability } from "../../queue/leader/worker-directory.js";
+import { releaseInMs } from "../../queue/why/worker-trouble.js";
 import type { RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 
@@ -46,16 +47,21 @@ export class WorkerView {
 
   /** External workers, by id, as far as this node leads: nobody else knows them. */
   external(): Worker[] {
-    const workers = [...(this.#options.leadership.leader?.workers.all() ?? [])];
-    return workers
-      .filter(({ id }) => isExternalWorker(id))
-      .sort((a, b) => (a.id < b.id ? -1 : 1))
-      .map((worker) => this.#describe(worker.id, worker));
+    const { leadership, machine } = this.#options;
+    const workers = leadership.leader?.workers;
+    if (workers === undefined) return [];
+    // A worker that has been silent since before the election is known only by its tasks.
+    const ids = new Set([...Array.from(workers.all(), ({ id }) => id), ...machine.table.nodes()]);
+    return [...ids]
+      .filter(isExternalWorker)
+      .sort()
+      .map((id) => this.#describe(id, workers.get(id)));
   }
 
   #describe(id: string, attached: AttachedWorker | undefined): Worker {
     const { machine, addressOf, clockAheadMs } = this.#options;
     const hello = attached?.hello;
+    const workers = this.#options.leadership.leader?.workers;
     return {
       id,
       address: hello?.address ?? addressOf(id) ?? "",
@@ -81,6 +87,8 @@ export class WorkerView {
       clockAheadMs: clockAheadMs(id),
       attachedBy: hello?.attachedBy ?? "",
       queues: hello?.queues ?? [],
+      releaseInMs:
+        workers && releaseInMs(id, { workers, table: machine.table, nowMs: performance.now() }),
     };
   }
 
@@ -92,7 +100,7 @@ export class WorkerView {
       const isDone = !votes && machine.table.countOfNode(id) === 0;
       return isDone ? WorkerState.DRAINED : WorkerState.DRAINING;
     }
-    // A frozen node keeps its connection and lets its lease run out: that is "silent".
+    // A frozen node keeps its connection but sends no keepalives: that is "silent".
     if (attached?.connected !== true || attached.silent) return WorkerState.LOST;
     const draining = leadership.leader?.workers.isDraining(attached) ?? attached.draining;
     return draining ? WorkerState.DRAINING : WorkerState.ACTIVE;

@@ -4,10 +4,11 @@ import type { ConsideredNode, Reason } from "../../gen/mesh/v1/task_why.js";
 import { type Candidate, takesQueue } from "../balancing/candidate.js";
 import type { QueuedNeed } from "../balancing/queue-openings.js";
 import { listed, loadText, reason } from "./reason.js";
+import { isRestarting } from "./worker-trouble.js";
 
 /** A node that has attached to the leader, and how it stands. */
 export interface NodeStanding {
-  readonly node: Candidate;
+  readonly node: Candidate & { readonly hello: { readonly handlerTrouble: string } };
   /** In one word, for people. */
   readonly state: "active" | "joining" | "draining" | "lost";
   /** Whether it is given work at all, as soon as a slot is free. */
@@ -46,7 +47,12 @@ export function nodeReasons(
     return [noLabels(type, missing, live.map(described), away.map(described))];
   }
   const able = fitting.filter(({ node }) => !node.hello.heldTypes.includes(type));
-  if (able.length === 0) return [held(type, fitting.map(described))];
+  if (able.length === 0) {
+    const nodes = fitting.map(described);
+    if (fitting.every(({ node }) => isRestarting(node.hello))) return [held(type, nodes)];
+    const causes = listed(fitting, ({ node }) => `${node.id}: ${node.hello.handlerTrouble}`);
+    return [reason("worker_stuck", `every eligible worker is stuck; ${causes}`, { nodes })];
+  }
   const full = able.map(described);
   return full.some(({ freeSlots }) => freeSlots > 0) ? [] : [noSlot(full)];
 }

@@ -31,7 +31,7 @@ export interface HandlerHostOptions {
   readonly around?: () => AroundHandler | undefined;
 }
 
-/** Invariant: each assign is answered by one report, unless the host ends before. */
+/** Invariant: each assign is answered by one report, unless it is recalled or the host ends before. */
 export class HandlerHost {
   readonly #options: HandlerHostOptions;
   readonly #outbox: BatchSender<FromHost>;
@@ -101,6 +101,13 @@ export class HandlerHost {
         this.#lease.granted(message.untilMs);
         this.#outbox.add({ kind: "acknowledged", sequence: message.sequence });
         break;
+      case "ping":
+        // A blocking handler that polls its signal reads messages too, so wait for a real turn.
+        own.setImmediate(() => {
+          this.#outbox.add({ kind: "pong" });
+          this.#outbox.flush();
+        });
+        break;
       case "answer":
         this.#questions.answered(message.question, message.answer);
         break;
@@ -130,7 +137,8 @@ export class HandlerHost {
       this.#waiting.delete(number);
       if (this.#lease.isHeld) this.#start(assign);
       else this.#giveBack(number, NOT_ITS_OWN);
-      if (own.elapsedMs() >= untilMs) return;
+      // A finished attempt must not time out because the next handler holds up its report.
+      if (assign.assignment.timeoutMs > 0 || own.elapsedMs() >= untilMs) return;
     }
   }
 
@@ -140,9 +148,13 @@ export class HandlerHost {
       this.#giveBack(number, `the handler host has no type ${JSON.stringify(assignment.type)}`);
       return;
     }
+    if (this.#options.cell?.claim(number) === false) return;
+    if (assignment.timeoutMs > 0) {
+      this.#outbox.add({ kind: "started", number });
+      this.#outbox.flush();
+    }
     const order = new StopOrder(() => this.#options.channel.readNow());
     this.#running.set(number, order);
-    if (this.#options.cell !== undefined) this.#options.cell.startedThrough = number;
     const listener: AttemptListener = {
       progress: (percent) => {
         this.#outbox.add({ kind: "progress", number, percent });

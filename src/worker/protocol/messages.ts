@@ -5,6 +5,8 @@
 //   node → host  grant                    how long it may go on without hearing more; also the beat
 //   host → node  acknowledged             everything up to that grant was heard
 //   node → host  assign, cancel           one attempt is to run; is to stop
+//   node → host  ping                     checks that the event loop turns; the response is pong
+//   host → node  started                  an attempt that has a timeout is starting
 //   host → node  progress, line, report   what it says; how it ended: one report for each assign
 //   host → node  ask                      a handler asks something of the mesh
 //   node → host  answer                   one for each ask
@@ -42,6 +44,7 @@ export type ToHost =
       readonly untilMs: number;
     }
   | { readonly kind: "answer"; readonly question: QuestionNumber; readonly answer: MeshAnswer }
+  | { readonly kind: "ping" }
   | { readonly kind: "stop" };
 
 /** A type of the user's module, and whether it asks for a thread of its own. */
@@ -59,6 +62,8 @@ export type FromHost =
       readonly type: string | undefined;
     }
   | { readonly kind: "acknowledged"; readonly sequence: number }
+  | { readonly kind: "pong" }
+  | { readonly kind: "started"; readonly number: AttemptNumber }
   | { readonly kind: "progress"; readonly number: AttemptNumber; readonly percent: number }
   | { readonly kind: "line"; readonly number: AttemptNumber; readonly line: LogLine }
   | {

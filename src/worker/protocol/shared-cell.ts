@@ -1,35 +1,54 @@
-// What a node reads of a host in its own process while the host lets nothing else run: which attempt it
-// is in, and how far it has come with starting them. Of a host in another process it knows neither.
+// State that a supervising thread can read and change while the handlers' thread is blocked: which attempt
+// is executing, and which ones may still start. A host in another process has no such cell.
 import type { AttemptNumber } from "./messages.js";
 
-const CURRENT = 0;
-const STARTED_THROUGH = 1;
-const WORDS = 2;
+/** Handlers may replace globals. */
+const { compareExchange, exchange, load } = Atomics;
+const toBigInt = BigInt;
+const WORD_BYTES = 8;
 
+/** Invariant: attempts start in the order of their numbers, and none is both claimed and recalled. */
 export class SharedCell {
   readonly buffer: SharedArrayBuffer;
-  readonly #words: Int32Array;
+  readonly #current: Int32Array;
+  readonly #decided: BigInt64Array;
 
-  constructor(buffer = new SharedArrayBuffer(WORDS * Int32Array.BYTES_PER_ELEMENT)) {
+  constructor(buffer = new SharedArrayBuffer(2 * WORD_BYTES)) {
     this.buffer = buffer;
-    this.#words = new Int32Array(buffer);
+    this.#current = new Int32Array(buffer, 0, 1);
+    this.#decided = new BigInt64Array(buffer, WORD_BYTES, 1);
   }
 
   /** Whose code runs at this moment, or ran last in this turn; 0: nobody's. */
   get current(): AttemptNumber {
-    return Atomics.load(this.#words, CURRENT);
+    return load(this.#current, 0);
   }
 
   set current(number: AttemptNumber) {
-    this.#words[CURRENT] = number;
+    this.#current[0] = number;
   }
 
-  /** The last attempt whose handler was called. */
+  /** No later attempt has started. */
   get startedThrough(): AttemptNumber {
-    return Atomics.load(this.#words, STARTED_THROUGH);
+    return Number(load(this.#decided, 0));
   }
 
-  set startedThrough(number: AttemptNumber) {
-    Atomics.store(this.#words, STARTED_THROUGH, number);
+  /** Takes the right to start an attempt. False if it was recalled. */
+  claim(number: AttemptNumber): boolean {
+    const wanted = toBigInt(number);
+    for (;;) {
+      const seen = load(this.#decided, 0);
+      if (seen >= wanted) return false;
+      if (compareExchange(this.#decided, 0, seen, wanted) === seen) return true;
+    }
+  }
+
+  /**
+   * Prevents every unclaimed attempt from starting.
+   * @param last the newest attempt that was assigned
+   * @returns the number above which attempts were recalled
+   */
+  recall(last: AttemptNumber): AttemptNumber {
+    return Number(exchange(this.#decided, 0, toBigInt(last)));
   }
 }

@@ -12,6 +12,7 @@ import { hearWords } from "../protocol/heard-words.js";
 import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 import type { StopOrder } from "../stop-order.js";
+import { StuckWatch } from "../stuck-watch.js";
 import { LOAD_MS } from "../user-module.js";
 import type { HostCarrier, HostEnd, OpenCarrier } from "./carrier.js";
 import { type Author, EndedAttempts } from "./ended-attempts.js";
@@ -40,6 +41,8 @@ export interface HostLifeOptions {
 export interface HostLifeListener {
   /** It has begun, or ceased, to answer. */
   readonly changed: () => void;
+  /** Its event loop has become stuck, or has recovered. */
+  readonly stuckChanged: () => void;
   readonly blocked: (by: Author, forMs: number) => void;
   readonly printed: (assignment: TaskAssignment | undefined, stream: string, text: string) => void;
   /** Called once; its attempts have been settled. */
@@ -59,6 +62,7 @@ export class HostLife {
   readonly #outbox: BatchSender<ToHost>;
   readonly #cell: SharedCell | undefined;
   readonly #attempts = new PassingMap<AttemptNumber, HostedAttempt>();
+  readonly #watch: StuckWatch;
   readonly #before = new EndedAttempts();
   /** Resolves with the types of its module; rejects with a UserModuleError. */
   readonly loaded: Promise<readonly HostedType[]>;
@@ -103,6 +107,13 @@ export class HostLife {
       },
     );
     this.#outbox = new BatchSender((batch) => this.#send(batch));
+    this.#watch = new StuckWatch({
+      attempts: this.#attempts,
+      lastNumber: () => this.#lastNumber,
+      cell: this.#cell,
+      ping: () => this.#outbox.add({ kind: "ping" }),
+      onChange: listener.stuckChanged,
+    });
     this.#stopStartTimer = startTimeout(START_MS, () => {
       const reason = `it let nothing else run for ${START_MS} ms while it was loaded`;
       this.#refuse(new UserModuleError("never_settles", userModule, reason));
@@ -113,6 +124,11 @@ export class HostLife {
   /** Whether it takes attempts now. */
   get isFree(): boolean {
     return this.#ready && !this.#ended && this.#silentBeats < SILENT_BEATS;
+  }
+
+  /** Why its event loop starts nothing; undefined if it is responsive. */
+  get stuck(): string | undefined {
+    return this.#watch.cause;
   }
 
   get isReady(): boolean {
@@ -172,6 +188,12 @@ export class HostLife {
       }
       case "acknowledged":
         this.#heard(message.sequence);
+        break;
+      case "pong":
+        this.#watch.pong();
+        break;
+      case "started":
+        this.#attempts.get(message.number)?.listener.started?.();
         break;
       case "progress":
       case "line":
@@ -272,6 +294,7 @@ export class HostLife {
     this.#ended = true;
     this.#stopStartTimer();
     clearInterval(this.#beat);
+    this.#watch.stop();
     const { heapMb, userModule } = this.#options;
     const verdict = verdictOf({
       end,

@@ -10,6 +10,7 @@ import type { AttemptResult } from "../outcome.js";
 import { machineMs } from "../protocol/machine-clock.js";
 import type { HostedType } from "../protocol/messages.js";
 import type { StopOrder } from "../stop-order.js";
+import { NOT_STARTED } from "../stuck-watch.js";
 import { BlockingTypes } from "./blocking-types.js";
 import { EarlierHosts } from "./earlier-hosts.js";
 import type { Author } from "./ended-attempts.js";
@@ -134,6 +135,7 @@ export class HostSupervisor implements HandlerPlace {
   }
 
   get refusal(): string | undefined {
+    if (this.#life.stuck !== undefined) return NOT_STARTED;
     if (this.#life.isReady || this.#endsInARow < 2) return undefined;
     return "the node's handler host is being started again";
   }
@@ -145,7 +147,7 @@ export class HostSupervisor implements HandlerPlace {
   status(): HostStatus {
     return {
       isHeld: this.refusal !== undefined,
-      trouble: this.#trouble,
+      trouble: this.#life.stuck ?? this.#trouble,
       blockingTypes: this.#blocking.list(),
     };
   }
@@ -187,6 +189,13 @@ export class HostSupervisor implements HandlerPlace {
   #newLife(): HostLife {
     const listener: HostLifeListener = {
       changed: () => this.#changed(),
+      stuckChanged: () => {
+        if (life.stuck !== undefined) {
+          this.#options.logger.warn({}, `the handler host takes no new tasks: ${life.stuck}`);
+        }
+        this.#statusChanged();
+        this.#changed();
+      },
       blocked: ({ type, taskId }, forMs) => this.#blockedBy(type, taskId, forMs),
       printed: (assignment, stream, text) => {
         const { taskId, type: taskType, attempt } = assignment ?? {};

@@ -8,7 +8,13 @@ import {
 } from "../../../gen/mesh/v1/task.js";
 import type { AttemptWhy, ConsideredNode, Reason } from "../../../gen/mesh/v1/task_why.js";
 import type { DrainRecord } from "../../../queue/state/drain-table.js";
-import { LEASE_HAD_RUN_OUT, LEASE_LOST, RESTARTED } from "../../../queue/task/attempt-ending.js";
+import {
+  DISCONNECTED,
+  LEASE_HAD_RUN_OUT,
+  LEASE_LOST,
+  PROCESS_EXITED,
+  RESTARTED,
+} from "../../../queue/task/attempt-ending.js";
 import type { Considered, Placement } from "../../../queue/why/placements.js";
 import { listed, reason } from "../../../queue/why/reason.js";
 import { fits, takesQueue } from "../../../queue/balancing/candidate.js";
@@ -106,6 +112,12 @@ function endOf(
     case AttemptOutcome.CANCELLED:
       return { code: "cancelled", message: `it was cancelled while it ran on ${workerId}` };
     case AttemptOutcome.LOST:
+      if (error === PROCESS_EXITED) {
+        return {
+          code: "process_exited",
+          message: `${workerId} exited or closed all its connections, so the task was released without waiting for the lease`,
+        };
+      }
       return error === RESTARTED
         ? { code: "node_restarted", message: `${workerId} was started anew while it ran there` }
         : {
@@ -115,7 +127,7 @@ function endOf(
     case AttemptOutcome.LAPSED:
       return {
         code: "lease_run_out",
-        message: `${workerId} let its lease run out while it ran there, and lived on`,
+        message: `${workerId} was frozen, overloaded or unreachable until its lease expired`,
       };
     case AttemptOutcome.HANDED_BACK:
       return handedBack(record, drainOf(workerId));
@@ -129,6 +141,12 @@ function handedBack(
   { workerId, startedAtMs, finishedAtMs, error }: AttemptRecord,
   drain: DrainRecord | undefined,
 ): { readonly code: string; readonly message: string } {
+  if (error === DISCONNECTED) {
+    return {
+      code: "worker_disconnected",
+      message: `${workerId} lost all its connections and aborted the task, because the leader could take that for a crash`,
+    };
+  }
   const message = `${workerId} handed it back: ${causeText(error)}`;
   if (error === LEASE_LOST || error === LEASE_HAD_RUN_OUT)
     return { code: "lease_run_out", message };

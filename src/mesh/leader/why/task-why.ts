@@ -15,6 +15,7 @@ import type { TaskReader } from "../../../queue/redis/reader.js";
 import { definitionOf } from "../../../queue/redis/run-state.js";
 import { submissionIndex } from "../../../queue/state/task-sequence.js";
 import { isEnd } from "../../../queue/task/task-end.js";
+import { ownerReasons } from "../../../queue/why/worker-trouble.js";
 import type { RaftNode } from "../../../raft/index.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import { isSampled, parseTraceparent } from "../../../telemetry/tracing/trace-context.js";
@@ -29,7 +30,7 @@ export interface TaskWhyParts {
   readonly nodeId: string;
   readonly leadership: {
     /** @throws QueueError "not_leader" */
-    requireLeader(): Pick<QueueLeader, "placements" | "holdUps">;
+    requireLeader(): Pick<QueueLeader, "placements" | "holdUps" | "workers">;
   };
   readonly raft: Pick<RaftNode, "status">;
   readonly machine: Pick<QueueMachine, "table" | "drains" | "appliedIndex">;
@@ -82,9 +83,14 @@ export class TaskWhy {
       ahead,
     };
     const { status, queue } = task;
+    const sources = { workers: leader.workers, table: machine.table, nowMs: performance.now() };
+    const trouble =
+      status === TaskStatus.RUNNING ? ownerReasons(task.workerId, task.type, sources) : [];
     return {
       ...{ id, status, queue, attempts },
-      reasons: isWaiting ? leader.holdUps.of(task, standing) : stateReasons(task, attempts, end),
+      reasons: isWaiting
+        ? leader.holdUps.of(task, standing)
+        : [...stateReasons(task, attempts, end), ...trouble],
       leaderId: nodeId,
       term,
       commitIndex: commit,

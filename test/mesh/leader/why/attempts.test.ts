@@ -4,8 +4,10 @@ import { AttemptOutcome, Task, TaskStatus } from "../../../../src/gen/mesh/v1/ta
 import { attemptsWhy, type AttemptSources } from "../../../../src/mesh/leader/why/attempts.js";
 import { stateReasons } from "../../../../src/mesh/leader/why/state.js";
 import {
+  DISCONNECTED,
   LEASE_HAD_RUN_OUT,
   LEASE_LOST,
+  PROCESS_EXITED,
   RESTARTED,
 } from "../../../../src/queue/task/attempt-ending.js";
 import { NOW_MS, workerHello } from "../../../support/queue-fixtures.js";
@@ -34,6 +36,8 @@ describe("an attempt that ended", () => {
     ["cancelled", AttemptOutcome.CANCELLED, ""],
     ["lease_run_out", AttemptOutcome.LOST, LEASE_HAD_RUN_OUT],
     ["node_restarted", AttemptOutcome.LOST, RESTARTED],
+    ["process_exited", AttemptOutcome.LOST, PROCESS_EXITED],
+    ["worker_disconnected", AttemptOutcome.HANDED_BACK, DISCONNECTED],
     ["node_lost", AttemptOutcome.LOST, ""],
     ["lease_run_out", AttemptOutcome.LAPSED, ""],
     ["lease_run_out", AttemptOutcome.HANDED_BACK, LEASE_LOST],

@@ -1,0 +1,114 @@
+// A blocked worker and a frozen one, on default settings: what happens to their tasks, and what operators see.
+import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { STUCK_AFTER_MS } from "../../src/worker/stuck-watch.js";
+import { ExternalWorkerProcess } from "../support/external-worker.js";
+import { Journal } from "../support/journal.js";
+import { MeshProcess } from "../support/mesh-process.js";
+import { waitFor } from "../support/wait-for.js";
+
+const FOREVER = { ms: 600_000 };
+
+let mesh: MeshProcess;
+const journal = new Journal();
+const workers: ExternalWorkerProcess[] = [];
+
+beforeAll(async () => {
+  mesh = await MeshProcess.start({});
+}, 120_000);
+afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.close())));
+afterAll(async () => {
+  await mesh.close();
+  journal.remove();
+}, 60_000);
+
+async function attach(name: string, types: readonly string[]): Promise<ExternalWorkerProcess> {
+  const nodes = (await mesh.http.workers()).slice(0, 1).map(({ address }) => address);
+  const worker = await ExternalWorkerProcess.start({ name, nodes, types, journal });
+  workers.push(worker);
+  return worker;
+}
+
+const read = async (path: string): Promise<string> =>
+  JSON.stringify((await mesh.http.call("GET", path)).body);
+const explained = (id: string, code: string): Promise<unknown> =>
+  waitFor(
+    `why reports ${code}`,
+    async () => (await read(`/tasks/${id}/why`)).includes(`"${code}"`),
+    30_000,
+  );
+
+function measured(line: string): Promise<unknown> {
+  return waitFor(line, async () => {
+    const groups = await mesh.http.expectOk<{ targets: [string] }[]>("GET", "/metrics/targets");
+    const texts = await Promise.all(
+      groups.map(async ({ targets }) => (await fetch(`http://${targets[0]}/metrics`)).text()),
+    );
+    return texts.some((text) => text.split("\n").includes(line));
+  });
+}
+
+test("a worker takes tasks again once its handler stops blocking", async () => {
+  await attach("slow", ["block", "hold"]);
+  await mesh.http.ended(
+    (await mesh.http.submit({ type: "block", data: { ms: 2 * STUCK_AFTER_MS } })).id,
+  );
+
+  const { id } = await mesh.http.submit({ type: "hold", data: { ms: 1 } });
+
+  expect((await mesh.http.ended(id)).status).toBe("completed");
+}, 120_000);
+
+test("a blocked worker returns unstarted tasks, takes no more and is reported", async () => {
+  const stuck = await attach("stuck", ["block", "hold"]);
+  const blocker = await mesh.http.submit({ type: "block", data: FOREVER });
+  await waitFor("the handler blocks", () => journal.of(blocker.id, "started").length > 0);
+  const task = { type: "hold", data: { ms: 1 }, maxAttempts: 1 };
+  const timed = await mesh.http.submit({ ...task, timeoutMs: 50 });
+  const later = await Promise.all(Array.from({ length: 40 }, () => mesh.http.submit(task)));
+
+  await explained(blocker.id, "worker_stuck");
+  await waitFor(
+    "it is returned",
+    async () => (await mesh.http.task(timed.id)).status === "pending",
+  );
+  await explained(timed.id, "worker_stuck");
+  await measured("taskmesh_workers_stuck 1");
+  await waitFor("health names it", async () =>
+    (await read("/health")).includes(`worker ${stuck.id}: the event loop`),
+  );
+
+  await attach("idle", ["hold"]);
+  for (const { id } of later) {
+    const { status, history } = await mesh.http.ended(id);
+    expect(status).toBe("completed");
+    expect(history.filter(({ workerId }) => workerId === stuck.id).length).toBeLessThan(2);
+    expect(journal.of(id, "started")).toHaveLength(1);
+  }
+  await stuck.close();
+  expect((await stuck.ended).stderr).toContain(`while running block (task ${blocker.id})`);
+}, 120_000);
+
+test("a frozen worker is reported as silent, not stuck, and keeps its task", async () => {
+  const frozen = await attach("frozen", ["hold"]);
+  const { id } = await mesh.http.submit({ type: "hold", data: FOREVER });
+  await waitFor("the task runs", () => journal.of(id, "started").length > 0);
+  const releaseInMs = async (): Promise<number | undefined> => {
+    type Listed = { workers: { id: string; releaseInMs?: number }[] };
+    const listed = await mesh.http.expectOk<Listed>("GET", "/workers");
+    return listed.workers.find((one) => one.id === frozen.id)?.releaseInMs;
+  };
+
+  frozen.signal("SIGSTOP");
+  await explained(id, "worker_silent");
+  await measured("taskmesh_workers_silent 1");
+  await waitFor(
+    "it has been frozen for over 3 s",
+    async () => ((await releaseInMs()) ?? Infinity) < 34_000,
+  );
+  frozen.signal("SIGCONT");
+  await waitFor("it responds again", async () => (await releaseInMs()) === undefined);
+
+  expect(await mesh.http.task(id)).toMatchObject({ status: "running", history: [] });
+  await frozen.close();
+  expect((await frozen.ended).stderr).not.toContain("blocked");
+}, 120_000);

@@ -1,0 +1,92 @@
+// A blocked handler host returns the tasks that it has not started.
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { Worker } from "node:worker_threads";
+import { expect, onTestFinished, test } from "vitest";
+import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
+import { NOT_STARTED } from "../../src/worker/stuck-watch.js";
+import { waitFor } from "../support/wait-for.js";
+import { failureIn, type HostBench, hostBench } from "./host-bench.js";
+
+const MODULE = `
+import { existsSync } from "node:fs";
+const nap = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+let calls = 0;
+export default {
+  blocks: ({ data }) => { while (existsSync(data)) nap(); },
+  polls: ({ data }, ctx) => { while (existsSync(data) && !ctx.signal.aborted) nap(); },
+  count: () => (calls += 1),
+  hangs: (task, ctx) => new Promise((resolve) => ctx.signal.addEventListener("abort", resolve)),
+};
+`;
+const RETURNED = { $case: "handedBack", value: NOT_STARTED };
+
+/** Blocks the host until the returned function is called. */
+function block(bench: HostBench, type: string): () => void {
+  const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-block-"));
+  const unblock = (): void => rmSync(folder, { recursive: true, force: true });
+  onTestFinished(unblock);
+  bench.start(type, { dataJson: JSON.stringify(folder) });
+  return unblock;
+}
+
+test.each(["blocks", "polls"])(
+  "a task behind a handler that %s is returned and never starts",
+  async (type) => {
+    const bench = await hostBench(MODULE);
+    const unblock = block(bench, type);
+
+    expect(await bench.outcome("count", { taskId: "behind", timeoutMs: 50 })).toEqual(RETURNED);
+    expect(await bench.outcome("count", { taskId: "later" })).toEqual(RETURNED);
+    expect(bench.host.status().trouble).toContain(`while running ${type} (task ${type})`);
+
+    unblock();
+    await waitFor("the host recovers", () => !bench.host.status().isHeld);
+    expect(await bench.outcome("count")).toEqual({ $case: "result", value: "1" });
+  },
+  60_000,
+);
+
+test("in a host process, the timeout of a waiting task counts from its start", async () => {
+  const bench = await hostBench(MODULE, { isolation: "process" });
+  const unblock = block(bench, "blocks");
+  bench.start("hangs", { timeoutMs: 50 });
+
+  await waitFor("the host is stuck", () => bench.host.status().isHeld);
+  expect(bench.reports).toEqual([]);
+  expect(await bench.outcome("count")).toEqual(RETURNED);
+
+  unblock();
+  expect(failureIn(await bench.ended("hangs")).timedOut).toBe(true);
+}, 60_000);
+
+test("racing threads either claim or recall each attempt, never both", async () => {
+  const attempts = 500_000;
+  const cell = new SharedCell();
+  const assigned = new Int32Array(new SharedArrayBuffer(4));
+  const decisions = new Int8Array(new SharedArrayBuffer(attempts + 1));
+  const module = new URL("../../dist/worker/protocol/shared-cell.js", import.meta.url).href;
+  const claimer = new Worker(
+    `const { parentPort, workerData: { module, buffer, assigned, decisions } } = require("node:worker_threads");
+    import(module).then(({ SharedCell }) => {
+      const cell = new SharedCell(buffer);
+      parentPort.postMessage("ready");
+      for (let number = 0; number < ${attempts}; ) {
+        number = Atomics.load(assigned, 0);
+        if (cell.claim(number)) Atomics.add(decisions, number, 1);
+      }
+    });`,
+    { eval: true, workerData: { module, buffer: cell.buffer, assigned, decisions } },
+  );
+  await once(claimer, "message");
+
+  for (let number = 1; number <= attempts; number += 1) {
+    Atomics.store(assigned, 0, number);
+    if (cell.recall(number) < number) Atomics.add(decisions, number, 1);
+  }
+  await once(claimer, "exit");
+
+  expect(new Set(decisions.subarray(1))).toEqual(new Set([1]));
+}, 60_000);
