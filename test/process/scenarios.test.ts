@@ -49,6 +49,13 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
     expect(ended.stderr).toMatch(/kill -9 n\d, which runs \d+ of them/);
   });
 
+  test("freeze-worker shows that only a freeze longer than the lease moves tasks", async () => {
+    const { figures } = reportOf(await cli(["scenario", "freeze-worker", "--json"], env));
+
+    expect(figures["restartedTasks"]).toBe(0);
+    expect(figures["movedTasks"]).toBeGreaterThan(0);
+  });
+
   test("partition holds with TLS and tokens, too", async () => {
     const ended = await cli(["scenario", "partition", "--secured", "--for", "2s", "--json"], env);
 

@@ -21,7 +21,14 @@ const SCENARIOS: readonly Listed[] = [
     description: "three nodes, 20 tasks, one node is killed: the others run its tasks",
     sizes: { tasks: 20, taskMs: 1_000 },
     whenPaused: { taskMs: 20_000 },
-    load: async () => (await import("./kill-worker.js")).killWorker,
+    load: async () => (await import("./worker-failures.js")).killWorker,
+  },
+  {
+    name: "freeze-worker",
+    description: "a node is frozen: it keeps its tasks until its lease expires",
+    sizes: { tasks: 20, taskMs: 2_000 },
+    whenPaused: { taskMs: 20_000 },
+    load: async () => (await import("./worker-failures.js")).freezeWorker,
   },
   {
     name: "scale-up",

@@ -58,7 +58,9 @@ export const partition: Scenario = {
     const ids = submitter.acknowledged.map(({ id }) => id);
     const tasks = await tasksEnded(stage, ids);
     narration.say("every task has ended");
-    const moved = tasks.filter(({ history }) => history.some(({ outcome }) => outcome === "lost"));
+    const moved = tasks.filter(
+      ({ history }) => new Set(history.map(({ workerId }) => workerId)).size > 1,
+    );
     const longestMs = Math.max(0, ...during.map(({ tookMs }) => tookMs));
     return {
       figures: [

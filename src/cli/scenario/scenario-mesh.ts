@@ -31,6 +31,8 @@ export interface MeshShape {
   readonly spareNodes?: number;
   /** Tasks that a node runs at a time. Default: that of the config. */
   readonly concurrency?: number;
+  /** Default: that of the config. */
+  readonly leaseMs?: number;
   /** Whether links can be cut. */
   readonly chaos?: boolean;
   /** Whether it has TLS and tokens. */
@@ -114,11 +116,11 @@ export class ScenarioMesh {
     return path.join(this.#folder, LOG_FILE);
   }
 
-  /** Ends a node as `kill -9` does; resolves with the time at which it was done. */
-  killNode(id: string): number {
+  /** Kills, freezes or resumes a node; returns the time at which the signal was sent. */
+  signalNode(id: string, signal: "SIGKILL" | "SIGSTOP" | "SIGCONT"): number {
     const pid = this.#launcher.nodePid(id);
     if (pid === undefined) throw new ExitError(`${id} has ended by itself`);
-    process.kill(pid, "SIGKILL");
+    process.kill(pid, signal);
     return Date.now();
   }
 
@@ -188,13 +190,13 @@ async function secureMesh(config: Config, { nodes, spareNodes = 0 }: MeshShape):
 }
 
 function settingsOf(shape: MeshShape, firstPort: number): Readonly<Record<string, unknown>> {
-  const { nodes, concurrency, chaos = false, secured = false } = shape;
+  const { nodes, concurrency, leaseMs, chaos = false, secured = false } = shape;
   return {
     ...(secured ? SECURED : {}),
     nodes: { count: nodes, grpcPort: firstPort + 1, dataDir: "data" },
     gateway: { port: firstPort },
     // Nothing of it is needed afterwards, so nothing is waited for at the end.
-    worker: { stopGraceMs: 0, ...(concurrency === undefined ? {} : { concurrency }) },
+    worker: { stopGraceMs: 0, concurrency, leaseMs },
     chaos: { enabled: chaos },
     log: { format: "json" },
   };

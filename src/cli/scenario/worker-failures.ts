@@ -1,14 +1,25 @@
-// Scenario: a node is killed while it runs tasks. The others run them, soon, and each completes once.
+// Scenarios in which a node fails while it runs tasks. A killed node loses them in about a second; a frozen
+// one keeps them until its lease expires.
+import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../exit.js";
 import type { ObservedTask } from "./observed-task.js";
 import type { Outcome, Scenario, Stage } from "./scenario.js";
 import { median } from "./statistics.js";
 import { auditCheck, completedOnceCheck, tasksEnded, tasksUntil } from "./task-watch.js";
 
-/** What is promised of an idle machine at default settings: a lease of 0.6 s and its margin. */
+/** What is promised of an idle machine at default settings. */
 const PROMISED_MS = 1_500;
 /** Past this the promise is broken on a busy machine, too. */
 const BOUND_MS = 5_000;
+/** Shorter than the default, so that the expiry is quick to watch. */
+const LEASE_MS = 6_000;
+const BRIEF_FREEZE_MS = 1_500;
+
+/** How a step announces what it does to the node. */
+interface Fault {
+  readonly action: string;
+  readonly why: string;
+}
 
 interface Move {
   readonly to: string;
@@ -21,8 +32,11 @@ export const killWorker: Scenario = {
   async play(stage: Stage): Promise<Outcome> {
     const { mesh, narration, steps } = stage;
     const ids: string[] = [];
-    const victim = await tasksAndVictim(stage, ids);
-    const killedAtMs = mesh.killNode(victim);
+    const victim = await tasksAndVictim(stage, ids, {
+      action: "kill -9",
+      why: "the kernel closes its connections, so the leader need not wait for its lease",
+    });
+    const killedAtMs = mesh.signalNode(victim, "SIGKILL");
 
     const tasks = await tasksEnded(stage, ids);
     const moves = tasks.flatMap((one) => movesAway(one, victim, killedAtMs));
@@ -62,20 +76,86 @@ export const killWorker: Scenario = {
   },
 };
 
+export const freezeWorker: Scenario = {
+  shape: () => ({ nodes: 3, leaseMs: LEASE_MS }),
+
+  async play(stage: Stage): Promise<Outcome> {
+    const { narration, signal } = stage;
+    const ids: string[] = [];
+    const paused = await tasksAndVictim(stage, ids, {
+      action: "briefly freeze",
+      why: `its connections stay open, so it keeps its tasks for its lease: ${LEASE_MS / 1_000} s here, 30 s by default`,
+    });
+    await whileFrozen(stage, paused, () => sleep(BRIEF_FREEZE_MS, undefined, { signal }));
+    const restarted = (await tasksEnded(stage, ids)).filter(
+      ({ history }) => history.length > 1,
+    ).length;
+    narration.say(
+      `${paused} resumed after ${BRIEF_FREEZE_MS} ms, and ${restarted} tasks were restarted`,
+    );
+
+    const victim = await tasksAndVictim(stage, ids, {
+      action: "indefinitely freeze",
+      why: "it might still be running them, so the leader waits for its lease plus a 25% margin",
+    });
+    const frozenAtMs = Date.now();
+    const tasks = await whileFrozen(stage, victim, () => tasksEnded(stage, ids));
+    const moves = tasks.flatMap((one) => movesAway(one, victim, frozenAtMs));
+    if (moves.length === 0) {
+      throw new ExitError(
+        `${victim} finished its tasks before it was frozen: try again with a larger --task-ms`,
+      );
+    }
+    const medianMs = median(moves.map(({ afterMs }) => afterMs));
+    narration.say(
+      `its tasks moved after ${medianMs} ms: ${placesOf(moves)}; compare with kill-worker`,
+    );
+    return {
+      figures: [
+        { key: "restartedTasks", label: "restarted by the brief freeze", value: restarted },
+        { key: "movedTasks", label: "moved by the long freeze", value: moves.length },
+        figureMs("redistributedMedianMs", "moved after (median)", medianMs),
+      ],
+      promises: [
+        {
+          promise: "a freeze shorter than the lease restarts no task",
+          found: `${restarted} restarted`,
+          held: restarted === 0,
+        },
+        completedOnceCheck(ids, tasks),
+        await auditCheck(stage),
+      ],
+    };
+  },
+};
+
+async function whileFrozen<T>({ mesh }: Stage, id: string, work: () => Promise<T>): Promise<T> {
+  mesh.signalNode(id, "SIGSTOP");
+  try {
+    return await work();
+  } finally {
+    mesh.signalNode(id, "SIGCONT");
+  }
+}
+
 function figureMs(key: string, label: string, value: number) {
   return { key, label, value, unit: "ms" };
 }
 
 /**
- * Submits tasks and chooses the node to be killed while it runs some of them.
+ * Submits tasks and chooses the node that will fail while it runs some of them.
  * @param ids where those of the tasks go
  */
-async function tasksAndVictim(stage: Stage, ids: string[]): Promise<string> {
+async function tasksAndVictim(
+  stage: Stage,
+  ids: string[],
+  { action, why }: Fault,
+): Promise<string> {
   const { mesh, narration, steps, sizes } = stage;
   const task = { type: "sleep", data: { ms: sizes.taskMs } } as const;
   await steps.next(
     `${sizes.tasks} tasks are submitted that take ${sizes.taskMs} ms each`,
-    "the leader gives them to all nodes alike, and a majority writes down which has which",
+    "the leader spreads them over the nodes and commits each assignment to the log",
   );
   for (;;) {
     ids.push(...(await mesh.client.submitAll(Array.from({ length: sizes.tasks }, () => task))));
@@ -86,11 +166,10 @@ async function tasksAndVictim(stage: Stage, ids: string[]): Promise<string> {
         ids.length === tasks.length && tasks.every(({ startedAt }) => startedAt !== undefined),
     );
     const { id, running } = await chooseVictim(stage, started);
-    await steps.next(
-      `kill -9 ${id}, which runs ${running} of them`,
-      "nobody else may run them before its lease has run out: it could still be at work",
-      { path: "/tasks?status=running", redis: "zrange '{tm:taskmesh}:running' 0 -1" },
-    );
+    await steps.next(`${action} ${id}, which runs ${running} of them`, why, {
+      path: "/tasks?status=running",
+      redis: "zrange '{tm:taskmesh}:running' 0 -1",
+    });
     const now = await mesh.client.tasks();
     if (now.some(({ status, workerId }) => status === "running" && workerId === id)) return id;
     if (!steps.isPausing) return id;
@@ -117,13 +196,13 @@ async function chooseVictim(
   return most;
 }
 
-function movesAway({ history }: ObservedTask, from: string, killedAtMs: number): Move[] {
+function movesAway({ history }: ObservedTask, from: string, failedAtMs: number): Move[] {
   const lost = history.findIndex(
-    ({ outcome, workerId }) => outcome === "lost" && workerId === from,
+    ({ outcome, workerId }) => (outcome === "lost" || outcome === "lapsed") && workerId === from,
   );
   const next = lost < 0 ? undefined : history[lost + 1];
   if (next?.startedAt === undefined || next.workerId === null) return [];
-  return [{ to: next.workerId, afterMs: next.startedAt - killedAtMs }];
+  return [{ to: next.workerId, afterMs: next.startedAt - failedAtMs }];
 }
 
 function placesOf(moves: readonly Move[]): string {
