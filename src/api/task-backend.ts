@@ -134,7 +134,7 @@ export interface ClusterReads {
   /** The mesh as this node sees it, now and at each change, until `signal` is aborted. */
   watchCluster(signal: AbortSignal): AsyncIterable<WatchClusterResponse>;
   /** How tasks fared over the last hour. */
-  statistics(request: GetStatisticsRequest): GetStatisticsResponse;
+  statistics(request: GetStatisticsRequest): GetStatisticsResponse | Promise<GetStatisticsResponse>;
 }
 
 /** What a node tells of itself. */

@@ -57,6 +57,7 @@ export const statisticsQuery = z.strictObject({
   window: z.string().describe("The last `10m`, `1h`: at most, and by default, an hour.").optional(),
   queue: name.describe("Of this queue alone.").optional(),
   type: plainText(SUBMISSION_LIMITS.typeLength).describe("Of this type alone.").optional(),
+  current: z.enum(["true", "false"]).describe("End with the step that is in progress.").optional(),
 });
 
 export const logsQuery = z.strictObject({
@@ -122,8 +123,13 @@ export function logsRequestFrom(id: string, query: unknown): ListTaskLogsRequest
 
 /** @throws HttpProblem 422 */
 export function statisticsRequestFrom(query: unknown): GetStatisticsRequest {
-  const { window = "1h", queue = "", type = "" } = validated(statisticsQuery, query);
-  return { windowMs: checkedMs("window", window, HOUR_MS), queue, type };
+  const { window = "1h", queue = "", type = "", current } = validated(statisticsQuery, query);
+  return {
+    windowMs: checkedMs("window", window, HOUR_MS),
+    queue,
+    type,
+    current: current === "true",
+  };
 }
 
 export interface AwaitedRead {

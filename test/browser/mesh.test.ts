@@ -1,5 +1,6 @@
 // The mesh on the dashboard: what happens is seen, can be caused, and stepped through again.
 import { describe, expect, test } from "vitest";
+import { waitFor } from "../support/wait-for.js";
 import { chromiumPath, showMesh, type DashboardWindow } from "./dashboard-page.js";
 
 describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromium)", () => {
@@ -38,6 +39,24 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
     expect(await page.getByRole("button", { name: "Heal all" }).count()).toBe(0);
     await page.getByRole("button", { name: "back to now" }).click();
     await nodeOf(window, successor ?? "", "leader").waitFor();
+    await window.close();
+  }, 120_000);
+
+  test("a frozen node is shown as keeping its tasks", async () => {
+    const { http } = shown.mesh;
+    const id = await shown.mesh.followerId();
+    await waitFor("the node runs a task", async () => {
+      await http.submit({ type: "sleep", data: { ms: 600_000 } });
+      return (await http.workers()).some((one) => one.id === id && one.running > 0);
+    });
+    const window = await shown.browser.open("workers");
+    const notice = window.page.getByText(`${id}: not responding. It keeps its`);
+
+    await http.expectOk("POST", `/chaos/nodes/${id}`, { action: "freeze" });
+    await notice.waitFor();
+    await http.expectOk("DELETE", "/chaos");
+
+    await notice.waitFor({ state: "detached" });
     await window.close();
   }, 120_000);
 

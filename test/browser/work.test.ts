@@ -67,6 +67,8 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     const { id } = await submit({ type: "process", data: "held", queue: "mail" });
     await row.getByRole("gridcell", { name: "1", exact: true }).first().waitFor();
     expect((await read(id)).status).toBe("pending");
+    await row.getByRole("gridcell", { name: /^[1-9][\d.]* m?s$/ }).waitFor();
+    await page.getByRole("figure", { name: "Tasks by state" }).getByText("waiting 1").waitFor();
     await row.getByRole("button", { name: "Resume mail" }).click();
 
     await row.getByText("open").waitFor();

@@ -112,6 +112,13 @@ function dataOf({ lines, fromMs, stepMs }: ChartProps): Data {
   return [times, ...lines.map(({ values }) => [...values])];
 }
 
+/** A value without a neighbor is on no line, so it is drawn as a dot. */
+function isolatedPoints({ data }: uPlot, series: number): number[] {
+  const values = Array.from(data[series] ?? []);
+  const isKnown = (at: number): boolean => typeof values[at] === "number";
+  return [...values.keys()].filter((at) => isKnown(at) && !isKnown(at - 1) && !isKnown(at + 1));
+}
+
 function optionsFor(
   figure: HTMLElement,
   shown: () => ChartProps,
@@ -133,7 +140,7 @@ function optionsFor(
     width: figure.clientWidth,
     height: HEIGHT_PX,
     legend: { show: false },
-    padding: [8, 8, 0, 0],
+    padding: [8, 26, 0, 0],
     cursor: {
       sync: { key: "charts", setSeries: false },
       drag: { x: false, y: false },
@@ -142,7 +149,14 @@ function optionsFor(
     },
     scales: { y: { range: (_plot, _min, max) => [0, Math.max(shown().leastTop, max * 1.08)] } },
     axes: [
-      { ...axis, size: 22, space: 60, grid: { show: false }, values: "{HH}:{mm}" },
+      {
+        ...axis,
+        size: 22,
+        space: 70,
+        grid: { show: false },
+        values: (_plot, times, _axis, _space, everySeconds) =>
+          times.map((time) => formatClock(time * 1_000).slice(0, everySeconds < 60 ? 8 : 5)),
+      },
       {
         ...axis,
         size: AXIS_PX,
@@ -156,7 +170,12 @@ function optionsFor(
       ...shown().lines.map(({ dash }, at) => ({
         stroke: colourOf(`li:nth-child(${at + 1}) svg`),
         width: 1.5,
-        points: { show: false },
+        points: {
+          show: true,
+          size: 5,
+          fill: colourOf(`li:nth-child(${at + 1}) svg`),
+          filter: isolatedPoints,
+        },
         ...(dash === undefined ? {} : { dash: [...dash] }),
       })),
     ],

@@ -52,7 +52,7 @@ export function useAnswer<T>(path: string | null, options: AnswerOptions = {}): 
     const momentMs = options.coversPast === true ? null : pastMs.value;
     answer.value = asked === null ? undefined : newestAnswer(asked, momentMs);
     if (asked === null || momentMs !== null) return undefined;
-    return keepFresh(asked, options.pauseMs ?? PAUSE_MS, {
+    return keepFresh(asked, options, {
       onAnswer: (one) => {
         answer.value = one;
         problem.value = null;
@@ -77,7 +77,7 @@ interface AnswerListener {
 /** Asks now and whenever a new frame has come since; returns what ends it. */
 function keepFresh(
   path: string,
-  pauseMs: number,
+  { pauseMs = PAUSE_MS, coversPast = false }: AnswerOptions,
   { onAnswer, onProblem }: AnswerListener,
 ): () => void {
   const ended = new AbortController();
@@ -91,6 +91,7 @@ function keepFresh(
     askedFor = frame?.id ?? "";
     try {
       const data = await call("GET", path, undefined, ended.signal);
+      if (coversPast) forgetAnswer(path);
       onAnswer(keepAnswer(path, data, frame?.atMs));
     } catch (error) {
       if (!isEnded()) onProblem(reasonOf(error));
@@ -119,6 +120,11 @@ export function keepAnswer(
   keptChars += answer.chars;
   while (keptChars > MAX_CHARS && kept.length > 1) keptChars -= kept.shift()?.chars ?? 0;
   return answer;
+}
+
+function forgetAnswer(path: string): void {
+  const at = kept.findIndex((one) => one.path === path);
+  if (at >= 0) keptChars -= kept.splice(at, 1)[0]?.chars ?? 0;
 }
 
 function newestAnswer(path: string, momentMs: number | null): KeptAnswer | undefined {

@@ -35,6 +35,9 @@ export const measurementCalls: DescribedCalls = {
       answer: z.object({
         stepMs: count.meta({ examples: [10_000] }),
         fromMs: count.describe("When the first step began, in milliseconds since the epoch."),
+        currentMs: count
+          .describe("With `current`: how much of the last step has elapsed.")
+          .optional(),
         all: series,
         queues: z.record(z.string(), series).meta({ examples: [{}] }),
         types: z.record(z.string(), series).meta({ examples: [{}] }),

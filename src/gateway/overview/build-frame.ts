@@ -83,17 +83,25 @@ export function buildFrame(parts: FrameParts): FrameContent {
     certificateTrouble: parts.certificateTrouble,
   });
   const { connected = false, error = "" } = survey.cluster?.redis ?? {};
+  const sampled = shown.map((node) => nodeOf(node, workers.get(node.id), leaderId === node.id));
+  const leader = sampled.find((node) => node.id === leaderId);
   return {
     atMs,
     mesh: cluster?.meshName ?? "",
     health: { status, reasons: findings },
     term,
     leaderId,
-    nodes: shown.map((node) => nodeOf(node, workers.get(node.id), leaderId === node.id)),
+    nodes: sampled.map((node) => ({ ...node, log: logAsOf(leader, node) })),
     links: linksOf(parts, shown),
     redis: {
       connected,
-      appliedIndex: cluster?.redisAppliedIndex ?? null,
+      appliedIndex:
+        cluster === undefined
+          ? null
+          : Math.min(
+              cluster.redisAppliedIndex,
+              leader?.term === term ? leader.log.commit : Infinity,
+            ),
       error: error === "" ? null : error,
     },
     rates,
@@ -117,6 +125,25 @@ export function leadershipOf(
   const term = Math.max(0, ...known.map((one) => one.term));
   const told = heard.find((one) => one.term === term && one.leaderId !== "");
   return { term, leaderId: told?.leaderId ?? null };
+}
+
+type LogSample = Pick<FrameNode, "term" | "log">;
+
+/**
+ * Nodes are sampled at different times. A follower with a newer sample would appear to be ahead of its leader,
+ * so it is shown no further than the leader's sample. A node in another term may really have a longer log.
+ */
+export function logAsOf(leader: LogSample | undefined, { term, log }: LogSample): FrameNode["log"] {
+  if (leader?.term !== term) return log;
+  const { last, commit } = leader.log;
+  return {
+    first: Math.min(log.first, commit + 1),
+    last: Math.min(log.last, last),
+    durable: Math.min(log.durable, last),
+    commit: Math.min(log.commit, commit),
+    applied: Math.min(log.applied, commit),
+    snapshot: Math.min(log.snapshot, commit),
+  };
 }
 
 function nodeOf(

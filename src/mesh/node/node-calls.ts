@@ -3,7 +3,7 @@
 import type { CallGateOptions } from "../../api/call-gate.js";
 import { LinkControl } from "../../api/link-control.js";
 import type { ProbeRequest, ProbeResponse } from "../../gen/mesh/v1/liveness_service.js";
-import type { TaskStatistics } from "../../queue/statistics/task-statistics.js";
+import type { NodeStatistics } from "./node-statistics.js";
 import { logIndex } from "../../raft/index.js";
 import { Audit } from "../leader/audit.js";
 import { LeaderOperations } from "../leader/leader-operations.js";
@@ -78,7 +78,7 @@ export function createReads(
 export function viewOf(
   parts: NodeParts,
   consensus: Consensus,
-  statistics: TaskStatistics,
+  statistics: NodeStatistics,
 ): ClusterView {
   const { config, id, meshId, redis, registry, writer } = parts;
   const { raft, leadership, machine, links, addressOf, logTime } = consensus;

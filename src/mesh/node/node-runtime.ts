@@ -84,7 +84,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   followLog(parts, consensus, { agent, externalWorkers, feed, drain });
   const { events, reads } = createReads(parts, consensus, feed);
   const statistics = createStatistics(parts, consensus);
-  const cluster = viewOf(parts, consensus, statistics.tasks);
+  const cluster = viewOf(parts, consensus, statistics);
   const self = createSelfWatch(parts, consensus, { agent, stalls, account });
   const served = { reads, cluster, self, health, keeper, agent, externalWorkers };
   const server = await serveCalls(parts, consensus, served);

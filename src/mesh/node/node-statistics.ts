@@ -1,15 +1,21 @@
 // The wiring of what a node knows of how tasks fare: counted from the log that it applies, and looked at
 // once in each step.
+import { setTimeout as pause } from "node:timers/promises";
+import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh/v1/statistics.js";
 import { isUnserved } from "../../queue/redis/errors.js";
 import { STEP_MS } from "../../queue/statistics/task-series.js";
-import { TaskStatistics } from "../../queue/statistics/task-statistics.js";
+import { type TaskDepths, TaskStatistics } from "../../queue/statistics/task-statistics.js";
 import { TaskDepthReader } from "../reads/task-depths.js";
 import type { Consensus } from "./node-consensus.js";
 import type { NodeParts } from "./node-parts.js";
 
+/** If Redis takes longer, the step in progress is returned without fresh task counts. */
+const CURRENT_DEPTHS_MS = 500;
+
 export interface NodeStatistics {
   readonly tasks: TaskStatistics;
   readonly depths: TaskDepthReader;
+  read(request: GetStatisticsRequest): Promise<GetStatisticsResponse>;
   stop(): void;
 }
 
@@ -44,6 +50,21 @@ export function createStatistics(
       if (!isUnserved(error)) logger.error({ err: error }, "no task was counted");
     }
   };
+  /** Shared by concurrent requests. */
+  let reading: Promise<TaskDepths | undefined> | undefined;
+  const read: NodeStatistics["read"] = async (request) => {
+    if (request.current !== true) return tasks.read(request);
+    // The periodic sample logs unexpected errors.
+    reading ??= depths
+      .read()
+      .catch(() => undefined)
+      .finally(() => (reading = undefined));
+    const fresh = await Promise.race([
+      reading,
+      pause(CURRENT_DEPTHS_MS, undefined, { ref: false }),
+    ]);
+    return tasks.readCurrent(request, fresh, now());
+  };
   let timer: NodeJS.Timeout | undefined;
   let stopped = false;
   const next = (): void => {
@@ -57,5 +78,5 @@ export function createStatistics(
     stopped = true;
     clearTimeout(timer);
   };
-  return { tasks, depths, stop };
+  return { tasks, depths, read, stop };
 }

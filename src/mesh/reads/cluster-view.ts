@@ -14,7 +14,6 @@ import type { QueueLeader } from "../../queue/leader/leader.js";
 import type { AppliedIndexWatch } from "../../queue/redis/applied-watch.js";
 import { isUnserved } from "../../queue/redis/errors.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
-import type { TaskStatistics } from "../../queue/statistics/task-statistics.js";
 import type { RedisConnectionState } from "../../redis/connection.js";
 import type { Member, RaftNode, RaftStatus } from "../../raft/index.js";
 import { ClusterWatch } from "./cluster-watch.js";
@@ -40,7 +39,7 @@ export interface ClusterViewOptions {
   /** Why Redis did not take this node's last heartbeat, where it answered. */
   readonly registryRefusal: () => string | undefined;
   readonly reader: TaskReader;
-  readonly statistics: Pick<TaskStatistics, "read">;
+  readonly statistics: { read(request: GetStatisticsRequest): Promise<GetStatisticsResponse> };
   readonly appliedWatch: AppliedIndexWatch;
   readonly addressOf: (nodeId: string) => string | undefined;
 }
@@ -88,7 +87,7 @@ export class ClusterView implements ClusterReads {
   }
 
   /** How tasks fared over the last hour, as far as this node knows. */
-  statistics(request: GetStatisticsRequest): GetStatisticsResponse {
+  statistics(request: GetStatisticsRequest): Promise<GetStatisticsResponse> {
     return this.#options.statistics.read(request);
   }
 

@@ -80,7 +80,10 @@ export class TaskStatistics {
   sample(depths: TaskDepths, nowMs: number): void {
     if (this.#step === undefined) return;
     this.#reach(stepOf(nowMs));
-    const step = this.#step;
+    this.#record(depths, this.#step);
+  }
+
+  #record(depths: TaskDepths, step: number): void {
     this.#all.series.sample(step, depths.all);
     for (const [name, depth] of depths.queues) {
       const { pending = 0, running = 0, scheduled = 0 } = depth;
@@ -113,8 +116,28 @@ export class TaskStatistics {
   }
 
   /** The steps that are over, the newest at the end. */
-  read({ windowMs, queue, type }: GetStatisticsRequest): GetStatisticsResponse {
-    const to = this.#step ?? 0;
+  read(request: GetStatisticsRequest): GetStatisticsResponse {
+    return this.#readUpTo(this.#step ?? 0, request);
+  }
+
+  /** Like `read`, but ends with the step in progress. Its values are replaced when it closes. */
+  readCurrent(
+    request: GetStatisticsRequest,
+    depths: TaskDepths | undefined,
+    nowMs: number,
+  ): GetStatisticsResponse {
+    const step = this.#step;
+    if (step === undefined) return this.read(request);
+    this.#collect();
+    if (depths !== undefined) this.#record(depths, step);
+    for (const { series, open } of this.#kept()) series.close(step, open);
+    return {
+      ...this.#readUpTo(step + 1, request),
+      currentMs: Math.max(0, Math.round(nowMs - step * STEP_MS)),
+    };
+  }
+
+  #readUpTo(to: number, { windowMs, queue, type }: GetStatisticsRequest): GetStatisticsResponse {
     const steps = windowMs === 0 ? STEPS - 1 : Math.ceil(windowMs / STEP_MS);
     const from = Math.max(0, to - Math.min(steps, STEPS - 1));
     const select = (all: Map<string, Kept>, only: string, others: string): TaskSeries[] =>

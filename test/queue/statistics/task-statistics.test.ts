@@ -200,3 +200,16 @@ describe("the totals of a node", () => {
     });
   });
 });
+
+test("the step in progress can be read without counting anything twice", () => {
+  const statistics = started();
+  statistics.applied([submitted()], NOW_MS);
+  const depths = { all: { oldestWaitingMs: 40 }, queues: new Map(), runningByType: new Map() };
+
+  const { all } = statistics.readCurrent(ALL, depths, NOW_MS);
+  statistics.applied([submitted()], NOW_MS);
+  statistics.applied([], NOW_MS + STEP_MS);
+
+  expect([all?.submitted.at(-1), all?.oldestWaitingMs.at(-1)]).toEqual([1, 40]);
+  expect(statistics.read(ALL).all?.submitted.at(-1)).toBe(2);
+});

@@ -1,5 +1,5 @@
 // A node: its standing in the mesh, and what can be done to it.
-import { Age } from "../../pieces/age.js";
+import { Age, formatSpan } from "../../pieces/age.js";
 import { confirmed, doAndTell } from "../../pieces/confirm.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { Fact, Facts } from "../../pieces/facts.js";
@@ -10,6 +10,7 @@ import type { Frame, NodeFrame } from "../../state/frame.js";
 import { hrefOf } from "../../state/route.js";
 
 const FROZEN_MS = 10_000;
+import { Troubles } from "../workers/troubles.js";
 
 export interface ChosenNodeProps {
   readonly node: NodeFrame;
@@ -43,9 +44,7 @@ export function ChosenNode({ node, frame, canAct }: ChosenNodeProps) {
           {leaseLeftMs === null || leaseLeftMs <= 0 ? (
             "none: it runs no tasks"
           ) : (
-            <>
-              <Figure value={leaseLeftMs} unit="ms" /> left
-            </>
+            <>{formatSpan(leaseLeftMs)} left</>
           )}
         </Fact>
         <Fact name="Address">
@@ -57,6 +56,7 @@ export function ChosenNode({ node, frame, canAct }: ChosenNodeProps) {
           </a>
         </Fact>
       </Facts>
+      <Troubles only={id} />
       {canAct ? <Actions node={node} frame={frame} /> : null}
     </>
   );

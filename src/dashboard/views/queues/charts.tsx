@@ -67,28 +67,30 @@ function quantileLines({ p50, p95, p99 }: Quantiles, tone: string): readonly Lin
   ];
 }
 
-/** Five minutes. */
-const LEAST_STEPS = 30;
+/** The time axis needs two steps. */
+const LEAST_STEPS = 2;
 
-/** Leaves out the time before anything was known, so that the first minutes of a mesh fill the charts. */
-function firstShown({ running }: Series, steps: number): number {
-  const known = running.findIndex((value) => value !== null);
-  return Math.max(0, Math.min(known, steps - LEAST_STEPS));
+/** Skips the time before anything was known, so that the first seconds of a mesh fill the charts. */
+function firstShown({ running, submittedPerSecond }: Series, steps: number): number {
+  const known = running.findIndex((value, at) => value !== null || submittedPerSecond[at] !== null);
+  return Math.max(0, Math.min(known < 0 ? steps : known, steps - LEAST_STEPS));
 }
 
 export interface ChartsProps {
   readonly scope: Scope;
   readonly moment: Moment;
+  /** The longest span to show. */
+  readonly rangeMs: number;
 }
 
-export function Charts({ scope, moment }: ChartsProps) {
+export function Charts({ scope, moment, rangeMs }: ChartsProps) {
   const { history, problem } = useHistory(scope, moment);
   if (history === undefined) return problem === null ? null : <Empty>{problem}</Empty>;
   const { series, fromMs, stepMs, steps } = history;
   if (series === null) {
     return <Empty>Nothing was submitted or run here within the last hour.</Empty>;
   }
-  const first = firstShown(series, steps);
+  const first = Math.max(firstShown(series, steps), steps - 1 - Math.ceil(rangeMs / stepMs));
   const shown = (values: Values): Values => values.slice(first, steps);
   return (
     <div class="charts">

@@ -10,9 +10,12 @@ import type { Scope } from "./statistics.js";
 import { TypeTable } from "./type-table.js";
 import "./queues.css";
 
+const RANGE_MINUTES = [1, 5, 15, 60] as const;
+
 export function Queues({ moment }: { readonly moment: Moment }) {
   const { id, params } = currentRoute();
   const isByType = params["by"] === "type";
+  const minutes = RANGE_MINUTES.find((one) => `${one}m` === params["range"]) ?? 60;
   const scope: Scope =
     id === null ? { kind: "all" } : { kind: isByType ? "type" : "queue", name: id };
   return (
@@ -36,9 +39,25 @@ export function Queues({ moment }: { readonly moment: Moment }) {
           {scope.kind === "all" ? null : (
             <a href={hrefOf("tasks", null, { [scope.kind]: scope.name })}>list its tasks</a>
           )}
+          <span class="range" role="group" aria-label="Time range">
+            {RANGE_MINUTES.map((one) => (
+              <a
+                key={one}
+                href={hrefOf("queues", id, { ...params, range: `${one}m` })}
+                aria-current={one === minutes}
+              >
+                {one} min
+              </a>
+            ))}
+          </span>
         </div>
         {scope.kind === "queue" ? <ChosenQueue name={scope.name} moment={moment} /> : null}
-        <Charts key={JSON.stringify(scope)} scope={scope} moment={moment} />
+        <Charts
+          key={JSON.stringify(scope)}
+          rangeMs={minutes * 60_000}
+          scope={scope}
+          moment={moment}
+        />
       </section>
     </section>
   );

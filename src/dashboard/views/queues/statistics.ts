@@ -39,16 +39,15 @@ export type Scope =
   | { readonly kind: "queue"; readonly name: string }
   | { readonly kind: "type"; readonly name: string };
 
-/** A step is 10 s long: there is nothing new before the next one is over. */
-const EACH_STEP: AnswerOptions = { pauseMs: 10_000 };
-const HOUR: AnswerOptions = { ...EACH_STEP, coversPast: true };
+const RECENT: AnswerOptions = { pauseMs: 2_000 };
+const HOUR: AnswerOptions = { ...RECENT, coversPast: true };
 
 export interface ScopeHistory {
   /** Null where nothing was counted under this name within the hour. */
   readonly series: Series | null;
   readonly fromMs: number;
   readonly stepMs: number;
-  /** Steps that were over by the moment. */
+  /** Steps up to the moment, including the one in progress if that is now. */
   readonly steps: number;
 }
 
@@ -59,7 +58,7 @@ export function useHistory(
 ): { readonly history: ScopeHistory | undefined; readonly problem: string | null } {
   // `all` is in each answer. Naming any one queue leaves out all others.
   const query = scope.kind === "all" ? { queue: "default" } : { [scope.kind]: scope.name };
-  const path = `statistics?${new URLSearchParams(query).toString()}`;
+  const path = `statistics?current=true&${new URLSearchParams(query).toString()}`;
   const { data, problem } = useAnswer<Statistics>(path, HOUR);
   if (data === undefined) return { history: undefined, problem };
   const { fromMs, stepMs, all, queues, types } = data;
@@ -73,7 +72,7 @@ export function useHistory(
 
 /** The last half minute of each queue and type, at the moment that is looked at. */
 export function useRecent(): Pick<Statistics, "queues" | "types"> {
-  const { data } = useAnswer<Statistics>("statistics?window=30s", EACH_STEP);
+  const { data } = useAnswer<Statistics>("statistics?window=30s&current=true", RECENT);
   return data ?? { queues: {}, types: {} };
 }
 

@@ -12,13 +12,23 @@ interface ExternalWorker extends Worked {
   readonly role: string;
   readonly state: string;
   readonly attachedBy: string | null;
+  readonly heldTypes: readonly string[];
   readonly types: readonly string[];
 }
 
 const COLUMNS: readonly Column<ExternalWorker>[] = [
   { title: "Worker", width: "minmax(12ch, 30ch)", cell: ({ id }) => <Copyable text={id} /> },
   { title: "Node", width: "8ch", isExtra: true, cell: ({ attachedBy }) => attachedBy },
-  { title: "State", width: "10ch", cell: ({ state }) => <StateMark state={state} /> },
+  {
+    title: "State",
+    width: "10ch",
+    cell: ({ state, heldTypes }) =>
+      state === "active" && heldTypes.length > 0 ? (
+        <StateMark state="failed">stuck</StateMark>
+      ) : (
+        <StateMark state={state} />
+      ),
+  },
   RUNNING,
   COMPLETED,
   FAILED,

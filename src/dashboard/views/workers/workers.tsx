@@ -1,5 +1,6 @@
 // Who runs tasks: slots, lease, what each node has done, and taking one out of work gently. The example to
 // follow for other views (docs/internals/dashboard.md).
+import { formatSpan } from "../../pieces/age.js";
 import { confirmed, doAndTell } from "../../pieces/confirm.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { Empty } from "../../pieces/empty.js";
@@ -11,6 +12,7 @@ import type { Moment, NodeFrame } from "../../state/frame.js";
 import { currentRoute, goTo } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { ExternalWorkers } from "./external-workers.js";
+import { Troubles } from "./troubles.js";
 import { COMPLETED, FAILED, RUNNING } from "./work-columns.js";
 import { Worker } from "./worker.js";
 
@@ -25,7 +27,7 @@ const COLUMNS: readonly Column<NodeFrame>[] = [
     align: "end",
     isExtra: true,
     cell: ({ leaseLeftMs }) =>
-      leaseLeftMs === null ? "none" : <Figure value={leaseLeftMs} unit="ms" />,
+      leaseLeftMs === null ? "none" : <span class="figure">{formatSpan(leaseLeftMs)}</span>,
   },
   COMPLETED,
   FAILED,
@@ -52,6 +54,7 @@ export function Workers({ moment }: { readonly moment: Moment }) {
   return (
     <section class="view">
       <h1>Workers</h1>
+      <Troubles />
       <Table
         label="Workers"
         columns={canAct ? [...COLUMNS, DRAIN] : COLUMNS}
