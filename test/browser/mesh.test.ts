@@ -80,7 +80,7 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
 
     process.kill(shown.mesh.gatewayPid(), "SIGKILL");
 
-    await page.getByText("trying again").waitFor();
+    await page.getByText("reconnecting").waitFor();
     await page.getByText("live", { exact: true }).waitFor();
     await window.close();
   }, 120_000);
@@ -101,7 +101,10 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
     const { page } = window;
 
     await page.keyboard.press("?");
-    await page.getByRole("dialog", { name: "Keys" }).getByText("go to Workers").waitFor();
+    await page
+      .getByRole("dialog", { name: "Keyboard shortcuts" })
+      .getByText("go to Workers")
+      .waitFor();
     await page.keyboard.press("Escape");
     await page.keyboard.press("g");
     await page.keyboard.press("w");

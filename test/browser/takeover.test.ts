@@ -34,12 +34,12 @@ describe.skipIf(chromiumPath === undefined)("a takeover in a browser (needs chro
     // Not the old leader's own election, which may have taken more than one term.
     await happening(new RegExp(`(?!${old})n\\d won term`)).waitFor();
     await http.expectOk("DELETE", "/chaos");
-    await happening(`${old} runs as a new process`).waitFor();
+    await happening(`${old} restarted`).waitFor();
 
     await happening(`${old} was killed`).getByRole("button").click();
     await page.getByRole("link", { name: new RegExp(`^${old} .*stopped`) }).waitFor();
     // Told as it was done: before anybody notices.
-    expect(await page.getByRole("listitem").filter({ hasText: "process gone" }).count()).toBe(0);
+    expect(await page.getByRole("listitem").filter({ hasText: "leader exited" }).count()).toBe(0);
     const forward = page.getByRole("button", { name: "Step forward" });
     const successor = page.getByRole("link", { name: new RegExp(`^(?!${old})n\\d .*leader`) });
     for (let step = 0; step < MAX_STEPS && (await forward.isEnabled()); step += 1) {

@@ -50,11 +50,11 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
 
     await data.fill('{"to": grace}');
     await page.getByRole("button", { name: "Submit" }).click();
-    await page.getByRole("alert").getByText("The data is no JSON").waitFor();
+    await page.getByRole("alert").getByText("The data is not valid JSON").waitFor();
     await data.fill('{"to": "grace"}');
     await page.getByRole("button", { name: "Submit" }).click();
 
-    const story = page.getByRole("list", { name: "What happened to it" });
+    const story = page.getByRole("list", { name: "Task history" });
     await story.getByRole("heading", { name: "Done" }).waitFor();
     await story
       .getByText(/^term \d+, index \d+$/)
@@ -78,8 +78,8 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     const window = await shown.browser.open("tasks");
     const { page } = window;
 
-    await page.getByLabel("Error with").fill("mail server");
-    await page.getByLabel("Error with").press("Enter");
+    await page.getByLabel("Error contains").fill("mail server");
+    await page.getByLabel("Error contains").press("Enter");
     await page.getByText(`${FAILED} found`, { exact: true }).waitFor();
     rmSync(downWhile);
     await page.getByRole("button", { name: "Select all found" }).click();

@@ -84,7 +84,7 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
 
     await window.goTo("queues/mail");
 
-    const chart = page.getByRole("figure", { name: "Time waited before an attempt" });
+    const chart = page.getByRole("figure", { name: "Wait time" });
     await chart.getByRole("listitem").filter({ hasText: "p95 3.0 s" }).waitFor();
     await chart.locator(".u-over").hover({ position: { x: 1, y: 20 } });
     await chart.getByRole("listitem").filter({ hasText: "p95 1.0 s" }).waitFor();
@@ -141,7 +141,7 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await page.getByRole("button", { name: "Delete…" }).click();
     await page.getByRole("dialog").getByRole("button", { name: "Delete nightly" }).click();
 
-    await page.getByText("No schedule.").waitFor();
+    await page.getByText("No schedules yet.").waitFor();
     await window.close();
   }, 60_000);
 });

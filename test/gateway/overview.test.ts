@@ -63,8 +63,8 @@ describe("happenings of several nodes", () => {
     }
 
     expect(unsettled.take(LATER).map(({ text }) => text)).toEqual([
-      "The link between n1 and n2 is cut on purpose",
-      "The link from n1 to n3 is cut on purpose",
+      "The link between n1 and n2 is cut (injected fault)",
+      "The link from n1 to n3 is cut (injected fault)",
     ]);
   });
 });

@@ -60,7 +60,7 @@ describe("the overview", { timeout: 90_000 }, () => {
     const own = client.happenings.filter((one) => one.nodeId === nodeId && one.term === won);
     const cuts = client.happenings.filter(({ kind }) => kind === "link");
 
-    expect(elected.text).toBe(`${nodeId ?? ""} won term ${won ?? 0} with 2 of 3 votes and leads`);
+    expect(elected.text).toBe(`${nodeId ?? ""} won term ${won ?? 0} with 2 of 3 votes and is the leader`);
     // It may ask again before it wins.
     const kinds = new Set(own.map(({ kind }) => kind).filter((kind) => kind !== "vote"));
     expect([...kinds].slice(0, 3)).toEqual(["pre-vote", "campaign", "leader"]);
@@ -105,7 +105,7 @@ describe("the overview", { timeout: 90_000 }, () => {
       nodes.some((node) => node.id === id && node.state === "silent"),
     );
     expect(frame.nodes.find((node) => node.id === id)?.silentForMs).toBeGreaterThan(0);
-    await told("it is said", (one) => one.text === `${id} is not heard any more`);
+    await told("it is said", (one) => one.text.startsWith(`${id} is not responding`));
 
     await mesh.startNode(id);
     await shows("it is back", ({ nodes }) => nodes.every(({ state }) => state === "active"));

@@ -30,7 +30,7 @@ const WORDS: Readonly<Record<ManyAction, Words>> = {
     verb: "Retry",
     doing: "Retrying",
     done: "retried",
-    consequence: "They run again from the first attempt on, with the data that they have.",
+    consequence: "They restart from the first attempt with the same data.",
     can: "Only dead and cancelled tasks can be retried.",
   },
   cancel: {
@@ -38,14 +38,14 @@ const WORDS: Readonly<Record<ManyAction, Words>> = {
     doing: "Cancelling",
     done: "cancelled",
     consequence:
-      "Those that wait never run, those that run are told to stop. A cancelled task can be retried.",
-    can: "Only tasks that have not ended can be cancelled.",
+      "Waiting tasks will not start, and running tasks are aborted. A cancelled task can be retried.",
+    can: "Only unfinished tasks can be cancelled.",
   },
   drop: {
     verb: "Drop",
     doing: "Dropping",
     done: "dropped",
-    consequence: "They are removed for good, with their data and errors: there is no way back.",
+    consequence: "They are permanently deleted with their data and errors. This cannot be undone.",
     can: "Only dead tasks can be dropped.",
   },
 };
@@ -95,7 +95,7 @@ export async function changeMany(action: ManyAction, meant: Meant): Promise<numb
 function questionFor(action: ManyAction, count: number, { ids }: Meant): Question {
   const { verb, consequence, can } = WORDS[action];
   const others = (ids?.size ?? count) - count;
-  const rest = others === 0 ? "" : ` ${can} The other ${formatNumber(others)} stay as they are.`;
+  const rest = others === 0 ? "" : ` ${can} The other ${formatNumber(others)} are not affected.`;
   return {
     title: `${verb} ${tasksText(count)}?`,
     consequence: consequence + rest,

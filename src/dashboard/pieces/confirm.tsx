@@ -92,7 +92,7 @@ function ConfirmDialog({ title, consequence, action, answer }: Asked) {
       <p>{consequence}</p>
       <div class="actions">
         <button type="button" onClick={() => answer(false)}>
-          Leave it
+          Go back
         </button>
         <button type="button" class="danger" onClick={() => answer(true)}>
           {action}

@@ -11,16 +11,16 @@ export function ChaosBar({ moment }: { readonly moment: Moment }) {
   const [first = "", second, ...others] = faults;
   const more = others.length === 0 ? "" : `, and ${others.length} more`;
   return (
-    <div class="chaos" role="region" aria-label="Broken on purpose">
+    <div class="chaos" role="region" aria-label="Injected faults">
       <p>
-        On purpose: {first}
+        Injected: {first}
         {second === undefined ? "" : `, ${second}`}
         {more}
       </p>
       {canDo(moment, "admin") ? (
         <button
           type="button"
-          onClick={() => void doAndTell(call("DELETE", "chaos"), () => "All is healed.")}
+          onClick={() => void doAndTell(call("DELETE", "chaos"), () => "All faults removed.")}
         >
           Heal all
         </button>

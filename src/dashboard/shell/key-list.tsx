@@ -24,7 +24,7 @@ function KeyDialog() {
   useEffect(() => dialog.current?.showModal(), []);
   return (
     <dialog ref={dialog} aria-labelledby="keys" onClose={() => (isOpen.value = false)}>
-      <h2 id="keys">Keys</h2>
+      <h2 id="keys">Keyboard shortcuts</h2>
       <dl class="keys">
         {[...activeKeys(), ...IN_TABLES].map(({ keys, does }) => (
           <div key={keys + does}>

@@ -15,7 +15,7 @@ export function Login() {
     try {
       await logIn(typeof token === "string" ? token.trim() : "");
       if (isLoginNeeded()) {
-        problem.value = `The token of ${loggedInAs() ?? "nobody"} does not let you read: this page has nothing to show.`;
+        problem.value = `The token of ${loggedInAs() ?? "nobody"} does not have read access.`;
       }
     } catch (error) {
       problem.value = reasonOf(error);
@@ -45,7 +45,7 @@ export function Login() {
         </p>
       </form>
       <p class="aside">
-        Whoever runs the mesh makes tokens: <code>npx taskmesh tokens add ada --role read</code>
+        An administrator can create a token: <code>npx taskmesh tokens add ada --role read</code>
       </p>
     </main>
   );

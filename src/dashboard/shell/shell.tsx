@@ -32,7 +32,7 @@ export function Shell() {
   return (
     <>
       <a class="skip" href="#main" onClick={focusMain}>
-        Skip to the content
+        Skip to content
       </a>
       <TopLine moment={moment} />
       <Navigation />
@@ -64,7 +64,7 @@ function Navigation() {
         {theme.value === "system" ? "auto" : theme.value}
         <span class="unseen"> colours, change</span>
       </button>
-      <button type="button" class="quiet" onClick={openKeyList} aria-label="Keys">
+      <button type="button" class="quiet" onClick={openKeyList} aria-label="Keyboard shortcuts">
         ?
       </button>
       {name === null ? null : (
@@ -83,7 +83,7 @@ function CurrentView({ moment }: { readonly moment: Moment }) {
   if (error !== undefined) {
     return (
       <Empty>
-        This view cannot be drawn: {reasonOf(error)}{" "}
+        This view failed to render: {reasonOf(error)}{" "}
         <button type="button" onClick={tryAgain}>
           Try again
         </button>
@@ -92,7 +92,7 @@ function CurrentView({ moment }: { readonly moment: Moment }) {
   }
   const Draw = VIEWS.find(({ name }) => name === view)?.draw;
   return Draw === undefined ? (
-    <Empty>There is no view “{view}”. The line above has those that there are.</Empty>
+    <Empty>There is no view “{view}”. Choose one from the navigation bar.</Empty>
   ) : (
     <Draw moment={moment} />
   );

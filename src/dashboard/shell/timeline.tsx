@@ -11,9 +11,9 @@ import { endMs, openRecording, shownHistory, shownMoment } from "../state/store.
 import { leaderships, marksOf } from "./timeline-marks.js";
 
 const KEYS: readonly KeyBinding[] = [
-  { keys: ",", does: "one happening back", run: () => step(-1) },
-  { keys: ".", does: "one happening forward", run: () => step(1) },
-  { keys: "p", does: "stop, or play on", run: toggle },
+  { keys: ",", does: "previous event", run: () => step(-1) },
+  { keys: ".", does: "next event", run: () => step(1) },
+  { keys: "p", does: "pause or play", run: toggle },
   { keys: "l", does: "back to now", run: () => lookAt(null) },
 ];
 
@@ -97,7 +97,7 @@ function Track({ moment }: { readonly moment: Moment }) {
       </div>
       <input
         type="range"
-        aria-label="Moment that is shown"
+        aria-label="Displayed time"
         aria-valuetext={moment.isPast ? formatClock(moment.nowMs) : "now"}
         min={fromMs}
         max={toMs}
@@ -156,5 +156,5 @@ function open(input: HTMLInputElement): void {
   input.value = "";
   if (file === undefined) return;
   const opened = readRecording(file).then(openRecording);
-  void doAndTell(opened, () => `Shows ${file.name}. What is done here changes nothing.`);
+  void doAndTell(opened, () => `Viewing ${file.name} (read-only).`);
 }

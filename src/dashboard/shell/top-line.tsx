@@ -16,7 +16,9 @@ export function TopLine({ moment }: { readonly moment: Moment | undefined }) {
       </a>
       {moment === undefined ? (
         <span class="verdict">
-          {freshness.value.isConnected ? "Asking the gateway…" : "The gateway does not answer."}
+          {freshness.value.isConnected
+            ? "Connecting to the gateway…"
+            : "The gateway is not responding."}
         </span>
       ) : (
         <>
@@ -45,7 +47,7 @@ export function TopLine({ moment }: { readonly moment: Moment | undefined }) {
 /** "Healthy", or the first reason why not and how many more there are. */
 export function verdictOf({ health }: Frame): string {
   const [first, ...others] = health.reasons;
-  if (first === undefined) return health.status === "healthy" ? "All is well" : health.status;
+  if (first === undefined) return health.status === "healthy" ? "Healthy" : health.status;
   return others.length === 0 ? first.message : `${first.message}, and ${others.length} more`;
 }
 
@@ -62,7 +64,7 @@ function WhichMoment({ moment }: { readonly moment: Moment }) {
     const since = formatDuration(moment.nowMs - moment.frame.atMs);
     return (
       <span class="when old" role="status">
-        old: last heard {since} ago, trying again
+        stale: last updated {since} ago, reconnecting
       </span>
     );
   }

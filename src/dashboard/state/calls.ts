@@ -42,13 +42,13 @@ export async function call<T>(
     ...(signal === undefined ? {} : { signal }),
   }).catch((error: unknown) => {
     if (signal?.aborted === true) throw error;
-    throw new CallFailed("The gateway does not answer.", null);
+    throw new CallFailed("The gateway is not responding.", null);
   });
   const text = await answer.text();
   if (answer.ok) return (text === "" ? undefined : JSON.parse(text)) as T;
   if (answer.status === 401) dispatchEvent(new Event(REFUSED));
   const problem = problemOf(text);
-  const message = problem.detail ?? problem.title ?? `The gateway answered ${answer.status}.`;
+  const message = problem.detail ?? problem.title ?? `The gateway returned ${answer.status}.`;
   throw new CallFailed(message, problem.code ?? null);
 }
 

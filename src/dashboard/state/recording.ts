@@ -28,15 +28,15 @@ export function saveRecording(history: History): void {
  * @throws Error in words for people, for any other file
  */
 export async function readRecording(file: File): Promise<Recording> {
-  if (file.size > MAX_BYTES) throw new Error(`${file.name} is larger than any recording.`);
+  if (file.size > MAX_BYTES) throw new Error(`${file.name} is too large to be a recording.`);
   const content = parsed(await file.text());
-  if (content?.["kind"] !== KIND) throw new Error(`${file.name} is no recording of a mesh.`);
+  if (content?.["kind"] !== KIND) throw new Error(`${file.name} is not a taskmesh recording.`);
   if (content["version"] !== VERSION) {
-    throw new Error(`${file.name} was made by another version of this page.`);
+    throw new Error(`${file.name} was saved by a different dashboard version.`);
   }
   const { frames, happenings } = content;
   if (!isListOf(frames, isFrame) || !isListOf(happenings, isHappening)) {
-    throw new Error(`${file.name} is damaged.`);
+    throw new Error(`${file.name} is corrupt.`);
   }
   return { frames, happenings };
 }

@@ -129,7 +129,7 @@ const happening = z
         nodeId: "n2",
         term: 7,
         kind: "pre-vote",
-        text: "n2 has heard no leader for 700 ms and asks whether it could win",
+        text: "n2 has not heard from a leader for 700 ms and starts a pre-vote",
         concept: "pre-vote",
         section: "§9.6",
         facts: {},

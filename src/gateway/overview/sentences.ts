@@ -20,17 +20,17 @@ export function nodeTelling(
     case "preVote": {
       const { silentMs, leaderGone } = kind.value;
       const heard =
-        silentMs === undefined ? "hears no leader" : `has heard no leader for ${silentMs} ms`;
-      const why = leaderGone ? "finds its leader's process gone" : heard;
-      const text = `${nodeId} ${why} and asks whether it could win`;
+        silentMs === undefined ? "has no leader" : `has not heard from a leader for ${silentMs} ms`;
+      const why = leaderGone ? "detects that the leader exited" : heard;
+      const text = `${nodeId} ${why} and starts a pre-vote`;
       return { kind: "pre-vote", text, concept: "pre-vote", section: "§9.6", facts };
     }
     case "campaign": {
       const { takeover, supporters } = kind.value;
       const others = supporters.filter((id) => id !== nodeId);
-      const support = others.length === 0 ? "" : `, as ${listOf(others)} would elect it`;
-      const why = takeover ? ", as the old leader asked it to" : support;
-      const text = `${nodeId} begins term ${term} and asks for votes${why}`;
+      const support = others.length === 0 ? "" : `, after pre-votes from ${listOf(others)}`;
+      const why = takeover ? ", as part of a leadership transfer" : support;
+      const text = `${nodeId} starts an election for term ${term}${why}`;
       const section = takeover ? "§3.10" : "§3.4";
       return { kind: "campaign", text, concept: "consensus", section, facts };
     }
@@ -38,19 +38,19 @@ export function nodeTelling(
       return voteTelling(nodeId, term, kind.value);
     case "elected": {
       const { votes, voters } = kind.value;
-      const text = `${nodeId} won term ${term} with ${votes.length} of ${voters} votes and leads`;
+      const text = `${nodeId} won term ${term} with ${votes.length} of ${voters} votes and is the leader`;
       return { kind: "leader", text, concept: "consensus", section: "§3.4", facts };
     }
     case "steppedDown": {
       const { newerTerm } = kind.value;
       const isQuorum = newerTerm === 0;
-      const why = isQuorum ? "it hears from no majority" : `term ${newerTerm} has begun`;
-      const text = `${nodeId} leads no more: ${why}`;
+      const why = isQuorum ? "it cannot reach a majority" : `term ${newerTerm} has begun`;
+      const text = `${nodeId} steps down: ${why}`;
       const section = isQuorum ? "§6.2" : "§3.3";
       return { kind: "step-down", text, concept: "consensus", section, facts };
     }
     case "transfer": {
-      const text = `${nodeId} hands leadership over to ${kind.value.to}`;
+      const text = `${nodeId} transfers leadership to ${kind.value.to}`;
       return { kind: "transfer", text, concept: "leadership-transfer", section: "§3.10", facts };
     }
     case "leaseGained": {
@@ -60,8 +60,8 @@ export function nodeTelling(
     case "leaseLost": {
       const { running } = kind.value;
       const stops =
-        running === 0 ? "and starts no task" : `and stops its ${count(running, "task")}`;
-      const text = `${nodeId} holds no lease any more ${stops}`;
+        running === 0 ? "and cannot start tasks" : `and aborts its ${count(running, "task")}`;
+      const text = `${nodeId} lost its lease ${stops}`;
       return { kind: "lease-lost", text, concept: "lease", section: null, facts };
     }
     case "memberChanged":
@@ -70,7 +70,7 @@ export function nodeTelling(
       const { index, received } = kind.value;
       const text = received
         ? `${nodeId} was too far behind and received a snapshot of entry ${index}`
-        : `${nodeId} took a snapshot at entry ${index}: it needs no older entries`;
+        : `${nodeId} took a snapshot at entry ${index} and can discard older entries`;
       return { kind: "snapshot", text, concept: "snapshots", section: "§5.1", facts };
     }
     case "linkChanged":
@@ -85,17 +85,17 @@ export function linkTelling(rule: LinkRule, isBoth = false): Telling {
   const { from, to, cut, delayMs, jitterMs, loss, duplicate, bandwidthBytesPerSecond } = rule;
   const parts = [
     ...(delayMs + jitterMs > 0
-      ? [`${delayMs}${jitterMs > 0 ? `–${delayMs + jitterMs}` : ""} ms late`]
+      ? [`is delayed by ${delayMs}${jitterMs > 0 ? `–${delayMs + jitterMs}` : ""} ms`]
       : []),
-    ...(loss > 0 ? [`loses ${percent(loss)}`] : []),
-    ...(duplicate > 0 ? [`repeats ${percent(duplicate)}`] : []),
-    ...(bandwidthBytesPerSecond > 0 ? [`carries ${bandwidthBytesPerSecond} bytes a second`] : []),
+    ...(loss > 0 ? [`drops ${percent(loss)} of messages`] : []),
+    ...(duplicate > 0 ? [`duplicates ${percent(duplicate)} of messages`] : []),
+    ...(bandwidthBytesPerSecond > 0 ? [`is limited to ${bandwidthBytesPerSecond} bytes/s`] : []),
   ];
   const state = cut
-    ? "is cut on purpose"
+    ? "is cut (injected fault)"
     : parts.length === 0
-      ? "is whole again"
-      : `is ${parts.join(", ")} on purpose`;
+      ? "is restored"
+      : `${listOf(parts)} (injected fault)`;
   const link = isBoth ? `between ${from} and ${to}` : `from ${from} to ${to}`;
   const facts = { from, to, both: isBoth, cut, delayMs, jitterMs, loss };
   return {
@@ -111,35 +111,34 @@ export function linkTelling(rule: LinkRule, isBoth = false): Telling {
 export function findingTelling(finding: Finding): Telling {
   switch (finding.kind) {
     case "silent": {
-      const text = `${finding.id} is not heard any more`;
+      const text = `${finding.id} is not responding; unless it crashed, it keeps its tasks while its lease lasts`;
       return { kind: "process", text, concept: "health-checks", section: null, facts: finding };
     }
     case "heard": {
-      const text = `${finding.id} is heard again after ${seconds(finding.afterMs)}`;
+      const text = `${finding.id} is responding again after ${seconds(finding.afterMs)}`;
       return { kind: "process", text, concept: "health-checks", section: null, facts: finding };
     }
     case "started": {
-      const text = `${finding.id} runs as a new process (pid ${finding.pid})`;
+      const text = `${finding.id} restarted (pid ${finding.pid})`;
       return { kind: "process", text, concept: "fault-tolerance", section: null, facts: finding };
     }
     case "frozen":
     case "thawed":
     case "killed": {
-      const how = finding.kind === "thawed" ? "goes on again" : `was ${finding.kind} on purpose`;
-      const text = `${finding.id} ${how}`;
+      const text = `${finding.id} ${PROCESS_FAULTS[finding.kind]}`;
       const concept = finding.kind === "killed" ? "fault-tolerance" : "health-checks";
       return { kind: "process", text, concept, section: null, facts: finding };
     }
     case "leaving": {
       const text = finding.isDone
-        ? `${finding.id} has finished its work and votes no more`
-        : `${finding.id} takes no new work: it is to leave`;
+        ? `${finding.id} is drained and no longer votes`
+        : `${finding.id} is draining and takes no new tasks`;
       return { kind: "drain", text, concept: "membership", section: "§4.2", facts: finding };
     }
     case "redis": {
       const text = finding.connected
-        ? "Redis is reached again"
-        : "Redis is not reached: tasks go on, from the log alone";
+        ? "Redis is reachable again"
+        : "Redis is unreachable; tasks continue to run from the log";
       return { kind: "redis", text, concept: "redis", section: null, facts: finding };
     }
     case "health": {
@@ -164,10 +163,16 @@ function voteTelling(nodeId: string, term: number, vote: Vote): Telling {
   return { kind: "vote", text, concept, section: isGiven && onTrial ? "§9.6" : section, facts };
 }
 
+const PROCESS_FAULTS = {
+  frozen: "was frozen; it keeps its tasks while its lease lasts",
+  thawed: "resumed",
+  killed: "was killed; its tasks are reassigned once the leader detects the crash",
+} as const;
+
 const REFUSALS: Readonly<Partial<Record<VoteRefusal, { why: string; section: string }>>> = {
-  [VoteRefusal.HEARS_LEADER]: { why: ": it hears a leader", section: "§4.2.3" },
-  [VoteRefusal.LOG_BEHIND]: { why: ", whose log lacks entries", section: "§3.6.1" },
-  [VoteRefusal.VOTED]: { why: ": it has voted for another", section: "§3.4" },
+  [VoteRefusal.HEARS_LEADER]: { why: ": it has an active leader", section: "§4.2.3" },
+  [VoteRefusal.LOG_BEHIND]: { why: ", whose log is behind", section: "§3.6.1" },
+  [VoteRefusal.VOTED]: { why: ": it has already voted", section: "§3.4" },
   [VoteRefusal.KNOWN_TERM]: { why: ": it is in that term already", section: "§9.6" },
 };
 
@@ -178,21 +183,21 @@ function memberTelling(id: string, change: MemberChange): Telling | undefined {
     case MemberChange.ADDED_LEARNER:
       return {
         kind: "member-added",
-        text: `${id} joins as a learner: it has no vote yet`,
+        text: `${id} joins as a non-voting learner`,
         ...told,
       };
     case MemberChange.ADDED_VOTER:
-      return { kind: "member-added", text: `${id} joins and votes`, ...told };
+      return { kind: "member-added", text: `${id} joins as a voter`, ...told };
     case MemberChange.PROMOTED:
-      return { kind: "promoted", text: `${id} has caught up and votes from now on`, ...told };
+      return { kind: "promoted", text: `${id} has caught up and is promoted to voter`, ...told };
     case MemberChange.DEMOTED:
       return {
         kind: "member-removed",
-        text: `${id} votes no more and goes on as a learner`,
+        text: `${id} is demoted to learner`,
         ...told,
       };
     case MemberChange.REMOVED:
-      return { kind: "member-removed", text: `${id} is no member any more`, ...told };
+      return { kind: "member-removed", text: `${id} was removed from the mesh`, ...told };
     case MemberChange.UNSPECIFIED:
     case MemberChange.UNRECOGNIZED:
       return undefined;

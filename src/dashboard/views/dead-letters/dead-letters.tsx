@@ -44,7 +44,7 @@ export function DeadLetters({ moment }: { readonly moment: Moment }) {
         {canAct && groups.length > 0 ? <Actions of="all" filter={DEAD} /> : null}
       </div>
       {nextCursor === null ? null : (
-        <p>These are groups of the {formatNumber(searched)} that were submitted last.</p>
+        <p>The groups cover the {formatNumber(searched)} most recently submitted tasks.</p>
       )}
       <Table
         label="Dead letters by type and error"
@@ -56,7 +56,7 @@ export function DeadLetters({ moment }: { readonly moment: Moment }) {
           <Empty
             command={curl("POST", "tasks", { type: "fail", data: { times: 1 }, maxAttempts: 1 })}
           >
-            No dead letters. A task lands here when its attempts are used up.
+            No dead letters. Tasks appear here when they fail permanently.
           </Empty>
         }
       />
@@ -81,14 +81,14 @@ function columnsAt(nowMs: number): readonly Column<DeadGroup>[] {
       cell: (group) => <span class="error-text">{errorText(group)}</span>,
     },
     {
-      title: "First died",
+      title: "First failed",
       width: "9ch",
       align: "end",
       isExtra: true,
       cell: ({ firstDiedAt }) => <Age atMs={Date.parse(firstDiedAt)} nowMs={nowMs} />,
     },
     {
-      title: "Last died",
+      title: "Last failed",
       width: "9ch",
       align: "end",
       cell: ({ lastDiedAt }) => <Age atMs={Date.parse(lastDiedAt)} nowMs={nowMs} />,

@@ -19,7 +19,7 @@ export interface DeadGroup {
 }
 
 export function errorText({ error }: DeadGroup): string {
-  return error === null ? "no error was told" : `${error.name}: ${error.message}`;
+  return error === null ? "no error recorded" : `${error.name}: ${error.message}`;
 }
 
 export interface GroupProps {
@@ -46,7 +46,7 @@ export function Group({ group, children }: GroupProps) {
       </div>
       <p class="error-text">{errorText(group)}</p>
       <Facts>
-        <Fact name="The last one">
+        <Fact name="Latest task">
           <a href={hrefOf("tasks", lastTaskId)}>{lastTaskId}</a>
         </Fact>
         {task === undefined ? null : (

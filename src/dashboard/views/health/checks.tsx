@@ -20,7 +20,7 @@ interface Check {
 export function Checks({ frame }: { readonly frame: Frame }) {
   return (
     <table class="checks">
-      <caption class="unseen">What is looked at</caption>
+      <caption class="unseen">Checks</caption>
       <tbody>
         {[
           leader(frame),
@@ -65,8 +65,8 @@ function voters({ nodes }: Frame): Check {
   const spare = heard - Math.floor(all.length / 2) - 1;
   const says =
     spare < 0
-      ? `${heard} of ${all.length} heard: no majority`
-      : `${heard} of ${all.length} heard: ${spare === 0 ? "none" : spare} may be lost before work stops`;
+      ? `${heard} of ${all.length} reachable: no majority`
+      : `${heard} of ${all.length} reachable: ${spare === 0 ? "none" : spare} can fail without an outage`;
   return { name: "Voters", isWell: heard === all.length, says };
 }
 
@@ -94,7 +94,7 @@ function redis({ redis: { connected, appliedIndex, error }, nodes }: Frame): Che
       {error === null ? "" : `: ${error}`}
     </>
   ) : (
-    (error ?? "not reached")
+    (error ?? "unreachable")
   );
   return {
     name: "Redis",
@@ -111,7 +111,7 @@ function clocks({ nodes }: Frame): Check {
   });
   const says =
     id === "" ? (
-      "all agree"
+      "in sync"
     ) : (
       <>
         {id} differs most, by <Figure value={offMs} unit="ms" />
@@ -124,7 +124,7 @@ function stalls({ nodes }: Frame): Check {
   const stalled = nodes.filter((node) => node.stalls > 0);
   const says =
     stalled.length === 0
-      ? "no node was held up"
-      : stalled.map(({ id, stalls: times }) => `${id} ${times}× past its lease`).join(", ");
-  return { name: "Held up", isWell: true, says };
+      ? "none"
+      : stalled.map(({ id, stalls: times }) => `${id} ${times}×`).join(", ");
+  return { name: "Stalls", isWell: true, says };
 }

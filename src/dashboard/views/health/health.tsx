@@ -7,9 +7,9 @@ import "./health.css";
 import { remedyOf } from "./remedies.js";
 
 const VERDICTS: Readonly<Record<Frame["health"]["status"], string>> = {
-  healthy: "All is well",
-  degraded: "Work goes on, and something needs a look",
-  unhealthy: "Nothing can be submitted",
+  healthy: "Healthy",
+  degraded: "Degraded: tasks are accepted, but something needs attention",
+  unhealthy: "Unhealthy: tasks cannot be submitted",
 };
 
 export function HealthView({ moment }: { readonly moment: Moment }) {

@@ -9,66 +9,62 @@ export interface Remedy {
 
 const REMEDIES: Readonly<Record<string, Remedy>> = {
   "no-node": {
-    means: "Nothing can be submitted, and nobody tells what becomes of running tasks.",
-    remedy: "Look whether the nodes run, and whether this gateway’s machine reaches their ports.",
+    means: "Tasks cannot be submitted, and the state of running tasks is unknown.",
+    remedy: "Check that the nodes are running and that this gateway can reach their ports.",
     command: "npx taskmesh status",
   },
   "no-leader": {
     means:
-      "Nothing can be submitted until a majority of the voters elects one, which takes about a second.",
-    remedy:
-      "If it lasts: bring a majority of the voters together. Start those that are stopped, and heal cut links.",
+      "Tasks cannot be submitted until a majority of the voters elects a leader, which takes about a second.",
+    remedy: "If this persists, restore a majority: start stopped nodes and repair broken links.",
     command: "npx taskmesh status",
   },
   "redis-unreachable": {
-    means:
-      "Tasks are accepted and run from the log alone. Lists of tasks cannot be read meanwhile.",
-    remedy: "Start Redis, or mend what the reason names. The mesh brings it up to date by itself.",
+    means: "Tasks are accepted and run from the log. Task lists are unavailable.",
+    remedy: "Start Redis, or fix the reported error. It catches up automatically.",
     command: "npx taskmesh config show",
   },
   "redis-behind": {
-    means: "Lists show what was a while ago, until Redis has applied the rest of the log.",
+    means: "Task lists are stale until Redis has applied the rest of the log.",
     remedy:
-      "After a restart it catches up by itself. Where the reason names a refusal (memory, rights, read-only), mend that.",
+      "Redis catches up automatically after a restart. If it rejects writes, check its memory, permissions and read-only mode.",
     command: "npx taskmesh redis",
   },
   contradiction: {
-    means: "Two records of the same task do not agree. This is a defect, not a state to work with.",
-    remedy: "Compare log and Redis, keep the answer, and report it.",
+    means: "Two records of the same task disagree. This is a bug.",
+    remedy: "Compare the log with Redis and include the output in a bug report.",
     command: "npx taskmesh verify",
   },
   "node-unreachable": {
     means:
-      "Its tasks have begun again on other nodes. With a majority of the voters there, work goes on.",
-    remedy:
-      "Start its process again, or heal its links. A node that is gone for good is replaced by itself.",
+      "If it crashed, its tasks restart elsewhere. If it is frozen or cut off, it keeps them until its lease expires. Other work continues while a majority of the voters is available.",
+    remedy: "Restart it or repair its links. A permanently lost node is replaced automatically.",
     command: "npx taskmesh node --id ID --port PORT",
   },
   "gateway-redis-unreachable": {
-    means: "This gateway finds no new nodes. Those it knows go on serving it.",
-    remedy:
-      "Compare this gateway’s redis.url with that of the nodes, and look at the network between.",
+    means: "This gateway cannot discover new nodes. It continues to use the known ones.",
+    remedy: "Compare this gateway’s redis.url with that of the nodes, and check the network.",
     command: "npx taskmesh config show",
   },
   clock: {
-    means:
-      "Delays, retries and schedules go by what a majority of the clocks say; nothing is lost.",
-    remedy: "Set the clock of the node that is named, and let it be kept right, as with NTP.",
+    means: "Delays, retries and schedules follow the majority of the clocks. No data is lost.",
+    remedy: "Correct that node’s clock and keep it synchronized, for example with NTP.",
     command: "timedatectl status",
   },
   handlers: {
-    means: "This node cannot run some task types at present; other nodes run them.",
+    means:
+      "This worker cannot start some task types. They run on other workers, or wait if there are none.",
     remedy:
-      "Read the reason and the node’s log: the module with the handlers fails or ends its process.",
+      "A handler is blocking or crashing. Check the worker’s log, and restart it if it does not recover.",
   },
   "no-worker": {
-    means: "Tasks are accepted and wait: no node takes any.",
+    means: "Tasks are accepted, but no worker is available to run them.",
     remedy: "Start a node that is not drained.",
     command: "npx taskmesh node --id n4 --port 50054",
   },
   "workers-unknown": {
-    means: "Who takes work is not known at present; this passes with an election.",
-    remedy: "If it lasts, look at the leader’s log.",
+    means: "The worker list is unavailable. This is normal during an election.",
+    remedy: "If this persists, check the leader’s log.",
   },
 };
 

@@ -10,8 +10,8 @@ import { type Link, troubleOf } from "./places.js";
 
 const FAULTS = [
   { name: "Cut", rule: { cut: true } },
-  { name: "Slow by 200 ms", rule: { delayMs: 200, jitterMs: 50 } },
-  { name: "Lose a fifth", rule: { loss: 0.2 } },
+  { name: "Delay by 200 ms", rule: { delayMs: 200, jitterMs: 50 } },
+  { name: "Drop 20%", rule: { loss: 0.2 } },
 ] as const;
 
 export function ChosenLink({ link, canAct }: { readonly link: Link; readonly canAct: boolean }) {
@@ -51,7 +51,7 @@ function Faults({ a, b }: { readonly a: string; readonly b: string }) {
     );
   return (
     <fieldset>
-      <legend>On purpose</legend>
+      <legend>Injected</legend>
       <div class="choices">
         {ways.map((one, at) => (
           <label key={one.name}>

@@ -30,13 +30,13 @@ export function ChosenNode({ node, frame, canAct }: ChosenNodeProps) {
           <StateMark state={state} />
           {silentForMs === null ? null : (
             <>
-              , silent since <Age atMs={frame.atMs - silentForMs} nowMs={frame.atMs} />
+              , silent for <Age atMs={frame.atMs - silentForMs} nowMs={frame.atMs} />
             </>
           )}
         </Fact>
         <Fact name="Voted for">{votedFor ?? "nobody in this term"}</Fact>
         {heardLeaderMsAgo === null || role === "leader" ? null : (
-          <Fact name="Heard its leader">
+          <Fact name="Leader contact">
             <Figure value={heardLeaderMsAgo} unit="ms" /> ago
           </Fact>
         )}
@@ -69,14 +69,14 @@ function Actions({ node, frame }: Pick<ChosenNodeProps, "node" | "frame">) {
     <div class="does">
       {role === "follower" && state === "active" ? (
         <button type="button" onClick={() => void handOver(id)}>
-          Let it lead
+          Make leader
         </button>
       ) : null}
       {frame.chaos.enabled && frame.chaos.processes ? (
         <>
           {state === "frozen" ? (
-            <button type="button" onClick={() => void act(id, { action: "resume" }, "goes on")}>
-              Let it go on
+            <button type="button" onClick={() => void act(id, { action: "resume" }, "has resumed")}>
+              Resume
             </button>
           ) : null}
           {isUp ? (
@@ -84,7 +84,11 @@ function Actions({ node, frame }: Pick<ChosenNodeProps, "node" | "frame">) {
               <button
                 type="button"
                 onClick={() =>
-                  void act(id, { action: "freeze", forMs: FROZEN_MS }, "stands still for 10 s")
+                  void act(
+                    id,
+                    { action: "freeze", forMs: FROZEN_MS },
+                    "is frozen for 10 s and keeps its tasks while its lease lasts",
+                  )
                 }
               >
                 Freeze for 10 s
@@ -97,9 +101,9 @@ function Actions({ node, frame }: Pick<ChosenNodeProps, "node" | "frame">) {
           {state === "stopped" ? (
             <button
               type="button"
-              onClick={() => void act(id, { action: "restart" }, "starts again")}
+              onClick={() => void act(id, { action: "restart" }, "is restarting")}
             >
-              Start it again
+              Restart
             </button>
           ) : null}
         </>
@@ -109,7 +113,10 @@ function Actions({ node, frame }: Pick<ChosenNodeProps, "node" | "frame">) {
 }
 
 const handOver = (id: string): Promise<void> =>
-  doAndTell(call("POST", "cluster/transfer", { to: id }), () => `Leadership goes to ${id}.`);
+  doAndTell(
+    call("POST", "cluster/transfer", { to: id }),
+    () => `Transferring leadership to ${id}.`,
+  );
 
 const act = (id: string, body: object, does: string): Promise<void> =>
   doAndTell(call("POST", `chaos/nodes/${id}`, body), () => `${id} ${does}.`);
@@ -117,7 +124,7 @@ const act = (id: string, body: object, does: string): Promise<void> =>
 async function kill({ id, running }: NodeFrame): Promise<void> {
   const isSure = await confirmed({
     title: `Kill ${id}?`,
-    consequence: `Its process ends as by kill -9. The ${running} tasks that it runs begin again on other nodes. It stays down until it is started again here.`,
+    consequence: `Its process receives SIGKILL, and its ${running} running tasks restart on other nodes. It stays down until you restart it here.`,
     action: `Kill ${id}`,
   });
   if (isSure) await act(id, { action: "kill" }, "is killed");

@@ -28,7 +28,7 @@ export function Chosen({ moment, id }: { readonly moment: Moment; readonly id: s
         <ChosenLink link={link} canAct={canAct && frame.chaos.enabled} />
       )}
       {node === undefined && link === undefined ? (
-        <p>It is no part of the mesh at this time.</p>
+        <p>It is not part of the mesh at this time.</p>
       ) : null}
     </section>
   );

@@ -27,7 +27,7 @@ export function Logs({ frame }: { readonly frame: Frame }) {
     <div class="logs">
       <table>
         <caption>
-          Logs, the newest {shown.toLocaleString("en")} entries
+          Logs: latest {shown.toLocaleString("en")} entries
           <Explained concept="replication" />
         </caption>
         <thead>

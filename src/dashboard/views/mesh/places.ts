@@ -67,7 +67,7 @@ function impairmentText({ cut, delayMs, jitterMs, loss }: Impairment): string {
   if (cut) return "cut";
   const late = jitterMs > 0 ? `${delayMs}–${delayMs + jitterMs}` : String(delayMs);
   const parts = [
-    ...(delayMs + jitterMs > 0 ? [`${late} ms late`] : []),
+    ...(delayMs + jitterMs > 0 ? [`${late} ms delay`] : []),
     ...(loss > 0 ? [`loses ${Math.round(loss * 100)}%`] : []),
   ];
   return parts.length === 0 ? "impaired" : parts.join(", ");

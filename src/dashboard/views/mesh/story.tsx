@@ -14,11 +14,11 @@ export function Story({ moment }: { readonly moment: Moment }) {
   const shown = folded(moment.happenings, MAX_SHOWN);
   return (
     <section class="story" aria-labelledby="story">
-      <h2 id="story">What happened</h2>
+      <h2 id="story">Events</h2>
       {shown.length === 0 ? (
         <Empty>
-          Nothing in the last ten minutes. Elections, cut links and lost nodes are told here: hand
-          leadership to another node to see one.
+          No events in the last ten minutes. Elections, cut links and lost nodes appear here.
+          Transfer leadership to another node to see one.
         </Empty>
       ) : (
         <ol>

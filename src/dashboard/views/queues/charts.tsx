@@ -33,7 +33,7 @@ const CHARTS: readonly ChartOf[] = [
     isUnknownOfTypes: true,
   },
   {
-    title: "Tasks a second",
+    title: "Tasks per second",
     scale: NUMBERS,
     lines: ({ submittedPerSecond, completedPerSecond, failedPerSecond }) => [
       { name: "submitted", tone: "ink", dash: [2, 3], values: submittedPerSecond },
@@ -48,12 +48,12 @@ const CHARTS: readonly ChartOf[] = [
     isUnknownOfTypes: true,
   },
   {
-    title: "Time waited before an attempt",
+    title: "Wait time",
     scale: SPANS,
     lines: ({ waitingMs }) => quantileLines(waitingMs, "waiting"),
   },
   {
-    title: "Time an attempt ran",
+    title: "Run time",
     scale: SPANS,
     lines: ({ runningMs }) => quantileLines(runningMs, "running"),
   },

@@ -30,13 +30,13 @@ export function QueueControls({ queue, moment }: QueueControlsProps) {
         <Fact name="State">
           {queue.paused ? <StateMark state="waiting">paused</StateMark> : "open"}
         </Fact>
-        <Fact name="Run at a time">
-          {concurrency === null ? "as many as there are slots" : formatNumber(concurrency)}
+        <Fact name="Concurrency">
+          {concurrency === null ? "no limit" : formatNumber(concurrency)}
         </Fact>
-        <Fact name="Start">
+        <Fact name="Rate limit">
           {rate === null
-            ? "as soon as there is a slot"
-            : `${formatNumber(rate.count)} in ${formatSpan(rate.perMs)}, ${formatNumber(rate.burst)} at once`}
+            ? "no limit"
+            : `${formatNumber(rate.count)} in ${formatSpan(rate.perMs)}, burst ${formatNumber(rate.burst)}`}
         </Fact>
         <Fact name="Weight">{formatNumber(weight)}</Fact>
       </Facts>
@@ -65,14 +65,14 @@ function LimitsForm({ queue, onEnd }: LimitsFormProps) {
     event.preventDefault();
     const limits = limitsOf(new FormData(event.currentTarget as HTMLFormElement), queue);
     const path = `queues/${encodeURIComponent(name)}`;
-    await doAndTell(call("PUT", path, limits).then(onEnd), () => `The limits of ${name} are set.`);
+    await doAndTell(call("PUT", path, limits).then(onEnd), () => `Saved the limits of ${name}.`);
   };
   return (
     <form class="controls limits" aria-label="Limits" onSubmit={(event) => void save(event)}>
-      <Field label="Run at a time" name="concurrency" value={concurrency} hint="no limit" />
-      <Field label="Start" name="count" value={rate?.count ?? null} hint="no limit" />
+      <Field label="Concurrency" name="concurrency" value={concurrency} hint="no limit" />
+      <Field label="Rate limit" name="count" value={rate?.count ?? null} hint="no limit" />
       <Field
-        label="in so many seconds"
+        label="Period in seconds"
         name="seconds"
         value={rate === null ? 1 : rate.perMs / 1_000}
         hint="1"
@@ -81,7 +81,7 @@ function LimitsForm({ queue, onEnd }: LimitsFormProps) {
       <Field label="Weight" name="weight" value={weight} hint="1" />
       <button type="submit">Save</button>
       <button type="button" class="quiet" onClick={onEnd}>
-        Leave it
+        Go back
       </button>
     </form>
   );

@@ -41,14 +41,14 @@ const COLUMNS: readonly Column<Row>[] = [
   { ...count("Scheduled", ({ counts }) => counts?.scheduled ?? null), isExtra: true },
   { ...count("Dead", ({ counts }) => counts?.dead ?? null), isExtra: true },
   {
-    title: "Oldest waits",
+    title: "Oldest task",
     width: "11ch",
     align: "end",
     isExtra: true,
     cell: ({ recent }) => <Span ms={newest(recent?.oldestWaitingMs)} />,
   },
-  { ...count("In a second", ({ recent }) => newest(recent?.submittedPerSecond)), isExtra: true },
-  { ...count("Out a second", ({ recent }) => newest(recent?.completedPerSecond)), isExtra: true },
+  { ...count("Submitted/s", ({ recent }) => newest(recent?.submittedPerSecond)), isExtra: true },
+  { ...count("Completed/s", ({ recent }) => newest(recent?.completedPerSecond)), isExtra: true },
 ];
 
 function count(title: string, valueOf: (row: Row) => number | null): Column<Row> {
@@ -79,7 +79,7 @@ export function QueueTable({ moment }: { readonly moment: Moment }) {
         onOpen={({ name }) => goTo("queues", name)}
         empty={
           <Empty command={curl("POST", "tasks", { type: "process", data: "hi", queue: "mail" })}>
-            No queue. One is there as soon as a task names it.
+            No queues yet. Submitting a task creates its queue.
           </Empty>
         }
       />

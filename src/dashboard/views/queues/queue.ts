@@ -35,14 +35,14 @@ export function useQueues(): {
 export async function pauseOrResume({ name, paused, counts }: Queue): Promise<void> {
   const path = `queues/${encodeURIComponent(name)}`;
   if (paused) {
-    await doAndTell(call("POST", `${path}/resume`), () => `${name} goes on.`);
+    await doAndTell(call("POST", `${path}/resume`), () => `Resumed ${name}.`);
     return;
   }
   const waiting = formatNumber(counts?.pending ?? 0);
   const running = formatNumber(counts?.running ?? 0);
   const isSure = await confirmed({
     title: `Pause ${name}?`,
-    consequence: `None of its tasks starts until it is resumed: ${waiting} wait now, and more can be submitted. The ${running} that run go on.`,
+    consequence: `No task starts until you resume the queue (${waiting} waiting). Submissions are still accepted, and running tasks continue (${running}).`,
     action: `Pause ${name}`,
   });
   if (isSure) await doAndTell(call("POST", `${path}/pause`), () => `${name} is paused.`);

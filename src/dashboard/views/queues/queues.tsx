@@ -68,7 +68,7 @@ function ChosenQueue({ name, moment }: { readonly name: string; readonly moment:
   const queue = queues?.find((one) => one.name === name);
   if (queues === undefined) return null;
   if (queue === undefined) {
-    return <Empty>There is no queue “{name}”. It is there as soon as a task names it.</Empty>;
+    return <Empty>There is no queue “{name}”. Submitting a task to it creates it.</Empty>;
   }
   return <QueueControls key={name} queue={queue} moment={moment} />;
 }

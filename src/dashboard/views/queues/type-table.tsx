@@ -14,12 +14,12 @@ interface Row {
 const COLUMNS: readonly Column<Row>[] = [
   { title: "Type", width: "minmax(8ch, 1fr)", cell: ({ type }) => type },
   number("Running", ({ running }) => running),
-  { ...number("In a second", ({ submittedPerSecond }) => submittedPerSecond), isExtra: true },
-  number("Out a second", ({ completedPerSecond }) => completedPerSecond),
-  { ...number("Failed a second", ({ failedPerSecond }) => failedPerSecond), isExtra: true },
-  { ...span("Waited, p50", ({ waitingMs }) => waitingMs.p50), isExtra: true },
-  { ...span("Ran, p50", ({ runningMs }) => runningMs.p50), isExtra: true },
-  span("Ran, p99", ({ runningMs }) => runningMs.p99),
+  { ...number("Submitted/s", ({ submittedPerSecond }) => submittedPerSecond), isExtra: true },
+  number("Completed/s", ({ completedPerSecond }) => completedPerSecond),
+  { ...number("Failed/s", ({ failedPerSecond }) => failedPerSecond), isExtra: true },
+  { ...span("Wait p50", ({ waitingMs }) => waitingMs.p50), isExtra: true },
+  { ...span("Run p50", ({ runningMs }) => runningMs.p50), isExtra: true },
+  span("Run p99", ({ runningMs }) => runningMs.p99),
 ];
 
 function number(title: string, valuesOf: (series: Series) => Values): Column<Row> {

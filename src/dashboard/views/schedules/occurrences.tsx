@@ -17,7 +17,7 @@ export interface OccurrencesProps {
 export function Occurrences({ cron, storedCron, timezone, nowMs }: OccurrencesProps) {
   const { times, problem } = timesOf(cron, storedCron, timezone, nowMs);
   if (problem !== null) return <p role="alert">{problem}</p>;
-  if (times.length === 0) return <p>It never comes true.</p>;
+  if (times.length === 0) return <p>This expression never matches.</p>;
   const inZone = new Intl.DateTimeFormat("en-GB", {
     timeZone: timezone,
     weekday: "short",

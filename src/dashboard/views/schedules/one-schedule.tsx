@@ -54,15 +54,13 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
       </div>
       <div class="parts">
         <section>
-          <h3>{paused ? "Would submit next, if it were not paused" : "Submits next"}</h3>
+          <h3>{paused ? "Next runs, if resumed" : "Next runs"}</h3>
           <Occurrences cron={cron} storedCron={cron} timezone={timezone} nowMs={moment.nowMs} />
           <Facts>
             <Fact name="Cron">
               <code>{cron}</code> in {timezone}
             </Fact>
-            <Fact name="Times missed">
-              {misfire === "once" ? "one task stands for all of them" : "are left out"}
-            </Fact>
+            <Fact name="Runs missed">{misfire === "once" ? "run once" : "skip"}</Fact>
             {lastTaskId === null ? null : (
               <Fact name="Last task">
                 <a href={hrefOf("tasks", lastTaskId)}>{lastTaskId}</a>
@@ -71,7 +69,7 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
           </Facts>
         </section>
         <section>
-          <h3>What it submits</h3>
+          <h3>Task template</h3>
           <pre tabIndex={0}>{JSON.stringify(withoutNulls(task), null, 2)}</pre>
         </section>
       </div>
@@ -82,21 +80,21 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
 async function run(schedule: Schedule): Promise<void> {
   await doAndTell(runNow(schedule), ({ id }) => {
     goTo("tasks", id);
-    return `${schedule.name} was run once. Its occurrences stay as they are.`;
+    return `${schedule.name} was run once. Its schedule is unchanged.`;
   });
 }
 
 async function pauseOrResume(schedule: Schedule): Promise<void> {
   const { name, paused } = schedule;
   await doAndTell(putSchedule(name, { ...schedule, paused: !paused }), () =>
-    paused ? `${name} goes on.` : `${name} is paused: it submits nothing until it is resumed.`,
+    paused ? `Resumed ${name}.` : `${name} is paused: it submits nothing until it is resumed.`,
   );
 }
 
 async function remove({ name }: Schedule): Promise<void> {
   const isSure = await confirmed({
     title: `Delete ${name}?`,
-    consequence: "It submits nothing any more. Tasks that it has submitted stay as they are.",
+    consequence: "It stops submitting tasks. Existing tasks are not affected.",
     action: `Delete ${name}`,
   });
   if (!isSure) return;

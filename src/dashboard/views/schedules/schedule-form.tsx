@@ -74,10 +74,10 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
             />
           </label>
           <label>
-            Times missed by more than a minute
+            Runs missed by more than a minute
             <select name="misfire" defaultValue={schedule?.misfire ?? "once"}>
-              <option value="once">One task stands for all of them</option>
-              <option value="skip">Leave them out</option>
+              <option value="once">Run once</option>
+              <option value="skip">Skip</option>
             </select>
           </label>
           <label>
@@ -91,7 +91,7 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
           </label>
         </div>
         <section>
-          <h3>Submits next</h3>
+          <h3>Next runs</h3>
           <Occurrences {...timing()} storedCron={schedule?.cron} nowMs={nowMs} />
         </section>
       </div>
@@ -99,7 +99,7 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
       <div class="buttons">
         <button type="submit">Save</button>
         <button type="button" class="quiet" onClick={() => onEnd(null)}>
-          Leave it
+          Go back
         </button>
       </div>
     </form>
@@ -118,7 +118,7 @@ async function refuseTaken(name: string): Promise<void> {
     () => true,
     () => false,
   );
-  if (isTaken) throw new Error(`There is a schedule “${name}” already. Choose it to change it.`);
+  if (isTaken) throw new Error(`The schedule “${name}” already exists. Select it to edit it.`);
 }
 
 /** @throws Error that names what is wrong with the text */

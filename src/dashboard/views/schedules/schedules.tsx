@@ -45,7 +45,7 @@ export function Schedules({ moment }: { readonly moment: Moment }) {
           onOpen={({ name }) => goTo("schedules", name)}
           empty={
             <Empty command={curl("PUT", "schedules/nightly", EXAMPLE)}>
-              No schedule. One submits a task whenever its cron expression comes true.
+              No schedules yet. A schedule submits a task whenever its cron expression matches.
             </Empty>
           }
         />
@@ -89,7 +89,7 @@ function columnsAt(nowMs: number): readonly Column<Schedule>[] {
       ),
     },
     {
-      title: "Last, ago",
+      title: "Last run",
       width: "9ch",
       align: "end",
       isExtra: true,

@@ -21,8 +21,8 @@ export function Dependencies({ task }: { readonly task: Task }) {
       {waitsFor.length === 0 ? null : (
         <p class="aside">
           {onDependencyFailure === "run"
-            ? "It runs also where one of them fails."
-            : "It is cancelled where one of them fails."}
+            ? "It runs even if one of them fails."
+            : "It is cancelled if one of them fails."}
         </p>
       )}
     </Part>

@@ -43,7 +43,7 @@ export function Filters({ frame }: { readonly frame: Frame }) {
         <Choice name="worker" title="Node" options={frame.nodes.map(({ id }) => id)} />
         <TimeFilter />
         <label>
-          Error with
+          Error contains
           <input
             type="search"
             class="error-filter"
@@ -128,7 +128,7 @@ function TextFound() {
     <>
       {q === undefined ? null : (
         <button type="button" onClick={() => setParams({ q: null })}>
-          “{q}” ✕<span class="unseen"> stop searching for it</span>
+          “{q}” ✕<span class="unseen"> clear this search</span>
         </button>
       )}
       {group === undefined ? null : (

@@ -39,7 +39,7 @@ export function OneTask({ id, moment }: OneTaskProps) {
         <Copyable text={task.id} />
         {canAct ? <Actions task={task} /> : null}
       </div>
-      <div class="why" role="status" aria-label="Why it stands where it does">
+      <div class="why" role="status" aria-label="Status explanation">
         {why.data?.reasons.map((reason) => (
           <p key={reason.code}>{sentence(reason)}</p>
         ))}
@@ -66,14 +66,14 @@ export function OneTask({ id, moment }: OneTaskProps) {
 
 function Payload({ task, value }: { readonly task: Task; readonly value: unknown }) {
   if (task.payloadHidden !== true) return <JsonText value={value} />;
-  return <p class="aside">Hidden: it is for those who may operate in this queue.</p>;
+  return <p class="aside">Hidden: requires the operate role for this queue.</p>;
 }
 
 function Actions({ task: { id, type, status } }: { readonly task: Task }) {
   const canRetry = status === "dead" || status === "cancelled";
   const hasEnded = canRetry || status === "completed";
   const retry = (): Promise<void> =>
-    doAndTell(call("POST", `tasks/${id}/retry`), () => "It runs again.");
+    doAndTell(call("POST", `tasks/${id}/retry`), () => "Task retried.");
   return (
     <div class="task-actions">
       {canRetry ? (
@@ -86,7 +86,7 @@ function Actions({ task: { id, type, status } }: { readonly task: Task }) {
           Cancel…
         </button>
       )}
-      <a href={hrefOf("tasks", "new", { type, like: id })}>Submit another like it</a>
+      <a href={hrefOf("tasks", "new", { type, like: id })}>Submit a copy</a>
     </div>
   );
 }
@@ -102,11 +102,11 @@ function NoTask({ id, problem, isPast }: NoTaskProps) {
     <section class="view">
       <h1>Task</h1>
       {isPast ? (
-        <Empty>This page had not looked at this task then.</Empty>
+        <Empty>The dashboard had not loaded this task at that time.</Empty>
       ) : problem === null ? null : (
         <Empty>
-          {problem} Tasks that have ended are removed after a while, and <code>{id}</code> may be
-          one of them. <a href={hrefOf("tasks")}>All tasks</a>
+          {problem} Finished tasks are deleted after the retention period, and <code>{id}</code> may
+          be one of them. <a href={hrefOf("tasks")}>All tasks</a>
         </Empty>
       )}
     </section>

@@ -30,7 +30,7 @@ export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBa
   const progress = manyProgress.value;
   if (progress !== undefined) {
     return (
-      <div class="selection" role="group" aria-label="Under way">
+      <div class="selection" role="group" aria-label="In progress">
         {progress.doing}: <span class="figure">{formatNumber(progress.count)}</span> so far
         <button type="button" onClick={progress.stop}>
           Stop

@@ -27,7 +27,7 @@ export function Settings({ task, traceId }: SettingsProps) {
         {timeoutMs === null ? null : <Fact name="Timeout">{formatSpan(timeoutMs)} an attempt</Fact>}
         <Time name="Not before" at={task.status === "scheduled" ? task.runAt : null} />
         <Time name="Deadline" at={task.deadlineAt} />
-        {requires.length === 0 ? null : <Fact name="Needs labels">{requires.join(", ")}</Fact>}
+        {requires.length === 0 ? null : <Fact name="Required labels">{requires.join(", ")}</Fact>}
         <Key name="Idempotency key" text={task.idempotencyKey} />
         <Key name="Unique key" text={task.uniqueKey} />
         {schedule === null ? null : (
@@ -69,5 +69,5 @@ function Key({ name, text }: { readonly name: string; readonly text: string | nu
 
 function backoffText({ type, delayMs, maxMs }: NonNullable<Task["backoff"]>): string {
   if (type === "fixed") return `${formatSpan(delayMs)} apart`;
-  return `first ${formatSpan(delayMs)} apart, then twice as long each, up to ${formatSpan(maxMs)}`;
+  return `first ${formatSpan(delayMs)} apart, doubling up to ${formatSpan(maxMs)}`;
 }

@@ -5,7 +5,7 @@ import type { Chapter } from "./story.js";
 
 export function Story({ chapters }: { readonly chapters: readonly Chapter[] }) {
   return (
-    <ol class="tale" aria-label="What happened to it">
+    <ol class="tale" aria-label="Task history">
       {chapters.map(({ state, title, atMs, before, lines }, at) => (
         <li key={at}>
           <p class="before">{before}</p>

@@ -47,7 +47,7 @@ function accepted({ createdAt }: Task, why: Why | undefined): Chapter {
     title: "Accepted",
     atMs: Date.parse(createdAt),
     before: null,
-    lines: entry === null ? [] : [entryText(entry), "on disk at a majority"],
+    lines: entry === null ? [] : [entryText(entry), "stored on a majority of the nodes"],
   };
 }
 
@@ -85,12 +85,16 @@ function lastOf(
       title: `Attempt ${task.attempts} on ${task.workerId ?? "a node"}`,
       atMs: startMs,
       before: waitText(startMs - freeSinceMs),
-      lines: [fenceText(task.fence, term), `runs for ${formatSpan(nowMs - startMs)}`, ...progress],
+      lines: [
+        fenceText(task.fence, term),
+        `running for ${formatSpan(nowMs - startMs)}`,
+        ...progress,
+      ],
     };
   }
   if (finishedAt === null) {
     const lines = reason === undefined ? [] : [sentence(reason).slice(0, MAX_LINE)];
-    const title = `Waits for ${formatSpan(nowMs - freeSinceMs)}`;
+    const title = `Waiting for ${formatSpan(nowMs - freeSinceMs)}`;
     return { state: status, title, atMs: freeSinceMs, before: null, lines };
   }
   const endMs = Date.parse(finishedAt);
@@ -100,7 +104,7 @@ function lastOf(
     title: title ?? status,
     atMs: endMs,
     before: waitText(endMs - freeSinceMs),
-    lines: [...entryOf(reason), `${formatSpan(endMs - Date.parse(task.createdAt))} in all`],
+    lines: [...entryOf(reason), `${formatSpan(endMs - Date.parse(task.createdAt))} in total`],
   };
 }
 

@@ -7,11 +7,11 @@ export const OPTIONS = [
   { name: "queue", title: "Queue", hint: "default" },
   { name: "priority", title: "Priority", hint: "0 to 9, high, normal or low" },
   { name: "delayMs", title: "Delay in ms", hint: "none; 500, 10s, 1h30m", isDuration: true },
-  { name: "maxAttempts", title: "Attempts at most", hint: "as configured", isNumber: true },
+  { name: "maxAttempts", title: "Maximum attempts", hint: "as configured", isNumber: true },
   { name: "timeoutMs", title: "Timeout in ms", hint: "none; 500, 10s, 1h30m", isDuration: true },
-  { name: "uniqueKey", title: "Unique key", hint: "one at a time has it" },
-  { name: "idempotencyKey", title: "Idempotency key", hint: "submitted once with it" },
-  { name: "after", title: "Runs after", hint: "ids of tasks, commas between them" },
+  { name: "uniqueKey", title: "Unique key", hint: "one unfinished task per key" },
+  { name: "idempotencyKey", title: "Idempotency key", hint: "deduplicates submissions" },
+  { name: "after", title: "Runs after", hint: "comma-separated task IDs" },
 ] as const;
 
 /** Data for the types that every node has, where none was submitted yet. */
@@ -56,8 +56,11 @@ function dataOf(text: string): unknown {
   } catch (error) {
     if (error instanceof RangeError) throw error;
     const reason = error instanceof Error ? error.message : String(error);
-    throw new Error(`The data is no JSON: ${reason}. Text stands in quotes: "Hello World".`, {
-      cause: error,
-    });
+    throw new Error(
+      `The data is not valid JSON: ${reason}. Put strings in quotes: "Hello World".`,
+      {
+        cause: error,
+      },
+    );
   }
 }

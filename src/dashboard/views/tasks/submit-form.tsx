@@ -21,9 +21,9 @@ export function SubmitForm({ moment }: { readonly moment: Moment }) {
         <h1>Submit a task</h1>
         <Empty>
           {moment.isPast
-            ? "This is the mesh as it was. Go back to now to submit a task."
+            ? "You are viewing the past. Go back to now to submit a task."
             : moment.frame.readOnly
-              ? "This page shows the mesh and changes nothing of it."
+              ? "This dashboard is read-only."
               : "Your token does not let you submit."}
         </Empty>
       </section>
@@ -33,7 +33,7 @@ export function SubmitForm({ moment }: { readonly moment: Moment }) {
     <section class="view">
       <h1>Submit a task</h1>
       {types.length === 0 && type === "" ? (
-        <Empty>No living node has told which types it handles yet.</Empty>
+        <Empty>No worker has registered a task type yet.</Empty>
       ) : (
         <Form type={type} types={types} like={params["like"] ?? null} />
       )}

@@ -15,7 +15,7 @@ const COLUMNS: readonly Column<Task>[] = [
     width: "minmax(7ch, 1fr)",
     cell: ({ type }) => <span title={type}>{type}</span>,
   },
-  { title: "Error, or data", width: "minmax(8ch, 3fr)", cell: says },
+  { title: "Error or data", width: "minmax(8ch, 3fr)", cell: says },
   { title: "Queue", width: "minmax(6ch, 10ch)", isExtra: true, cell: ({ queue }) => queue },
   { title: "Node", width: "6ch", isExtra: true, cell: ({ workerId }) => workerId },
   {
@@ -29,7 +29,7 @@ const COLUMNS: readonly Column<Task>[] = [
       </span>
     ),
   },
-  { title: "Id", width: "23ch", isExtra: true, cell: ({ id }) => <Copyable text={id} /> },
+  { title: "ID", width: "23ch", isExtra: true, cell: ({ id }) => <Copyable text={id} /> },
 ];
 
 /** @param nowMs of the moment that is shown */
@@ -37,7 +37,7 @@ export function columnsAt(nowMs: number): readonly Column<Task>[] {
   return [
     ...COLUMNS,
     {
-      title: "Ran for",
+      title: "Duration",
       width: "7ch",
       align: "end",
       isExtra: true,

@@ -79,11 +79,11 @@ function foundText(found: SearchState, { frame, isPast, nowMs }: Moment): string
   if (isPast) return `The first ${rows.length} as they were at ${formatClock(nowMs)}`;
   const all = Object.values(frame.counts ?? {}).reduce((sum, count) => sum + count, 0);
   if (isSearching && searched > rows.length) {
-    return `${formatNumber(rows.length)} found; looked through ${formatNumber(searched)} of ${formatNumber(all)}…`;
+    return `${formatNumber(rows.length)} found; searched ${formatNumber(searched)} of ${formatNumber(all)}…`;
   }
   if (isWhole) return `${formatNumber(rows.length)} found`;
   if (!isFiltered(chosenFilter()) && all > 0) return `${formatNumber(all)} tasks`;
-  return rows.length === 0 ? "" : `${formatNumber(rows.length)} and more found`;
+  return rows.length === 0 ? "" : `${formatNumber(rows.length)}+ found`;
 }
 
 function NoTasks({ found: { isSearching, problem } }: { readonly found: SearchState }) {
@@ -100,7 +100,7 @@ function NoTasks({ found: { isSearching, problem } }: { readonly found: SearchSt
   }
   return (
     <Empty command={curl("POST", "tasks", { type: "process", data: "Hello World" })}>
-      No tasks yet. What is submitted stands here, the newest first:
+      No tasks yet. Submitted tasks appear here, newest first:
     </Empty>
   );
 }

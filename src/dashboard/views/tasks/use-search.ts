@@ -41,7 +41,8 @@ export function useSearch(filter: TaskFilter, order: Order, isPast: boolean): Se
 }
 
 function foundBefore(rows: readonly Task[] | undefined): SearchState {
-  const problem = rows === undefined ? "This page had not looked at these tasks then." : null;
+  const problem =
+    rows === undefined ? "The dashboard had not loaded these tasks at that time." : null;
   return { ...NOTHING_YET, rows: rows ?? [], isSearching: false, problem };
 }
 

@@ -33,7 +33,7 @@ const COLUMNS: readonly Column<ExternalWorker>[] = [
   COMPLETED,
   FAILED,
   {
-    title: "Handles",
+    title: "Task types",
     width: "minmax(10ch, 1fr)",
     isExtra: true,
     cell: ({ types }) => types.join(", "),
@@ -47,9 +47,9 @@ export function ExternalWorkers() {
   if (workers.length === 0) return null;
   return (
     <section aria-labelledby="external-workers">
-      <h2 id="external-workers">In processes of their own</h2>
+      <h2 id="external-workers">External workers</h2>
       <Table
-        label="Workers in processes of their own"
+        label="External workers"
         columns={COLUMNS}
         rows={workers}
         keyOf={({ id }) => id}

@@ -27,12 +27,12 @@ export function Worker({ node }: { readonly node: NodeFrame }) {
     <section aria-labelledby="worker">
       <h2 id="worker">{node.id}</h2>
       <Facts>
-        <Fact name="Runs">
+        <Fact name="Running">
           <a href={hrefOf("tasks", null, { worker: node.id, status: "running" })}>
             <Figure value={node.running} /> tasks
           </a>
         </Fact>
-        <Fact name="In the mesh">
+        <Fact name="Role">
           <a href={hrefOf("mesh", node.id)}>
             {node.role} in term {node.term}
           </a>
@@ -49,7 +49,7 @@ function Known({ worker, node }: { readonly worker: WorkerAnswer; readonly node:
   const { types, heldTypes, blockingTypes, handlerTrouble, relativeServiceTime } = worker;
   return (
     <>
-      <Fact name="Handles">{types.join(", ")}</Fact>
+      <Fact name="Task types">{types.join(", ")}</Fact>
       {handlerTrouble === null ? null : (
         <Fact name="Handlers">
           <StateMark state="failed">{handlerTrouble}</StateMark>
@@ -57,20 +57,19 @@ function Known({ worker, node }: { readonly worker: WorkerAnswer; readonly node:
         </Fact>
       )}
       {blockingTypes.length === 0 ? null : (
-        <Fact name="Block its thread">
+        <Fact name="Blocking types">
           {blockingTypes.map(({ type }) => type).join(", ")}: give them <code>thread: true</code>
         </Fact>
       )}
       <Fact name="Speed">
-        <Figure value={relativeServiceTime} />× the time of the middle node
+        <Figure value={relativeServiceTime} />× the median worker’s run time
       </Fact>
-      <Fact name="Held up">
+      <Fact name="Stalls">
         {node.stalls === 0 ? (
-          "never past its lease"
+          "none"
         ) : (
           <>
-            {node.stalls}× past its lease, at most{" "}
-            <Figure value={worker.longestStallMs} unit="ms" />
+            {node.stalls}×, longest <Figure value={worker.longestStallMs} unit="ms" />
           </>
         )}
       </Fact>

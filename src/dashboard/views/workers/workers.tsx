@@ -63,7 +63,7 @@ export function Workers({ moment }: { readonly moment: Moment }) {
         onOpen={({ id }) => goTo("workers", id)}
         empty={
           <Empty command="npx taskmesh node --id n4 --port 50054">
-            No node is known. One that is started with this mesh’s Redis joins by itself.
+            No nodes found. A node that uses this mesh’s Redis joins automatically.
           </Empty>
         }
       />
@@ -90,7 +90,7 @@ const DRAIN: Column<NodeFrame> = {
 async function drain({ id, running }: NodeFrame): Promise<void> {
   const isSure = await confirmed({
     title: `Drain ${id}?`,
-    consequence: `It takes no new task, ends the ${running} that it runs, and leaves the mesh’s work. Started again, it takes part again.`,
+    consequence: `It stops taking tasks and finishes its ${running} running ones. Restart it to put it back into service.`,
     action: `Drain ${id}`,
   });
   if (isSure) await doAndTell(call("POST", `workers/${id}/drain`), () => `${id} is draining.`);
