@@ -4,6 +4,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, vi } from "vitest";
+import { configSchema } from "../../src/config/schema.js";
 import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
 import type { TaskAssignment } from "../../src/worker/attempt.js";
 import { Executor } from "../../src/worker/executor.js";
@@ -84,7 +85,7 @@ export async function hostBench(
   const progress: number[] = [];
   const executor = new Executor({
     slots: 8,
-    handlers: registryOf(host),
+    handlers: registryOf(configSchema.parse({}), host),
     places: { thread: threads, host },
     report: (report) => reports.push(report),
     line: (_assignment, line) => lines.push(line),
