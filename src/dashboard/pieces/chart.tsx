@@ -40,7 +40,7 @@ export function Chart(props: ChartProps) {
   usePlot(figure, props, (step) => (pointedAt.value = step));
   const step = pointedAt.value ?? Math.max(0, (lines[0]?.values.length ?? 0) - 1);
   const textOf = ({ values }: Line): string => {
-    const value = values[step];
+    const value = pointedAt.value === null ? values.findLast((one) => one !== null) : values[step];
     return value === null || value === undefined ? "–" : format(value);
   };
   return (
