@@ -58,7 +58,7 @@ describe.skipIf(chromiumPath === undefined)(
         const [mailed, reported] = [await submit("mail"), await submit("reports")];
         for (const [{ id }, words] of [
           [mailed, '"(hidden)"'],
-          [reported, "Hidden: it is for those"],
+          [reported, "Hidden: requires"],
         ] as const) {
           const window = await shown.browser.open(`tasks/${id}`);
           const { page } = window;

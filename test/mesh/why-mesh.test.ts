@@ -266,7 +266,8 @@ describe("a task that was given to a node", { timeout: 120_000 }, () => {
 
     expect(attempts.map(({ ended }) => ended?.code)).toEqual([
       "node_drained",
-      "lease_run_out",
+      // With the short lease of the tests, either can come first.
+      expect.stringMatching(/^(lease_run_out|process_exited)$/),
       undefined,
     ]);
     expect(attempts.map(({ workerId }) => workerId).slice(0, 2)).toEqual([drained, second]);

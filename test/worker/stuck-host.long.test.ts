@@ -1,9 +1,10 @@
 // A blocked handler host returns the tasks that it has not started.
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { Worker } from "node:worker_threads";
+import { transformWithOxc } from "vite";
 import { expect, onTestFinished, test } from "vitest";
 import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
 import { NOT_STARTED } from "../../src/worker/stuck-watch.js";
@@ -67,7 +68,9 @@ test("racing threads either claim or recall each attempt, never both", async () 
   const cell = new SharedCell();
   const assigned = new Int32Array(new SharedArrayBuffer(4));
   const decisions = new Int8Array(new SharedArrayBuffer(attempts + 1));
-  const module = new URL("../../dist/worker/protocol/shared-cell.js", import.meta.url).href;
+  const source = new URL("../../src/worker/protocol/shared-cell.ts", import.meta.url);
+  const { code } = await transformWithOxc(readFileSync(source, "utf8"), "shared-cell.ts");
+  const module = `data:text/javascript,${encodeURIComponent(code)}`;
   const claimer = new Worker(
     `const { parentPort, workerData: { module, buffer, assigned, decisions } } = require("node:worker_threads");
     import(module).then(({ SharedCell }) => {
