@@ -128,7 +128,7 @@ export function statisticsRequestFrom(query: unknown): GetStatisticsRequest {
     windowMs: checkedMs("window", window, HOUR_MS),
     queue,
     type,
-    current: current === "true",
+    current: current === undefined ? undefined : current === "true",
   };
 }
 
