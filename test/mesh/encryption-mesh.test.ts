@@ -51,7 +51,15 @@ function filesWith(text: string, below: string): string[] {
   return readdirSync(below, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
     .map((entry) => path.join(entry.parentPath, entry.name))
-    .filter((file) => readFileSync(file).includes(text));
+    .filter((file) => {
+      try {
+        return readFileSync(file).includes(text);
+      } catch (error) {
+        // The nodes delete old segments and snapshots in the background.
+        if ((error as NodeJS.ErrnoException).code === "ENOENT") return false;
+        throw error;
+      }
+    });
 }
 
 /** As one node tells of it. */
