@@ -64,6 +64,7 @@ class Bench {
     this.#leader = new QueueLeader({
       settings: {
         leaseMs: 60_000,
+        longLeaseMs: 30_000,
         handoverMs: 0,
         losses: { maxLosses: 3, maxLapses: 3, delayMs: 1_000, maxDelayMs: 60_000 },
         agingMs: 60_000,

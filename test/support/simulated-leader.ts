@@ -34,6 +34,7 @@ import { SimulatedRedis } from "./simulated-redis.js";
 import { ENDED, TaskStates } from "./task-states.js";
 
 export const LEASE_MS = 1_000;
+export const LONG_LEASE_MS = 10_000;
 const HANDOVER_MS = 500;
 const OPERATION_LIFETIME_MS = 120_000;
 const LIMITS = { maxTasks: 6, minBandCapacity: 3, lowWater: 2, maxIdleBands: 2 };
@@ -341,6 +342,7 @@ export class SimulatedLeader {
     const leader = new QueueLeader({
       settings: {
         leaseMs: LEASE_MS,
+        longLeaseMs: LONG_LEASE_MS,
         handoverMs: HANDOVER_MS,
         losses: { maxLosses: 100, maxLapses: 100, delayMs: 20, maxDelayMs: 100 },
         agingMs: 200,

@@ -1,5 +1,5 @@
 // What the configuration means for a leader.
-import { shortLeaseMs } from "../../config/worker-schema.js";
+import { longLeaseMs, shortLeaseMs } from "../../config/worker-schema.js";
 import type { Config } from "../../config/schema.js";
 import type { BalancerSettings } from "../../queue/balancing/create-policy.js";
 import { BackoffType } from "../../gen/mesh/v1/task.js";
@@ -11,6 +11,7 @@ export function leaderSettings(config: Config): LeaderSettings {
   const { type, delayMs, maxMs, jitter } = retries.backoff;
   return {
     leaseMs: shortLeaseMs(worker),
+    longLeaseMs: longLeaseMs(worker),
     // A leader that is cut off notices within two election timeouts, and grants no lease after.
     handoverMs: 2 * raft.electionTicks * raft.tickMs,
     losses: {

@@ -25,8 +25,10 @@ import type { SubmissionReader } from "./known-tasks.js";
 import type { Seals } from "../../sealing/seals.js";
 
 export interface LeaderSettings {
-  /** The short lease: that of workers and assignments that name none. */
+  /** The short lease: that of workers that ask for no other. */
   readonly leaseMs: number;
+  /** The default long lease. */
+  readonly longLeaseMs: number;
   /** How long after the election an earlier leader may still have granted leases. */
   readonly handoverMs: number;
   readonly losses: LossRules;

@@ -4,7 +4,7 @@ import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import type { QueueChange } from "../state/assignment-table.js";
-import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "../state/mesh-version.js";
+import { SPOKEN_VERSION } from "../state/mesh-version.js";
 import { Admission } from "./admission.js";
 import { Backlog } from "./backlog.js";
 import { createPolicy } from "../balancing/create-policy.js";
@@ -220,16 +220,10 @@ export class QueueLeader {
     this.#types.detached();
   }
 
-  /** Renews the worker's lease, and returns its length: never more than the log lets a later leader assume. */
+  /** Renews the worker's lease, and returns its length. */
   granted(nodeId: string): number {
-    const { settings, table, version } = this.#parts;
-    const worker = this.workers.get(nodeId);
-    const shortMs = settings.leaseMs;
-    let leaseMs = worker?.hello.leaseMs ?? shortMs;
-    if ((version?.() ?? SPOKEN_VERSION) < LONG_LEASES_SINCE) leaseMs = Math.min(leaseMs, shortMs);
-    for (const running of table.ofNode(nodeId))
-      leaseMs = Math.min(leaseMs, running.leaseMs ?? shortMs);
-    if (worker?.leased !== true) this.#turn.request();
+    const leaseMs = this.attempts.grantableLeaseMs(nodeId);
+    if (this.workers.get(nodeId)?.leased !== true) this.#turn.request();
     this.workers.granted(nodeId, this.#monotonicMs(), leaseMs);
     return leaseMs;
   }

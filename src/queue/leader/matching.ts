@@ -51,7 +51,7 @@ export function matchTasks(
   const assigns = [...byNode].map(([nodeId, assignments]) => ({
     nodeId,
     assignments,
-    leaseMs: workers.get(nodeId)?.hello.leaseMs,
+    leaseMs: workers.askedLeaseMs(nodeId),
   }));
   return { assigns, openings: open, opensAtMs: turn.opensAtMs, overdue: turn.overdue };
 }

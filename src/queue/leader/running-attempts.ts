@@ -1,6 +1,7 @@
 // How running attempts end at the leader: by what their workers report, or because their node is lost.
 import type { TaskLog, TaskProgress, TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
+import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "../state/mesh-version.js";
 import type { LeaderLogger, LeaderSettings } from "./leader-parts.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { AttemptLines } from "../redis/log-writer.js";
@@ -19,7 +20,9 @@ import {
 import type { WorkerDirectory } from "./worker-directory.js";
 
 export interface RunningAttemptsParts {
-  readonly settings: Pick<LeaderSettings, "losses">;
+  readonly settings: Pick<LeaderSettings, "losses" | "leaseMs" | "longLeaseMs">;
+  /** The mesh version. Default: the latest. */
+  readonly version?: () => number;
   readonly table: AssignmentTable;
   readonly workers: WorkerDirectory;
   readonly proposer: Pick<EntryProposer, "finish" | "release">;
@@ -122,6 +125,30 @@ export class RunningAttempts {
     return tasks;
   }
 
+  /** The lease that the worker asked for, but never more than a later leader would wait for. */
+  grantableLeaseMs(nodeId: string): number {
+    const { table, workers } = this.#parts;
+    const unrecordedMs = this.#unrecordedLeaseMs;
+    let leaseMs = Math.min(
+      workers.askedLeaseMs(nodeId),
+      this.#recordsLeases ? Infinity : unrecordedMs,
+    );
+    for (const running of table.ofNode(nodeId)) {
+      leaseMs = Math.min(leaseMs, running.leaseMs ?? unrecordedMs);
+    }
+    return leaseMs;
+  }
+
+  get #recordsLeases(): boolean {
+    return (this.#parts.version?.() ?? SPOKEN_VERSION) >= LONG_LEASES_SINCE;
+  }
+
+  /** The limit for an assignment that records none. Once no older node can lead, it is the long lease. */
+  get #unrecordedLeaseMs(): number {
+    const { leaseMs, longLeaseMs } = this.#parts.settings;
+    return this.#recordsLeases ? longLeaseMs : leaseMs;
+  }
+
   /** Takes their tasks from nodes whose lease has surely run out. */
   releaseLost(nowMs: number): void {
     const { table, workers } = this.#parts;
@@ -131,7 +158,7 @@ export class RunningAttempts {
     for (const nodeId of [...table.nodes()]) {
       // A worker has one lease for all its tasks, so the limit recorded with any of them applies.
       const [oldest] = table.ofNode(nodeId);
-      if (workers.isLost(nodeId, nowMs, oldest?.leaseMs)) {
+      if (workers.isLost(nodeId, nowMs, oldest?.leaseMs ?? this.#unrecordedLeaseMs)) {
         this.#releaseAll(nodeId, workers.lossOf(nodeId), LEASE_HAD_RUN_OUT);
       }
     }

@@ -11,7 +11,7 @@ import type { NodeStanding } from "../why/node-reasons.js";
 import type { Loss } from "../task/attempt-ending.js";
 
 /** Clocks of two machines may run apart; the leader waits this much longer than the lease. */
-const LEASE_MARGIN = 0.25;
+export const LEASE_MARGIN = 0.25;
 /** A worker with a long lease gets no new tasks after this long without a keepalive. */
 const OVERDUE_MS = 1_000;
 
@@ -120,6 +120,10 @@ export class WorkerDirectory {
     };
     this.#workers.set(hello.nodeId, worker);
     return worker;
+  }
+
+  askedLeaseMs(id: string): number {
+    return this.#workers.get(id)?.hello.leaseMs ?? this.#leaseMs;
   }
 
   detach(id: string): void {

@@ -11,7 +11,7 @@ export interface RunningTask {
   readonly fence: number;
   readonly assignedAtMs: number;
   readonly assignment: Assignment;
-  /** No leader grants its owner a longer lease. Undefined: the short lease. */
+  /** No leader grants its owner a longer lease. Undefined if assigned before the mesh recorded it. */
   readonly leaseMs?: number | undefined;
 }
 

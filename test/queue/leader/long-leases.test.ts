@@ -2,7 +2,7 @@ import { ulid } from "ulid";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { LONG_LEASES_SINCE } from "../../../src/queue/state/mesh-version.js";
 import { submission, turns } from "../../support/queue-fixtures.js";
-import { LEASE_MS, SimulatedLeader } from "../../support/simulated-leader.js";
+import { LEASE_MS, LONG_LEASE_MS, SimulatedLeader } from "../../support/simulated-leader.js";
 
 const LONG_MS = 30_000;
 let mesh: SimulatedLeader;
@@ -64,14 +64,19 @@ test("a worker that does not ask for a long lease gets the short one", () => {
   expect(mesh.grant("n1")).toBe(LEASE_MS);
 });
 
-test("leases stay short until the mesh is upgraded and earlier attempts have finished", async () => {
+test("leases stay short until the mesh is upgraded, when earlier attempts get the default", async () => {
   mesh.version = LONG_LEASES_SINCE - 1;
   mesh.attach("n1", 2, LONG_MS);
   expect(mesh.grant("n1")).toBe(LEASE_MS);
   await submit();
 
   mesh.version = LONG_LEASES_SINCE;
-  expect(mesh.grant("n1")).toBe(LEASE_MS);
+  expect(mesh.grant("n1")).toBe(LONG_LEASE_MS);
+  freeze();
+  await mesh.changeLeader(0);
+  await pass(LONG_LEASE_MS);
+  expect(mesh.table.size).toBe(1);
+  mesh.attach("n1");
 
   mesh.report(0);
   await pass(0);

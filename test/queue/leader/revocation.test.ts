@@ -29,7 +29,11 @@ function bench() {
   const ending = new Set<string>();
   const once = (taskId: string): boolean => !ending.has(taskId) && ending.add(taskId).has(taskId);
   const attempts = new RunningAttempts({
-    settings: { losses: { maxLosses: 5, maxLapses: 5, delayMs: 0, maxDelayMs: 0 } },
+    settings: {
+      leaseMs: 1_000,
+      longLeaseMs: 1_000,
+      losses: { maxLosses: 5, maxLapses: 5, delayMs: 0, maxDelayMs: 0 },
+    },
     table,
     workers,
     proposer: {
