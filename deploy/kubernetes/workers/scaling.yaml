@@ -5,7 +5,7 @@ metadata:
   name: words
 spec:
   scaleTargetRef: { name: words }
-  # Tasks whose type nobody handles are refused. With tasks.acceptUnknownTypes they wait, and this may be 0.
+  # This may be 0 once a worker has connected: the mesh remembers its types and queues their tasks.
   minReplicaCount: 1
   maxReplicaCount: 20
   triggers:
