@@ -9,10 +9,8 @@ import { runProgram, type ProgramResult } from "../support/run-program.js";
 import { startMesh } from "../support/start-mesh.js";
 import { TestTokens } from "../support/tokens.js";
 
-/** Long enough for a busy machine. */
-const LEASE_MS = 3_000;
 const INSTALL_MS = 300_000;
-const RUN_MS = 300_000;
+const RUN_MS = 600_000;
 
 const folder = path.join(packageRoot, "clients/python");
 const environment = path.join(packageRoot, "node_modules/.cache/taskmesh-python");
@@ -37,8 +35,7 @@ beforeAll(async () => {
     return;
   }
   await succeeds(python, ...install, "--no-build-isolation", "--no-deps", folder);
-  const worker = { leaseMs: LEASE_MS };
-  const config = { worker, chaos: { enabled: true }, access: tokens.access };
+  const config = { chaos: { enabled: true }, access: tokens.access };
   mesh = await MeshProcess.start({ config, token: tokens.admin });
 }, INSTALL_MS);
 afterAll(async () => {

@@ -1,9 +1,14 @@
 """Tasks that the tests have workers run."""
 
 import asyncio
+import ctypes
 import logging
+import multiprocessing
+import os
+import subprocess
 import sys
 import time
+from pathlib import Path
 
 from taskmesh import App, NonRetryableError, RetryAfterError, current_task
 
@@ -93,3 +98,61 @@ def unusable() -> object:
 @app.task
 def trace_state() -> str:
     return current_task().tracestate
+
+
+@app.task(max_attempts=1)
+def hold_gil(seconds: int) -> int:
+    print("began", current_task().id, flush=True)
+    ctypes.PyDLL(None).sleep(seconds)
+    return seconds
+
+
+@app.task(max_attempts=1)
+def wait_for_file(path: str) -> str:
+    print("began", current_task().id, flush=True)
+    while not Path(path).exists():
+        time.sleep(0.01)
+    return "finished"
+
+
+@app.task
+async def block_until_file(path: str) -> str:
+    return wait_for_file(path)
+
+
+@app.task(max_attempts=1)
+def map_in_processes() -> list[int]:
+    with multiprocessing.get_context("fork").Pool(2) as pool:
+        result = pool.map(abs, [-1, -2])
+        # Leaving the block sends SIGTERM to the busy children.
+        pool.map_async(time.sleep, [3600, 3600])
+        return result
+
+
+@app.task
+def fork_and_wait(path: str) -> None:
+    if os.fork() == 0:
+        wait_for_file(path)
+        os._exit(0)
+    os.wait()
+
+
+@app.task(max_attempts=1)
+def run_forever(pid_file: str) -> None:
+    program = subprocess.Popen(["sleep", "600"])
+    Path(pid_file).write_text(f"{os.getpid()} {program.pid}")
+    hold_gil(600)
+
+
+leaked: list[bytes] = []
+
+
+@app.task(max_attempts=1)
+def process_id(leak_mb: int = 0) -> int:
+    leaked.append(b"x" * (leak_mb << 20))
+    return os.getpid()
+
+
+@app.task(max_attempts=1)
+def crash() -> None:
+    os._exit(7)

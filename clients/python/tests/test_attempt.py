@@ -6,12 +6,13 @@ import pytest
 
 from taskmesh.attempt import Attempt
 from taskmesh.gen.external_worker_service_pb2 import TaskToRun
+from taskmesh.lease import Lease
 
 
 def test_an_attempt_takes_as_long_as_it_does_though_the_clock_is_set(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    attempt = Attempt(TaskToRun(task_id="t1", fence=7))
+    attempt = Attempt(TaskToRun(task_id="t1", fence=7), Lease(), print, print)
     attempt._started_at_ms = time.time_ns() // 1_000_000
     attempt._began = time.monotonic()
     monkeypatch.setattr("taskmesh.attempt.now_ms", lambda: attempt._started_at_ms + 3_600_000)

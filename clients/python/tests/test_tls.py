@@ -57,9 +57,9 @@ def test_certificates_from_an_external_ca(tmp_path: Path) -> None:
     issue(tmp_path, "deep", "issuing", uri)
     issue(tmp_path, "web", "root", "extendedKeyUsage=serverAuth")
 
-    files("root", "good", "good").credentials()
-    assert files("root", "good", "good").channel_options() == []
-    assert files("root", "good", "good", "nodes.shop").channel_options()[0][1] == "nodes.shop"
+    files("root", "good", "good").context()
+    assert files("root", "good", "good").verified_name() is None
+    assert files("root", "good", "good", "nodes.shop").verified_name() == "nodes.shop"
     for tls, remedy in (
         (files("issuing", "deep", "deep"), "add the root CA"),
         (files("root", "deep", "deep"), "append the intermediate"),
@@ -67,4 +67,4 @@ def test_certificates_from_an_external_ca(tmp_path: Path) -> None:
         (files("root", "good", "web"), "match the certificate"),
     ):
         with pytest.warns(RuntimeWarning, match=remedy):
-            tls.credentials()
+            tls.context()

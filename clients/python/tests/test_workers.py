@@ -5,8 +5,9 @@ import contextlib
 import signal
 from pathlib import Path
 
+import pytest
 from conftest import WorkerProcess, eventually, http
-from handlers import add, app, hold, ignore
+from handlers import add, app, fork_and_wait, hold, hold_gil, ignore, map_in_processes
 
 from taskmesh import Handle, RefusedError, Worker
 
@@ -29,7 +30,7 @@ def test_tasks_of_a_killed_worker_run_elsewhere(tmp_path: Path) -> None:
 
 
 def test_a_frozen_worker_is_told_that_its_task_is_its_own_no_more(tmp_path: Path) -> None:
-    with WorkerProcess(tmp_path / "frozen.log") as frozen:
+    with WorkerProcess(tmp_path / "frozen.log", "--lease", "3") as frozen:
         handle = hold.submit(3600)
         frozen.says(f"began {handle.id}")
         with WorkerProcess(tmp_path / "heir.log") as heir:
@@ -106,3 +107,34 @@ def test_a_worker_that_no_node_takes_says_why(tmp_path: Path) -> None:
 
     assert refused.process.wait(timeout=60) == 1
     assert "taskmesh: hello.queues must be" in refused.log.read_text()
+
+
+def test_holding_the_gil_restarts_nothing(tmp_path):
+    with WorkerProcess(tmp_path / "worker.log") as worker:
+        other = hold.submit(2)
+        worker.says(f"began {other.id}")
+
+        assert hold_gil.submit(3).result(timeout=60) == 3
+        other.result(timeout=60)
+        assert worker.log.read_text().count("began") == 2
+
+
+@pytest.mark.parametrize("pool", ["thread", "process"])
+def test_a_task_can_use_multiprocessing(tmp_path, pool):
+    with WorkerProcess(tmp_path / "worker.log", "--pool", pool):
+        for _ in range(3):
+            assert map_in_processes.submit().result(timeout=60) == [1, 2]
+
+
+def test_a_surviving_fork_does_not_delay_the_takeover(tmp_path):
+    try:
+        with WorkerProcess(tmp_path / "doomed.log", "--lease", "3600") as doomed:
+            handle = fork_and_wait.submit(str(tmp_path / "done"))
+            doomed.says(f"began {handle.id}")
+            with WorkerProcess(tmp_path / "heir.log") as heir:
+                doomed.process.kill()
+
+                heir.says(f"began {handle.id}")
+                handle.cancel()
+    finally:
+        (tmp_path / "done").touch()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import inspect
 import os
-import threading
 from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
 from typing import Any, Generic, ParamSpec, TypeVar, Unpack, cast, overload
@@ -13,6 +12,7 @@ from typing import Any, Generic, ParamSpec, TypeVar, Unpack, cast, overload
 from .channel import Channels
 from .connection import Connection
 from .errors import NonRetryableError
+from .forks import PerProcess
 from .gen.task_service_pb2 import SubmitTaskRequest
 from .handle import Handle, Status, TaskInfo
 from .listing import Listing
@@ -44,7 +44,7 @@ class App:
     :param timeout: seconds that a call may take; waiting for a result has a bound of its own
     :param tls: for a mesh with TLS: the folder that `taskmesh certs` has made, or the files themselves
 
-    Nothing is connected before it is needed, so that processes may be forked until then.
+    It connects on first use, and again in each forked child.
     """
 
     def __init__(
@@ -63,8 +63,7 @@ class App:
         self.channels = Channels(None if tls is None else Tls.of(tls), token, insecure)
         self.timeout = timeout
         self.tasks: dict[str, Task[..., Any]] = {}
-        self._connections: dict[int, Connection] = {}
-        self._lock = threading.Lock()
+        self._connection = PerProcess(lambda: Connection(self.nodes, self.channels, self.timeout))
 
     @overload
     def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
@@ -133,11 +132,7 @@ class App:
     @property
     def connection(self) -> Connection:
         """That of this process."""
-        with self._lock:
-            pid = os.getpid()
-            if pid not in self._connections:
-                self._connections = {pid: Connection(self.nodes, self.channels, self.timeout)}
-            return self._connections[pid]
+        return self._connection.get()
 
 
 class Task(Generic[P, R]):

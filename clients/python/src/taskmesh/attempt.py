@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+import threading
 import time
 import traceback
-from collections.abc import Iterator
-from concurrent.futures import Executor, Future
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import Any
 
 from .app import Task
-from .current_task import CurrentTask, plain, running
+from .current_task import CurrentTask, ObservedTask, plain, running
 from .errors import NonRetryableError, RetryAfterError
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_pb2 import TaskError
@@ -24,30 +23,38 @@ MOST_RESULT_BYTES = 1_048_576
 #: A day, in seconds: the mesh waits no longer between two attempts.
 LONGEST_RETRY = 86_400
 
+#: One field of a TaskReport: `result`, `failure` or `handed_back`.
+Outcome = dict[str, Any]
+
 
 class UnusableResult(NonRetryableError):
     """What the handler has returned cannot be kept: another attempt would return the same."""
 
 
-class LeaseHadRunOut(Exception):
-    """The handler was not begun, as the task may be somebody else's by now."""
-
-
 class Attempt:
-    def __init__(self, assigned: TaskToRun) -> None:
+    """A runner calls `begin` and `finish` from any thread, and the callbacks run in that thread."""
+
+    def __init__(
+        self,
+        assigned: TaskToRun,
+        lease: Lease,
+        on_begin: Callable[[Attempt], object],
+        on_finish: Callable[[Attempt], object],
+    ) -> None:
         self.assigned = assigned
-        self.current = CurrentTask(
-            id=assigned.task_id,
-            name=assigned.type,
-            queue=assigned.queue,
-            attempt=assigned.attempt,
-            fence=assigned.fence,
-            traceparent=assigned.traceparent,
-            tracestate=assigned.tracestate,
-        )
+        self.current = current_of(assigned)
+        self.outcome: Outcome | None = None
         #: Once it has ended here, until the log says that it has ended.
         self.report: TaskReport | None = None
-        self.future: Future[str] | None = None
+        #: Set by a runner that can stop the handler.
+        self.interrupt: Callable[[], None] | None = None
+        self.timeout: asyncio.TimerHandle | None = None
+        self.is_dispatched = self.is_stopped = False
+        #: The lease expired while the worker's own process was paused.
+        self.was_stalled = False
+        self._lease, self._on_begin, self._on_finish = lease, on_begin, on_finish
+        #: Makes `begin` and `withdraw` mutually exclusive.
+        self._lock = threading.Lock()
         self._started_at_ms = 0
         #: By the monotonic clock.
         self._began = 0.0
@@ -57,30 +64,47 @@ class Attempt:
 
     @property
     def is_running(self) -> bool:
-        return self.future is not None and self.report is None
+        return self.is_dispatched and self.report is None
 
-    def start(
-        self, task: Task[..., Any], lease: Lease, loop: asyncio.AbstractEventLoop, threads: Executor
-    ) -> Future[str]:
-        """Coroutines run in the application's loop, functions in threads. Gives the result as JSON."""
-        self._started_at_ms = now_ms()
-        self._began = time.monotonic()
-        if task.is_async:
-            self.future = asyncio.run_coroutine_threadsafe(self._run_coroutine(task, lease), loop)
-        else:
-            self.future = threads.submit(self._run_function, task, lease)
-        return self.future
+    @property
+    def elapsed_seconds(self) -> float:
+        return time.monotonic() - self._began
+
+    def begin(self) -> bool:
+        """Returns whether the handler may start now."""
+        with self._lock:
+            if self.is_stopped or not self._lease.is_held:
+                self.finish({"handed_back": "the lease had run out"})
+                return False
+            self._started_at_ms, self._began = now_ms(), time.monotonic()
+        self._on_begin(self)
+        return True
+
+    def finish(self, outcome: Outcome) -> None:
+        self.outcome = outcome
+        self._on_finish(self)
+
+    def withdraw(self) -> bool:
+        """Prevents the handler from starting. Returns False if it already has."""
+        with self._lock:
+            if self._started_at_ms != 0:
+                return False
+            self.is_stopped = True
+            return True
 
     def stop(self) -> None:
-        """Tells the handler to stop. What comes of it counts no more."""
-        self.current.is_cancelled = True
-        if self.future is not None:
-            self.future.cancel()
+        """Asks the handler to stop, unless it has finished."""
+        if self.outcome is not None:
+            return
+        self.is_stopped = self.current.is_cancelled = True
+        interrupt, self.interrupt = self.interrupt, None
+        if interrupt is not None:
+            interrupt()
 
     def end(self, **outcome: Any) -> TaskReport:
         """:param outcome: `result`, `failure` or `handed_back`"""
         # As far apart as it took, also where the clock was set meanwhile.
-        took_ms = round((time.monotonic() - self._began) * 1000)
+        took_ms = round(self.elapsed_seconds * 1000)
         was_run = self._started_at_ms != 0
         self.report = TaskReport(
             task_id=self.assigned.task_id,
@@ -91,23 +115,35 @@ class Attempt:
         )
         return self.report
 
-    async def _run_coroutine(self, task: Task[..., Any], lease: Lease) -> str:
-        with self._guarded(lease), running(self.current):
-            return result_of(await task.bind(json.loads(self.assigned.data or "null"))())
 
-    def _run_function(self, task: Task[..., Any], lease: Lease) -> str:
-        with self._guarded(lease), running(self.current):
-            return result_of(task.bind(json.loads(self.assigned.data or "null"))())
+def current_of(assigned: TaskToRun) -> ObservedTask:
+    return ObservedTask(
+        id=assigned.task_id,
+        name=assigned.type,
+        queue=assigned.queue,
+        attempt=assigned.attempt,
+        fence=assigned.fence,
+        traceparent=assigned.traceparent,
+        tracestate=assigned.tracestate,
+    )
 
-    @contextmanager
-    def _guarded(self, lease: Lease) -> Iterator[None]:
-        # It may have waited behind others, or the process may have stood still.
-        if not lease.is_held:
-            raise LeaseHadRunOut("the lease had run out")
-        try:
-            yield
-        except SystemExit as error:
-            raise RuntimeError(f"the handler has called sys.exit({error.code})") from error
+
+async def run_coroutine(task: Task[..., Any], assigned: TaskToRun, current: CurrentTask) -> Outcome:
+    try:
+        with running(current):
+            return {"result": result_of(await task.bind(json.loads(assigned.data or "null"))())}
+    except (KeyboardInterrupt, GeneratorExit):
+        raise
+    except BaseException as error:
+        return outcome_of(error)
+
+
+def run_function(task: Task[..., Any], assigned: TaskToRun, current: CurrentTask) -> Outcome:
+    try:
+        with running(current):
+            return {"result": result_of(task.bind(json.loads(assigned.data or "null"))())}
+    except BaseException as error:
+        return outcome_of(error)
 
 
 def result_of(value: Any) -> str:
@@ -121,14 +157,12 @@ def result_of(value: Any) -> str:
     return text
 
 
-def outcome_of(future: Future[str]) -> dict[str, Any]:
-    if future.cancelled():
+def outcome_of(error: BaseException) -> Outcome:
+    if isinstance(error, asyncio.CancelledError):
         return {"failure": failure("CancelledError", "the handler has cancelled itself")}
-    error = future.exception()
-    if error is None:
-        return {"result": future.result()}
-    if isinstance(error, LeaseHadRunOut):
-        return {"handed_back": str(error)}
+    if isinstance(error, SystemExit):
+        message = f"the handler has called sys.exit({error.code})"
+        error = RuntimeError(message).with_traceback(error.__traceback__)
     try:
         return {"failure": failure_of(error)}
     except Exception:

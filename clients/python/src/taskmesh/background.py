@@ -1,36 +1,50 @@
-"""An event loop in a thread of its own, in which everything about the mesh happens.
+"""An event loop in a dedicated thread, which does all communication with the mesh.
 
-So there is one implementation for callers with and without asyncio, and a handler that keeps the
-application's own loop busy costs no lease. gRPC's own asyncio is not used: it disturbs every other
-loop of the process that uses it, too (https://github.com/grpc/grpc/issues/25364).
+Callers with and without asyncio share one implementation, and a handler that blocks the
+application's loop does not delay the lease.
 """
 
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
+import sys
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import Coroutine
+from concurrent.futures import Future
 from typing import Any, TypeVar
-
-import grpc
 
 T = TypeVar("T")
 
 
 class BackgroundLoop:
     def __init__(self) -> None:
-        self.loop = asyncio.new_event_loop()
-        threading.Thread(target=self.loop.run_forever, name="taskmesh", daemon=True).start()
+        created: Future[asyncio.AbstractEventLoop] = Future()
 
-    def start(self, work: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
+        def serve() -> None:
+            # gevent binds the loop's selector to the thread that creates it.
+            try:
+                loop = asyncio.new_event_loop()
+            except Exception as error:
+                created.set_exception(error)
+                return
+            created.set_result(loop)
+            loop.run_forever()
+
+        if uses_gevent():
+            # In a greenlet, the loop would appear to be running in every other greenlet too.
+            sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(serve, ())
+        else:
+            threading.Thread(target=serve, name="taskmesh", daemon=True).start()
+        self.loop = wait_for(created)
+
+    def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
         return asyncio.run_coroutine_threadsafe(work, self.loop)
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Blocks until it is done; Ctrl+C gives it up."""
         future = self.start(work)
         try:
-            return future.result()
+            return wait_for(future)
         finally:
             future.cancel()
 
@@ -39,51 +53,20 @@ class BackgroundLoop:
         return await asyncio.wrap_future(self.start(work))
 
 
-def soon(loop: asyncio.AbstractEventLoop, told: Callable[..., object], *args: object) -> bool:
-    """From another thread. False where the loop has ended: nobody is there to hear it."""
-    try:
-        loop.call_soon_threadsafe(told, *args)
-    except RuntimeError:
-        return False
-    return True
+def uses_gevent() -> bool:
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_anything_patched())
 
 
-async def answer(call: grpc.Future) -> Any:
-    """What a call of gRPC ends with; cancelled, it cancels the call.
+def wait_for(future: Future[T]) -> T:
+    """Blocks the calling thread or, under gevent, only the calling greenlet."""
+    if uses_gevent():
+        from gevent import get_hub
+        from gevent.event import Event
 
-    :raises grpc.RpcError: as the call does
-    """
-    loop = asyncio.get_running_loop()
-    done = asyncio.Event()
-    call.add_done_callback(lambda _: soon(loop, done.set))
-    try:
-        await done.wait()
-    except asyncio.CancelledError:
-        call.cancel()
-        raise
-    return call.result()
-
-
-async def messages_of(call: Any) -> AsyncIterator[Any]:
-    """What the other side of a stream says, until it ends.
-
-    :raises grpc.RpcError: as the call does
-    """
-    loop = asyncio.get_running_loop()
-    inbox: asyncio.Queue[Any] = asyncio.Queue()
-
-    def read() -> None:
-        end = None
-        try:
-            for message in call:
-                if not soon(loop, inbox.put_nowait, message):
-                    return
-        except grpc.RpcError as error:
-            end = error
-        soon(loop, inbox.put_nowait, end)
-
-    threading.Thread(target=read, name="taskmesh-stream", daemon=True).start()
-    while (message := await inbox.get()) is not None:
-        if isinstance(message, grpc.RpcError):
-            raise message
-        yield message
+        hub, done = get_hub(), Event()
+        future.add_done_callback(lambda _: hub.loop.run_callback_threadsafe(done.set))
+        # Without a timer, an otherwise idle hub would report a deadlock.
+        while not done.wait(timeout=60):
+            pass
+    return future.result()

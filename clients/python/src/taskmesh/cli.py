@@ -14,6 +14,7 @@ import time
 
 from .app import App
 from .errors import TaskmeshError
+from .pool_child import LOG_FORMAT
 from .worker import Worker
 
 NODE_COMMAND = "taskmesh-js"
@@ -24,9 +25,7 @@ SAME_SIGNAL_SECONDS = 0.5
 def main() -> None:
     forward_node_command(sys.argv[1:])
     options = parser().parse_args()
-    logging.basicConfig(
-        level=options.loglevel.upper(), format="%(asctime)s %(levelname)s %(name)s: %(message)s"
-    )
+    logging.basicConfig(level=options.loglevel.upper(), format=LOG_FORMAT)
     try:
         worker = Worker(
             find_app(options.app),
@@ -34,6 +33,11 @@ def main() -> None:
             queues=options.queues.split(",") if options.queues else (),
             name=options.name,
             stop_grace=options.stop_grace,
+            lease=options.lease,
+            fast_takeover=options.fast_takeover,
+            pool=options.pool,
+            max_tasks_per_child=options.max_tasks_per_child,
+            max_memory_per_child_mb=options.max_memory_per_child_mb,
         )
         asyncio.run(run_until_signal(worker))
     except TaskmeshError as error:
@@ -74,6 +78,24 @@ def parser() -> argparse.ArgumentParser:
         type=float,
         default=10,
         help="seconds that tasks may go on after SIGTERM (10)",
+    )
+    add(
+        "-P",
+        "--pool",
+        choices=("thread", "process"),
+        default="thread",
+        help="where synchronous tasks run (thread)",
+    )
+    add("--max-tasks-per-child", type=int, help="replace a pool process after this many tasks")
+    add("--max-memory-per-child-mb", type=float, help="replace a pool process above this many MiB")
+    add(
+        "--lease", type=float, help="seconds that a silent worker keeps its tasks (set by the mesh)"
+    )
+    add(
+        "--fast-takeover",
+        action=argparse.BooleanOptionalAction,
+        default=True,
+        help="let the mesh treat closed connections as a crash (on)",
     )
     add("-l", "--loglevel", default="info", help="debug, info, warning or error (info)")
     return top

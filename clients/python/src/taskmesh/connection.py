@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 from .background import BackgroundLoop
 from .channel import Channels
 from .errors import TimedOutError
+from .forks import PerProcess
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from .mesh import Mesh, Method
 from .submissions import Submissions
@@ -18,15 +19,24 @@ T = TypeVar("T")
 
 class Connection:
     def __init__(self, seeds: Sequence[str], channels: Channels, timeout: float) -> None:
-        self.mesh = Mesh(seeds, channels)
-        self.background = BackgroundLoop()
+        self._mesh = PerProcess(lambda: Mesh(seeds, channels))
+        self._background = PerProcess(BackgroundLoop)
         self.timeout = timeout
         #: Time in which new tries are begun: the last one is left time to say why nobody answers.
         self.retry_for = timeout - min(2.0, timeout / 2)
-        self._submissions = Submissions(self.mesh)
+        self._submissions = PerProcess(lambda: Submissions(self.mesh))
+
+    @property
+    def mesh(self) -> Mesh:
+        """Use it only in the background loop."""
+        return self._mesh.get()
+
+    @property
+    def background(self) -> BackgroundLoop:
+        return self._background.get()
 
     async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
-        return await self._submissions.submit(task, self.retry_for)
+        return await self._submissions.get().submit(task, self.retry_for)
 
     async def read(self, method: Method, request: Any) -> Any:
         return await self.mesh.call(method, lambda _: request, retry_for=self.retry_for)

@@ -41,6 +41,22 @@ class CurrentTask:
         self.percent = float(percent)
 
 
+class ObservedTask(CurrentTask):
+    """Records whether the handler learned of its cancellation, and so may have returned early."""
+
+    saw_cancellation = False
+
+    @property
+    def is_cancelled(self) -> bool:
+        is_cancelled = self._is_cancelled
+        self.saw_cancellation |= is_cancelled
+        return is_cancelled
+
+    @is_cancelled.setter
+    def is_cancelled(self, value: bool) -> None:
+        self._is_cancelled = value
+
+
 _current: ContextVar[CurrentTask] = ContextVar("taskmesh_task")
 
 

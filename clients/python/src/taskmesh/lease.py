@@ -27,6 +27,11 @@ class Lease:
     def is_held(self) -> bool:
         return time.monotonic() < self.ends_at
 
+    def revoke(self) -> None:
+        """Ends the lease now. Grants that are still in flight do not renew it."""
+        self.ends_at = -math.inf
+        self._asked_at.clear()
+
     def ask(self) -> int:
         """The number of a keepalive that leaves now."""
         self._sequence += 1

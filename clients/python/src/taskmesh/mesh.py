@@ -11,18 +11,14 @@ import uuid
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
 
-import grpc
+from grpclib.const import Status
 
-from .background import answer
-from .channel import Channels
+from .channel import Channels, RpcError, Service
 from .errors import RefusedError, TaskmeshError, UnavailableError
+from .gen import cluster_service_pb2, queue_service_pb2, schedule_service_pb2, task_service_pb2
 from .gen.cluster_service_pb2 import GetClusterRequest
-from .gen.cluster_service_pb2_grpc import ClusterServiceStub
 from .gen.operation_pb2 import Operation
-from .gen.queue_service_pb2_grpc import QueueServiceStub
-from .gen.schedule_service_pb2_grpc import ScheduleServiceStub
 from .gen.task_service_pb2 import Problem
-from .gen.task_service_pb2_grpc import TaskServiceStub
 
 T = TypeVar("T")
 
@@ -51,13 +47,13 @@ class Fate(enum.Enum):
 
 #: What gRPC itself says, or a proxy, where the answer of a node did not come.
 LOST = {
-    grpc.StatusCode.UNAVAILABLE,
-    grpc.StatusCode.DEADLINE_EXCEEDED,
-    grpc.StatusCode.CANCELLED,
-    grpc.StatusCode.ABORTED,
-    grpc.StatusCode.UNKNOWN,
-    grpc.StatusCode.INTERNAL,
-    grpc.StatusCode.DATA_LOSS,
+    Status.UNAVAILABLE,
+    Status.DEADLINE_EXCEEDED,
+    Status.CANCELLED,
+    Status.ABORTED,
+    Status.UNKNOWN,
+    Status.INTERNAL,
+    Status.DATA_LOSS,
 }
 
 
@@ -66,13 +62,12 @@ class Node:
         self.address = address
         self._opened_with = channels.state
         self.channel = channels.open(address)
-        self.tasks = TaskServiceStub(self.channel)  # type: ignore[no-untyped-call]
-        self.cluster = ClusterServiceStub(self.channel)  # type: ignore[no-untyped-call]
-        self.queues = QueueServiceStub(self.channel)  # type: ignore[no-untyped-call]
-        self.schedules = ScheduleServiceStub(self.channel)  # type: ignore[no-untyped-call]
+        self.tasks = Service(task_service_pb2)
+        self.cluster = Service(cluster_service_pb2)
+        self.queues = Service(queue_service_pb2)
+        self.schedules = Service(schedule_service_pb2)
         #: Others come first until then, by the monotonic clock.
         self.away_until = 0.0
-        self._has_answered = False
 
     def shows(self, channels: Channels) -> bool:
         """Whether it was opened with what the files hold now; those that cannot be read change nothing."""
@@ -80,28 +75,18 @@ class Node:
 
     async def is_in_reach(self) -> bool:
         """Whether a call can be sent to it: one that was not is surely not done."""
-        if self._has_answered:
-            return True
-        try:
-            await asyncio.wait_for(answer(grpc.channel_ready_future(self.channel)), CONNECT)
-        except TimeoutError:
+        if not await self.channel.is_ready(CONNECT):
             self.away_until = time.monotonic() + OUT_OF_REACH
             return False
         self.away_until = 0.0
         return True
 
     async def ask(self, method: Method, request: Any, timeout: float) -> Any:
-        """:raises grpc.RpcError: as the call does"""
-        try:
-            response = await answer(method(self).future(request, timeout=timeout))
-        except grpc.RpcError:
-            self._has_answered = False
-            raise
-        self._has_answered = True
-        return response
+        """:raises RpcError: as the call does"""
+        return await self.channel.unary(method(self), request, timeout)
 
 
-Method = Callable[[Node], grpc.UnaryUnaryMultiCallable]
+Method = Callable[[Node], Any]
 
 
 class Mesh:
@@ -142,7 +127,7 @@ class Mesh:
                     continue
                 try:
                     return await node.ask(method, request(sent), within)
-                except grpc.RpcError as failure:
+                except RpcError as failure:
                     fate, error = judged(failure)
                     if fate is Fate.REFUSED:
                         # One that tells of this moment tells nothing of an earlier try.
@@ -225,7 +210,7 @@ class Mesh:
         request = GetClusterRequest(without_counts=True)
         try:
             cluster = await node.ask(lambda node: node.cluster.GetCluster, request, LOOK)
-        except grpc.RpcError:
+        except RpcError:
             return False
         known = {*self.seeds, *(member.address for member in cluster.members)}
         self._nodes = {address: self._node(address) for address in known}
@@ -235,11 +220,11 @@ class Mesh:
         return True
 
 
-def judged(failure: grpc.RpcError) -> tuple[Fate, TaskmeshError]:
+def judged(failure: RpcError) -> tuple[Fate, TaskmeshError]:
     problem = problem_of(failure)
     if problem is None:
-        error = no_node(f"{failure.code().name}: {failure.details()}")
-        return (Fate.LOST if failure.code() in LOST else Fate.REFUSED), error
+        error = no_node(f"{failure.status.name}: {failure}")
+        return (Fate.LOST if failure.status in LOST else Fate.REFUSED), error
     if problem.code in ("not_leader", "no_leader", "wrong_node"):
         return Fate.NOT_DONE, error_of(problem)
     if problem.code == "outcome_unknown":
@@ -249,10 +234,7 @@ def judged(failure: grpc.RpcError) -> tuple[Fate, TaskmeshError]:
 
 def problem_of(failure: object) -> Problem | None:
     """What the node itself has said; None where it has not answered."""
-    if not isinstance(failure, grpc.RpcError):
-        return None
-    encoded = dict(failure.trailing_metadata() or ()).get("mesh-problem-bin")
-    return None if encoded is None else Problem.FromString(encoded)
+    return failure.problem if isinstance(failure, RpcError) else None
 
 
 def error_of(problem: Problem) -> TaskmeshError:

@@ -7,16 +7,14 @@ import asyncio
 import logging
 import random
 from collections.abc import Callable, Sequence
-from queue import SimpleQueue
 from typing import Any, NoReturn
 
-import grpc
+from grpclib.const import Status
 
-from .background import messages_of
-from .channel import Channels
+from .channel import Channels, RpcError, Service
 from .errors import RefusedError
+from .gen import external_worker_service_pb2
 from .gen.external_worker_service_pb2 import ExternalWorkerHello, WorkRequest, WorkResponse
-from .gen.external_worker_service_pb2_grpc import ExternalWorkerServiceStub
 from .lease import Lease
 from .mesh import error_of, problem_of
 
@@ -39,8 +37,11 @@ CALM = 30.0
 #: Wait once every node has been tried in vain; it doubles.
 FIRST_WAIT, LONGEST_WAIT = 0.05, 2.0
 KEEPALIVES_PER_LEASE = 4
+#: The leader assigns nothing to a worker that has been silent for a second.
+MAX_KEEPALIVE_SECONDS = 0.2
+WORK = Service(external_worker_service_pb2).Work
 #: No node would take such a worker.
-FINAL = {grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.PERMISSION_DENIED}
+FINAL = {Status.INVALID_ARGUMENT, Status.PERMISSION_DENIED}
 
 
 class NodeStream:
@@ -62,7 +63,7 @@ class NodeStream:
     ) -> None:
         self._seeds, self._channels, self._lease = seeds, channels, lease
         # Workers that are started together spread over the nodes.
-        self._nodes = random.sample(seeds, len(seeds))
+        self.nodes = random.sample(seeds, len(seeds))
         self._hello, self._receive, self._beat = hello, receive, beat
         self._attachment = 0
         #: Streams in a row that brought no lease.
@@ -71,18 +72,19 @@ class NodeStream:
         self._silences = 0
         #: Of one lease; None before any node has told.
         self._lease_time: float | None = None
-        self._outbox: SimpleQueue[WorkRequest | None] = SimpleQueue()
+        self._outbox: asyncio.Queue[WorkRequest] = asyncio.Queue()
         #: Between the welcome and the end of a stream.
         self.is_open = False
+        self._is_hello_stale = False
 
     async def run(self) -> NoReturn:
         """:raises TaskmeshError: where no node would take such a worker"""
         while True:
-            node = self._nodes[0]
+            node = self.nodes[0]
             why = await self._stay_at(node)
             logger.warning("node %s is left for another one: %s", node, why)
-            self._nodes = [*self._nodes[1:], node]
-            rounds = self._failures // len(self._nodes)
+            self.nodes = [*self.nodes[1:], node]
+            rounds = self._failures // len(self.nodes)
             if rounds > 0:
                 wait = min(LONGEST_WAIT, FIRST_WAIT * 2**rounds)
                 await asyncio.sleep(wait * random.uniform(0.5, 1))
@@ -90,9 +92,10 @@ class NodeStream:
     def send(self, **kind: Any) -> None:
         """Before the welcome nothing but the hello may be said: what counts is said again after it."""
         if self.is_open:
-            self._outbox.put(WorkRequest(**kind))
+            self._outbox.put_nowait(WorkRequest(**kind))
 
     def hello_changed(self) -> None:
+        self._is_hello_stale = not self.is_open
         self.send(hello=self._hello(self._attachment))
 
     async def _stay_at(self, node: str) -> str:
@@ -100,66 +103,73 @@ class NodeStream:
         self._attachment += 1
         self._failures += 1
         try:
-            channel = self._channels.open(node)
+            channel = self._channels.open(node, pings=False)
         except RefusedError as error:
             if self._lease_time is None:
                 raise
             # Its certificate is being renewed.
             return str(error)
-        outbox = self._outbox = SimpleQueue()
-        outbox.put(WorkRequest(hello=self._hello(self._attachment)))
+        outbox = self._outbox = asyncio.Queue()
+        outbox.put_nowait(WorkRequest(hello=self._hello(self._attachment)))
         now = asyncio.get_running_loop().time
         since = now()
         beating: asyncio.Task[None] | None = None
         waiting: asyncio.Task[None] | None = None
-        stub = ExternalWorkerServiceStub(channel)  # type: ignore[no-untyped-call]
-        call = stub.Work(iter(outbox.get, None))
+
+        def receive(message: WorkResponse) -> None:
+            nonlocal beating, waiting
+            if patience.expired():
+                return
+            if message.HasField("welcome"):
+                if not self.is_open:
+                    self._lease.answered(since)
+                self._welcomed(node, message)
+                if beating is not None:
+                    beating.cancel()
+                beating = asyncio.create_task(self._keep_beating())
+            if message.HasField("lease"):
+                self._failures = 0
+                if now() - since > CALM:
+                    self._silences = 0
+            self._receive(message)
+            if message.HasField("welcome") or message.HasField("lease"):
+                if waiting is not None:
+                    waiting.cancel()
+                waiting = asyncio.create_task(self._lose(patience))
+
         try:
             async with asyncio.timeout(None) as patience:
                 waiting = asyncio.create_task(self._lose(patience))
-                async for message in messages_of(call):
-                    if message.HasField("welcome"):
-                        if not self.is_open:
-                            self._lease.answered(since)
-                        self._welcomed(node, message)
-                        if beating is not None:
-                            beating.cancel()
-                        beating = asyncio.create_task(self._keep_beating())
-                    if message.HasField("lease"):
-                        self._failures = 0
-                        if now() - since > CALM:
-                            self._silences = 0
-                    self._receive(message)
-                    if message.HasField("welcome") or message.HasField("lease"):
-                        waiting.cancel()
-                        waiting = asyncio.create_task(self._lose(patience))
+                await channel.duplex(WORK, outbox, receive)
             return "it has ended the stream"
         except TimeoutError:
             self._silences += 1
             return "it brings no lease"
-        except grpc.RpcError as failure:
+        except RpcError as failure:
             problem = problem_of(failure)
-            if problem is not None and failure.code() in FINAL:
+            if problem is not None and failure.status in FINAL:
                 raise error_of(problem) from failure
-            return str(failure.details())
+            return str(failure)
         finally:
             self.is_open = False
             for task in (beating, waiting):
                 if task is not None:
                     task.cancel()
-            outbox.put(None)
             channel.close()
 
     def _welcomed(self, node: str, message: WorkResponse) -> None:
-        self._lease_time = message.welcome.lease_ms / 1000
+        short_ms = message.welcome.lease_ms
+        self._lease_time = min(short_ms, message.welcome.long_lease_ms or short_ms) / 1000
         # The node names itself first, perhaps otherwise than here: it is not to be its own successor.
         itself, *others = message.welcome.nodes or [node]
-        self._nodes = list(dict.fromkeys([node, *others, itself, *self._seeds]))
+        self.nodes = list(dict.fromkeys([node, *others, itself, *self._seeds]))
         self.is_open = True
+        if self._is_hello_stale:
+            self.hello_changed()
 
     async def _keep_beating(self) -> None:
         while self._lease_time is not None:
-            await asyncio.sleep(self._lease_time / KEEPALIVES_PER_LEASE)
+            await asyncio.sleep(min(MAX_KEEPALIVE_SECONDS, self._lease_time / KEEPALIVES_PER_LEASE))
             self._beat()
 
     async def _lose(self, patience: asyncio.Timeout) -> None:

@@ -10,8 +10,7 @@ import warnings
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-
-import grpc
+from typing import Any
 
 from .options import invalid
 
@@ -57,18 +56,29 @@ class Tls:
         except OSError:
             return ()
 
-    def credentials(self) -> grpc.ChannelCredentials:
+    def context(self) -> ssl.SSLContext:
         """:raises RefusedError: "invalid_field", for files that cannot be read"""
-        ca, certificate, key = (read(file) for file in (self.ca, self.certificate, self.key))
+        for file in (self.ca, self.certificate, self.key):
+            read(file)
         # Only a warning: the client may authenticate with a token, or be halfway through a renewal.
         if problem := self._problem():
             warnings.warn(problem, RuntimeWarning, stacklevel=1)
-        return grpc.ssl_channel_credentials(ca, key, certificate)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.set_alpn_protocols(["h2"])
+        with suppress(OSError):
+            context.load_verify_locations(self.ca)
+            context.load_cert_chain(self.certificate, self.key, password="")
+        return context
 
-    def channel_options(self) -> list[tuple[str, str]]:
-        """Lets gRPC verify a node whose address, such as a pod IP, is not in its certificate."""
-        name = self.server_name or self._shared_node_name()
-        return [("grpc.ssl_target_name_override", name)] if name else []
+    def credentials(self) -> Any:
+        """The same files as `grpc.ChannelCredentials`, for an application's own grpcio channels."""
+        import grpc
+
+        return grpc.ssl_channel_credentials(read(self.ca), read(self.key), read(self.certificate))
+
+    def verified_name(self) -> str | None:
+        """Identifies a node whose address, such as a pod IP, is not in its certificate."""
+        return self.server_name or self._shared_node_name()
 
     def _shared_node_name(self) -> str | None:
         # Certificates from another CA need not contain the shared name.

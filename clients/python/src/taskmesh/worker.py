@@ -11,12 +11,13 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from importlib.metadata import version
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
+from . import forks
 from .app import App
-from .attempt import Attempt, failure, now_ms, outcome_of
+from .attempt import Attempt, failure, now_ms
 from .current_task import TaskLogHandler
 from .gen.external_worker_service_pb2 import (
     AttemptEndings,
@@ -39,6 +40,9 @@ from .gen.worker_service_pb2 import (
 from .lease import Lease
 from .node_stream import NodeStream
 from .options import invalid
+from .pool import ProcessPool
+from .presence import Presence
+from .runners import LoopRunner, ThreadRunner
 
 T = TypeVar("T", TaskLog, TaskReport)
 
@@ -52,6 +56,15 @@ LINES_OF_A_LOG = 100
 #: How long a thread may compute while others wait for the interpreter, in seconds. To ask for a lease and read
 #: it takes several turns, each behind every function that computes: with Python's 5 ms ten of them cost the lease.
 TURN = 0.0005
+MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 0.1, 3600
+#: How long the first tasks wait for a witness, without which a crash would go unnoticed.
+FIRST_WITNESS_SECONDS = 1.0
+CHECK_SECONDS = 0.25
+#: Older nodes keep assigning to a stuck worker, so returning tasks immediately would be a hot loop.
+RETURN_SECONDS = 2.0
+MAX_STUCK_CHARACTERS = 256
+#: The mesh counts hand-backs with exactly this reason, so a task that always stalls becomes dead.
+STALLED = "the node stood still for longer than its lease"
 
 
 class Worker:
@@ -61,6 +74,11 @@ class Worker:
     :param name: for people, in `GET /workers` and the history of tasks
     :param labels: what tasks may ask for with `requires`
     :param stop_grace: seconds that handlers may go on once the worker is to stop
+    :param lease: seconds for which a silent worker keeps its tasks; default: the mesh's setting
+    :param fast_takeover: whether the mesh may treat closed connections as a crash
+    :param pool: where synchronous tasks run
+    :param max_tasks_per_child: replace a pool process after this many tasks
+    :param max_memory_per_child_mb: replace a pool process that uses more MiB after a task
     """
 
     def __init__(
@@ -72,9 +90,28 @@ class Worker:
         name: str = "worker",
         labels: Sequence[str] = (),
         stop_grace: float = 10.0,
+        lease: float | None = None,
+        fast_takeover: bool = True,
+        pool: Literal["thread", "process"] = "thread",
+        max_tasks_per_child: int | None = None,
+        max_memory_per_child_mb: float | None = None,
     ) -> None:
         if not app.tasks:
             raise invalid("app.tasks", "is empty: import the modules that declare tasks")
+        if lease is not None and not (
+            isinstance(lease, int | float) and MIN_LEASE_SECONDS <= lease <= MAX_LEASE_SECONDS
+        ):
+            raise invalid("lease", f"must be {MIN_LEASE_SECONDS} to {MAX_LEASE_SECONDS} seconds")
+        if pool not in ("thread", "process"):
+            raise invalid("pool", 'must be "thread" or "process"')
+        for field, limit in (
+            ("max_tasks_per_child", max_tasks_per_child),
+            ("max_memory_per_child_mb", max_memory_per_child_mb),
+        ):
+            if limit is not None and not (isinstance(limit, int | float) and limit > 0):
+                raise invalid(field, "must be a positive number")
+            if limit is not None and pool != "process":
+                raise invalid(field, 'requires pool="process" (--pool process)')
         self._app = app
         self._grace = stop_grace
         self._identity = ExternalWorkerHello(
@@ -88,6 +125,7 @@ class Worker:
             pid=os.getpid(),
             version=version("taskmesh"),
             started_at_ms=now_ms(),
+            long_lease_ms=round((lease or 0) * 1000),
         )
         self._background = app.connection.background
         self._lease = Lease()
@@ -105,14 +143,20 @@ class Worker:
         self._welcome: WorkerWelcome | None = None
         self._stop_asked = asyncio.Event()
         self._changed = asyncio.Event()
-        # Threads of functions that do not stop when they are told to keep no others from starting.
-        self._threads = ThreadPoolExecutor(2 * concurrency, thread_name_prefix="taskmesh-task")
-        self._busy_threads: set[Future[str]] = set()
+        self._expiry: asyncio.TimerHandle | None = None
+        self._watched_at = time.monotonic()
+        self._fast_takeover = fast_takeover
+        self._presence: Presence | None = None
+        self._awaits_witness = False
+        self._threads = ThreadRunner(concurrency)
+        self._pool: ProcessPool | None = None
+        if pool == "process":
+            self._pool = ProcessPool(app, self._lease, max_tasks_per_child, max_memory_per_child_mb)
 
     @property
     def has_stuck_threads(self) -> bool:
         """Functions go on that were told to stop: Python would wait for them before it ends."""
-        return len(self._busy_threads) > 0
+        return len(self._threads.running) > 0
 
     async def run(self) -> None:
         """Takes tasks until `stop`, or until it is cancelled, which is the same: what runs may end within the
@@ -120,7 +164,8 @@ class Worker:
 
         :raises RefusedError: where the mesh takes no such worker
         """
-        self._loop = asyncio.get_running_loop()
+        self._coroutines = LoopRunner(asyncio.get_running_loop())
+        forks.workers.add(self)
         usual_turn = sys.getswitchinterval()
         sys.setswitchinterval(min(TURN, usual_turn))
         log_handler = TaskLogHandler()
@@ -135,7 +180,8 @@ class Worker:
         finally:
             logging.getLogger().removeHandler(log_handler)
             sys.setswitchinterval(usual_turn)
-            self._threads.shutdown(wait=False, cancel_futures=True)
+            self._threads.close()
+            forks.workers.discard(self)
 
     def stop(self) -> None:
         """Has `run` come to its end. From any thread."""
@@ -146,6 +192,7 @@ class Worker:
     async def _serve(self) -> None:
         serving = asyncio.create_task(self._stream.run())
         stopping = asyncio.create_task(self._stop_asked.wait())
+        watching = asyncio.create_task(self._watch_runners())
         try:
             await asyncio.wait({serving, stopping}, return_when=asyncio.FIRST_COMPLETED)
             if serving.done():
@@ -154,6 +201,38 @@ class Worker:
         finally:
             stopping.cancel()
             serving.cancel()
+            watching.cancel()
+            for attempt in self._attempts.values():
+                attempt.stop()
+            if self._pool is not None:
+                await self._pool.close()
+            if self._presence is not None:
+                self._presence.stop()
+
+    async def _watch_runners(self) -> None:
+        has_coroutines = any(task.is_async for task in self._app.tasks.values())
+        return_at = 0.0
+        while True:
+            await asyncio.sleep(CHECK_SECONDS)
+            now = time.monotonic()
+            self._check_lease()
+            self._watched_at = now
+            reason = (has_coroutines and self._coroutines.check()) or self._threads.check()
+            reason = reason[:MAX_STUCK_CHARACTERS]
+            if reason != self._identity.stuck:
+                if reason:
+                    logger.error("the worker is stuck and accepts no tasks: %s", reason)
+                else:
+                    logger.info("the worker is no longer stuck")
+                self._identity.stuck = reason
+                self._stream.hello_changed()
+                self._start_waiting()
+            if reason and time.monotonic() >= return_at:
+                return_at = time.monotonic() + RETURN_SECONDS
+                self._waiting.clear()
+                for attempt in self._attempts.values():
+                    if attempt.report is None and attempt.withdraw():
+                        self._hand_back(attempt, "the worker is stuck")
 
     async def _drain(self) -> None:
         self._identity.draining = True
@@ -204,15 +283,35 @@ class Worker:
         if welcome.mesh_id != self._mesh_id:
             self._mesh_id, self._seen_index = welcome.mesh_id, 0
         self._welcome = welcome
+        if welcome.long_lease_ms:
+            self._identity.long_lease_ms = welcome.long_lease_ms
+        if welcome.fast_takeover and self._fast_takeover and self._presence is None:
+            self._awaits_witness = True
+            self._background.loop.call_later(FIRST_WITNESS_SECONDS, self._witnessed)
+            self._presence = Presence(
+                welcome.worker_id,
+                self._app.channels,
+                lambda: self._stream.nodes,
+                self._witnessed,
+                self._check_lease,
+            )
         self._beat()
         self._send_reports(self._reports())
+
+    def _witnessed(self) -> None:
+        self._awaits_witness = False
+        self._start_waiting()
 
     def _granted(self, grant: LeaseGrant) -> None:
         was_held = self._lease.is_held
         if not self._lease.grant(grant.sequence, grant.lease_ms / 1000):
             return
         left = self._lease.ends_at - time.monotonic()
-        asyncio.get_running_loop().call_later(left, self._check_lease)
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._expiry = asyncio.get_running_loop().call_later(left, self._check_lease)
+        if self._pool is not None:
+            self._pool.lease_renewed()
         if self._welcome is not None:
             # Only now the leader has it, too.
             logger.info(
@@ -231,11 +330,16 @@ class Worker:
             if known.assigned.fence >= task.fence:
                 return
             known.stop()
-        attempt = self._attempts[task.task_id] = Attempt(task)
+        soon: Callable[..., object] = self._background.loop.call_soon_threadsafe
+        attempt = Attempt(
+            task, self._lease, partial(soon, self._began), partial(soon, self._finished)
+        )
+        self._attempts[task.task_id] = attempt
         self._waiting.append(attempt)
 
     def _start_waiting(self) -> None:
-        if not self._lease.is_held and not self._identity.draining:
+        can_start = self._lease.is_held and not self._identity.stuck and not self._awaits_witness
+        if not can_start and not self._identity.draining:
             return
         waiting, self._waiting = self._waiting, []
         for attempt in waiting:
@@ -250,34 +354,32 @@ class Worker:
 
     def _start(self, attempt: Attempt) -> None:
         task = self._app.tasks[attempt.assigned.type]
-        future = attempt.start(task, self._lease, self._loop, self._threads)
-        if not task.is_async:
-            self._busy_threads.add(future)
-            future.add_done_callback(self._busy_threads.discard)
-        loop = self._background.loop
-        timer: asyncio.TimerHandle | None = None
-        if attempt.assigned.timeout_ms > 0:
-            timer = loop.call_later(attempt.assigned.timeout_ms / 1000, self._timed_out, attempt)
-        future.add_done_callback(
-            lambda _: loop.call_soon_threadsafe(self._finished, attempt, future, timer)
-        )
+        attempt.is_dispatched = True
+        runner = self._coroutines if task.is_async else self._pool or self._threads
+        runner.start(task, attempt)
 
-    def _finished(
-        self, attempt: Attempt, future: Future[str], timer: asyncio.TimerHandle | None
-    ) -> None:
-        if timer is not None:
-            timer.cancel()
-        self._check_lease()
-        if not self._is_running(attempt):
+    def _began(self, attempt: Attempt) -> None:
+        if attempt.assigned.timeout_ms > 0:
+            seconds = attempt.assigned.timeout_ms / 1000 - attempt.elapsed_seconds
+            attempt.timeout = self._background.loop.call_later(seconds, self._timed_out, attempt)
+
+    def _finished(self, attempt: Attempt) -> None:
+        if attempt.timeout is not None:
+            attempt.timeout.cancel()
+        outcome = attempt.outcome
+        if outcome is None or not self._is_running(attempt):
             return
-        outcome = outcome_of(future)
+        # Only a lost lease stops an attempt without ending it. A handler that noticed may have
+        # returned partial work; any other has finished.
+        if attempt.current.saw_cancellation:
+            outcome = {"handed_back": STALLED if attempt.was_stalled else "the lease has run out"}
         if "failure" in outcome:
             error = outcome["failure"].error
             logger.warning("%s failed: %s: %s", attempt, error.name, error.message)
         self._report(attempt.end(**outcome))
 
     def _timed_out(self, attempt: Attempt) -> None:
-        if self._is_running(attempt):
+        if self._is_running(attempt) and attempt.outcome is None:
             attempt.stop()
             message = f"the handler did not end within {attempt.assigned.timeout_ms} ms"
             self._report(attempt.end(failure=failure("timeout", message, timed_out=True)))
@@ -295,14 +397,22 @@ class Worker:
         self._changed.set()
 
     def _check_lease(self) -> None:
-        """Without a lease nothing is this worker's own: its handlers are told to stop."""
+        """Stops handlers once the lease is lost. Each is reported when it returns, because handing
+        it back now would discard work that the mesh may still accept."""
+        if self._presence is not None and self._presence.cover.must_abort(time.monotonic()):
+            self._lease.revoke()
         if self._lease.is_held:
             return
-        running = [attempt for attempt in self._attempts.values() if attempt.is_running]
+        running = [one for one in self._attempts.values() if one.is_running and not one.is_stopped]
         if running:
-            logger.warning("the lease has run out: %d tasks are told to stop", len(running))
+            logger.warning(
+                "the lease has run out: stopping %d tasks; "
+                "if a task holds the GIL for this long, use --pool process or a longer --lease",
+                len(running),
+            )
         for attempt in running:
-            self._hand_back(attempt, "the lease has run out")
+            attempt.was_stalled = time.monotonic() - self._watched_at > 2 * CHECK_SECONDS
+            attempt.stop()
 
     def _hand_back(self, attempt: Attempt, reason: str) -> None:
         attempt.stop()
@@ -322,14 +432,12 @@ class Worker:
     def _reports(self) -> list[TaskReport]:
         return [one.report for one in self._attempts.values() if one.report is not None]
 
-    def _send_reports(self, reports: Iterable[TaskReport]) -> None:
-        """Each is said until the log has it. Without a lease no result counts, and none is told."""
-        is_held = self._lease.is_held
-        told = [report for report in reports if is_held or report.HasField("handed_back")]
-        if told:
+    def _send_reports(self, reports: Sequence[TaskReport]) -> None:
+        """Needs no lease: the leader accepts a report unless the log has ended its attempt."""
+        if reports:
             # What was said before the end: after it the mesh takes nothing more.
             self._say_words()
-        for part in in_parts(told):
+        for part in in_parts(reports):
             self._stream.send(reports=TaskReports(reports=part))
 
     def _beat(self) -> None:

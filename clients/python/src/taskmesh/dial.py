@@ -1,0 +1,114 @@
+"""Opens TCP connections to nodes, directly or through an HTTP proxy."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import ipaddress
+import os
+import re
+import socket
+from contextlib import suppress
+from typing import Any
+from urllib.parse import SplitResult, unquote, urlsplit
+
+from .forks import private
+from .options import invalid
+
+# Unlike https_proxy, grpc_proxy is set on purpose for gRPC.
+PROXY_SETTING = os.environ.get("TASKMESH_USE_PROXY", str(bool(os.environ.get("grpc_proxy"))))  # noqa: SIM112
+USES_PROXY = PROXY_SETTING.strip().lower() in ("true", "yes", "on", "1")
+
+#: The head start of each IP address of a host over the next one (RFC 8305).
+STAGGER_SECONDS = 0.25
+
+
+async def open_socket(host: str, port: int) -> socket.socket:
+    proxy = proxy_for(host)
+    return await (tunnel(proxy, host, port) if proxy else dial(host, port))
+
+
+def host_and_port(address: str) -> tuple[str, int]:
+    """Accepts host:port, optionally with one of gRPC's resolver prefixes."""
+    try:
+        url = urlsplit("//" + re.sub(r"^(dns|ipv4|ipv6):(///)?(?!\d+$)", "", address))
+        if url.hostname and not url.path:
+            return url.hostname, url.port or 443
+    except ValueError:
+        pass
+    raise invalid("nodes", f"must be host:port addresses, not {address!r}")
+
+
+async def dial(host: str, port: int) -> socket.socket:
+    """Connects to the first IP address of the host that accepts."""
+    loop = asyncio.get_running_loop()
+
+    async def connect(family: int, address: Any) -> socket.socket:
+        sock = private(socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP))
+        try:
+            sock.setblocking(False)
+            await loop.sock_connect(sock, address)
+        except BaseException:
+            sock.close()
+            raise
+        return sock
+
+    try:
+        untried = list(await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+    except RuntimeError:
+        # Executors reject work once the main thread has finished, as in an atexit handler.
+        untried = list(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+    pending: set[asyncio.Task[socket.socket]] = set()
+    error: BaseException | None = None
+    try:
+        while untried or pending:
+            if untried:
+                family, _, _, _, address = untried.pop(0)
+                pending.add(asyncio.create_task(connect(family, address)))
+            done, pending = await asyncio.wait(
+                pending, timeout=STAGGER_SECONDS, return_when=asyncio.FIRST_COMPLETED
+            )
+            for task in done:
+                if (error := task.exception()) is None:
+                    return task.result()
+    finally:
+        for task in pending:
+            task.cancel()
+    raise ConnectionError(f"cannot connect to {host}:{port}: {error}")
+
+
+def proxy_for(host: str) -> SplitResult | None:
+    """Reads the same variables as other gRPC clients."""
+    variable = os.environ.get
+    url = variable("grpc_proxy") or variable("https_proxy") or variable("http_proxy")
+    if not USES_PROXY or not url:
+        return None
+    for entry in variable("no_grpc_proxy", variable("no_proxy", "")).replace(",", " ").split():
+        if f".{host}".endswith(f".{entry.lower().lstrip('.')}"):
+            return None
+        with suppress(ValueError):
+            if ipaddress.ip_address(host) in ipaddress.ip_network(entry, strict=False):
+                return None
+    return urlsplit(url)
+
+
+async def tunnel(proxy: SplitResult, host: str, port: int) -> socket.socket:
+    loop = asyncio.get_running_loop()
+    target = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    request = f"CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n"
+    if proxy.username:
+        login = unquote(f"{proxy.username}:{proxy.password or ''}").encode()
+        request += f"Proxy-Authorization: Basic {base64.b64encode(login).decode()}\r\n"
+    sock = await dial(proxy.hostname or "", proxy.port or 80)
+    try:
+        await loop.sock_sendall(sock, f"{request}\r\n".encode())
+        response = b""
+        # Byte by byte, because whatever follows the headers belongs to HTTP/2.
+        while not response.endswith(b"\r\n\r\n") and (byte := await loop.sock_recv(sock, 1)):
+            response += byte
+        if not re.match(rb"HTTP/\S+ 2", response):
+            raise ConnectionError(f"the proxy rejected {target}: {response[:40]!r}")
+    except BaseException:
+        sock.close()
+        raise
+    return sock

@@ -1,0 +1,80 @@
+"""Keeps a forked child from interfering with the connections and signals of its parent."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import threading
+import weakref
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
+T = TypeVar("T")
+
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+
+_private_sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+#: The number of forks between the process that imported this module and the current one.
+_depth = 0
+#: Running workers. Signals are left alone in a process that only submits tasks.
+workers: set[object] = set()
+_forking = threading.local()
+
+
+def private(sock: socket.socket) -> socket.socket:
+    """Closes the socket in forked children. An inherited copy would hide this process's death."""
+    _private_sockets.add(sock)
+    return sock
+
+
+class PerProcess(Generic[T]):
+    """A lazily created value that a forked child creates again."""
+
+    def __init__(self, create: Callable[[], T]) -> None:
+        self._create = create
+        # Inherited values stay referenced, so that their finalizers do not run in the child.
+        self._values: dict[int, T] = {}
+        self._locks: dict[int, threading.Lock] = {}
+
+    def get(self) -> T:
+        if _depth not in self._values:
+            with self._locks.setdefault(_depth, threading.Lock()):
+                if _depth not in self._values:
+                    self._values[_depth] = self._create()
+        return self._values[_depth]
+
+
+def _block_signals() -> None:
+    # The child may be signaled before it has reset its handlers.
+    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS) if workers else None
+
+
+def _unblock_signals() -> None:
+    if _forking.mask is not None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, _forking.mask)
+
+
+def _detach_child() -> None:
+    global _depth
+    _depth += 1
+    # The descriptors stay allocated, because inherited objects still refer to their numbers.
+    null = os.open(os.devnull, os.O_RDWR)
+    for sock in _private_sockets:
+        if sock.fileno() >= 0:
+            os.dup2(null, sock.fileno(), inheritable=False)
+    os.close(null)
+    _private_sockets.clear()
+    if workers:
+        workers.clear()
+        # The shared wakeup descriptor would deliver the child's signals to the parent's loop.
+        signal.set_wakeup_fd(-1)
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+    _unblock_signals()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=_block_signals, after_in_parent=_unblock_signals, after_in_child=_detach_child
+    )

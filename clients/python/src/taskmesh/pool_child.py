@@ -1,0 +1,154 @@
+"""The program of a pool process, and the format of its messages."""
+
+from __future__ import annotations
+
+import importlib
+import logging
+import math
+import os
+import pickle
+import signal
+import socket
+import struct
+import sys
+import threading
+import time
+import traceback
+from dataclasses import dataclass
+from pathlib import Path
+from types import ModuleType
+
+from . import forks
+from .app import App
+from .attempt import current_of, failure, run_function
+from .current_task import TaskLogHandler
+from .gen.external_worker_service_pb2 import TaskToRun
+from .gen.worker_service_pb2 import TaskReport
+from .options import invalid
+
+LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
+LENGTH = struct.Struct("I")
+#: A time on the monotonic clock, which all processes share.
+DEADLINE = struct.Struct("d")
+UPDATE_SECONDS = 0.1
+
+
+def frame(message: object) -> bytes:
+    data = pickle.dumps(message)
+    return LENGTH.pack(len(data)) + data
+
+
+@dataclass(frozen=True)
+class AppLocation:
+    """What a new interpreter must import to get an App with all its tasks."""
+
+    #: The module and name of each global variable that holds the App.
+    variables: list[tuple[str, str]]
+    task_modules: list[str]
+
+    @classmethod
+    def of(cls, app: App) -> AppLocation:
+        variables = [
+            (module_name, name)
+            for module_name, module in sys.modules.copy().items()
+            if type(module) is ModuleType
+            for name, value in vars(module).copy().items()
+            if value is app
+        ]
+        if not variables:
+            raise invalid("pool", '"process" requires the App to be a global variable of a module')
+        return cls(variables, [task.function.__module__ for task in app.tasks.values()])
+
+    def load(self) -> App:
+        # sys.modules lists a module after those that it imports, so this starts at the entry point.
+        found = [
+            getattr(importlib.import_module(at), name, None) for at, name in self.variables[::-1]
+        ]
+        for module in self.task_modules:
+            importlib.import_module(module)
+        for app in found:
+            if isinstance(app, App):
+                return app
+        raise invalid(
+            "pool", '"process" requires the App to be created when its module is imported'
+        )
+
+
+def serve(location: AppLocation, sock: socket.socket, lifeline: socket.socket, level: int) -> None:
+    os.setsid()
+    # A service manager may signal every process, but the worker decides when tasks stop.
+    # Unlike SIG_IGN, a handler is not inherited by programs that a task runs.
+    for number in forks.STOP_SIGNALS:
+        signal.signal(number, lambda *_: None)
+    sock.set_inheritable(False)
+    sock.setblocking(True)
+    forks.private(sock)
+    if os.fork() == 0:
+        watch(lifeline)
+    lifeline.close()
+    forks.workers.add(sock)
+    try:
+        app = location.load()
+    except Exception:
+        # Exit before the socket closes, so that the worker does not kill the process mid-message.
+        traceback.print_exc()
+        os._exit(1)
+    logging.basicConfig(level=level, format=LOG_FORMAT)
+    logging.getLogger().addHandler(TaskLogHandler())
+    sock.sendall(frame("ready"))
+    with sock.makefile("rb") as requests:
+        while header := requests.read(LENGTH.size):
+            request = pickle.loads(requests.read(*LENGTH.unpack(header)))
+            run(app, TaskToRun.FromString(request), sock)
+
+
+def watch(lifeline: socket.socket) -> None:
+    """Kills the process group when the worker dies or its lease expires.
+
+    This is a separate process, because a task that holds the GIL would block a thread.
+    """
+    try:
+        lifeline.settimeout(None)
+        while data := lifeline.recv(1024 * DEADLINE.size):
+            (deadline,) = DEADLINE.unpack(data[-DEADLINE.size :])
+            seconds = max(0, deadline - time.monotonic())
+            lifeline.settimeout(None if seconds == math.inf else seconds)
+    finally:
+        os.killpg(0, signal.SIGKILL)
+
+
+def run(app: App, assigned: TaskToRun, sock: socket.socket) -> None:
+    current, finished = current_of(assigned), threading.Event()
+
+    def send_update(outcome: bytes | None = None) -> None:
+        percent, current.percent = current.percent, None
+        lines = [current.lines.popleft().SerializeToString() for _ in range(len(current.lines))]
+        if lines or percent is not None or outcome is not None:
+            sock.sendall(frame((percent, lines, outcome, resident_bytes())))
+
+    def send_updates() -> None:
+        while not finished.wait(UPDATE_SECONDS):
+            send_update()
+
+    updates = threading.Thread(target=send_updates, name="taskmesh-updates", daemon=True)
+    updates.start()
+    if task := app.tasks.get(assigned.type):
+        outcome = run_function(task, assigned, current)
+    else:
+        message = f"the process pool requires {assigned.type} to be declared at import time"
+        outcome = {"failure": failure("TaskNotImported", message)}
+    finished.set()
+    updates.join()
+    # The process may be killed as soon as the outcome arrives.
+    sys.stdout.flush()
+    send_update(TaskReport(**outcome).SerializeToString())
+
+
+def resident_bytes() -> int:
+    """Current usage on Linux, and peak usage elsewhere."""
+    import resource
+
+    if sys.platform == "linux":
+        return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize()
+    unit = 1 if sys.platform == "darwin" else 1024
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit

@@ -1,0 +1,87 @@
+"""Runs handlers inside the worker's process: coroutines in a loop, and functions in threads."""
+
+from __future__ import annotations
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any
+
+from .app import Task
+from .attempt import Attempt, run_coroutine, run_function
+
+#: Counting checks instead of time excludes pauses of the whole process.
+BLOCKED_AFTER_CHECKS = 4
+
+
+class LoopRunner:
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._running: dict[asyncio.Task[Any], Attempt] = {}
+        self._missed_checks = 0
+
+    def start(self, task: Task[..., Any], attempt: Attempt) -> None:
+        async def run() -> None:
+            own = asyncio.current_task()
+            assert own is not None
+
+            def cancel() -> None:
+                if own.cancel():
+                    attempt.current.saw_cancellation = True
+
+            def interrupt() -> None:
+                with suppress(RuntimeError):  # The application has closed its loop.
+                    self._loop.call_soon_threadsafe(cancel)
+
+            attempt.interrupt = interrupt
+            if attempt.begin():
+                self._running[own] = attempt
+                attempt.finish(await run_coroutine(task, attempt.assigned, attempt.current))
+                del self._running[own]
+
+        asyncio.run_coroutine_threadsafe(run(), self._loop)
+
+    def check(self) -> str:
+        """Returns why coroutines cannot start, or an empty string. Call it at regular intervals."""
+        self._missed_checks += 1
+        if self._missed_checks == 1:
+            self._loop.call_soon_threadsafe(self._respond)
+        if self._missed_checks <= BLOCKED_AFTER_CHECKS:
+            return ""
+        task = asyncio.current_task(self._loop)
+        culprit = (task and self._running.get(task)) or "application code"
+        return f"the event loop is blocked by {culprit}; move blocking calls to a def task"
+
+    def _respond(self) -> None:
+        self._missed_checks = 0
+
+
+class ThreadRunner:
+    def __init__(self, concurrency: int) -> None:
+        # Threads cannot be killed, so spare ones replace those that ignore cancellation.
+        self._spares = concurrency
+        self._threads = ThreadPoolExecutor(2 * concurrency, thread_name_prefix="taskmesh-task")
+        self.running: set[Attempt] = set()
+
+    def start(self, task: Task[..., Any], attempt: Attempt) -> None:
+        def run() -> None:
+            if attempt.begin():
+                self.running.add(attempt)
+                outcome = run_function(task, attempt.assigned, attempt.current)
+                self.running.discard(attempt)
+                attempt.finish(outcome)
+
+        self._threads.submit(run)
+
+    def check(self) -> str:
+        """Returns why there is not a thread for every slot, or an empty string."""
+        types = [one.assigned.type for one in self.running.copy() if one.is_stopped]
+        if len(types) <= self._spares:
+            return ""
+        return (
+            f"{len(types)} threads still run cancelled or timed-out tasks, such as {min(types)}; "
+            "use the process pool to stop them"
+        )
+
+    def close(self) -> None:
+        self._threads.shutdown(wait=False, cancel_futures=True)

@@ -1,0 +1,152 @@
+"""What a worker sends to a scripted node when it is stuck or loses its lease."""
+
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from queue import SimpleQueue
+
+import grpc
+import pytest
+from conftest import WorkerProcess, eventually
+
+from taskmesh.gen.external_worker_service_pb2 import WorkResponse
+from taskmesh.gen.external_worker_service_pb2_grpc import (
+    add_ExternalWorkerServiceServicer_to_server,
+)
+from taskmesh.gen.presence_service_pb2 import HoldResponse
+from taskmesh.gen.presence_service_pb2_grpc import (
+    PresenceServiceServicer,
+    add_PresenceServiceServicer_to_server,
+)
+from taskmesh.presence import Cover
+
+LEASE_MS = 600_000
+
+
+class Node(PresenceServiceServicer):
+    def __init__(self):
+        self.hello, self.reports, self.pings = None, {}, 0
+        self.breaks_presence, self.lease_ms = False, LEASE_MS
+
+    def Work(self, requests, _):
+        outbox = self.outbox = SimpleQueue()
+
+        def read():
+            with suppress(grpc.RpcError):
+                for request in requests:
+                    if request.HasField("hello"):
+                        self.hello = request.hello
+                    if request.HasField("keepalive"):
+                        lease = {"sequence": request.keepalive.sequence, "lease_ms": self.lease_ms}
+                        outbox.put(WorkResponse(lease=lease))
+                    self.reports |= {one.task_id: one for one in request.reports.reports}
+            outbox.put(None)
+
+        threading.Thread(target=read, daemon=True).start()
+        yield WorkResponse(welcome={"lease_ms": LEASE_MS, "fast_takeover": True})
+        yield from iter(outbox.get, None)
+
+    def Hold(self, requests, context):
+        for _ in requests:
+            if self.breaks_presence:
+                context.abort(grpc.StatusCode.UNAVAILABLE, "reset")
+            self.pings += 1
+            yield HoldResponse(vouches=True)
+
+    def assign(self, id, type, timeout_ms=0, **data):
+        task = {"task_id": id, "fence": 1, "type": type, "timeout_ms": timeout_ms}
+        self.outbox.put(WorkResponse(assignments={"tasks": [task | {"data": json.dumps(data)}]}))
+
+    def report(self, id):
+        return eventually(f"a report of {id}", lambda: self.reports.get(id))
+
+
+@pytest.fixture
+def node(monkeypatch):
+    node, server = Node(), grpc.server(ThreadPoolExecutor(8))
+    add_ExternalWorkerServiceServicer_to_server(node, server)
+    add_PresenceServiceServicer_to_server(node, server)
+    monkeypatch.setenv("TASKMESH_NODES", f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}")
+    server.start()
+    yield node
+    server.stop(None)
+
+
+def test_a_blocked_loop_returns_unstarted_tasks_without_timing_them_out(node, tmp_path):
+    with WorkerProcess(tmp_path / "worker.log") as worker:
+        node.assign("blocker", "block_until_file", path=str(tmp_path / "done"))
+        worker.says("began blocker")
+        node.assign("queued", "hold", timeout_ms=1, seconds=0)
+
+        assert node.report("queued").handed_back == "the worker is stuck"
+        assert "blocked by block_until_file" in node.hello.stuck
+        worker.says(node.hello.stuck)
+        # An older node keeps assigning.
+        node.assign("later", "hold", seconds=0)
+        assert node.report("later").handed_back == "the worker is stuck"
+
+        (tmp_path / "done").touch()
+        eventually("it recovers", lambda: node.hello.stuck == "")
+        assert node.report("blocker").result == '"finished"'
+        assert worker.log.read_text().count("began") == 1
+
+
+def test_threads_that_ignore_their_timeout_make_the_worker_stuck(node, tmp_path):
+    with WorkerProcess(tmp_path / "worker.log", "-c", "1"):
+        for id in ("first", "second"):
+            node.assign(id, "wait_for_file", timeout_ms=1, path=str(tmp_path / "done"))
+            assert node.report(id).failure.timed_out
+        node.assign("queued", "add", timeout_ms=1, a=1)
+
+        assert node.report("queued").handed_back == "the worker is stuck"
+        assert "2 threads" in node.hello.stuck
+
+        (tmp_path / "done").touch()
+        eventually("it recovers", lambda: node.hello.stuck == "")
+
+
+def test_losing_every_witness_aborts_tasks_but_keeps_finished_work(node, tmp_path):
+    with WorkerProcess(tmp_path / "worker.log") as worker:
+        node.assign("coroutine", "hold", seconds=3600)
+        node.assign("polling", "spin", seconds=3600)
+        node.assign("unaware", "wait_for_file", path=str(tmp_path / "done"))
+        eventually("all run", lambda: worker.log.read_text().count("began") == 3 and node.pings)
+
+        node.breaks_presence = True
+
+        assert node.report("coroutine").handed_back
+        assert node.report("polling").handed_back
+        (tmp_path / "done").touch()
+        assert node.report("unaware").result == '"finished"'
+
+
+def test_holding_the_gil_past_the_lease_keeps_the_result_and_counts_as_a_stall(node, tmp_path):
+    node.lease_ms = 3_000
+    with WorkerProcess(tmp_path / "worker.log") as worker:
+        node.assign("aborted", "hold", seconds=3600)
+        worker.says("began aborted")
+        node.assign("finished", "hold_gil", seconds=4)
+
+        assert node.report("finished").result == "4"
+        assert (
+            node.report("aborted").handed_back == "the node stood still for longer than its lease"
+        )
+
+
+def test_lease_options(node, tmp_path):
+    with WorkerProcess(tmp_path / "worker.log", "--lease", "90", "--no-fast-takeover"):
+        node.assign("sum", "add", a=1)
+
+        assert node.report("sum").result == "2"
+        assert (node.hello.long_lease_ms, node.pings) == (90_000, 0)
+
+
+def test_cover():
+    cover = Cover()
+    cover.ended(0, False, 0)
+    assert not cover.must_abort(1)
+
+    cover.vouched(1, 0)
+    cover.ended(0, True, 5)
+    assert [cover.must_abort(now) for now in (6, 8.5, 8.7, 11)] == [False, False, True, False]
