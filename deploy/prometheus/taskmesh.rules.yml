@@ -136,5 +136,5 @@ groups:
         expr: increase(taskmesh_event_loop_stalls_total[15m]) > 2
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} stands still again and again for longer than its lease"
+          summary: "{{ $labels.instance }} has repeated event loop stalls"
           description: What it runs is given to others each time. The machine is too busy, or short of memory.

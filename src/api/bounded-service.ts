@@ -16,7 +16,9 @@ export function boundedRequests(
         ...method,
         requestDeserialize: (encoded: Buffer): unknown => {
           if (encoded.length > maxBytes) {
-            throw new RangeError(`a message of ${encoded.length} bytes; at most ${maxBytes}`);
+            throw new RangeError(
+              `the message is ${encoded.length} bytes; the maximum is ${maxBytes}`,
+            );
           }
           return method.requestDeserialize(encoded);
         },

@@ -135,12 +135,12 @@ function addressOf(call: Pick<InterceptedCall, "getPeer">): string {
 }
 
 function tooMany(retryAfterMs: number): QueueError {
-  const message = "more calls than the caller may make in a second";
+  const message = "rate limit exceeded: too many calls per second";
   return new QueueError("rate_limited", message, { retryAfterMs });
 }
 
 function ended(): QueueError {
-  return new QueueError("unauthenticated", "the token of the caller does not hold any more");
+  return new QueueError("unauthenticated", "the token is no longer valid");
 }
 
 /**
@@ -154,7 +154,7 @@ export function requireCertifiedName(metadata: Metadata, ...nodeIds: readonly st
   if (certified === undefined) return;
   const claimed = nodeIds.find((id) => id !== certified);
   if (claimed === undefined) return;
-  const reason = `the certificate is that of node ${String(certified)}, which speaks as ${claimed}`;
+  const reason = `the certificate belongs to node ${String(certified)}, but the caller claims to be ${claimed}`;
   throw new QueueError("forbidden", reason);
 }
 
@@ -168,9 +168,12 @@ function callerNamedIn(
   // Who has proven nothing is told that first.
   if (sender.kind === "stranger") return undefined;
   if (!mayNameCallers(sender)) {
-    return { code: "forbidden", message: "only a gateway of the mesh says whose call it hands on" };
+    return {
+      code: "forbidden",
+      message: "only a gateway of the mesh may forward a caller's identity",
+    };
   }
-  const unreadable = "what the gateway says of its caller cannot be read";
+  const unreadable = "the caller identity forwarded by the gateway is malformed";
   return parseCaller(named) ?? { code: "forbidden", message: unreadable };
 }
 
@@ -196,7 +199,7 @@ function impostureIn(metadata: Metadata, principal: Principal): AccessRefusal | 
   if (claimed === undefined || principal.kind !== "certified") return undefined;
   const { role, name } = principal.identity;
   if (role === "node" && name === claimed) return undefined;
-  const message = `the certificate is that of ${role} ${name}, which speaks as node ${claimed}`;
+  const message = `the certificate belongs to ${role} ${name}, but the caller claims to be node ${claimed}`;
   return { code: "forbidden", message };
 }
 

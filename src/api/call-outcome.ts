@@ -73,7 +73,7 @@ function refusalOf(problem: Problem, error: unknown): CallFailure {
 
 /** A status that no node of this version sends: its text is for the log, not for the client. */
 function unexpected(error: ServiceError): Problem {
-  const message = `the node answered with gRPC status ${status[error.code]}`;
+  const message = `the node returned gRPC status ${status[error.code]}`;
   return {
     code: INTERNAL_CODE,
     message,

@@ -118,7 +118,8 @@ export function forReceiver(
     const reason = misdirected(call.metadata, receiver);
     if (reason === undefined) return undefined;
     if (logged.size >= MAX_LOGGED) logged.clear();
-    if (!logged.has(reason)) log.warn({ peer: call.getPeer(), reason }, "a call for somebody else");
+    if (!logged.has(reason))
+      log.warn({ peer: call.getPeer(), reason }, "rejected a call meant for another node or mesh");
     logged.add(reason);
     const refusal = statusOf(problemFrom(new QueueError("wrong_node", reason)));
     if (isOfLostMesh(call.metadata, receiver)) {
@@ -160,14 +161,14 @@ function misdirected(metadata: Metadata, receiver: Receiver): string | undefined
   };
   const otherMesh = isAnother(MESH_KEY, mesh);
   if (otherMesh !== undefined) {
-    return `node ${nodeId} is of mesh ${mesh}, the caller of mesh ${otherMesh}`;
+    return `node ${nodeId} belongs to mesh ${mesh}, but the caller belongs to mesh ${otherMesh}`;
   }
   const otherId = isAnother(MESH_ID_KEY, meshId);
   if (otherId !== undefined) {
-    return `node ${nodeId} is of mesh ${mesh} with the id ${meshId}, the caller of ${otherId}`;
+    return `node ${nodeId} belongs to mesh ${mesh} with id ${meshId}, but the caller's mesh id is ${otherId}`;
   }
   const otherNode = isAnother(RECEIVER_KEY, nodeId);
-  if (otherNode !== undefined) return `this is node ${nodeId}, and ${otherNode} was called`;
+  if (otherNode !== undefined) return `this is node ${nodeId}, but the call was for ${otherNode}`;
   const [meant] = metadata.get(RECEIVER_INCARNATION_KEY);
   if (Number(meant) > receiver.incarnation) return replaced(nodeId, "this node");
   const sender = senderOf(metadata);
@@ -176,10 +177,7 @@ function misdirected(metadata: Metadata, receiver: Receiver): string | undefined
 }
 
 function replaced(id: string, who: string): string {
-  return (
-    `another ${id} has joined the mesh since the log of ${who} was of it: ` +
-    `end ${who}, or empty its data folder to let it join anew`
-  );
+  return `another ${id} has replaced ${who} in the mesh: stop ${who}, or empty its data folder so that it can rejoin`;
 }
 
 function senderOf(metadata: Metadata): CallingNode | undefined {

@@ -40,9 +40,9 @@ export function requireSelection(asked: DeadLetterSelection | undefined): DeadLe
   const selection = asked ?? DeadLetterSelection.decode(new Uint8Array());
   const { ids, type, queue, limit } = selection;
   const hasFilter = type !== "" || queue !== "" || limit > 0;
-  const one = "excludes type, queue and limit: give one or the other";
+  const one = "cannot be combined with type, queue or limit";
   requireThat(ids.length === 0 || !hasFilter, "ids", one);
-  const none = "or at least one of type, queue and limit must be given: nothing is taken unasked";
+  const none = "or at least one of type, queue and limit is required";
   requireThat(ids.length > 0 || hasFilter, "ids", none);
   return selection;
 }

@@ -10,7 +10,7 @@ export class PortTaken extends Error {
     readonly port: number,
     cause: unknown,
   ) {
-    super(`${joinHostPort(host, port)} is taken by another process`, { cause });
+    super(`${joinHostPort(host, port)} is in use by another process`, { cause });
   }
 }
 

@@ -138,7 +138,7 @@ class WorkStream implements WorkerConnection {
     if (reached === "all") return asked;
     const other = asked.find((queue) => !reached.has(queue));
     if (other === undefined) return asked.length === 0 ? [...reached] : asked;
-    const message = `the worker may serve ${[...reached].join(", ")}, and not ${other}`;
+    const message = `the worker may serve ${[...reached].join(", ")}, but not ${other}`;
     throw new QueueError("forbidden", message, { field: "hello.queues" });
   }
 }

@@ -56,7 +56,7 @@ export class Forwarder {
     context: CallContext,
   ): Promise<Response> {
     if (this.#underWay >= MAX_LEADER_CALLS) {
-      throw new QueueError("overloaded", "too many calls to the leader are under way", {
+      throw new QueueError("overloaded", "too many calls to the leader are in flight", {
         retryAfterMs: OVERLOADED_RETRY_AFTER_MS,
       });
     }
@@ -184,12 +184,12 @@ function refusal({ problem, error }: Extract<CallFailure, { readonly problem: un
 
 function lostAnswer(repeat: RepeatEffect, cause: unknown): QueueError {
   if (repeat === "none") return noLeader(cause);
-  return new QueueError("outcome_unknown", "the leader's answer was lost", {
+  return new QueueError("outcome_unknown", "the leader's response was lost", {
     retryAfterMs: OUTCOME_UNKNOWN_RETRY_AFTER_MS,
     cause,
   });
 }
 
 function notLeader(cause?: unknown): QueueError {
-  return new QueueError("not_leader", "this node does not lead", { cause });
+  return new QueueError("not_leader", "this node is not the leader", { cause });
 }

@@ -95,7 +95,10 @@ export class LinkControl {
     const { self, table } = this.#options;
     checkLinkRule(rule);
     if (rule.from !== self && rule.to !== self) {
-      throw new InvalidLinkRule("from", `neither end of the link is ${self}, which alone is asked`);
+      throw new InvalidLinkRule(
+        "from",
+        `the request is for ${self} only, which is not an end of the link`,
+      );
     }
     table.set(rule);
     if (both) table.set({ ...rule, from: rule.to, to: rule.from });
@@ -150,12 +153,13 @@ export class LinkControl {
     const { self, nodes } = this.#options;
     if (peer === self || peer === REDIS_PEER) return;
     if (peer === GATEWAY_PEER) {
-      const remedy = "a gateway alone impairs its links: use PUT /chaos/links of that gateway";
+      const remedy =
+        "only a gateway can impair its own links: use PUT /chaos/links on that gateway";
       throw new InvalidLinkRule(field, remedy);
     }
     const known = [...nodes().keys()].sort();
     if (!known.includes(peer)) {
-      throw new UnknownPeer(field, `there is no node ${peer}; there are: ${known.join(", ")}`);
+      throw new UnknownPeer(field, `there is no node ${peer}; known nodes: ${known.join(", ")}`);
     }
   }
 

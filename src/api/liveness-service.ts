@@ -39,7 +39,7 @@ export function createLivenessService(options: LivenessServiceOptions): Liveness
   return {
     probe: unaryHandler(async (request, { deadlineMs }) => {
       if (request.meshId !== meshId) {
-        throw new QueueError("invalid_field", `this node is of mesh ${meshId}`, {
+        throw new QueueError("invalid_field", `this node belongs to mesh ${meshId}`, {
           field: "mesh_id",
         });
       }

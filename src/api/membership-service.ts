@@ -51,7 +51,7 @@ export function createMembershipService(
 
 function assertOfMesh({ nodeId, address, meshId, process }: JoinMeshRequest, own: string): void {
   if (meshId !== own) {
-    throw new QueueError("invalid_field", `this node is of mesh ${own}`, { field: "mesh_id" });
+    throw new QueueError("invalid_field", `this node belongs to mesh ${own}`, { field: "mesh_id" });
   }
   const named = { node_id: nodeId, address, process };
   for (const [field, value] of Object.entries(named)) {

@@ -14,7 +14,7 @@ export function ofNamed<Request extends { readonly id: string }, Response>(
       handler(call, callback);
       return;
     }
-    const missing = new QueueError("invalid_field", "id is missing: say which", { field: "id" });
+    const missing = new QueueError("invalid_field", "id is required", { field: "id" });
     callback(statusOf(problemFrom(missing)));
   };
 }

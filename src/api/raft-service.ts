@@ -47,7 +47,10 @@ export function createRaftService(options: RaftServiceOptions): RaftServiceServe
         if (refused) return;
         const own = meshId();
         if (batch.meshId !== own) {
-          log.warn({ peer: call.getPeer(), theirs: batch.meshId, own }, "a peer of another mesh");
+          log.warn(
+            { peer: call.getPeer(), theirs: batch.meshId, own },
+            "rejected a peer from another mesh",
+          );
           refuse(status.FAILED_PRECONDITION, "this node belongs to another mesh");
           return;
         }
@@ -69,9 +72,9 @@ export function createRaftService(options: RaftServiceOptions): RaftServiceServe
         try {
           receive(batch.messages, sender);
         } catch (error) {
-          log.error({ err: error, peer: call.getPeer() }, "a batch of Raft messages was refused");
+          log.error({ err: error, peer: call.getPeer() }, "a batch of Raft messages was rejected");
           const reason = error instanceof MalformedRaftMessage ? `: ${error.message}` : "";
-          refuse(status.INVALID_ARGUMENT, `the batch could not be taken${reason}`);
+          refuse(status.INVALID_ARGUMENT, `the batch could not be processed${reason}`);
         }
       });
       call.on("end", () => {

@@ -64,7 +64,7 @@ function decodeStrictly(bytes: Uint8Array): string {
   try {
     return utf8.decode(bytes);
   } catch {
-    throw new Error("a string in it is not in UTF-8");
+    throw new Error("it contains a string that is not valid UTF-8");
   }
 }
 

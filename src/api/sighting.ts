@@ -20,7 +20,7 @@ export async function whoAnswers(clients: ClientPool, address: string): Promise<
   if (!(await isConnected(peer, Date.now() + CONNECT_MS))) {
     // The kernel takes connections for a process that is frozen, which may go on at any moment.
     return (await takesConnections(address))
-      ? { kind: "silent", reason: "it takes connections and does not answer" }
+      ? { kind: "silent", reason: "it accepts connections but does not respond" }
       : { kind: "nobody" };
   }
   return new Promise((resolve) => {

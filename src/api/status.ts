@@ -58,7 +58,7 @@ export function problemFrom(error: unknown): Problem {
   if (!(error instanceof QueueError)) {
     return {
       code: INTERNAL_CODE,
-      message: "the node failed to answer; its log says why",
+      message: "internal error; see the node's log",
       field: "",
       httpStatus: INTERNAL.http,
       retryAfterMs: 0,

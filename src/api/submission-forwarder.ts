@@ -43,7 +43,7 @@ export class SubmissionForwarder {
         ? await this.#joiner.join(item, resend, context.deadlineMs)
         : (await this.#submit([item], resend, context))[0];
     const outcome = result?.outcome;
-    if (outcome === undefined) throw new Error("the leader answered without an outcome");
+    if (outcome === undefined) throw new Error("the leader's response has no outcome");
     switch (outcome.$case) {
       case "submitted":
         return outcome.value;
@@ -52,7 +52,7 @@ export class SubmissionForwarder {
         throw refusal ?? new Error(`refused: ${outcome.value.code}: ${outcome.value.message}`);
       }
       case "like":
-        throw new Error("the leader answered in brief, which it was not asked for");
+        throw new Error("the leader sent an abbreviated response that was not requested");
     }
   }
 
@@ -61,7 +61,7 @@ export class SubmissionForwarder {
     if (request.items.length > this.#maxItems) {
       throw new QueueError(
         "too_many_items",
-        `${request.items.length} items: at most ${this.#maxItems} are taken at a time`,
+        `the batch has ${request.items.length} items; the maximum is ${this.#maxItems}`,
         { field: "items" },
       );
     }

@@ -45,7 +45,7 @@ export function unaryHandler<Request, Response>(
         // The caller is gone and hears no answer, and an operation that ended because its signal
         // was aborted is no failure of the node.
         if (call.cancelled)
-          log.debug({ err: error, method: call.getPath() }, "a call was given up");
+          log.debug({ err: error, method: call.getPath() }, "a call was abandoned");
         else callback(statusFrom(error, log, call.getPath()));
       },
     );

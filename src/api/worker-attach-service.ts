@@ -129,7 +129,7 @@ class AttachedStream {
     switch (kind.$case) {
       case "hello":
         if (kind.value.nodeId !== session.nodeId) {
-          throw new QueueError("invalid_field", "a stream speaks for one node", {
+          throw new QueueError("invalid_field", "a stream cannot change its node id", {
             field: "hello.node_id",
           });
         }
@@ -169,4 +169,4 @@ class AttachedStream {
   }
 }
 
-const notLeader = (): QueueError => new QueueError("not_leader", "this node does not lead");
+const notLeader = (): QueueError => new QueueError("not_leader", "this node is not the leader");

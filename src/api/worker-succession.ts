@@ -17,6 +17,6 @@ export function requireSuccessor(
 
 export function notItsOwn(): QueueError {
   const message =
-    "the session is that of a worker which serves other queues, too: begin one of your own";
+    "the session belongs to a worker that also serves other queues: start a new session";
   return new QueueError("forbidden", message, { field: "hello.session" });
 }

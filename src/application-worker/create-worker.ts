@@ -14,27 +14,29 @@ const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 /** A worker that runs tasks of a mesh in this process. */
 export interface Worker {
   /**
-   * As tasks and `GET /workers` name it; undefined before it is attached. With limits by type or queue there is one for
-   * each, and this is the first.
+   * The id shown in tasks and `GET /workers`; undefined until connected. With concurrency by type
+   * or queue, each limit has its own id and this is the first.
    */
   readonly id: string | undefined;
   /**
-   * Begins to take tasks; resolves once the mesh has the worker and knows its types, however long it is
-   * away, or once the worker was stopped.
-   * @throws Error where the mesh refuses it
+   * Starts taking tasks. Resolves once the mesh has registered the worker and its types, or the
+   * worker is stopped. Waits indefinitely while the mesh is unavailable.
+   *
+   * @throws Error if the mesh rejects the worker
    */
   start(): Promise<void>;
   /**
-   * Takes no more tasks, lets those that run end within the grace, hands the others back, and resolves
-   * once the mesh knows of all of it.
+   * Shuts down gracefully: stops taking tasks, waits up to `stopGraceMs` for running tasks and
+   * returns the rest. Resolves once the mesh has acknowledged the outcomes.
    */
   stop(): Promise<void>;
 }
 
 /**
- * A worker for the types that have a handler. It holds no log and no vote: kill it, and its tasks run
- * elsewhere.
- * @throws TypeError that names the option at fault
+ * Creates a worker for the types in `handlers`. It stores no log and does not vote. If it is
+ * killed, its tasks run elsewhere.
+ *
+ * @throws TypeError naming the invalid option
  */
 export function createWorker<Types extends TaskTypes = TaskTypes>(
   options: WorkerOptions<Types>,
@@ -122,13 +124,13 @@ class ApplicationWorker implements Worker {
         this.#settleStart?.resolve();
       },
       refused: (message) => {
-        const error = new Error(`the mesh refuses the worker: ${message}`);
+        const error = new Error(`the mesh rejected the worker: ${message}`);
         this.#options.log({ level: "error", message: error.message, fields: {} });
         this.#settleStart?.reject(error);
         void this.stop();
       },
       failed: (error) => {
-        const message = `the worker's thread has ended and is started again: ${String(error)}`;
+        const message = `the worker's thread exited and is restarting: ${String(error)}`;
         this.#options.log({ level: "error", message, fields: {} });
         if (this.#stopped === undefined) {
           this.#restart = setTimeout(() => this.#open(), RESTART_MS);

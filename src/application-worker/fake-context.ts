@@ -13,21 +13,21 @@ import { DEFAULT_MAX_RESULT_BYTES, resultOf } from "../worker/outcome.js";
 import type { Handler } from "./handlers.js";
 
 export interface FakeContextOptions {
-  /** 1, the default, for the first. */
+  /** Attempt number. Default: 1. */
   readonly attempt?: number | undefined;
   readonly fence?: number | undefined;
-  /** Of the tasks that it has waited for. Default: none. */
+  /** Results of the task's dependencies. Default: none. */
   readonly results?: readonly AwaitedResult[] | undefined;
 }
 
-/** A context that remembers what the handler has said. */
+/** A test context that records the handler's calls. */
 export interface FakeContext extends HandlerContext {
   /** Every value of `progress`, in order. */
   readonly progressed: readonly number[];
   readonly lines: readonly FakeLine[];
-  /** Tasks that it has submitted, in order; their ids are `child-1`, `child-2` and so on. */
+  /** Submitted child tasks, in order, with the ids `child-1`, `child-2` and so on. */
   readonly submitted: readonly SubmittedChild[];
-  /** Tells the handler to stop, as a mesh would. Default reason: "cancelled". */
+  /** Aborts the handler's signal. Default reason: "cancelled". */
   readonly abort: (reason?: AbortReason) => void;
 }
 
@@ -39,7 +39,7 @@ export interface FakeLine {
 
 export interface SubmittedChild {
   readonly type: string;
-  /** As the handler of the child would get it. */
+  /** The data as the child's handler would receive it. */
   readonly data: unknown;
   readonly options: ChildOptions;
 }
@@ -83,9 +83,10 @@ export function fakeContext({
 }
 
 /**
- * Runs a handler once with this data, and gives its result as whoever waits for the task would get it: both
- * go through JSON, as they do in a mesh.
- * @throws whatever the handler throws; TypeError for a result that the mesh would not take
+ * Runs a handler once and returns its result. The data and result are round-tripped through
+ * JSON, as they are in a mesh.
+ *
+ * @throws whatever the handler throws; TypeError for a result that the mesh would reject
  */
 export async function runHandler<Data, Returned>(
   handler: Handler<Data, Returned>,

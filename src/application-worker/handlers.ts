@@ -10,21 +10,21 @@ import {
 
 /** The task as its handler sees it. */
 export interface TaskOf<Data> extends HandledTask {
-  /** As it was submitted, or as the schema of its type makes it. */
+  /** The submitted data, parsed by the type's schema if it has one. */
   readonly data: Data;
 }
 
 /**
- * Runs one attempt. What it returns is the task's result and must be JSON; what it throws fails the attempt,
- * which is tried again unless the error is a `NonRetryableError`. An attempt may run again after its process was
- * lost, so a handler should be idempotent.
+ * Runs one attempt. The return value is the task's result and must be JSON-serializable.
+ * Throwing fails the attempt, which is retried unless the error is a `NonRetryableError`. A task
+ * may run again if its worker is lost, so handlers should be idempotent.
  */
 export type Handler<Data = unknown, Returned = unknown> = (
   task: TaskOf<Data>,
   context: HandlerContext,
 ) => Returned | Promise<Returned>;
 
-/** A handler for each type that this process takes. */
+/** A handler for each task type that this process runs. */
 export type HandlersOf<Types extends TaskTypes> = {
   readonly [Name in keyof Types]?: Handler<HandledDataOf<Types[Name]>, ReturnedOf<Types[Name]>>;
 };
@@ -40,7 +40,7 @@ export function checkedHandlers<Types extends TaskTypes>(
       throw new TypeError(`handlers.${type} must be a function`);
     }
     if (tasks !== undefined && !Object.hasOwn(tasks, type)) {
-      throw new TypeError(`handlers.${type} has no such type in tasks`);
+      throw new TypeError(`handlers.${type} is not defined in tasks`);
     }
     checked.set(type, withSchemas(handler, tasks?.[type]));
   }

@@ -6,17 +6,17 @@ import { MAX_WORKER_SLOTS } from "../api/external-worker-hello.js";
 const MAX_LANES = 16;
 const DEFAULT_CONCURRENCY = 10;
 
-/** Tasks that run at a time. */
+/** Maximum number of concurrent tasks. */
 export type Concurrency =
   | number
   | {
-      /** By type; `others` is for those that are not named, together. Default: 10. */
+      /** Limits by type. Unlisted types share the `others` limit, which defaults to 10. */
       readonly types?: Readonly<Record<string, number>> | undefined;
       readonly others?: number | undefined;
       readonly queues?: undefined;
     }
   | {
-      /** By queue; tasks of no other queue are taken. */
+      /** Limits by queue. The worker serves only these queues. */
       readonly queues: Readonly<Record<string, number>>;
       readonly types?: undefined;
       readonly others?: undefined;
@@ -71,9 +71,11 @@ function byQueue(
   types: readonly string[],
   queues: readonly string[],
 ): readonly Lane[] {
-  if (queues.length > 0) throw new TypeError("queues cannot stand beside concurrency.queues");
+  if (queues.length > 0) throw new TypeError("queues cannot be combined with concurrency.queues");
   if (Object.keys(more).length > 0) {
-    throw new TypeError("concurrency is by type or by queue: for both make several workers");
+    throw new TypeError(
+      "concurrency can be set by type or by queue; use separate workers for both",
+    );
   }
   return Object.entries(limits).map(([queue, slots]) => {
     return { types, queues: [queue], slots: checked(`concurrency.queues.${queue}`, slots) };

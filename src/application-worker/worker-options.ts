@@ -11,21 +11,21 @@ import type { SaidLine } from "./messages.js";
 
 const DEFAULT_STOP_GRACE_MS = 10_000;
 
-/** Pino has it, and so has `console` with fields behind the message. */
+/** Receives the worker's log lines, for example to forward them to Pino or `console`. */
 export type WorkerLog = (line: SaidLine) => void;
 
-/** Where the mesh is, as for a client, and what the worker does there. */
+/** Connection options, as for a client, plus the worker's settings. */
 export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
   Proofs & {
-    /** A function for each type of task that this process runs. */
+    /** A handler for each task type that this process runs. */
     readonly handlers: HandlersOf<Types>;
-    /** What `defineTasks` has made: types the handlers, and holds data and results to their schemas. */
+    /** Task types from `defineTasks`, used to type the handlers and validate data and results. */
     readonly tasks?: Types | undefined;
-    /** Tasks that run at a time: together, by type or by queue. Default: 10. */
+    /** Maximum number of concurrent tasks: in total, by type or by queue. Default: 10. */
     readonly concurrency?: Concurrency | undefined;
-    /** For people, in `GET /workers` and in the history of tasks. Default: "worker". */
+    /** Display name in `GET /workers` and task history. Default: "worker". */
     readonly name?: string | undefined;
-    /** Queues whose tasks it takes. Default: all. */
+    /** Queues to serve. Default: all. */
     readonly queues?: readonly string[] | undefined;
     /** Labels that tasks may require. Default: none. */
     readonly labels?: readonly string[] | undefined;
@@ -39,14 +39,14 @@ export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
      * false, they wait until its lease expires. Default: true.
      */
     readonly fastTakeover?: boolean | undefined;
-    /** How long handlers may go on once the worker is to stop, in milliseconds. Default: 10,000. */
+    /** Grace period for running handlers at shutdown, in milliseconds. Default: 10,000. */
     readonly stopGraceMs?: number | undefined;
     /**
-     * Whether SIGTERM and SIGINT stop the worker, and end the process after that where nothing else listens
-     * for them. Default: yes.
+     * Whether SIGTERM and SIGINT stop the worker. The process then exits unless the signal has
+     * another listener. Default: true.
      */
     readonly stopOnSignals?: boolean | undefined;
-    /** Takes what the worker has to say. Default: warnings and errors are written to stderr. */
+    /** Receives log lines. Default: warnings and errors are written to stderr. */
     readonly log?: WorkerLog | undefined;
   };
 
@@ -105,7 +105,7 @@ export function resolveOptions(options: WorkerOptions): ResolvedOptions {
 /** What else can be wrong with it is found where the nodes are looked up, and `start` rejects with it. */
 function placeOf({ nodes, gateway, registry }: MeshPlace): MeshPlace {
   const given = [nodes, gateway, registry].filter((way) => way !== undefined);
-  requireOption(given.length === 1, "nodes must be given, or else a gateway or a registry");
+  requireOption(given.length === 1, "nodes, gateway or registry is required");
   if (gateway !== undefined) return { gateway };
   if (registry !== undefined) return { registry };
   const addresses: readonly unknown[] = Array.isArray(nodes) ? nodes : [nodes];

@@ -3,7 +3,7 @@ import type { ClientReadableStream } from "@grpc/grpc-js";
 
 /** A part of an answer that every node fills in. */
 export function present<T>(value: T | undefined): T {
-  if (value === undefined) throw new Error("the node left its answer empty");
+  if (value === undefined) throw new Error("the node returned an empty response");
   return value;
 }
 

@@ -85,7 +85,7 @@ export class LeaderTracker {
       const bounds = { connectMs: CONNECT_MS, timeoutMs: LEADER_LOOK_MS };
       const node = { peer: this.#pool.at(address), address };
       const outcome = await tryPeer(node, getCluster, { withoutCounts: true }, bounds);
-      if (outcome.kind !== "answered") throw new Error(`${address} did not answer`);
+      if (outcome.kind !== "answered") throw new Error(`${address} did not respond`);
       this.learn(outcome.response);
       if (outcome.response.leaderAddress === "") throw new Error(`${address} knows no leader`);
     });

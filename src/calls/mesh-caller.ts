@@ -45,7 +45,7 @@ export interface MeshOperation<Request, Response> extends CallLimits {
 class TryFailed extends Error {
   override readonly name = "TryFailed";
   constructor(readonly outcome: CallFailure | undefined) {
-    super("no node answered", { cause: outcome?.error });
+    super("no node responded", { cause: outcome?.error });
   }
 }
 
@@ -231,7 +231,7 @@ class Attempts {
       if (code === "wrong_node") return unavailable(code, message, error);
       return unavailable("no_leader", "no leader with a quorum was found in time", error);
     }
-    const what = outcome?.kind === "lost" ? "answered" : "could be reached";
+    const what = outcome?.kind === "lost" ? "responded" : "could be reached";
     return unavailable("no_node", `no node of the mesh ${what} in time`, error);
   }
 
@@ -241,6 +241,6 @@ class Attempts {
 }
 
 function answerLost(cause: unknown): MeshRefusal {
-  const message = "the answer was lost: it may or may not have been done";
+  const message = "the response was lost: the call may or may not have taken effect";
   return unavailable("outcome_unknown", message, cause);
 }

@@ -77,7 +77,7 @@ export class SubmissionBatcher {
       this.#queuedItems + items.length > MAX_QUEUED_SUBMISSIONS ||
       this.#queuedBytes + sizeBytes > MAX_QUEUED_BYTES;
     if (isFull) {
-      const error = unavailable("overloaded", "too many submissions wait for the mesh");
+      const error = unavailable("overloaded", "too many submissions are waiting for the mesh");
       return Promise.resolve(allFailed(items, error));
     }
     return new Promise((answer) => {

@@ -29,7 +29,7 @@ export function outcomeOf(
       const other = outcome.value < at ? results[outcome.value]?.outcome : undefined;
       const value = other?.$case === "submitted" ? likeTask(other.value, item) : undefined;
       return value === undefined
-        ? senseless(`the likeness of result ${outcome.value}, which is no new task before it`)
+        ? senseless(`a reference to result ${outcome.value}, which is not an earlier new task`)
         : { $case: "submitted", value };
     }
     case undefined:
@@ -56,6 +56,6 @@ function likeTask(
 
 /** The task may be there all the same: who sends it again under its id, or its key, does not have two. */
 function senseless(what: string): SubmitOutcome {
-  const message = `the node answered a submission with ${what}: it may or may not have been kept`;
+  const message = `the node responded to a submission with ${what}: it may or may not have been accepted`;
   return { $case: "failed", error: unavailable("outcome_unknown", message) };
 }

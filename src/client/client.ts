@@ -22,7 +22,7 @@ import { TaskHandle } from "./task-handle.js";
 
 type NameOf<Types extends TaskTypes> = keyof Types & string;
 
-/** One of many tasks that are submitted together. */
+/** One task in a `submitMany` call. */
 export type Submission<Types extends TaskTypes> = {
   [Name in NameOf<Types>]: SubmitOptions & {
     readonly type: Name;
@@ -30,7 +30,7 @@ export type Submission<Types extends TaskTypes> = {
   };
 }[NameOf<Types>];
 
-/** What became of it: each is taken or refused by itself. */
+/** The outcome of one submission. Each is accepted or rejected independently. */
 export type SubmissionOutcome<Result = unknown> =
   | { readonly handle: TaskHandle<Result>; readonly error?: undefined }
   | { readonly handle?: undefined; readonly error: TaskmeshError };
@@ -44,8 +44,8 @@ export interface Connection {
 }
 
 /**
- * A connection to a mesh, made by `connect`. Every method rejects with a TaskmeshError, or with the reason of
- * the caller's signal.
+ * A connection to a mesh, created by `connect`. Methods reject with a TaskmeshError, or with the
+ * abort reason of the caller's signal.
  */
 export class Client<Types extends TaskTypes = TaskTypes> {
   readonly schedules: Schedules<Types>;
@@ -66,10 +66,12 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /**
-   * Submits a task; resolves once it is on the disks of a majority. Those that are submitted at the same time
-   * share calls, and each stays one task however often it is sent.
-   * @throws RefusedError "invalid_field", "unknown_type" and others; UnavailableError, of which "timed_out" and
-   *   "outcome_unknown" leave open whether the task was taken
+   * Submits a task and resolves once a majority of the voters have stored it. Concurrent
+   * submissions are batched, and automatic retries never create duplicates.
+   *
+   * @throws RefusedError "invalid_field", "unknown_type" and others
+   * @throws UnavailableError; after "timed_out" or "outcome_unknown" the task may have been
+   *   accepted
    */
   async submit<Name extends NameOf<Types>>(
     type: Name,
@@ -83,14 +85,15 @@ export class Client<Types extends TaskTypes = TaskTypes> {
         const text = await dataTextOf(data, this.#types?.[type]);
         return this.#mesh.submit(submissionOf(type, text, options), open);
       },
-      "the task may or may not have been taken",
+      "the task may or may not have been accepted",
     );
     return this.#handleOf(type, answer);
   }
 
   /**
-   * Submits many tasks, each of which is taken or refused by itself.
-   * @returns what became of them, in their order
+   * Submits several tasks. Each is accepted or rejected independently.
+   *
+   * @returns the outcomes, in input order
    */
   async submitMany(
     tasks: readonly Submission<Types>[],
@@ -105,13 +108,17 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     return outcomes;
   }
 
-  /** The handle of a task that was submitted elsewhere, or before. Nothing is asked of the mesh. */
+  /** Returns a handle for an existing task without contacting the mesh. */
   handle<Name extends NameOf<Types>>(type: Name, id: string): TaskHandle<ResultOf<Types[Name]>> {
     requireText("id", id);
     return new TaskHandle(id, false, (call) => this.#resultOf(type, id, call));
   }
 
-  /** A task as it stands. @throws RefusedError "not_found" */
+  /**
+   * Returns the current state of a task.
+   *
+   * @throws RefusedError "not_found"
+   */
   async get(id: string, call: CallOptions = {}): Promise<Task> {
     requireText("id", id);
     const request = { id, waitMs: 0, linearizable: false, minIndex: 0 };
@@ -123,14 +130,19 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /**
-   * A task once it has ended, however it did; waits for as long as it takes where no `timeoutMs` is given.
+   * Waits for a task to finish with any outcome. Without `timeoutMs`, waits indefinitely.
+   *
    * @throws RefusedError "not_found"; UnavailableError "timed_out"
    */
   async wait(id: string, call: CallOptions = {}): Promise<Task> {
     return taskFrom(await this.#endOf(id, call));
   }
 
-  /** A task that waits never runs; one that runs is told to stop. @throws RefusedError "already_ended" */
+  /**
+   * Cancels a task. A waiting task never runs; a running task is signalled to abort.
+   *
+   * @throws RefusedError "already_ended"
+   */
   async cancel(id: string, call: CallOptions = {}): Promise<Task> {
     requireText("id", id);
     const operation = newOperation(Date.now());
@@ -148,7 +160,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     );
   }
 
-  /** Every task that matches, the newest first; fetched as they are read. */
+  /** Iterates over matching tasks, newest first by default. Pages are fetched on demand. */
   list(filter: TaskFilter = {}, call: CallOptions = {}): AsyncIterable<Task> {
     const asked = {
       ...selectionOf(filter),
@@ -162,7 +174,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     });
   }
 
-  /** Changes of tasks as they happen, each once and in order, until the loop or the signal ends. */
+  /** Streams task changes, once each and in order, until the loop exits or the signal aborts. */
   watch(filter: WatchFilter = {}, { signal }: Pick<CallOptions, "signal"> = {}): TaskChanges {
     const { closing } = this.#calls;
     const end = signal === undefined ? closing : AbortSignal.any([signal, closing]);
@@ -170,8 +182,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /**
-   * Takes no more calls, lets those that are under way come to their end, and closes the connections. Who still
-   * waits for a result, or watches, is told "closed".
+   * Rejects new calls, waits for calls in flight and closes the connections. Pending waits and
+   * watches fail with "closed".
    */
   async close(): Promise<void> {
     await this.#calls.close();
@@ -199,7 +211,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
 
   async #endOf(id: string, call: CallOptions): Promise<WireTask> {
     requireText("id", id);
-    const late = `task ${id} has not ended, and goes on`;
+    const late = `task ${id} has not finished and is unaffected`;
     return this.#calls.wait(call, ({ limits }) => endOf(this.#mesh, id, limits), late);
   }
 
@@ -211,11 +223,11 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const task = await this.#endOf(id, call);
     if (task.status !== WireStatus.COMPLETED) throw new TaskFailedError(taskFrom(task));
     if (task.unopened !== undefined) {
-      const message = `task ${id} has completed, and its result cannot be read: ${task.unopened}`;
+      const message = `task ${id} completed, but its result cannot be read: ${task.unopened}`;
       throw new RefusedError("unopened", message);
     }
     if (task.payloadHidden === true) {
-      const message = `task ${id} has completed, and its result is for those who may operate`;
+      const message = `task ${id} completed, but reading its result requires the operate role`;
       throw new RefusedError("forbidden", message);
     }
     const result = valueOf(task.result ?? "");
@@ -224,6 +236,6 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const checked = await checkValue(schema, result);
     if (checked.kind === "value") return checked.value;
     const field = checked.path === "" ? "result" : `result.${checked.path}`;
-    throw invalidField(field, `of task ${id} does not fit its schema: ${checked.message}`);
+    throw invalidField(field, `of task ${id} does not match its schema: ${checked.message}`);
   }
 }

@@ -14,9 +14,9 @@ import { PROOF_RULES, type Proofs, securedBy } from "./secured.js";
 
 export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
   Proofs & {
-    /** The types of the tasks, made with `defineTasks`. Default: any type, with any data. */
+    /** Task types from `defineTasks`. Default: any type, with any data. */
     readonly tasks?: Types | undefined;
-    /** How long a call may take that sets no bound itself, in milliseconds. Default 10,000. */
+    /** Timeout for calls that do not set their own, in milliseconds. Default 10,000. */
     readonly timeoutMs?: number | undefined;
   };
 
@@ -32,8 +32,9 @@ const RULES = {
 };
 
 /**
- * Connects to a mesh; resolves once a node has answered.
- * @throws RefusedError "invalid_field"; UnavailableError "no_node" where none can be reached in time
+ * Connects to a mesh and resolves once a node responds.
+ *
+ * @throws RefusedError "invalid_field"; UnavailableError "no_node" if no node is reached in time
  */
 export async function connect<const Types extends TaskTypes = TaskTypes>(
   options: ConnectOptions<Types>,
@@ -54,7 +55,7 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
     secured.close();
   };
   try {
-    await calls.run(call, ({ limits }) => meet(mesh, directory, limits), "no node has answered");
+    await calls.run(call, ({ limits }) => meet(mesh, directory, limits), "no node responded");
   } catch (error) {
     stop();
     throw whyNone(error, directory);

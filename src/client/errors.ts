@@ -5,57 +5,57 @@ import type { Task } from "./task.js";
 /** What can be done about each kind of error, where what the mesh says of it leaves that open. */
 const REMEDIES = {
   invalid_field: "",
-  unknown_type: "start a node whose handlers have it, or correct the name",
-  not_found: "check the id: a task is removed some time after its end",
+  unknown_type: "start a worker that handles the type, or correct the name",
+  not_found: "check the id: finished tasks are removed after the retention period",
   gone: "",
-  already_ended: "nothing is left to be cancelled",
+  already_ended: "there is nothing to cancel",
   not_retryable: "",
   invalid_cursor: "",
   too_many_items: "",
   key_reused: "use another key",
-  unauthenticated: "connect with the token or the certificate that it asks for",
+  unauthenticated: "connect with a valid token or certificate",
   forbidden: "",
-  rate_limited: "make fewer calls, or ask whoever runs the mesh for more",
-  no_leader: "a majority of the nodes must run and reach one another",
-  no_node: "name an address at which a node can be reached from here",
-  wrong_node: "name nodes of one mesh",
-  overloaded: "await what is under way before you ask for more",
-  redis_unavailable: "try again once it answers the nodes",
+  rate_limited: "make fewer calls, or ask the operator to raise the limit",
+  no_leader: "a majority of the nodes must be running and able to reach each other",
+  no_node: "use a node address that is reachable from this machine",
+  wrong_node: "list only nodes of the same mesh",
+  overloaded: "await the calls in flight before making more",
+  redis_unavailable: "try again when Redis is available",
   not_upgraded: "",
   /** The task is encrypted with a key that the node lacks. */
   unopened: "",
-  outcome_unknown: "with an idempotencyKey a task can be submitted again and is one task",
+  outcome_unknown: "set an idempotencyKey to resubmit without creating a duplicate",
   expired: "",
-  events_gone: "list the tasks to see how they stand, and watch from now on",
-  internal: "the log of the node says more",
-  /** The time of a call was up. */
+  events_gone: "list the tasks to get their current state, then start a new watch",
+  internal: "see the node's log for details",
+  /** The call timed out. */
   timed_out: "",
   /** The client was closed. */
-  closed: "connect anew",
+  closed: "create a new client with connect()",
   /** The awaited task has used up its attempts, or its deadline has passed. */
-  dead: "its history says what became of each attempt; retry() runs it again",
+  dead: "its history shows the outcome of each attempt; retry() runs it again",
   /** The awaited task was cancelled. */
   cancelled: "retry() runs it again",
 } as const;
 
-/** As over HTTP, and a few that only a client has: docs/guide/client.md. */
+/** The HTTP API's error codes plus a few client-only codes. See docs/guide/client.md. */
 export type ErrorCode = keyof typeof REMEDIES;
 
 export interface ErrorDetails {
-  /** The field at fault. */
+  /** The invalid field. */
   readonly field?: string | undefined;
   /** When to try again, in milliseconds. */
   readonly retryAfterMs?: number | undefined;
   readonly cause?: unknown;
 }
 
-/** What every error of a client is. Its message says what is wrong and what can be done about it. */
+/** Base class of all client errors. The message describes the problem and its remedy. */
 export class TaskmeshError extends Error {
   override readonly name: string = "TaskmeshError";
   readonly code: ErrorCode;
-  /** The field at fault, such as `data.to`; undefined where none is. */
+  /** The invalid field, if any, such as `data.to`. */
   readonly field: string | undefined;
-  /** When to try again, in milliseconds; undefined where that is not known, or does not help. */
+  /** Suggested retry delay in milliseconds; undefined if unknown or if retrying will not help. */
   readonly retryAfterMs: number | undefined;
 
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
@@ -70,17 +70,17 @@ export class TaskmeshError extends Error {
   }
 }
 
-/** What was asked for cannot be done, however often it is tried. */
+/** The request was rejected. Retrying it unchanged will not help. */
 export class RefusedError extends TaskmeshError {
   override readonly name = "RefusedError";
 }
 
-/** Nobody could do it at this moment: tried again later, it may succeed. */
+/** A temporary failure. The call may succeed if retried later. */
 export class UnavailableError extends TaskmeshError {
   override readonly name = "UnavailableError";
 }
 
-/** The task that was waited for has ended without a result: `code` is `dead` or `cancelled`. */
+/** The awaited task finished without a result. `code` is `dead` or `cancelled`. */
 export class TaskFailedError extends TaskmeshError {
   override readonly name = "TaskFailedError";
 

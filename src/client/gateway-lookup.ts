@@ -28,10 +28,10 @@ export function gatewayLookup(url: unknown, send: Fetch): FindNodes {
     );
     if (!response.ok) {
       await response.body?.cancel();
-      throw new Error(`${asked.origin} answered with status ${response.status}`);
+      throw new Error(`${asked.origin} returned status ${response.status}`);
     }
     const answer = cluster.safeParse(await response.json().catch(() => undefined));
     if (answer.success) return answer.data.members;
-    throw new Error(`${asked.href} is not answered by a gateway of taskmesh`);
+    throw new Error(`${asked.href} is not a taskmesh gateway`);
   };
 }

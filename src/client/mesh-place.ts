@@ -7,22 +7,22 @@ import { invalidField } from "./errors.js";
 import { FoundNodes } from "./found-nodes.js";
 import type { RegistryPlace } from "./registry-lookup.js";
 
-/** One of three ways to the nodes; calls then go to the nodes themselves. */
+/** How to discover the nodes. Calls always go directly to the nodes. */
 export type MeshPlace =
   | {
-      /** `host:port` of a node, or of several: one that answers is enough, it names the others. */
+      /** `host:port` of one or more nodes. One reachable node is enough to discover the rest. */
       readonly nodes: string | readonly string[];
       readonly gateway?: undefined;
       readonly registry?: undefined;
     }
   | {
-      /** URL of a gateway, which names the nodes. */
+      /** URL of a gateway to discover the nodes from. */
       readonly gateway: string;
       readonly nodes?: undefined;
       readonly registry?: undefined;
     }
   | {
-      /** The Redis of the mesh, in which the nodes stand: its URL, or more than that. */
+      /** URL or connection options of the Redis in which the nodes register. */
       readonly registry: string | RegistryPlace;
       readonly nodes?: undefined;
       readonly gateway?: undefined;
@@ -40,7 +40,7 @@ export async function directoryOf(
   const { nodes, gateway, registry } = place;
   const given = [nodes, gateway, registry].filter((way) => way !== undefined);
   if (given.length > 1) {
-    throw invalidField("nodes", "must stand alone: name nodes, a gateway or a registry");
+    throw invalidField("nodes", "must be used alone: set only one of nodes, gateway and registry");
   }
   if (gateway !== undefined) {
     const { gatewayLookup } = await import("./gateway-lookup.js");

@@ -6,9 +6,9 @@ import { OpenCall } from "./open-call.js";
 import { holdTo, type Rules } from "./option-rules.js";
 import { SharedSignals } from "./shared-signals.js";
 
-/** What a caller allows one call. */
+/** Options for a single call. */
 export interface CallOptions {
-  /** Gives the call up: it then rejects with the signal's reason. */
+  /** Aborts the call, which then rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined;
   /** How long the call may take, in milliseconds. Default: `timeoutMs` of `connect`. */
   readonly timeoutMs?: number | undefined;
@@ -18,7 +18,7 @@ const RULES: Rules<CallOptions> = {
   signal: [(value) => value instanceof AbortSignal, "must be an AbortSignal"],
   timeoutMs: [
     (value) => typeof value === "number" && value > 0 && value <= MAX_TIMEOUT_MS,
-    `must be a number that is more than 0 and at most ${MAX_TIMEOUT_MS}`,
+    `must be a number greater than 0 and at most ${MAX_TIMEOUT_MS}`,
   ],
 };
 
@@ -46,7 +46,7 @@ export class OpenCalls {
   run<T>(
     options: CallOptions,
     call: (open: OpenCall) => Promise<T>,
-    late = "it may or may not have been done",
+    late = "the call may or may not have taken effect",
   ): Promise<T> {
     return this.#within(options, this.#defaultTimeoutMs, this.#bounded, call, late);
   }
@@ -80,7 +80,10 @@ export class OpenCalls {
     this.#closing.signal.throwIfAborted();
     signal?.throwIfAborted();
     if (this.#bounded.size + this.#waiting.size >= MAX_OPEN_CALLS) {
-      throw new UnavailableError("overloaded", `${MAX_OPEN_CALLS} calls of this client are open`);
+      throw new UnavailableError(
+        "overloaded",
+        `this client already has ${MAX_OPEN_CALLS} calls in flight`,
+      );
     }
     const retryForMs = retryTimeOf(timeoutMs ?? this.#defaultTimeoutMs);
     let end = (): void => undefined;
@@ -115,5 +118,5 @@ export function retryTimeOf(timeoutMs: number): number {
 }
 
 function timedOut(timeoutMs: number, late: string): UnavailableError {
-  return new UnavailableError("timed_out", `no answer within ${timeoutMs} ms: ${late}`);
+  return new UnavailableError("timed_out", `no response within ${timeoutMs} ms: ${late}`);
 }

@@ -37,10 +37,10 @@ export function isOneOf(words: object): (value: unknown) => boolean {
   return (value) => isText(value) && Object.hasOwn(words, value);
 }
 
-export const WHOLE: Rule = [isWhole, "must be a whole number that is not negative"];
+export const WHOLE: Rule = [isWhole, "must be a non-negative whole number"];
 export const DURATION: Rule = [
   (value) => Number.isSafeInteger(value) && Number(value) >= 0,
-  "must be a whole number of milliseconds that is not negative",
+  "must be a non-negative whole number of milliseconds",
 ];
 export const TEXT: Rule = [isText, "must be a string"];
 export const TEXTS: Rule = [
@@ -58,7 +58,10 @@ export function holdTo(rules: Readonly<Record<string, Rule>>, given: unknown, pa
   for (const [name, value] of Object.entries(given)) {
     const rule = Object.hasOwn(rules, name) ? rules[name] : undefined;
     if (rule === undefined) {
-      throw invalidField(path + name, `is no option; there are ${Object.keys(rules).join(", ")}`);
+      throw invalidField(
+        path + name,
+        `is not a valid option; valid options: ${Object.keys(rules).join(", ")}`,
+      );
     }
     const [holds, words] = rule;
     if (value !== undefined && !holds(value)) throw invalidField(path + name, words);

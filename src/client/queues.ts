@@ -9,26 +9,26 @@ import type { CallOptions, OpenCalls } from "./open-calls.js";
 import { hasEach, holdTo, requireText, type Rules, WHOLE, withoutNulls } from "./option-rules.js";
 import { itemsOf } from "./pages.js";
 
-/** What can be set for a queue; what is left out has no limit, and weight 1. */
+/** Queue settings. Omitted limits are unlimited, and the default weight is 1. */
 export interface QueueLimits {
-  /** Tasks that run at a time over the whole mesh. */
+  /** Maximum number of running tasks across the mesh. */
   readonly concurrency?: number | undefined;
-  /** At most `count` tasks begin in `perMs` milliseconds, `burst` of them at once after a pause. */
+  /** At most `count` tasks start per `perMs` milliseconds; `burst` may start together after idling. */
   readonly rate?:
     | { readonly count: number; readonly perMs: number; readonly burst?: number | undefined }
     | undefined;
-  /** Starts for each one of a queue with weight 1. */
+  /** Share of task starts relative to other queues. */
   readonly weight?: number | undefined;
 }
 
 export interface Queue {
   readonly name: string;
-  /** None of its tasks begins; those that run go on. */
+  /** While paused, no new tasks start. Running tasks continue. */
   readonly paused: boolean;
   readonly concurrency: number | null;
   readonly rate: { readonly count: number; readonly perMs: number; readonly burst: number } | null;
   readonly weight: number;
-  /** Tasks by their state; null while Redis cannot tell. */
+  /** Task counts by state; null while Redis is unavailable. */
   readonly counts: QueueCounts | null;
 }
 
@@ -53,7 +53,7 @@ export class Queues {
     this.#calls = calls;
   }
 
-  /** Every queue that ever had a task, or for which something is set, by name. */
+  /** Lists every queue that has settings or ever had a task, sorted by name. */
   list(options: CallOptions = {}): AsyncIterable<Queue> {
     return itemsOf(async (after) => {
       const page = { limit: PAGE_ITEMS, after };
@@ -70,7 +70,7 @@ export class Queues {
     return queueFrom(queue);
   }
 
-  /** Puts these limits in the place of those that were. */
+  /** Replaces all limits of the queue. */
   async limit(name: string, limits: QueueLimits, options: CallOptions = {}): Promise<Queue> {
     const given = withoutNulls(limits);
     holdTo(LIMITS, given);
@@ -83,14 +83,14 @@ export class Queues {
     );
   }
 
-  /** No task of the queue begins from the answer on; those that run go on. */
+  /** Pauses the queue. No task starts after this resolves; running tasks continue. */
   async pause(name: string, options: CallOptions = {}): Promise<Queue> {
     return this.#change(name, options, (operation, limits) =>
       this.#queues.pause({ name, operation }, limits),
     );
   }
 
-  /** Takes a pause back. */
+  /** Resumes a paused queue. */
   async resume(name: string, options: CallOptions = {}): Promise<Queue> {
     return this.#change(name, options, (operation, limits) =>
       this.#queues.resume({ name, operation }, limits),

@@ -12,14 +12,14 @@ import { requireText } from "./option-rules.js";
 
 const DEFAULT_MESH = "taskmesh";
 
-/** Redis as the section `redis` of the configuration has it, and the name of the mesh. */
+/** Redis connection options (as in the `redis` config section) and the mesh name. */
 export interface RegistryPlace {
   /** Name of the mesh in its configuration. Default `taskmesh`. */
   readonly mesh?: string | undefined;
   readonly url?: string | undefined;
-  /** In place of `url`: `host:port` of sentinels that know the primary. */
+  /** `host:port` of the Redis Sentinels. Use instead of `url`. */
   readonly sentinels?: readonly string[] | undefined;
-  /** Name that the sentinels have for the group. Default `mymaster`. */
+  /** Name of the Sentinel group. Default `mymaster`. */
   readonly name?: string | undefined;
   readonly username?: string | undefined;
   readonly password?: string | undefined;
@@ -36,7 +36,7 @@ export function registryLookup(place: string | RegistryPlace): FindNodes {
   if (!section.success) {
     const [issue] = section.error.issues;
     const path = ["registry", ...(issue?.path ?? [])].join(".");
-    throw invalidField(path, issue?.message ?? "is refused", section.error);
+    throw invalidField(path, issue?.message ?? "is invalid", section.error);
   }
   const endpoint = endpointOf({ redis: section.data });
   if (endpoint === undefined) throw invalidField("registry", "must have url or sentinels");
@@ -54,7 +54,7 @@ export function registryLookup(place: string | RegistryPlace): FindNodes {
       throw new Error(
         watch.redisReachable
           ? `${where} has no nodes of a mesh called ${mesh}`
-          : `${where} cannot be read: ${watch.redisError ?? "no answer"}`,
+          : `${where} cannot be read: ${watch.redisError ?? "no response"}`,
       );
     } finally {
       registry.close();

@@ -23,7 +23,7 @@ import { dataTextOf, submissionOf } from "./submission.js";
 import { backoffFrom, dateOf, hiddenIn, textOf, valueOf } from "./task.js";
 import { invalidField } from "./errors.js";
 
-/** The task of a schedule: its type, the data of that type, and options. */
+/** The type, data and options of the task that a schedule submits. */
 export type ScheduledTask<Types extends TaskTypes> = {
   [Name in keyof Types & string]: TaskOptions & {
     readonly type: Name;
@@ -37,9 +37,9 @@ export interface ScheduleOptions<Types extends TaskTypes> {
   /** IANA name such as `Europe/Berlin`. Default `UTC`. */
   readonly timezone?: string | undefined;
   readonly task: ScheduledTask<Types>;
-  /** Kept, and nothing is submitted. */
+  /** A paused schedule submits no tasks. */
   readonly paused?: boolean | undefined;
-  /** Times that were missed for want of a leader: one task for all of them, the default, or none. */
+  /** Whether occurrences missed without a leader submit one task in total (the default) or none. */
   readonly misfire?: "once" | "skip" | undefined;
 }
 
@@ -59,7 +59,7 @@ export interface Schedule {
     readonly deadlineMs: number | null;
     readonly uniqueKey: string | null;
     readonly metadata: Readonly<Record<string, string>>;
-    /** Set where `data` and `metadata` are not for the caller. */
+    /** Set if the caller may not read `data` and `metadata`. */
     readonly payloadHidden?: true;
   };
   readonly paused: boolean;
@@ -67,7 +67,7 @@ export interface Schedule {
   readonly nextAt: Date | null;
   readonly lastFiredAt: Date | null;
   readonly lastTaskId: string | null;
-  /** Tasks that it has submitted. */
+  /** Number of times the schedule has fired. */
   readonly fired: number;
   readonly createdAt: Date;
   readonly updatedAt: Date;
@@ -105,7 +105,7 @@ export class Schedules<Types extends TaskTypes> {
     this.#types = types;
   }
 
-  /** Makes a schedule, or puts it in the place of the one of that name. */
+  /** Creates or replaces a schedule. */
   async put(
     name: string,
     given: ScheduleOptions<Types> | Schedule,
@@ -141,7 +141,7 @@ export class Schedules<Types extends TaskTypes> {
     return scheduleFrom(present(answer.schedule));
   }
 
-  /** @throws RefusedError "not_found" where there is none of that name */
+  /** @throws RefusedError "not_found" if the schedule does not exist */
   async get(name: string, options: CallOptions = {}): Promise<Schedule> {
     requireText("name", name);
     return scheduleFrom(
@@ -149,7 +149,7 @@ export class Schedules<Types extends TaskTypes> {
     );
   }
 
-  /** Every schedule, by name. */
+  /** Lists all schedules, sorted by name. */
   list(options: CallOptions = {}): AsyncIterable<Schedule> {
     return itemsOf(async (after) => {
       const page = { limit: PAGE_ITEMS, after };
@@ -161,8 +161,9 @@ export class Schedules<Types extends TaskTypes> {
   }
 
   /**
-   * Ends a schedule and gives it as it was; tasks that it submitted stay.
-   * @throws RefusedError "not_found" where there is none of that name
+   * Deletes a schedule and returns it. Tasks that it already submitted are unaffected.
+   *
+   * @throws RefusedError "not_found" if the schedule does not exist
    */
   async delete(name: string, options: CallOptions = {}): Promise<Schedule> {
     requireText("name", name);

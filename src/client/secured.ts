@@ -6,19 +6,19 @@ import type { Fetch } from "../tls/gateway-fetch.js";
 import { invalidField } from "./errors.js";
 import { FLAG, holdTo, isText, requireEach, type Rule, TEXT } from "./option-rules.js";
 
-/** A token, or the file that holds one, which is read again when it changes. */
+/** A token, or a token file that is reloaded when it changes. */
 export type TokenPlace = string | { readonly file: string };
 
-/** What an application proves itself with. */
+/** Credentials for authenticating to the mesh. */
 export interface Proofs {
   /**
-   * For a mesh with TLS: the folder with the certificates, or the files `{ca, certificate, key}`, in PEM. They are
-   * read again when they change.
+   * The TLS certificate directory, or the PEM files `{ca, certificate, key}`. Files are reloaded
+   * when they change.
    */
   readonly tls?: CertificatePlace | undefined;
-  /** For a mesh with tokens: one that `taskmesh tokens add` has made, or `{file}` with it. */
+  /** A token created by `taskmesh tokens add`, or the `{file}` that contains it. */
   readonly token?: TokenPlace | undefined;
-  /** Lets the token be sent to other machines without TLS, where everybody on the way can read it. Default: no. */
+  /** Allows sending the token to other machines in plaintext, without TLS. Default: false. */
   readonly insecure?: boolean | undefined;
 }
 
@@ -96,7 +96,8 @@ interface ShownToken {
 
 async function tokenIn(place: TokenPlace): Promise<ShownToken> {
   if (isText(place)) {
-    if (!TOKEN.test(place)) throw invalidField("token", "is none: give it as it was printed");
+    if (!TOKEN.test(place))
+      throw invalidField("token", "is not a valid token: pass it exactly as it was printed");
     return { current: () => place, close: () => undefined };
   }
   const rules = { file: TEXT };

@@ -121,7 +121,7 @@ export async function dataTextOf(data: unknown, type: TaskType | undefined): Pro
   const checked = await checkValue(type.data, JSON.parse(text));
   if (checked.kind === "value") return text;
   const field = checked.path === "" ? "data" : `data.${checked.path}`;
-  throw invalidField(field, `does not fit its schema: ${checked.message}`);
+  throw invalidField(field, `does not match its schema: ${checked.message}`);
 }
 
 function jsonOf(data: unknown): string {
@@ -130,9 +130,9 @@ function jsonOf(data: unknown): string {
     if (text !== undefined) return text;
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
-    throw invalidField("data", `cannot be written as JSON: ${reason}`, error);
+    throw invalidField("data", `cannot be serialized as JSON: ${reason}`, error);
   }
-  throw invalidField("data", `cannot be written as JSON: it is a ${typeof data}`);
+  throw invalidField("data", `cannot be serialized as JSON: it is a ${typeof data}`);
 }
 
 /** Of the active span: what becomes of the task hangs below it. Empty without an OpenTelemetry SDK. */

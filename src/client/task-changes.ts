@@ -7,13 +7,13 @@ import { errorFrom, invalidField, UnavailableError } from "./errors.js";
 import { holdTo, type Rules, TEXT, TEXTS } from "./option-rules.js";
 import { type TaskStatus, textOf } from "./task.js";
 
-/** Which changes are wanted; all of them by default. */
+/** Selects the changes to watch. Default: all. */
 export interface WatchFilter {
-  /** Of these tasks. */
+  /** Watch only these tasks. */
   readonly ids?: readonly string[] | undefined;
   readonly type?: string | undefined;
   readonly queue?: string | undefined;
-  /** `eventId` of the last change that was seen: the watch goes on behind it. Default: from now on. */
+  /** Resume after the change with this `eventId`. Default: start from now. */
   readonly lastEventId?: string | undefined;
 }
 
@@ -23,12 +23,12 @@ export interface TaskChange {
   readonly queue: string;
   readonly status: TaskStatus;
   readonly at: Date;
-  /** Of the running or last attempt; null before the first. */
+  /** Number of the current or last attempt; null before the first. */
   readonly attempt: number | null;
   readonly workerId: string | null;
-  /** Where the change ended an attempt and did not complete the task: how. */
+  /** The attempt's outcome, if this change ended an attempt without completing the task. */
   readonly ended: EndedAttempt | null;
-  /** Place of the change in the log: `lastEventId` of a watch that goes on behind it. */
+  /** Position in the log. Pass it as `lastEventId` to resume after this change. */
   readonly eventId: string;
 }
 
@@ -38,7 +38,7 @@ export interface EndedAttempt {
   readonly error: string | null;
 }
 
-/** The changes, to be read with `for await`. The watch ends with the loop. */
+/** A stream of changes to read with `for await`. Exiting the loop closes it. */
 export class TaskChanges implements AsyncIterable<TaskChange> {
   readonly #ending = new AbortController();
   readonly #signal: AbortSignal;
@@ -56,8 +56,9 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
   }
 
   /**
-   * Resolves once a node serves the watch: whatever is submitted from then on is in it.
-   * @throws TaskmeshError where no node does
+   * Resolves once the watch is established. It includes all tasks submitted afterwards.
+   *
+   * @throws TaskmeshError if no node can serve the watch
    */
   async ready(): Promise<void> {
     this.#first ??= this.#steps.next();
@@ -68,7 +69,7 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
     }
   }
 
-  /** @throws UnavailableError "events_gone" where changes were missed that are no longer kept */
+  /** @throws UnavailableError "events_gone" if missed changes are no longer retained */
   async *[Symbol.asyncIterator](): AsyncGenerator<TaskChange, void, void> {
     try {
       await this.ready();
@@ -76,7 +77,7 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
       while (step?.done === false) {
         const { value } = step;
         if (value.kind === "reset") {
-          const what = "changes were missed that the nodes do not keep any more";
+          const what = "the watch missed changes that are no longer retained";
           throw new UnavailableError("events_gone", what);
         }
         for (const change of value.changes) yield changeFrom(change);

@@ -13,22 +13,22 @@ import {
 
 type OneOrMore<Value> = Value | readonly Value[];
 
-/** Tasks that match all that is set. */
+/** A task must match every field that is set. */
 export interface TaskFilter {
   readonly status?: OneOrMore<keyof typeof statusByName> | undefined;
   readonly type?: OneOrMore<string> | undefined;
   readonly queue?: OneOrMore<string> | undefined;
-  /** Nodes of the running or last attempt. */
+  /** Worker of the current or last attempt. */
   readonly worker?: OneOrMore<string> | undefined;
   /** Submitted at this time or later. */
   readonly from?: Date | undefined;
   /** Submitted before this time. */
   readonly to?: Date | undefined;
-  /** With this id or key; where there is none, with this text in `data`, `error` or a key. */
+  /** Matches an id or key exactly, or else searches `data`, `error` and keys for this text. */
   readonly text?: string | undefined;
-  /** With this text in their `error`. */
+  /** Searches `error` for this text. */
   readonly error?: string | undefined;
-  /** Submitted last, the default, or first. */
+  /** Sort order by submission time. Default: "newest". */
   readonly order?: "newest" | "oldest" | undefined;
 }
 
@@ -43,7 +43,7 @@ const TIME: Rule = [
 ];
 
 const RULES: Rules<TaskFilter> = {
-  status: [isEach(isOneOf(statusByName)), `must be of ${Object.keys(statusByName).join(", ")}`],
+  status: [isEach(isOneOf(statusByName)), `must be one of ${Object.keys(statusByName).join(", ")}`],
   type: NAMES,
   queue: NAMES,
   worker: NAMES,

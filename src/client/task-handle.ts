@@ -1,17 +1,17 @@
 // What a submission is answered with: the task's id, and a way to its result.
 import type { CallOptions } from "./open-calls.js";
 
-/** Gives the result of a task once it has one. */
+/** Waits for the result of a task. */
 export type AwaitResult<Result> = (options: CallOptions) => Promise<Result>;
 
-/** A task that the mesh has: it is on the disks of a majority. */
+/** A reference to a task that the mesh has stored durably. */
 export class TaskHandle<Result = unknown> {
   readonly #result: AwaitResult<Result>;
 
   /** @internal */
   constructor(
     readonly id: string,
-    /** False where its key was known: it is then the task that has the key. */
+    /** False if a task with the same key already existed. The handle then refers to that task. */
     readonly created: boolean,
     result: AwaitResult<Result>,
   ) {
@@ -19,10 +19,11 @@ export class TaskHandle<Result = unknown> {
   }
 
   /**
-   * Waits for the end of the task, for as long as it takes where no `timeoutMs` is given, and gives its
-   * result. Whatever ends the waiting leaves the task alone.
-   * @throws TaskFailedError where it is dead or cancelled; UnavailableError "timed_out"; RefusedError
-   *   "not_found" where it was removed after its end; the reason of the signal
+   * Waits for the task to finish and returns its result. Without `timeoutMs`, waits indefinitely.
+   * A timeout or abort does not cancel the task.
+   *
+   * @throws TaskFailedError if the task is dead or cancelled; UnavailableError "timed_out";
+   *   RefusedError "not_found" if it has been removed; the signal's abort reason
    */
   result(options: CallOptions = {}): Promise<Result> {
     return this.#result(options);

@@ -15,7 +15,7 @@ import {
 } from "../gen/mesh/v1/task.js";
 import type { Backoff } from "../tasks/index.js";
 
-/** Where a task stands. One that failed and waits for its next attempt is `scheduled`. */
+/** The state of a task. A failed task that is waiting to retry is `scheduled`. */
 export type TaskStatus = TaskStatusWord;
 
 export interface Task<Data = unknown, Result = unknown> {
@@ -26,7 +26,7 @@ export interface Task<Data = unknown, Result = unknown> {
   /** 0 to 9, 9 runs first. */
   readonly priority: number;
   readonly status: TaskStatus;
-  /** Attempts that were begun. */
+  /** Number of attempts started. */
   readonly attempts: number;
   readonly maxAttempts: number;
   readonly createdAt: Date;
@@ -39,26 +39,26 @@ export interface Task<Data = unknown, Result = unknown> {
   readonly fence: number | null;
   readonly result: Result | null;
   readonly error: { readonly name: string; readonly message: string } | null;
-  /** 0 to 100, as its handler told it. */
+  /** Progress reported by the handler, 0 to 100. */
   readonly progress: number | null;
-  /** Attempts that have ended, oldest first, the last 20. */
+  /** The last 20 finished attempts, oldest first. */
   readonly history: readonly Attempt[];
   readonly backoff: Backoff | null;
-  /** Bound of one attempt, in milliseconds. */
+  /** Time limit per attempt, in milliseconds. */
   readonly timeoutMs: number | null;
   readonly requires: readonly string[];
   readonly idempotencyKey: string | null;
   readonly schedule: string | null;
-  /** Id of the task whose handler has submitted it. */
+  /** Id of the task whose handler submitted this one. */
   readonly parent: string | null;
   readonly metadata: Readonly<Record<string, string>>;
   readonly deadlineAt: Date | null;
   readonly uniqueKey: string | null;
   readonly after: readonly string[];
   readonly onDependencyFailure: "cancel" | "run" | null;
-  /** Those of `after` that have not ended. */
+  /** Unfinished tasks in `after`. */
   readonly waitsFor: readonly string[];
-  /** Set where `data`, `result` and `metadata` are not for the caller, and are not those of the task. */
+  /** Set if the caller may not read `data`, `result` and `metadata`, which then hold placeholders. */
   readonly payloadHidden?: true;
 }
 

@@ -28,7 +28,7 @@ export class AnsweredCalls {
     const known = this.#calls.get(id);
     if (known !== undefined && known.expiresAtMs > performance.now()) {
       if (known.fingerprint === fingerprint) return known.answer as Promise<T>;
-      const detail = "this Idempotency-Key was used for a call with another body: use another key";
+      const detail = "this Idempotency-Key was already used with a different body: use another key";
       throw new HttpProblem(422, "key_reused", detail);
     }
     const answer = act();

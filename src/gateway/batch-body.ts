@@ -34,7 +34,7 @@ export function* batchItems(
   const items: string[] = [];
   for (const item of format === "json" ? arrayElements(text) : nonBlankLines(text)) {
     if (items.push(item) <= maxItems) continue;
-    const detail = `too many items, none of which was kept: send at most ${maxItems} at a time`;
+    const detail = `too many items, so none were accepted: send at most ${maxItems} at a time`;
     throw new HttpProblem(422, "too_many_items", detail);
   }
   for (const [index, item] of items.entries()) {

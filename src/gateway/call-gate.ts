@@ -14,7 +14,10 @@ import { pageOf, type SessionCookie } from "./session-cookie.js";
 import { pathPrefix } from "./public-address.js";
 
 const STATUS = { unauthenticated: 401, forbidden: 403, rate_limited: 429 } as const;
-const UNSHOWN: Principal = { kind: "stranger", reason: "this call takes a token: none was shown" };
+const UNSHOWN: Principal = {
+  kind: "stranger",
+  reason: "this call requires a token, but none was sent",
+};
 
 export interface GateOptions {
   /** Name of the mesh. */
@@ -73,7 +76,7 @@ export function gateCalls(app: FastifyInstance, options: GateOptions): void {
       }
       const retryAfterMs = right === "public" ? 0 : (rates?.take(principal) ?? 0);
       if (retryAfterMs > 0) {
-        const detail = "more calls than you may make in a second";
+        const detail = "rate limit exceeded: too many calls per second";
         done(new HttpProblem(429, "rate_limited", detail, { retryAfterMs }));
         return;
       }
@@ -135,6 +138,9 @@ function identifying({ mesh, certified, tokens, cookie }: GateOptions) {
         ? tokens.holderOfSession(session)
         : tokens.holderOfSessionAt(address, session);
     }
-    return { kind: "stranger", reason: "a session is for calls of the gateway's own pages alone" };
+    return {
+      kind: "stranger",
+      reason: "a session cookie is valid only for requests from the gateway's own pages",
+    };
   };
 }

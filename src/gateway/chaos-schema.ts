@@ -22,25 +22,25 @@ const upTo = (max: number) => z.int().min(0).max(max).default(0);
 export const linkBody = z.strictObject({
   from: peer,
   to: peer,
-  both: z.boolean().default(false).describe("The same for the way back."),
-  cut: z.boolean().default(false).describe("Nothing passes, and nobody is told."),
-  delayMs: upTo(MAX_DELAY_MS).describe("Everything is late by so much."),
-  jitterMs: upTo(MAX_JITTER_MS).describe("And by up to so much more."),
-  loss: share.describe("Share of Raft messages that are lost; other writes are late."),
-  duplicate: share.describe("Share of Raft messages that arrive twice."),
-  bandwidthBytesPerSecond: upTo(MAX_BYTES_PER_SECOND).describe("0: no bound."),
-  forMs: upTo(MAX_RULE_MS).describe("The link heals by itself after so long; 0: not by itself."),
+  both: z.boolean().default(false).describe("Apply the rule in both directions."),
+  cut: z.boolean().default(false).describe("Silently drop all traffic."),
+  delayMs: upTo(MAX_DELAY_MS).describe("Delay added to all traffic."),
+  jitterMs: upTo(MAX_JITTER_MS).describe("Maximum additional random delay."),
+  loss: share.describe("Fraction of Raft messages to drop; other traffic is delayed instead."),
+  duplicate: share.describe("Fraction of Raft messages to deliver twice."),
+  bandwidthBytesPerSecond: upTo(MAX_BYTES_PER_SECOND).describe("0 means unlimited."),
+  forMs: upTo(MAX_RULE_MS).describe("Time until the link heals automatically; 0 means never."),
 });
 
 /** The body of POST /chaos/nodes/{id}. */
 export const processBody = z
   .strictObject({
     action: z.enum(["freeze", "resume", "kill", "restart"]),
-    forMs: upTo(MAX_RULE_MS).describe("Of `freeze` and `kill`: ends by itself; 0: not so."),
+    forMs: upTo(MAX_RULE_MS).describe("Time until a `freeze` or `kill` is undone; 0 means never."),
   })
   .refine(({ action, forMs }) => forMs === 0 || action === "freeze" || action === "kill", {
     path: ["forMs"],
-    error: "is for freeze and kill, which it ends by itself",
+    error: "applies only to freeze and kill",
   });
 
 /** @throws HttpProblem 422 naming every field at fault */
@@ -67,8 +67,8 @@ export function linkRuleFrom(body: unknown): { readonly rule: LinkRule; readonly
   };
   if (isHarmless(rule)) {
     const remedy =
-      "say what is wrong with the link: cut, delayMs, jitterMs, loss, duplicate or " +
-      "bandwidthBytesPerSecond; DELETE /chaos/links heals it";
+      "specify a fault: cut, delayMs, jitterMs, loss, duplicate or bandwidthBytesPerSecond; " +
+      "DELETE /chaos/links heals the link";
     throw invalidFields([{ field: "cut", message: remedy }]);
   }
   return { rule, both };

@@ -28,13 +28,13 @@ function problemOf(code: string | undefined): HttpProblem {
       return new HttpProblem(
         431,
         "malformed_request",
-        "the headers and the path have more than 16 KiB: send less, or in the body",
+        "the headers and path exceed 16 KiB: shorten them, or move data to the body",
       );
     case "ERR_HTTP_REQUEST_TIMEOUT":
-      return new HttpProblem(408, "malformed_request", "the request did not come in time");
+      return new HttpProblem(408, "malformed_request", "the request timed out");
     case "HPE_INVALID_METHOD":
-      return new HttpProblem(400, "malformed_request", "the method is none of HTTP's");
+      return new HttpProblem(400, "malformed_request", "invalid HTTP method");
     default:
-      return new HttpProblem(400, "malformed_request", "this is no HTTP/1.1 request");
+      return new HttpProblem(400, "malformed_request", "invalid HTTP/1.1 request");
   }
 }

@@ -16,9 +16,9 @@ const filter = {
 
 /** As a JSON object. */
 export const deadLetterBody = z.strictObject({
-  ids: ids.describe("These and no others; not together with the rest.").optional(),
+  ids: ids.describe("Task ids. Cannot be combined with other fields.").optional(),
   ...filter,
-  limit: z.int().min(1).max(MAX_SELECTED).describe("Default 1,000; the newest first.").optional(),
+  limit: z.int().min(1).max(MAX_SELECTED).describe("Default 1,000, newest first.").optional(),
 });
 
 /** As a query string. */
@@ -27,10 +27,10 @@ export const deadLetterQuery = z.strictObject({
     .string()
     .transform(splitList)
     .pipe(ids)
-    .describe("Ids with commas between them; not together with the rest.")
+    .describe("Comma-separated task ids. Cannot be combined with other parameters.")
     .optional(),
   ...filter,
-  limit: pageLimit.describe("Default 1,000; the newest first.").optional(),
+  limit: pageLimit.describe("Default 1,000, newest first.").optional(),
 });
 
 /**

@@ -15,7 +15,7 @@ export function fieldMessage(issue: z.core.$ZodRawIssue): string | undefined {
   switch (issue.code) {
     case "invalid_type": {
       const noun = NOUNS[issue.expected] ?? issue.expected;
-      return issue.input === undefined ? `is missing: give ${noun}` : `must be ${noun}`;
+      return issue.input === undefined ? `is missing: expected ${noun}` : `must be ${noun}`;
     }
     case "too_small":
       return bound(issue.origin, Number(issue.minimum), "at least");
@@ -24,7 +24,7 @@ export function fieldMessage(issue: z.core.$ZodRawIssue): string | undefined {
     case "invalid_value":
       return `must be one of ${issue.values.map(String).join(", ")}`;
     case "unrecognized_keys":
-      return `is not known: ${knownKeys(issue.inst)}`;
+      return `is unknown: ${knownKeys(issue.inst)}`;
     default:
       return undefined;
   }
@@ -48,7 +48,7 @@ function bound(origin: string, limit: number, side: "at least" | "at most"): str
 /** What an object takes instead of a key that it does not know. */
 function knownKeys(schema: unknown): string {
   const keys = isObjectSchema(schema) ? Object.keys(schema.shape) : [];
-  return keys.length === 0 ? "nothing is taken here" : `there are ${keys.join(", ")}`;
+  return keys.length === 0 ? "no fields are accepted here" : `valid names are ${keys.join(", ")}`;
 }
 
 function isObjectSchema(schema: unknown): schema is { readonly shape: object } {

@@ -64,14 +64,14 @@ export function judge(input: HealthInput): Judgement {
     minor.push({ code, message });
   };
   if (cluster === undefined) {
-    fatal.push({ code: "no-node", message: "no node of the mesh answers" });
+    fatal.push({ code: "no-node", message: "no node of the mesh is responding" });
   } else {
     if (cluster.leaderId === "") {
       fatal.push({ code: "no-leader", message: "the mesh has no leader" });
     }
     const { connected = false, error = "" } = cluster.redis ?? {};
     if (!connected) {
-      degraded("redis-unreachable", withReason("the nodes do not reach Redis", error));
+      degraded("redis-unreachable", withReason("the nodes cannot reach Redis", error));
     } else if (error !== "") {
       degraded(
         "redis-behind",
@@ -79,7 +79,7 @@ export function judge(input: HealthInput): Judgement {
       );
     }
     for (const one of cluster.contradictions) {
-      degraded("contradiction", `the log contradicts itself: ${one}`);
+      degraded("contradiction", `the log is inconsistent: ${one}`);
     }
     for (const { id, reachable } of cluster.members) {
       if (!reachable && id !== cluster.nodeId) {
@@ -88,7 +88,7 @@ export function judge(input: HealthInput): Judgement {
     }
   }
   if (registryError !== undefined) {
-    const message = withReason("the gateway does not reach Redis", registryError);
+    const message = withReason("the gateway cannot reach Redis", registryError);
     degraded("gateway-redis-unreachable", message);
   }
   const workers = leader?.workers;
@@ -102,8 +102,9 @@ export function judge(input: HealthInput): Judgement {
     degraded("certificate", `the gateway: ${certificateTrouble}`);
   }
   if (workers === undefined) {
-    if (fatal.length === 0) degraded("workers-unknown", "the leader does not list its workers");
-  } else if (countActive(workers) === 0) degraded("no-worker", "no node takes work");
+    if (fatal.length === 0)
+      degraded("workers-unknown", "the leader did not return its list of workers");
+  } else if (countActive(workers) === 0) degraded("no-worker", "no worker is accepting tasks");
   const status = fatal.length > 0 ? "unhealthy" : minor.length > 0 ? "degraded" : "healthy";
   return { status, findings: [...fatal, ...minor] };
 }

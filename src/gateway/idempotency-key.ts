@@ -16,11 +16,11 @@ export function idempotencyKeyOf(request: FastifyRequest): string | undefined {
   const names = rawHeaders.filter((_text, at) => at % 2 === 0);
   const count = names.filter((name) => name.toLowerCase() === HEADER.toLowerCase()).length;
   if (typeof given !== "string" || count > 1) {
-    throw invalidKey("is given more than once: give one");
+    throw invalidKey("must be sent only once");
   }
   const key = headerText(given);
   if (key === undefined) {
-    throw invalidKey("is not in UTF-8: send it so, or as idempotencyKey in the body");
+    throw invalidKey("is not valid UTF-8: encode it as UTF-8, or set idempotencyKey in the body");
   }
   if (key === "" || key.length > SUBMISSION_LIMITS.keyLength) {
     throw invalidKey(`must be one value of 1 to ${SUBMISSION_LIMITS.keyLength} characters`);

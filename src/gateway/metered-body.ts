@@ -57,13 +57,13 @@ export class MeteredBody extends Transform {
     this.#hasWaited = this.#isWaiting;
     this.#arrivedBytes = 0;
     if (!isSlow || isExcused) return;
-    const detail = `the body comes too slowly: past ${patientBytes} bytes, ${leastBytes} every ${lookMs} ms`;
+    const detail = `the body is arriving too slowly: after ${patientBytes} bytes, the minimum is ${leastBytes} bytes every ${lookMs} ms`;
     this.destroy(new HttpProblem(408, "malformed_request", detail));
   }
 }
 
 /** Of a body for which there was no room in time. */
 export function tooMany(): HttpProblem {
-  const detail = "the bodies of other requests take all the room that there is for them";
+  const detail = "the gateway's memory limit for request bodies has been reached";
   return new HttpProblem(503, "overloaded", detail, { retryAfterMs: 1_000 });
 }

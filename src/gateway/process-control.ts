@@ -37,10 +37,10 @@ export class ProcessRefusal extends Error {
   override readonly name = "ProcessRefusal";
 
   constructor(readonly reason: ProcessRefusalReason) {
-    super(`nothing was done to the process: ${reason}`);
+    super(`the process was not changed: ${reason}`);
   }
 }
 
 /** What whoever asks is told where nobody supervises the nodes. */
 export const NOT_SUPERVISED =
-  "this gateway did not start with its nodes: processes can be frozen and killed where `taskmesh up` runs them";
+  "this gateway does not manage the nodes: only processes run by `taskmesh up` can be frozen or killed";

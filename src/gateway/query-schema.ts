@@ -14,7 +14,7 @@ import { DURATION_RULE, parseDurationMs } from "../input/duration.js";
 
 const HOUR_MS = 3_600_000;
 
-const CURSOR = "`nextCursor` of the page before.";
+const CURSOR = "`nextCursor` from the previous page.";
 
 /** A whole number in a query string, from `min` to `max`. */
 function wholeNumber(min: number, max?: number): z.ZodType<number> {
@@ -29,7 +29,7 @@ function wholeNumber(min: number, max?: number): z.ZodType<number> {
 }
 
 /** How many things a page of a listing has. */
-export const pageLimit = wholeNumber(1, 1_000).describe("How many there are on a page.");
+export const pageLimit = wholeNumber(1, 1_000).describe("Page size.");
 
 /** A type, a label or a key of 1 to `maxLength` characters. */
 export const plainText = (maxLength: number) =>
@@ -54,39 +54,43 @@ export const namedPageQuery = z.strictObject({
 });
 
 export const statisticsQuery = z.strictObject({
-  window: z.string().describe("The last `10m`, `1h`: at most, and by default, an hour.").optional(),
-  queue: name.describe("Of this queue alone.").optional(),
-  type: plainText(SUBMISSION_LIMITS.typeLength).describe("Of this type alone.").optional(),
+  window: z
+    .string()
+    .describe("Time range, such as `10m`. The default and maximum is `1h`.")
+    .optional(),
+  queue: name.describe("Filter by queue.").optional(),
+  type: plainText(SUBMISSION_LIMITS.typeLength).describe("Filter by type.").optional(),
   current: z.enum(["true", "false"]).describe("End with the step that is in progress.").optional(),
 });
 
 export const logsQuery = z.strictObject({
   ...pageQuery,
-  attempt: wholeNumber(1, 1_000).describe("Lines of this attempt alone.").optional(),
+  attempt: wholeNumber(1, 1_000).describe("Filter by attempt.").optional(),
 });
 
 export const getQuery = z.strictObject({
   wait: z
     .string()
     .describe(
-      "Answer when the task has ended, or after this time: `10s`, `500ms`, `2m`. Past `limits.waitMs` the header `Link` of the answer names the call that goes on.",
+      "Wait up to this long for the task to finish: `10s`, `500ms`, `2m`. Beyond " +
+        "`limits.waitMs`, the `Link` response header gives the URL that continues the wait.",
     )
     .optional(),
   consistency: z
     .enum(["eventual", "linearizable"])
-    .describe("`linearizable`: with every change that was acknowledged before the call, to anyone.")
+    .describe("`linearizable` includes every change acknowledged to any client before the call.")
     .optional(),
   minIndex: wholeNumber(0)
-    .describe("Answer with a state that is not older than this index of the log.")
+    .describe("Return state at least as recent as this log index.")
     .optional(),
 });
 
 export const eventsQuery = z.strictObject({
-  id: z.string().min(1).max(26_999).describe("Of these tasks alone: ids with commas.").optional(),
+  id: z.string().min(1).max(26_999).describe("Filter by comma-separated task ids.").optional(),
   type: plainText(SUBMISSION_LIMITS.typeLength).optional(),
   queue: name.optional(),
-  from: wholeNumber(0).describe("Begin at this index of the log, not now.").optional(),
-  only: z.enum(["task", "cluster"]).describe("Events of one kind alone.").optional(),
+  from: wholeNumber(0).describe("Start at this log index instead of now.").optional(),
+  only: z.enum(["task", "cluster"]).describe("Filter by event kind.").optional(),
 });
 
 export interface EventsRequest {

@@ -14,7 +14,7 @@ export function requireQueryText(request: FastifyRequest, _reply: unknown, done:
       .find((pair) => !isDecodable(pair));
     const name = broken?.split("=")[0] ?? "";
     const field = isDecodable(name) ? decodeURIComponent(name) : name;
-    throw invalidFields([{ field, message: "is not percent-encoded UTF-8: encode it so" }]);
+    throw invalidFields([{ field, message: "must be percent-encoded UTF-8" }]);
   }
   done();
 }

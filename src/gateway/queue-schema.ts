@@ -10,17 +10,21 @@ export const queueLimits = z.strictObject({
     .int()
     .min(1)
     .max(MAX.concurrency)
-    .describe("How many of its tasks run at a time, over the whole mesh.")
+    .describe("Maximum number of running tasks across the mesh.")
     .nullish(),
   rate: z
     .strictObject({
       count: z.int().min(1).max(MAX.rateCount).describe("Starts."),
-      perMs: z.int().min(1).max(MAX.ratePerMs).describe("In so many milliseconds."),
+      perMs: z
+        .int()
+        .min(1)
+        .max(MAX.ratePerMs)
+        .describe("Length of the rate window, in milliseconds."),
       burst: z
         .int()
         .min(1)
         .max(MAX.rateCount)
-        .describe("Starts at once after a while without any.")
+        .describe("Number of tasks that may start together after an idle period.")
         .nullish(),
     })
     .nullish(),
@@ -28,7 +32,7 @@ export const queueLimits = z.strictObject({
     .int()
     .min(1)
     .max(MAX.weight)
-    .describe("Starts for each one of a queue with weight 1. Default 1.")
+    .describe("Share of task starts relative to other queues. Default 1.")
     .nullish(),
   name: repeatedName,
   paused: z

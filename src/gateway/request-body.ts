@@ -37,16 +37,16 @@ export function requireBody(body: unknown, form: "a JSON object" | "a JSON array
 function bodyText(request: FastifyRequest, body: Buffer): string {
   const encoding = request.headers["content-encoding"];
   if (encoding !== undefined && encoding.toLowerCase() !== "identity") {
-    const detail = `Content-Encoding ${encoding} is not taken: send the body as it is`;
+    const detail = `Content-Encoding ${encoding} is not supported: send the body uncompressed`;
     throw new HttpProblem(415, "unsupported_media_type", detail);
   }
   const charset = /;\s*charset="?([^;"\s]+)/i.exec(request.headers["content-type"] ?? "")?.[1];
   if (charset !== undefined && !/^(utf-?8|us-ascii)$/i.test(charset)) {
-    const detail = `charset ${charset} is not taken: send JSON in UTF-8`;
+    const detail = `charset ${charset} is not supported: send JSON in UTF-8`;
     throw new HttpProblem(415, "unsupported_media_type", detail);
   }
   if (!isUtf8(body)) {
-    throw new HttpProblem(400, "malformed_json", "the body is not in UTF-8: send JSON in UTF-8");
+    throw new HttpProblem(400, "malformed_json", "the body is not valid UTF-8: send JSON in UTF-8");
   }
   // TextDecoder drops the byte order mark that Windows tools write.
   return UTF8.decode(body);

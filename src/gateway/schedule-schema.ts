@@ -21,16 +21,18 @@ export const schedule = z.strictObject({
     .nullish(),
   task: taskTemplate.extend({
     after: z
-      .never("makes no sense: each occurrence would wait for tasks that have long ended")
+      .never("is not supported in a schedule: every occurrence would depend on the same tasks")
       .optional(),
     payloadHidden: z
       .never("means that data and metadata were hidden from you: supply them and remove this field")
       .optional(),
   }),
-  paused: z.boolean().describe("Kept, and nothing is submitted.").nullish(),
+  paused: z.boolean().describe("A paused schedule submits no tasks.").nullish(),
   misfire: z
     .enum(["once", "skip"])
-    .describe("Times that were missed for want of a leader: one task for all of them, or none.")
+    .describe(
+      "Whether occurrences missed while there was no leader submit one task in total or none.",
+    )
     .nullish(),
   name: repeatedName,
   nextAt: ignoredField,

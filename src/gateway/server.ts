@@ -164,7 +164,7 @@ function refuseChange(
 ) {
   const isLogin = request.routeOptions.url === "/session";
   const isRead = request.method === "GET" || request.method === "HEAD" || request.is404 || isLogin;
-  const detail = "this gateway only shows the mesh (gateway.readOnly): ask another one";
+  const detail = "this gateway is read-only (gateway.readOnly): use another one";
   done(isRead ? undefined : new HttpProblem(403, "read_only", detail));
 }
 
@@ -177,9 +177,9 @@ function notFound(request: FastifyRequest, methods: MethodTable): HttpProblem {
   const path = pathOf(request);
   const allow = methods.allowed(path);
   if (allow.length === 0) {
-    return new HttpProblem(404, "unknown_route", `there is no ${path}; GET / names the calls`);
+    return new HttpProblem(404, "unknown_route", `there is no ${path}; GET / lists the routes`);
   }
-  const detail = `${path} knows ${allow.join(", ")}, not ${request.method}`;
+  const detail = `${path} supports ${allow.join(", ")}, not ${request.method}`;
   return new HttpProblem(405, "method_not_allowed", detail, { allow });
 }
 

@@ -36,31 +36,33 @@ const runAt = z
 
 const backoff = z.strictObject({
   type: z.enum(["exponential", "fixed"]).nullish(),
-  delayMs: milliseconds.describe("The first wait.").nullish(),
-  maxMs: milliseconds.min(1).describe("The longest wait, all counted in.").nullish(),
-  jitter: z.number().min(0).max(1).describe("Random share of a wait.").nullish(),
+  delayMs: milliseconds.describe("Delay before the first retry.").nullish(),
+  maxMs: milliseconds.min(1).describe("Maximum delay, including jitter.").nullish(),
+  jitter: z.number().min(0).max(1).describe("Fraction of the delay to add at random.").nullish(),
 });
 
-const METADATA_RULE = `must have at most ${MAX.metadata} names`;
+const METADATA_RULE = `must have at most ${MAX.metadata} keys`;
 
 /** What every task has, those of a schedule included. */
 export const taskTemplate = z.strictObject({
-  type: plainText(MAX.typeLength).describe("One that some live node handles."),
+  type: plainText(MAX.typeLength).describe("A task type that a worker has declared."),
   data: z.unknown().describe("Any JSON value, given to the handler. Default `null`.").optional(),
   queue: name.describe('Default `"default"`.').nullish(),
   priority: priority
-    .describe('9 runs first; `"high"` is 8, `"normal"` 5, the default, `"low"` 2.')
+    .describe('9 runs first. `"high"` is 8, `"normal"` is 5 (the default) and `"low"` is 2.')
     .nullish(),
   maxAttempts: z
     .int()
     .min(1)
     .max(MAX.attempts)
-    .describe("Default: `retries.maxAttempts` of the configuration, 3.")
+    .describe("Defaults to the `retries.maxAttempts` setting (3).")
     .nullish(),
   backoff: backoff
-    .describe("Waits between attempts; what is left out is as in the configuration.")
+    .describe("Delay between attempts. Omitted fields use the configured defaults.")
     .nullish(),
-  timeoutMs: milliseconds.describe("Bound of one attempt; 0, the default: none.").nullish(),
+  timeoutMs: milliseconds
+    .describe("Time limit per attempt. The default, 0, means no limit.")
+    .nullish(),
   requires: z
     .array(plainText(MAX.typeLength))
     .max(MAX.labels)
@@ -70,15 +72,15 @@ export const taskTemplate = z.strictObject({
     .int()
     .min(1)
     .max(MAX.aheadMs)
-    .describe("From the submission to the end, whatever the task waits for.")
+    .describe("Time limit from submission to completion, including time spent waiting.")
     .nullish(),
   metadata: z
     .record(name, plainText(MAX.metadataLength))
     .refine((given) => Object.keys(given).length <= MAX.metadata, METADATA_RULE)
-    .describe("Texts by name, kept with the task and shown; `q` finds tasks by them.")
+    .describe("String key-value pairs stored with the task and searchable with `q`.")
     .nullish(),
   uniqueKey: plainText(MAX.keyLength)
-    .describe("While a task with this key has not ended, that task is the answer.")
+    .describe("If an unfinished task has this key, it is returned instead of creating a new one.")
     .nullish(),
 });
 
@@ -89,33 +91,35 @@ export const submission = taskTemplate
       .int()
       .min(0)
       .max(MAX.aheadMs)
-      .describe("Not before so many milliseconds have passed; not together with `runAt`.")
+      .describe(
+        "Delay before the task may start, in milliseconds. Cannot be combined with `runAt`.",
+      )
       .nullish(),
     runAt: runAt
-      .describe("Not before this time: an RFC 3339 date, or seconds or milliseconds since 1970.")
+      .describe("Earliest start time: an RFC 3339 date, or seconds or milliseconds since 1970.")
       .nullish(),
     idempotencyKey: plainText(MAX.keyLength)
-      .describe("The same key gives the same task, for 24 hours. Wins over the header.")
+      .describe(
+        "Submitting the same key within 24 hours returns the original task. Overrides the header.",
+      )
       .nullish(),
     after: z
       .array(ulid)
       .max(MAX.dependencies)
-      .describe("Ids of tasks that must end first.")
+      .describe("Ids of tasks that must finish first.")
       .nullish(),
     onDependencyFailure: z
       .enum(["cancel", "run"])
-      .describe(
-        "What becomes of this task where one of `after` does not complete. Default `cancel`.",
-      )
+      .describe("What to do if a task in `after` does not complete. Default `cancel`.")
       .nullish(),
   })
   .refine((value) => typeof value.delayMs !== "number" || typeof value.runAt !== "number", {
     path: ["runAt"],
-    error: "cannot be given together with delayMs",
+    error: "cannot be combined with delayMs",
   })
   .refine((value) => !value.onDependencyFailure || Array.isArray(value.after), {
     path: ["onDependencyFailure"],
-    error: "has a meaning only together with after",
+    error: "can only be used with after",
   });
 
 type Submission = z.infer<typeof submission>;

@@ -47,31 +47,29 @@ const date = z.string().transform((text, context) => {
 
 /** What every listing of tasks can be narrowed by. */
 const filterFields = {
-  type: types.describe("Of one of these types.").optional(),
-  queue: listOf(name).describe("Of one of these queues.").optional(),
+  type: types.describe("Filter by types.").optional(),
+  queue: listOf(name).describe("Filter by queues.").optional(),
   worker: listOf(workerId)
-    .describe("Whose running or last attempt is on one of these workers.")
+    .describe("Filter by the worker of the current or last attempt.")
     .optional(),
   from: date.describe("Submitted at this date or later.").optional(),
   to: date.describe("Submitted before this date.").optional(),
   q: searchText
     .describe(
-      "With this id or key; if there is none, with this text in `data`, `metadata`, `error` or a key.",
+      "Match an id or key exactly, or else search `data`, `metadata`, `error` and keys for this text.",
     )
     .optional(),
-  error: searchText.describe("With this text in their `error`.").optional(),
-  group: plainText(64).describe("Dead ones of this group.").optional(),
+  error: searchText.describe("Search `error` for this text.").optional(),
+  group: plainText(64).describe("Filter by dead letter group.").optional(),
 };
 
 /** Which tasks, as a JSON object. */
 export const filterBody = z.strictObject({
   ...filterFields,
-  status: listOf(status)
-    .describe("In one of these states. `failed` is an alias of `dead`.")
-    .optional(),
+  status: listOf(status).describe("Filter by states. `failed` is an alias of `dead`.").optional(),
 });
 
-const order = z.enum(["newest", "oldest"]).describe("Submitted first or last.").optional();
+const order = z.enum(["newest", "oldest"]).describe("Sort order, by submission time.").optional();
 /** The query of GET /dead-letters. */
 export const deadLettersQuery = z.strictObject({ ...filterFields, ...pageQuery, order });
 /** The query of GET /tasks. */

@@ -22,7 +22,7 @@ export function toProblem(error: unknown, bodyLimit?: number): HttpProblem {
     const known = fromFramework(framework, bodyLimit);
     if (known !== undefined) return known;
   }
-  return new HttpProblem(500, "internal", "the gateway failed to answer; its log says why");
+  return new HttpProblem(500, "internal", "internal error; see the gateway's log");
 }
 
 /** The node's Problem, its status and code kept. */
@@ -60,7 +60,11 @@ function fromFramework(
         "send JSON with the header Content-Type: application/json",
       );
     case "FST_ERR_CTP_INVALID_CONTENT_LENGTH":
-      return new HttpProblem(400, "malformed_request", "the body is not as long as Content-Length");
+      return new HttpProblem(
+        400,
+        "malformed_request",
+        "the body length does not match Content-Length",
+      );
     case "FST_ERR_BAD_URL":
       return new HttpProblem(400, "malformed_request", "the path is not valid percent-encoding");
     case "":
@@ -77,5 +81,5 @@ function fromFramework(
 
 function tooLarge(bodyLimit: number | undefined): string {
   const bound = bodyLimit === undefined ? "" : `: ${bodyLimit} bytes at most`;
-  return `the body is larger than this call takes${bound}; send less, or several tasks apart`;
+  return `the body is too large${bound}; reduce it, or submit the tasks separately`;
 }

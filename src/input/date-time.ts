@@ -39,10 +39,10 @@ export function parseDateTime(text: string): ParsedDateTime {
   if (year < FIRST_YEAR) return refused(`must not be before ${FIRST_YEAR}`);
   const days = month >= 1 && month <= 12 ? new Date(Date.UTC(year, month, 0)).getUTCDate() : 0;
   if (day < 1 || day > days) {
-    return refused(`names a day that there is not: ${text.slice(0, 10)}`);
+    return refused(`has a date that does not exist: ${text.slice(0, 10)}`);
   }
-  if (hour > 23) return refused("names an hour past 23: midnight is 00:00 of the next day");
-  if (minute > 59 || second > 60) return refused("names a minute past 59, or a second past 59");
+  if (hour > 23) return refused("has an hour past 23: midnight is 00:00 of the next day");
+  if (minute > 59 || second > 60) return refused("has a minute or second past 59");
   if (part("zoneHour") > 23 || part("zoneMinute") > 59) {
     return refused("has an offset past 23:59: write it as hours and minutes, such as +01:00");
   }
@@ -50,7 +50,9 @@ export function parseDateTime(text: string): ParsedDateTime {
     (parts["sign"] === "-" ? -1 : 1) * (part("zoneHour") * 60 + part("zoneMinute"));
   const wholeMs = Date.UTC(year, month - 1, day, hour, minute - aheadMinutes, second);
   if (second === 60 && !isMonthBegin(wholeMs)) {
-    return refused("names a second 60 where none is: only 23:59:60 UTC ends a month");
+    return refused(
+      "has an invalid leap second: only 23:59:60 UTC on the last day of a month is allowed",
+    );
   }
   const atMs = wholeMs + Math.ceil(Number(`0.${parts["fraction"] ?? "0"}`) * 1_000);
   if (atMs < 0) return refused(`must not be before ${FIRST_YEAR}`);

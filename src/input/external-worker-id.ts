@@ -8,7 +8,8 @@ const SESSION = /^[a-z0-9]{8,32}$/;
 
 export const WORKER_NAME_RULE = NAME_RULE;
 /** To stand behind the name of a field. */
-export const SESSION_RULE = "must be 8 to 32 of a-z and 0-9, chosen at random by each process";
+export const SESSION_RULE =
+  "must be 8 to 32 characters from a-z and 0-9, chosen at random by each process";
 
 /** Id of a node or of an external worker. */
 export const WORKER_ID = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}(~[a-z0-9]{8,32})?$/;

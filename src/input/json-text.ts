@@ -96,7 +96,7 @@ function numberFault(value: number, seen: Seen): ValueFault | undefined {
   if (Number.isSafeInteger(value)) return undefined;
   // It would be written as null.
   if (!Number.isFinite(value)) {
-    const problem = "is a number beyond ±1.8e308, which JSON readers do not keep: send it as text";
+    const problem = "is outside the supported number range (±1.8e308): send it as a string";
     return { path: [], problem };
   }
   if (Number.isInteger(value)) seen.hasLargeInteger = true;

@@ -43,7 +43,7 @@ export function tokenFault(text: string): TokenFault | undefined {
       case '"': {
         const end = endOfString(text, at);
         if (top?.awaitsKey === true && isRepeated(top, text.slice(at, end))) {
-          return { path: path(), problem: "stands twice in its object: leave one out" };
+          return { path: path(), problem: "is a duplicate key: remove one" };
         }
         at = end - 1;
         break;
@@ -53,7 +53,7 @@ export function tokenFault(text: string): TokenFault | undefined {
         const [token] = NUMBER.exec(text) ?? [];
         if (token === undefined) break;
         if (isRounded(token)) {
-          const problem = `is an integer of which readers of JSON keep ${String(Number(token))}: send it as text`;
+          const problem = `is outside the safe integer range and would be read as ${String(Number(token))}: send it as a string`;
           return { path: path(), problem };
         }
         at += token.length - 1;

@@ -50,6 +50,6 @@ export class MeteredReader extends BinaryReader {
     this.#bytes += bytes;
     if (this.#bytes <= MAX_DECODED_BYTES) return;
     const bound = `${MAX_DECODED_BYTES / MIB} MiB`;
-    throw new TooManyRecords(`its many small parts would take more than ${bound} of memory`);
+    throw new TooManyRecords(`decoding it would use more than ${bound} of memory`);
   }
 }

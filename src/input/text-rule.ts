@@ -8,8 +8,7 @@ const REPLACEMENT = "\uFFFD";
 const CONTROL_CHARACTER = /\p{Cc}/u;
 
 /** To stand behind the name of a field. */
-export const WELL_FORMED_RULE =
-  "has half of a surrogate pair, which is no character: send well-formed Unicode";
+export const WELL_FORMED_RULE = "contains an unpaired surrogate: send well-formed Unicode";
 
 /** To stand behind the name of a field. */
 export const PLAIN_RULE = "must have no control characters, such as NUL, tab or a line break";

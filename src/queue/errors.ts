@@ -91,15 +91,15 @@ export function requireThat(holds: boolean, field: string, rule: string): void {
 
 /** The refusal of a leader whose term is over: the caller has to ask the next leader. */
 export function noLongerLeading(): QueueError {
-  return new QueueError("not_leader", "this node does not lead any more");
+  return new QueueError("not_leader", "this node is no longer the leader");
 }
 
 /** Of a call whose expiry has passed by the clock of the log, milliseconds since the epoch. */
 export function expired(expiresAtMs: number, nowMs: number): QueueError {
   return new QueueError(
     "expired",
-    `it came ${nowMs - expiresAtMs} ms after its expiry by log time and does nothing; where it was not ` +
-      "that long on its way, set the clock of the sender",
+    `the call arrived ${nowMs - expiresAtMs} ms after its expiry (in log time) and had no effect; if it was not ` +
+      "delayed that long, correct the sender's clock",
     { logTimeMs: nowMs },
   );
 }

@@ -19,7 +19,7 @@ export async function checkValue<Output>(
 ): Promise<CheckedValue<Output>> {
   const verdict = await schema["~standard"].validate(value);
   if (verdict.issues === undefined) return { kind: "value", value: verdict.value };
-  const [first = { message: "is refused by its schema" }, ...others] = verdict.issues;
+  const [first = { message: "does not match its schema" }, ...others] = verdict.issues;
   const more = others.length === 0 ? "" : ` (and ${others.length} more)`;
   return { kind: "fault", path: pathOf(first), message: first.message + more };
 }

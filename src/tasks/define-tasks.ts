@@ -3,15 +3,15 @@
 import type { InputOf, OutputOf, StandardSchema } from "./standard-schema.js";
 
 /**
- * One type of task. Where schemas stand behind it, what is sent is their input, and what arrives is their
- * output: both sides check.
+ * A task type. With schemas, the sender provides their input and the receiver gets their output.
+ * Both sides validate.
  */
 export interface TaskType<Sent = unknown, Taken = Sent, Returned = unknown, Result = Returned> {
   readonly data?: StandardSchema<Sent, Taken> | undefined;
   readonly result?: StandardSchema<Returned, Result> | undefined;
 }
 
-/** Task types by their names. */
+/** Task types by name. */
 export type TaskTypes = Readonly<Record<string, TaskType>>;
 
 export interface TaskSchemas {
@@ -19,7 +19,7 @@ export interface TaskSchemas {
   readonly result?: StandardSchema;
 }
 
-/** The types that schemas stand for; `unknown` where there is none. */
+/** The types inferred from schemas; `unknown` if a schema is omitted. */
 type TypeBy<Schemas extends TaskSchemas> = TaskType<
   Schemas["data"] extends StandardSchema ? InputOf<Schemas["data"]> : unknown,
   Schemas["data"] extends StandardSchema ? OutputOf<Schemas["data"]> : unknown,
@@ -27,9 +27,12 @@ type TypeBy<Schemas extends TaskSchemas> = TaskType<
   Schemas["result"] extends StandardSchema ? OutputOf<Schemas["result"]> : unknown
 >;
 
-/** A type of task that the compiler alone checks: `task<{ to: string }, { sent: boolean }>()`. */
+/**
+ * Declares a task type checked only at compile time: `task<{ to: string }, { sent: boolean
+ * }>()`.
+ */
 export function task<Data = unknown, Result = unknown>(): TaskType<Data, Data, Result, Result>;
-/** A type of task with schemas, of any library that knows the Standard Schema, checked at run time, too. */
+/** Declares a task type that is also validated at run time, using any Standard Schema library. */
 export function task<const Schemas extends TaskSchemas>(schemas: Schemas): TypeBy<Schemas>;
 export function task(schemas: TaskSchemas = {}): TaskType {
   return schemas;
@@ -45,11 +48,11 @@ type Part<Schema, Side extends "input" | "output"> =
     ? NonNullable<NonNullable<Schema>["~standard"]["types"]>[Side]
     : unknown;
 
-/** What is submitted as the data of a task. */
+/** The data that a client submits. */
 export type DataOf<Type extends TaskType> = Part<Type["data"], "input">;
-/** What the handler of a task is given. */
+/** The data that the handler receives. */
 export type HandledDataOf<Type extends TaskType> = Part<Type["data"], "output">;
-/** What the handler of a task returns. */
+/** The value that the handler returns. */
 export type ReturnedOf<Type extends TaskType> = Part<Type["result"], "input">;
-/** What whoever waits for a task is given. */
+/** The result that a client receives. */
 export type ResultOf<Type extends TaskType> = Part<Type["result"], "output">;

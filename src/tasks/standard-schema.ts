@@ -1,14 +1,14 @@
 // The interface by which a schema of any library can be used, written out: https://standardschema.dev,
 // version 1. Zod, Valibot and ArkType have it; none of them is needed here.
 
-/** A schema that takes `Input` and makes `Output` of it. */
+/** A schema that parses `Input` into `Output`. */
 export interface StandardSchema<Input = unknown, Output = Input> {
   readonly "~standard": {
     readonly version: 1;
-    /** The library that the schema is of. */
+    /** Name of the schema library. */
     readonly vendor: string;
     readonly validate: (value: unknown) => Verdict<Output> | Promise<Verdict<Output>>;
-    /** There for the compiler alone. */
+    /** Used only for type inference. */
     readonly types?: { readonly input: Input; readonly output: Output } | undefined;
   };
 }
@@ -19,16 +19,16 @@ export type Verdict<Output> =
 
 export interface SchemaIssue {
   readonly message: string;
-  /** Keys and indexes down to the value at fault. */
+  /** Path to the invalid value. */
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
 }
 
-/** What a schema takes. */
+/** The input type of a schema. */
 export type InputOf<Schema extends StandardSchema> = NonNullable<
   Schema["~standard"]["types"]
 >["input"];
 
-/** What a schema makes of it. */
+/** The output type of a schema. */
 export type OutputOf<Schema extends StandardSchema> = NonNullable<
   Schema["~standard"]["types"]
 >["output"];

@@ -1,48 +1,48 @@
 // What a task can be given when it is submitted, by a client or by the handler of another task.
 
-/** Waits between attempts. */
+/** Delay between attempts. */
 export interface Backoff {
   readonly type: "exponential" | "fixed";
-  /** The first wait, in milliseconds. */
+  /** Delay before the first retry, in milliseconds. */
   readonly delayMs: number;
-  /** The longest wait, in milliseconds. */
+  /** Maximum delay, in milliseconds. */
   readonly maxMs: number;
-  /** Share of a wait that is added at random, 0 to 1. */
+  /** Fraction of the delay to add at random, 0 to 1. */
   readonly jitter: number;
 }
 
-/** What every task can be given, as over HTTP: docs/reference/http-api.md has the bounds. */
+/** Options for any task. See docs/reference/http-api.md for their limits. */
 export interface TaskOptions {
   /** Default `default`. */
   readonly queue?: string | undefined;
-  /** 9 runs first; `high` is 8, `normal` 5, the default, `low` 2. */
+  /** 9 runs first. `high` is 8, `normal` is 5 (the default) and `low` is 2. */
   readonly priority?: "high" | "normal" | "low" | number | undefined;
-  /** Default: `retries.maxAttempts` of the mesh's configuration, 3. */
+  /** Defaults to the mesh's `retries.maxAttempts` setting (3). */
   readonly maxAttempts?: number | undefined;
-  /** Waits between attempts. Default: as the mesh is configured. */
+  /** Delay between attempts. Defaults to the mesh's settings. */
   readonly backoff?: (Pick<Backoff, "type" | "delayMs"> & Partial<Backoff>) | undefined;
-  /** Bound of one attempt, in milliseconds. Default: none. */
+  /** Time limit per attempt, in milliseconds. Default: none. */
   readonly timeoutMs?: number | undefined;
   /** Labels that a node must have. */
   readonly requires?: readonly string[] | undefined;
-  /** From the submission to the end, in milliseconds. Default: no bound. */
+  /** Time limit from submission to completion, in milliseconds. Default: none. */
   readonly deadlineMs?: number | undefined;
-  /** While a task with this key has not ended, that task is the answer. */
+  /** If an unfinished task has this key, it is returned instead of creating a new one. */
   readonly uniqueKey?: string | undefined;
-  /** Up to 16 texts by name, kept with the task and shown, and given to its handler. */
+  /** Up to 16 string key-value pairs, stored with the task and passed to its handler. */
   readonly metadata?: Readonly<Record<string, string>> | undefined;
 }
 
-/** What a task can be given that is submitted once. */
+/** Options for a task that is submitted directly rather than by a schedule. */
 export interface SubmitOptions extends TaskOptions {
-  /** Not before so many milliseconds have passed; not together with `runAt`. */
+  /** Delay before the task may start, in milliseconds. Cannot be combined with `runAt`. */
   readonly delayMs?: number | undefined;
   readonly runAt?: Date | undefined;
-  /** The same key gives the same task, for 24 hours. */
+  /** Submitting the same key within 24 hours returns the original task. */
   readonly idempotencyKey?: string | undefined;
-  /** Ids of tasks that must end first. */
+  /** Ids of tasks that must finish first. */
   readonly after?: readonly string[] | undefined;
-  /** What becomes of this task where one of `after` does not complete. Default `cancel`. */
+  /** What to do if a task in `after` does not complete. Default `cancel`. */
   readonly onDependencyFailure?: "cancel" | "run" | undefined;
   /** W3C trace context that the task belongs to. Default: that of the active OpenTelemetry span. */
   readonly traceparent?: string | undefined;
@@ -50,14 +50,14 @@ export interface SubmitOptions extends TaskOptions {
   readonly tracestate?: string | undefined;
 }
 
-/** What the handler of a task can give a task that it submits. */
+/** Options for a child task submitted by a handler. */
 export interface ChildOptions extends Omit<
   SubmitOptions,
   "idempotencyKey" | "traceparent" | "tracestate"
 > {
   /**
-   * Names the task among those of its type that the handler submits, so that another attempt submits none twice.
-   * Default: its place among them, in the order of the calls.
+   * Identifies the child among children of the same type, so that a retry does not submit it
+   * twice. Default: its position among them, in call order.
    */
   readonly key?: string | undefined;
 }

@@ -56,7 +56,7 @@ export async function serveMetrics(options: MetricsServerOptions): Promise<Metri
   const server = listening(certificates, (request, response) => {
     answer(request, response, shared).catch((error: unknown) => {
       onError(error);
-      response.writeHead(500).end("the metrics cannot be read; the log says why\n");
+      response.writeHead(500).end("cannot collect metrics; see the log\n");
     });
   });
   server.maxConnections = MAX_CONNECTIONS;
@@ -93,9 +93,9 @@ async function answer(
 ): Promise<void> {
   response.setHeader("content-type", "text/plain; charset=utf-8");
   if (url.split("?", 1)[0] !== "/metrics") {
-    response.writeHead(404).end("there is GET /metrics\n");
+    response.writeHead(404).end("only GET /metrics is supported\n");
   } else if (method !== "GET" && method !== "HEAD") {
-    response.writeHead(405, { allow: "GET, HEAD" }).end("there is GET /metrics\n");
+    response.writeHead(405, { allow: "GET, HEAD" }).end("only GET /metrics is supported\n");
   } else {
     const body = await text();
     response.writeHead(200, { "content-type": Metrics.contentType }).end(body);

@@ -127,7 +127,7 @@ export class AttemptContext {
   #sayHeldBack(): void {
     const count = this.#allowance?.takeHeldBack() ?? 0;
     if (count === 0) return;
-    const text = `${count} lines left out: a task may write ${LINES_PER_SECOND} a second`;
+    const text = `${count} lines dropped: a task may write ${LINES_PER_SECOND} per second`;
     this.#options.listener.line(logLine(this.#options.nowMs(), "warn", text, undefined));
   }
 

@@ -71,7 +71,7 @@ function burn(sliceMs: number): { readonly tookMs: number; readonly rounds: numb
 /** Reads a number from 0 to `max`; throws a NonRetryableError that names the field. */
 function numberField(data: unknown, field: string, max: number): number {
   if (typeof data !== "object" || data === null || !(field in data)) {
-    throw new NonRetryableError(`data.${field} is missing: give {"${field}": number}`);
+    throw new NonRetryableError(`data.${field} is missing: expected {"${field}": number}`);
   }
   const value: unknown = Reflect.get(data, field);
   if (typeof value !== "number" || !Number.isFinite(value) || value < 0 || value > max) {

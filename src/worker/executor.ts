@@ -151,7 +151,7 @@ export class Executor {
       attempt.abort("stopping");
       this.#handBack(
         attempt.assignment,
-        "the node stopped before the handler ended",
+        "the node stopped before the handler finished",
         attempt.times,
       );
     }
@@ -162,7 +162,7 @@ export class Executor {
     const refusal = this.#refusalOfType(assignment.type);
     if (refusal !== undefined) return refusal;
     if (this.#waiting.size >= this.#options.slots * MAX_WAITING_PER_SLOT) {
-      return "the node has no slot free";
+      return "the node has no free slot";
     }
     return undefined;
   }

@@ -29,9 +29,13 @@ export interface HandlerPlace {
 /** No handler runs here. */
 export const NOWHERE: HandlerPlace = {
   hasFree: false,
-  refusal: "the node has no place for it",
+  refusal: "the node has no capacity for the task",
   onChange: () => undefined,
   run: () =>
-    Promise.resolve({ kind: "given-back", reason: "the node has no place for it", lost: false }),
+    Promise.resolve({
+      kind: "given-back",
+      reason: "the node has no capacity for the task",
+      lost: false,
+    }),
   close: () => Promise.resolve(),
 };

@@ -10,18 +10,18 @@ export interface HandledTask {
   readonly queue: string;
   /** 0 to 9, 9 first. */
   readonly priority: number;
-  /** 1 for the first. */
+  /** Attempt number, starting at 1. */
   readonly attempt: number;
-  /** As it was submitted. */
+  /** The submitted metadata. */
   readonly metadata: Readonly<Record<string, string>>;
 }
 
 type WriteLine = (message: string, fields?: Readonly<Record<string, unknown>>) => void;
 
 /**
- * Where a handler writes what it has to say; the lines carry the task's id. A line holds 4,096
- * characters, and an attempt writes 1,000 lines at once and 200 a second for long: what is more is
- * left out, and said so.
+ * A handler's logger. Lines are tagged with the task id and limited to 4,096 characters. An
+ * attempt may write a burst of 1,000 lines and 200 per second after that. Excess lines are
+ * dropped, and their count is logged.
  */
 export interface TaskLog {
   readonly debug: WriteLine;
@@ -32,102 +32,105 @@ export interface TaskLog {
 
 export interface HandlerContext {
   /**
-   * Aborted when the task is no longer this node's: cancelled, timed out, lease lost, node stopping.
-   * What the handler returns after that is ignored. `signal.reason` is an `AttemptAborted`. In a
-   * thread, `context.signal` also sees it where the handler never yields.
+   * Aborted on cancellation, timeout, lease loss or shutdown. Any result returned afterwards is
+   * ignored. `signal.reason` is an `AttemptAborted`. In a thread, reading `context.signal` detects
+   * the abort even if the handler never yields.
    */
   readonly signal: AbortSignal;
   /**
-   * Fencing token: grows with every assignment of the task. Hand it to other systems that can refuse
-   * a write with an older one.
+   * Fencing token, which increases with every assignment of the task. Pass it to external systems
+   * so that they can reject writes with an older token.
    */
   readonly fence: number;
-  /** 1 for the first. */
+  /** Attempt number, starting at 1. */
   readonly attempt: number;
-  /** Share of the work done, 0 to 100. Values out of bounds are clamped, others ignored. */
+  /** Reports progress from 0 to 100. Out-of-range numbers are clamped; invalid values are ignored. */
   readonly progress: (percent: number) => void;
   readonly log: TaskLog;
   /**
-   * Fails the attempt and has the next one begin after so many milliseconds, whatever the task's backoff
-   * says: for a service that has told when it answers again. Counts as a failed attempt.
+   * Fails the attempt and retries after `ms` milliseconds, overriding the backoff. Use it to honor
+   * a service's `Retry-After`. Counts as a failed attempt.
+   *
    * @throws RetryAfterError always
    */
   readonly retryAfter: (ms: number, message?: string) => never;
   /**
-   * Submits a task that has this one as its parent, and belongs to its trace; resolves once it is on the disks of a
-   * majority. An attempt that runs again submits the same tasks, and none twice: each is known by its `key` or,
-   * without one, by its place among those of its type, in the order of the calls.
-   * @throws MeshRequestError where the mesh refuses it, or cannot be reached for long
+   * Submits a child task in the same trace and resolves once it is stored durably. Retries do not
+   * create duplicates: a child is identified by its `key`, or else by its position among children
+   * of its type, in call order.
+   *
+   * @throws MeshRequestError if the mesh rejects the task or remains unreachable
    */
   readonly submit: (type: string, data?: unknown, options?: ChildOptions) => Promise<ChildTask>;
   /**
-   * The results of the tasks that this one has waited for, in the order of `after`, 4 MiB of JSON at most.
-   * @throws MeshRequestError where they cannot be read for long
+   * Returns the results of the tasks in `after`, in order, up to 4 MiB of JSON in total.
+   *
+   * @throws MeshRequestError if the results remain unavailable
    */
   readonly results: () => Promise<readonly AwaitedResult[]>;
 }
 
 type UnendedStatus = "scheduled" | "pending" | "running" | "failed" | "unknown";
 
-/** A task that another one has waited for. */
+/** The outcome of a dependency. */
 export interface AwaitedResult {
   readonly id: string;
-  /** `gone`: it was removed since its end. One that was run again meanwhile may have any other status. */
+  /** `gone` means that the task was removed. A task retried in the meantime may have any status. */
   readonly status: "completed" | "dead" | "cancelled" | "gone" | UnendedStatus;
-  /** Null where it has none, and where it is left out. */
+  /** Null if there is no result or it was omitted. */
   readonly result: unknown;
-  /** The results together are larger than 4 MiB, and this one had no room: a client can fetch it. */
+  /** True if the result was omitted to stay within the 4 MiB total. Fetch it with a client. */
   readonly isLeftOut: boolean;
 }
 
-/** A task that a handler has submitted. Do not wait for it there: let others wait, with `after`. */
+/** A task submitted by a handler. Do not wait for it in the handler; use `after` instead. */
 export interface ChildTask {
   readonly id: string;
 }
 
 /**
- * Runs one attempt. What it returns is kept as the task's result and must be JSON; what it throws
- * fails the attempt, which is tried again unless the error is a `NonRetryableError`. An attempt may
- * run again after its node was lost, so a handler should be idempotent.
+ * Runs one attempt. The return value is the task's result and must be JSON-serializable.
+ * Throwing fails the attempt, which is retried unless the error is a `NonRetryableError`. A task
+ * may run again if its worker is lost, so handlers should be idempotent.
  */
 export type TaskHandler = (task: HandledTask, context: HandlerContext) => unknown;
 
-/** A task type: its handler, and where that runs. */
+/** A task type's handler and where it runs. */
 export interface TaskType {
   readonly handler: TaskHandler;
-  /** In a thread of its own: for what keeps the processor busy, which would hold up the node. */
+  /** Run in a dedicated thread. Use it for CPU-bound handlers that would block the event loop. */
   readonly thread: boolean;
 }
 
-/** Thrown by a handler where another attempt cannot help: the task is dead at once. */
+/** Throw this from a handler to mark the task dead immediately, without retries. */
 export class NonRetryableError extends Error {
   override readonly name = "NonRetryableError";
 }
 
 /**
- * Thrown by a handler that knows when another attempt makes sense. Any error with a number `retryAfterMs` says the
- * same.
+ * Throw this from a handler to set the delay before the next attempt. Any error with a numeric
+ * `retryAfterMs` has the same effect.
  */
 export class RetryAfterError extends Error {
   override readonly name = "RetryAfterError";
 
   constructor(
     readonly retryAfterMs: number,
-    message = `to be tried again in ${retryAfterMs} ms`,
+    message = `retry requested in ${retryAfterMs} ms`,
     options?: ErrorOptions,
   ) {
     super(message, options);
   }
 }
 
-/** What the mesh has refused a handler. Where the handler does not catch it, its attempt has failed. */
+/** A handler's request to the mesh failed. If uncaught, this error fails the attempt. */
 export class MeshRequestError extends Error {
   override readonly name = "MeshRequestError";
-  /** As over HTTP, such as "unknown_type". */
+  /** The HTTP API's error code, such as "unknown_type". */
   readonly code: string;
-  /** The option at fault; undefined where none is. */
+  /** The invalid option, if any. */
   readonly field: string | undefined;
-  /** When to try again, in milliseconds; undefined where that is not known, or does not help. */
+  /** Suggested retry delay in milliseconds; undefined if unknown or if retrying will not help. */
   readonly retryAfterMs: number | undefined;
 
   constructor(refusal: {

@@ -39,7 +39,7 @@ export function resultOf(value: unknown, maxResultBytes: number): AttemptResult 
   try {
     if (isLongerThan(value, Math.max(maxResultBytes, DEFAULT_MAX_RESULT_BYTES))) {
       return unusable(
-        `the handler's result has too many bytes of JSON; at most ${maxResultBytes} are kept`,
+        `the handler's result has too many bytes of JSON; the maximum is ${maxResultBytes}`,
       );
     }
     json = jsonOf(value === undefined ? null : value);
@@ -55,7 +55,7 @@ export function resultOfJson(json: string, maxResultBytes: number): AttemptResul
   const sizeBytes = Buffer.byteLength(json);
   if (sizeBytes > maxResultBytes) {
     return unusable(
-      `the handler's result has ${sizeBytes} bytes of JSON; at most ${maxResultBytes} are kept`,
+      `the handler's result has ${sizeBytes} bytes of JSON; the maximum is ${maxResultBytes}`,
     );
   }
   const fault = jsonFaultOf(json);
@@ -93,7 +93,7 @@ export function describeThrown(thrown: unknown): string {
 
 /** The attempt ran longer than its task allows. */
 export function timeoutFailure(timeoutMs: number): TaskFailure {
-  return failure("timeout", `the handler did not end within ${timeoutMs} ms`, true, true);
+  return failure("timeout", `the handler did not finish within ${timeoutMs} ms`, true, true);
 }
 
 /** A failure that the node itself found. */
@@ -199,7 +199,7 @@ function valueOf(read: () => unknown): unknown {
 
 /** A text cut to its bound, and well formed. */
 export function cutText(text: string, maxLength: number): string {
-  if (text.length > MAX_READ_LENGTH) return `(a text of ${text.length} characters)`;
+  if (text.length > MAX_READ_LENGTH) return `(a string of ${text.length} characters)`;
   const cut = text.length <= maxLength ? text : `${text.slice(0, maxLength - 1)}…`;
   // A cut may go through a pair, and a handler may throw half of one.
   return cut.toWellFormed();

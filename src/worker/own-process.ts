@@ -11,7 +11,7 @@ export function refuseOwnSignals(): void {
   process.kill = (pid, signal) => {
     if (signal === 0 || !isOwnProcess(pid)) return kill(pid, signal);
     throw new Error(
-      `process.kill(${pid}) would reach the node: let the handler return or throw instead`,
+      `process.kill(${pid}) would signal the node: return or throw from the handler instead`,
     );
   };
 }

@@ -54,7 +54,7 @@ async function within<Loaded>(
   file: string,
   load: (at: (stage: string) => void) => Promise<Loaded>,
 ): Promise<Loaded> {
-  let stage = "it awaits something at its top level that has not settled";
+  let stage = "a top-level await has not settled";
   let timer: NodeJS.Timeout | undefined;
   const late = new Promise<never>((_, reject) => {
     timer = setTimeout(() => {
@@ -141,7 +141,10 @@ function typeOf(type: string, value: unknown, file: string): TaskType {
   }
   const [unknownOption] = Object.keys(others);
   if (unknownOption !== undefined) {
-    throw refuse("bad_option", `${JSON.stringify(unknownOption)} is unknown: give handler, thread`);
+    throw refuse(
+      "bad_option",
+      `${JSON.stringify(unknownOption)} is unknown: valid options are handler and thread`,
+    );
   }
   return { handler: handler as TaskHandler, thread };
 }

@@ -43,8 +43,8 @@ describe("a request that cannot be decoded", () => {
   test.each([
     ["a number that is too large", HUGE_INDEX, "MAX_SAFE_INTEGER"],
     ["a message that ends early", TRUNCATED, "the request cannot be read"],
-    ["text that is no UTF-8", NO_UTF8, "a string in it is not in UTF-8"],
-    ["half of a surrogate pair", HALF_PAIR, "a string in it is not in UTF-8"],
+    ["text that is no UTF-8", NO_UTF8, "it contains a string that is not valid UTF-8"],
+    ["half of a surrogate pair", HALF_PAIR, "it contains a string that is not valid UTF-8"],
   ])("is the caller's fault: %s", async (_what, bytes, said) => {
     const node = await startNode();
 
@@ -82,7 +82,7 @@ test.each(["getTask", "cancelTask", "retryTask", "whyTask", "listTaskLogs"] as c
     const error = await unary(node, TaskServiceService[method].path, Buffer.alloc(0));
 
     expect(error.code).toBe(status.INVALID_ARGUMENT);
-    expect(error.details).toBe("id is missing: say which");
+    expect(error.details).toBe("id is required");
     expect(node.queue.calls).toEqual([]);
   },
 );
@@ -107,5 +107,5 @@ test("what a method throws before its first promise is a refusal like any other"
   );
 
   expect(error.code).toBe(status.INVALID_ARGUMENT);
-  expect(error.details).toBe("this node is of mesh m1");
+  expect(error.details).toBe("this node belongs to mesh m1");
 });

@@ -24,7 +24,7 @@ describe("createGrpcServer", () => {
     const error = await again.catch((thrown: unknown) => thrown);
     expect(error).toBeInstanceOf(PortTaken);
     expect(error).toMatchObject({ host: "127.0.0.1", port });
-    expect((error as Error).message).toBe(`127.0.0.1:${port} is taken by another process`);
+    expect((error as Error).message).toBe(`127.0.0.1:${port} is in use by another process`);
   });
 
   test("says why an address that is not this machine's cannot be listened on", async () => {

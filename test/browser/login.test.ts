@@ -30,7 +30,7 @@ describe.skipIf(chromiumPath === undefined)(
         expect(await page.getByRole("navigation").count()).toBe(0);
         expect(await window.breaches()).toEqual([]);
         await logIn("taskmesh_none");
-        await page.getByRole("alert").getByText("not known").waitFor();
+        await page.getByRole("alert").getByText("is unknown").waitFor();
         await logIn(reader);
         await page.getByRole("heading", { name: "Tasks" }).waitFor();
         await page.getByText("live", { exact: true }).waitFor();

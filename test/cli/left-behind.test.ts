@@ -70,7 +70,7 @@ describe("a port that is taken", () => {
 
     expect(exitLineOf(new PortTaken("127.0.0.1", port, undefined))).toMatch(
       new RegExp(
-        `^127\\.0\\.0\\.1:${port} is taken by another process: a connection of ${A_PROCESS}$`,
+        `^127\\.0\\.0\\.1:${port} is in use by another process: a connection of ${A_PROCESS}$`,
       ),
     );
     connection.destroy();

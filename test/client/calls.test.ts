@@ -84,7 +84,7 @@ describe("connecting", () => {
     const connecting = connect({ nodes: "127.0.0.1:1", timeoutMs: 300 });
 
     await expect(connecting).rejects.toMatchObject({ name: "UnavailableError", code: "no_node" });
-    await expect(connecting).rejects.toThrow("name an address at which a node can be reached");
+    await expect(connecting).rejects.toThrow("use a node address that is reachable");
   });
 
   test("asks the gateway again where none of the nodes is left that it named", async () => {
@@ -152,7 +152,7 @@ describe("submissions at the same time", () => {
 
     expect(good?.handle?.created).toBe(true);
     expect(bad?.error).toMatchObject({ name: "RefusedError", code: "unknown_type", field: "type" });
-    expect(bad?.error?.message).toContain("start a node whose handlers have it");
+    expect(bad?.error?.message).toContain("start a worker that handles the type");
   });
 
   test("are not held up by one that cannot be encoded", async () => {
@@ -195,7 +195,7 @@ describe("a submission whose leader does not answer", () => {
     const submitting = client.submit("note", 1, {}, { timeoutMs: 200 });
 
     await expect(submitting).rejects.toMatchObject({ name: "UnavailableError", code: "timed_out" });
-    await expect(submitting).rejects.toThrow("may or may not have been taken");
+    await expect(submitting).rejects.toThrow("may or may not have been accepted");
   });
 
   test("is given up with its signal, and is not sent where it waits for a call", async () => {

@@ -97,25 +97,25 @@ describe("health", () => {
 
   it.each([
     [
-      "the nodes do not reach Redis: down",
+      "the nodes cannot reach Redis: down",
       () => mesh.nodes.forEach((node) => (node.redisConnected = false)),
     ],
     [
-      "the gateway does not reach Redis: ECONNREFUSED",
+      "the gateway cannot reach Redis: ECONNREFUSED",
       () => (mesh.directory.redisError = "ECONNREFUSED"),
     ],
     [
-      "the clock of node n2 is 3 days ahead, and is not gone by: set it",
+      "the clock of node n2 is 3 days ahead and is being ignored: correct it",
       () =>
         mesh.nodes.forEach((node) => {
           node.logTime = {
             ...{ nowMs: 1, aheadMs: 0, refusedJumps: 0 },
-            reasons: ["the clock of node n2 is 3 days ahead, and is not gone by: set it"],
+            reasons: ["the clock of node n2 is 3 days ahead and is being ignored: correct it"],
           };
         }),
     ],
     [
-      "no node takes work",
+      "no worker is accepting tasks",
       () => mesh.nodes.forEach((node) => (node.workerState = WorkerState.LOST)),
     ],
   ])("is degraded where %s", async (reason, arrange) => {
@@ -143,7 +143,7 @@ describe("health", () => {
 
     expect((await mesh.app.inject("/health")).json()).toMatchObject({
       status: "unhealthy",
-      reasons: ["no node of the mesh answers"],
+      reasons: ["no node of the mesh is responding"],
     });
     expect((await mesh.app.inject("/health/live")).json()).toEqual({ status: "live" });
   });

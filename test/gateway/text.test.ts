@@ -82,9 +82,9 @@ describe("half of a surrogate pair", () => {
 
 describe("JSON that would come back as something else", () => {
   it.each([
-    ["1e999", "data.n is a number beyond"],
-    ["9007199254740993", "data.n is an integer of which readers"],
-    ['{"a":1,"a":2}', "data.n.a stands twice"],
+    ["1e999", "data.n is outside the supported number range"],
+    ["9007199254740993", "data.n is outside the safe integer range"],
+    ['{"a":1,"a":2}', "data.n.a is a duplicate key"],
   ])("is answered 400: %s", async (json, said) => {
     const { status, body } = await send(
       "POST",
@@ -131,7 +131,7 @@ describe("the header Idempotency-Key", () => {
 
   it.each([
     ["in another encoding", "cl\u00e9", /UTF-8/],
-    ["given twice", ["a1", "b1"], /more than once/],
+    ["given twice", ["a1", "b1"], /only once/],
     ["with a control character", asHeader("a\u0085"), /control/],
   ])("is answered 422 %s", async (_what, key, said) => {
     const { status, body } = await submitWithKey(key);

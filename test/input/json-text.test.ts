@@ -18,16 +18,19 @@ describe("is refused, with the place where it stands", () => {
   it.each(
     (
       [
-        ["1e999", /^is a number beyond/],
-        ['{"a":[1,-1e999]}', /^a\.1 is a number beyond/],
-        ["9007199254740993", /^is an integer of which readers of JSON keep 9007199254740992/],
-        ['{"ids":[1,12345678901234567890]}', /^ids\.1 is an integer/],
-        ['{"x":"9007199254740993","y":-9007199254740993}', /^y is an integer/],
-        ['{"a":1,"b":{"c":1,"c":2}}', /^b\.c stands twice/],
-        ['{"a":1,"\\u0061":2}', /^a stands twice/],
-        ['[{"__proto__":1,"__proto__":2}]', /^0\.__proto__ stands twice/],
-        ['{"a":["\\ud800"]}', /^a\.0 has half of a surrogate pair/],
-        ['{"\\udc00":1}', /^\uFFFD has half of a surrogate pair/],
+        ["1e999", /^is outside the supported number range/],
+        ['{"a":[1,-1e999]}', /^a\.1 is outside the supported number range/],
+        [
+          "9007199254740993",
+          /^is outside the safe integer range and would be read as 9007199254740992/,
+        ],
+        ['{"ids":[1,12345678901234567890]}', /^ids\.1 is outside the safe integer range/],
+        ['{"x":"9007199254740993","y":-9007199254740993}', /^y is outside the safe integer range/],
+        ['{"a":1,"b":{"c":1,"c":2}}', /^b\.c is a duplicate key/],
+        ['{"a":1,"\\u0061":2}', /^a is a duplicate key/],
+        ['[{"__proto__":1,"__proto__":2}]', /^0\.__proto__ is a duplicate key/],
+        ['{"a":["\\ud800"]}', /^a\.0 contains an unpaired surrogate/],
+        ['{"\\udc00":1}', /^\uFFFD contains an unpaired surrogate/],
         [nested(MAX_JSON_DEPTH + 1), /is nested more than 100 levels deep$/],
         [nested(200_000), /is nested more than 100 levels deep$/],
       ] as const

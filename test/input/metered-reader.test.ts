@@ -11,7 +11,7 @@ import { submissionOf } from "../../src/client/submission.js";
 /** As gRPC bounds it. */
 const MAX_WIRE_BYTES = 64 * 1_048_576;
 
-const MESSAGE = "its many small parts would take more than 256 MiB of memory";
+const MESSAGE = "decoding it would use more than 256 MiB of memory";
 
 /** A field of this number around some bytes. */
 function field(number: number, body: Uint8Array): Buffer {

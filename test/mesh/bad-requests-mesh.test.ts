@@ -34,7 +34,7 @@ test("a status that no version of this one knows is refused", async () => {
 
   const message = await refused(tasks.listTasks.bind(tasks), { ...everything, status: 99 });
 
-  expect(message).toBe("status 99 is not known: give one of mesh.v1.TaskStatus");
+  expect(message).toBe("status 99 is not a valid mesh.v1.TaskStatus");
 });
 
 test("what no queue is called is refused wherever a queue is asked for", async () => {
@@ -57,16 +57,19 @@ test("leadership is not handed to who cannot lead, and the answer says why", asy
 
   expect(await transfer("nobody")).toEqual([
     422,
-    'to: "nobody" is no voter: name one of those that GetCluster shows',
+    'to: "nobody" is not a voter: choose one listed by GetCluster',
   ]);
-  expect(await transfer(leader)).toEqual([422, `to: ${leader} leads already: name another voter`]);
+  expect(await transfer(leader)).toEqual([
+    422,
+    `to: ${leader} is already the leader: choose another voter`,
+  ]);
 });
 
 test("a type that no node handles is refused with those that there are", async () => {
   const { status, body } = await mesh.http.call<ProblemView>("POST", "/tasks", { type: "proces" });
 
   expect(status).toBe(422);
-  expect(body.detail).toMatch(/^no live node handles type "proces": there are .*\bprocess\b/);
+  expect(body.detail).toMatch(/^no live node handles type "proces": known types: .*\bprocess\b/);
 });
 
 test.each(["/tasks", "/tasks/batch"])(

@@ -116,7 +116,7 @@ describe("a caller of the queue mail", () => {
       expect(codeOf(alone)).toBe("410 gone");
       expect(batch.body).toMatchObject({ results: [{ error: { code: "gone", field } }] });
       for (const { body } of [alone, batch]) {
-        expect(JSON.stringify(body)).toContain("there is no such task (any more)");
+        expect(JSON.stringify(body)).toContain("was already used and its task was not found");
         expect(JSON.stringify(body)).not.toMatch(new RegExp(`secret|reports"|${id}`));
       }
     }

@@ -47,7 +47,7 @@ test.each(["n1", "n2"])("a caller of fewer queues takes no worker's place, at %s
   thief.hello({ session, types: [type], attachment: 9 });
   await waitFor("it is refused", () => thief.ended !== undefined);
 
-  expect(thief.ended?.details).toContain("begin one of your own");
+  expect(thief.ended?.details).toContain("start a new session");
   expect(stolen).toEqual([]);
   expect(honest.ended).toBeUndefined();
   for (const task of given) honest.report(task, { $case: "result", value: "1" });

@@ -60,7 +60,7 @@ test("the disk of a node that was replaced makes no majority, and is told why", 
   expect(await answerToOld(replaced, leader)).toMatchObject({
     code: "wrong_node",
     message: expect.stringContaining(
-      `another ${replaced} has joined the mesh since the log of the caller`,
+      `another ${replaced} has replaced the caller in the mesh`,
     ) as string,
   });
   expect((await mesh.http.call("POST", "/tasks", { type: "note" })).status).toBe(201);

@@ -76,7 +76,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
 
     const { contradictions } = await verify();
 
-    const text = "is unfinished by the log, and not in Redis";
+    const text = "is unfinished according to the log, but not in Redis";
     expect(contradictions).toEqual([{ taskId: id, text }]);
     await redis.set(keys.task(id), state ?? "");
     await Promise.all(sets.map((set, at) => redis.zadd(set, places[at] ?? "", id)));
@@ -108,7 +108,9 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
     expect(consistent).toBe(false);
     const texts = contradictions.filter(({ taskId }) => taskId === id).map(({ text }) => text);
     expect(texts).toContain("is listed in running, and is no task");
-    expect(texts.some((text) => /^is run by n\d .* does not run in Redis$/.test(text))).toBe(true);
+    expect(texts.some((text) => /^is run by n\d .* is not running in Redis$/.test(text))).toBe(
+      true,
+    );
   });
 
   test("finds a task that runs in Redis alone", async () => {
@@ -130,7 +132,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
 
     const { contradictions } = await verify();
 
-    expect(contradictions.some(({ text }) => text.includes("of term 999"))).toBe(true);
+    expect(contradictions.some(({ text }) => text.includes("with term 999"))).toBe(true);
     await redis.set(keys.applied, before);
   });
 });

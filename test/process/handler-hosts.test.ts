@@ -79,7 +79,7 @@ describe("a handler that ends what it runs in", { timeout: 60_000 }, () => {
     );
     expect(task).toMatchObject({ status: "dead", attempts: 7 });
     expect(task.error?.message).toBe(
-      `exits (task ${id}) called process.exit(1); let it return or throw instead`,
+      `exits (task ${id}) called process.exit(1); return or throw instead`,
     );
     const next = await mesh.http.submit({ type: "note" });
     expect((await mesh.http.ended(next.id)).status).toBe("completed");

@@ -134,9 +134,7 @@ test(
     await waitFor(
       "the old release ends with a line",
       () =>
-        children
-          .get("n1")
-          ?.said.includes(`this program understands up to version ${SPOKEN_VERSION}`),
+        children.get("n1")?.said.includes(`this release supports up to version ${SPOKEN_VERSION}`),
       PATIENCE_MS,
     );
     await waitFor("its process has ended", () => children.get("n1")?.child.exitCode === 1);

@@ -186,7 +186,7 @@ describe("keys under which another mesh has its queue", () => {
     const redis = nodeRedis(server.url);
     redis.belongsTo({ meshId: "this-mesh", supersedes: [] });
 
-    await expect.poll(() => redis.state).toMatchObject(away("queue of another one (other-mesh)"));
+    await expect.poll(() => redis.state).toMatchObject(away("data of another mesh (other-mesh)"));
 
     await server.ask((client) => client.del(`${PREFIX}applied`));
     await expect.poll(() => redis.state).toMatchObject({ connected: true });

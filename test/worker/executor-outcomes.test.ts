@@ -153,7 +153,7 @@ describe("Executor: outcomes", () => {
   });
 
   test.each([
-    ["half a character", ["\ud800"], "the handler's result.0 has half of a surrogate pair"],
+    ["half a character", ["\ud800"], "the handler's result.0 contains an unpaired surrogate"],
     ["no end of nesting", nested(101), "is nested more than 100 levels deep"],
   ])("refuses a result with %s", async (_what, value, said) => {
     const { executor, reports } = benchWith({ h: () => value });

@@ -164,7 +164,11 @@ describe("Executor: time", () => {
       {
         $case: "failure",
         value: {
-          error: { name: "timeout", message: "the handler did not end within 5000 ms", stack: "" },
+          error: {
+            name: "timeout",
+            message: "the handler did not finish within 5000 ms",
+            stack: "",
+          },
           retryable: true,
           timedOut: true,
         },

@@ -155,19 +155,19 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
     const { error, retryable } = failureIn(await bench.outcome("exits"));
 
     expect(error?.message).toBe(
-      "exits (task exits) called process.exit(3); let it return or throw instead",
+      "exits (task exits) called process.exit(3); return or throw instead",
     );
     expect(retryable).toBe(true);
     expect(await bench.ended("polite")).toEqual({
       $case: "handedBack",
-      value: "the handler host ended: exits (task exits) called process.exit(3)",
+      value: "the handler host exited: exits (task exits) called process.exit(3)",
     });
     expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 
   test.each([
-    ["uncaught", "RangeError", /threw an error that nobody catches: loose; await or catch/],
-    ["unhandled", "TypeError", /rejected a promise that nobody awaits or catches: adrift; await/],
+    ["uncaught", "RangeError", /threw an uncaught exception: loose; await or catch/],
+    ["unhandled", "TypeError", /caused an unhandled promise rejection: adrift; await/],
   ])("is ended by an error at large: %s, which fails with it", async (type, name, message) => {
     const bench = await hostBench(MODULE, { isolation });
     bench.start("polite");
@@ -203,7 +203,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
 
       expect(lost).toMatchObject({
         $case: "lost",
-        value: expect.stringMatching(/while it ran polite, hungry: filled the heap/) as unknown,
+        value: expect.stringMatching(/while running polite, hungry: filled the heap/) as unknown,
       });
       expect(await bench.ended("polite")).toEqual(lost);
     },
@@ -260,7 +260,7 @@ describe("a handler host whose module", () => {
       "ends it",
       "process.exit(4);",
       "failed_to_load",
-      "ended while it was loaded: called process.exit(4)",
+      "exited while loading it: called process.exit(4)",
     ],
   ])("%s is refused, and says why", async (_name, source, code, text) => {
     await expect(startHost(source)).rejects.toMatchObject({
@@ -292,7 +292,7 @@ describe("a handler host", () => {
 
     const { error } = failureIn(await bench.outcome("crashes"));
 
-    expect(error?.message).toContain("its process was ended by SIGKILL");
+    expect(error?.message).toContain("its process was killed by SIGKILL");
     expect(await bench.outcome("quick")).toEqual({ $case: "result", value: "1" });
   });
 

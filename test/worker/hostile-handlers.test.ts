@@ -136,7 +136,7 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
     for (const at of types.keys()) {
       const { error, retryable } = failureIn(await bench.ended(`t${at}`));
       expect([error?.name, retryable]).toEqual(["UnusableResult", false]);
-      expect(error?.message).toContain("bytes of JSON; at most");
+      expect(error?.message).toContain("bytes of JSON; the maximum is");
     }
     expect(await bench.ended("huge log")).toEqual(DONE);
     expect(failureIn(await bench.ended("huge error")).error?.message).toContain("300000000");
@@ -153,17 +153,20 @@ describe.each(["thread", "process"] as const)("in a host that is a %s", (isolati
     expect(await bench.ended("polite")).toMatchObject({
       $case: "handedBack",
       value: expect.stringMatching(
-        /throws later \(task throws later\).* after it had ended.*left behind/,
+        /throws later \(task throws later\).* after its attempt finished.*left behind/,
       ) as unknown,
     });
     expect(await bench.outcome("quick")).toEqual(QUICK);
   });
 
   test.each([
-    ["kills itself", /kills itself \(task kills itself\) called process.kill\(.*; let it/],
-    ["ends itself", /ends itself \(task ends itself\) called process.kill\(.*; let it/],
-    ["aborts", /aborts \(task aborts\) called process.abort\(\); let it/],
-    ["removes listeners and throws", /removes listeners and throws .* threw an error .*loose/],
+    ["kills itself", /kills itself \(task kills itself\) called process.kill\(.*; return or throw/],
+    ["ends itself", /ends itself \(task ends itself\) called process.kill\(.*; return or throw/],
+    ["aborts", /aborts \(task aborts\) called process.abort\(\); return or throw/],
+    [
+      "removes listeners and throws",
+      /removes listeners and throws .* threw an uncaught exception.*loose/,
+    ],
   ])("one that %s fails alone, and says why", async (type, said) => {
     const bench = await hostBench(MODULE, { isolation });
     bench.start("polite");

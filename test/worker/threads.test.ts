@@ -138,7 +138,7 @@ describe("a handler in a thread", () => {
     const bench = await threadBench();
     await bench.outcome("loud");
     expect(bench.lines.length).toBeLessThan(10_000);
-    expect(bench.lines.at(-1)?.message).toMatch(/\d+ lines left out/);
+    expect(bench.lines.at(-1)?.message).toMatch(/\d+ lines dropped/);
   });
 
   test("fails with its own error, and for good where it says so", async () => {
@@ -219,7 +219,7 @@ describe("a handler in a thread", () => {
     await bench.outcome("throws later");
     expect(await bench.outcome("polite", { taskId: "next" })).toEqual({
       $case: "handedBack",
-      value: "throws later (task t1) ended the thread after it had ended: left behind",
+      value: "throws later (task t1) terminated the thread after its attempt finished: left behind",
     });
   });
 
@@ -227,7 +227,7 @@ describe("a handler in a thread", () => {
     const bench = await threadBench();
     expect(await bench.outcome("kills")).toMatchObject({
       value: {
-        error: { message: expect.stringMatching(/process.kill.* reach the node/) as unknown },
+        error: { message: expect.stringMatching(/process.kill.* signal the node/) as unknown },
       },
     });
   });

@@ -87,7 +87,7 @@ describe("loadUserTypes", () => {
 
   test.each([
     ["export default new Promise(() => {});", "its default export is a promise"],
-    ["await new Promise(() => {}); export default {};", "it awaits something at its top level"],
+    ["await new Promise(() => {}); export default {};", "a top-level await has not settled"],
   ])("gives up on what never settles: %s", async (source, text) => {
     const path = await moduleOf(source);
     // Long enough for a busy machine to have read the file.

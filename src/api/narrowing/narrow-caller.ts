@@ -40,7 +40,7 @@ export class NarrowCaller {
   requireQueue(queue: string, field = "queue"): void {
     if (this.reaches(queue)) return;
     const name = queue === "" ? DEFAULT_QUEUE : queue;
-    const message = `the caller may do this in ${this.queues?.join(", ") ?? ""}, and not in ${name}`;
+    const message = `the caller may do this in ${this.queues?.join(", ") ?? ""}, but not in ${name}`;
     throw new QueueError("forbidden", message, { field });
   }
 
@@ -56,7 +56,7 @@ export class NarrowCaller {
     const { queue } = await this.#findTask(id);
     if (!this.reaches(queue)) throw noTask(id);
     if (this.opens(queue)) return;
-    throw new QueueError("forbidden", "what handlers write is for those who may operate");
+    throw new QueueError("forbidden", "reading task logs requires the operate role");
   }
 
   /** Whether there is a task with this id that he must not know of. */
@@ -76,7 +76,7 @@ export class NarrowCaller {
   filter(asked: TaskFilter | undefined, queue = ""): TaskFilter | undefined {
     const filter = asked ?? EVERY_TASK;
     if (filter.text !== "" && this.#reach.payloads !== "all") {
-      const message = "a text is looked for in data, too, which is for those who may operate";
+      const message = "text search covers task data, so it requires the operate role";
       throw new QueueError("forbidden", message, { field: "q" });
     }
     const named = [...filter.queues, queue].filter((name) => name !== "");

@@ -155,7 +155,7 @@ function ownAnswer(
 
 /** Without the id of the task that has the key: it may be of another queue. */
 function keyTaken(id: string): QueueError {
-  const message = `another task, which has not ended, has the uniqueKey of ${id}: retry once it has`;
+  const message = `another unfinished task has the uniqueKey of ${id}: retry after it finishes`;
   return new QueueError("not_retryable", message, { field: "uniqueKey" });
 }
 
@@ -165,7 +165,7 @@ function keyTaken(id: string): QueueError {
  */
 function notThere({ idempotencyKey, uniqueKey }: SubmitTaskRequest): QueueError {
   const field = idempotencyKey !== "" ? "idempotencyKey" : uniqueKey !== "" ? "uniqueKey" : "id";
-  const message = `this ${field} was used before, and there is no such task (any more): submit with another one`;
+  const message = `this ${field} was already used and its task was not found: submit with a different one`;
   return new QueueError("gone", message, { field });
 }
 

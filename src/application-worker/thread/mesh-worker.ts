@@ -108,8 +108,9 @@ export class MeshWorker {
         this.#agent?.detached(channel);
       },
       onRefused: (message) => this.#tell({ kind: "refused", message }),
-      onNone: () => this.#say("warn", `no node is found: ${reasonOf(mesh.directory)}`),
-      onLeft: (node, why) => this.#say("warn", `node ${node} was left for another one: ${why}`),
+      onNone: () => this.#say("warn", `no node was found: ${reasonOf(mesh.directory)}`),
+      onLeft: (node, why) =>
+        this.#say("warn", `switching from node ${node} to another node: ${why}`),
     });
   }
 
@@ -305,6 +306,6 @@ function storedLine(attempt: number, { atMs, level, message, fieldsJson }: LogLi
 
 function reasonOf(directory: NodeDirectory): string {
   return (
-    (directory instanceof FoundNodes ? directory.failure : undefined) ?? "none has answered yet"
+    (directory instanceof FoundNodes ? directory.failure : undefined) ?? "none has responded yet"
   );
 }

@@ -222,7 +222,7 @@ export class NodeStream {
         return;
       }
       this.#silences += 1;
-      this.#leave(tie, "it brings no lease");
+      this.#leave(tie, "it did not grant a lease");
     }, stepMs);
   }
 

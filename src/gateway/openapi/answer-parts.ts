@@ -24,7 +24,7 @@ export const role = z.enum(["leader", "follower", "candidate", "learner", "unkno
 /** Who leads; null where no leader is known. */
 export const leader = z
   .object({ id: aNode, address, term: count })
-  .describe("Null where no leader is known.")
+  .describe("Null if no leader is known.")
   .nullable();
 
 export const redisState = z
@@ -42,10 +42,10 @@ export const taskCounts = z.object({
 });
 
 /** How far a search went for a page. */
-export const searched = count.describe("Tasks that were looked through for it.");
+export const searched = count.describe("Number of tasks scanned.");
 
 /** Where a listing goes on. */
 export const nextCursor = z
   .string()
   .nullable()
-  .meta({ description: "For the next page; null on the last one.", examples: [null] });
+  .meta({ description: "Cursor for the next page; null on the last page.", examples: [null] });

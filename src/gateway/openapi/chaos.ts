@@ -7,15 +7,15 @@ import { byNodeId } from "./path-parts.js";
 
 const unreachable = z.array(z.object({ id: aNode, reason: z.string() })).meta({ examples: [[]] });
 const reach = z.object({
-  at: z.array(aNode).describe("Peers at which it is done."),
-  unreachable: unreachable.describe("Peers that could not be told."),
+  at: z.array(aNode).describe("Peers that applied the change."),
+  unreachable: unreachable.describe("Peers that could not be reached."),
 });
 
 export const chaosCalls: DescribedCalls = {
   title: "Chaos",
   description:
-    "Links impaired, and nodes frozen and killed, on purpose, where the configuration says `chaos.enabled`. Peers are the ids of nodes, " +
-    "`gateway` (the one that is asked) and `redis`.",
+    "Fault injection: impair links, and freeze or kill nodes. Requires `chaos.enabled`. A " +
+    "peer is a node id, `gateway` (this gateway) or `redis`.",
   calls: {
     "GET /chaos/links": {
       id: "listLinks",
@@ -32,7 +32,7 @@ export const chaosCalls: DescribedCalls = {
             duplicate: z.number(),
             bandwidthBytesPerSecond: count,
             forMs: count,
-            healsInMs: count.describe("0: not by itself."),
+            healsInMs: count.describe("0 if the link does not heal automatically."),
             at: z.array(aNode).describe("Peers that have the rule."),
           }),
         ),
@@ -43,7 +43,7 @@ export const chaosCalls: DescribedCalls = {
     "PUT /chaos/links": {
       id: "setLink",
       summary: "Cut or slow a link",
-      description: "In place of the rule that the link had.",
+      description: "Replaces the link's current rule.",
       body: {
         schema: linkBody,
         examples: {
@@ -70,14 +70,14 @@ export const chaosCalls: DescribedCalls = {
     "POST /chaos/nodes/{id}": {
       id: "controlNode",
       summary: "Freeze, kill or restart a node",
-      description: "Where `taskmesh up` runs gateway and nodes.",
+      description: "Available when `taskmesh up` runs the gateway and the nodes.",
       path: byNodeId,
-      headers: { "Idempotency-Key": "Repeated with it, the call does nothing more." },
+      headers: { "Idempotency-Key": "Repeating the call with the same key has no further effect." },
       body: {
         schema: processBody,
         examples: {
-          "Stands still for 5 s": { action: "freeze", forMs: 5_000 },
-          "Goes on": { action: "resume" },
+          "Freeze for 5 s": { action: "freeze", forMs: 5_000 },
+          "Resume it": { action: "resume" },
         },
       },
       answer: z.object({ id: aNode, action: processBody.shape.action }),

@@ -19,7 +19,9 @@ export const worker = z
   .object({
     id: z.string(),
     address: z.string(),
-    role: role.or(z.literal("external")).describe("`external`: a process that is no node."),
+    role: role
+      .or(z.literal("external"))
+      .describe("`external`: a worker process that is not a node."),
     state: z
       .enum(["active", "draining", "drained", "lost", "unknown"])
       .describe("`lost`: not responding. It may still own tasks; see `releaseInMs`."),
@@ -33,14 +35,14 @@ export const worker = z
     completed: count,
     failed: count,
     labels: z.array(z.string()),
-    types: z.array(z.string()).describe("Types of task that it handles."),
+    types: z.array(z.string()).describe("Task types that it handles."),
     host: z.string(),
     pid: count,
     version: z.string(),
     relativeServiceTime: z
       .number()
-      .describe("How many times longer than the middle node it takes for the same types."),
-    stalls: count.describe("How often its event loop stood still for longer than its lease."),
+      .describe("Its run time relative to the median node, for the same task types."),
+    stalls: count.describe("Number of event loop stalls (over 600 ms by default)."),
     longestStallMs: count,
     heldTypes: z.array(z.string()).describe("Types that it cannot start now."),
     handlerTrouble: z
@@ -49,15 +51,15 @@ export const worker = z
       .nullable(),
     certificateTrouble: z
       .string()
-      .describe("What is wrong with its certificate, its tokens or its keys, or soon will be.")
+      .describe("Current or upcoming problems with its certificate, tokens or keys.")
       .nullable(),
     blockingTypes: z
       .array(z.object({ type: z.string(), count, longestMs: count }))
-      .describe("Types whose handlers let nothing else run."),
+      .describe("Types whose handlers block the event loop."),
     reachability: z.enum(["direct", "through-peers", "none", "unknown"]),
     clockAheadMs: z.int().describe("How far its clock is ahead of real time.").nullable(),
-    attachedBy: z.string().describe("The node by which an external worker is attached.").nullable(),
-    queues: z.array(z.string()).describe("Queues whose tasks it takes; empty: all."),
+    attachedBy: z.string().describe("The node that an external worker is connected to.").nullable(),
+    queues: z.array(z.string()).describe("Queues that it serves; empty means all."),
     lastSeen: date.nullable(),
   })
   .meta({
@@ -98,13 +100,13 @@ const countsWithQueues = taskCounts
       .array(z.object({ name: z.string(), pending: count, paused: z.boolean() }))
       .meta({ examples: [[{ name: "default", pending: 0, paused: false }]] }),
   })
-  .describe("Null while Redis does not answer.")
+  .describe("Null while Redis is unavailable.")
   .nullable();
 
 const cluster = z.object({
   mesh: z.string().meta({ examples: ["taskmesh"] }),
   meshId: anId,
-  nodeId: aNode.describe("The node that answered."),
+  nodeId: aNode.describe("The node that responded."),
   term: count,
   leader,
   lastIndex: count,
@@ -126,7 +128,7 @@ const cluster = z.object({
       from: aNode,
       to: aNode.meta({ examples: ["n2"] }),
       connected: z.boolean(),
-      impaired: z.boolean().describe("Cut, delayed or made lossy on purpose."),
+      impaired: z.boolean().describe("Whether the link has an injected fault."),
       sentMessages: count,
       droppedMessages: count,
     }),
@@ -134,7 +136,7 @@ const cluster = z.object({
   redis: redisState,
   counts: countsWithQueues,
   balancer: z.object({ policy: z.string().meta({ examples: ["least-loaded"] }) }),
-  version: count.describe("What the mesh speaks: the latest that all its members understand."),
+  version: count.describe("The active mesh version: the latest that all members support."),
 });
 
 const verified = z.object({
@@ -147,7 +149,7 @@ const verified = z.object({
   contradictionCount: count,
   contradictions: z
     .array(z.object({ taskId: z.string().nullable(), text: z.string() }))
-    .meta({ description: "The first hundred.", examples: [[]] }),
+    .meta({ description: "The first 100.", examples: [[]] }),
 });
 
 const health = z.object({
@@ -161,7 +163,7 @@ const health = z.object({
 
 export const clusterCalls: DescribedCalls = {
   title: "Workers and cluster",
-  description: "The nodes that run tasks, and Raft as they see it.",
+  description: "Workers, Raft state and health.",
   calls: {
     "GET /workers": {
       id: "listWorkers",
@@ -170,53 +172,56 @@ export const clusterCalls: DescribedCalls = {
         workers: z.array(worker),
         logTime: z
           .object({ now: date, aheadMs: z.int(), refusedJumps: count })
-          .describe("What entries of the log are stamped with.")
+          .describe("The clock that timestamps log entries.")
           .nullable(),
       }),
     },
     "POST /workers/{id}/drain": {
       id: "drainWorker",
-      summary: "Take a worker out of work",
-      description: "It finishes what it runs, takes no more, and gives up its vote.",
+      summary: "Drain a worker",
+      description: "The worker finishes its running tasks, accepts no new ones and stops voting.",
       path: byNodeId,
       changes: true,
       answer: worker,
       errors: ["not_found", "last_worker"],
     },
-    "GET /cluster": { id: "getCluster", summary: "Raft as a node sees it", answer: cluster },
+    "GET /cluster": { id: "getCluster", summary: "Read a node's Raft state", answer: cluster },
     "POST /cluster/transfer": {
       id: "transferLeadership",
-      summary: "Hand leadership over",
+      summary: "Transfer leadership",
       changes: true,
       body: {
         schema: transferBody,
         optional: true,
-        examples: { "To the follower that is furthest": {}, "To a node": { to: "n3" } },
+        examples: { "To the most up-to-date follower": {}, "To a node": { to: "n3" } },
       },
       answer: z.object({ leader: z.object({ id: aNode, term: count }) }),
     },
     "POST /cluster/verify": {
       id: "verify",
-      summary: "Hold Redis and the log against one another",
-      description: "Reads every task while the mesh goes on working.",
+      summary: "Verify Redis against the log",
+      description: "Reads every task without pausing the mesh.",
       answer: verified,
     },
     "GET /health": {
       id: "getHealth",
-      summary: "How the mesh is, in words",
+      summary: "Read the health of the mesh",
       local: true,
-      statuses: { 200: "Healthy, or degraded: work goes on.", 503: "Nothing can be submitted." },
+      statuses: {
+        200: "Healthy, or degraded but still processing tasks.",
+        503: "Tasks cannot be submitted.",
+      },
       answer: health,
     },
     "GET /health/live": {
       id: "getLiveness",
-      summary: "Probe: the process runs",
+      summary: "Liveness probe",
       local: true,
       answer: z.object({ status: z.literal("live") }),
     },
     "GET /health/ready": {
       id: "getReadiness",
-      summary: "Probe: a leader is known",
+      summary: "Readiness probe: a leader is known",
       local: true,
       answer: z.object({ status: z.literal("ready") }),
       errors: ["not_ready"],

@@ -8,7 +8,7 @@ import { deadLetter } from "./task-answers.js";
 
 const group = z
   .object({
-    id: z.string().describe("For `group` of a query or a filter."),
+    id: z.string().describe("Use as `group` in a query or filter."),
     type: z.string(),
     count,
     error: z.object({ name: z.string(), message: z.string() }),
@@ -31,50 +31,50 @@ const group = z
   });
 
 const taken = {
-  ids: z.array(anId).describe("Tasks that were dead and are taken."),
-  more: z.boolean().describe("Others match: the same call takes the next ones."),
+  ids: z.array(anId).describe("Dead tasks affected by the call."),
+  more: z.boolean().describe("More tasks match; repeat the call to process them."),
 };
 
 export const deadLetterCalls: DescribedCalls = {
   title: "Dead letters",
-  description: "Tasks that have failed for good: look at them, run them again, drop them.",
+  description: "Inspect, retry or delete tasks that failed permanently.",
   calls: {
     "GET /dead-letters": {
       id: "listDeadLetters",
       summary: "List dead letters",
-      description: "The newest submitted first.",
+      description: "Most recently submitted first.",
       query: deadLettersQuery,
       answer: z.object({ deadLetters: z.array(deadLetter), nextCursor, searched }),
       errors: ["invalid_cursor"],
     },
     "GET /dead-letters/groups": {
       id: "groupDeadLetters",
-      summary: "What tasks died of",
-      description: "By type and error, the largest group first.",
+      summary: "Group dead letters by cause",
+      description: "Grouped by type and error, largest group first.",
       query: groupsQuery,
       answer: z.object({ groups: z.array(group), nextCursor, searched }),
       errors: ["invalid_cursor"],
     },
     "POST /dead-letters/retry": {
       id: "retryDeadLetters",
-      summary: "Run dead letters again",
+      summary: "Retry dead letters",
       changes: true,
       body: {
         schema: deadLetterBody,
-        examples: { "Of one queue": { queue: "mail" }, "Whatever there is": { limit: 1_000 } },
+        examples: { "From one queue": { queue: "mail" }, "From any queue": { limit: 1_000 } },
       },
       answer: z.object({ retried: count, ...taken }),
     },
     "DELETE /dead-letters": {
       id: "dropDeadLetters",
-      summary: "Drop dead letters",
-      description: "Removed for good. A body does the same as the query.",
+      summary: "Delete dead letters",
+      description: "Deletion is permanent. Send the selection in the query or the body.",
       changes: true,
       query: deadLetterQuery,
       body: {
         schema: deadLetterBody,
         optional: true,
-        examples: { "Of one type, ten of them": { type: "process", limit: 10 } },
+        examples: { "Ten of one type": { type: "process", limit: 10 } },
       },
       answer: z.object({ dropped: count, ...taken }),
     },

@@ -45,15 +45,16 @@ const JSON_TYPE = "application/json";
 const PROBLEM_TYPE = "application/problem+json";
 
 const ABOUT =
-  "Submit tasks to the mesh and look after it. All bodies are JSON in UTF-8; a field or a parameter that is not " +
-  "known is refused by its name. Answers may get new fields: pass over those that you do not know.\n\n" +
-  "A call that changes something takes the header `Idempotency-Key`: repeated with it within 10 minutes it does " +
-  "nothing more and gives the first answer. Every 503 says in `Retry-After` when to try again.";
+  "Submit tasks and manage the mesh. All bodies are UTF-8 JSON. Unknown fields and " +
+  "parameters are rejected with an error that names them. Responses may gain new fields, so " +
+  "ignore any that you do not recognize.\n\nCalls that change state accept an " +
+  "`Idempotency-Key` header. Repeating a call with the same key within 10 minutes returns " +
+  "the original response and has no further effect. Every 503 includes `Retry-After`.";
 
 const BY_TOKEN = {
   type: "http",
   scheme: "bearer",
-  description: "A token that `taskmesh tokens add` has made, where the mesh has tokens.",
+  description: "A token created by `taskmesh tokens add`, if authentication is enabled.",
 } as const;
 
 /** The document of all calls. */
@@ -113,7 +114,8 @@ function requestBodyOf(body: DescribedBody, schemas: JsonSchemas): RequestBody {
   return { required: body.optional !== true, content: { [JSON_TYPE]: content } };
 }
 
-const KEY = "Repeated with it, the call does nothing more and gives the first answer.";
+const KEY =
+  "Repeating the call with the same key returns the original response and has no further effect.";
 
 function parametersOf(call: DescribedCall, schemas: JsonSchemas): Parameter[] {
   const { path, query, changes, headers } = call;

@@ -11,16 +11,17 @@ data: {"id":"01JD3V7Z8Q4W2N6T5R9XKBMCFA","type":"process","queue":"default","sta
 
 export const eventCalls: DescribedCalls = {
   title: "Events",
-  description: "What happens to tasks and to the mesh, as it happens.",
+  description: "Live task and cluster events.",
   calls: {
     "GET /events": {
       id: "watchEvents",
-      summary: "Follow what happens",
+      summary: "Stream events",
       description:
-        "Server-sent events, once each and in the order of the log: `task` for a change of a task, `cluster` whenever leader, members or Redis " +
-        "change, `reset` where what was asked for is no longer kept.",
+        "Server-sent events, delivered once each in log order: `task` when a task changes, " +
+        "`cluster` when the leader, membership or Redis state changes, and `reset` if the " +
+        "requested events are no longer retained.",
       query: eventsQuery,
-      headers: { "Last-Event-ID": "Goes on behind this event, as browsers do by themselves." },
+      headers: { "Last-Event-ID": "Resume after this event. Browsers send it automatically." },
       text: { mediaType: "text/event-stream", example: EXAMPLE },
     },
     "GET /overview": overviewCall,

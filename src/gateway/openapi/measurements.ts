@@ -6,7 +6,7 @@ import type { DescribedCalls } from "./described-call.js";
 
 const points = z
   .array(z.number().nullable())
-  .describe("One for each step, the oldest first; null where nothing is known.")
+  .describe("One value per step, oldest first; null if there is no data.")
   .meta({ examples: [[null, 3, 5]] });
 
 const quantiles = z.object({ p50: points, p95: points, p99: points });
@@ -26,11 +26,11 @@ const series = z.object({
 
 export const measurementCalls: DescribedCalls = {
   title: "Measurements",
-  description: "How the mesh does, for charts and for Prometheus.",
+  description: "Statistics for charts and metrics for Prometheus.",
   calls: {
     "GET /statistics": {
       id: "getStatistics",
-      summary: "Read how tasks fared over the last hour",
+      summary: "Read task statistics for the last hour",
       query: statisticsQuery,
       answer: z.object({
         stepMs: count.meta({ examples: [10_000] }),
@@ -46,14 +46,13 @@ export const measurementCalls: DescribedCalls = {
     "GET /metrics": {
       id: "getMetrics",
       summary: "Read the metrics of this gateway",
-      description:
-        "In the text format of Prometheus. Each node serves its own, at a port of its own.",
+      description: "Prometheus text format. Each node serves its own metrics on a separate port.",
       local: true,
       text: { mediaType: "text/plain" },
     },
     "GET /metrics/targets": {
       id: "listMetricsTargets",
-      summary: "List where the metrics of the nodes are read",
+      summary: "List the nodes' scrape targets",
       description: "For `http_sd_configs` of Prometheus.",
       local: true,
       errors: ["not_ready"],

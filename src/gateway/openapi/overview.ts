@@ -10,7 +10,7 @@ const node = z.object({
   address,
   role: z.enum(["leader", "follower", "candidate", "pre-candidate", "learner", "unknown"]),
   state: z.enum(["active", "draining", "drained", "lost", "silent", "frozen", "stopped"]),
-  silentForMs: z.number().describe("How long this gateway has not heard it.").nullable(),
+  silentForMs: z.number().describe("Time since this gateway last heard from the node.").nullable(),
   term: count,
   votedFor: aNode.nullable(),
   heardLeaderMsAgo: z.number().nullable(),
@@ -38,7 +38,7 @@ const node = z.object({
 const link = z.object({
   from: aNode,
   to: aNode.meta({ examples: ["n2"] }),
-  rttMs: z.number().describe("There and back.").nullable(),
+  rttMs: z.number().describe("Round-trip time.").nullable(),
   state: z.enum(["up", "down", "unknown"]),
   impaired: z
     .object({
@@ -49,7 +49,7 @@ const link = z.object({
       healsInMs: z.number().nullable(),
     })
     .nullable()
-    .meta({ description: "What is wrong with it on purpose.", examples: [null] }),
+    .meta({ description: "The injected fault.", examples: [null] }),
 });
 
 const id = z.string().meta({ examples: ["lq3k2v1a-17"] });
@@ -118,7 +118,7 @@ const happening = z
     ]),
     text: z.string().describe("One plain sentence."),
     concept: z.string().describe("Page of docs/concepts that explains it.").nullable(),
-    section: z.string().describe("Of Ongaro's dissertation.").nullable(),
+    section: z.string().describe("Section of Ongaro's Raft dissertation.").nullable(),
     facts: z.record(z.string(), z.unknown()),
   })
   .meta({
@@ -139,13 +139,14 @@ const happening = z
 
 export const overviewCall: DescribedCall = {
   id: "watchOverview",
-  summary: "Watch the mesh think",
+  summary: "Stream a live overview of the mesh",
   description:
-    "Server-sent events: `frame` shows the mesh at one moment, `happening` tells in a sentence what a node did and " +
-    "why. With `Accept: application/json` the newest frame and the last ten minutes at once.",
+    "Server-sent events: `frame` is a snapshot of the mesh, and `happening` describes what a " +
+    "node did and why. With `Accept: application/json`, returns the latest frame and the last " +
+    "ten minutes in one response.",
   local: true,
   query: overviewQuery,
-  headers: { "Last-Event-ID": "Goes on behind this event, as browsers do by themselves." },
+  headers: { "Last-Event-ID": "Resume after this event. Browsers send it automatically." },
   answer: z.object({ frame, happenings: z.array(happening) }),
   text: { mediaType: "text/event-stream" },
   errors: ["not_ready", "overloaded"],

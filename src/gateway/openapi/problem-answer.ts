@@ -6,14 +6,14 @@ export const problem = z
     type: z.string().describe("`urn:taskmesh:problem:` and the code."),
     title: z.string(),
     status: z.int(),
-    detail: z.string().describe("What is wrong, and what to do, in words."),
-    code: z.string().describe("Stable: programs go by it."),
-    field: z.string().describe("The first field at fault.").optional(),
+    detail: z.string().describe("A human-readable description of the problem and its remedy."),
+    code: z.string().describe("Stable, machine-readable error code."),
+    field: z.string().describe("The first invalid field.").optional(),
     errors: z
       .array(z.object({ field: z.string(), message: z.string() }))
-      .describe("Up to 20 fields at fault.")
+      .describe("Up to 20 invalid fields.")
       .optional(),
-    instance: z.string().describe("The path that was asked for.").optional(),
+    instance: z.string().describe("The requested path.").optional(),
   })
   .meta({
     examples: [

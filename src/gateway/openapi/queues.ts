@@ -13,7 +13,7 @@ export const queue = z
     concurrency: count.nullable(),
     rate: z.object({ count, perMs: count, burst: count }).nullable(),
     weight: count,
-    counts: taskCounts.describe("Null while Redis does not answer.").nullable(),
+    counts: taskCounts.describe("Null while Redis is unavailable.").nullable(),
   })
   .meta({
     examples: [
@@ -30,13 +30,12 @@ export const queue = z
 
 export const queueCalls: DescribedCalls = {
   title: "Queues",
-  description:
-    "A queue is there as soon as a task names it. What may be set for one holds for the whole mesh.",
+  description: "A queue is created when a task first uses it. Its settings apply across the mesh.",
   calls: {
     "GET /queues": {
       id: "listQueues",
       summary: "List queues",
-      description: "By name.",
+      description: "Sorted by name.",
       query: namedPageQuery,
       answer: z.object({ queues: z.array(queue), nextCursor }),
     },
@@ -48,14 +47,14 @@ export const queueCalls: DescribedCalls = {
     },
     "PUT /queues/{name}": {
       id: "limitQueue",
-      summary: "Limit a queue",
-      description: "What is not named is lifted.",
+      summary: "Set queue limits",
+      description: "Omitted limits are removed.",
       path: byQueue,
       changes: true,
       body: {
         schema: queueLimits,
         examples: {
-          "Three at a time, ten a second": {
+          "Three at a time, ten per second": {
             concurrency: 3,
             rate: { count: 10, perMs: 1_000 },
             weight: 2,
@@ -68,7 +67,7 @@ export const queueCalls: DescribedCalls = {
     "POST /queues/{name}/pause": {
       id: "pauseQueue",
       summary: "Pause a queue",
-      description: "No task of it starts; those that run go on.",
+      description: "No new tasks start; running tasks continue.",
       path: byQueue,
       changes: true,
       answer: queue,

@@ -4,7 +4,7 @@ import type { DescribedCalls } from "./described-call.js";
 
 export const referenceCalls: DescribedCalls = {
   title: "Reference",
-  description: "What there is to call, for people and for programs.",
+  description: "The API reference, in human-readable and machine-readable forms.",
   calls: {
     "GET /": {
       id: "listCalls",

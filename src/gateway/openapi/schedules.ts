@@ -31,7 +31,7 @@ export const schedule = z
     nextAt: date.nullable(),
     lastFiredAt: date.nullable(),
     lastTaskId: z.string().nullable(),
-    fired: count.describe("Occurrences there were."),
+    fired: count.describe("Number of times the schedule has fired."),
     revision: count,
     createdAt: date,
     updatedAt: date,
@@ -74,12 +74,12 @@ export const schedule = z
 
 export const scheduleCalls: DescribedCalls = {
   title: "Schedules",
-  description: "Tasks that are submitted whenever a cron expression comes true, exactly once each.",
+  description: "Submit a task exactly once each time a cron expression fires.",
   calls: {
     "GET /schedules": {
       id: "listSchedules",
       summary: "List schedules",
-      description: "By name.",
+      description: "Sorted by name.",
       query: namedPageQuery,
       answer: z.object({ schedules: z.array(schedule), nextCursor }),
     },
@@ -92,7 +92,7 @@ export const scheduleCalls: DescribedCalls = {
     },
     "PUT /schedules/{name}": {
       id: "putSchedule",
-      summary: "Make or replace a schedule",
+      summary: "Create or replace a schedule",
       path: bySchedule,
       changes: true,
       body: {
@@ -105,14 +105,14 @@ export const scheduleCalls: DescribedCalls = {
           },
         },
       },
-      statuses: { 201: "It is new.", 200: "It took the place of the one of that name." },
+      statuses: { 201: "The schedule was created.", 200: "The schedule was replaced." },
       answer: schedule,
       errors: ["unknown_type", "not_upgraded"],
     },
     "DELETE /schedules/{name}": {
       id: "deleteSchedule",
       summary: "Delete a schedule",
-      description: "Answers with it as it was when it went. Tasks that it submitted stay.",
+      description: "Returns the deleted schedule. Tasks that it already submitted are unaffected.",
       path: bySchedule,
       changes: true,
       answer: schedule,

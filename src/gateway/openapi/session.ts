@@ -5,12 +5,12 @@ import type { DescribedCalls } from "./described-call.js";
 
 const session = z
   .object({
-    name: z.string().describe("That of the token.").nullable(),
-    takesToken: z.boolean().describe("Whether calls take a token at all."),
+    name: z.string().describe("The token's name.").nullable(),
+    takesToken: z.boolean().describe("Whether calls require a token."),
     may: z.array(
       z.object({
         right: z.enum(["read", "submit", "operate", "admin"]),
-        queues: z.array(z.string()).describe("Null: all of them.").nullable(),
+        queues: z.array(z.string()).describe("Null means all queues.").nullable(),
       }),
     ),
   })
@@ -21,20 +21,21 @@ const session = z
 export const sessionCalls: DescribedCalls = {
   title: "Access",
   description:
-    "Where the mesh has tokens (`access.tokensFile`), a call brings one along: `Authorization: Bearer taskmesh_…`. The " +
-    "calls here are those by which the dashboard logs in; programs need none of them.",
+    "If authentication is enabled (`access.tokensFile`), send a token with each call: " +
+    "`Authorization: Bearer taskmesh_…`. The calls below are for dashboard login; programs do " +
+    "not need them.",
   calls: {
     "GET /session": {
       id: "getSession",
-      summary: "Who is logged in",
-      description: "And what he may do.",
+      summary: "Read the current session",
+      description: "Returns the caller's identity and permissions.",
       local: true,
       answer: session,
     },
     "POST /session": {
       id: "logIn",
       summary: "Log in to the dashboard",
-      description: "Sets a cookie that stands for the token for a while, `access.sessionMs`.",
+      description: "Sets a session cookie that is valid for `access.sessionMs`.",
       local: true,
       body: {
         schema: loginBody,

@@ -19,7 +19,7 @@ const attempt = z.object({
     "unknown",
   ]),
   error: z.string().nullable(),
-  stack: z.string().describe("Of a failed attempt.").nullable(),
+  stack: z.string().describe("Set for a failed attempt.").nullable(),
 });
 
 export const backoffAnswer = z.object({
@@ -76,7 +76,7 @@ const EXAMPLE = {
 export const payloadHidden = z
   .literal(true)
   .describe(
-    "Set where `data`, `result` and `metadata` are not for the caller: what stands there is not what the task has.",
+    "Set if the caller may not read `data`, `result` and `metadata`, which then hold placeholders.",
   )
   .optional();
 
@@ -97,20 +97,23 @@ const fields = z.object({
   fence: count.describe("Log index of the running or last assignment.").nullable(),
   result: z.unknown(),
   error: z.object({ name: z.string(), message: z.string() }).nullable(),
-  progress: z.number().describe("0 to 100, as the handler reported it last.").nullable(),
-  history: z.array(attempt).describe("The last 20 attempts that ended."),
+  progress: z
+    .number()
+    .describe("The latest progress reported by the handler, 0 to 100.")
+    .nullable(),
+  history: z.array(attempt).describe("The last 20 finished attempts."),
   backoff: backoffAnswer.nullable(),
   timeoutMs: count.nullable(),
   requires: z.array(z.string()),
   idempotencyKey: z.string().nullable(),
-  schedule: z.string().describe("The schedule whose occurrence it is.").nullable(),
-  parent: z.string().describe("The task whose handler has submitted it.").nullable(),
+  schedule: z.string().describe("The schedule that submitted the task.").nullable(),
+  parent: z.string().describe("The task whose handler submitted this one.").nullable(),
   metadata: z.record(z.string(), z.string()),
   deadlineAt: date.nullable(),
   uniqueKey: z.string().nullable(),
   after: z.array(z.string()),
   onDependencyFailure: z.enum(["cancel", "run"]).nullable(),
-  waitsFor: z.array(z.string()).describe("Those of `after` that have not ended."),
+  waitsFor: z.array(z.string()).describe("Unfinished tasks in `after`."),
   payloadHidden,
 });
 
@@ -118,12 +121,15 @@ export const task = fields.meta({ examples: [EXAMPLE] });
 
 const durability = z
   .object({ level: z.literal("quorum"), index: count })
-  .describe("A majority of the voters has the log on disk up to this index, the task included.");
+  .describe(
+    "A majority of the voters have stored the log up to this index, which includes the task.",
+  );
 
 const differs = z
   .array(z.enum(["type", "data"]))
   .describe(
-    "In what an earlier task with this key is another than asked for. Absent where it is the same, or a new one.",
+    "Fields in which the existing task with this key differs from the request. Absent if the " +
+      "task is identical or new.",
   )
   .optional();
 
@@ -180,20 +186,22 @@ export const why = z
     id: z.string(),
     status: statusWord,
     queue: z.string(),
-    reasons: z.array(reason).describe("All that holds the task up, or why it is in its state."),
+    reasons: z
+      .array(reason)
+      .describe("Everything that blocks the task, or the reason for its state."),
     attempts: z.array(
       z.object({
         attempt: count,
         workerId: z.string(),
         fence: count,
         term: count.nullable(),
-        placed: reason.describe("Why it was this node.").nullable(),
+        placed: reason.describe("Why this worker was chosen.").nullable(),
         ended: reason.describe("Why the attempt ended.").nullable(),
       }),
     ),
     accepted: z
       .object({ index: count, term: count.nullable(), traceId: z.string().nullable() })
-      .describe("The entry of the log that accepted it; null where that is not known any more.")
+      .describe("The log entry that accepted the task; null if no longer known.")
       .nullable(),
     leader: leader.unwrap().omit({ address: true }),
     commitIndex: count,

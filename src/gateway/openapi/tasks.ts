@@ -12,18 +12,17 @@ import { logLines, submittedTask, task, why } from "./task-answers.js";
 
 export const taskCalls: DescribedCalls = {
   title: "Tasks",
-  description: "Submit work, look at it, call it off.",
+  description: "Submit, inspect and cancel tasks.",
   calls: {
     "POST /tasks": {
       id: "submitTask",
       summary: "Submit a task",
-      description:
-        "Answered once the task is on disk on a majority of the voters: from then on no failure loses it.",
+      description: "Responds once the task is stored durably on a majority of the voters.",
       body: {
         schema: submission,
         examples: {
-          "The least": { type: "process", data: "Hello World" },
-          "Urgent, later, and tried five times": {
+          "Minimal request": { type: "process", data: "Hello World" },
+          "High priority, delayed, with five attempts": {
             type: "process",
             data: { order: 17 },
             priority: "high",
@@ -31,16 +30,19 @@ export const taskCalls: DescribedCalls = {
             maxAttempts: 5,
             backoff: { type: "fixed", delayMs: 2_000 },
           },
-          "Once, whoever sends it again": { type: "process", idempotencyKey: "order-17" },
+          "Idempotent submission": { type: "process", idempotencyKey: "order-17" },
         },
       },
       headers: {
-        "Idempotency-Key": "As `idempotencyKey` in the body, which wins.",
-        traceparent: "W3C Trace Context that the task goes on with.",
+        "Idempotency-Key": "Same as `idempotencyKey` in the body, which takes precedence.",
+        traceparent: "W3C Trace Context to propagate to the task.",
         tracestate:
           "W3C vendor data that accompanies `traceparent`. Up to 512 characters are kept.",
       },
-      statuses: { 201: "The task was kept.", 200: "It is known already: this is the first one." },
+      statuses: {
+        201: "The task was created.",
+        200: "Duplicate submission; returns the existing task.",
+      },
       answer: submittedTask,
       errors: ["unknown_type", "gone", "outcome_unknown", "not_upgraded"],
     },
@@ -48,12 +50,12 @@ export const taskCalls: DescribedCalls = {
       id: "submitTasks",
       summary: "Submit many tasks",
       description:
-        "A JSON array, or one JSON object a line as `application/x-ndjson`. A bad item is refused alone, and " +
-        "the others are kept; results are in the order of the items.",
+        "A JSON array, or one JSON object per line as `application/x-ndjson`. Each item is " +
+        "accepted or rejected independently. Results are in request order.",
       body: {
         schema: z.array(submission),
         examples: {
-          "One is kept, one refused": [
+          "One accepted, one rejected": [
             { type: "process", data: 1 },
             { type: "process", priority: 99 },
           ],
@@ -70,7 +72,7 @@ export const taskCalls: DescribedCalls = {
       id: "listTasks",
       summary: "List tasks",
       description:
-        "Where few match, a page may be short or empty: only where `nextCursor` is null are there no more.",
+        "A page may be short or empty if few tasks match. Continue until `nextCursor` is null.",
       query: listQuery,
       answer: z.object({ tasks: z.array(task), nextCursor, searched }),
       errors: ["invalid_cursor"],
@@ -79,18 +81,18 @@ export const taskCalls: DescribedCalls = {
       id: "changeTasks",
       summary: "Retry, cancel or drop many tasks",
       description:
-        "By `ids`, by `filter`, or by both. Up to 1,000 a call: the next one passes on `nextCursor`.",
+        "Select tasks by `ids`, `filter` or both. Each call handles up to 1,000; pass `nextCursor` to continue.",
       changes: true,
       body: {
         schema: taskActionBody,
         examples: {
-          "How many there are": { action: "retry", filter: { error: "timeout" }, dryRun: true },
-          "Run them again": { action: "retry", filter: { error: "timeout" } },
+          "Count matching tasks": { action: "retry", filter: { error: "timeout" }, dryRun: true },
+          "Retry them": { action: "retry", filter: { error: "timeout" } },
         },
       },
       answer: z.object({
         count,
-        ids: z.array(anId).describe("Not of a `dryRun`.").optional(),
+        ids: z.array(anId).describe("Absent for a `dryRun`.").optional(),
         nextCursor,
         searched: searched.optional(),
       }),
@@ -98,7 +100,7 @@ export const taskCalls: DescribedCalls = {
     },
     "GET /tasks/{id}": {
       id: "getTask",
-      summary: "Read a task, or wait for its end",
+      summary: "Read a task, or wait for it to finish",
       path: byTaskId,
       query: getQuery,
       answer: task,
@@ -106,16 +108,16 @@ export const taskCalls: DescribedCalls = {
     },
     "GET /tasks/{id}/why": {
       id: "whyTask",
-      summary: "Why a task stands where it does",
+      summary: "Explain a task's state",
       description:
-        "What holds a waiting task up; why another ran where it ran and ended as it did.",
+        "Explains what blocks a waiting task, and the placement and outcome of each attempt.",
       path: byTaskId,
       answer: why,
       errors: ["not_found"],
     },
     "GET /tasks/{id}/logs": {
       id: "listTaskLogs",
-      summary: "What the handlers of a task wrote",
+      summary: "Read a task's logs",
       path: byTaskId,
       query: logsQuery,
       answer: logLines,
@@ -124,7 +126,7 @@ export const taskCalls: DescribedCalls = {
     "DELETE /tasks/{id}": {
       id: "cancelTask",
       summary: "Cancel a task",
-      description: "A pending task never runs, a running one is told to stop.",
+      description: "A pending task never runs. A running task is signalled to abort.",
       path: byTaskId,
       changes: true,
       answer: task,
@@ -132,8 +134,8 @@ export const taskCalls: DescribedCalls = {
     },
     "POST /tasks/{id}/retry": {
       id: "retryTask",
-      summary: "Run a dead or cancelled task again",
-      description: "Its attempts are counted from 0.",
+      summary: "Retry a dead or cancelled task",
+      description: "Resets the attempt count to 0.",
       path: byTaskId,
       changes: true,
       answer: task,

@@ -95,7 +95,7 @@ function reached({ at, unreachable, refused }: LinkReach): Record<string, unknow
   if (at.length > 0) return { at, unreachable };
   if (refused !== undefined) throw new MeshRefusal(refused);
   const reasons = unreachable.map(({ id, reason }) => `${id}: ${reason}`).join("; ");
-  throw unavailable("no_node", `no end of the link could be told (${reasons})`);
+  throw unavailable("no_node", `neither end of the link could be reached (${reasons})`);
 }
 
 function asProblem(error: InvalidLinkRule): HttpProblem {
@@ -114,8 +114,9 @@ const REFUSALS: Readonly<Record<ProcessRefusalReason, (id: string) => Error>> = 
   unknown: (id) => new HttpProblem(404, "not_found", `no node ${id} was started by this \`up\``),
   starting: (id) => unavailable("not_ready", `${id} has not become ready since it was started`),
   "not-running": (id) => {
-    const detail = `${id} has no process that could be frozen: restart it first`;
+    const detail = `${id} has no running process to freeze: restart it first`;
     return new HttpProblem(409, "not_running", detail);
   },
-  "no-answer": () => unavailable("not_ready", "whoever started this gateway does not answer"),
+  "no-answer": () =>
+    unavailable("not_ready", "the process that started this gateway is not responding"),
 };

@@ -22,7 +22,7 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
     const { watch, only } = eventsRequestFrom(request.query);
     const from = lastSeen(request) ?? watch.from;
     if (clients >= maxClients) {
-      const detail = `${maxClients} clients follow the events of this gateway already`;
+      const detail = `this gateway has reached its limit of ${maxClients} event stream clients`;
       throw new HttpProblem(503, "overloaded", detail, { retryAfterMs: 5_000 });
     }
     clients += 1;
@@ -87,5 +87,5 @@ async function stream(
 
 function stopped(): HttpProblem {
   const options = { retryAfterMs: 1_000 };
-  return new HttpProblem(503, "stopping", "the gateway is stopping; ask another", options);
+  return new HttpProblem(503, "stopping", "the gateway is stopping; use another one", options);
 }

@@ -34,7 +34,7 @@ export function healthRoutes(app: FastifyInstance, context: RouteContext): void 
   app.get("/health/ready", async () => {
     const cluster = await orUndefined(mesh.cluster("short"));
     if (cluster !== undefined && cluster.leaderId !== "") return { status: "ready" };
-    const detail = cluster === undefined ? "no node answers" : "the mesh has no leader";
+    const detail = cluster === undefined ? "no node is responding" : "the mesh has no leader";
     throw new HttpProblem(503, "not_ready", detail, { retryAfterMs: RETRY_AFTER_MS });
   });
 }

@@ -15,7 +15,7 @@ export const overviewQuery = z.strictObject({
   since: z
     .string()
     .regex(OVERVIEW_ID, ID_RULE)
-    .describe("Begins behind the event with this id.")
+    .describe("Resume after the event with this id.")
     .optional(),
 });
 
@@ -35,7 +35,7 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
       return { frame: timeline.frame, happenings: timeline.happeningsAfter(after) };
     }
     if (clients >= maxClients) {
-      const detail = `${maxClients} clients follow the overview of this gateway already`;
+      const detail = `this gateway has reached its limit of ${maxClients} overview clients`;
       throw new HttpProblem(503, "overloaded", detail, { retryAfterMs: 5_000 });
     }
     clients += 1;
@@ -69,6 +69,6 @@ function wantsJson({ headers }: FastifyRequest): boolean {
 }
 
 function notYet(): HttpProblem {
-  const detail = "this gateway has only just begun to look at the mesh";
+  const detail = "this gateway has not collected an overview yet";
   return new HttpProblem(503, "not_ready", detail, { retryAfterMs: 1_000 });
 }

@@ -42,7 +42,7 @@ export function sessionRoutes(app: FastifyInstance, parts: SessionParts): void {
     requireBody(request.body, "a JSON object");
     const { token } = validated(loginBody, request.body);
     if (pageOf(request) === "foreign") {
-      throw new HttpProblem(403, "forbidden", "only the gateway's own pages log in");
+      throw new HttpProblem(403, "forbidden", "login is allowed only from the gateway's own pages");
     }
     // There is nothing to log in to.
     if (tokens === undefined) return viewOf(callerOf(request), false);
@@ -54,10 +54,10 @@ export function sessionRoutes(app: FastifyInstance, parts: SessionParts): void {
     }
     const begun = tokens.begin(token.trim(), lastingMs);
     if (begun === undefined) {
-      throw new HttpProblem(401, "unauthenticated", "this token is not known, or has expired");
+      throw new HttpProblem(401, "unauthenticated", "this token is unknown or has expired");
     }
     if (begun.text.length > MAX_COOKIE_LENGTH) {
-      const detail = `browsers keep no cookie for a token of more than ${MAX_COOKIE_LENGTH} characters`;
+      const detail = `a token of more than ${MAX_COOKIE_LENGTH} characters does not fit in a browser cookie`;
       throw new HttpProblem(422, "invalid_field", detail, { field: "token" });
     }
     knowCaller(request, begun.principal);

@@ -23,7 +23,7 @@ export const taskActionBody = z.strictObject({
   action: z.enum(Object.keys(actionByName) as [keyof typeof actionByName]),
   ids: z.array(z.string().min(1).max(64)).min(1).max(SEARCH_LIMITS.ids).optional(),
   filter: filterBody.optional(),
-  dryRun: z.boolean().describe("Only say how many tasks there are.").optional(),
+  dryRun: z.boolean().describe("Count the matching tasks without changing them.").optional(),
   limit: z.int().min(1).max(SEARCH_LIMITS.ids).optional(),
   cursor: pageQuery.cursor.nullable(),
 });
@@ -36,7 +36,7 @@ export function taskActionRoutes(app: FastifyInstance, { meshOf }: RouteContext)
     const { ids, limit = 0 } = asked;
     const cursor = asked.cursor ?? "";
     if (ids === undefined && asked.filter === undefined) {
-      const message = "is missing: give ids or a filter; {} is every task";
+      const message = "is missing: send ids or a filter; {} matches every task";
       throw invalidFields([{ field: "filter", message }]);
     }
     const action = actionByName[asked.action];

@@ -54,7 +54,7 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
         const items = batchItems(request.body, config.limits);
         const shared = submissionContext(request, config);
         if (shared.idempotencyKey !== undefined) {
-          const detail = "give idempotencyKey in the items: a batch is no single task";
+          const detail = "is not supported for a batch: set idempotencyKey on each item";
           throw new HttpProblem(422, "invalid_field", detail, { field: "Idempotency-Key" });
         }
         const mesh = context.meshOf(request);

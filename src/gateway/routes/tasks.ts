@@ -77,5 +77,5 @@ export function taskRoutes(app: FastifyInstance, context: RouteContext): void {
 /** Heard by the client only where the gateway is the one that gives up. */
 function givenUp(): HttpProblem {
   const options = { retryAfterMs: 1_000 };
-  return new HttpProblem(503, "stopping", "the gateway is stopping; ask another", options);
+  return new HttpProblem(503, "stopping", "the gateway is stopping; use another one", options);
 }

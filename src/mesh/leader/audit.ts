@@ -40,7 +40,7 @@ export class Audit {
   /** @throws QueueError "overloaded" while another one is under way, "redis_unavailable" */
   async run(signal: AbortSignal): Promise<VerifyResponse> {
     if (this.#underWay) {
-      throw new QueueError("overloaded", "another audit is under way", {
+      throw new QueueError("overloaded", "another audit is in progress", {
         retryAfterMs: RETRY_AFTER_MS,
       });
     }
@@ -71,9 +71,13 @@ export class Audit {
     const owned = new Map<string, RunningTask>();
     for (const running of this.#parts.table.all()) owned.set(running.assignment.taskId, running);
     if (!(await this.#parts.appliedWatch.waitFor(tableIndex, IN_STEP_MS))) {
-      throw new QueueError("redis_unavailable", "Redis does not follow the log: verify it later", {
-        retryAfterMs: RETRY_AFTER_MS,
-      });
+      throw new QueueError(
+        "redis_unavailable",
+        "Redis is not in sync with the log: verify it later",
+        {
+          retryAfterMs: RETRY_AFTER_MS,
+        },
+      );
     }
     const audit = this.#parts.redisAudit(tableIndex, tell);
     const { tasks, running } = await audit.walk(signal);
@@ -115,7 +119,7 @@ export class Audit {
       if (run !== undefined && run.fence >= owner.fence) continue;
       // Where Redis shows it as ended, so must the table, which is never behind Redis.
       if (this.#parts.table.get(taskId)?.fence !== owner.fence) continue;
-      const text = run === undefined ? "does not run in Redis" : difference(owner, run);
+      const text = run === undefined ? "is not running in Redis" : difference(owner, run);
       tell({ taskId, text: `is run by ${owner.nodeId} (fence ${owner.fence}), and ${text}` });
     }
   }
@@ -126,7 +130,7 @@ export class Audit {
     if (index > this.#parts.commitIndex()) {
       tell({ taskId: "", text: `Redis has applied entry ${index}, which is not committed` });
     } else if (own !== undefined && own !== term) {
-      const text = `Redis has applied entry ${index} of term ${term}, the log has it of term ${own}`;
+      const text = `Redis has applied entry ${index} with term ${term}, but the log has term ${own}`;
       tell({ taskId: "", text });
     }
     return index;

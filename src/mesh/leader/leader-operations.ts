@@ -148,7 +148,7 @@ export class LeaderOperations
     if (to === "" ? leaderId !== String(Buffer.from(known.note)) : leaderId === to) {
       return { leaderId, term };
     }
-    const message = "leadership was not handed over; the call is over: send it anew";
+    const message = "leadership was not transferred: send a new request";
     throw new QueueError("no_leader", message, { retryAfterMs: RETRY_AFTER_MS });
   }
 
@@ -197,7 +197,7 @@ export class LeaderOperations
       return undefined;
     return new QueueError(
       "last_worker",
-      `no other node would take the work of ${id}; start one first`,
+      `no other node can take over the work of ${id}; start one first`,
     );
   }
 

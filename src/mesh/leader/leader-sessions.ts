@@ -58,11 +58,11 @@ export class LeaderSessions implements WorkerSessions {
   attached(session: WorkerSession): void {
     const before = this.#sessions.get(session.nodeId);
     if (before !== undefined && before.hello.attachment > session.hello.attachment) {
-      const message = "the worker has attached by a later stream";
+      const message = "the worker reconnected on a newer stream";
       throw new QueueError("superseded", message);
     }
     if (before !== undefined) requireSuccessor(session.hello, before.hello.queues);
-    before?.close("the node attached anew");
+    before?.close("the node reconnected");
     this.#sessions.set(session.nodeId, session);
     this.#leader?.attach(session.hello);
     this.#options.onHello?.();

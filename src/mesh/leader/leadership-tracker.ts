@@ -42,7 +42,7 @@ export class LeadershipTracker implements LeadershipView {
   /** @throws QueueError "not_leader" */
   requireLeader(): QueueLeader {
     if (this.#leader === undefined) {
-      throw new QueueError("not_leader", "this node does not lead");
+      throw new QueueError("not_leader", "this node is not the leader");
     }
     return this.#leader;
   }
@@ -119,7 +119,7 @@ export class LeadershipTracker implements LeadershipView {
 
   /** The leader no longer knows what is in the log: a new one is opened with the next entry. */
   #lost(reason: string): void {
-    this.#options.logger.warn({ reason }, "the leader begins anew");
+    this.#options.logger.warn({ reason }, "restarting the leader's scheduler");
     this.#close();
     this.#tell();
     this.#proposeBarrier();
@@ -140,7 +140,7 @@ export class LeadershipTracker implements LeadershipView {
     this.#leader = undefined;
     this.#options.sessions.serve(undefined);
     this.#closing = leader.close().catch((error: unknown) => {
-      this.#options.logger.error({ err: error }, "the leader did not close well");
+      this.#options.logger.error({ err: error }, "the leader did not shut down cleanly");
     });
   }
 

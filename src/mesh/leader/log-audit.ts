@@ -58,7 +58,7 @@ export class LogAudit {
     for (let attempt = 1; ; attempt += 1) {
       try {
         for (const id of await this.#lost(shows, signal)) {
-          tell({ taskId: id, text: "is unfinished by the log, and not in Redis" });
+          tell({ taskId: id, text: "is unfinished according to the log, but not in Redis" });
         }
         return;
       } catch (error) {

@@ -10,9 +10,9 @@ export class LogRolledBack extends Error {
 
   constructor({ index, term }: RedisPosition, lastIndex: number) {
     super(
-      `Redis reflects entry ${index} of term ${term}, which this leader's log, up to entry ${lastIndex}, does not ` +
-        "have: older copies of data folders were put back. Put the newer ones back; or give up what was " +
-        "acknowledged since, by removing the mesh's keys from Redis, and start again",
+      `Redis reflects entry ${index} of term ${term}, which is missing from this leader's log (last entry ` +
+        `${lastIndex}): the data folders were restored from older copies. Restore the newer ones, or discard ` +
+        "everything acknowledged since by removing the mesh's keys from Redis, then restart",
     );
   }
 }

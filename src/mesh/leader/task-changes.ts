@@ -55,7 +55,7 @@ export class TaskChanges {
       throw new QueueError("not_retryable", message);
     }
     const other = holder === undefined ? "another task" : `task ${holder}`;
-    const message = `${other}, which has not ended, has the uniqueKey of ${id}: retry once it has`;
+    const message = `unfinished task ${other} has the uniqueKey of ${id}: retry after it finishes`;
     throw new QueueError("not_retryable", message, { field: "uniqueKey" });
   }
 
@@ -71,14 +71,17 @@ export class TaskChanges {
    */
   async answerTo({ id, index }: KnownOperation): Promise<OperationAnswer> {
     const { reader, operationReader } = this.#options;
-    await this.reflected(index, "it is done once Redis answers again");
+    await this.reflected(index, "the change will be applied when Redis is available again");
     try {
       const answer = await reader.reflecting(index, () => operationReader.answerOf(id));
       if (answer !== undefined) return answer;
     } catch (error) {
       throw unavailable(error);
     }
-    throw new QueueError("outcome_unknown", "it was done, and what came of it is forgotten by now");
+    throw new QueueError(
+      "outcome_unknown",
+      "the change was applied, but its result is no longer retained",
+    );
   }
 }
 

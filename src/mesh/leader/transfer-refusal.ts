@@ -10,19 +10,23 @@ const RETRY_AFTER_MS = 1_000;
 export function transferRefusal(reason: string, to: string): QueueError {
   switch (reason) {
     case "not-leader":
-      return new QueueError("not_leader", "this node does not lead");
+      return new QueueError("not_leader", "this node is not the leader");
     case "already-transferring":
-      return new QueueError("no_leader", "leadership is being handed over already: try again", {
-        retryAfterMs: RETRY_AFTER_MS,
-      });
+      return new QueueError(
+        "no_leader",
+        "a leadership transfer is already in progress: try again",
+        {
+          retryAfterMs: RETRY_AFTER_MS,
+        },
+      );
     case "already-leader":
-      return invalid(`${to} leads already: name another voter`);
+      return invalid(`${to} is already the leader: choose another voter`);
     case "not-a-voter":
-      return invalid(`${JSON.stringify(to)} is no voter: name one of those that GetCluster shows`);
+      return invalid(`${JSON.stringify(to)} is not a voter: choose one listed by GetCluster`);
     case "no-other-voter":
       return invalid("there is no other voter that could lead");
     default:
-      return invalid(`leadership stays: ${reason}`);
+      return invalid(`cannot transfer leadership: ${reason}`);
   }
 }
 

@@ -32,7 +32,7 @@ export class VersionKeeper {
     leader
       .command({ $case: "activateVersion", value: { version: common } })
       .then((logIndex) =>
-        logger.info({ version: common, logIndex }, "the mesh speaks a later version"),
+        logger.info({ version: common, logIndex }, "a newer mesh version was activated"),
       )
       // The next leader looks again.
       .catch((error: unknown) => logger.debug({ err: error }, "the version was not activated"))

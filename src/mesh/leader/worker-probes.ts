@@ -190,7 +190,7 @@ export class WorkerProbes {
     const tasks = leader.attempts.revoked(worker.id, revocation.index, reports);
     if (tasks === 0) return;
     const fields = { worker: worker.id, tasks, reachability };
-    this.#options.logger.warn(fields, "worker out of reach: it gave its tasks back when told to");
+    this.#options.logger.warn(fields, "unreachable worker released its tasks on request");
   }
 }
 

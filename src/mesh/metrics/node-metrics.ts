@@ -65,7 +65,7 @@ export function addNodeMetrics(metrics: Metrics, parts: NodeMetricsParts): void 
   metrics.total(
     {
       name: "taskmesh_event_loop_stalls_total",
-      help: "Event loop stalls longer than a lease.",
+      help: "Event loop stalls (over 600 ms by default).",
     },
     parts.stalls,
   );

@@ -20,7 +20,7 @@ export function changeableBy(action: TaskAction, filter: TaskFilter): Changeable
   }
   const both = able.filter((status) => statuses.includes(status));
   const names = able.map((status) => TaskStatus[status].toLowerCase()).join(", ");
-  requireThat(both.length > 0, "status", `names no task that this can be done to: ${names}`);
+  requireThat(both.length > 0, "status", `matches no status that this action applies to: ${names}`);
   return { ...filter, statuses: both };
 }
 

@@ -61,7 +61,7 @@ export class TaskEvents {
     }
     requireQueueName(request.queue);
     if (this.#watches >= MAX_WATCHES) {
-      throw new QueueError("overloaded", `${MAX_WATCHES} watches are served already`, {
+      throw new QueueError("overloaded", `the limit of ${MAX_WATCHES} watches has been reached`, {
         retryAfterMs: 1_000,
       });
     }
@@ -100,7 +100,7 @@ export class TaskEvents {
       if (error instanceof NoLeader) return;
       throw error;
     }
-    throw gone(`the log does not reach to entry ${index}`, await reader.oldestIndex());
+    throw gone(`the log has not reached entry ${index}`, await reader.oldestIndex());
   }
 
   async *#follow(

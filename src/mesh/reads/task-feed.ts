@@ -51,7 +51,7 @@ export class TaskFeed {
    */
   watch(id: string, timeoutMs: number, signal: AbortSignal): TaskWatch {
     if (this.#waiting >= MAX_WAITERS) {
-      throw new QueueError("overloaded", `${MAX_WAITERS} calls wait already`, {
+      throw new QueueError("overloaded", `${MAX_WAITERS} calls are already waiting`, {
         retryAfterMs: 1_000,
       });
     }

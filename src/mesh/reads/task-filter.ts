@@ -72,7 +72,7 @@ export function orderOf(order: TaskOrder): Order {
     case TaskOrder.UNRECOGNIZED:
       break;
   }
-  requireThat(false, "order", `${order} is not known: give one of mesh.v1.TaskOrder`);
+  requireThat(false, "order", `${order} is not a valid mesh.v1.TaskOrder`);
   return "newest";
 }
 
@@ -84,5 +84,5 @@ function isGiven(value: string | TaskStatus): boolean {
 function requireKnownStatus(status: TaskStatus): void {
   // What a later version may know, the decoder passes on as it is.
   const isKnown = status !== TaskStatus.UNRECOGNIZED && Object.values(TaskStatus).includes(status);
-  requireThat(isKnown, "status", `${status} is not known: give one of mesh.v1.TaskStatus`);
+  requireThat(isKnown, "status", `${status} is not a valid mesh.v1.TaskStatus`);
 }

@@ -279,10 +279,10 @@ export function unavailable(error: unknown): unknown {
   if (!isUnserved(error)) return error;
   const message =
     error instanceof RedisBehind
-      ? `Redis reflects entry ${error.applied} of the log, and not ${error.expected} yet`
+      ? `Redis reflects entry ${error.applied} of the log and has not reached ${error.expected} yet`
       : error instanceof RedisRefused
-        ? `${error.message}: it cannot be read until that is mended`
-        : "Redis does not answer: it cannot be read just now";
+        ? `${error.message}: reads fail until this is fixed`
+        : "the read failed because Redis is unavailable";
   return new QueueError("redis_unavailable", message, {
     retryAfterMs: RETRY_AFTER_MS,
     cause: error,

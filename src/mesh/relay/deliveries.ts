@@ -119,7 +119,10 @@ export class Deliveries {
     try {
       found = await this.#options.fetchDefinitions(ids);
     } catch (error) {
-      this.#options.logger.debug({ err: error }, "definitions not read, Redis does not answer");
+      this.#options.logger.debug(
+        { err: error },
+        "cannot read task definitions: Redis is unavailable",
+      );
     }
     this.#fetching = false;
     if (this.#stopped) return;

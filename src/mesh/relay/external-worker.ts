@@ -294,6 +294,6 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
 }
 
 function silent(): QueueError {
-  const message = `nothing was heard of the worker for ${MAX_SILENCE_MS / 1_000} s`;
+  const message = `the worker has been silent for ${MAX_SILENCE_MS / 1_000} s`;
   return new QueueError("no_leader", message, { retryAfterMs: 0 });
 }

@@ -55,7 +55,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     if (!running.every(({ assignment }) => connection.reaches(assignment.queue))) throw notItsOwn();
     if (before !== undefined && before.attachment >= hello.attachment) throw superseded();
     if (before === undefined && this.#workers.size >= MAX_EXTERNAL_WORKERS) {
-      const message = `this node serves ${MAX_EXTERNAL_WORKERS} external workers: try another one`;
+      const message = `this node has reached its limit of ${MAX_EXTERNAL_WORKERS} external workers: try another one`;
       throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
     }
     before?.close(superseded());
@@ -169,12 +169,12 @@ export class ExternalWorkers implements ExternalWorkerBackend {
 }
 
 function stopping(): QueueError {
-  return new QueueError("no_leader", "this node is stopping: go to another one", {
+  return new QueueError("no_leader", "this node is stopping: connect to another one", {
     retryAfterMs: 0,
   });
 }
 
 function superseded(): QueueError {
-  const message = "a later stream of this session has taken its place";
+  const message = "this stream was replaced by a newer one in the same session";
   return new QueueError("superseded", message);
 }

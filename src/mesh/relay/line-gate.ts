@@ -29,6 +29,6 @@ export class LineGate {
 }
 
 function leftOut(count: number, attempt: number, atMs: number): TaskLogLine {
-  const message = `${count} lines left out: a task may write ${LINES_PER_SECOND} a second`;
+  const message = `${count} lines dropped: a task may write ${LINES_PER_SECOND} per second`;
   return { atMs, attempt, level: "warn", message, fields: "" };
 }

@@ -27,7 +27,7 @@ export function boundedReport(report: TaskReport): TaskReport {
 function boundedOutcome(outcome: TaskReport["outcome"]): TaskReport["outcome"] {
   switch (outcome?.$case) {
     case undefined: {
-      const message = "the worker's report has no outcome that this node knows";
+      const message = "the worker reported an unknown outcome";
       return { $case: "failure", value: failure("UnusableReport", message, true) };
     }
     case "result": {

@@ -50,6 +50,6 @@ export class RedisRestore implements SnapshotRestorer {
     }
     onRestored();
     const tookMs = Math.round(performance.now() - startMs);
-    logger.info({ snapshotIndex: index, tookMs }, "Redis is restored from a snapshot");
+    logger.info({ snapshotIndex: index, tookMs }, "restored Redis from a snapshot");
   }
 }

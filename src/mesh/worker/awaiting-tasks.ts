@@ -93,7 +93,10 @@ export class AwaitingTasks {
         if (running !== undefined && this.#options.holdsLease()) this.#start(running, definition);
       }
     } catch (error) {
-      this.#options.logger.debug({ err: error }, "definitions not read, Redis does not answer");
+      this.#options.logger.debug(
+        { err: error },
+        "cannot read task definitions: Redis is unavailable",
+      );
     }
     setTimeout(
       () => {

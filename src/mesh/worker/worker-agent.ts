@@ -260,7 +260,7 @@ export class WorkerAgent {
     if (held.length === 0) return;
     this.#options.logger.warn(
       { tasks: held.length, reason },
-      "lease lost: the handlers are told to stop",
+      "lease lost: aborting running handlers",
     );
     this.executor.abortAll("lease-lost");
     for (const { taskId, fence } of held) {

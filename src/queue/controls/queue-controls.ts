@@ -82,7 +82,7 @@ export class QueueControls {
     const { name } = value;
     requireThat(isName(name), "name", NAME_RULE);
     if (this.#underWay >= MAX_CHANGES_UNDER_WAY) {
-      const message = "too many changes of queues are under way";
+      const message = "too many queue changes are in flight";
       throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
     }
     if (this.#table.get(name) === undefined && this.#table.size >= MAX_CONFIGURED_QUEUES) {
@@ -102,9 +102,7 @@ function answered({ known }: Operated): Controls {
 }
 
 function full(): QueueError {
-  const message =
-    `something is set for ${MAX_CONFIGURED_QUEUES} queues, and no more are taken: ` +
-    "resume some, or lift their limits";
+  const message = `the limit of ${MAX_CONFIGURED_QUEUES} configured queues has been reached: resume some, or remove their limits`;
   return new QueueError("too_many_items", message, { field: "name" });
 }
 

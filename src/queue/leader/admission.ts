@@ -38,7 +38,7 @@ export class Admission {
   admitSubmission(): void {
     const waiting = this.#parts.proposer.backlog;
     if (waiting >= MAX_WAITING_SUBMISSIONS) {
-      throw overloaded(`${waiting} submissions wait for the log`);
+      throw overloaded(`${waiting} submissions are waiting for the log`);
     }
     const { fullReason } = this.#parts.memory;
     if (fullReason !== undefined) throw overloaded(fullReason);
@@ -50,15 +50,17 @@ export class Admission {
     const { proposer, foresight, operations } = this.#parts;
     const underWay = proposer.waitingOperations + foresight.operationsUnderWay;
     if (underWay >= MAX_OPERATIONS_UNDER_WAY) {
-      throw overloaded(`${underWay} changes that clients ask for are under way`);
+      throw overloaded(`${underWay} client changes are in flight`);
     }
     // None is forgotten before its expiry: it might be sent again.
     if (operations.size + underWay >= MAX_OPERATIONS) {
-      throw overloaded(`${operations.size} changes are remembered until their expiry`);
+      throw overloaded(
+        `the idempotency table is full: ${operations.size} changes have not expired yet`,
+      );
     }
     if (operations.sizeBytes >= MAX_OPERATION_BYTES) {
       throw overloaded(
-        `${operations.sizeBytes} bytes of changes are remembered until their expiry`,
+        `the idempotency table is full: ${operations.sizeBytes} bytes of changes have not expired yet`,
       );
     }
     this.#refuseUnapplied();
@@ -67,7 +69,7 @@ export class Admission {
   #refuseUnapplied(): void {
     const { log, maxUnappliedBytes } = this.#parts;
     if (log.unappliedBytes < maxUnappliedBytes) return;
-    throw overloaded(`${log.unappliedBytes} bytes of committed work wait for Redis`);
+    throw overloaded(`${log.unappliedBytes} bytes of committed work are waiting for Redis`);
   }
 }
 

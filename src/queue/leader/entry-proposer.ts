@@ -217,7 +217,7 @@ export class EntryProposer {
     const proposal = log.propose(CommandBatch.encode(batch).finish(), batch);
     if (proposal.kind === "refused" || proposal.index !== index) {
       const reason = proposal.kind === "refused" ? proposal.reason : "the log moved";
-      const error = new QueueError("outcome_unknown", `the log took no entry: ${reason}`);
+      const error = new QueueError("outcome_unknown", `the log rejected the entry: ${reason}`);
       for (const { reject } of waiting) reject(error);
       this.#lose(reason);
       return;
@@ -233,7 +233,9 @@ export class EntryProposer {
         this.#parts.turn.request();
       },
       (cause: unknown) => {
-        const error = new QueueError("outcome_unknown", "leadership was lost under way", { cause });
+        const error = new QueueError("outcome_unknown", "leadership was lost during the call", {
+          cause,
+        });
         for (const { reject } of waiting) reject(error);
         this.#lose("a proposal was lost");
       },

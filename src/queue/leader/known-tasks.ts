@@ -180,7 +180,7 @@ export class KnownTasks {
     if (awaited === undefined) return redisNeeded("look up the tasks in after");
     return new QueueError(
       "invalid_field",
-      `after names ${unknown}, and there is no such task (any more): leave it out`,
+      `after refers to task ${unknown}, which does not exist or was removed: omit it`,
       { field: "after" },
     );
   }

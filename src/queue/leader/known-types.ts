@@ -62,7 +62,7 @@ export class KnownTypes {
         : `did you mean ${JSON.stringify(meant)}?`;
     const known = types.slice(0, MAX_NAMED_TYPES).join(", ");
     const more = types.length > MAX_NAMED_TYPES ? ", …" : "";
-    const there = types.length === 0 ? "no node is there" : `there are ${known}${more}`;
+    const there = types.length === 0 ? "no types are known" : `known types: ${known}${more}`;
     return `no live node handles type ${JSON.stringify(type)}: ${there}; ${remedy}`;
   }
 

@@ -81,7 +81,7 @@ export class Operations {
     if (known === undefined) throw expired(asked.expiresAtMs, now());
     if (known.fingerprint !== asked.fingerprint) {
       const message =
-        "this Idempotency-Key, or operation.id, was used for a call that asks for something else: use another one";
+        "this Idempotency-Key or operation.id was already used for a different request: use another one";
       throw new QueueError("key_reused", message);
     }
     return { known, isFirst: known.index === index };
@@ -98,12 +98,16 @@ function checked(operation: Operation | undefined, nowMs: number): Operation {
   const shortRule = `must have at most ${MAX_FINGERPRINT_LENGTH} characters`;
   requireThat(isShort, "operation.fingerprint", shortRule);
   const isDated = expiresAtMs > 0;
-  requireThat(isDated, "operation.expiresAtMs", "is missing: say until when it may take effect");
+  requireThat(
+    isDated,
+    "operation.expiresAtMs",
+    "is missing: set the time at which the operation expires",
+  );
   if (expiresAtMs > nowMs + MAX_OPERATION_LIFETIME_MS) {
     const minutes = MAX_OPERATION_LIFETIME_MS / 60_000;
     throw new QueueError(
       "invalid_field",
-      `operation.expiresAtMs is more than ${minutes} minutes ahead of log time: set the clock of the sender`,
+      `operation.expiresAtMs is more than ${minutes} minutes ahead of log time: correct the sender's clock`,
       { field: "operation.expiresAtMs", logTimeMs: nowMs },
     );
   }

@@ -72,7 +72,7 @@ export class RedisProgress implements RedisSyncEvents {
    */
   readableIndex(): number {
     if (this.#state.kind !== "in-step") throw new RedisUnavailable(this.#state.reason);
-    if (!this.#parts.backlog.open) throw new RedisUnavailable("it is being brought up to date");
+    if (!this.#parts.backlog.open) throw new RedisUnavailable("it is catching up");
     return this.#redisIndex;
   }
 
@@ -103,7 +103,7 @@ export class RedisProgress implements RedisSyncEvents {
     this.#state = state;
     if (state.kind !== "in-step") backlog.invalidate();
     if (state.kind === kind) return;
-    if (state.kind === "in-step") logger.info({}, "Redis follows the log");
+    if (state.kind === "in-step") logger.info({}, "Redis is in sync with the log");
     else logger.warn({ reason: state.reason }, "Redis is behind the log");
   }
 

@@ -185,7 +185,7 @@ export class RedisSync {
       return this.#stuck(`Redis reflects entry ${found}, the log begins past it`);
     }
     const { doubt, pauseMs } = this.#belief;
-    const state = found < 0 ? "half done" : `at entry ${found}, before the log's first`;
+    const state = found < 0 ? "partially updated" : `at entry ${found}, before the log's first`;
     const index = this.#snapshots.index();
     const reason = `${doubt ?? `Redis is ${state}`}: it is restored from the snapshot of entry ${index}`;
     this.#events.onState({ kind: "waiting", reason });

@@ -177,7 +177,7 @@ export class RunningAttempts {
     );
     const tasks = endings.filter((ending) => this.#end(ending)).length;
     if (tasks === 0) return;
-    logger.warn({ worker: nodeId, tasks, loss, cause }, "worker lost: its tasks go to others");
+    logger.warn({ worker: nodeId, tasks, loss, cause }, "worker lost: reassigning its tasks");
   }
 
   #end(ending: Ending): boolean {

@@ -89,8 +89,7 @@ export class SubmissionAnswers {
     if (stored === undefined && (known.isStored || definitions.hasEnded(known.id))) {
       throw new QueueError(
         "gone",
-        `this was submitted before, as task ${known.id}, which has ended and was removed since; ` +
-          "submit with another key to have it done once more",
+        `this was already submitted as task ${known.id}, which has finished and been removed; use another key to run it again`,
         { field: asked.id === known.id ? "id" : "idempotencyKey" },
       );
     }
@@ -99,7 +98,7 @@ export class SubmissionAnswers {
       openedTask(taskFromLog(known.definition, table.get(known.id), now()), seals);
     const task = stored === "away" || stored === undefined ? fromLog : stored;
     if (task === undefined || (stored === "away" && definitions.hasEnded(known.id))) {
-      throw new QueueError("redis_unavailable", "the task is known, but Redis does not show it", {
+      throw new QueueError("redis_unavailable", "the task exists but is not visible in Redis", {
         retryAfterMs: RETRY_AFTER_MS,
       });
     }

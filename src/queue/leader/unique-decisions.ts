@@ -88,7 +88,7 @@ export class UniqueDecisions {
 export function undecided(): QueueError {
   return new QueueError(
     "outcome_unknown",
-    "Redis does not tell whether its uniqueKey was free: send it again",
+    "could not check the uniqueKey in Redis: submit the task again",
     { retryAfterMs: RETRY_AFTER_MS },
   );
 }

@@ -14,18 +14,19 @@ export function logTimeReasons({ aheadMs, refusedJump, astray }: LogTimeState): 
   if (refusedJump !== undefined) {
     const { byMs, heldMs } = refusedJump;
     reasons.push(
-      `the clocks were set ${direction(byMs)} by ${duration(byMs)}, which is not followed ` +
-        `unless it holds for ${duration(heldMs)}`,
+      `the clocks were set ${direction(byMs)} by ${duration(byMs)}; log time ignores the change unless it lasts for ${duration(heldMs)}`,
     );
   }
   for (const [nodeId, byMs] of astray) {
     const way = byMs > 0 ? "ahead" : "behind";
     reasons.push(
-      `the clock of node ${nodeId} is ${duration(byMs)} ${way}, and is not gone by: set it`,
+      `the clock of node ${nodeId} is ${duration(byMs)} ${way} and is being ignored: correct it`,
     );
   }
   if (aheadMs > MAX_STEP_MS) {
-    reasons.push(`log time is ${duration(aheadMs)} ahead of real time, and goes slower until then`);
+    reasons.push(
+      `log time is ${duration(aheadMs)} ahead of real time and runs slower until they match`,
+    );
   }
   return reasons;
 }

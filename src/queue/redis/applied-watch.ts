@@ -68,7 +68,7 @@ export class AppliedIndexWatch {
     if (this.#known >= index) return true;
     if (this.#closed || signal?.aborted === true) return false;
     if (this.#waiters.size >= MAX_WAITERS) {
-      const message = `${MAX_WAITERS} calls wait for Redis already`;
+      const message = `${MAX_WAITERS} calls are already waiting for Redis`;
       throw new QueueError("overloaded", message, { retryAfterMs: OVERLOADED_RETRY_MS });
     }
     return new Promise<boolean>((resolve) => {

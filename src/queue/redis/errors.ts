@@ -28,7 +28,11 @@ export class RedisBehind extends RedisUnavailable {
     readonly applied: number,
     readonly expected: number,
   ) {
-    super(new Error(`the server that is read reflects entry ${applied}, not ${expected} yet`));
+    super(
+      new Error(
+        `the server being read reflects entry ${applied} and has not reached ${expected} yet`,
+      ),
+    );
   }
 }
 
@@ -39,7 +43,7 @@ export class RedisRefused extends Error {
   readonly code: string;
 
   constructor(cause: unknown) {
-    super(`Redis refused a call: ${textOf(cause)}`, { cause });
+    super(`Redis rejected a call: ${textOf(cause)}`, { cause });
     this.code = cause instanceof Error ? errorCode(cause) : "";
   }
 }
@@ -54,7 +58,7 @@ export function isUnserved(error: unknown): error is RedisUnavailable | RedisRef
  */
 export class ForeignQueue extends RedisRefused {
   constructor(readonly foundMeshId: string) {
-    const what = `under the keys of this mesh Redis holds the queue of another one (${foundMeshId})`;
+    const what = `this mesh's Redis keys hold the data of another mesh (${foundMeshId})`;
     super(
       new Error(`${what}: use the Redis, database, mesh name and data folder that belong together`),
     );
@@ -64,7 +68,7 @@ export class ForeignQueue extends RedisRefused {
 /** A later release has written the queue in a way that this one does not know: nothing of it is touched. */
 export class LaterLayout extends RedisRefused {
   constructor(readonly layout: number) {
-    const what = `Redis holds the queue in layout ${layout}, and this program knows up to ${STATE_LAYOUT}`;
+    const what = `Redis holds the queue in layout ${layout}, but this release supports up to ${STATE_LAYOUT}`;
     super(new Error(`${what}: start the release that wrote it, or a later one`));
   }
 }
@@ -110,7 +114,7 @@ export class InvalidCursor extends Error {
   override readonly name = "InvalidCursor";
 
   constructor() {
-    super("the cursor is not one that a listing returned");
+    super("invalid cursor: use one returned by a listing");
   }
 }
 
@@ -134,7 +138,7 @@ const KILLED = /Script killed by user/;
 const MIGRATING_CODES = new Set(["ASK", "TRYAGAIN"]);
 const MIGRATING = "the mesh's hash slot is being migrated to another shard";
 
-const FULL = "it has reached its maxmemory and takes no more writes: raise maxmemory (OOM)";
+const FULL = "it has reached its maxmemory and rejects writes: raise maxmemory (OOM)";
 
 /** Turns whatever a call to Redis threw into RedisUnavailable or RedisRefused, the cause kept. */
 export function toRedisError(cause: unknown): RedisUnavailable | RedisRefused {

@@ -33,7 +33,9 @@ export class EventsGone extends Error {
   readonly oldestIndex: number;
 
   constructor(askedIndex: number, oldest: number) {
-    super(`the changes from entry ${askedIndex} on are gone; they are kept from ${oldest} on`);
+    super(
+      `changes from entry ${askedIndex} are no longer retained; the oldest available is ${oldest}`,
+    );
     this.oldestIndex = oldest;
   }
 }

@@ -20,7 +20,7 @@ const endScript = new RedisScript("restore-end.lua");
 const RESTORE_INTERRUPTED = {
   code: "RESTOREINTERRUPTED",
   toError: (cause: Error) =>
-    new RestoreInterrupted(`Redis is not restored: ${cause.message}`, { cause }),
+    new RestoreInterrupted(`could not restore Redis: ${cause.message}`, { cause }),
 };
 
 export interface RestoreSource {

@@ -100,7 +100,7 @@ function expression(cron: string): Expression {
   try {
     if (cron.length > SCHEDULE_LIMITS.cronLength) throw new RangeError("it is too long");
     // The library takes a date as well, for a single run.
-    if (cron.includes(":")) throw new RangeError("it holds a time of day");
+    if (cron.includes(":")) throw new RangeError("it contains a time of day");
     const { hour } = new CronPattern(cron, undefined, { mode: MODE });
     const runs = new Cron(cron, { utcOffset: 0, paused: true, mode: MODE });
     return {

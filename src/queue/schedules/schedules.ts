@@ -161,7 +161,7 @@ export class Schedules {
   /** Changes of one schedule follow one another, and nothing of it is submitted meanwhile. */
   #inTurn<T>(name: string, change: () => Promise<T>): Promise<T> {
     if (this.#changes.size >= MAX_CHANGES_UNDER_WAY) {
-      const message = "too many changes of schedules are under way";
+      const message = "too many schedule changes are in flight";
       throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
     }
     const done = this.#afterOthers(name, change);
@@ -187,7 +187,7 @@ export class Schedules {
     const current = this.#parts.table.get(name)?.schedule;
     const cron = cronToStore(request.cron, current?.cron);
     if (task === undefined) {
-      throw new QueueError("invalid_field", "task must say what is submitted", { field: "task" });
+      throw new QueueError("invalid_field", "task is required", { field: "task" });
     }
     const zone = timezone === "" ? "UTC" : timezone;
     const schedule = {
@@ -199,7 +199,7 @@ export class Schedules {
       misfire: misfire === MisfirePolicy.SKIP ? MisfirePolicy.SKIP : MisfirePolicy.ONCE,
     };
     if (nextOccurrence(cron, zone, this.#parts.now()) === undefined) {
-      throw new QueueError("invalid_field", "cron never comes true", { field: "cron" });
+      throw new QueueError("invalid_field", "cron never fires", { field: "cron" });
     }
     requireThat(zone === current?.timezone || isNativeZone(zone), "timezone", TIME_ZONE_RULE);
     return schedule;
@@ -212,12 +212,12 @@ export class Schedules {
       ...own,
       idempotencyKey: idempotencyKey !== "",
     })) {
-      if (isGiven) throw inTask(field, "cannot be given: each occurrence has its own");
+      if (isGiven) throw inTask(field, "cannot be set: each occurrence has its own");
     }
     if (after.length > 0) {
       throw inTask(
         "after",
-        "makes no sense: each occurrence would wait for tasks that have long ended",
+        "is not supported in a schedule: every occurrence would depend on the same tasks",
       );
     }
     if (Buffer.byteLength(data) > SCHEDULE_LIMITS.dataBytes) {
@@ -238,7 +238,7 @@ export class Schedules {
 function putAnswer({ known }: Operated): PutScheduleResponse {
   const answer = PutScheduleResponse.decode(known.answer);
   if (answer.schedule !== undefined) return answer;
-  const message = `there are ${MAX_SCHEDULES} schedules, and no more are taken: delete some`;
+  const message = `the limit of ${MAX_SCHEDULES} schedules has been reached: delete some`;
   throw new QueueError("too_many_items", message, { field: "name" });
 }
 

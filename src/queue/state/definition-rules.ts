@@ -34,8 +34,7 @@ export function dependsOnOthers({
 export function asSpoken(definition: TaskDefinition, version: number): TaskDefinition {
   if (version >= METADATA_SINCE) return definition;
   if (Object.keys(definition.metadata).length === 0) return { ...definition, parent: "" };
-  const message =
-    "metadata is kept once every node has said that it is of this release: upgrade the others, or leave it out";
+  const message = "metadata requires every node to support it: upgrade the other nodes, or omit it";
   throw new QueueError("not_upgraded", message, {
     field: "metadata",
     retryAfterMs: RETRY_AFTER_MS,

@@ -27,8 +27,8 @@ export class VersionTooNew extends Error {
   constructor(what: string, version: number | undefined) {
     const found = version === undefined ? "a later version" : `version ${version}`;
     const exitLine =
-      `${what} is of ${found}, and this program understands up to version ${SPOKEN_VERSION}: ` +
-      "start the release that wrote it, or a later one, on this data folder";
+      `${what} uses ${found}, but this release supports up to version ${SPOKEN_VERSION}: start the release that wrote it, or ` +
+      "a later one, on this data folder";
     super(exitLine);
     this.exitLine = exitLine;
   }

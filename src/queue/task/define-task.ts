@@ -31,7 +31,7 @@ const DURATION_RULE = `must be at most ${LIMITS.attemptMs}`;
 const KEY_LENGTH_RULE = `must have at most ${LIMITS.keyLength} characters`;
 const DEPENDENCIES_RULE = `must name at most ${LIMITS.dependencies} tasks`;
 const LABELS_RULE = `must have at most ${LIMITS.labels} labels`;
-const METADATA_RULE = `must have at most ${LIMITS.metadata} names`;
+const METADATA_RULE = `must have at most ${LIMITS.metadata} keys`;
 
 /** What a submission that says nothing gets, and what it may not exceed. */
 export interface SubmissionDefaults {
@@ -114,7 +114,7 @@ function lifecycleOf(request: SubmitTaskRequest, id: string, waitMs: number): De
     requireThat(
       deadlineMs > waitMs,
       "deadlineMs",
-      "must be later than the time before which it does not run (delayMs, runAt)",
+      "must be later than the start time (delayMs, runAt)",
     );
   }
   requireThat(uniqueKey.length <= LIMITS.keyLength, "uniqueKey", KEY_LENGTH_RULE);
@@ -134,7 +134,7 @@ function checkedAfter(asked: string[], id: string): string[] {
   requireThat(asked.length <= LIMITS.dependencies, "after", DEPENDENCIES_RULE);
   const after = [...new Set(asked)];
   for (const other of after) {
-    requireThat(isUlid(other), "after", `must hold ids of tasks, and "${cut(other)}" is none`);
+    requireThat(isUlid(other), "after", `must contain task ids, and "${cut(other)}" is not one`);
     requireThat(other !== id, "after", "must not name the task itself");
   }
   return after;
@@ -151,7 +151,7 @@ function dependencyFailure(
   requireThat(
     asked === OnDependencyFailure.UNSPECIFIED,
     "onDependencyFailure",
-    "has a meaning only together with after",
+    "can only be used with after",
   );
   return OnDependencyFailure.UNSPECIFIED;
 }
@@ -180,7 +180,7 @@ function runAt(request: SubmitTaskRequest, nowMs: number): number {
   requireThat(
     delayMs === undefined || runAtMs === undefined,
     "runAt",
-    "and delayMs exclude each other",
+    "cannot be combined with delayMs",
   );
   const at = runAtMs === undefined ? nowMs + (delayMs ?? 0) : timestampMs(runAtMs);
   const field = runAtMs === undefined ? "delayMs" : "runAt";
@@ -209,7 +209,7 @@ function checkedMetadata(metadata: Readonly<Record<string, string>>): Record<str
   const { metadata: most, metadataLength } = LIMITS;
   requireThat(entries.length <= most, "metadata", METADATA_RULE);
   for (const [name, text] of entries) {
-    requireThat(isName(name), "metadata", `must have names, each of which ${NAME_RULE}`);
+    requireThat(isName(name), "metadata", `has an invalid key: each key ${NAME_RULE}`);
     const field = `metadata.${name}`;
     const isBounded = text.length > 0 && text.length <= metadataLength;
     requireThat(isBounded, field, `must have 1 to ${metadataLength} characters`);
@@ -224,7 +224,7 @@ function checkLabels(requires: readonly string[]): void {
     requireThat(
       label.length > 0 && label.length <= LIMITS.typeLength,
       "requires",
-      `must hold labels of 1 to ${LIMITS.typeLength} characters`,
+      `must contain labels of 1 to ${LIMITS.typeLength} characters`,
     );
     requireThat(isPlain(label), "requires", PLAIN_RULE);
   }

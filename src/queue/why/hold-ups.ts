@@ -70,13 +70,13 @@ export class HoldUps {
   #ofScheduled(task: Waiting, standing: Standing): Reason[] {
     const reasons: Reason[] = [];
     if (task.waitsFor.length > 0) {
-      const message = `it waits for ${listed(task.waitsFor, (id) => id)} to end`;
+      const message = `it is waiting for ${listed(task.waitsFor, (id) => id)} to finish`;
       reasons.push(reason("waiting_for_tasks", message, { taskIds: [...task.waitsFor] }));
     }
     if (task.runAtMs > this.#parts.now()) reasons.push(notDue(task));
     if (reasons.length > 0) return reasons;
     const behind = this.#redisReasons(task.id, standing);
-    const message = "its time has come: one of the next entries of the log makes it pending";
+    const message = "it is due and is about to become pending";
     return behind.length > 0 ? behind : [reason("due", message, { atMs: task.runAtMs })];
   }
 
@@ -85,12 +85,12 @@ export class HoldUps {
     const reasons: Reason[] = [];
     if (paused) reasons.push(reason("queue_paused", `its queue ${queue} is paused`));
     if (concurrency > 0 && running >= concurrency) {
-      const message = `its queue ${queue} may run ${concurrency} at a time, and ${running} run`;
+      const message = `its queue ${queue} has a concurrency limit of ${concurrency}, with ${running} running`;
       reasons.push(reason("queue_concurrency", message, { count: running, limit: concurrency }));
     }
     if (nextStartMs > this.#parts.now()) {
       const message =
-        `the rate of its queue ${queue} is used up: the next of its tasks may start at ` +
+        `its queue ${queue} has reached its rate limit: the next task may start at ` +
         timeText(nextStartMs);
       reasons.push(reason("queue_rate", message, { atMs: nextStartMs }));
     }
@@ -104,30 +104,25 @@ export class HoldUps {
     const isBehind = state.kind !== "in-step" || !isRead || redisIndex < appliedIndex;
     if (!isBehind) return [];
     const why = state.kind === "in-step" ? "" : ` (${state.reason})`;
-    const message =
-      "it waits in Redis, which is behind the log" +
-      `${why}: it is known to reflect entry ${redisIndex} of ${appliedIndex}`;
+    const message = `it must be loaded from Redis, which is behind the log${why}: Redis has applied entry ${redisIndex} of ${appliedIndex}`;
     return [reason("redis_behind", message, { count: redisIndex, limit: appliedIndex })];
   }
 }
 
-const NEXT = reason(
-  "next",
-  "nothing holds it up: one of the next entries of the log gives it to a node",
-);
+const NEXT = reason("next", "nothing is blocking it: it is about to be assigned");
 
 function beingAssigned(index: number, appliedIndex: number): Reason {
   const message =
     index > appliedIndex
-      ? `entry ${index} gives it to a node, and is on its way to a majority of the voters`
-      : `entry ${index} gave it to a node, and Redis does not show it yet`;
+      ? `entry ${index} assigns it and is waiting to be committed`
+      : `entry ${index} assigned it, but the assignment is not visible in Redis yet`;
   return reason("being_assigned", message, { index });
 }
 
 function aheadReasons(queue: string, ahead: number | undefined): Reason[] {
   if (ahead === undefined || ahead === 0) return [];
   const tasks = ahead === 1 ? "1 task" : `${ahead} tasks`;
-  const message = `${tasks} of its queue ${queue} with a higher priority or an older place come first`;
+  const message = `it is behind ${tasks} with a higher priority or an earlier position in queue ${queue}`;
   return [reason("tasks_ahead", message, { count: ahead })];
 }
 
@@ -146,7 +141,7 @@ function notDue({ runAtMs, history, schedule }: Waiting): Reason {
     return reason("retry_backoff", message, { atMs: runAtMs, index: last.endedIndex });
   }
   const of = schedule === "" ? "" : ` by the schedule ${schedule}`;
-  return reason("delayed", `it was submitted${of} to run not before ${timeText(runAtMs)}`, {
+  return reason("delayed", `it was submitted${of} to run no earlier than ${timeText(runAtMs)}`, {
     atMs: runAtMs,
   });
 }

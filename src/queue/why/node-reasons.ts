@@ -86,7 +86,7 @@ function noLabels(
 }
 
 function held(type: string, nodes: readonly ConsideredNode[]): Reason {
-  const message = `the handler host that runs ${JSON.stringify(type)} is being started again on ${listed(nodes, ({ id }) => id)}`;
+  const message = `the handler host that runs ${JSON.stringify(type)} is restarting on ${listed(nodes, ({ id }) => id)}`;
   return reason("handler_host_restarting", message, { nodes: [...nodes] });
 }
 
@@ -95,8 +95,8 @@ function noSlot(full: readonly ConsideredNode[]): Reason {
   const note =
     ahead.length === 0
       ? ""
-      : `; ${listed(ahead, ({ id }) => id)} ran more than a fair share of late and waits for others`;
-  const message = `no node that could take it has a free slot: ${listed(full, loadText)}${note}`;
+      : `; ${listed(ahead, ({ id }) => id)} recently ran more than a fair share and must wait for others`;
+  const message = `no eligible node has a free slot: ${listed(full, loadText)}${note}`;
   return reason("no_free_slot", message, { nodes: [...full] });
 }
 

@@ -138,7 +138,7 @@ function complainTo(logger: Pick<Logger, "warn">): void {
     if (said.has(reason)) return;
     if (said.size === 0) setTimeout(() => said.clear(), COMPLAINT_MS).unref();
     said.add(reason);
-    logger.warn({ reason }, "OpenTelemetry complains");
+    logger.warn({ reason }, "OpenTelemetry reported a problem");
   };
   const ignore = (): void => undefined;
   const own = { error: complain, warn: complain, info: ignore, debug: ignore, verbose: ignore };

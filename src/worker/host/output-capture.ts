@@ -41,7 +41,7 @@ export class OutputCapture {
     if (text === "" || !this.#allowance.take(Date.now())) return;
     const heldBack = this.#allowance.takeHeldBack();
     if (heldBack > 0) {
-      this.#tell(stream, `${heldBack} lines left out: ${LINES_PER_SECOND} a second are kept`);
+      this.#tell(stream, `${heldBack} lines dropped: the limit is ${LINES_PER_SECOND} per second`);
     }
     this.#tell(stream, text.slice(0, MAX_LINE_LENGTH));
   }

@@ -9,8 +9,8 @@ export function watchForTheEnd(host: HandlerHost, exit: Exit): void {
   const fallen = (error: unknown, origin: NodeJS.UncaughtExceptionOrigin): never => {
     const how =
       origin === "unhandledRejection"
-        ? "rejected a promise that nobody awaits or catches"
-        : "threw an error that nobody catches";
+        ? "caused an unhandled promise rejection"
+        : "threw an uncaught exception";
     host.fall(how, { error });
     return exit(1);
   };

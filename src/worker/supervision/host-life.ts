@@ -115,7 +115,7 @@ export class HostLife {
       onChange: listener.stuckChanged,
     });
     this.#stopStartTimer = startTimeout(START_MS, () => {
-      const reason = `it let nothing else run for ${START_MS} ms while it was loaded`;
+      const reason = `it blocked the event loop for ${START_MS} ms while loading`;
       this.#refuse(new UserModuleError("never_settles", userModule, reason));
       this.#carrier.terminate();
     });
@@ -308,7 +308,7 @@ export class HostLife {
     if (this.#blocked !== undefined && verdict.culprit !== undefined) {
       this.#listener.blocked(verdict.culprit, this.#blocked.forMs);
     }
-    const reason = `its handler host ended while it was loaded: ${verdict.why}`;
+    const reason = `its handler host exited while loading it: ${verdict.why}`;
     this.#settleLoad?.reject(new UserModuleError("failed_to_load", userModule, reason));
     for (const [number, { settle }] of [...this.#attempts]) {
       this.#attempts.delete(number);

@@ -98,7 +98,8 @@ export class HostSupervisor implements HandlerPlace {
    */
   async renew(): Promise<void> {
     await this.#earlier.room((earlierHosts) => {
-      const message = "newer handlers wait until an attempt with the oldest code has ended";
+      const message =
+        "the handler reload is waiting for an attempt that uses the oldest code to finish";
       this.#options.logger.warn({ earlierHosts }, message);
     });
     if (this.#closed) return;
@@ -137,7 +138,7 @@ export class HostSupervisor implements HandlerPlace {
   get refusal(): string | undefined {
     if (this.#life.stuck !== undefined) return NOT_STARTED;
     if (this.#life.isReady || this.#endsInARow < 2) return undefined;
-    return "the node's handler host is being started again";
+    return "the node's handler host is restarting";
   }
 
   onChange(listener: () => void): void {
@@ -214,7 +215,7 @@ export class HostSupervisor implements HandlerPlace {
   #blockedBy(type: string, taskId: string, forMs: number): void {
     if (!this.#blocking.note(type, forMs, performance.now())) return;
     const fields = { taskType: type, taskId, durationMs: forMs };
-    const message = "a handler let nothing else run in its thread: give its type `thread: true`";
+    const message = "a handler blocked the event loop: set `thread: true` for its type";
     this.#options.logger.warn(fields, message);
     this.#statusChanged();
   }
@@ -228,7 +229,7 @@ export class HostSupervisor implements HandlerPlace {
       this.#trouble = `the handler host has ended ${ends} times in a row, the last time because ${why}`;
     }
     const fields = { taskType: culprit?.type, taskId: culprit?.taskId, retryInMs: waitMs };
-    this.#options.logger.warn(fields, `the handler host has ended and is started again: ${why}`);
+    this.#options.logger.warn(fields, `the handler host exited and is restarting: ${why}`);
     this.#waiting = setTimeout(() => this.#restart(), waitMs);
     this.#changed();
     this.#statusChanged();
@@ -242,7 +243,7 @@ export class HostSupervisor implements HandlerPlace {
         if (this.#closed || life !== this.#life) return;
         if (namesOf(types) !== namesOf(this.#types)) {
           const fields = { types: types.map(({ name }) => name) };
-          const message = "the types of worker.handlers have changed: start the node again";
+          const message = "the types in worker.handlers have changed: restart the node";
           this.#options.logger.warn(fields, message);
         }
         this.#steady = setTimeout(() => this.#isSteady(), STEADY_MS);

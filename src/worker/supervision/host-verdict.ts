@@ -73,8 +73,8 @@ export function verdictOf(evidence: HostEvidence): HostVerdict {
     } else {
       const lost = culprit === undefined && number <= startedThrough;
       const reason = lost
-        ? `the handler host ended while it ran ${typesOf(started, attempts)}: ${cause.how}`
-        : `the handler host ended: ${why}`;
+        ? `the handler host exited while running ${typesOf(started, attempts)}: ${cause.how}`
+        : `the handler host exited: ${why}`;
       results.set(number, { kind: "given-back", reason, lost });
     }
   }
@@ -85,7 +85,7 @@ export function verdictOf(evidence: HostEvidence): HostVerdict {
 function whyOfNone({ how, remedy, error }: Cause, ended: Author | undefined): string {
   if (ended === undefined) return how;
   const said = error === undefined ? "" : `: ${error.message}`;
-  return `${nameOf(ended)} ${how} after it had ended${said}; ${remedy}`;
+  return `${nameOf(ended)} ${how} after its attempt finished${said}; ${remedy}`;
 }
 
 function nameOf({ type, taskId }: Author): string {
@@ -105,28 +105,28 @@ function causeOf({ end, fallen, blocked, heapMb }: HostEvidence): Cause {
     const { number, how, error } = fallen;
     const remedy =
       error === undefined
-        ? "let it return or throw instead"
-        : "await or catch what it sets going, so that its attempt fails and nothing else";
+        ? "return or throw instead"
+        : "await or catch its asynchronous work, so that only its own attempt fails";
     return { how, remedy, number, blamesTheOnlyOne: false, error };
   }
   switch (end.kind) {
     case "out-of-memory":
       return {
         how: `filled the heap of its handler host, ${heapMb} MB`,
-        remedy: "let it hold less in memory, or raise nodes.heapMb",
+        remedy: "reduce its memory use, or raise nodes.heapMb",
         number: 0,
         blamesTheOnlyOne: true,
       };
     case "exited":
       return {
-        how: `ended its handler host: ${end.how}`,
-        remedy: "see what the node's log and output say before it",
+        how: `terminated its handler host: ${end.how}`,
+        remedy: "see the node's preceding log and output",
         number: 0,
         blamesTheOnlyOne: true,
       };
     case "failed":
       return {
-        how: `ended its handler host: ${describeThrown(end.error)}`,
+        how: `terminated its handler host: ${describeThrown(end.error)}`,
         remedy: "see the node's log",
         number: 0,
         blamesTheOnlyOne: true,

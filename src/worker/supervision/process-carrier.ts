@@ -49,9 +49,9 @@ export function processCarrier(heapMb: number): OpenCarrier {
 
 function endOf(code: number | null, signal: NodeJS.Signals | null): HostEnd {
   if (signal === null) {
-    return { kind: "exited", how: `its process ended with exit code ${code ?? "unknown"}` };
+    return { kind: "exited", how: `its process exited with code ${code ?? "unknown"}` };
   }
   // V8 aborts a process whose heap is full.
   if (signal === "SIGABRT") return { kind: "out-of-memory" };
-  return { kind: "exited", how: `its process was ended by ${signal}` };
+  return { kind: "exited", how: `its process was killed by ${signal}` };
 }

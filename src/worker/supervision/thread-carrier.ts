@@ -25,7 +25,7 @@ export function threadCarrier(heapMb: number): OpenCarrier {
       // Its last words may have to be read yet.
       for (let last = receive(); last !== undefined; last = receive()) listener.batch(last.message);
       port.close();
-      listener.end(failure ?? { kind: "exited", how: `its thread ended with exit code ${code}` });
+      listener.end(failure ?? { kind: "exited", how: `its thread exited with code ${code}` });
     });
     return {
       send: (batch) => port.postMessage(batch),

@@ -127,7 +127,7 @@ function failureOfThread(error: unknown): TaskFailure {
     return failure("ThreadEnded", "the handler's thread ran out of memory: see nodes.heapMb", true);
   }
   if (error.message.startsWith("worker exited")) {
-    return failure("ThreadEnded", `the handler ended its thread: ${error.message}`, true);
+    return failure("ThreadEnded", `the handler terminated its thread: ${error.message}`, true);
   }
   return failureOf(error);
 }

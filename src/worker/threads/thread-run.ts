@@ -46,7 +46,7 @@ export class ThreadRun {
       const reason = this.#endedByAnother;
       if (reason !== undefined) return { kind: "given-back", reason, lost: false };
       if (this.#threadError === undefined) throw error;
-      const what = `a thread ended before the handler was called: ${describeThrown(this.#threadError)}`;
+      const what = `a thread exited before the handler was called: ${describeThrown(this.#threadError)}`;
       return { kind: "given-back", reason: what, lost: true };
     } finally {
       this.#close();

@@ -38,7 +38,7 @@ process.on("uncaughtExceptionMonitor", (error: unknown) => {
   const by = author.getStore();
   if (by === undefined || by === running) return;
   onLeftBehind(
-    `${by.type} (task ${by.taskId}) ended the thread after it had ended: ${describeThrown(error)}`,
+    `${by.type} (task ${by.taskId}) terminated the thread after its attempt finished: ${describeThrown(error)}`,
   );
 });
 
@@ -63,7 +63,9 @@ export default async function runJob(job: ThreadJob): Promise<AttemptResult> {
   types ??= loadTypes(userModule);
   const taskType = (await types).get(assignment.type);
   if (taskType === undefined) {
-    throw new Error(`no handler for ${assignment.type}: the module did not load as in the node`);
+    throw new Error(
+      `no handler for ${assignment.type}: the module loaded differently in this thread than in the node`,
+    );
   }
   // Loads OpenTelemetry, for the first task that is traced.
   const isTraced = tracing !== undefined && assignment.traceparent !== "";

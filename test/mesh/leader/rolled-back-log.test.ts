@@ -27,7 +27,7 @@ test.each([
   const { applier, found } = applierOn(() => redis);
 
   await expect(applier.appliedIndex()).rejects.toThrow(
-    "older copies of data folders were put back",
+    "the data folders were restored from older copies",
   );
   expect(found).toHaveLength(1);
 });

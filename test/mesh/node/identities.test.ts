@@ -83,7 +83,7 @@ test("a call for another mesh is refused with whose node it reached, one that sa
   expect(refused).toMatchObject({ code: status.FAILED_PRECONDITION });
   expect(problemOf(refused)).toMatchObject({
     code: "wrong_node",
-    message: "node n1 is of mesh test, the caller of mesh another",
+    message: "node n1 belongs to mesh test, but the caller belongs to mesh another",
   });
   expect((await clusterAs(undefined)).members).toHaveLength(1);
 });
@@ -93,7 +93,7 @@ test("a call for another mesh of the same name is refused by its id", async () =
 
   const refused: unknown = await clusterAs(namesake).catch((error: unknown) => error);
 
-  expect(problemOf(refused)?.message).toMatch(/with the id .*, the caller of 01ANOTHER/);
+  expect(problemOf(refused)?.message).toMatch(/with id .*, but the caller's mesh id is 01ANOTHER/);
 });
 
 test("a node whose mesh was given up is told which one has taken its place", async () => {
@@ -148,8 +148,8 @@ test("streams of Raft and of workers are refused to another mesh, and for anothe
   const ends = await Promise.all([endOf(raft.exchange()), endOf(worker.attach())]);
 
   expect(ends.map((end) => problemOf(end)?.message)).toEqual([
-    "node n1 is of mesh test, the caller of mesh another",
-    "this is node n1, and n7 was called",
+    "node n1 belongs to mesh test, but the caller belongs to mesh another",
+    "this is node n1, but the call was for n7",
   ]);
   raft.close();
   worker.close();
@@ -175,7 +175,7 @@ test("a gateway that finds nodes of another mesh at its addresses says so", asyn
   expect(answer.status).toBe(503);
   expect(await answer.json()).toMatchObject({
     code: "wrong_node",
-    detail: "node n1 is of mesh test, the caller of mesh another",
+    detail: "node n1 belongs to mesh test, but the caller belongs to mesh another",
   });
   await gateway.stop();
 });

@@ -287,7 +287,7 @@ describe("where Redis is away, or behind", () => {
 
     await expect(told).rejects.toMatchObject({
       code: "redis_unavailable",
-      message: "Redis reflects entry 2 of the log, and not 99 yet",
+      message: "Redis reflects entry 2 of the log and has not reached 99 yet",
     });
   });
 });

@@ -52,7 +52,7 @@ async function suffer(mesh: TestMesh, { begin, reason, end }: Trouble): Promise<
 story("its password is changed, and those that are connected are thrown out", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.changePassword("second"),
-    reason: /do not reach Redis: WRONGPASS/,
+    reason: /cannot reach Redis: WRONGPASS/,
     end: (redis) => redis.changePassword(PASSWORD),
   }),
 );
@@ -83,7 +83,7 @@ story("it does nothing else for 3 seconds", (mesh) =>
 story("it is frozen", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.freeze(),
-    reason: /do not reach Redis/,
+    reason: /cannot reach Redis/,
     end: (redis) => redis.thaw(),
   }),
 );
@@ -93,7 +93,7 @@ story("it is killed and started again, and loads its data for a while", async (m
   await mesh.redis.compact();
   await suffer(mesh, {
     begin: (redis) => redis.restart(SLOW_LOADING),
-    reason: /do not reach Redis: LOADING/,
+    reason: /cannot reach Redis: LOADING/,
   });
 });
 

@@ -292,7 +292,7 @@ describe("a node that relays for an external worker", () => {
 
     expect(stream.told).toEqual(["welcome"]);
     expect(leader.told).toEqual([]);
-    expect(() => connect({ attachment: 2 }, ["mail"])).toThrow(/begin one of your own/);
+    expect(() => connect({ attachment: 2 }, ["mail"])).toThrow(/start a new session/);
     expect(connect({ attachment: 2 }).told).toEqual(["welcome", `a@${fence}`]);
   });
 
@@ -300,19 +300,19 @@ describe("a node that relays for an external worker", () => {
     const { connect } = node();
     const first = connect({ queues: ["mail", "reports"] });
 
-    expect(() => connect({ attachment: 2, queues: ["mail"] })).toThrow(/begin one of your own/);
+    expect(() => connect({ attachment: 2, queues: ["mail"] })).toThrow(/start a new session/);
     expect(first.closedBy).toBeUndefined();
     connect({ attachment: 2, queues: ["reports", "mail"] });
-    expect(first.closedBy?.message).toMatch(/later stream/);
+    expect(first.closedBy?.message).toMatch(/replaced by a newer one/);
   });
 
   test("serves the latest stream of a session alone", () => {
     const { connect } = node();
     const second = connect({ attachment: 2 });
 
-    expect(() => connect({ attachment: 1 })).toThrow(/later stream/);
+    expect(() => connect({ attachment: 1 })).toThrow(/replaced by a newer one/);
     connect({ attachment: 3 });
 
-    expect(second.closedBy?.message).toMatch(/later stream/);
+    expect(second.closedBy?.message).toMatch(/replaced by a newer one/);
   });
 });

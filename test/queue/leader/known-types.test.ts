@@ -70,6 +70,6 @@ describe("a type that no node handles", () => {
     types.close();
     await vi.advanceTimersByTimeAsync(0);
 
-    expect(asked.became()).toContain("does not lead any more");
+    expect(asked.became()).toContain("is no longer the leader");
   });
 });

@@ -163,7 +163,7 @@ describe("a leader whose clock is wrong", () => {
     pass(30 * SECOND);
 
     expect(reasons()).toEqual([
-      "the clock of node n1 is 400 days ahead, and is not gone by: set it",
+      "the clock of node n1 is 400 days ahead and is being ignored: correct it",
     ]);
     expect(kinds()).toEqual(["astray"]);
     expect(clock.clockAheadMs("n1")).toBe(400 * DAY);
@@ -216,7 +216,7 @@ describe("a jump that a majority's clocks show", () => {
     setAll(400 * DAY);
     expect(pass(6 * SECOND)).toBe(NOW_MS + 6 * SECOND);
     expect(reasons()[0]).toBe(
-      "the clocks were set forward by 400 days, which is not followed unless it holds for 10 seconds",
+      "the clocks were set forward by 400 days; log time ignores the change unless it lasts for 10 seconds",
     );
     setAll(-400 * DAY);
 
@@ -262,7 +262,7 @@ describe("the clock of a voter that is alone", () => {
     clocks.set(DAY);
 
     expect(pass(59 * SECOND)).toBe(NOW_MS + 59 * SECOND);
-    expect(reasons()).toEqual([expect.stringContaining("unless it holds for 60 seconds")]);
+    expect(reasons()).toEqual([expect.stringContaining("unless it lasts for 60 seconds")]);
     expect(pass(2 * SECOND)).toBe(NOW_MS + DAY + 61 * SECOND);
     expect(kinds()).toEqual(["refused", "followed"]);
   });
@@ -286,7 +286,7 @@ describe("log time that lies 400 days ahead, as an earlier version left it", () 
 
     expect(pass(100 * SECOND)).toBe(fromMs + 80 * SECOND);
     expect(reasons()).toEqual([
-      "log time is 400 days ahead of real time, and goes slower until then",
+      "log time is 400 days ahead of real time and runs slower until they match",
     ]);
     expect(clock.state()?.aheadMs).toBe(400 * DAY - 20 * SECOND);
     expect(told).toEqual([{ kind: "confirmed", byMs: -400 * DAY }]);

@@ -212,7 +212,7 @@ describe("a queue that a later release has written", () => {
     await redis.set(log.keys.applied, later);
 
     const { applier, restorer } = ownedBy(redis, "first");
-    const found = `layout ${STATE_LAYOUT + 1}, and this program knows up to ${STATE_LAYOUT}: start the release`;
+    const found = `layout ${STATE_LAYOUT + 1}, but this release supports up to ${STATE_LAYOUT}: start the release`;
     await expect(applier.apply([entry(2, [keyed("b")])])).rejects.toThrow(LaterLayout);
     const source = { index: 0, term: 0, content: [] };
     const options = { found: 1, leaderTerm: 1, signal: never };
@@ -234,7 +234,7 @@ describe("the queue of another mesh under the same keys", () => {
     const source = { index: 0, term: 0, content: [] };
     const options = { found: 1, leaderTerm: 1, signal: never };
     await expect(second.restorer.restore(source, options)).rejects.toThrow(
-      "holds the queue of another one (first)",
+      "hold the data of another mesh (first)",
     );
 
     expect((await redis.keys("*")).sort()).toEqual(before);

@@ -136,7 +136,9 @@ describe("what must reflect an entry", () => {
     expect((await log.reader.reflecting(1, read))?.id).toBe("a");
     await expect(log.reader.reflecting(2, read)).rejects.toThrow(RedisBehind);
     await redis.flushall();
-    await expect(log.reader.reflecting(1, read)).rejects.toThrow("reflects entry 0, not 1");
+    await expect(log.reader.reflecting(1, read)).rejects.toThrow(
+      "reflects entry 0 and has not reached 1",
+    );
     expect(await log.reader.reflecting(0, read)).toBeUndefined();
   });
 });

@@ -28,7 +28,7 @@ test("an entry of a later version is refused by name, with what to do", () => {
   const apply = (): void => new MeshVersion().apply(7, activate(SPOKEN_VERSION + 1));
 
   expect(apply).toThrow(VersionTooNew);
-  expect(apply).toThrow(`entry 7 of the log is of version ${SPOKEN_VERSION + 1}`);
+  expect(apply).toThrow(`entry 7 of the log uses version ${SPOKEN_VERSION + 1}`);
   expect(apply).toThrow("start the release that wrote it, or a later one");
 });
 
@@ -43,7 +43,7 @@ test("a command that this release does not know is not passed over", () => {
 test("a snapshot of a later version is refused, one that has none is of the first", () => {
   const version = new MeshVersion();
   const read = (): number => understood(SPOKEN_VERSION + 1, "the snapshot");
-  expect(read).toThrow("the snapshot is of version");
+  expect(read).toThrow("the snapshot uses version");
 
   version.restore([]);
 
@@ -57,5 +57,5 @@ test("before the second version a task has no parent, and is refused with metada
   expect(asSpoken(child, 2)).toBe(child);
   expect(asSpoken(marked, 2)).toBe(marked);
   expect(asSpoken(child, 1)).toEqual({ ...child, parent: "" });
-  expect(() => asSpoken(marked, 1)).toThrow(/^metadata is kept once every node/);
+  expect(() => asSpoken(marked, 1)).toThrow(/^metadata requires every node/);
 });

@@ -138,7 +138,7 @@ describe("a pending task", () => {
 
     expect(only({ requires: ["gpu"] })).toMatchObject({
       code: "no_free_slot",
-      message: "no node that could take it has a free slot: n1 (2 of 2 slots taken)",
+      message: "no eligible node has a free slot: n1 (2 of 2 slots taken)",
       nodes: [{ id: "n1", running: 2, concurrency: 2, freeSlots: 0 }],
     });
   });
@@ -154,7 +154,7 @@ describe("a pending task", () => {
     expect(only({}, behind)).toMatchObject({
       code: "redis_behind",
       message:
-        "it waits in Redis, which is behind the log (connection refused): it is known to reflect entry 4 of 9",
+        "it must be loaded from Redis, which is behind the log (connection refused): Redis has applied entry 4 of 9",
       count: 4,
       limit: 9,
     });

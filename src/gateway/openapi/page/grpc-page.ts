@@ -51,8 +51,8 @@ export function grpcPage(): Page {
     ],
     main: html` <h1>gRPC services</h1>
       <p>
-        Every node has them, and hands on to the leader what only the leader can do. Nodes tell what
-        they have by server reflection; <code>taskmesh call</code> calls any method, too.
+        Every node provides these services and forwards calls to the leader when needed. Nodes
+        support server reflection, and <code>taskmesh call</code> can invoke any method.
       </p>
       <pre tabindex="0">${EXAMPLE}</pre>
       ${forClients.map(serviceHtml)}
@@ -62,7 +62,7 @@ export function grpcPage(): Page {
       </section>
       <section aria-labelledby="others">
         <h2 id="others">Other services</h2>
-        <p>Nodes call them among themselves, or the gRPC project defines them.</p>
+        <p>Internal node-to-node services and standard gRPC services.</p>
         ${fieldList(others.map(otherService))}
       </section>`,
   };
@@ -78,7 +78,7 @@ function serviceHtml(service: DescService): Html {
 
 function methodHtml(method: DescMethod): Html {
   const { name, input, output, methodKind } = method;
-  const answer = methodKind === "server_streaming" ? "Answers, one after the other" : "Answer";
+  const answer = methodKind === "server_streaming" ? "Response stream" : "Response";
   return html` <article aria-labelledby="${idOf(method)}">
     <div>
       <h3 id="${idOf(method)}"><a href="#${idOf(method)}">${name}</a></h3>

@@ -119,7 +119,7 @@ function answerHtml({ responses }: Operation): Html {
   const successes = Object.entries(responses).filter(([, { content = {} }]) => !isProblem(content));
   const [mediaType = "", content] = Object.entries(successes[0]?.[1].content ?? {})[0] ?? [];
   const isJson = content !== undefined && mediaType === "application/json";
-  return html`<h4>Answer</h4>
+  return html`<h4>Response</h4>
     ${successes.map(([status, { description }]) => html`<p><b>${status}</b> ${description}</p>`)}
     ${isJson ? contentHtml(content.schema, false) : html`<p><code>${mediaType}</code></p>`}`;
 }
@@ -157,7 +157,7 @@ function exampleHtml(method: string, path: string, operation: Operation): Html {
   if (example === undefined) return html`${requests}`;
   const text = typeof example === "string" ? example.trimEnd() : jsonText(example);
   return html`${requests}
-    <p>Answer</p>
+    <p>Response</p>
     <pre tabindex="0">${text}</pre>`;
 }
 

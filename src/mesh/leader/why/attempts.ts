@@ -60,8 +60,7 @@ function placed(
 ): Reason {
   if (placement === undefined) {
     const message =
-      "the leader that chose the node leads no more, or has forgotten why: what is known is the " +
-      "entry that gave it the task";
+      "only the assignment's log entry is known: the leader has changed or no longer retains the placement decision";
     return reason("placement_unknown", message);
   }
   const { atMs, policy, assigned } = placement;
@@ -71,10 +70,10 @@ function placed(
   const details = { nodes: able.map(consideredNode), atMs };
   const [only, ...others] = able;
   if (only !== undefined && others.length === 0) {
-    const message = `${workerId} was the only node that could take it and had a free slot (${freeText(only)})`;
+    const message = `${workerId} was the only eligible node with a free slot (${freeText(only)})`;
     return reason("only_candidate", message, details);
   }
-  const tasks = assigned === 1 ? "" : `, for one of ${assigned} tasks at once`;
+  const tasks = assigned === 1 ? "" : `, in a batch of ${assigned} tasks`;
   const message = `the policy ${policy} chose ${workerId}${tasks}: ${listed(able, freeText)}`;
   return reason("chosen_by_policy", message, details);
 }
@@ -119,10 +118,10 @@ function endOf(
         };
       }
       return error === RESTARTED
-        ? { code: "node_restarted", message: `${workerId} was started anew while it ran there` }
+        ? { code: "node_restarted", message: `${workerId} restarted while running the task` }
         : {
             code: error === LEASE_HAD_RUN_OUT ? "lease_run_out" : "node_lost",
-            message: `${workerId} was lost while it ran there: ${causeText(error)}`,
+            message: `${workerId} was lost while running the task: ${causeText(error)}`,
           };
     case AttemptOutcome.LAPSED:
       return {
@@ -133,7 +132,7 @@ function endOf(
       return handedBack(record, drainOf(workerId));
     case AttemptOutcome.UNSPECIFIED:
     case AttemptOutcome.UNRECOGNIZED:
-      return { code: "unknown", message: `how it ended on ${workerId} is not known` };
+      return { code: "unknown", message: `the outcome on ${workerId} is unknown` };
   }
 }
 
@@ -160,5 +159,5 @@ function handedBack(
 const DEADLINE_TEXT = "deadline exceeded";
 
 function causeText(error: string): string {
-  return error === "" ? "why is not recorded" : error;
+  return error === "" ? "no cause was recorded" : error;
 }

@@ -6,10 +6,10 @@ import { reason } from "../../../queue/why/reason.js";
 
 const DEATHS: Readonly<Record<DeathReason, string>> = {
   deadline_exceeded: "its deadline passed before it completed",
-  node_lost: "too many nodes were lost while they ran it",
+  node_lost: "too many nodes were lost while running it",
   attempts_exhausted: "its last attempt failed",
   timed_out: "its last attempt ran for longer than timeoutMs",
-  not_retryable: "its handler said that another attempt cannot help",
+  not_retryable: "its handler reported a non-retryable error",
 };
 
 /** @param end entry of the log that ended it, where that is known */
@@ -22,7 +22,7 @@ export function stateReasons(
   switch (status) {
     case TaskStatus.RUNNING: {
       const { fence: index = 0, term = 0 } = attempts.at(-1) ?? {};
-      const message = `attempt ${task.attempts} runs on ${workerId}`;
+      const message = `attempt ${task.attempts} is running on ${workerId}`;
       return [reason("running", message, { atMs: task.startedAtMs, index, term })];
     }
     case TaskStatus.COMPLETED:
