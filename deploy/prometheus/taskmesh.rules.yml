@@ -37,15 +37,15 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The mesh has had no leader for a minute
-          description: Nothing is accepted and nothing is started. See whether a majority of the voters runs and reaches one another.
+          description: No tasks can be submitted or started. Check that a majority of the voters are running and can reach each other.
 
       - alert: TaskmeshVoterMissing
         expr: max by (job) (taskmesh_raft_voters - taskmesh_raft_voters_active) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} of the voters does not answer the leader"
-          description: One loss less is tolerated until it is back or another node has its vote. GET /cluster names it.
+          summary: "The leader cannot reach {{ $value }} of the voters"
+          description: Fault tolerance is reduced until the voter returns or is replaced. GET /cluster shows which one is missing.
 
       - alert: TaskmeshLeaderChanges
         expr: max by (job) (increase(taskmesh_raft_leader_changes_total[15m])) > 3
@@ -67,16 +67,16 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "From {{ $labels.instance }} to {{ $labels.peer }} and back takes {{ $value | humanizeDuration }}"
-          description: An election begins where a leader is not heard for raft.electionTicks × raft.tickMs.
+          summary: "A round trip from {{ $labels.instance }} to {{ $labels.peer }} takes {{ $value | humanizeDuration }}"
+          description: An election starts if the leader is silent for raft.electionTicks × raft.tickMs.
 
       - alert: TaskmeshRedisBehind
         expr: max by (job) (taskmesh_redis_lag_entries) > 1000 or min by (job) (taskmesh_redis_connected) == 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: Redis is behind the log, or a node has lost it
-          description: Tasks are accepted and run all the same, but what is read of them is old. GET /health has the reason.
+          summary: Redis is behind the log, or a node is disconnected from it
+          description: Tasks are still accepted and run, but reads may be stale. GET /health shows the cause.
 
       - alert: TaskmeshTasksWait
         expr: max by (job, queue) (taskmesh_oldest_waiting_seconds) > 300
@@ -84,7 +84,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A task of queue {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}"
-          description: GET /tasks/{id}/why says what it waits for; more nodes or slots help where all are in use.
+          description: GET /tasks/{id}/why shows the cause. If all slots are in use, add workers or raise their concurrency.
 
       - alert: TaskmeshTypeUnhandled
         expr: max by (job, queue) (taskmesh_unhandled_types) > 0
@@ -92,7 +92,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Queue {{ $labels.queue }} has tasks of a type that no node handles"
-          description: They wait until a node starts whose worker.handlers has the type.
+          description: These tasks wait until a worker or node that handles the type starts.
 
       - alert: TaskmeshWorkerStuck
         expr: max by (job) (taskmesh_workers_stuck) > 0
@@ -113,8 +113,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Tasks of queue {{ $labels.queue }} fail for good"
-          description: GET /dead-letters has them with their errors, POST /dead-letters/retry runs them again.
+          summary: "Tasks of queue {{ $labels.queue }} are failing permanently"
+          description: GET /dead-letters lists them with their errors. POST /dead-letters/retry retries them.
 
       - alert: TaskmeshDiskFull
         expr: predict_linear(taskmesh_data_free_bytes[1h], 4 * 3600) < 0
@@ -122,7 +122,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within 4 hours"
-          description: A node whose disk is full stops. taskmesh_raft_log_bytes and _snapshot_bytes say what of it is the mesh's.
+          description: A node whose disk is full stops. taskmesh_raft_log_bytes and _snapshot_bytes show how much space the mesh uses.
 
       - alert: TaskmeshCertificateExpires
         expr: taskmesh_certificate_remaining_seconds < 14 * 86400
@@ -130,11 +130,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: Nobody connects to it after that. taskmesh certs renew makes another one, which is taken up without a restart.
+          description: New connections fail once it expires. Run taskmesh certs renew; the certificate is reloaded without a restart.
 
       - alert: TaskmeshEventLoopStalls
         expr: increase(taskmesh_event_loop_stalls_total[15m]) > 2
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has repeated event loop stalls"
-          description: What it runs is given to others each time. The machine is too busy, or short of memory.
+          summary: "The event loop of {{ $labels.instance }} stalls repeatedly"
+          description: Counts event loop stalls over 600 ms by default. Check the machine for CPU or memory pressure.

@@ -21,7 +21,7 @@ tests:
           - exp_labels: { job: a, severity: critical }
             exp_annotations:
               summary: The mesh has had no leader for a minute
-              description: Nothing is accepted and nothing is started. See whether a majority of the voters runs and reaches one another.
+              description: No tasks can be submitted or started. Check that a majority of the voters are running and can reach each other.
       - { eval_time: 4m, alertname: TaskmeshNoLeader, exp_alerts: [] }
 
   - name: a voter is missing
@@ -36,8 +36,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: a, severity: warning }
             exp_annotations:
-              summary: 1 of the voters does not answer the leader
-              description: One loss less is tolerated until it is back or another node has its vote. GET /cluster names it.
+              summary: The leader cannot reach 1 of the voters
+              description: Fault tolerance is reduced until the voter returns or is replaced. GET /cluster shows which one is missing.
       - { eval_time: 4m, alertname: TaskmeshVoterMissing, exp_alerts: [] }
 
   - name: leadership changes four times in 15 minutes, not three times
@@ -147,7 +147,7 @@ tests:
           - exp_labels: { job: a, queue: mail, severity: warning }
             exp_annotations:
               summary: A task of queue mail has waited for 7m 0s
-              description: GET /tasks/{id}/why says what it waits for; more nodes or slots help where all are in use.
+              description: GET /tasks/{id}/why shows the cause. If all slots are in use, add workers or raise their concurrency.
       - { eval_time: 6m, alertname: TaskmeshTypeUnhandled, exp_alerts: [] }
       - eval_time: 9m
         alertname: TaskmeshTypeUnhandled
@@ -155,7 +155,7 @@ tests:
           - exp_labels: { job: a, queue: mail, severity: warning }
             exp_annotations:
               summary: Queue mail has tasks of a type that no node handles
-              description: They wait until a node starts whose worker.handlers has the type.
+              description: These tasks wait until a worker or node that handles the type starts.
 
   - name: dead letters grow, whoever counts them
     interval: 1m

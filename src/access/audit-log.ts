@@ -72,7 +72,9 @@ export class AuditLog {
     });
     this.#destination.on("ready", () => (this.#isOpening = false));
     letExitEarly(this.#destination);
-    this.#destination.on("drop", () => this.#tellLoss("the disk is slower than the calls come"));
+    this.#destination.on("drop", () =>
+      this.#tellLoss("the disk cannot keep up with the request rate"),
+    );
     this.#destination.on("error", (error: Error) => this.#tellLoss(error.message));
     const write = (line: string): void => this.#write(line);
     this.#lines = pino({ base: null, timestamp: stdTimeFunctions.isoTime }, { write });
@@ -117,7 +119,7 @@ export class AuditLog {
     const nowMs = performance.now();
     if (nowMs - this.#lossToldMs < TELL_LOSS_MS) return;
     this.#lossToldMs = nowMs;
-    this.#options.log.warn(`lines of the audit log ${this.#file} are lost: ${reason}`);
+    this.#options.log.warn(`entries were dropped from the audit log ${this.#file}: ${reason}`);
   }
 }
 

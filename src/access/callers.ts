@@ -37,7 +37,7 @@ export function callerBy(
   const isOwn = certified.kind === "certified" && certified.identity.role !== "client";
   return isOwn
     ? certified
-    : { kind: "stranger", reason: "this call takes a token: none was shown" };
+    : { kind: "stranger", reason: "authentication required: no token was provided" };
 }
 
 /** What a gateway says of the caller whose call it hands on. What nodes say to one another is never handed on. */

@@ -48,19 +48,19 @@ export function reachOf(grants: readonly Grant[], right: Right): Reach | undefin
 
 /** Why these cannot be granted, as a phrase that follows their name; undefined where they can. */
 export function grantsFault(grants: readonly Grant[]): string | undefined {
-  if (grants.length === 0) return "must give a role at least";
+  if (grants.length === 0) return "must grant at least one role";
   for (const { role, queues } of grants) {
     if (queues === undefined) continue;
     if (role === "admin" || role === "mesh") {
-      return `cannot narrow ${role} to queues: it is about the mesh as a whole`;
+      return `cannot scope ${role} to queues: it applies to the whole mesh`;
     }
-    if (queues.length === 0) return `names no queue behind ${role}`;
+    if (queues.length === 0) return `lists no queue after ${role}`;
     const odd = queues.find((queue) => !isName(queue));
     if (odd !== undefined) return `names the queue ${JSON.stringify(odd)}, which ${NAME_RULE}`;
   }
   const all = new Set(grants.flatMap(({ queues }) => queues ?? []));
   if (all.size <= MAX_GRANTED_QUEUES) return undefined;
-  return `names ${all.size} queues: at most ${MAX_GRANTED_QUEUES} are possible`;
+  return `lists ${all.size} queues: the maximum is ${MAX_GRANTED_QUEUES}`;
 }
 
 /** Reads `submit` or `submit:mail,reports`; undefined where that names no role. */

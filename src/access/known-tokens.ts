@@ -78,10 +78,10 @@ export class KnownTokens {
     if (this.#signedLike(text) !== undefined) return this.holderOf(text, nowMs);
     const session = parseSession(text);
     const known = this.#file.current.get(session?.id ?? "");
-    if (session === undefined || known === undefined) return stranger("has ended: log in again");
+    if (session === undefined || known === undefined) return stranger("has expired: log in again");
     if (!this.#isRight(text, known, isSessionOf)) return stranger("is not known");
     const untilMs = Math.min(session.untilMs, known.expiresAtMs);
-    return untilMs > nowMs ? known.principal : stranger("has ended: log in again");
+    return untilMs > nowMs ? known.principal : stranger("has expired: log in again");
   }
 
   /**
@@ -180,9 +180,9 @@ function isSigned(shown: string): boolean {
 }
 
 function stranger(why: string): Principal {
-  return { kind: "stranger", reason: `the token or session that was shown ${why}` };
+  return { kind: "stranger", reason: `the token or session ${why}` };
 }
 
 function expired({ kept }: KnownToken): string {
-  return `has expired on ${kept.expiresAt ?? ""}: make another one with "taskmesh tokens add"`;
+  return `expired on ${kept.expiresAt ?? ""}: create a new one with "taskmesh tokens add"`;
 }

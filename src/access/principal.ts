@@ -63,17 +63,17 @@ export function principalOf(
   const why = certificate === undefined ? unshownWords(doubt) : foreignWords(identity);
   return {
     kind: "stranger",
-    reason: `this call takes a certificate of the mesh, and ${why}: ${remedy}`,
+    reason: `this call requires a mesh certificate, but ${why}: ${remedy}`,
   };
 }
 
 function unshownWords(doubt: string | undefined): string {
-  return doubt === undefined ? "none was shown" : `the one shown does not count (${doubt})`;
+  return doubt === undefined ? "none was provided" : `the one provided is invalid (${doubt})`;
 }
 
 function foreignWords(identity: CertifiedIdentity | undefined): string {
-  if (identity === undefined) return "the one shown names nobody of a mesh";
-  return `the one shown is that of ${identityWords(identity)}`;
+  if (identity === undefined) return "the one provided has no mesh identity";
+  return `the one provided belongs to ${identityWords(identity)}`;
 }
 
 /** The queues that somebody reaches by a right; undefined where he does not have it. */
@@ -102,7 +102,7 @@ export function refusalOf(principal: Principal, right: Right): AccessRefusal | u
     default:
       return {
         code: "forbidden",
-        message: `${nameOf(principal)} may not call this: it is for nodes alone`,
+        message: `${nameOf(principal)} may not call this: it is restricted to nodes`,
       };
   }
 }
@@ -114,7 +114,7 @@ function strangerRefusal({ reason, retryAfterMs }: Stranger): AccessRefusal {
 
 function lacking({ name, grants }: GrantedPrincipal, right: Right): string {
   const roles = grants.map(({ role }) => role).join(" and ");
-  return `this call takes the role ${right}, and ${name} has ${roles}`;
+  return `this call requires the role ${right}, but ${name} has ${roles}`;
 }
 
 /** Somebody in words, for people who read of it. */

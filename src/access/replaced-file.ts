@@ -17,7 +17,7 @@ export function replaceFile(file: string, content: () => string): void {
     const code = codeOf(error);
     throw new AccessError(
       code === "EEXIST"
-        ? `${next} is there: another command is changing ${file}; remove it if none is`
+        ? `${next} exists: another command is changing ${file}; remove it if none is running`
         : `${next} cannot be written (${code})`,
     );
   }

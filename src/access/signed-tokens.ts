@@ -132,7 +132,7 @@ export class SignedTokens {
       return { principal: this.#principalOf(payload), untilMs, againAtMs: Infinity };
     } catch (error) {
       if (!(error instanceof errors.JOSEError)) return undefined;
-      return refused(`does not count: ${error.message}`);
+      return refused(`is invalid: ${error.message}`);
     }
   }
 
@@ -144,7 +144,7 @@ export class SignedTokens {
       return stranger(`has no claim "${rolesClaim}": check access.jwt.rolesClaim`);
     const grants = this.#grantsIn(claim);
     const fault = grantsFault(grants);
-    if (fault !== undefined) return stranger(`gives no role here: its claim ${fault}`);
+    if (fault !== undefined) return stranger(`grants no role: its claim ${fault}`);
     // So that nobody is taken for the holder of a token of that name.
     return { kind: "granted", name: `jwt:${sub.slice(0, MAX_NAME_LENGTH)}`, grants };
   }
@@ -170,11 +170,15 @@ export class SignedTokens {
 }
 
 function keysIn(file: string): ReturnType<typeof createLocalJWKSet> {
-  const text = readSmallFile(file, MAX_KEYS_BYTES, "the identity provider has it at its jwks_uri");
+  const text = readSmallFile(
+    file,
+    MAX_KEYS_BYTES,
+    "download it from the identity provider's jwks_uri",
+  );
   try {
     return createLocalJWKSet(JSON.parse(text) as Parameters<typeof createLocalJWKSet>[0]);
   } catch {
-    throw new AccessError(`${file} is no JSON Web Key Set, or half of one`);
+    throw new AccessError(`${file} is not a valid JSON Web Key Set`);
   }
 }
 
@@ -203,5 +207,5 @@ function holds(judged: Judged | undefined, nowMs: number): boolean {
 }
 
 function stranger(why: string): Principal {
-  return { kind: "stranger", reason: `the signed token that was shown ${why}` };
+  return { kind: "stranger", reason: `the JWT ${why}` };
 }

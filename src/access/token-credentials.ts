@@ -61,7 +61,7 @@ class TokenChannelCredentials extends ChannelCredentials {
         const { remoteAddress = "" } = socket;
         if (this.#maySendPlain || isLoopback(remoteAddress)) return connector.connect(socket);
         socket.destroy();
-        return Promise.reject(new Error(`a token is not sent to ${remoteAddress} without TLS`));
+        return Promise.reject(new Error(`cannot send a token to ${remoteAddress} without TLS`));
       },
     };
   }

@@ -67,12 +67,12 @@ export type KeptToken = Readonly<z.infer<typeof keptToken>>;
 
 /** @throws AccessError for a file that is missing, cannot be read, or is not as `taskmesh tokens` writes it */
 export function readTokenFile(file: string): readonly KeptToken[] {
-  const text = readSmallFile(file, MAX_FILE_BYTES, `"taskmesh tokens add" makes it`);
+  const text = readSmallFile(file, MAX_FILE_BYTES, 'create it with "taskmesh tokens add"');
   let content: unknown;
   try {
     content = JSON.parse(text);
   } catch {
-    throw new AccessError(`${file} is no JSON, or half of it`);
+    throw new AccessError(`${file} is not valid JSON`);
   }
   const { success, data, error } = tokenFile.safeParse(content);
   if (!success) {
@@ -82,7 +82,8 @@ export function readTokenFile(file: string): readonly KeptToken[] {
   for (const key of ["name", "id"] as const) {
     const known = new Set<string>();
     for (const token of data.tokens) {
-      if (known.has(token[key])) throw new AccessError(`${file} has two tokens ${token[key]}`);
+      if (known.has(token[key]))
+        throw new AccessError(`${file} has a duplicate token ${token[key]}`);
       known.add(token[key]);
     }
   }
@@ -91,10 +92,10 @@ export function readTokenFile(file: string): readonly KeptToken[] {
 
 /** The token in a file that has nothing else in it. @throws AccessError */
 export function readToken(file: string): string {
-  const remedy = '"taskmesh tokens add" with --to makes one';
+  const remedy = 'create one with "taskmesh tokens add --to"';
   const token = readSmallFile(file, MAX_TOKEN_BYTES, remedy).trim();
   if (TOKEN.test(token)) return token;
-  throw new AccessError(`${file} holds no token, or more than one`);
+  throw new AccessError(`${file} must contain exactly one token`);
 }
 
 /** @param remedy where there is none. @throws AccessError */
@@ -105,12 +106,12 @@ export function readSmallFile(file: string, maxBytes: number, remedy: string): s
   } catch (error) {
     const code = codeOf(error);
     throw new AccessError(
-      code === "ENOENT" ? `there is no ${file}: ${remedy}` : `${file} cannot be read (${code})`,
+      code === "ENOENT" ? `${file} does not exist: ${remedy}` : `${file} cannot be read (${code})`,
     );
   }
   // TextDecoder drops the byte order mark that some editors write.
   if (content.length <= maxBytes) return new TextDecoder().decode(content);
-  throw new AccessError(`${file} has ${content.length} bytes: at most ${maxBytes} are read`);
+  throw new AccessError(`${file} has ${content.length} bytes: the maximum is ${maxBytes}`);
 }
 
 /** Changes the file as a whole. @throws AccessError, and whatever `change` throws */
@@ -120,7 +121,8 @@ export function changeTokenFile(
 ): void {
   replaceFile(file, () => {
     const tokens = change(isMissing(file) ? [] : readTokenFile(file));
-    if (tokens.length > MAX_TOKENS) throw new AccessError(`at most ${MAX_TOKENS} tokens are kept`);
+    if (tokens.length > MAX_TOKENS)
+      throw new AccessError(`at most ${MAX_TOKENS} tokens are allowed`);
     return `${JSON.stringify({ tokens }, null, 2)}\n`;
   });
 }

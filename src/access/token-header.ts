@@ -18,7 +18,7 @@ export function withTokenHeader(
     const { protocol, hostname } = new URL(url instanceof Request ? url.url : url);
     if (protocol === "http:" && !insecure && !isLoopback(hostname)) {
       throw new AccessError(
-        `the token is not sent to ${hostname} without TLS, as everybody on the way could read it: use https://`,
+        `the token is not sent to ${hostname} without TLS, because it could be intercepted: use https://`,
       );
     }
     const headers = new Headers(init.headers);

@@ -65,10 +65,10 @@ export class WatchedFile<T> {
         this.#current = read(file);
         this.#sign = sign;
         this.#doubt = this.#trouble = undefined;
-        log?.info(`${file} has changed and is in use`);
+        log?.info(`reloaded ${file}`);
       } catch (error) {
         if (!(error instanceof AccessError)) throw error;
-        const trouble = `${error.message}; what there was before is still in use`;
+        const trouble = `${error.message}; the previous version is still in use`;
         const isNews = this.#doubt === error.message && this.#trouble !== trouble;
         this.#doubt = error.message;
         if (isNews) {

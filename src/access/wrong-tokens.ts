@@ -65,6 +65,6 @@ function keyOf(address: string, id = ""): string {
 
 function tooMany(retryAfterMs: number): Principal | undefined {
   if (retryAfterMs === 0) return undefined;
-  const reason = "too many wrong tokens have come from this address: wait, and show a right one";
+  const reason = "too many invalid tokens from this address: wait, then retry with a valid token";
   return { kind: "stranger", reason, retryAfterMs };
 }

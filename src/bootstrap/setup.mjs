@@ -88,7 +88,7 @@ function checkNode() {
   const [oldestMajor = 0, oldestMinor = 0] = OLDEST_NODE;
   if (major > oldestMajor || (major === oldestMajor && minor >= oldestMinor)) return;
   throw new SetupError(
-    `Node.js ${OLDEST_NODE.join(".")} or newer is needed, this is ${process.versions.node} (https://nodejs.org has it)`,
+    `Node.js ${OLDEST_NODE.join(".")} or newer is required, but this is ${process.versions.node} (see https://nodejs.org)`,
   );
 }
 
@@ -135,7 +135,7 @@ async function build() {
   const hash = buildHash();
   const startedMs = Date.now();
   await Promise.all([
-    step("writing its types (tsc)", process.execPath, [
+    step("generating type declarations (tsc)", process.execPath, [
       join(packageRoot, "node_modules/@typescript/native/bin/tsc"),
       "-p",
       "tsconfig.build.json",

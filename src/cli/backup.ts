@@ -13,11 +13,11 @@ interface BackupCommandOptions extends CommonOptions {
 
 /** The command `backup`. */
 export function backupCommand(): Command {
-  return baseCommand("backup", "write what a node has on its disk to a file, while it is at work")
+  return baseCommand("backup", "back up a node's data to a file, without stopping the node")
     .argument("<file>", "file to write, such as taskmesh-backup.tgz")
-    .option("--id <node>", "node whose disk it is", "n1")
-    .option("--data <folder>", "data folder (default: nodes.dataDir of the config)")
-    .option("--json", "print what it is of as JSON")
+    .option("--id <node>", "node to back up", "n1")
+    .option("--data <folder>", "data directory (default: nodes.dataDir)")
+    .option("--json", "print the backup manifest as JSON")
     .action((file: string, options: BackupCommandOptions) => backup(file, options));
 }
 
@@ -27,16 +27,15 @@ async function backup(file: string, options: BackupCommandOptions): Promise<void
   const { backUp } = await import("../mesh/recovery/backup.js");
   const { VERSION } = await import("../config/version.js");
   const now = (): Date => new Date();
-  const manifest = await withProgress(
-    `copying and packing what ${options.id} has on its disk`,
-    () => backUp({ folder, file, mesh: config.mesh, version: VERSION, now }),
+  const manifest = await withProgress(`backing up ${options.id}`, () =>
+    backUp({ folder, file, mesh: config.mesh, version: VERSION, now }),
   );
   if (options.json === true) {
     printJson(manifest);
     return;
   }
   print(
-    `${file}: ${manifest.nodeId} of mesh ${manifest.mesh}, up to entry ${manifest.lastIndex}; ` +
-      `taskmesh recover --from-backup ${file} makes a mesh of it`,
+    `${file}: ${manifest.nodeId} of mesh ${manifest.mesh}, up to entry ` +
+      `${manifest.lastIndex}; restore it with taskmesh recover --from-backup ${file}`,
   );
 }

@@ -45,28 +45,28 @@ interface Tally {
 
 /** The command `bench`. */
 export function benchCommand(): Command {
-  return clientCommand("bench", "load the running mesh, and say how many tasks a second it takes")
+  return clientCommand("bench", "measure the throughput of the running mesh")
     .option("--tasks <count>", "tasks to submit", integer("--tasks", 1, 1_000_000), 2_000)
-    .option("--clients <count>", "calls under way at a time", integer("--clients", 1, 1_000), 32)
-    .option("--batch <count>", "tasks of one call", integer("--batch", 1, 10_000), 1)
-    .option("--type <type>", "type of the tasks", "process")
-    .option("--data <data>", "their data: JSON; what is no JSON is taken as text")
-    .option("--queue <name>", "their queue, in which nothing else may wait", "bench")
+    .option("--clients <count>", "concurrent requests", integer("--clients", 1, 1_000), 32)
+    .option("--batch <count>", "tasks per request", integer("--batch", 1, 10_000), 1)
+    .option("--type <type>", "task type", "process")
+    .option("--data <data>", "task data as JSON; anything else is sent as a string")
+    .option("--queue <name>", "queue to use; it must have no waiting tasks", "bench")
     .action((options: BenchOptions) => bench(options));
 }
 
 async function bench(options: BenchOptions): Promise<void> {
   const gateway = gatewayOf(options);
   const before = await countsOf(gateway, options.queue);
-  if (before === undefined) throw new ExitError("Redis does not answer: nothing could be counted");
+  if (before === undefined) throw new ExitError("Redis is unavailable, so tasks cannot be counted");
   if (sumOf(before, UNFINISHED) > 0) {
-    const line = `tasks wait in the queue ${options.queue} already: name another with --queue`;
+    const line = `queue ${options.queue} already has waiting tasks: choose another with --queue`;
     throw new ExitError(line, exitCode.usage);
   }
   const startMs = performance.now();
   const tally = newTally();
   const submitted = () => ({
-    text: "tasks are submitted",
+    text: "tasks submitted",
     done: tally.acknowledged + tally.refused,
     total: options.tasks,
   });
@@ -94,7 +94,7 @@ async function bench(options: BenchOptions): Promise<void> {
     for (const line of pairs(rows)) print(line);
   }
   if (refused > 0)
-    throw new ExitError(`${refused} tasks were refused: ${tally.firstRefusal ?? ""}`);
+    throw new ExitError(`${refused} tasks were rejected: ${tally.firstRefusal ?? ""}`);
   if (failed > 0) throw new ExitError(`${failed} tasks did not complete`);
 }
 
@@ -164,7 +164,7 @@ async function untilEnded(
   let unfinished = Number.POSITIVE_INFINITY;
   let changedMs = performance.now();
   const ended = () => ({
-    text: "tasks have ended",
+    text: "tasks finished",
     done: Math.max(0, acknowledged - unfinished),
     total: acknowledged,
   });
@@ -179,7 +179,7 @@ async function untilEnded(
       if (counts !== undefined && now === 0) return counts;
       if (now < unfinished) [unfinished, changedMs] = [now, performance.now()];
       if (performance.now() - changedMs > STALL_MS) {
-        throw new ExitError(`nothing has ended for ${STALL_MS / 1_000} s: ${now} tasks are left`);
+        throw new ExitError(`no task has finished for ${STALL_MS / 1_000} s: ${now} tasks remain`);
       }
       await sleep(POLL_MS);
     }

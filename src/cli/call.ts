@@ -17,20 +17,16 @@ interface CallOptions extends CommonOptions {
 
 /** The command `call`. */
 export function callCommand(): Command {
-  return baseCommand("call", "call a method of a node over gRPC; without one, list them")
-    .argument("[method]", "such as mesh.v1.TaskService/GetTask")
+  return baseCommand("call", "call a gRPC method on a node, or list the methods")
+    .argument("[method]", "method name, such as mesh.v1.TaskService/GetTask")
     .argument("[request]", "JSON object (default: {})")
-    .option("--node <address>", "host:port of the node (default: the first one of the config)")
+    .option("--node <address>", "host:port of the node (default: the first configured node)")
     .option(
       "--token <token>",
-      "who calls (default: TASKMESH_TOKEN, or the file TASKMESH_TOKEN_FILE)",
+      "access token (default: TASKMESH_TOKEN, or the file TASKMESH_TOKEN_FILE)",
     )
-    .option("--json", "list the methods as JSON; answers are JSON without it, too")
-    .option(
-      "--timeout <time>",
-      "how long a single answer is waited for (default: 10s)",
-      duration("--timeout"),
-    )
+    .option("--json", "list the methods as JSON; responses are always JSON")
+    .option("--timeout <time>", "timeout for a unary call (default: 10s)", duration("--timeout"))
     .action((method: string | undefined, request: string | undefined, options: CallOptions) =>
       method === undefined ? list(options) : call(method, request ?? "{}", options),
     );
@@ -56,7 +52,7 @@ async function call(name: string, text: string, options: CallOptions): Promise<v
       print(JSON.stringify(answer));
     }
   } else {
-    const answer = await withProgress(`waiting for an answer of ${address}`, () =>
+    const answer = await withProgress(`waiting for a response from ${address}`, () =>
       callOnce(node, method, request, options.timeout ?? TIMEOUT_MS),
     );
     printJson(answer);

@@ -7,8 +7,8 @@ import { clientCommand, type ClientOptions } from "./context.js";
 export function cancelCommand(): Command {
   return clientCommand(
     "cancel",
-    "cancel a task: a pending one never runs, a running one is told to stop",
+    "cancel a task: a pending task never runs, and a running task is signaled to stop",
   )
-    .argument("<id>", "id of the task")
+    .argument("<id>", "task ID")
     .action((id: string, options: ClientOptions) => changeTask(id, "DELETE", "", options));
 }

@@ -27,54 +27,54 @@ interface CertsOptions extends CommonOptions {
 /** The command `certs`; its options follow the name of what is to be done. */
 export function certsCommand(): Command {
   return new Command("certs")
-    .description("make and renew the certificates of a mesh with TLS")
+    .description("create and renew TLS certificates")
     .addCommand(
-      issuing("init", "make a CA, and what `taskmesh up` needs: nodes, gateway, a client")
-        .option("--ca-only", "the CA alone")
+      issuing("init", "create a CA and certificates for the nodes, the gateway and a client")
+        .option("--ca-only", "create only the CA")
         .action(init),
     )
     .addCommand(
-      issuing("node", "make the certificate of a node")
-        .argument("<ids...>", "ids of the nodes")
+      issuing("node", "create node certificates")
+        .argument("<ids...>", "node IDs")
         .action((ids: string[], options: CertsOptions) => issue("node", ids, options)),
     )
     .addCommand(
-      issuing("gateway", "make the certificate of the gateways").action((options: CertsOptions) =>
+      issuing("gateway", "create the gateway certificate").action((options: CertsOptions) =>
         issue("gateway", ["gateway"], options),
       ),
     )
     .addCommand(
-      issuing("client", "make a certificate for the command line, or for who is named")
-        .argument("[name]", "who calls with it", "client")
+      issuing("client", "create a certificate for the CLI or a named client")
+        .argument("[name]", "client name", "client")
         .action((name: string, options: CertsOptions) => issue("client", [name], options)),
     )
     .addCommand(
-      folderCommand("renew", "make all certificates of the folder anew")
-        .option("--new-ca", "make another CA, trusted beside the one of before, and no certificate")
-        .option("--drop-old-ca", "trust the newest CA alone")
+      folderCommand("renew", "renew all certificates in the directory")
+        .option("--new-ca", "only add a new CA, trusted alongside the previous one")
+        .option("--drop-old-ca", "trust only the newest CA")
         .action(renew),
     )
     .addCommand(
-      folderCommand("show", "tell whose certificates there are, and until when they are valid")
-        .option("--json", "print them as JSON")
+      folderCommand("show", "list certificates and their expiry dates")
+        .option("--json", "print as JSON")
         .action(show),
     );
 }
 
 function folderCommand(name: string, description: string): Command {
   return baseCommand(name, description)
-    .option("--folder <folder>", "where they are (default: tls.folder, else certs)")
-    .option("--days <days>", "how long they are valid", integer("--days", 1, 3_650), DAYS);
+    .option("--folder <folder>", "certificate directory (default: tls.folder, or certs)")
+    .option("--days <days>", "validity period", integer("--days", 1, 3_650), DAYS);
 }
 
 function issuing(name: string, description: string): Command {
   const collect = (host: string, hosts: readonly string[]): string[] => {
     if (isHost(host) && !isWildcard(host)) return [...hosts, host];
-    throw new ExitError(`--host ${host}: give a name or an IP address`, exitCode.usage);
+    throw new ExitError(`--host ${host}: expected a host name or an IP address`, exitCode.usage);
   };
   return folderCommand(name, description).option(
     "--host <host>",
-    "name or address at which it is called; may be given several times",
+    "host name or IP address that clients connect to (repeatable)",
     collect,
     [],
   );
@@ -92,8 +92,8 @@ async function init(options: CertsOptions): Promise<void> {
   const certificates = await openFolder(options, config);
   const { folder } = certificates;
   await certificates.init();
-  print(`${paint("green", "made")} a CA for mesh ${mesh} in ${folder}`);
-  print("ca.key can make a node of anybody: keep it where no node and no gateway runs");
+  print(`${paint("green", "created")} a CA for mesh ${mesh} in ${folder}`);
+  print("anyone with ca.key can impersonate a node: keep it off node and gateway machines");
   if (options.caOnly === true) return;
   const nodes = nodePlaces(config);
   let done = 0;
@@ -124,17 +124,16 @@ async function issue(
   const { CERTIFIED_NAME } = await import("../tls/identity.js");
   const wrong = names.find((name) => !CERTIFIED_NAME.test(name));
   if (wrong !== undefined) {
-    const rule = "1 to 63 of a-z, A-Z, 0-9, ., _ and -, beginning with a letter or a digit";
-    throw new ExitError(`${wrong} is no name of a ${role}: give ${rule}`, exitCode.usage);
+    const rule =
+      "1 to 63 characters from a-z, A-Z, 0-9, ., _ and -, starting with a letter or a digit";
+    throw new ExitError(`${wrong} is not a valid ${role} name: use ${rule}`, exitCode.usage);
   }
   const { config } = unfinishedConfigOf(options);
   const certificates = await openFolder(options, config);
   for (const name of names) {
     const identity = { mesh: config.mesh, role, name };
     const file = await certificates.issue(identity, hostsOf(role, config, options), options.days);
-    print(
-      `${paint("green", "made")} ${path.join(certificates.folder, file)}, and its key beside it`,
-    );
+    print(`${paint("green", "created")} ${path.join(certificates.folder, file)} and its key`);
   }
 }
 
@@ -150,16 +149,16 @@ async function renew(options: CertsOptions): Promise<void> {
   const certificates = await openFolder(options, unfinishedConfigOf(options).config);
   if (options.newCa === true) {
     await certificates.addAuthority();
-    print("made a new CA, which ca.crt has beside the one of before");
-    print("once every machine has this ca.crt, and 10 s have passed: taskmesh certs renew");
+    print("created a new CA and added it to ca.crt alongside the previous one");
+    print("copy ca.crt to every machine, wait 10 s, then run: taskmesh certs renew");
   } else if (options.dropOldCa === true) {
     certificates.dropOldAuthorities();
-    print("ca.crt has the newest CA alone: bring it to every machine");
+    print("ca.crt now contains only the newest CA: copy it to every machine");
   } else {
-    const files = await withProgress("making the certificates anew", () =>
+    const files = await withProgress("renewing certificates", () =>
       certificates.renew(options.days),
     );
-    print(`renewed ${files.join(", ")}: whoever reads them here has them within 10 s`);
+    print(`renewed ${files.join(", ")}: processes that use these files reload them within 10 s`);
   }
 }
 

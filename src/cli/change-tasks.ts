@@ -25,7 +25,7 @@ export async function changeTasks(
   const done = DONE[change.action];
   if (options.json === true) printJson({ count, [done]: isMeant });
   else if (isMeant) print(`${count} ${done}`);
-  else print(`${count} would be ${done}: the same with --yes does it`);
+  else print(`${count} would be ${done}: add --yes to confirm`);
 }
 
 async function countOf(
@@ -56,7 +56,7 @@ async function step(
     return await gateway.call("/tasks/actions", { method: "POST", body });
   } catch (error) {
     if (!(error instanceof ExitError) || body.dryRun || body.cursor === undefined) throw error;
-    const place = `${count} ${DONE[body.action]} so far; --cursor ${body.cursor} goes on`;
+    const place = `${count} ${DONE[body.action]} so far; continue with --cursor ${body.cursor}`;
     throw new ExitError(`${error.message}\n${place}`);
   }
 }

@@ -20,53 +20,55 @@ const PEER = 'a node such as n2, "gateway" or "redis"';
 /** The command `chaos`; its options follow the name of what is to be done. */
 export function chaosCommand(): Command {
   return new Command("chaos")
-    .description(
-      "break links and nodes of the mesh, and heal them, where the config has chaos.enabled",
-    )
+    .description("inject and heal link and node faults (requires chaos.enabled)")
     .addCommand(
-      impairCommand("cut", "let nothing pass between two").action(
+      impairCommand("cut", "block all traffic between two peers").action(
         (a: string, b: string, options: ImpairOptions) => impair(a, b, { cut: true }, options),
       ),
     )
     .addCommand(
-      impairCommand("delay", "let everything between two be late")
-        .argument("<time>", "by so much: 200ms, 1s", duration("<time>"))
-        .option("--jitter <time>", "and up to so much more", duration("--jitter"))
+      impairCommand("delay", "delay traffic between two peers")
+        .argument("<time>", "added latency: 200ms, 1s", duration("<time>"))
+        .option("--jitter <time>", "maximum additional random delay", duration("--jitter"))
         .action((a: string, b: string, delayMs: number, options: ImpairOptions) =>
           impair(a, b, { delayMs, jitterMs: options.jitter }, options),
         ),
     )
     .addCommand(
-      impairCommand("drop", "let messages between two be lost")
-        .argument("<share>", "so many of them: 10%, 0.1", share)
+      impairCommand("drop", "drop messages between two peers")
+        .argument("<share>", "fraction of messages to drop: 10%, 0.1", share)
         .action((a: string, b: string, loss: number, options: ImpairOptions) =>
           impair(a, b, { loss }, options),
         ),
     )
-    .addCommand(heldCommand("freeze", "let a node's process stand still"))
-    .addCommand(nodeCommand("resume", "let a frozen node go on"))
-    .addCommand(heldCommand("kill", "kill a node's process, which stays down"))
+    .addCommand(heldCommand("freeze", "suspend a node's process"))
+    .addCommand(nodeCommand("resume", "resume a frozen node"))
+    .addCommand(heldCommand("kill", "kill a node's process without restarting it"))
     .addCommand(nodeCommand("restart", "kill a node's process and start it again"))
     .addCommand(
-      clientCommand("heal", "heal the links between two, both ways; or all links and nodes")
+      clientCommand("heal", "heal both directions between two peers, or all links and nodes")
         .argument("[a]", PEER)
         .argument("[b]", PEER)
         .action(heal),
     )
-    .addCommand(clientCommand("list", "show what is wrong with links on purpose").action(list));
+    .addCommand(clientCommand("list", "list injected link faults").action(list));
 }
 
 function impairCommand(name: string, description: string): Command {
   return clientCommand(name, description)
     .argument("<a>", PEER)
     .argument("<b>", PEER)
-    .option("--one-way", "from the first to the second alone")
-    .option("--for <time>", "heal by itself after so long: 500ms, 10s, 5m", duration("--for"));
+    .option("--one-way", "affect only traffic from the first peer to the second")
+    .option(
+      "--for <time>",
+      "heal automatically after this time: 500ms, 10s, 5m",
+      duration("--for"),
+    );
 }
 
 function nodeCommand(action: string, description: string): Command {
   return clientCommand(action, description)
-    .argument("<node>", "a node such as n2, where `taskmesh up` runs it")
+    .argument("<node>", "a node started by `taskmesh up`, such as n2")
     .action(async (id: string, options: ImpairOptions) => {
       const path = `${EVERYTHING}/nodes/${encodeURIComponent(id)}`;
       const body = { action, forMs: options.for };
@@ -79,7 +81,7 @@ function nodeCommand(action: string, description: string): Command {
 function heldCommand(action: string, description: string): Command {
   return nodeCommand(action, description).option(
     "--for <time>",
-    "and undo it after so long: 500ms, 10s, 5m",
+    "undo automatically after this time: 500ms, 10s, 5m",
     duration("--for"),
   );
 }
@@ -95,7 +97,7 @@ async function impair(
   const answer = await askGateway(gatewayOf(options), LINKS, { method: "PUT", body });
   const time = options.for === undefined ? "until it is healed" : `for ${options.for} ms`;
   const link = `${from} ${both ? "<->" : "->"} ${to}`;
-  tell(answer, options, `${link}: ${whatOf(body)} ${time}, in force at ${peersOf(answer)}`);
+  tell(answer, options, `${link}: ${whatOf(body)} ${time}, applied at ${peersOf(answer)}`);
 }
 
 async function heal(
@@ -104,7 +106,7 @@ async function heal(
   options: ClientOptions,
 ): Promise<void> {
   if (a !== undefined && b === undefined) {
-    throw new ExitError("give both ends of the link, or none for all links", exitCode.usage);
+    throw new ExitError("specify both ends of the link, or neither for all links", exitCode.usage);
   }
   const query = new URLSearchParams({ from: a ?? "", to: b ?? "", both: "true" });
   const path = a === undefined ? EVERYTHING : `${LINKS}?${query.toString()}`;
@@ -125,7 +127,7 @@ async function list(options: ClientOptions): Promise<void> {
 
 function row(link: JsonObject): string[] {
   const healsInMs = Number(link["healsInMs"]);
-  const heals = healsInMs === 0 ? "when told" : `in ${(healsInMs / 1_000).toFixed(1)} s`;
+  const heals = healsInMs === 0 ? "manually" : `in ${(healsInMs / 1_000).toFixed(1)} s`;
   return [textOf(link["from"]), textOf(link["to"]), whatOf(link), heals, peersOf(link)];
 }
 
@@ -137,7 +139,7 @@ function tell(answer: JsonObject, { json }: ClientOptions, line: string | undefi
   }
   if (line !== undefined) print(line);
   for (const { id, reason } of objectsOf(answer["unreachable"])) {
-    const line = `${textOf(id)} could not be told: ${textOf(reason)}`;
+    const line = `${textOf(id)} could not be notified: ${textOf(reason)}`;
     printError(paint("yellow", line, process.stderr));
   }
 }
@@ -146,10 +148,10 @@ function whatOf(rule: JsonObject): string {
   const number = (name: string): number => Number(rule[name] ?? 0);
   const parts = [
     rule["cut"] === true ? "cut" : "",
-    number("delayMs") > 0 ? `${number("delayMs")} ms late` : "",
+    number("delayMs") > 0 ? `${number("delayMs")} ms delay` : "",
     number("jitterMs") > 0 ? `up to ${number("jitterMs")} ms of jitter` : "",
     number("loss") > 0 ? `${percent(number("loss"))} lost` : "",
-    number("duplicate") > 0 ? `${percent(number("duplicate"))} twice` : "",
+    number("duplicate") > 0 ? `${percent(number("duplicate"))} duplicated` : "",
     number("bandwidthBytesPerSecond") > 0 ? `${number("bandwidthBytesPerSecond")} B/s` : "",
   ];
   return parts.filter((part) => part !== "").join(", ");
@@ -166,5 +168,5 @@ function share(text: string): number {
   const [, amount, sign] = /^(\d+(?:\.\d+)?)(%)?$/.exec(text) ?? [];
   const part = Number(amount ?? Number.NaN) / (sign === undefined ? 1 : 100);
   if (part >= 0 && part <= 1) return part;
-  throw new ExitError(`<share> ${text}: give a share such as 10% or 0.1`, exitCode.usage);
+  throw new ExitError(`<share> ${text}: expected a fraction such as 10% or 0.1`, exitCode.usage);
 }

@@ -16,16 +16,16 @@ interface ConfigOptions extends CommonOptions {
 /** The command `config`; its options follow the name of what is to be done. */
 export function configCommand(): Command {
   return new Command("config")
-    .description("check the configuration, or show it with where each value comes from")
+    .description("validate or show the configuration")
     .addCommand(
-      baseCommand("check", "check config file and environment; every fault gets a line")
-        .option("--json", "print what was checked as JSON")
+      baseCommand("check", "validate the config file and environment, printing one line per error")
+        .option("--json", "print the result as JSON")
         .action(check),
     )
     .addCommand(
-      baseCommand("show", "show every value in force and where it comes from, without passwords")
-        .option("--json", "print them as JSON")
-        .option("--set", "only what file or environment set")
+      baseCommand("show", "show each effective value and its source, with passwords masked")
+        .option("--json", "print as JSON")
+        .option("--set", "show only values set in the file or environment")
         .action(show),
     );
 }

@@ -33,19 +33,22 @@ export interface ClientOptions extends CommonOptions {
 export function baseCommand(name: string, description: string): Command {
   return new Command(name)
     .description(description)
-    .option("--config <file>", "config file (default: cluster.config.json, here or in the package)")
-    .option("--verbose", "show the stack of an unexpected error");
+    .option(
+      "--config <file>",
+      "config file (default: cluster.config.json in the working directory or the package)",
+    )
+    .option("--verbose", "show stack traces for unexpected errors");
 }
 
 /** A command that talks to a gateway. */
 export function clientCommand(name: string, description: string): Command {
   return baseCommand(name, description)
-    .option("--url <url>", "address of the gateway (default: from the config)")
+    .option("--url <url>", "gateway URL (default: from the config)")
     .option(
       "--token <token>",
-      "who calls (default: TASKMESH_TOKEN, or the file TASKMESH_TOKEN_FILE)",
+      "access token (default: TASKMESH_TOKEN, or the file TASKMESH_TOKEN_FILE)",
     )
-    .option("--json", "print the answer as JSON");
+    .option("--json", "print the response as JSON");
 }
 
 /** The configuration of a client command. Unknown TASKMESH_ variables do not stop it. */
@@ -98,7 +101,7 @@ export function askGateway(
   path: string,
   call?: CallOptions,
 ): Promise<JsonObject> {
-  return withProgress(`waiting for an answer of ${gateway.url}`, () => gateway.call(path, call));
+  return withProgress(`waiting for a response from ${gateway.url}`, () => gateway.call(path, call));
 }
 
 /** Parses an option that is a whole number from `min` to `max`. */
@@ -106,7 +109,10 @@ export function integer(flag: string, min: number, max: number): (text: string) 
   return (text) => {
     const value = text.trim() === "" ? Number.NaN : Number(text);
     if (Number.isInteger(value) && value >= min && value <= max) return value;
-    throw new ExitError(`${flag} ${text}: give an integer from ${min} to ${max}`, exitCode.usage);
+    throw new ExitError(
+      `${flag} ${text}: expected an integer from ${min} to ${max}`,
+      exitCode.usage,
+    );
   };
 }
 

@@ -26,7 +26,7 @@ interface GroupOptions extends ClientOptions {
 /** Lists all groups of the tasks that match. */
 export async function listGroups({ type, queue, ...options }: GroupOptions): Promise<void> {
   if (options.limit !== undefined || options.cursor !== undefined) {
-    throw new ExitError("groups has no pages: no --limit, no --cursor", exitCode.usage);
+    throw new ExitError("groups is not paginated: omit --limit and --cursor", exitCode.usage);
   }
   const gateway = gatewayOf(options);
   const byId = new Map<string, JsonObject>();

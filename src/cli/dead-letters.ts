@@ -45,22 +45,19 @@ const ERROR_LENGTH = 60;
 
 /** The command `dead-letters`. */
 export function deadLettersCommand(): Command {
-  return clientCommand(
-    "dead-letters",
-    "list what has failed for good, by itself or by error, run it again, or drop it",
-  )
-    .addArgument(new Argument("[action]", "what to do").choices(ACTIONS).default("list"))
-    .option("--ids <ids>", "with retry and drop: these tasks: ID,ID", (text) => text.split(","))
-    .option("--type <type>", "of this type")
-    .option("--queue <name>", "of this queue")
-    .option("--limit <count>", "so many at most", integer("--limit", 1, MAX_TAKEN))
-    .option("--cursor <cursor>", "with list: go on where a list ended")
-    .option("--all", "with retry and drop: all that match, in several calls if need be")
-    .addHelpText("after", "\nretry and drop take nothing unasked: name --ids, a filter or --all.")
+  return clientCommand("dead-letters", "list, group, retry or drop permanently failed tasks")
+    .addArgument(new Argument("[action]", "action to perform").choices(ACTIONS).default("list"))
+    .option("--ids <ids>", "tasks to retry or drop: ID,ID", (text) => text.split(","))
+    .option("--type <type>", "filter by task type")
+    .option("--queue <name>", "filter by queue")
+    .option("--limit <count>", "maximum number of tasks", integer("--limit", 1, MAX_TAKEN))
+    .option("--cursor <cursor>", "with list: continue from a previous page")
+    .option("--all", "retry or drop all matching tasks")
+    .addHelpText("after", "\nretry and drop require --ids, a filter or --all.")
     .action((action: Action, options: DeadLetterOptions) => {
       if (action === "retry" || action === "drop") return take(action, options);
       if (options.ids !== undefined || options.all !== undefined) {
-        throw new ExitError("--ids and --all go with retry and drop", exitCode.usage);
+        throw new ExitError("--ids and --all apply only to retry and drop", exitCode.usage);
       }
       return action === "list" ? list(options) : listGroups(options);
     });
@@ -124,15 +121,15 @@ function call(gateway: GatewayClient, action: "retry" | "drop", body: JsonObject
 
 function selectionOf({ ids, type, queue, limit, cursor, all }: DeadLetterOptions): JsonObject {
   const hasFilter = type !== undefined || queue !== undefined;
-  if (cursor !== undefined) throw new ExitError("--cursor goes with list", exitCode.usage);
+  if (cursor !== undefined) throw new ExitError("--cursor applies only to list", exitCode.usage);
   if (ids !== undefined && (hasFilter || limit !== undefined || all === true)) {
-    throw new ExitError("--ids stands alone: no filter, --limit or --all", exitCode.usage);
+    throw new ExitError("--ids cannot be combined with a filter, --limit or --all", exitCode.usage);
   }
   if (all === true && limit !== undefined) {
-    throw new ExitError("give --limit or --all, not both", exitCode.usage);
+    throw new ExitError("use --limit or --all, not both", exitCode.usage);
   }
   if (ids === undefined && !hasFilter && limit === undefined && all !== true) {
-    const line = "name what to take: --ids, --type, --queue, --limit, or --all for everything";
+    const line = "select tasks with --ids, --type, --queue, --limit or --all";
     throw new ExitError(line, exitCode.usage);
   }
   return ids === undefined ? { type, queue, limit: limit ?? MAX_TAKEN } : { ids };
@@ -150,5 +147,5 @@ function tell(
     return;
   }
   print(`${ids.length} ${done}`);
-  if (isMore) print(`more match: the same again takes the next ones, --all takes all`);
+  if (isMore) print("more tasks match: run the command again, or use --all");
 }

@@ -16,14 +16,11 @@ interface DrainOptions extends ClientOptions {
 
 /** The command `drain`. */
 export function drainCommand(): Command {
-  return clientCommand(
-    "drain",
-    "take a node out of work: it finishes what it runs and gives up its vote",
-  )
-    .argument("<node>", "name of the node, such as n2")
+  return clientCommand("drain", "drain a node: it finishes its running tasks and gives up its vote")
+    .argument("<node>", "node ID, such as n2")
     .option(
       "--wait <time>",
-      "wait until it is drained, at most so long: 90s, 10m",
+      "wait up to this long for the drain to finish: 90s, 10m",
       duration("--wait"),
     )
     .action((id: string, options: DrainOptions) => drain(id, options));
@@ -39,7 +36,7 @@ async function drain(id: string, options: DrainOptions): Promise<void> {
     return;
   }
   for (const line of workerTable([worker])) print(line);
-  if (worker["state"] === "drained") print(`${id} is drained: its process can be ended`);
+  if (worker["state"] === "drained") print(`${id} is drained and can be stopped`);
 }
 
 async function whenDrained(
@@ -51,13 +48,15 @@ async function whenDrained(
   const deadline = performance.now() + waitMs;
   let worker: JsonObject = first;
   const standing = () => ({
-    text: `${id} is ${textOf(worker["state"])}, ${textOf(worker["running"])} tasks run`,
+    text: `${id} is ${textOf(worker["state"])}, ${textOf(worker["running"])} tasks running`,
   });
   return withProgress(standing, async () => {
     while (worker["state"] !== "drained") {
       if (performance.now() > deadline) {
         throw new ExitError(
-          `${id} is still ${textOf(worker["state"])} after ${waitMs / 1_000} s, with ${textOf(worker["running"])} tasks running; it goes on, and "taskmesh workers" shows it`,
+          `${id} is still ${textOf(worker["state"])} after ${waitMs / 1_000} s, with ` +
+            `${textOf(worker["running"])} tasks running; the drain continues, check it with ` +
+            '"taskmesh workers"',
         );
       }
       await sleep(POLL_MS);

@@ -20,12 +20,12 @@ interface EventsOptions extends ClientOptions {
 
 /** The command `events`. */
 export function eventsCommand(): Command {
-  return clientCommand("events", "show what happens as it happens, until Ctrl+C")
-    .option("--type <type>", "of tasks of this type")
-    .option("--queue <name>", "of tasks of this queue")
-    .option("--id <ids>", "of these tasks alone: ID,ID")
-    .option("--from <index>", "begin at this index of the log instead of now")
-    .addOption(new Option("--only <kind>", "one kind of change").choices(["task", "cluster"]))
+  return clientCommand("events", "stream events until Ctrl+C")
+    .option("--type <type>", "filter by task type")
+    .option("--queue <name>", "filter by queue")
+    .option("--id <ids>", "filter by task: ID,ID")
+    .option("--from <index>", "start at this log index instead of now")
+    .addOption(new Option("--only <kind>", "filter by kind of event").choices(["task", "cluster"]))
     .action((options: EventsOptions) => follow(options));
 }
 
@@ -64,7 +64,10 @@ function show(event: string, data: JsonObject, isJson: boolean): void {
   if (isJson) print(JSON.stringify({ event, ...data }));
   else if (event === "task") print(taskLine(data));
   else if (event === "cluster") print(clusterLine(data));
-  else print(paint("yellow", `changes before entry ${textOf(data["oldestIndex"])} are not kept`));
+  else
+    print(
+      paint("yellow", `events before entry ${textOf(data["oldestIndex"])} are no longer retained`),
+    );
 }
 
 // 12:00:00.004  01JD…  process  running  n2  attempt 1

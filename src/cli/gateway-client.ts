@@ -39,7 +39,7 @@ type Gateway = Pick<GatewayClient, "url" | "fetch">;
 
 function parseBase(url: string): string {
   if (!URL.canParse(url) || !/^https?:/.test(url)) {
-    throw new ExitError(`${url} is no http:// or https:// address of a gateway (--url)`, 2);
+    throw new ExitError(`${url} is not a valid http:// or https:// gateway URL (--url)`, 2);
   }
   return url.replace(/\/+$/, "");
 }
@@ -50,7 +50,7 @@ async function call(gateway: Gateway, path: string, options: CallOptions): Promi
   const text = await response.text();
   const body = parseObject(text);
   if (response.ok || options.accept?.includes(response.status) === true) {
-    if (body === undefined) throw new ExitError(`${base}${path} answered with something not JSON`);
+    if (body === undefined) throw new ExitError(`${base}${path} did not return JSON`);
     return body;
   }
   throw refusal(response, body);
@@ -88,13 +88,14 @@ async function send(
 /** For a gateway that could not be reached. */
 export function noGateway(base: string, error: unknown): ExitError {
   return new ExitError(
-    `no gateway answers at ${base} (${reasonOf(error)}); start one with "taskmesh up" or name another with --url`,
+    `cannot reach a gateway at ${base} (${reasonOf(error)}); start one with "taskmesh ` +
+      'up" or specify another with --url',
   );
 }
 
 function reasonOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
-  if (error.name === "TimeoutError") return "no answer in time";
+  if (error.name === "TimeoutError") return "timed out";
   const { cause } = error;
   return cause instanceof Error && "code" in cause ? String(cause.code) : error.message;
 }

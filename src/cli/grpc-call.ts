@@ -33,7 +33,7 @@ export async function callOnce(
       client.makeUnaryRequest(path, requestSerialize, responseDeserialize, ...call);
     const answer = await callUnary(stub, request, { deadlineMs: Date.now() + timeoutMs });
     if (answer.error !== null) throw failure(node, answer.error);
-    if (answer.response === undefined) throw new ExitError(`${node.address} answered nothing`);
+    if (answer.response === undefined) throw new ExitError(`${node.address} returned no response`);
     return answer.response;
   } finally {
     client.close();
@@ -69,10 +69,10 @@ function connect({ address, channel = credentials.createInsecure() }: CalledNode
 function failure({ address }: CalledNode, error: ServiceError): ExitError {
   if (error.code === status.UNAVAILABLE && error.metadata.get(PROBLEM_METADATA_KEY).length === 0) {
     return new ExitError(
-      `no node answers at ${address}: is the mesh running? name another with --node`,
+      `cannot reach a node at ${address}: start the mesh, or specify another with --node`,
     );
   }
-  return new ExitError(`${address} answered ${statusLine(error)}`);
+  return new ExitError(`${address} returned ${statusLine(error)}`);
 }
 
 /** The status of a call that failed, and what the node says of it. */

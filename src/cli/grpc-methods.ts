@@ -28,13 +28,13 @@ export function methodNamed(name: string): GrpcMethod {
   const method = grpcMethods().get(name);
   if (method === undefined) {
     throw new ExitError(
-      `there is no method ${name}: \`taskmesh call\` lists what there is`,
+      `unknown method ${name}: run \`taskmesh call\` to list the methods`,
       exitCode.usage,
     );
   }
   if (method.requestStream) {
     throw new ExitError(
-      `${name} takes a stream of requests, and one request is all that is sent here`,
+      `${name} is a client-streaming method, which this command does not support`,
       exitCode.usage,
     );
   }
@@ -57,7 +57,7 @@ export function requestFrom(method: GrpcMethod, text: string): object {
     throw refused(error instanceof Error ? error.message : String(error));
   }
   const lost = firstLost(given, kept, []);
-  if (lost !== undefined) throw refused(`${lost} is not known, or not of its type`);
+  if (lost !== undefined) throw refused(`${lost} is unknown or has the wrong type`);
   return given;
 }
 
@@ -66,7 +66,7 @@ function parsed(text: string): object {
   if (fault !== undefined) throw refused([...fault.path, fault.problem].join(" "));
   const value: unknown = JSON.parse(text);
   if (typeof value === "object" && value !== null && !Array.isArray(value)) return value;
-  throw refused("give a JSON object");
+  throw refused("expected a JSON object");
 }
 
 /** The path of the first thing given that a message made of it does not hold. */
@@ -85,7 +85,7 @@ function firstLost(given: unknown, kept: unknown, path: readonly string[]): stri
 }
 
 function refused(reason: string): ExitError {
-  return new ExitError(`the request: ${reason}`, exitCode.usage);
+  return new ExitError(`invalid request: ${reason}`, exitCode.usage);
 }
 
 function typeText(isStream: boolean, { type }: GrpcMethod["requestType"]): string {

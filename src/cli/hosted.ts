@@ -29,12 +29,12 @@ export async function host(options: HostOptions): Promise<void> {
     const line = exitLineOf(error);
     // What its user can mend is told by the line alone.
     if (line !== undefined) logger.fatal(line);
-    else logger.fatal({ [logField.error]: error }, "stopped by an error that nobody handles");
+    else logger.fatal({ [logField.error]: error }, "stopped by an unhandled error");
     void tell({ kind: "failed", exitLine: reasonLineOf(error) }).then(() => process.exit(1));
   });
   const stopRequested = new Promise<string>((resolve) => {
     process.on("SIGTERM", () => resolve("SIGTERM"));
-    process.on("disconnect", () => resolve("the parent process is gone"));
+    process.on("disconnect", () => resolve("the parent process exited"));
     // Ctrl+C reaches every process of the terminal; under `up`, `up` decides what it means.
     process.on("SIGINT", () => {
       if (!supervised) resolve("SIGINT");
@@ -57,7 +57,7 @@ export async function host(options: HostOptions): Promise<void> {
   const reason = await stopRequested;
   logger.info({ reason }, "stopping");
   setTimeout(() => {
-    logger.error("did not stop in time; ending anyhow");
+    logger.error("graceful shutdown timed out; forcing exit");
     process.exit(1);
   }, options.stopTimeoutMs).unref();
   await running.stop();

@@ -17,25 +17,25 @@ interface KeysOptions extends CommonOptions {
 /** The command `keys`; its options follow the name of what is to be done. */
 export function keysCommand(): Command {
   return new Command("keys")
-    .description("make and change the keys by which tasks are encrypted at rest")
+    .description("create and rotate the keys for encryption at rest")
     .addCommand(
-      fileCommand("new", "make a key that encrypts from now on; older ones still open")
-        .option("--standby", "it opens only, until `keys use` says otherwise")
+      fileCommand("new", "create and activate a key; older keys still decrypt")
+        .option("--standby", "use the key only for decryption until `keys use` activates it")
         .action(add),
     )
     .addCommand(
-      fileCommand("use", "encrypt with a key that every node has by now")
-        .argument("<id>", "id of the key")
+      fileCommand("use", "activate a key for encryption; every node must already have it")
+        .argument("<id>", "key ID")
         .action(use),
     )
     .addCommand(
-      fileCommand("list", "tell which keys there are; the first one encrypts")
-        .option("--json", "print them as JSON")
+      fileCommand("list", "list keys; the first is used for encryption")
+        .option("--json", "print as JSON")
         .action(list),
     )
     .addCommand(
-      fileCommand("remove", "remove a key: what is encrypted with it can never be read again")
-        .argument("<id>", "id of the key")
+      fileCommand("remove", "remove a key; data encrypted with it becomes permanently unreadable")
+        .argument("<id>", "key ID")
         .action(remove),
     );
 }
@@ -43,7 +43,7 @@ export function keysCommand(): Command {
 function fileCommand(name: string, description: string): Command {
   return baseCommand(name, description).option(
     "--file <file>",
-    `file of the keys (default: encryption.keysFile of the config, else ${DEFAULT_FILE})`,
+    `key file (default: encryption.keysFile, or ${DEFAULT_FILE})`,
   );
 }
 
@@ -66,7 +66,7 @@ async function use(id: string, options: KeysOptions): Promise<void> {
     if (key === undefined) throw noKey(file, id);
     return [key, ...keys.filter((one) => one !== key)];
   });
-  print(`${paint("green", id)} encrypts from now on`);
+  print(`${paint("green", id)} is now the active encryption key`);
 }
 
 async function list(options: KeysOptions): Promise<void> {
@@ -81,9 +81,9 @@ async function list(options: KeysOptions): Promise<void> {
   const rows = keys.map(({ id, createdAt, encrypts }) => [
     id,
     createdAt?.slice(0, 10) ?? "",
-    encrypts ? "encrypts and opens" : "opens",
+    encrypts ? "encrypts and decrypts" : "decrypts",
   ]);
-  for (const line of table(["KEY", "SINCE", "WHAT IT DOES"], rows)) print(line);
+  for (const line of table(["KEY", "SINCE", "USAGE"], rows)) print(line);
 }
 
 async function remove(id: string, options: KeysOptions): Promise<void> {
@@ -93,13 +93,13 @@ async function remove(id: string, options: KeysOptions): Promise<void> {
     const others = keys.filter((one) => one.id !== id);
     if (others.length === keys.length) throw noKey(file, id);
     if (keys[0]?.id !== id) return others;
-    throw new ExitError(`${id} is the key that encrypts: make another one first ("keys new")`);
+    throw new ExitError(`${id} is the active encryption key: create another first ("keys new")`);
   });
   print(`${paint("green", "removed")} the key ${id}`);
 }
 
 function noKey(file: string, id: string): ExitError {
-  return new ExitError(`${file} has no key ${id}: "taskmesh keys list" tells which there are`);
+  return new ExitError(`${file} has no key ${id}: see "taskmesh keys list"`);
 }
 
 function fileOf(options: KeysOptions): string {

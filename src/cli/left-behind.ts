@@ -24,11 +24,11 @@ export async function awaitLeftBehind(
     const { pid } = left;
     const startedAt = startTimeOf(pid);
     if (startedAt === undefined) continue;
-    say(`waiting for ${processLine(left)} of the mesh that ran here before to end`);
+    say(`waiting for ${processLine(left)} from the previous run to exit`);
     while (isAlive({ pid, startedAt })) {
       if (performance.now() > endsAtMs) {
         throw new ExitError(
-          `${processLine(left)} of the mesh that ran in ${dataDir} before does not end; end it with "kill -9 ${pid}"`,
+          `${processLine(left)} from the previous run in ${dataDir} has not exited; stop it with "kill -9 ${pid}"`,
         );
       }
       await sleep(POLL_MS);

@@ -12,11 +12,11 @@ interface LogsOptions extends ClientOptions {
 
 /** The command `logs`. */
 export function logsCommand(): Command {
-  return clientCommand("logs", "show what a task's handlers have written down, oldest first")
-    .argument("<id>", "id of the task")
-    .option("--attempt <number>", "lines of this attempt alone", integer("--attempt", 1, 1_000))
+  return clientCommand("logs", "show a task's handler logs, oldest first")
+    .argument("<id>", "task ID")
+    .option("--attempt <number>", "show only this attempt", integer("--attempt", 1, 1_000))
     .option("--limit <count>", "lines to show", integer("--limit", 1, 1_000))
-    .option("--cursor <cursor>", "go on where a page ended")
+    .option("--cursor <cursor>", "continue from a previous page")
     .action((id: string, options: LogsOptions) => showLogs(id, options));
 }
 

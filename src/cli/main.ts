@@ -66,7 +66,10 @@ export async function run(args: readonly string[]): Promise<void> {
 function requireText(args: readonly string[]): void {
   const garbled = args.find(mayBeGarbled);
   if (garbled === undefined) return;
-  throw new ExitError(`the argument ${garbled} is not in UTF-8: give it in UTF-8`, exitCode.usage);
+  throw new ExitError(
+    `the argument ${garbled} is not valid UTF-8: convert it to UTF-8`,
+    exitCode.usage,
+  );
 }
 
 /** Every command there is. */
@@ -135,7 +138,7 @@ function endOfParsing(error: CommanderError): number {
   // "(outputHelp)": called without a command; the help is out already.
   if (error.code !== "commander.help") {
     const message = error.message.replace(/^error: /, "").replaceAll("\n", " ");
-    printError(`taskmesh: ${message}; --help shows what there is`);
+    printError(`taskmesh: ${message}; see --help for usage`);
   }
   return exitCode.usage;
 }

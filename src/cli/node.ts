@@ -14,12 +14,12 @@ interface NodeOptions extends CommonOptions {
   readonly port?: number;
 }
 
-const NO_ID = "a node needs a name that no other has: --id n4, TASKMESH_NODE_ID or nodes.id";
+const NO_ID = "a node requires a unique ID: set --id n4, TASKMESH_NODE_ID or nodes.id";
 
 /** The command `node`. */
 export function nodeCommand(): Command {
   return baseCommand("node", "run one node of the mesh")
-    .option("--id <name>", "name of the node, such as n4 (default: TASKMESH_NODE_ID or nodes.id)")
+    .option("--id <name>", "node ID, such as n4 (default: TASKMESH_NODE_ID or nodes.id)")
     .option(
       "--port <port>",
       "gRPC port to listen on (default: TASKMESH_GRPC_PORT or nodes.grpcPort)",

@@ -17,7 +17,10 @@ export async function tokenOf(
   const token = given ?? (fromEnvironment === "" ? undefined : fromEnvironment);
   if (token !== undefined) {
     if (TOKEN.test(token)) return token;
-    throw new ExitError("the token is none: give it as it was printed", exitCode.usage);
+    throw new ExitError(
+      "the token is malformed: pass it exactly as it was printed",
+      exitCode.usage,
+    );
   }
   const { meshTokenFile } = access;
   const isHere = meshTokenFile !== undefined && existsSync(meshTokenFile);

@@ -40,23 +40,23 @@ export async function checkPorts(
   for (const claim of claims) {
     const { host, port, setting } = claim;
     if (port > HIGHEST_PORT) {
-      throw new ExitError(`there is no port ${port} (${setting} chooses a lower first one)`);
+      throw new ExitError(`port ${port} is out of range (set a lower first port with ${setting})`);
     }
     if (seen.has(port)) {
-      throw new ExitError(`port ${port} is asked for twice (${setting} chooses another)`);
+      throw new ExitError(`port ${port} is configured twice (change it with ${setting})`);
     }
     seen.add(port);
     let reason = await lastingFailure(host, port, ENDING_MS);
     if (reason === "EADDRINUSE" && connectionOn(port) !== undefined) {
       const most = `${Math.ceil(connectionMs / 1_000)} s at most`;
-      say(`port ${port} on ${host} is taken${by(port)}; waiting for it, ${most}`);
+      say(`port ${port} on ${host} is in use${by(port)}; waiting for it, ${most}`);
       reason = await lastingFailure(host, port, connectionMs);
     }
     if (reason === undefined) continue;
     throw new ExitError(
       reason === "EADDRINUSE"
-        ? `port ${port} on ${host} is taken${by(port)} (${setting} chooses another)`
-        : `port ${port} on ${host} cannot be listened on: ${reason} (${setting} chooses another)`,
+        ? `port ${port} on ${host} is in use${by(port)} (change it with ${setting})`
+        : `cannot listen on port ${port} on ${host}: ${reason} (change it with ${setting})`,
     );
   }
 }
@@ -71,7 +71,7 @@ export async function freePortRun(count: number): Promise<number> {
     if (failures.every((failure) => failure === undefined)) return first;
   }
   throw new ExitError(
-    `no ${count} ports in a row are free between ${RUN_PORTS.first} and ${RUN_PORTS.last}`,
+    `cannot find ${count} consecutive free ports between ${RUN_PORTS.first} and ${RUN_PORTS.last}`,
   );
 }
 

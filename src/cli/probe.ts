@@ -23,15 +23,20 @@ interface ProbeOptions extends CommonOptions {
 
 /** The command `probe`. */
 export function probeCommand(): Command {
-  return baseCommand("probe", "tell by the exit code whether the node or gateway here is alive")
+  return baseCommand(
+    "probe",
+    "check that the local node or gateway is alive; the exit code is the result",
+  )
     .addOption(
-      new Option("--part <part>", "which of them (default: the one that listens)").choices([
+      new Option("--part <part>", "component to check (default: whichever is listening)").choices([
         "node",
         "gateway",
       ]),
     )
-    .option("--ready", "whether it can serve clients, too: it knows a leader, and is not stopping")
-    .action((options: ProbeOptions) => withProgress("waiting for an answer", () => probe(options)));
+    .option("--ready", "also check readiness: it has a leader and is not shutting down")
+    .action((options: ProbeOptions) =>
+      withProgress("waiting for a response", () => probe(options)),
+    );
 }
 
 async function probe(options: ProbeOptions): Promise<void> {
@@ -69,5 +74,5 @@ async function probeNode(config: Config, service: string): Promise<void> {
   const node = { address, channel: await channelOf(config) };
   const answer = await callOnce(node, method, { service }, PATIENCE_MS);
   const status = "status" in answer ? String(answer.status) : "";
-  if (status !== "SERVING") throw new ExitError(`the node at ${address} answers ${status}`);
+  if (status !== "SERVING") throw new ExitError(`the node at ${address} reports ${status}`);
 }

@@ -46,9 +46,7 @@ export function holderOf(port: number): string | undefined {
   const connection = connectionOn(port);
   if (connection === undefined) return undefined;
   const { process } = connection;
-  return process === undefined
-    ? "a connection that has ended"
-    : `a connection of ${processLine(process)}`;
+  return process === undefined ? "a closed connection" : `a connection of ${processLine(process)}`;
 }
 
 /** Nodes and gateways that an `up` started for this data folder. */

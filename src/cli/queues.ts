@@ -57,28 +57,36 @@ const HEAD: readonly (string | Column)[] = [
 export function queuesCommand(): Command {
   return clientCommand("queues", "list the queues by name, with their tasks and limits")
     .option("--limit <count>", "queues to list", integer("--limit", 1, 1_000))
-    .option("--cursor <cursor>", "go on where a list ended")
+    .option("--cursor <cursor>", "continue from a previous page")
     .action((options: ListOptions) => list(options));
 }
 
 /** The command `queue`. */
 export function queueCommand(): Command {
   return clientCommand("queue", "show, pause or resume a queue, or set its limits")
-    .addArgument(new Argument("<action>", "what to do").choices(ACTIONS))
-    .argument("<queue>", "its name")
+    .addArgument(new Argument("<action>", "action to perform").choices(ACTIONS))
+    .argument("<queue>", "queue name")
     .option(
       "--concurrency <count>",
-      "with set: tasks that run at a time over the whole mesh",
+      "with set: maximum concurrent tasks across the mesh",
       integer("--concurrency", 1, 1_000_000),
     )
-    .option("--rate <count/time>", "with set: starts in a time, such as 10/s or 100/min", rate)
+    .option(
+      "--rate <count/time>",
+      "with set: rate limit on task starts, such as 10/s or 100/min",
+      rate,
+    )
     .option(
       "--burst <count>",
-      "with set and --rate: starts at once after a pause",
+      "with set and --rate: maximum burst of starts after an idle period",
       integer("--burst", 1, 1_000_000),
     )
-    .option("--weight <weight>", "with set: share beside others", integer("--weight", 1, 1_000))
-    .addHelpText("after", "\nset lifts every limit that it does not name.")
+    .option(
+      "--weight <weight>",
+      "with set: weight relative to other queues",
+      integer("--weight", 1, 1_000),
+    )
+    .addHelpText("after", "\nset clears every limit that you do not specify.")
     .action((action: Action, name: string, options: QueueOptions) => queue(action, name, options));
 }
 
@@ -114,7 +122,7 @@ function callOf(
   const { concurrency, rate: asked, burst, weight } = options;
   const isSetting = [concurrency, asked, burst, weight].some((value) => value !== undefined);
   if (isSetting && action !== "set") {
-    throw new ExitError(`${action} takes no limits: taskmesh queue set`, exitCode.usage);
+    throw new ExitError(`${action} does not accept limits: use taskmesh queue set`, exitCode.usage);
   }
   if (burst !== undefined && asked === undefined) {
     throw new ExitError("--burst needs --rate", exitCode.usage);
@@ -163,7 +171,7 @@ function rate(text: string): Rate {
   const [count = "", time = "", ...rest] = text.split("/").map((part) => part.trim());
   const isOne = /^\d+$/.test(count) && Number(count) >= 1 && rest.length === 0;
   if (!isOne || time === "") {
-    throw new ExitError(`--rate ${text}: give starts in a time, such as 10/1s`, exitCode.usage);
+    throw new ExitError(`--rate ${text}: expected a rate such as 10/1s`, exitCode.usage);
   }
   // "10/s" is 10/1s.
   return { count: Number(count), perMs: duration("--rate")(/^\d/.test(time) ? time : `1${time}`) };

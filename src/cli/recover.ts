@@ -24,25 +24,19 @@ interface RecoverOptions extends CommonOptions {
 
 /** The command `recover`. */
 export function recoverCommand(): Command {
-  return baseCommand(
-    "recover",
-    "make a mesh of one node again, where a majority of the disks is lost",
-  )
-    .option(
-      "--id <node>",
-      "node whose data folder survives, such as n2; with --from-redis the node to be",
-    )
-    .option("--data <folder>", "data folder (default: nodes.dataDir of the config)")
-    .option("--from-backup <file>", "from a file of taskmesh backup")
-    .option("--from-redis", "from what Redis holds, where no disk is left")
-    .option("--yes", "do it; without it is only told what would be done, and lost")
+  return baseCommand("recover", "rebuild a single-node mesh after losing a majority of the disks")
+    .option("--id <node>", "surviving node, such as n2; with --from-redis, the node to create")
+    .option("--data <folder>", "data directory (default: nodes.dataDir)")
+    .option("--from-backup <file>", "restore a file created by taskmesh backup")
+    .option("--from-redis", "recover from Redis if no disk survives")
+    .option("--yes", "perform the recovery; otherwise only show the plan and the data loss")
     .option("--json", "print the plan as JSON")
     .action((options: RecoverOptions) => recover(options));
 }
 
 async function recover(options: RecoverOptions): Promise<void> {
   if (options.fromRedis === true && options.fromBackup !== undefined) {
-    throw new ExitError("--from-redis and --from-backup: give one of them", exitCode.usage);
+    throw new ExitError("use --from-redis or --from-backup, not both", exitCode.usage);
   }
   const flags =
     options.data === undefined
@@ -94,10 +88,10 @@ async function fromDisk(
   else for (const line of planLines(plan, config.mesh)) print(line);
   if (obstacle !== undefined) throw new ExitError(`nothing was changed: ${obstacle}`);
   if (options.yes !== true) {
-    if (options.json !== true) print("Nothing has been changed. The same with --yes does it.");
+    if (options.json !== true) print("Nothing has been changed. Add --yes to recover.");
     return;
   }
-  const meshId = await withProgress("making a mesh of it", () =>
+  const meshId = await withProgress("recovering the mesh", () =>
     recoverFromSurvivor(folder, config.mesh),
   );
   await place?.();
@@ -113,8 +107,8 @@ async function fromRedis(options: RecoverOptions, config: Config, nodes: string)
   }
   if (options.yes !== true) {
     throw new ExitError(
-      "from Redis alone: what was acknowledged in the last moments and had not reached Redis is lost, and " +
-        `no disk of the old mesh may come back; the same with --yes makes ${id} a mesh from it`,
+      "recovering from Redis loses acknowledged changes that had not reached Redis, and " +
+        `no disk of the old mesh may be reused; add --yes to recover as ${id}`,
       exitCode.usage,
     );
   }
@@ -122,7 +116,8 @@ async function fromRedis(options: RecoverOptions, config: Config, nodes: string)
   const { withRedis } = await import("./recovery-redis.js");
   const channel = await channelOf(config);
   const fromPlace = (redis: RedisPlace | undefined) => {
-    if (redis === undefined) throw new ExitError("no Redis is named, and none could be started");
+    if (redis === undefined)
+      throw new ExitError("no Redis is configured, and none could be started");
     return recoverFromRedis({
       place: redis,
       folder: path.join(nodes, id),
@@ -143,12 +138,13 @@ async function fromRedis(options: RecoverOptions, config: Config, nodes: string)
     return;
   }
   print(
-    `${id} is mesh ${found.meshId} now, from entry ${found.index} of Redis: ${found.tasks} tasks that have ` +
-      `not completed, ${found.running} of them running when it was lost, which run again`,
+    `recovered ${id} as mesh ${found.meshId} from entry ${found.index} in Redis: ` +
+      `${found.tasks} tasks that have not completed, of which ${found.running} were ` +
+      "running and will run again",
   );
   print(
     found.settingsIndex === undefined
-      ? "Nothing was kept there of schedules, paused queues and limits: set them again."
+      ? "Redis had no record of schedules, paused queues or limits: set them again."
       : `Schedules, queues and drained nodes are as of entry ${found.settingsIndex}.`,
   );
   print("Start it: taskmesh up, or taskmesh node --id " + id);
@@ -162,13 +158,14 @@ async function survivorIn(nodes: string, id: string | undefined): Promise<string
   const [only, second] = there;
   if (only === undefined) {
     throw new ExitError(
-      `${nodes} has no node's folder: name the data folder with --data, or use --from-redis or --from-backup`,
+      `${nodes} contains no node data: specify the data directory with --data, or use ` +
+        "--from-redis or --from-backup",
     );
   }
   if (second !== undefined) {
     throw new ExitError(
-      `${nodes} has the folders ${there.join(", ")}: name the survivor with --id. If a majority of the ` +
-        "mesh's disks is here, start it instead: nothing is lost then",
+      `${nodes} contains ${there.join(", ")}: select the survivor with --id. If a ` +
+        "majority of the disks is here, start the mesh instead to avoid data loss",
       exitCode.usage,
     );
   }
@@ -179,12 +176,11 @@ function nextSteps(config: Config, plan: SurvivorPlan, meshId: string): string[]
   const nodes = path.join(config.nodes.dataDir, "nodes");
   const old = plan.others.map(({ id }) => path.join(nodes, id));
   return [
-    `${plan.nodeId} is mesh ${meshId} now, alone.`,
+    `${plan.nodeId} is now the only member of mesh ${meshId}.`,
     ...(old.length === 0
       ? []
-      : [
-          `Disks of the old mesh cannot take part in it: move ${old.join(" and ")} away where they are still there.`,
-        ]),
-    `Start it: taskmesh up, or taskmesh node --id ${plan.nodeId}; nodes with empty folders join it.`,
+      : [`Disks of the old mesh cannot join it: move ${old.join(" and ")} away if still present.`]),
+    `Start it: taskmesh up, or taskmesh node --id ${plan.nodeId}; nodes with empty ` +
+      "data directories will join it.",
   ];
 }

@@ -11,16 +11,16 @@ export function planLines(plan: SurvivorPlan, mesh: string): string[] {
   const names = plan.others.filter(({ isVoter }) => isVoter).map(({ id }) => id);
   return [
     `${nodeId} in ${folder}: mesh ${meshId}, log up to entry ${lastIndex} of term ${lastTerm}`,
-    ...(meshName === mesh ? [] : [`  renamed: from ${meshName} to ${mesh}, as the config says`]),
-    `  kept: entries up to ${commit}, which ${nodeId} knows to be decided`,
+    ...(meshName === mesh ? [] : [`  renamed: from ${meshName} to ${mesh}, as configured`]),
+    `  kept: entries up to ${commit}, which ${nodeId} knows are committed`,
     ...(lastIndex > commit
       ? [
-          `  kept: entries ${commit + 1} to ${lastIndex}, which may or may not have been: they are now`,
+          `  kept: entries ${commit + 1} to ${lastIndex}, which may be uncommitted and will now be committed`,
         ]
       : []),
     names.length === 0
       ? "  lost: nothing, it had no other voters"
-      : `  lost: what ${names.join(" and ")} decided without it, if anything: its disk cannot tell`,
+      : `  lost: anything that ${names.join(" and ")} committed without it; its disk cannot show how much`,
     ...redisLines(plan).map((line) => `  ${line}`),
     ...plan.others.map(
       ({ id, address, told, isVoter }) =>
@@ -30,19 +30,18 @@ export function planLines(plan: SurvivorPlan, mesh: string): string[] {
 }
 
 function redisLines({ redis, redisError, remains }: SurvivorPlan): string[] {
-  if (redis === undefined) return [`Redis was not asked what else there was: ${redisError ?? ""}`];
+  if (redis === undefined)
+    return [`Redis could not be checked for newer data: ${redisError ?? ""}`];
   const { index, tasksPast } = redis;
   if (index <= remains.lastIndex) {
-    return [
-      `Redis reflects entry ${index}, which the log has: it shows nothing that would be lost`,
-    ];
+    return [`Redis is at entry ${index}, which is in the log: no data loss detected`];
   }
   const more = tasksPast.count - tasksPast.ids.length;
   const ids = `${tasksPast.ids.join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
   return [
-    `Redis reflects entry ${index}: at least ${index - remains.lastIndex} decided entries are missing here`,
+    `Redis is at entry ${index}: at least ${index - remains.lastIndex} committed entries are missing here`,
     tasksPast.count === 0
-      ? "no task was submitted by them that is still there"
-      : `tasks that were submitted by them, and will be gone: ${ids}`,
+      ? "no retained task was submitted in those entries"
+      : `tasks submitted in those entries will be lost: ${ids}`,
   ];
 }

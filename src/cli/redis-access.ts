@@ -34,7 +34,7 @@ export interface OpenRedis {
 export function knownRedis(options: RedisOptions, config: Config): RedisEndpoint | undefined {
   if (options.redis !== undefined) {
     if (!URL.canParse(options.redis) || !/^rediss?:/.test(options.redis)) {
-      throw new ExitError(`--redis ${options.redis}: give redis://host:port`, exitCode.usage);
+      throw new ExitError(`--redis ${options.redis}: expected redis://host:port`, exitCode.usage);
     }
     return { url: options.redis };
   }
@@ -50,7 +50,8 @@ export async function withRedis(
   const endpoint = knownRedis(options, config);
   if (endpoint === undefined) {
     throw new ExitError(
-      'no Redis is named, and no "taskmesh up" has started one here: give --redis, REDIS_URL or redis.url',
+      'no Redis is configured or was started here by "taskmesh up": set --redis, ' +
+        "REDIS_URL or redis.url",
       exitCode.usage,
     );
   }

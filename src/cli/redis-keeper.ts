@@ -97,5 +97,5 @@ function lastWords(log: string, code: number | null, signal: NodeJS.Signals | nu
   const how = signal === null ? `exit code ${String(code)}` : `signal ${signal}`;
   const lines = existsSync(log) ? readFileSync(log, "utf8").trim().split("\n") : [];
   const words = lines.findLast((line) => line.includes(" # ")) ?? "";
-  return `redis-server ended (${how})${words === "" ? "" : `: ${words.replace(/^.* # /, "")}`}`;
+  return `redis-server exited (${how})${words === "" ? "" : `: ${words.replace(/^.* # /, "")}`}`;
 }

@@ -32,7 +32,8 @@ export async function requireRedis(
       return;
     case "away":
       throw new ExitError(
-        `${which} does not answer (${finding.reason}); start it, or mend REDIS_URL, redis.url or redis.sentinels, or unset them to have one started`,
+        `${which} is unreachable (${finding.reason}); start it, correct REDIS_URL, ` +
+          "redis.url or redis.sentinels, or unset them to start a local Redis",
       );
     case "unusable":
       throw new ExitError(`${which} cannot be used (${finding.reason}); ${finding.remedy}`);

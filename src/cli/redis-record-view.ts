@@ -15,10 +15,10 @@ export function recordLines(record: TaskRecord): string[] {
     ["key", `${record.key} (string, ${record.bytes} bytes)`],
     ["status", status(record.status)],
     ["lane", `${record.lane}: priority and queue`],
-    ["sequence", `${record.sequence}: its place in the order of the log`],
+    ["sequence", `${record.sequence}: position in log order`],
     ["type", textOf(definition.type)],
     ["attempts", attemptsText(record)],
-    ["may run", record.runAt ?? "at once"],
+    ["may run", record.runAt ?? "immediately"],
     ["started", record.startedAt ?? ""],
     ["finished", record.finishedAt ?? ""],
     ["deadline", record.deadlineAt ?? ""],
@@ -38,7 +38,7 @@ export function recordLines(record: TaskRecord): string[] {
     ["progress", record.progress === undefined ? "" : `${record.progress.text} (fence, percent)`],
     ["log", record.logLines === 0 ? "" : `${record.logLines} lines: taskmesh logs ${record.id}`],
     [
-      "stands in",
+      "member of",
       record.standsIn.map(({ key, score }) => `${shortKey(key)} by ${score}`).join(", "),
     ],
   ];
@@ -46,8 +46,8 @@ export function recordLines(record: TaskRecord): string[] {
 }
 
 function attemptsText({ attempts, maxAttempts, losses, lapses }: TaskRecord): string {
-  const lost = losses === 0 ? "" : `; ${losses} times its node was lost`;
-  const lapsed = lapses === 0 ? "" : `; ${lapses} times its node's lease ran out`;
+  const lost = losses === 0 ? "" : `; node lost ${losses} times`;
+  const lapsed = lapses === 0 ? "" : `; lease expired ${lapses} times`;
   return `${attempts} of ${maxAttempts}${lost}${lapsed}`;
 }
 

@@ -20,7 +20,7 @@ export function findRedisServer(env: Environment = process.env): string | undefi
   if (named !== undefined && named !== "") {
     const found = named.includes("/") ? path.resolve(named) : onPath(named, folders);
     if (found !== undefined && isProgram(found)) return found;
-    throw new ExitError(`TASKMESH_REDIS_SERVER = ${named}: no such program; name one or unset it`);
+    throw new ExitError(`TASKMESH_REDIS_SERVER = ${named}: no such program; correct or unset it`);
   }
   const ofSystem = NAMES.map((name) => onPath(name, folders)).find((found) => found !== undefined);
   return ofSystem ?? onPath("redis-server", [userRedisDirectory(env)]);

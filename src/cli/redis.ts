@@ -13,16 +13,16 @@ import { recordLines } from "./redis-record-view.js";
 /** The command `redis`; its options follow the name of what is to be done. */
 export function redisCommand(): Command {
   return new Command("redis")
-    .description("look into Redis: what each key holds, and what the record of a task says")
+    .description("inspect the keys and task records in Redis")
     .addCommand(
-      lookCommand("keys", "explain every kind of key, with how much there is of it now").action(
+      lookCommand("keys", "describe each kind of key and its current size").action(
         (options: RedisOptions) => lookInto(options, (open) => showKeys(open, options)),
       ),
       { isDefault: true },
     )
     .addCommand(
-      lookCommand("task", "decode the record of a task, and say in which sets it stands")
-        .argument("<id>", "id of the task")
+      lookCommand("task", "decode a task's record and list the sets that contain it")
+        .argument("<id>", "task ID")
         .action((id: string, options: RedisOptions) =>
           lookInto(options, (open) => showRecord(open, id, options)),
         ),
@@ -31,8 +31,11 @@ export function redisCommand(): Command {
 
 function lookCommand(name: string, description: string): Command {
   return baseCommand(name, description)
-    .option("--redis <url>", "the Redis to look into (default: that of the config, or of `up`)")
-    .option("--json", "print it as JSON");
+    .option(
+      "--redis <url>",
+      "Redis to inspect (default: from the config, or the one started by `up`)",
+    )
+    .option("--json", "print as JSON");
 }
 
 async function lookInto(
@@ -55,7 +58,7 @@ async function showKeys({ redis, mesh, place }: OpenRedis, options: RedisOptions
   }
   const prefix = `{tm:${mesh}}:`;
   print(`The keys of the mesh ${mesh} in ${place}.`);
-  print(`Each begins with ${prefix} and so is in one slot of a Redis Cluster.`);
+  print(`All keys start with ${prefix}, so they share one Redis Cluster slot.`);
   print();
   const rows = shown.map(({ key, type, holds, size }) => {
     const now = size === undefined ? "" : paint("cyan", ` (${size})`);

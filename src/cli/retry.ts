@@ -5,7 +5,7 @@ import { clientCommand, type ClientOptions } from "./context.js";
 
 /** The command `retry`. */
 export function retryCommand(): Command {
-  return clientCommand("retry", "run a dead or cancelled task again, its attempts counted from 0")
-    .argument("<id>", "id of the task")
+  return clientCommand("retry", "retry a dead or cancelled task, resetting its attempt count")
+    .argument("<id>", "task ID")
     .action((id: string, options: ClientOptions) => changeTask(id, "POST", "/retry", options));
 }

@@ -21,7 +21,7 @@ import { Progress, withProgress } from "./terminal/progress.js";
 const NODES_SHOWN = 5;
 const EXIT_GRACE_MS = 500;
 const NOTHING_TO_WATCH =
-  "--watch has nothing to watch: name a module with worker.handlers or TASKMESH_WORKER_HANDLERS";
+  "--watch has nothing to watch: set worker.handlers or TASKMESH_WORKER_HANDLERS";
 
 export interface UpOptions extends CommonOptions {
   readonly nodes?: string;
@@ -56,7 +56,7 @@ export async function up(options: UpOptions): Promise<void> {
     launcher.kill();
     const { dataDir } = config.nodes;
     printError(
-      `taskmesh: another process took the data folder ${dataDir} while this one stood still`,
+      `taskmesh: another process took over the data directory ${dataDir} while this one was stalled`,
     );
     process.exit(1);
   });
@@ -92,8 +92,8 @@ function watchHandlers(
 ): Promise<ModuleWatch> {
   return ModuleWatch.start(file, async () => {
     const fault = await launcher.renewHandlers();
-    if (fault === undefined) say("every node runs the new code of the handlers");
-    else say(`the nodes go on with the code before: ${fault}`);
+    if (fault === undefined) say("reloaded the handlers on every node");
+    else say(`reload failed; the nodes keep the previous handlers: ${fault}`);
   });
 }
 
@@ -116,12 +116,14 @@ async function lockDataFolder(folder: string): Promise<Lock> {
   } catch (error) {
     const reason = error instanceof Error && "code" in error ? String(error.code) : String(error);
     throw new ExitError(
-      `the data folder ${folder} cannot be written (${reason}); --data or TASKMESH_DATA names another`,
+      `the data directory ${folder} cannot be written (${reason}); choose another with --data or TASKMESH_DATA`,
     );
   }
   if (attempt.kind === "taken") return attempt.lock;
   throw new ExitError(
-    `the data folder ${folder} is in use by another "taskmesh up" (${describeHolder(attempt.by)}); stop it, or name another with --data or TASKMESH_DATA`,
+    `the data directory ${folder} is in use by another "taskmesh up" ` +
+      `(${describeHolder(attempt.by)}); stop it, or choose another with --data or ` +
+      "TASKMESH_DATA",
   );
 }
 

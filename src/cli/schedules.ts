@@ -48,22 +48,28 @@ const COLUMNS: readonly (string | Column)[] = [
 export function schedulesCommand(): Command {
   return clientCommand("schedules", "list the schedules by name")
     .option("--limit <count>", "schedules to list", integer("--limit", 1, 1_000))
-    .option("--cursor <cursor>", "go on where a list ended")
+    .option("--cursor <cursor>", "continue from a previous page")
     .action((options: ListOptions) => list(options));
 }
 
 /** The command `schedule`. */
 export function scheduleCommand(): Command {
-  return clientCommand("schedule", "show a schedule; with --cron and --type, put it; or delete it")
-    .argument("<schedule>", "its name")
-    .option("--cron <expression>", 'when: "*/5 9-17 * * 1-5", or with seconds first')
+  return clientCommand(
+    "schedule",
+    "show or delete a schedule, or create or replace it with --cron and --type",
+  )
+    .argument("<schedule>", "schedule name")
+    .option(
+      "--cron <expression>",
+      'cron expression, such as "*/5 9-17 * * 1-5"; a leading seconds field is optional',
+    )
     .option("--timezone <zone>", "IANA name such as Europe/Berlin (default UTC)")
-    .option("--type <type>", "type of the task")
-    .option("--data <data>", "its data: JSON; what is no JSON is taken as text")
-    .option("--queue <name>", "its queue")
-    .option("--skip-missed", "submit nothing for times that were missed by more than a minute")
-    .option("--paused", "keep it, and submit nothing")
-    .option("--delete", "delete it")
+    .option("--type <type>", "task type")
+    .option("--data <data>", "task data as JSON; anything else is sent as a string")
+    .option("--queue <name>", "task queue")
+    .option("--skip-missed", "skip runs that were missed by more than a minute")
+    .option("--paused", "keep the schedule without submitting tasks")
+    .option("--delete", "delete the schedule")
     .action((name: string, options: ScheduleOptions) => schedule(name, options));
 }
 
@@ -121,13 +127,14 @@ function requestOf(options: ScheduleOptions) {
     (value) => value !== undefined,
   );
   if (options.delete === true) {
-    if (isPutting) throw new ExitError("--delete takes nothing beside it", exitCode.usage);
+    if (isPutting)
+      throw new ExitError("--delete cannot be combined with other options", exitCode.usage);
     return { method: "DELETE" } as const;
   }
   if (!isPutting) return {};
   if (cron === undefined || type === undefined) {
     const line =
-      "a schedule is put as a whole: give --cron and --type, with all that it is to have";
+      "a schedule is replaced as a whole: specify --cron, --type and every other option it needs";
     throw new ExitError(line, exitCode.usage);
   }
   const task = { type, queue, data: data === undefined ? undefined : parseData(data) };

@@ -74,5 +74,5 @@ export function progressLine({ group, runs, started }: GroupProgress, count: num
   const word = group.length === 1 ? "runs" : "run";
   return runs
     ? `${names} ${word}: ${started} of ${count} nodes`
-    : `${names} are slow to start; going on with the next: ${started} of ${count} nodes`;
+    : `${names} are slow to start; continuing with the next group: ${started} of ${count} nodes`;
 }

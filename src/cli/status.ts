@@ -23,7 +23,10 @@ const WATCH_INTERVAL_MS = 1_000;
 /** The command `status`. */
 export function statusCommand(): Command {
   return clientCommand("status", "show health, leader, workers and queues")
-    .option("--watch", "show the mesh live, until q or Ctrl+C; with --json an object a second")
+    .option(
+      "--watch",
+      "show live status until q or Ctrl+C; with --json, print one object per second",
+    )
     .action((options: StatusOptions) => (options.watch === true ? watch(options) : once(options)));
 }
 

@@ -44,45 +44,44 @@ const CALL_WAIT_MS = 10_000;
 
 /** The command `submit`. */
 export function submitCommand(): Command {
-  return clientCommand("submit", "hand a task to the mesh")
-    .argument("<type>", "type of the task, such as process")
-    .argument("[data]", "JSON; what is no JSON is taken as text")
+  return clientCommand("submit", "submit a task")
+    .argument("<type>", "task type, such as process")
+    .argument("[data]", "task data as JSON; anything else is sent as a string")
     .option("--queue <name>", "queue")
     .option("--priority <priority>", "high, normal, low or 0 to 9 (9 first)")
-    .option(
-      "--delay <time>",
-      "not before this time has passed: 500ms, 10s, 5m",
-      duration("--delay"),
-    )
+    .option("--delay <time>", "delay before the task can run: 500ms, 10s, 5m", duration("--delay"))
     .option(
       "--run-at <time>",
-      "not before this ISO 8601 time, such as 2030-01-31T12:00+01:00",
+      "earliest start time in ISO 8601, such as 2030-01-31T12:00+01:00",
       dateTime("--run-at"),
     )
     .option("--max-attempts <count>", "attempts", integer("--max-attempts", 1, 1_000))
     .addOption(
-      new Option("--backoff <type>", "growing or equal waits").choices(["exponential", "fixed"]),
+      new Option("--backoff <type>", "retry backoff strategy").choices(["exponential", "fixed"]),
     )
-    .option("--backoff-delay <time>", "wait before the second attempt", duration("--backoff-delay"))
-    .option("--timeout <time>", "bound of one attempt", duration("--timeout"))
+    .option("--backoff-delay <time>", "delay before the first retry", duration("--backoff-delay"))
+    .option("--timeout <time>", "timeout for each attempt", duration("--timeout"))
     .option("--requires <labels>", "labels that a node must have: gpu,eu", splitList)
-    .option("--idempotency-key <key>", "the same key gives the same task")
+    .option("--idempotency-key <key>", "idempotency key: submitting it again returns the same task")
     .option(
       "--deadline <time>",
-      "dead where it has not completed so long after now",
+      "mark the task dead if it has not completed within this time",
       duration("--deadline"),
     )
-    .option("--unique <key>", "while a task with the key has not ended, it is that task")
-    .option("--after <ids>", "not before these tasks have ended: ID,ID", splitList)
+    .option("--unique <key>", "deduplication key: if an unfinished task has it, return that task")
+    .option("--after <ids>", "tasks that must finish first: ID,ID", splitList)
     .addOption(
-      new Option("--on-dependency-failure <what>", "default: cancel").choices(["cancel", "run"]),
+      new Option(
+        "--on-dependency-failure <what>",
+        "action if a dependency fails (default: cancel)",
+      ).choices(["cancel", "run"]),
     )
     .option(
       "--metadata <key=value>",
-      "a text that is kept with the task; give it again for more",
+      "metadata to store with the task (repeatable)",
       metadataOption,
     )
-    .option("--wait [time]", "wait for the end (default 60s)", duration("--wait"))
+    .option("--wait [time]", "wait for the task to finish (default: 60s)", duration("--wait"))
     .action((type: string, data: string | undefined, options: SubmitOptions) =>
       submit(type, data, options),
     );
@@ -110,7 +109,9 @@ async function submit(type: string, data: string | undefined, options: SubmitOpt
   }
   const ending = textOf(task["status"]);
   if (ending === "completed") return;
-  const end = ENDED.includes(ending) ? `ended as ${ending}` : `is still ${ending}: the time is up`;
+  const end = ENDED.includes(ending)
+    ? `finished as ${ending}`
+    : `is still ${ending}: the wait timed out`;
   throw new ExitError(`task ${textOf(task["id"])} ${end}`);
 }
 
@@ -183,7 +184,7 @@ async function waitForEnd(
   const deadline = performance.now() + waitMs;
   let task = submitted;
   const id = textOf(submitted["id"]);
-  return withProgress(`waiting for the end of ${id}`, async () => {
+  return withProgress(`waiting for ${id} to finish`, async () => {
     while (!ENDED.includes(textOf(task["status"]))) {
       const leftMs = deadline - performance.now();
       if (leftMs <= 0) break;

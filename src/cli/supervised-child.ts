@@ -80,7 +80,7 @@ export class SupervisedChild {
     const deadline = performance.now() + readyTimeoutMs;
     for (;;) {
       if (this.#process === undefined) {
-        throw new ExitError(this.#exitLine ?? `${this.#spec.name} ended before it was ready`);
+        throw new ExitError(this.#exitLine ?? `${this.#spec.name} exited before it was ready`);
       }
       const reason = await this.#spec.notReady();
       if (reason === undefined) break;
@@ -218,7 +218,7 @@ export class SupervisedChild {
     if (this.#stopping || this.#isTakenDown || !this.#supervised) return;
     const reason = this.#exitLine ?? how;
     if (!this.#spec.restart) {
-      this.#logger.error(`${this.#spec.name} ended (${reason}); it stays down`);
+      this.#logger.error(`${this.#spec.name} exited (${reason}); not restarting it`);
       return;
     }
     if (performance.now() - this.#startedAtMs > STABLE_AFTER_MS) this.#backoffMs = FIRST_BACKOFF_MS;
@@ -226,7 +226,7 @@ export class SupervisedChild {
     this.#backoffMs = Math.min(retryInMs * 2, LONGEST_BACKOFF_MS);
     this.#logger.warn(
       { [logField.retryInMs]: retryInMs },
-      `${this.#spec.name} ended (${reason}); starting it again in ${retryInMs / 1_000} s`,
+      `${this.#spec.name} exited (${reason}); restarting it in ${retryInMs / 1_000} s`,
     );
     setTimeout(() => {
       if (!this.#stopping && !this.#isTakenDown && this.#process === undefined) this.#spawn();

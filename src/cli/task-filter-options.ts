@@ -18,14 +18,14 @@ export interface TaskFilterOptions {
 export function withTaskFilter(command: Command): Command {
   return command
     .option("--status <list>", "scheduled, pending, running, completed, dead, cancelled")
-    .option("--type <list>", "of these types, with commas between them, as in the other lists")
-    .option("--queue <list>", "of these queues")
-    .option("--worker <list>", "whose last attempt ran, or runs, on these nodes")
+    .option("--type <list>", "filter by task types (comma-separated)")
+    .option("--queue <list>", "filter by queues (comma-separated)")
+    .option("--worker <list>", "filter by the node of the latest attempt (comma-separated)")
     .option("--from <date>", "submitted at this time or later", dateTime("--from"))
     .option("--to <date>", "submitted before this time", dateTime("--to"))
-    .option("--search <text>", "an id or a key, else text in data, error and keys")
-    .option("--error <text>", "text in the error")
-    .option("--group <group>", "of this group of dead letters (taskmesh dead-letters groups)");
+    .option("--search <text>", "match an ID or key, or search data, errors and keys for this text")
+    .option("--error <text>", "filter by error text")
+    .option("--group <group>", "filter by dead-letter group (see taskmesh dead-letters groups)");
 }
 
 /** Names and values as the gateway takes them. */

@@ -13,8 +13,8 @@ interface TaskOptions extends ClientOptions {
 /** The command `task`. */
 export function taskCommand(): Command {
   return clientCommand("task", "show one task")
-    .argument("<id>", "id of the task")
-    .option("--wait <time>", "answer when it has ended or the time is up", duration("--wait"))
+    .argument("<id>", "task ID")
+    .option("--wait <time>", "wait up to this long for the task to finish", duration("--wait"))
     .option("--linearizable", "see every change acknowledged before this call")
     .action((id: string, options: TaskOptions) => showTask(id, options));
 }

@@ -22,23 +22,23 @@ interface TasksOptions extends ClientOptions, TaskFilterOptions {
 
 /** The command `tasks`. */
 export function tasksCommand(): Command {
-  const command = clientCommand("tasks", "list tasks, newest first, or change many at a time")
-    .addArgument(new Argument("[action]", "what to do").choices(ACTIONS).default("list"))
-    .option("--ids <ids>", "with an action: these tasks: ID,ID", (text) => text.split(","));
+  const command = clientCommand("tasks", "list tasks, newest first, or change them in bulk")
+    .addArgument(new Argument("[action]", "action to perform").choices(ACTIONS).default("list"))
+    .option("--ids <ids>", "tasks to apply the action to: ID,ID", (text) => text.split(","));
   return withTaskFilter(command)
     .option("--oldest", "oldest first")
     .option("--limit <count>", "tasks to list", integer("--limit", 1, 1_000))
-    .option("--cursor <cursor>", "go on where a list or an action ended")
-    .option("--yes", "with an action: do it; without it, it is said how many tasks that are")
+    .option("--cursor <cursor>", "continue a previous listing or action")
+    .option("--yes", "perform the action; otherwise only count the matching tasks")
     .action((action: (typeof ACTIONS)[number], options: TasksOptions) => {
       if (action === "list") return listTasks(options);
       const { ids, limit, oldest, cursor, yes = false } = options;
       if (limit !== undefined || oldest !== undefined) {
-        throw new ExitError("--limit and --oldest go with list", exitCode.usage);
+        throw new ExitError("--limit and --oldest apply only to list", exitCode.usage);
       }
       const filter = filterOf(options);
       if (ids === undefined && Object.keys(filter).length === 0) {
-        throw new ExitError("name which tasks: --ids, or a filter such as --type", exitCode.usage);
+        throw new ExitError("select tasks with --ids or a filter such as --type", exitCode.usage);
       }
       return changeTasks({ action, ids, filter, cursor }, yes, options);
     });
@@ -47,7 +47,7 @@ export function tasksCommand(): Command {
 async function listTasks(options: TasksOptions): Promise<void> {
   const { ids, yes, oldest, limit = DEFAULT_LIMIT } = options;
   if (ids !== undefined || yes !== undefined) {
-    throw new ExitError("--ids and --yes go with retry, cancel and drop", exitCode.usage);
+    throw new ExitError("--ids and --yes apply only to retry, cancel and drop", exitCode.usage);
   }
   const gateway = gatewayOf(options);
   const tasks: JsonObject[] = [];

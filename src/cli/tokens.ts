@@ -22,33 +22,37 @@ interface TokensOptions extends CommonOptions {
 /** The command `tokens`; its options follow the name of what is to be done. */
 export function tokensCommand(): Command {
   return new Command("tokens")
-    .description("make, list and remove the tokens of those who may call")
+    .description("create, list and revoke authentication tokens")
     .addCommand(
-      fileCommand("add", "make a token; it is printed once, and only its hash is kept")
-        .argument("<name>", "whom it is for")
+      fileCommand("add", "create a token; it is printed once, and only its hash is stored")
+        .argument("<name>", "token name")
         .option(
           "--role <role>",
-          "submit, read, operate or admin, for some queues as in submit:mail,reports; again for another one",
+          "submit, read, operate or admin, optionally scoped to queues as in " +
+            "submit:mail,reports (repeatable)",
           (role: string, before: readonly string[]) => [...before, role],
           [],
         )
         .option(
           "--days <days>",
-          "how long it is valid (default: until it is removed)",
+          "validity period (default: no expiry)",
           integer("--days", 1, 3_650),
         )
-        .option("--to <file>", "write the token there, for its owner alone, and do not print it")
+        .option(
+          "--to <file>",
+          "write the token to a file that only its owner can read, instead of printing it",
+        )
         .addHelpText("after", "\nRole mesh is for nodes and gateways of a mesh without TLS.")
         .action(add),
     )
     .addCommand(
-      fileCommand("list", "tell whose tokens there are, and what they may do")
-        .option("--json", "print them as JSON")
+      fileCommand("list", "list tokens and their roles")
+        .option("--json", "print as JSON")
         .action(list),
     )
     .addCommand(
-      fileCommand("remove", "remove a token: it opens nothing within 10 s")
-        .argument("<name>", "whom it was for")
+      fileCommand("remove", "revoke a token; takes effect within 10 s")
+        .argument("<name>", "token name")
         .action(remove),
     );
 }
@@ -56,7 +60,7 @@ export function tokensCommand(): Command {
 function fileCommand(name: string, description: string): Command {
   return baseCommand(name, description).option(
     "--file <file>",
-    `file of the tokens (default: access.tokensFile of the config, else ${DEFAULT_FILE})`,
+    `token file (default: access.tokensFile, or ${DEFAULT_FILE})`,
   );
 }
 
@@ -76,7 +80,9 @@ async function add(name: string, options: TokensOptions): Promise<void> {
   const file = fileOf(options);
   changeTokenFile(file, (tokens) => {
     if (tokens.some((one) => one.name === name)) {
-      throw new ExitError(`${file} has a token for ${name}: remove it first, or give another name`);
+      throw new ExitError(
+        `${file} already has a token for ${name}: remove it first, or choose another name`,
+      );
     }
     // First: one that cannot be handed over is not kept either.
     if (options.to !== undefined) writeToken(options.to, token);
@@ -93,7 +99,7 @@ function writeToken(to: string, token: string): void {
     writeFileSync(to, `${token}\n`, { mode: 0o600, flag: "wx" });
   } catch (error) {
     const code = error instanceof Error && "code" in error ? String(error.code) : String(error);
-    throw new ExitError(`${to} cannot be written (${code}): name another file`);
+    throw new ExitError(`${to} cannot be written (${code}): choose another file`);
   }
 }
 
@@ -102,7 +108,7 @@ async function grantsOf(texts: readonly string[]): Promise<readonly Grant[]> {
   const grants = texts.map((text) => {
     const grant = parseGrant(text);
     if (grant !== undefined) return grant;
-    throw new ExitError(`--role ${text}: give one of ${ROLES.join(", ")}`, exitCode.usage);
+    throw new ExitError(`--role ${text}: expected one of ${ROLES.join(", ")}`, exitCode.usage);
   });
   const fault = grantsFault(grants);
   if (fault === undefined) return grants;
@@ -143,9 +149,7 @@ async function remove(name: string, options: TokensOptions): Promise<void> {
   changeTokenFile(file, (tokens) => {
     const others = tokens.filter((one) => one.name !== name);
     if (others.length < tokens.length) return others;
-    throw new ExitError(
-      `${file} has no token for ${name}: "taskmesh tokens list" tells whose there are`,
-    );
+    throw new ExitError(`${file} has no token for ${name}: see "taskmesh tokens list"`);
   });
   print(`${paint("green", "removed")} the token of ${name}`);
 }

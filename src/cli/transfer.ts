@@ -6,8 +6,8 @@ import { print, printJson } from "./output.js";
 
 /** The command `transfer`. */
 export function transferCommand(): Command {
-  return clientCommand("transfer", "hand leadership over to another voter")
-    .argument("[node]", "name of the voter, such as n2 (default: the one that is furthest)")
+  return clientCommand("transfer", "transfer leadership to another voter")
+    .argument("[node]", "voter ID, such as n2 (default: the most up-to-date voter)")
     .action((to: string | undefined, options: ClientOptions) => transfer(to, options));
 }
 
@@ -21,5 +21,5 @@ async function transfer(to: string | undefined, options: ClientOptions): Promise
     return;
   }
   const { id, term } = objectOf(answer["leader"]);
-  print(`${textOf(id)} leads, in term ${textOf(term)}`);
+  print(`${textOf(id)} is the leader in term ${textOf(term)}`);
 }

@@ -5,12 +5,12 @@ import type { UpOptions } from "./run-up.js";
 
 /** The command `up`. */
 export function upCommand(): Command {
-  return baseCommand("up", "start Redis, the nodes and the gateway here, until Ctrl+C")
+  return baseCommand("up", "run Redis, the nodes and the gateway locally until Ctrl+C")
     .option("--nodes <count>", "nodes to start")
-    .option("--data <folder>", "folder for the Raft logs and for Redis")
-    .option("--watch", "take up the newest code of worker.handlers whenever it changes")
-    .option("--no-restart", "leave a process that dies down")
-    .option("--json", "print where everything is as one line of JSON")
+    .option("--data <folder>", "directory for Raft logs and Redis data")
+    .option("--watch", "reload worker.handlers when its code changes")
+    .option("--no-restart", "do not restart processes that exit")
+    .option("--json", "print the addresses as one line of JSON")
     .action(async (options: UpOptions) => {
       // Loaded here: the client commands need none of it.
       const { up } = await import("./run-up.js");

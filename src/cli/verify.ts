@@ -13,7 +13,7 @@ const VERIFY_MS = 600_000;
 export function verifyCommand(): Command {
   return clientCommand(
     "verify",
-    "look for contradictions between Redis, the assignment table and the log",
+    "check that Redis, the assignment table and the log are consistent",
   ).action((options: ClientOptions) => verify(options));
 }
 
@@ -26,13 +26,13 @@ async function verify(options: ClientOptions): Promise<void> {
   else {
     const { tasks, assignments, tookMs } = found;
     print(
-      `${textOf(tasks)} tasks and ${textOf(assignments)} assignments looked at in ${textOf(tookMs)} ms, ` +
-        `up to entry ${textOf(found["redisIndex"])}`,
+      `${textOf(tasks)} tasks and ${textOf(assignments)} assignments checked in ` +
+        `${textOf(tookMs)} ms, up to entry ${textOf(found["redisIndex"])}`,
     );
     for (const { taskId, text } of objectsOf(found["contradictions"])) {
       print(`${paint("red", textOf(taskId) || "log")} ${textOf(text)}`);
     }
-    if (count === 0) print(paint("green", "no contradiction"));
+    if (count === 0) print(paint("green", "no inconsistencies"));
   }
-  if (count > 0) throw new ExitError(`${count} contradictions`);
+  if (count > 0) throw new ExitError(`${count} inconsistencies`);
 }

@@ -6,8 +6,8 @@ import { paint, print, printJson, status } from "./output.js";
 
 /** The command `why`. */
 export function whyCommand(): Command {
-  return clientCommand("why", "say why a task waits, or ran where it ran and ended as it did")
-    .argument("<id>", "id of the task")
+  return clientCommand("why", "explain why a task is waiting, where it ran and how it finished")
+    .argument("<id>", "task ID")
     .action((id: string, options: ClientOptions) => why(id, options));
 }
 

@@ -10,13 +10,13 @@ const jwt = z
       .string()
       .min(1)
       .optional()
-      .describe("File with the keys of the identity provider, a JSON Web Key Set."),
+      .describe("File containing the identity provider's JSON Web Key Set."),
     keysUrl: z
       .url({ protocol: /^https?$/ })
       .optional()
-      .describe("Address of these keys, such as https://id.example/.well-known/jwks.json."),
-    issuer: z.string().min(1).describe("Who signs the tokens, as their claim `iss` has it."),
-    audience: z.string().min(1).describe("For whom they are: what their claim `aud` must name."),
+      .describe("URL of the key set, such as https://id.example/.well-known/jwks.json."),
+    issuer: z.string().min(1).describe("Required issuer (`iss` claim)."),
+    audience: z.string().min(1).describe("Required audience (`aud` claim)."),
     rolesClaim: z
       .string()
       .min(1)
@@ -31,14 +31,15 @@ const jwt = z
       .max(1_000)
       .default([])
       .describe(
-        "What each value of the claim stands for, as in ops=admin and shop=submit:mail. Default: they are roles themselves.",
+        "Maps claim values to roles, as in ops=admin and shop=submit:mail. Default: the " +
+          "values are used as roles.",
       ),
   })
   .refine(({ keysFile, keysUrl }) => (keysFile === undefined) !== (keysUrl === undefined), {
     path: ["keysUrl"],
-    error: "or keysFile must be given, and not both",
+    error: "or keysFile must be set, but not both",
   })
-  .describe("Tokens of an identity provider (JWT) that count besides those of `tokensFile`.");
+  .describe("Accept JWTs from an identity provider in addition to the tokens in `tokensFile`.");
 
 export const access = z
   .strictObject({
@@ -47,25 +48,27 @@ export const access = z
       .min(1)
       .optional()
       .describe(
-        "File of tokens, as `taskmesh tokens add` makes it. With it every call takes one, and its roles say what may " +
-          "be done. Default: no tokens.",
+        "Token file created by `taskmesh tokens add`. If set, every call requires a token " +
+          "with a suitable role. Default: no token authentication.",
       ),
     meshTokenFile: z
       .string()
       .min(1)
       .optional()
       .describe(
-        "File with a token of role mesh, by which nodes and gateway prove themselves to one another where there is no TLS.",
+        "File containing a token with the mesh role, which nodes and gateways use to " +
+          "authenticate to each other without TLS.",
       ),
     jwt: jwt.optional(),
     sessionMs: milliseconds(60_000, 30 * 24 * HOUR_MS)
       .default(12 * HOUR_MS)
-      .describe("How long somebody stays logged in to the dashboard."),
+      .describe("Lifetime of a dashboard login session."),
     hidePayloads: z
       .boolean()
       .default(false)
       .describe(
-        "Show what tasks are given, what comes of them and what their handlers write only to who may operate in their queue.",
+        "Show task data, results and logs only to callers with the operate role for the " +
+          "task's queue.",
       ),
     callsPerSecond: z
       .number()
@@ -73,34 +76,39 @@ export const access = z
       .max(1_000_000)
       .optional()
       .describe(
-        "Calls that the holder of one token may make in a second at one gateway or node; past it 429. Default: no bound.",
+        "Maximum calls per second per token at each gateway or node; excess calls return " +
+          "429. Default: no limit.",
       ),
     auditFolder: z
       .string()
       .min(1)
       .optional()
       .describe(
-        "Folder in which each node and gateway writes down who has changed what, one JSON object a line. Default: nobody does.",
+        "Directory in which each node and gateway writes its audit log as JSON lines. " +
+          "Default: no audit log.",
       ),
     auditFileBytes: z
       .int()
       .min(10_000)
       .max(10_000_000_000)
       .default(50_000_000)
-      .describe("A file of the audit log that has so many bytes makes way for the next one."),
+      .describe("Size at which an audit log file is rotated."),
     auditFiles: z
       .int()
       .min(1)
       .max(1_000)
       .default(5)
-      .describe("Files of the audit log that are kept for each process."),
+      .describe("Number of audit log files to keep per process."),
   })
   .prefault({});
 
 /** What is wrong with `access.tokensFile` where an identity provider would be the only way in. */
 export function missingTokens({ access: { jwt: signed, tokensFile } }: Access): string | undefined {
   if (signed === undefined || tokensFile !== undefined) return undefined;
-  return "is needed beside access.jwt, with a token for when the identity provider is away";
+  return (
+    "is required with access.jwt, to provide a fallback token if the identity provider " +
+    "is unavailable"
+  );
 }
 
 interface Access {
@@ -115,5 +123,8 @@ export function unprovenMesh({
 }: Access): string | undefined {
   const isProven = tls.folder !== undefined || meshTokenFile !== undefined;
   if (tokensFile === undefined || isProven) return undefined;
-  return 'is needed beside access.tokensFile where there is no TLS (tls.folder): "taskmesh tokens add mesh --role mesh --to <file>" makes one';
+  return (
+    "is required with access.tokensFile unless TLS is enabled (tls.folder): create one " +
+    'with "taskmesh tokens add mesh --role mesh --to <file>"'
+  );
 }

@@ -11,8 +11,9 @@ export const encryption = z
       .min(1)
       .optional()
       .describe(
-        "File of keys, as `taskmesh keys new` makes it. With it data, results, errors, metadata and what handlers write are " +
-          "encrypted before a node keeps them; every node needs it. Default: they are kept as they are.",
+        "Key file created by `taskmesh keys new`. If set, task data, results, errors, " +
+          "metadata and handler logs are encrypted at rest. Every node needs the file. " +
+          "Default: no encryption.",
       ),
   })
   .prefault({});
@@ -24,5 +25,5 @@ export function unsealableBodies(config: {
 }): string | undefined {
   const { encryption: own, limits } = config;
   if (own.keysFile === undefined || limits.bodyBytes <= MAX_BODY_BYTES) return undefined;
-  return `must be at most ${MAX_BODY_BYTES} where tasks are encrypted (encryption.keysFile)`;
+  return `must be at most ${MAX_BODY_BYTES} when encryption is enabled (encryption.keysFile)`;
 }

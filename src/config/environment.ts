@@ -41,12 +41,12 @@ const LOG_LEVEL_ALIASES: ReadonlyMap<string, string> = new Map([
 
 /** TASKMESH_ names that are no part of the configuration. */
 export const OTHER_VARIABLES: ReadonlyMap<string, string> = new Map([
-  ["TASKMESH_CONFIG", "config file, where --config names none"],
-  ["TASKMESH_FIGURES_FILE", "where `npm test` has the figures of its run written"],
+  ["TASKMESH_CONFIG", "config file to use if --config is omitted"],
+  ["TASKMESH_FIGURES_FILE", "file to which `npm test` writes its results"],
   ["TASKMESH_USE_PROXY", "connect to nodes through the proxy that https_proxy names"],
-  ["TASKMESH_TOKEN", "token that commands show"],
-  ["TASKMESH_TOKEN_FILE", "file with that token"],
-  ["TASKMESH_REDIS_SERVER", "redis-server or valkey-server to start where none is on PATH"],
+  ["TASKMESH_TOKEN", "access token for commands"],
+  ["TASKMESH_TOKEN_FILE", "file containing the access token"],
+  ["TASKMESH_REDIS_SERVER", "redis-server or valkey-server to start if none is on PATH"],
 ]);
 
 /** The variable of a leaf: `worker.leaseMs` → `TASKMESH_WORKER_LEASE_MS`. */
@@ -94,7 +94,7 @@ export function readEnvironment(
     if (text === undefined || text === "" || links.has(variable)) continue;
     if (variable === "TASKMESH_NODES" && isAddressList(text)) continue;
     if (mayBeGarbled(text)) {
-      garbled.push({ source: variable, problem: "is not in UTF-8", remedy: "set it in UTF-8" });
+      garbled.push({ source: variable, problem: "is not valid UTF-8", remedy: "set it in UTF-8" });
     }
     overrides.push({ variable, path: leaf.path, value: valueOf(leaf, text) });
   }
@@ -106,10 +106,10 @@ export function readEnvironment(
       const meant = nearest(variable, names);
       return {
         source: variable,
-        problem: "no such variable is known",
+        problem: "unknown variable",
         remedy:
           meant === undefined
-            ? "unset it (docs/reference/configuration.md tells the names)"
+            ? "unset it (see docs/reference/settings.md for valid names)"
             : `did you mean ${meant}?`,
       };
     });

@@ -19,8 +19,8 @@ export function explainIssue(
   }
   if (issue.code === "invalid_key") {
     const [fault] = issue.issues;
-    const problem = `its name ${fault?.message ?? "is refused"}`;
-    return [{ source: sourceOf(path), problem, remedy: "give it another name" }];
+    const problem = `its name ${fault?.message ?? "is invalid"}`;
+    return [{ source: sourceOf(path), problem, remedy: "rename it" }];
   }
   return [
     {
@@ -41,20 +41,20 @@ function unknownKey(
   return {
     source: sourceOf(path),
     problem: "unknown key",
-    remedy: meant === undefined ? `known here: ${known.join(", ")}` : `did you mean "${meant}"?`,
+    remedy: meant === undefined ? `valid keys: ${known.join(", ")}` : `did you mean "${meant}"?`,
   };
 }
 
 function problemOf(issue: z.core.$ZodIssue): string {
   switch (issue.code) {
     case "invalid_type":
-      return issue.expected === "int" ? "is no integer" : `is no ${issue.expected}`;
+      return issue.expected === "int" ? "is not an integer" : `is not a valid ${issue.expected}`;
     case "too_small":
-      return issue.origin === "string" ? "is empty" : `is under ${String(issue.minimum)}`;
+      return issue.origin === "string" ? "is empty" : `is less than ${String(issue.minimum)}`;
     case "too_big":
-      return `is over ${String(issue.maximum)}`;
+      return `is greater than ${String(issue.maximum)}`;
     case "invalid_value":
-      return "is none of the known values";
+      return "is not an allowed value";
     default:
       return issue.message;
   }
@@ -63,9 +63,9 @@ function problemOf(issue: z.core.$ZodIssue): string {
 function remedyOf(path: readonly string[]): string {
   // An item of a list is told of as the list is.
   const leaf = leafAt(path) ?? leafAt(path.filter((part) => !/^\d+$/.test(part)));
-  if (leaf === undefined) return `give an object with the keys ${keysOf(path).join(", ")}`;
+  if (leaf === undefined) return `expected an object with the keys ${keysOf(path).join(", ")}`;
   const words = leaf.description === undefined ? "" : ` (${leaf.description.replace(/\.$/, "")})`;
-  return `give ${leaf.accepts}${words}`;
+  return `expected ${leaf.accepts}${words}`;
 }
 
 function valueAt(input: unknown, path: readonly string[]): unknown {

@@ -7,31 +7,32 @@ export const gateway = z
     host: host.default("127.0.0.1").describe("Address that the gateway listens on."),
     port: port.default(5_000).describe("HTTP port of the gateway."),
     heapMb: heapMb.describe(
-      "Most that the JavaScript heap of a gateway that `taskmesh up` starts may grow to, in MB: see " +
+      "JavaScript heap limit in MB for a gateway started by `taskmesh up`. See also " +
         "limits.bodiesBytes.",
     ),
     retryForMs: milliseconds(0, 60_000)
       .default(5_000)
-      .describe("How long the gateway looks for a leader before it answers 503."),
+      .describe("How long the gateway waits for a leader before returning 503."),
     certificate: z
       .string()
       .min(1)
       .optional()
       .describe(
-        "File with a certificate for HTTPS that browsers trust. Default: that of `tls`, else HTTP.",
+        "HTTPS certificate file that browsers trust. Default: the `tls` certificate, or " +
+          "plain HTTP without one.",
       ),
-    key: z.string().min(1).optional().describe("File with the key of `certificate`."),
+    key: z.string().min(1).optional().describe("Private key file for `certificate`."),
     clients: z
       .enum(["anybody", "certified"])
       .default("anybody")
-      .describe("With TLS: who may call it, anybody or whoever shows a certificate of the mesh."),
+      .describe("With TLS, whether the gateway accepts any client or requires a mesh certificate."),
     readOnly: z
       .boolean()
       .default(false)
-      .describe("Show the mesh and its tasks, and refuse every call but GET and HEAD."),
+      .describe("Read-only mode: reject every request except GET and HEAD."),
   })
   .refine(({ certificate, key }) => (certificate === undefined) === (key === undefined), {
     path: ["certificate"],
-    error: "needs gateway.key beside it, and that needs a certificate",
+    error: "must be set together with gateway.key",
   })
   .prefault({});

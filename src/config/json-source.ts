@@ -55,7 +55,7 @@ class JsonReader {
   read(): JsonSource {
     const value = this.#readValue([]);
     this.#skipWhitespace();
-    if (this.#offset < this.#text.length) this.#fail("nothing may follow the closing brace");
+    if (this.#offset < this.#text.length) this.#fail("unexpected text after the closing brace");
     return { value, positions: this.#positions };
   }
 
@@ -84,7 +84,7 @@ class JsonReader {
       const keyOffset = this.#offset;
       if (this.#text[keyOffset] !== '"') this.#fail('expected a key in double quotes, or "}"');
       const key = this.#readString();
-      if (entries.has(key)) this.#fail(`the key "${key}" stands here twice`, keyOffset);
+      if (entries.has(key)) this.#fail(`duplicate key "${key}"`, keyOffset);
       this.#expect(":", `after the key "${key}"`);
       entries.set(key, this.#readValue([...path, key]));
       this.#positions.set([...path, key].join("."), this.#positionAt(keyOffset));
@@ -106,7 +106,7 @@ class JsonReader {
   #readString(): string {
     const start = this.#offset;
     const literal = this.#match(STRING);
-    if (literal === undefined) this.#fail("the string has no end, or a bad escape");
+    if (literal === undefined) this.#fail("unterminated string or invalid escape");
     const text = JSON.parse(literal) as string;
     if (!text.isWellFormed()) this.#fail(`the string ${WELL_FORMED_RULE}`, start);
     return text;
@@ -118,7 +118,7 @@ class JsonReader {
     if (number !== undefined) return Number(number);
     const word = this.#match(WORD);
     if (word !== undefined && WORDS.has(word)) return WORDS.get(word);
-    if (start >= this.#text.length) this.#fail("the text ends too early", start);
+    if (start >= this.#text.length) this.#fail("unexpected end of input", start);
     return this.#fail(`expected a value, found ${word ?? this.#text[start] ?? "nothing"}`, start);
   }
 
@@ -131,7 +131,7 @@ class JsonReader {
 
   #expect(character: string, when: string): void {
     if (this.#takes(character)) return;
-    if (this.#offset >= this.#text.length) this.#fail("the text ends too early");
+    if (this.#offset >= this.#text.length) this.#fail("unexpected end of input");
     this.#fail(`expected "${character}" ${when}, found ${this.#text[this.#offset] ?? "nothing"}`);
   }
 

@@ -84,10 +84,10 @@ function acceptsWords(node: z.core.JSONSchema.BaseSchema): string {
     case "boolean":
       return "true or false";
     case "object":
-      return "an object, in JSON";
+      return "a JSON object";
     case "list":
       return "a list of names";
     case "string":
-      return node.enum === undefined ? "a text that is not empty" : node.enum.join(", ");
+      return node.enum === undefined ? "a non-empty string" : node.enum.join(", ");
   }
 }

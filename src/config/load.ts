@@ -135,13 +135,13 @@ function readFile(file: string | undefined): FileContent {
       {
         source: file,
         problem: reason === "ENOENT" ? "no such file" : `cannot be read (${reason})`,
-        remedy: "name an existing file with --config",
+        remedy: "specify an existing file with --config",
       },
     ]);
   }
   if (!isUtf8(bytes)) {
     throw new ConfigError([
-      { source: file, problem: "is not in UTF-8", remedy: "save it in UTF-8" },
+      { source: file, problem: "is not valid UTF-8", remedy: "save it in UTF-8" },
     ]);
   }
   try {
@@ -152,7 +152,7 @@ function readFile(file: string | undefined): FileContent {
       {
         source: `${file}:${error.position.line}:${error.position.column}`,
         problem: `malformed JSON: ${error.message}`,
-        remedy: "mend it there",
+        remedy: "correct the syntax",
       },
     ]);
   }

@@ -39,7 +39,7 @@ export const redis = z
       .refine((url) => URL.canParse(url), URL_RULE)
       .refine(
         namesDatabase,
-        `must end with the number of a database, 0 to ${HIGHEST_DATABASE}, or with none`,
+        `must end with a database number from 0 to ${HIGHEST_DATABASE}, or omit it`,
       )
       .optional()
       .describe(
@@ -49,65 +49,53 @@ export const redis = z
     port: port
       .optional()
       .describe(
-        "Port of the Redis that `taskmesh up` starts. Default: one that is chosen at the first start and " +
-          "stays that of the data folder.",
+        "Port of the Redis started by `taskmesh up`. Default: chosen at first start and " +
+          "saved in the data directory.",
       ),
     sentinels: z
       .array(sentinel)
       .max(32)
       .default([])
       .describe(
-        "In place of `url`: sentinels that know which server of a group is the primary, each " +
-          'as "host:port" or {"host", "port"}.',
+        'Redis Sentinel addresses, each as "host:port" or {"host", "port"}. Use instead of ' +
+          "`url`.",
       ),
     tls: z
       .boolean()
       .default(false)
-      .describe(
-        "Connect to the sentinels and servers by TLS; a `url` says so itself, by rediss://.",
-      ),
+      .describe("Connect to sentinels and servers over TLS. With `url`, use rediss:// instead."),
     ca: z
       .string()
       .min(1)
       .optional()
-      .describe(
-        "File with the CAs that Redis may have its certificate of. Default: the known ones.",
-      ),
+      .describe("CA file for verifying the Redis certificate. Default: the standard trusted CAs."),
     certificate: z
       .string()
       .min(1)
       .optional()
-      .describe("File with a certificate to show to a Redis that asks for one."),
-    key: z.string().min(1).optional().describe("File with the key of that certificate."),
-    name: z
-      .string()
-      .min(1)
-      .default("mymaster")
-      .describe("Name that the sentinels have for the group."),
-    username: z.string().min(1).optional().describe("User of Redis, where `url` names none."),
-    password: z.string().min(1).optional().describe("Password of Redis, where `url` has none."),
+      .describe("Client certificate file, if Redis requires one."),
+    key: z.string().min(1).optional().describe("Private key file for the client certificate."),
+    name: z.string().min(1).default("mymaster").describe("Sentinel master group name."),
+    username: z.string().min(1).optional().describe("Redis user name, if `url` has none."),
+    password: z.string().min(1).optional().describe("Redis password, if `url` has none."),
     database: z
       .int()
       .min(0)
       .max(HIGHEST_DATABASE)
       .default(0)
-      .describe("Number of the database, with `sentinels`; a `url` has its own."),
-    sentinelUsername: z.string().min(1).optional().describe("User of the sentinels themselves."),
-    sentinelPassword: z
-      .string()
-      .min(1)
-      .optional()
-      .describe("Password of the sentinels themselves."),
+      .describe("Database number when using `sentinels`. With `url`, put it in the URL."),
+    sentinelUsername: z.string().min(1).optional().describe("User name for the sentinels."),
+    sentinelPassword: z.string().min(1).optional().describe("Password for the sentinels."),
     commandTimeoutMs: milliseconds(50, 60_000)
       .default(2_000)
-      .describe("After this long without an answer Redis counts as down."),
+      .describe("Redis is considered down after this long without a response."),
   })
   .refine(({ url, sentinels }) => url === undefined || sentinels.length === 0, {
     path: ["sentinels"],
-    error: "stands beside redis.url: set one of the two",
+    error: "cannot be combined with redis.url: set only one",
   })
   .refine(({ certificate, key }) => (certificate === undefined) === (key === undefined), {
     path: ["certificate"],
-    error: "needs redis.key beside it, and that needs a certificate",
+    error: "must be set together with redis.key",
   })
   .prefault({});

@@ -4,17 +4,20 @@ import { milliseconds } from "./value-types.js";
 
 const backoff = z
   .strictObject({
-    type: z.enum(["exponential", "fixed"]).default("exponential"),
-    delayMs: milliseconds(0, 86_400_000).default(1_000).describe("Wait before the second attempt."),
+    type: z
+      .enum(["exponential", "fixed"])
+      .default("exponential")
+      .describe("Retry backoff strategy."),
+    delayMs: milliseconds(0, 86_400_000).default(1_000).describe("Delay before the first retry."),
     maxMs: milliseconds(0, 86_400_000)
       .default(60_000)
-      .describe("Upper bound of the wait, jitter not counted."),
+      .describe("Maximum retry delay, excluding jitter."),
     jitter: z
       .number()
       .min(0)
       .max(1)
       .default(0.2)
-      .describe("Share of the wait that is added at random."),
+      .describe("Maximum random jitter, as a fraction of the delay."),
   })
   .prefault({});
 
@@ -23,15 +26,23 @@ const lossDelay = z
     delayMs: milliseconds(0, 86_400_000)
       .default(1_000)
       .describe(
-        "Wait of a task that lost its node a second time; it doubles with each further loss. After the first one it goes on at once.",
+        "Retry delay after a task loses its node a second time; it doubles with each " +
+          "further loss. The first loss is retried immediately.",
       ),
-    maxDelayMs: milliseconds(0, 86_400_000).default(60_000).describe("Upper bound of that wait."),
+    maxDelayMs: milliseconds(0, 86_400_000)
+      .default(60_000)
+      .describe("Maximum retry delay after a node loss."),
   })
   .prefault({});
 
 export const retries = z
   .strictObject({
-    maxAttempts: z.int().min(1).max(1_000).default(3),
+    maxAttempts: z
+      .int()
+      .min(1)
+      .max(1_000)
+      .default(3)
+      .describe("Default maximum attempts per task, including the first."),
     backoff,
     maxLosses: z
       .int()
@@ -39,7 +50,8 @@ export const retries = z
       .max(1_000)
       .default(5)
       .describe(
-        "A task under which this many nodes ended, or left without a trace, is dead: it may be what kills them.",
+        "Mark a task dead after this many nodes exit or disappear while running it, since " +
+          "it may be crashing them.",
       ),
     maxLapses: z
       .int()
@@ -47,7 +59,8 @@ export const retries = z
       .max(1_000)
       .default(50)
       .describe(
-        "A task under which nodes let their lease run out this often, and lived on, is dead: it may be what blocks them.",
+        "Mark a task dead after this many lease expirations on nodes that stayed alive, " +
+          "since it may be blocking them.",
       ),
     lossDelay,
   })

@@ -11,8 +11,8 @@ export const queue = z
     agingMs: milliseconds(0, 86_400_000)
       .default(60_000)
       .describe(
-        "A waiting task's priority rises by one for each such time, up to 9, so that the lowest is " +
-          "never starved; 0: never.",
+        "Interval at which a waiting task's priority rises by one, up to 9, to prevent " +
+          "starvation. 0 disables aging.",
       ),
   })
   .prefault({});
@@ -23,26 +23,26 @@ const queueLimits = z.strictObject({
     .min(1)
     .max(MAX.concurrency)
     .optional()
-    .describe("How many of its tasks run at a time, over the whole mesh. Default: no limit."),
+    .describe("Maximum concurrent tasks of the queue across the mesh. Default: no limit."),
   rate: z
     .strictObject({
       count: z.int().min(1).max(MAX.rateCount).describe("Starts."),
-      perMs: milliseconds(1, MAX.ratePerMs).describe("In so many milliseconds."),
+      perMs: milliseconds(1, MAX.ratePerMs).describe("Rate limit period in milliseconds."),
       burst: z
         .int()
         .min(1)
         .max(MAX.rateCount)
         .optional()
-        .describe("Starts at once after a while without any."),
+        .describe("Maximum burst of starts after an idle period."),
     })
     .optional()
-    .describe("How many of its tasks start. Default: no limit."),
+    .describe("Rate limit on task starts. Default: no limit."),
   weight: z
     .int()
     .min(1)
     .max(MAX.weight)
     .default(1)
-    .describe("Starts for each one of a queue with weight 1."),
+    .describe("Share of task starts relative to a queue with weight 1."),
 });
 
 export const queues = z
@@ -50,8 +50,8 @@ export const queues = z
   .refine((all) => Object.keys(all).length <= MAX_QUEUES, `must be at most ${MAX_QUEUES} queues`)
   .default({})
   .describe(
-    "Limits of queues by name, as PUT /queues/{name} takes them. Each is taken up when it has changed here; " +
-      "what is set at run time holds until then. The leader's values count.",
+    "Limits by queue name, in the format of PUT /queues/{name}. Limits set at run time " +
+      "apply until the queue's entry here changes. The leader's values are used.",
   );
 
 export const balancer = z
@@ -59,7 +59,10 @@ export const balancer = z
     policy: z
       .enum(["least-loaded", "power-of-two-choices", "weighted", "label-aware"])
       .default("least-loaded")
-      .describe("Which of the nodes with a free slot, the type and the labels gets a task."),
+      .describe(
+        "Policy for choosing among nodes that have a free slot, the task type and the " +
+          "required labels.",
+      ),
     weights: z
       .array(
         z
@@ -69,17 +72,17 @@ export const balancer = z
       .max(256)
       .default([])
       .describe(
-        "For `weighted`: shares of the work, such as `n1=3` or `big=2`, by the id of a node or else " +
-          "the highest of its labels; 1 where neither is named.",
+        "For `weighted`: weights by node ID or label, such as `n1=3` or `big=2`. A node " +
+          "uses the weight of its ID, otherwise its highest label weight, otherwise 1.",
       ),
     affinity: z
       .array(z.string().regex(/^.{1,128}=[a-z0-9][a-z0-9-]{0,62}$/, "must be TYPE=LABEL"))
       .max(256)
       .default([])
       .describe(
-        "For `label-aware`: types of task that go to nodes with a label as long as those have free " +
-          "slots, such as `resize=gpu`.",
+        "For `label-aware`: the preferred label for each task type, such as `resize=gpu`. " +
+          "Applies while nodes with that label have free slots.",
       ),
   })
   .prefault({})
-  .describe("How tasks are spread over the nodes; the leader's values count.");
+  .describe("Load balancing across nodes. The leader's values are used.");

@@ -13,8 +13,10 @@ import { exposureOf, tls } from "./tls-schema.js";
 import { heapMb, host, milliseconds, name, port } from "./value-types.js";
 import { worker } from "./worker-schema.js";
 
-const NODE_ID = "must be 1 to 63 of a-z, A-Z, 0-9, ., _ and -, beginning with a letter or a digit";
-const WILDCARD = "is every address of a machine, at which nobody can be reached";
+const NODE_ID =
+  "must be 1 to 63 characters from a-z, A-Z, 0-9, ., _ and -, starting with a letter " +
+  "or a digit";
+const WILDCARD = "is a wildcard address, which peers cannot connect to";
 
 const nodes = z
   .strictObject({
@@ -23,43 +25,46 @@ const nodes = z
       .min(1)
       .max(50)
       .default(3)
-      .describe("Nodes that `taskmesh up` starts; of others, how many form a new mesh together."),
+      .describe(
+        "Number of nodes started by `taskmesh up`, or required to bootstrap a mesh from " +
+          "separately started nodes.",
+      ),
     voters: z
       .int()
       .min(1)
       .max(7)
       .refine((value) => value % 2 === 1, {
-        error: "must be odd (1, 3, 5 or 7): one voter more tolerates no more losses",
+        error: "must be odd (1, 3, 5 or 7): an even number adds no fault tolerance",
       })
       .default(3)
       .describe(
-        "Nodes that vote and keep the log on behalf of all: 1, 3, 5 or 7, of which fewer than half " +
-          "may be lost at a time. Further nodes are learners, which run tasks.",
+        "Number of Raft voters: 1, 3, 5 or 7. A majority must be available. Additional " +
+          "nodes are learners, which also run tasks.",
       ),
     replaceVoterAfterMs: milliseconds(1_000, 86_400_000)
       .default(30_000)
       .describe(
-        "A voter that has not answered for this long gives its vote to a learner; longer than a " +
-          "restart of a node takes.",
+        "Replace a voter with a learner after it has been unreachable for this long. " +
+          "Should exceed a node's restart time.",
       ),
     removeLearnerAfterMs: milliseconds(1_000, 604_800_000)
       .default(300_000)
-      .describe("A learner that has not answered for this long is no member any more."),
+      .describe("Remove a learner after it has been unreachable for this long."),
     id: z
       .string()
       .regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/, NODE_ID)
       .optional()
-      .describe("Name of the node that `taskmesh node` runs, where --id gives none."),
+      .describe("Node ID for `taskmesh node` if --id is omitted."),
     host: host
       .default("127.0.0.1")
       .describe(
-        "Address that nodes listen on, and are reached at unless `advertise` says otherwise.",
+        "Address that nodes listen on. Peers also connect to it unless `advertise` is set.",
       ),
     grpcPort: port
       .default(50_051)
       .describe(
-        "Port of the first node that `taskmesh up` starts, the others count up from it; of the one that " +
-          "`taskmesh node` runs, where --port gives none.",
+        "gRPC port for `taskmesh node` if --port is omitted. `taskmesh up` assigns " +
+          "consecutive ports starting here.",
       ),
     advertise: z
       .strictObject({
@@ -67,14 +72,14 @@ const nodes = z
           .refine((value) => !isWildcard(value), WILDCARD)
           .optional()
           .describe(
-            "Name or address at which others reach the node, where that is not the one it listens on; must be " +
-              "set where `host` is 0.0.0.0 or ::.",
+            "Host name or address that peers connect to, if different from the listen address. " +
+              "Required if `host` is 0.0.0.0 or ::.",
           ),
         port: port
           .optional()
           .describe(
-            "Port at which others reach the node, where that is not the one it listens on; of the first node " +
-              "that `taskmesh up` starts, the others count up from it.",
+            "Port that peers connect to, if different from the listen port. `taskmesh up` " +
+              "assigns consecutive ports starting here.",
           ),
       })
       .prefault({}),
@@ -82,10 +87,10 @@ const nodes = z
       .string()
       .min(1)
       .default(".taskmesh")
-      .describe("Folder for the Raft logs and for the Redis that `taskmesh up` starts."),
+      .describe("Directory for Raft logs and for the data of the Redis started by `taskmesh up`."),
     heapMb: heapMb.describe(
-      "Most that the JavaScript heap of a node that `taskmesh up` starts may grow to, in MB. " +
-        "It also keeps the heap small: V8 collects the later the more it may take.",
+      "JavaScript heap limit in MB for each node started by `taskmesh up`. A lower limit " +
+        "also makes V8 collect garbage sooner.",
     ),
   })
   .refine((value) => !isWildcard(value.host) || value.advertise.host !== undefined, {
@@ -96,32 +101,34 @@ const nodes = z
 
 const raft = z
   .strictObject({
-    tickMs: milliseconds(5, 1_000).default(50).describe("Unit of the two timings below."),
+    tickMs: milliseconds(5, 1_000)
+      .default(50)
+      .describe("Duration of a tick, the unit of `heartbeatTicks` and `electionTicks`."),
     heartbeatTicks: z.int().min(1).max(100).default(2).describe("Ticks between heartbeats."),
     electionTicks: z
       .int()
       .min(3)
       .max(1_000)
       .default(12)
-      .describe("Ticks without a leader before an election; drawn anew from [n, 2n)."),
+      .describe("Election timeout in ticks, randomized in [n, 2n)."),
     maxAppendBytes: z
       .int()
       .min(1_024)
       .max(16_777_216)
       .default(1_048_576)
-      .describe("Bound of one append message."),
+      .describe("Maximum size of an append message."),
     maxInflightAppends: z
       .int()
       .min(1)
       .max(4_096)
       .default(128)
-      .describe("Appends under way to one follower."),
+      .describe("Maximum appends in flight per follower."),
     maxUncommittedBytes: z
       .int()
       .min(65_536)
       .max(1_073_741_824)
       .default(67_108_864)
-      .describe("Proposals under way; past it a submission is answered 503 with Retry-After."),
+      .describe("Limit on pending proposals; above it, submissions return 503 with Retry-After."),
     segmentBytes: z
       .int()
       .min(65_536)
@@ -133,17 +140,15 @@ const raft = z
       .min(100)
       .max(100_000_000)
       .default(100_000)
-      .describe(
-        "A node takes a snapshot after that many log entries, and lets the log before it go.",
-      ),
+      .describe("Take a snapshot and compact the log after this many entries."),
     snapshotEveryBytes: z
       .int()
       .min(65_536)
       .max(68_719_476_736)
       .default(268_435_456)
       .describe(
-        "Or after entries of that many bytes; in any case not before there are as many as the last " +
-          "snapshot has.",
+        "Also take a snapshot after this many bytes of entries. No snapshot is taken until " +
+          "the new entries reach the size of the previous one.",
       ),
     keepEntries: z
       .int()
@@ -151,8 +156,8 @@ const raft = z
       .max(10_000_000)
       .default(20_000)
       .describe(
-        "Newest entries that stay in the log all the same, for nodes that were away for a moment and " +
-          "for a Redis that lost its last writes.",
+        "Recent entries retained after compaction, so that lagging nodes and a Redis that " +
+          "lost recent writes can catch up.",
       ),
   })
   .refine((value) => value.heartbeatTicks * 3 <= value.electionTicks, {
@@ -169,8 +174,8 @@ const events = z
       .max(10_000_000)
       .default(10_000)
       .describe(
-        "About how many records of changes Redis keeps for watchers that come back; one for up to " +
-          "128 changes of a log entry, 0.1 to 9 KB.",
+        "Approximate number of event records that Redis retains for reconnecting watchers. " +
+          "Each holds up to 128 changes from one log entry (0.1 to 9 KB).",
       ),
   })
   .prefault({});
@@ -182,13 +187,13 @@ const retained = (maxAgeMs: number, maxCount: number) =>
     .strictObject({
       maxAgeMs: milliseconds(0, 3_650 * DAY_MS)
         .default(maxAgeMs)
-        .describe("How long a task is kept after its end."),
+        .describe("How long to retain a task after it finishes."),
       maxCount: z
         .int()
         .min(0)
         .max(1_000_000_000)
         .default(maxCount)
-        .describe("Most tasks that are kept; past it those that ended first go."),
+        .describe("Maximum number of retained tasks; the oldest are removed first."),
       maxBytes: z
         .int()
         .min(0)
@@ -208,7 +213,7 @@ const retention = z
     cancelled: retained(DAY_MS, 100_000),
   })
   .prefault({})
-  .describe("What is kept of tasks that have ended; what is past it is removed for good.");
+  .describe("Retention of finished tasks. Tasks beyond these limits are permanently deleted.");
 
 const tasks = z
   .strictObject({
@@ -227,16 +232,19 @@ const chaos = z
       .boolean()
       .default(false)
       .describe(
-        "Let links between nodes, gateway and Redis be cut, delayed and made lossy on purpose, and nodes that " +
-          "`taskmesh up` runs be frozen and killed.",
+        "Allow fault injection: cut, delay or drop traffic between nodes, gateway and " +
+          "Redis, and freeze or kill nodes started by `taskmesh up`.",
       ),
-    seed: z.int().min(0).max(4_294_967_295).default(1).describe("Of what chaos leaves to chance."),
+    seed: z.int().min(0).max(4_294_967_295).default(1).describe("Random seed for fault injection."),
   })
   .prefault({});
 
 const log = z
   .strictObject({
-    level: z.enum(["trace", "debug", "info", "warn", "error", "fatal", "silent"]).default("info"),
+    level: z
+      .enum(["trace", "debug", "info", "warn", "error", "fatal", "silent"])
+      .default("info")
+      .describe("Minimum log level."),
     format: z
       .enum(["auto", "pretty", "json"])
       .default("auto")
@@ -246,24 +254,23 @@ const log = z
 
 const metrics = z
   .strictObject({
-    enabled: z.boolean().default(true).describe("Let nodes measure themselves and serve /metrics."),
+    enabled: z.boolean().default(true).describe("Collect node metrics and serve /metrics."),
     host: host.default("127.0.0.1").describe("Address at which nodes serve /metrics."),
     port: port
       .optional()
       .describe(
-        "Port of /metrics of the first node that `taskmesh up` starts, the others count up from it; of the " +
-          "one that `taskmesh node` runs. Default: any free port; GET /metrics/targets of the gateway names it.",
+        "Metrics port for `taskmesh node`. `taskmesh up` assigns consecutive ports " +
+          "starting here. Default: any free port, listed by the gateway at GET " +
+          "/metrics/targets.",
       ),
   })
   .prefault({})
-  .describe(
-    "Metrics of the nodes for Prometheus; the gateway serves its own beside its other calls.",
-  );
+  .describe("Prometheus metrics for nodes. The gateway serves its own metrics on its HTTP port.");
 
 /** Each part by itself: what another part asks for may be missing. Unknown keys are refused. */
 export const unfinishedConfigSchema = z.strictObject({
   $schema: z.string().optional(),
-  mesh: name.default("taskmesh").describe("Name of the mesh; its keys in Redis carry it."),
+  mesh: name.default("taskmesh").describe("Mesh name, used in the prefix of its Redis keys."),
   redis,
   nodes,
   gateway,

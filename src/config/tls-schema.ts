@@ -12,20 +12,20 @@ export const tls = z
       .min(1)
       .optional()
       .describe(
-        "Folder with certificates, as `taskmesh certs init` makes it. With it all connections of the mesh are " +
-          "encrypted, and both ends show who they are. Default: no TLS.",
+        "Certificate directory created by `taskmesh certs init`. If set, mesh connections " +
+          "use mutual TLS. Default: no TLS.",
       ),
-    ca: file("ca.crt").describe("File in it with the CAs that are trusted, one or several."),
+    ca: file("ca.crt").describe("File in `folder` containing one or more trusted CAs."),
     certificate: file("{name}.crt").describe(
-      "File in it with the certificate of the process; {name} stands for node-<id>, gateway or client.",
+      "Certificate file in `folder`; {name} expands to node-<id>, gateway or client.",
     ),
-    key: file("{name}.key").describe("File in it with the key of that certificate."),
+    key: file("{name}.key").describe("Private key file in `folder`."),
     insecure: z
       .boolean()
       .default(false)
       .describe(
-        "Listen beyond this machine without TLS: whoever reaches a node or a gateway may then do everything, " +
-          "and reads along.",
+        "Allow listening on non-loopback addresses without TLS. Traffic can be intercepted " +
+          "and, without tokens, anyone who can connect has full access.",
       ),
   })
   .prefault({});
@@ -49,5 +49,8 @@ export function exposureOf(config: Listening): string | undefined {
   const exposed = Object.entries(hosts).filter(([, host]) => !isLoopback(host));
   if (exposed.length === 0) return undefined;
   const where = exposed.map(([setting, host]) => `${setting} ${host}`).join(", ");
-  return `strangers could reach ${where}, where there is no TLS: set tls.folder ("taskmesh certs init" makes one), or this`;
+  return (
+    `${where} would be exposed to the network without TLS: set tls.folder (create it ` +
+    'with "taskmesh certs init"), or enable this setting'
+  );
 }

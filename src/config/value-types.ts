@@ -13,4 +13,7 @@ export const milliseconds = (min: number, max: number) => z.int().min(min).max(m
 export const heapMb = z.int().min(128).max(65_536).default(512);
 export const name = z
   .string()
-  .regex(/^[a-z0-9][a-z0-9-]{0,62}$/, "must be 1 to 63 of a-z, 0-9 and -, not starting with -");
+  .regex(
+    /^[a-z0-9][a-z0-9-]{0,62}$/,
+    "must be 1 to 63 characters from a-z, 0-9 and -, not starting with -",
+  );

@@ -11,18 +11,19 @@ const threads = z
       .max(256)
       .optional()
       .describe(
-        "Tasks that a node runs in threads at a time; the others of such types wait. Default: the " +
-          "processors of the machine, at most worker.concurrency.",
+        "Maximum concurrent threaded tasks per node; further tasks wait. Default: the " +
+          "number of CPUs, up to worker.concurrency.",
       ),
     abortGraceMs: milliseconds(0, 60_000)
       .default(1_000)
       .describe(
-        "How long a handler in a thread that was told to stop may take before its thread is ended; and how " +
-          "long the handler host may give no sign of life where one of its handlers was told to.",
+        "Grace period before the thread of an aborted handler is terminated. Also limits " +
+          "how long the handler host may be unresponsive after one of its handlers is " +
+          "aborted.",
       ),
   })
   .prefault({})
-  .describe("Threads for the task types that keep the processor busy.");
+  .describe("Thread pool for CPU-bound task types.");
 
 export const worker = z
   .strictObject({
@@ -31,16 +32,20 @@ export const worker = z
       .min(1)
       .max(1_000)
       .default(20)
-      .describe("Tasks that a node runs at a time."),
-    labels: z.array(name).max(64).default([]).describe("What `requires` of a task can ask for."),
+      .describe("Maximum concurrent tasks per node."),
+    labels: z
+      .array(name)
+      .max(64)
+      .default([])
+      .describe("Node labels, matched against a task's `requires`."),
     handlers: z
       .string()
       .min(1)
       .optional()
       .describe(
-        "Module with the user's task types; its path is relative to the config file. " +
-          "`export default { type: async (task, ctx) => result }`; `{ handler, thread: true }` in place of " +
-          "the function runs it in a thread.",
+        "Handler module, relative to the config file: `export default { type: async (task, " +
+          "ctx) => result }`. Use `{ handler, thread: true }` instead of a function to run " +
+          "it in its own thread.",
       ),
     builtinTypes: z
       .boolean()
@@ -52,14 +57,15 @@ export const worker = z
       .enum(["thread", "process"])
       .default("thread")
       .describe(
-        "What the handlers of worker.handlers share that run in no thread of their own: a thread of the " +
-          "node's process, or a process, for code that may bring a whole process down, such as native addons.",
+        "Whether handlers without their own thread share a thread in the node's process or " +
+          "a separate process. Use a process for code that can crash it, such as native " +
+          "addons.",
       ),
     maxBlockMs: milliseconds(1_000, 3_600_000)
       .default(10_000)
       .describe(
-        "A handler that lets nothing else run for this long in what it shares with others is ended, and " +
-          "its attempt with it.",
+        "Terminate a handler and its attempt if it blocks the shared event loop for this " +
+          "long.",
       ),
     threads,
     leaseMs: milliseconds(LEASE_LIMITS.minMs, LEASE_LIMITS.maxMs)
@@ -77,10 +83,12 @@ export const worker = z
       ),
     stopGraceMs: milliseconds(0, 600_000)
       .default(10_000)
-      .describe("How long a stopping node lets its handlers finish before it hands them back."),
+      .describe(
+        "How long a node waits for running tasks during graceful shutdown before releasing them.",
+      ),
     drainGraceMs: milliseconds(0, 86_400_000)
       .default(60_000)
-      .describe("How long a node that is drained lets them finish before it hands them back."),
+      .describe("How long a draining node waits for running tasks before releasing them."),
   })
   .prefault({});
 

@@ -13,10 +13,11 @@ export class MeshMismatch extends Error {
   ) {
     super(
       isSuperseded
-        ? `node ${nodeId} is of mesh ${ownMeshId}, which was given up: "taskmesh recover" has made mesh ` +
-            `${foundMeshId} in its place. Move the node's data folder away and start it with an empty one`
-        : `the registry holds mesh ${foundMeshId}, but the data folder of node ${nodeId} is of mesh ` +
-            `${ownMeshId}: use the Redis, mesh name and data folder that belong together`,
+        ? `node ${nodeId} belongs to mesh ${ownMeshId}, which "taskmesh recover" replaced ` +
+            `with mesh ${foundMeshId}. Move the node's data directory away and start it with ` +
+            "an empty one"
+        : `the registry holds mesh ${foundMeshId}, but the data directory of node ${nodeId} ` +
+            `belongs to mesh ${ownMeshId}: use a matching Redis, mesh name and data directory`,
     );
   }
 }
@@ -30,8 +31,9 @@ export class NodeReplaced extends Error {
 
   constructor(id: string, address: string | undefined) {
     super(
-      `another ${id} (${address ?? "unknown"}) has joined the mesh since this data folder was of it: end that ` +
-        "one first, or start this one under another id and with an empty data folder",
+      `another ${id} (${address ?? "unknown"}) has joined the mesh since this data ` +
+        "directory was last used: stop it first, or start this node with a different ID " +
+        "and an empty data directory",
     );
   }
 }
@@ -43,8 +45,8 @@ export class NameTaken extends Error {
   /** @param starter host and address of the other one */
   constructor(id: string, starter: string) {
     super(
-      `another process starts as ${id} (${starter}): end it, or start this one under another id; if this is to be ` +
-        "a mesh of its own, give it another name (mesh) or another Redis",
+      `another process is starting as ${id} (${starter}): stop it, or use a different ` +
+        "ID; to run a separate mesh, use a different mesh name or Redis",
     );
   }
 }

@@ -85,7 +85,7 @@ async function attempt(
   try {
     return await scripts.form({ nodeId, expect, meshId, voters, settleMs });
   } catch (error) {
-    logger.debug({ err: error }, "registry: formation not asked, Redis does not answer");
+    logger.debug({ err: error }, "registry: cannot request formation, Redis is unavailable");
     return undefined;
   }
 }
@@ -157,9 +157,9 @@ class WaitingLog {
         return `waiting for ${missing} more ${missing === 1 ? "node" : "nodes"} to form a mesh`;
       }
       case "settling":
-        return "waiting a moment for nodes of a mesh that may be alive";
+        return "waiting briefly for nodes of an existing mesh";
       case "living":
-        return `waiting for node ${reply.nodeId} to say which mesh is alive`;
+        return `waiting for node ${reply.nodeId} to report its mesh`;
       case "formed":
         return "waiting for a readable formation record";
     }

@@ -8,13 +8,17 @@ export function registryKeyKinds(mesh: string) {
     {
       key: keys.node("<id>"),
       type: "string",
-      holds: "record of a living node, as JSON; expires unless the node renews it",
+      holds: "record of a live node, as JSON; expires unless the node renews it",
     },
     { key: keys.index, type: "set", holds: "ids of the nodes that have, or had, a record" },
-    { key: keys.formation, type: "string", holds: "identity of the mesh and who founded it" },
+    { key: keys.formation, type: "string", holds: "mesh identity and initial members" },
     { key: keys.stateful, type: "set", holds: "ids of the nodes that were seen with Raft state" },
-    { key: keys.since, type: "string", holds: "when a mesh was first to be formed here, in ms" },
-    { key: keys.turn("<id>"), type: "string", holds: "who is starting as that node; expires" },
-    { key: keys.channel, type: "channel", holds: "told of nodes that come, change and go" },
+    { key: keys.since, type: "string", holds: "time of the first bootstrap attempt, in ms" },
+    {
+      key: keys.turn("<id>"),
+      type: "string",
+      holds: "the process starting with this node ID; expires",
+    },
+    { key: keys.channel, type: "channel", holds: "announces nodes that join, change or leave" },
   ] as const;
 }

@@ -138,7 +138,10 @@ export class RegistryWatch implements RegistryView {
     this.#options.subscriber.client.subscribe(this.#options.keys.channel).then(
       () => this.#refreshInBackground(),
       (error: unknown) =>
-        this.#options.logger.debug({ err: error }, "registry: not subscribed, refreshing slowly"),
+        this.#options.logger.debug(
+          { err: error },
+          "registry: subscription failed, falling back to polling",
+        ),
     );
   }
 
@@ -158,7 +161,7 @@ export class RegistryWatch implements RegistryView {
     } catch (error) {
       const { error: reason } = this.#options.redis.state;
       this.#failure = reason ?? (error instanceof Error ? error.message : String(error));
-      this.#options.logger.debug({ err: error }, "registry: not read, keeping what was known");
+      this.#options.logger.debug({ err: error }, "registry: read failed, using cached records");
     }
   }
 
@@ -225,7 +228,7 @@ export class RegistryWatch implements RegistryView {
       }
       skipped.set(id, text);
       if (this.#skipped.get(id) !== text) {
-        this.#options.logger.warn({ nodeId: id }, "registry: skipped a record that is none");
+        this.#options.logger.warn({ nodeId: id }, "registry: skipped an invalid record");
       }
     }
     this.#skipped = skipped;

@@ -140,7 +140,10 @@ export class RegistryWriter {
     try {
       await this.#options.scripts.unregister(this.#current.id, encodeNodeRecord(this.#current));
     } catch (error) {
-      this.#options.logger.debug({ err: error }, "registry: not unregistered, the record expires");
+      this.#options.logger.debug(
+        { err: error },
+        "registry: failed to unregister, the record will expire",
+      );
     }
   }
 
@@ -200,7 +203,10 @@ export class RegistryWriter {
     if (this.#refused === undefined || this.#refused === before) {
       this.#options.logger.debug({ err: error }, "registry: heartbeat failed");
     } else {
-      this.#options.logger.warn({ reason: this.#refused }, "registry: Redis refuses the heartbeat");
+      this.#options.logger.warn(
+        { reason: this.#refused },
+        "registry: Redis rejected the heartbeat",
+      );
     }
   }
 
@@ -220,7 +226,7 @@ export class RegistryWriter {
     const before = this.#refusal;
     this.#refusal = refusal;
     if (refusal === undefined || refusal.message === before?.message) return;
-    this.#options.logger.error({ reason: refusal.message }, "registry: not registered");
+    this.#options.logger.error({ reason: refusal.message }, "registry: registration failed");
     if (isSuperseded(refusal)) this.#onSuperseded(refusal);
   }
 }

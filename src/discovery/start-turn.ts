@@ -45,7 +45,7 @@ export async function startTurn(
     const text =
       holder === undefined
         ? "waiting for Redis, to find the other nodes"
-        : `waiting for another process that starts as ${nodeId} (${holder})`;
+        : `waiting for another process that is starting as ${nodeId} (${holder})`;
     if (text !== said) logger.info(text);
     said = text;
     await sleep(RETRY_MS, undefined, { signal }).catch(() => undefined);

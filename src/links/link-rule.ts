@@ -76,7 +76,7 @@ export function checkLinkRule(rule: LinkRule): void {
   checkPeer("from", rule.from);
   checkPeer("to", rule.to);
   if (rule.from === rule.to) {
-    throw new InvalidLinkRule("to", "must be another peer than `from`: no link leads to itself");
+    throw new InvalidLinkRule("to", "must be a different peer than `from`");
   }
   checkInteger("delayMs", rule.delayMs, MAX_DELAY_MS);
   checkInteger("jitterMs", rule.jitterMs, MAX_JITTER_MS);
@@ -106,5 +106,5 @@ function checkInteger(field: keyof LinkRule, value: number, max: number): void {
 
 function checkRate(field: keyof LinkRule, value: number): void {
   if (value >= 0 && value <= 1) return;
-  throw new InvalidLinkRule(field, "must be a share from 0 to 1");
+  throw new InvalidLinkRule(field, "must be a fraction from 0 to 1");
 }

@@ -59,10 +59,13 @@ export class LinkTable {
     checkLinkRule(rule);
     const key = keyOf(rule.from, rule.to);
     if (!this.#rules.has(key) && this.#rules.size >= MAX_RULES) {
-      throw new InvalidLinkRule("from", `there are ${MAX_RULES} rules already: heal some first`);
+      throw new InvalidLinkRule(
+        "from",
+        `the limit of ${MAX_RULES} rules is reached: heal some first`,
+      );
     }
     if (!this.#directions.has(key) && this.#directions.size >= MAX_DIRECTIONS) {
-      throw new InvalidLinkRule("from", `${MAX_DIRECTIONS} links were named: that is the bound`);
+      throw new InvalidLinkRule("from", `the limit of ${MAX_DIRECTIONS} links is reached`);
     }
     this.#drop(key);
     const direction = this.direction(rule.from, rule.to);

@@ -43,6 +43,6 @@ export class SnapshotReplaced extends Error {
   override readonly name = "SnapshotReplaced";
 
   constructor(readonly index: LogIndex) {
-    super(`a newer snapshot took the place of the one at ${index}`);
+    super(`a newer snapshot replaced the one at ${index}`);
   }
 }

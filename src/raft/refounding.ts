@@ -114,7 +114,7 @@ export async function foundFromState(
   }
   const end = { meta, offset: meta.sizeBytes, data: new Uint8Array(), done: true };
   const [outcome] = await storage.write([chunkWrite(end)]);
-  invariant(outcome === "durable", "the snapshot is not as it was written");
+  invariant(outcome === "durable", "the snapshot is corrupt");
   await beginAlone(storage, self, { index, term: meta.term });
 }
 

@@ -12,7 +12,7 @@ const digest = createHash("sha1").update(source).digest("hex");
 const MAX_NAMED = 5;
 
 /** What somebody has to do about it. */
-export const ACCESS_REMEDY = "let that user run every command on the keys and channels of the mesh";
+export const ACCESS_REMEDY = "grant that user all commands on the mesh's keys and channels";
 
 /**
  * Tries every command, and scripts both by source and by digest.

@@ -157,7 +157,7 @@ export class RedisConnection {
     const { connected, error } = this.#current;
     if (connected && before.error !== undefined) logger?.info(`${name}: Redis is back`);
     else if (!connected) {
-      logger?.warn({ reason: error }, `${name}: Redis is not reachable, trying on`);
+      logger?.warn({ reason: error }, `${name}: Redis is not reachable, retrying`);
     }
   }
 

@@ -15,11 +15,13 @@ export type RedisFinding =
   /** Somebody has to mend something, in Redis or in the configuration. */
   | { readonly kind: "unusable"; readonly reason: string; readonly remedy: string };
 
-const PASSWORD_REMEDY = "give user and password in REDIS_URL or redis.url, or as redis.password";
-const REPLICA_REMEDY = "name its primary, or the sentinels of its group as redis.sentinels";
+const PASSWORD_REMEDY =
+  "set the user and password in REDIS_URL or redis.url, or use redis.password";
+const REPLICA_REMEDY = "connect to its primary, or set redis.sentinels";
 const DATABASE_REMEDY =
-  "name a database that it has and that the user may SELECT, at the end of redis.url or as redis.database " +
-  "(`databases` of redis.conf says how many there are; a Redis Cluster has 0 alone)";
+  "specify an existing database that the user may SELECT, at the end of redis.url or " +
+  "as redis.database (see `databases` in redis.conf; Redis Cluster has only database " +
+  "0)";
 
 /** The oldest that has all that the scripts call: XTRIM MINID, for the logs of tasks, came with it. */
 const OLDEST_VERSION = { major: 6, minor: 2 } as const;
@@ -75,8 +77,8 @@ function evictionWarning(info: string): string | undefined {
   const policy = /^maxmemory_policy:(\S+)/m.exec(info)?.[1] ?? "noeviction";
   if (policy === "noeviction") return undefined;
   return (
-    `Redis has maxmemory-policy ${policy}: when it is full it throws tasks away instead of ` +
-    "refusing writes; set maxmemory-policy to noeviction"
+    `Redis has maxmemory-policy ${policy}: when full, it evicts tasks instead of ` +
+    "rejecting writes; set maxmemory-policy to noeviction"
   );
 }
 

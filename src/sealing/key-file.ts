@@ -12,7 +12,7 @@ const SECRET_BYTES = 32;
 const ID_BYTES = 4;
 
 const keptKey = z.strictObject({
-  id: z.string().regex(/^[a-z0-9]{1,16}$/, "must be 1 to 16 of a-z and 0-9"),
+  id: z.string().regex(/^[a-z0-9]{1,16}$/, "must be 1 to 16 characters from a-z and 0-9"),
   secret: z
     .base64()
     .refine(
@@ -29,12 +29,12 @@ export type KeptKey = Readonly<z.infer<typeof keptKey>>;
 
 /** @throws AccessError for a file that is missing, cannot be read, or is not as `taskmesh keys` writes it */
 export function readKeyFile(file: string): readonly KeptKey[] {
-  const text = readSmallFile(file, MAX_FILE_BYTES, '"taskmesh keys new" makes it');
+  const text = readSmallFile(file, MAX_FILE_BYTES, 'create it with "taskmesh keys new"');
   let content: unknown;
   try {
     content = JSON.parse(text);
   } catch {
-    throw new AccessError(`${file} is no JSON, or half of it`);
+    throw new AccessError(`${file} is not valid JSON`);
   }
   const { success, data, error } = keyFile.safeParse(content);
   if (!success) {
@@ -43,7 +43,7 @@ export function readKeyFile(file: string): readonly KeptKey[] {
   }
   const ids = data.keys.map(({ id }) => id);
   const twice = ids.find((id, at) => ids.indexOf(id) !== at);
-  if (twice !== undefined) throw new AccessError(`${file} has two keys ${twice}`);
+  if (twice !== undefined) throw new AccessError(`${file} has a duplicate key ${twice}`);
   return data.keys;
 }
 
@@ -66,7 +66,7 @@ export function changeKeyFile(
 ): void {
   replaceFile(file, () => {
     const keys = change(isMissing(file) ? [] : readKeyFile(file));
-    if (keys.length > MAX_KEYS) throw new AccessError(`at most ${MAX_KEYS} keys are kept`);
+    if (keys.length > MAX_KEYS) throw new AccessError(`at most ${MAX_KEYS} keys are allowed`);
     return `${JSON.stringify({ keys }, null, 2)}\n`;
   });
 }

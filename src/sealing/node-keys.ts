@@ -49,7 +49,7 @@ export class NodeKeys implements KeyRing {
   failed(reason: string): void {
     if (this.#told.has(reason) || this.#told.size >= MAX_NOTED) return;
     this.#told.add(reason);
-    this.#log.warn(`a text of a task cannot be opened: ${reason}`);
+    this.#log.warn(`cannot decrypt a task field: ${reason}`);
   }
 
   /**
@@ -68,10 +68,10 @@ export class NodeKeys implements KeyRing {
     const missing = [...this.#missing].filter((id) => this.#file?.current.has(id) !== true);
     const remedy = "give every node the same encryption.keysFile";
     if (missing.length > 0) {
-      return `there are tasks that are sealed with ${missing.join(", ")}, and it has no such key: ${remedy}`;
+      return `some tasks are encrypted with ${missing.join(", ")}, which this node does not have: ${remedy}`;
     }
     if (this.#plainTerm === undefined) return this.#file?.trouble;
-    return `the leader has no keys, and keeps tasks unencrypted: ${remedy}`;
+    return `the leader has no keys and stores tasks unencrypted: ${remedy}`;
   }
 
   /** Calls `listener` whenever `trouble` has changed. */

@@ -55,14 +55,16 @@ export class Seals {
     const key = this.#keys.find(id);
     if (key === undefined) {
       const remedy = "give every node the same encryption.keysFile";
-      throw this.#cannotOpen(`sealed with the key ${id}, which this node does not have: ${remedy}`);
+      throw this.#cannotOpen(
+        `encrypted with the key ${id}, which this node does not have: ${remedy}`,
+      );
     }
     try {
       return openText(text, key, place);
     } catch (error) {
       if (!(error instanceof NotGenuine)) throw error;
       const what = `${place.field} of ${place.owner}`;
-      throw this.#cannotOpen(`${what} is not as it was sealed with the key ${id}: it was changed`);
+      throw this.#cannotOpen(`${what} was modified after it was encrypted with the key ${id}`);
     }
   }
 

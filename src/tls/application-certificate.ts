@@ -14,7 +14,7 @@ export function watchApplicationCertificate(place: CertificatePlace): Certificat
   const identity = identityOf(readKeyPair(files).chain[0]);
   if (identity === undefined) {
     throw new CertificateError(
-      `${files.certificate} names no mesh: "taskmesh certs client" makes one that does`,
+      `${files.certificate} has no mesh identity: create a certificate with "taskmesh certs client"`,
     );
   }
   return new CertificateWatch({ mesh: identity.mesh, holder: { role: "client" }, files });

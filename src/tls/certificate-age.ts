@@ -28,11 +28,11 @@ export function ageTrouble(
   nowMs: number,
 ): string | undefined {
   if (nowMs < fromMs) {
-    return `${subject} is not valid before ${dateOf(fromMs)}, ${spanWords(fromMs - nowMs)} from now: is the clock right?`;
+    return `${subject} is not valid before ${dateOf(fromMs)}, ${spanWords(fromMs - nowMs)} from now: check the system clock`;
   }
   const leftMs = toMs - nowMs;
   if (leftMs <= 0) {
-    return `${subject} has expired on ${dateOf(toMs)}, ${spanWords(-leftMs)} ago: renew it`;
+    return `${subject} expired on ${dateOf(toMs)}, ${spanWords(-leftMs)} ago: renew it`;
   }
   if (leftMs > Math.min(WARN_MS, (toMs - fromMs) * WARN_SHARE)) return undefined;
   return `${subject} expires in ${spanWords(leftMs)}, on ${dateOf(toMs)}: renew it`;

@@ -139,13 +139,13 @@ function readPem(file: string): Buffer {
     bytes = readFileSync(file);
   } catch (error) {
     const code = error instanceof Error && "code" in error ? String(error.code) : String(error);
-    const remedy = `"taskmesh certs --help" says how to make it`;
+    const remedy = 'see "taskmesh certs --help" to create it';
     throw new CertificateError(
-      code === "ENOENT" ? `there is no ${file}: ${remedy}` : `${file} cannot be read (${code})`,
+      code === "ENOENT" ? `${file} does not exist: ${remedy}` : `${file} cannot be read (${code})`,
     );
   }
   if (bytes.length <= MAX_FILE_BYTES) return bytes;
-  throw new CertificateError(`${file} has ${bytes.length} bytes: it is no certificate`);
+  throw new CertificateError(`${file} has ${bytes.length} bytes: too large for a certificate`);
 }
 
 /** @throws CertificateError where there is none */
@@ -157,13 +157,13 @@ export function certificatesIn(pem: Buffer, file: string): [X509Certificate, ...
   } catch {
     // Told below.
   }
-  throw new CertificateError(`${file} holds no certificate in PEM, or half of one`);
+  throw new CertificateError(`${file} contains no valid PEM certificate`);
 }
 
 function isKeyOf(key: Buffer, file: string, certificate: X509Certificate): boolean {
   try {
     return certificate.checkPrivateKey(createPrivateKey(key));
   } catch {
-    throw new CertificateError(`${file} holds no private key in PEM, or one with a password`);
+    throw new CertificateError(`${file} contains no unencrypted PEM private key`);
   }
 }

@@ -41,7 +41,7 @@ export class CertificateFolder {
     mkdirSync(this.folder, { recursive: true, mode: 0o700 });
     if (readdirSync(this.folder).some((file) => file === CA_FILE || file === CA_KEY_FILE)) {
       throw new CertificateError(
-        `${this.folder} has a CA already: "taskmesh certs renew --new-ca" makes another beside it`,
+        `${this.folder} already has a CA: add another with "taskmesh certs renew --new-ca"`,
       );
     }
     await this.#newAuthority("");
@@ -110,7 +110,7 @@ export class CertificateFolder {
     if (old.length > 0) {
       const files = old.map(({ file }) => file).join(", ");
       throw new CertificateError(
-        `${files}: issued by the CA that is to go; "taskmesh certs renew" first`,
+        `${files}: issued by the CA being removed; run "taskmesh certs renew" first`,
       );
     }
     this.#write(CA_FILE, this.#authority().certificate);
@@ -137,7 +137,7 @@ export class CertificateFolder {
       return readFileSync(path.join(this.folder, file));
     } catch {
       throw new CertificateError(
-        `there is no ${path.join(this.folder, file)}: "taskmesh certs init" makes a CA; --folder names another place`,
+        `${path.join(this.folder, file)} does not exist: create a CA with "taskmesh certs init", or choose another --folder`,
       );
     }
   }

@@ -96,7 +96,7 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
     } catch (error) {
       if (!(error instanceof CertificateError)) throw error;
       if (this.#doubt === error.message) {
-        this.#rejected = `${error.message}; the certificate of before is still in use`;
+        this.#rejected = `${error.message}; the previous certificate is still in use`;
       }
       this.#doubt = error.message;
     }
@@ -113,7 +113,7 @@ export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
   #take(next: Pair): void {
     this.#current = next;
     const until = new Date(this.expiresAtMs).toISOString();
-    this.#options.log?.info(`${next.file} is new and in use, valid until ${until}`);
+    this.#options.log?.info(`reloaded ${next.file}, valid until ${until}`);
     for (const listener of [...this.#listeners]) listener();
   }
 
@@ -199,7 +199,7 @@ function readOwn(mesh: string, holder: Holder, files: CertificateFiles): Certifi
     (holder.role !== "node" || identity.name === holder.id);
   if (isOwn) return certificates;
   const wanted = holder.role === "node" ? `node ${holder.id}` : `a ${holder.role}`;
-  const found = identity === undefined ? "nobody of a mesh" : identityWords(identity);
+  const found = identity === undefined ? "an unknown identity" : identityWords(identity);
   const remedy = makingWords({
     mesh,
     role: holder.role,

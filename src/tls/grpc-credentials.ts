@@ -70,12 +70,12 @@ function strangerError(raw: Buffer, mesh: string, expected: unknown): Error | un
   const identity = identityOf(new X509Certificate(raw));
   const isNode = identity?.mesh === mesh && identity.role === "node";
   if (isNode && (expected === undefined || identity.name === expected)) return undefined;
-  const found = identity === undefined ? "nobody of a mesh" : identityWords(identity);
+  const found = identity === undefined ? "an unknown identity" : identityWords(identity);
   const wanted = typeof expected === "string" ? `node ${expected}` : "a node";
   const name = typeof expected === "string" ? expected : (identity?.name ?? "<id>");
   const remedy = makingWords({ mesh, role: "node", name });
   return new Error(
-    `the certificate there is that of ${found}, not of ${wanted} of mesh ${mesh}: ${remedy}`,
+    `the peer's certificate belongs to ${found}, not to ${wanted} of mesh ${mesh}: ${remedy}`,
   );
 }
 

@@ -35,7 +35,7 @@ export function identityWords({ mesh, role, name }: CertifiedIdentity): string {
 export function makingWords({ mesh, role, name }: CertifiedIdentity): string {
   // Gateways have none, and a client needs none.
   const who = role === "gateway" || name === role ? role : `${role} ${name}`;
-  return `"taskmesh certs ${who} --config <file>" makes it, where that file has "mesh": "${mesh}"`;
+  return `create it with "taskmesh certs ${who} --config <file>", using a config with "mesh": "${mesh}"`;
 }
 
 /** Undefined of a certificate that says nothing of a mesh, or speaks for more than one holder. */

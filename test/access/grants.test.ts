@@ -34,8 +34,8 @@ describe("what is granted", () => {
   });
 
   test.for([
-    ["no role", [], "a role"],
-    ["an admin of some queues", [parseGrant("admin:mail")], "as a whole"],
+    ["no role", [], "at least one role"],
+    ["an admin of some queues", [parseGrant("admin:mail")], "the whole mesh"],
     ["no queue behind a colon", [parseGrant("read:")], "which must"],
     ["a name that no queue has", [parseGrant("read:a b")], "a b"],
     ["more queues than are searched", [parseGrant(`read:${[...Array(21).keys()].join()}`)], "20"],

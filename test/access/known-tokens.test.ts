@@ -87,7 +87,7 @@ describe("the tokens that a process knows", () => {
     expect(known.holderOf(ada).kind).toBe("granted");
     expect(known.holderOf(ada, Date.now() + 2 * DAY_MS)).toEqual({
       kind: "stranger",
-      reason: expect.stringContaining("has expired") as string,
+      reason: expect.stringContaining("expired on") as string,
     });
   });
 

@@ -10,7 +10,7 @@ test.each([
     "client alice",
   ],
   ["a gateway", "URI:taskmesh://bank/gateway/gateway", "gateway gateway of mesh bank", "gateway"],
-  ["nobody", "DNS:localhost", "names nobody of a mesh", "client"],
+  ["nobody", "DNS:localhost", "has no mesh identity", "client"],
 ])(
   "whoever shows the certificate of %s is told how to make his",
   (_whose, names, found, command) => {
@@ -18,14 +18,14 @@ test.each([
 
     for (const [principal, words] of [
       [principalOf(shown, "shop"), found],
-      [principalOf(undefined, "shop"), "none was shown"],
-      [principalOf(undefined, "shop", "CERT_HAS_EXPIRED"), "does not count (CERT_HAS_EXPIRED)"],
+      [principalOf(undefined, "shop"), "none was provided"],
+      [principalOf(undefined, "shop", "CERT_HAS_EXPIRED"), "is invalid (CERT_HAS_EXPIRED)"],
     ] as const) {
       const reason = principal.kind === "stranger" ? principal.reason : "";
       const who = words === found ? command : "client";
       expect(reason).toContain(words);
       expect(reason).toContain(
-        `"taskmesh certs ${who} --config <file>" makes it, where that file has "mesh": "shop"`,
+        `create it with "taskmesh certs ${who} --config <file>", using a config with "mesh": "shop"`,
       );
     }
   },

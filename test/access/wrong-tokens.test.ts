@@ -89,7 +89,7 @@ describe("while somebody guesses at a token", () => {
     expect(answers).toEqual(
       answers.map(() => ({
         kind: "stranger",
-        reason: expect.stringContaining("has expired") as string,
+        reason: expect.stringContaining("expired on") as string,
       })),
     );
   });

@@ -84,7 +84,7 @@ test("fails where tasks are refused, with the reason of the first", async () => 
 
   expect(code).toBe(1);
   expect(JSON.parse(stdout)).toMatchObject({ acknowledged: 39, refused: 1, completed: 39 });
-  expect(stderr).toContain("1 tasks were refused: Service Unavailable: no leader");
+  expect(stderr).toContain("1 tasks were rejected: Service Unavailable: no leader");
 });
 
 test("fails where tasks do not complete", async () => {
@@ -99,5 +99,5 @@ test("does not measure in a queue in which something else waits", async () => {
   const { code, stderr } = await bench("--queue", "busy");
 
   expect([code, taken]).toEqual([2, 0]);
-  expect(stderr).toContain("name another with --queue");
+  expect(stderr).toContain("choose another with --queue");
 });

@@ -69,13 +69,13 @@ describe("taskmesh call", () => {
   });
 
   test.each([
-    ["Nothing", "{}", "there is no method mesh.v1.TaskService/Nothing"],
-    ["GetTask", "{", "the request:"],
-    ["GetTask", "[]", "the request: give a JSON object"],
-    ["GetTask", '{"ids":"x"}', "the request: ids is not known, or not of its type"],
-    ["SubmitTask", '{"priority":"high"}', "the request: priority is not known"],
-    ["SubmitTask", '{"backoff":{"type":"SLOW"}}', "the request: backoff.type is not known"],
-    ["SubmitTask", '{"requires":[["x"]]}', "the request: requires.0 is not known"],
+    ["Nothing", "{}", "unknown method mesh.v1.TaskService/Nothing"],
+    ["GetTask", "{", "invalid request:"],
+    ["GetTask", "[]", "invalid request: expected a JSON object"],
+    ["GetTask", '{"ids":"x"}', "invalid request: ids is unknown or has the wrong type"],
+    ["SubmitTask", '{"priority":"high"}', "invalid request: priority is unknown"],
+    ["SubmitTask", '{"backoff":{"type":"SLOW"}}', "invalid request: backoff.type is unknown"],
+    ["SubmitTask", '{"requires":[["x"]]}', "invalid request: requires.0 is unknown"],
   ])("refuses %s %s before anything is sent", async (method, request, reason) => {
     const { code, stderr } = await call("127.0.0.1:1", method, request);
 
@@ -88,7 +88,7 @@ describe("taskmesh call", () => {
 
     expect([code, stderr]).toEqual([
       1,
-      "taskmesh: no node answers at 127.0.0.1:1: is the mesh running? name another with --node\n",
+      "taskmesh: cannot reach a node at 127.0.0.1:1: start the mesh, or specify another with --node\n",
     ]);
   });
 });

@@ -175,8 +175,8 @@ attempt 1 on n3 (entry 58)
       line: "PUT /chaos/links",
       body: { from: "n1", to: "n2", ...body },
     });
-    expect([code, stdout]).toEqual([0, expect.stringMatching(/^n1 <?-> n2: .* in force at n1\n$/)]);
-    expect(stderr).toBe("n2 could not be told: no connection\n");
+    expect([code, stdout]).toEqual([0, expect.stringMatching(/^n1 <?-> n2: .* applied at n1\n$/)]);
+    expect(stderr).toBe("n2 could not be notified: no connection\n");
   });
 
   test("chaos list shows what is wrong with links, and heal ends it for one or all", async () => {
@@ -196,9 +196,9 @@ attempt 1 on n3 (entry 58)
   });
 
   test.each([
-    [["--delete", "--cron", "* * * * *"], "--delete takes nothing beside it"],
-    [["--paused"], "give --cron and --type"],
-    [["--cron", "* * * * *"], "give --cron and --type"],
+    [["--delete", "--cron", "* * * * *"], "--delete cannot be combined with other options"],
+    [["--paused"], "specify --cron, --type"],
+    [["--cron", "* * * * *"], "specify --cron, --type"],
   ])("schedule %j is refused and does nothing by halves", async (options, said) => {
     const before = requests.length;
 
@@ -241,7 +241,7 @@ attempt 1 on n3 (entry 58)
     const done = await cli(["drain", "n3", "--wait", "10s", "--url", url]);
     expect([done.code, done.stdout]).toEqual([
       0,
-      expect.stringMatching(/n3 is drained: its process can be ended\n/),
+      expect.stringMatching(/n3 is drained and can be stopped\n/),
     ]);
 
     const unknown = await cli(["drain", "n9", "--url", url]);
@@ -306,7 +306,7 @@ attempt 1 on n3 (entry 58)
     const { code, stderr } = await cli(["workers", "--url", "http://127.0.0.1:1"]);
 
     expect(code).toBe(1);
-    expect(stderr).toMatch(/^taskmesh: no gateway answers at http:\/\/127\.0\.0\.1:1 .*\n$/);
+    expect(stderr).toMatch(/^taskmesh: cannot reach a gateway at http:\/\/127\.0\.0\.1:1 .*\n$/);
   });
 });
 
@@ -315,14 +315,14 @@ describe("mistakes on the command line", () => {
     [["tasks", "--limt", "5"], "unknown option '--limt' (Did you mean --limit?)"],
     [["task"], "missing required argument 'id'"],
     [["frobnicate"], "unknown command 'frobnicate'"],
-    [["tasks", "--limit", "many"], "--limit many: give an integer from 1 to 1000"],
+    [["tasks", "--limit", "many"], "--limit many: expected an integer from 1 to 1000"],
     [["submit", "process", "--delay", "soon"], "--delay soon: must be a duration such as"],
     [["submit", "process", "--run-at", "noon"], "--run-at noon: it must be an ISO 8601 time"],
     [["submit", "process", "--metadata", "ada"], '--metadata must be key=value, not "ada"'],
     [["chaos", "cut", "n1"], "missing required argument 'b'"],
-    [["chaos", "drop", "n1", "n2", "some"], "<share> some: give a share such as 10% or 0.1"],
-    [["chaos", "heal", "n1"], "give both ends of the link, or none for all links"],
-    [["node", "--id", "n9", "--port", "0"], "--port 0: give an integer from 1 to 65535"],
+    [["chaos", "drop", "n1", "n2", "some"], "<share> some: expected a fraction such as 10% or 0.1"],
+    [["chaos", "heal", "n1"], "specify both ends of the link, or neither for all links"],
+    [["node", "--id", "n9", "--port", "0"], "--port 0: expected an integer from 1 to 65535"],
   ])("%j gets one line and exit code 2", async (args, line) => {
     const { code, stdout, stderr } = await cli(args);
 
@@ -337,7 +337,7 @@ describe("mistakes on the command line", () => {
 
     expect(code).toBe(1);
     expect(stderr).toMatch(
-      /^taskmesh: TASKMESH_NODES = 0: is under 1; give an integer from 1 to 50 \(.*\)\n$/,
+      /^taskmesh: TASKMESH_NODES = 0: is less than 1; expected an integer from 1 to 50 \(.*\)\n$/,
     );
   });
 
@@ -353,9 +353,7 @@ describe("mistakes on the command line", () => {
     });
 
     expect(code).toBe(1);
-    expect(stderr).toContain(
-      "Redis at redis://user:***@127.0.0.1:1 does not answer (ECONNREFUSED)",
-    );
+    expect(stderr).toContain("Redis at redis://user:***@127.0.0.1:1 is unreachable (ECONNREFUSED)");
     expect(stderr).not.toContain("secret");
   });
 });

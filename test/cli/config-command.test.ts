@@ -35,7 +35,7 @@ describe("taskmesh config check", () => {
     expect([code, stdout]).toEqual([1, ""]);
     const lines = stderr.trimEnd().split("\n");
     expect(lines).toHaveLength(3);
-    expect(lines.join()).toContain(`${file}:3:5 nodes.count = 0: is under 1`);
+    expect(lines.join()).toContain(`${file}:3:5 nodes.count = 0: is less than 1`);
     expect(lines.join()).toContain("TASKMESH_GATEWAY_PROT");
   });
 });

@@ -56,7 +56,7 @@ test("a node that can write no more ends with one line that names the folder and
   expect([code, lines.length]).toEqual([1, 1]);
   expect(JSON.parse(lines[0] ?? "")).toMatchObject({
     msg: expect.stringMatching(
-      /data\/nodes\/n1 could not be written .*: raise the limit/,
+      /data\/nodes\/n1 could not be written .*: raise the file size limit/,
     ) as string,
   });
 }, 60_000);

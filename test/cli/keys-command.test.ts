@@ -43,7 +43,7 @@ test("lists and removes those that are there, but never the one that encrypts", 
     ],
   });
   expect([first.code, second.code, other.code]).toEqual([1, 0, 1]);
-  expect(first.stderr).toContain("a1 is the key that encrypts");
+  expect(first.stderr).toContain("a1 is the active encryption key");
   expect(other.stderr).toContain("has no key c3");
   expect(kept()).toEqual(["a1"]);
 });

@@ -61,7 +61,7 @@ describe("a port that is taken", () => {
     const { child, port } = await startListener(["node", "--id", "n1"], folder);
 
     await expect(checkPorts([claim(port)], SAY_NOTHING)).rejects.toThrow(
-      `port ${port} on 127.0.0.1 is taken by pid ${child.pid} (${process.execPath} ${path.join(folder, "child.js")} node --id n1) (a setting chooses another)`,
+      `port ${port} on 127.0.0.1 is in use by pid ${child.pid} (${process.execPath} ${path.join(folder, "child.js")} node --id n1) (change it with a setting)`,
     );
   });
 
@@ -93,7 +93,7 @@ describe("a port that is taken", () => {
 
       expect(said).toEqual([
         expect.stringMatching(
-          `^port ${port} on 127.0.0.1 is taken by a connection of ${A_PROCESS}; waiting for it, 5 s at most$`,
+          `^port ${port} on 127.0.0.1 is in use by a connection of ${A_PROCESS}; waiting for it, 5 s at most$`,
         ),
       ]);
     }
@@ -105,7 +105,7 @@ describe("a port that is taken", () => {
     await once(connection, "close");
 
     await expect(checkPorts([claim(port)], SAY_NOTHING, 50)).rejects.toThrow(
-      `port ${port} on 127.0.0.1 is taken by a connection that has ended (a setting chooses another)`,
+      `port ${port} on 127.0.0.1 is in use by a closed connection (change it with a setting)`,
     );
   });
 });
@@ -125,7 +125,7 @@ describe("a part of the mesh that ran before", () => {
     const { child } = await startListener(["gateway"], folder);
 
     await expect(awaitLeftBehind(folder, SAY_NOTHING, 100)).rejects.toThrow(
-      `end it with "kill -9 ${child.pid}"`,
+      `stop it with "kill -9 ${child.pid}"`,
     );
   });
 

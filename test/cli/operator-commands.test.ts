@@ -72,7 +72,7 @@ describe("taskmesh cancel and retry", () => {
 
 describe("taskmesh transfer", () => {
   test("says who leads now; the next leader may be named", async () => {
-    expect((await run("transfer")).stdout).toBe("n2 leads, in term 7\n");
+    expect((await run("transfer")).stdout).toBe("n2 is the leader in term 7\n");
     expect(JSON.parse((await run("transfer", "n2", "--json")).stdout)).toEqual(transferred);
     expect(gateway.asked.map(({ body }) => body)).toEqual([undefined, { to: "n2" }]);
   });
@@ -94,9 +94,7 @@ describe("taskmesh dead-letters", () => {
 
   test("runs those that match again, and all of them with --all", async () => {
     const some = await run("dead-letters", "retry", "--type", "mail", "--limit", "2");
-    expect(some.stdout).toBe(
-      "2 retried\nmore match: the same again takes the next ones, --all takes all\n",
-    );
+    expect(some.stdout).toBe("2 retried\nmore tasks match: run the command again, or use --all\n");
     expect(gateway.asked[0]?.body).toEqual({ type: "mail", limit: 2 });
 
     gateway.asked.splice(0);
@@ -112,16 +110,16 @@ describe("taskmesh dead-letters", () => {
   });
 
   test.each([
-    [["drop"], "name what to take: --ids"],
-    [["retry", "--ids", "a", "--all"], "--ids stands alone"],
-    [["retry", "--all", "--limit", "3"], "give --limit or --all, not both"],
-    [["drop", "--cursor", "x", "--all"], "--cursor goes with list"],
-    [["list", "--all"], "--ids and --all go with retry and drop"],
+    [["drop"], "select tasks with --ids"],
+    [["retry", "--ids", "a", "--all"], "--ids cannot be combined"],
+    [["retry", "--all", "--limit", "3"], "use --limit or --all, not both"],
+    [["drop", "--cursor", "x", "--all"], "--cursor applies only to list"],
+    [["list", "--all"], "--ids and --all apply only to retry and drop"],
     [
       ["burn"],
       "'burn' is invalid for argument 'action'. Allowed choices are list, groups, retry, drop",
     ],
-    [["drop", "--limit", "0"], "--limit 0: give an integer from 1 to 1000"],
+    [["drop", "--limit", "0"], "--limit 0: expected an integer from 1 to 1000"],
   ])("%j takes nothing and says what is wrong", async (args, said) => {
     const { code, stdout, stderr } = await run("dead-letters", ...args);
 
@@ -147,7 +145,7 @@ describe("taskmesh tasks", () => {
 
   test("says how many tasks an action would change, and changes them with --yes", async () => {
     const asked = await run("tasks", "cancel", "--queue", "mail");
-    expect(asked.stdout).toBe("4 would be cancelled: the same with --yes does it\n");
+    expect(asked.stdout).toBe("4 would be cancelled: add --yes to confirm\n");
     expect(gateway.asked[0]?.body).toEqual({
       ...{ action: "cancel", filter: { queue: "mail" }, dryRun: true },
     });
@@ -161,9 +159,9 @@ describe("taskmesh tasks", () => {
   });
 
   test.each([
-    [["retry"], "name which tasks: --ids, or a filter"],
-    [["--yes"], "--ids and --yes go with retry, cancel and drop"],
-    [["drop", "--limit", "3", "--type", "mail"], "--limit and --oldest go with list"],
+    [["retry"], "select tasks with --ids or a filter"],
+    [["--yes"], "--ids and --yes apply only to retry, cancel and drop"],
+    [["drop", "--limit", "3", "--type", "mail"], "--limit and --oldest apply only to list"],
     [["--from", "yesterday"], "--from yesterday: it"],
   ])("%j does nothing and says what is wrong", async (args, said) => {
     const { code, stderr } = await run("tasks", ...args);

@@ -45,6 +45,6 @@ describe("taskmesh probe", () => {
     const { code, stderr } = await cli(["probe"], env);
 
     expect(code).toBe(1);
-    expect(stderr).toContain(`no node answers at 127.0.0.1:${noNode}`);
+    expect(stderr).toContain(`cannot reach a node at 127.0.0.1:${noNode}`);
   });
 });

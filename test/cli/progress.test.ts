@@ -80,13 +80,13 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
   });
 
   test.each([
-    ["one call", "workers --url http://HOST", "waiting for an answer of http://"],
-    ["a call that changes something", "transfer --url http://HOST", "waiting for an answer of"],
+    ["one call", "workers --url http://HOST", "waiting for a response from http://"],
+    ["a call that changes something", "transfer --url http://HOST", "waiting for a response from"],
     ["a search", "tasks --type mail --url http://HOST", "0 tasks searched, 0 found"],
     ["errors by group", "dead-letters groups --url http://HOST", "0 dead letters searched"],
     ["a look into Redis", "redis --redis redis://HOST", "waiting for redis://"],
     ["an import", "import bullmq redis://HOST --queue mail", "waiting for Redis at"],
-    ["a call of a node", "call mesh.v1.TaskService/GetTask --node HOST", "waiting for an answer"],
+    ["a call of a node", "call mesh.v1.TaskService/GetTask --node HOST", "waiting for a response"],
   ])("%s says what it waits for while nobody answers", async (_, line, shown) => {
     const silent = createTcpServer(() => undefined).listen(0, "127.0.0.1");
     onTestFinished(() => void silent.close());

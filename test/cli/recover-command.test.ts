@@ -36,7 +36,7 @@ test("a folder without nodes is told, with what else there is", async () => {
   const { code, stderr } = await run("recover");
 
   expect(code).toBe(1);
-  expect(stderr).toContain("has no node's folder");
+  expect(stderr).toContain("contains no node data");
   expect(stderr).toContain("--from-redis or --from-backup");
 });
 
@@ -46,8 +46,8 @@ test("without --yes the plan is told and the folder is left alone", async () => 
   const { code, stdout } = await run("recover");
 
   expect(code).toBe(0);
-  expect(stdout).toContain("lost: what n2 and n3 decided without it, if anything");
-  expect(stdout).toContain("voter n2 at 127.0.0.1:1 does not answer");
+  expect(stdout).toContain("lost: anything that n2 and n3 committed without it");
+  expect(stdout).toContain("voter n2 at 127.0.0.1:1 is unreachable");
   expect(stdout).toContain("Nothing has been changed");
   const again = await run("recover", "--json");
   expect(JSON.parse(again.stdout)).toMatchObject({ meshId: "old", obstacle: null });
@@ -59,7 +59,7 @@ test("with --yes it is a mesh of one, and says what to do next", async () => {
   const { code, stdout } = await run("recover", "--id", "n1", "--yes");
 
   expect(code).toBe(0);
-  expect(stdout).toContain("alone.");
+  expect(stdout).toContain("is now the only member of mesh");
   expect(stdout).toContain("taskmesh node --id n1");
   expect(JSON.parse((await run("recover", "--json")).stdout)).toMatchObject({ others: [] });
 });
@@ -121,7 +121,7 @@ test("of two survivors only one is made a mesh", async () => {
   const { code, stderr } = await run("recover", "--id", "n2", "--yes");
 
   expect(code).toBe(1);
-  expect(stderr).toContain("the disk of n1 has been made a mesh of its own in place of this one");
+  expect(stderr).toContain("n1 has already been recovered as a replacement for this mesh");
 });
 
 test("a backup is told first, and is where its node looks for it once it is a mesh", async () => {
@@ -139,9 +139,9 @@ test("a backup is told first, and is where its node looks for it once it is a me
   expect(there.stderr).toContain("is not empty");
   expect(planned.stdout).toContain("n1 of mesh taskmesh");
   expect(planned.stdout).toContain("Nothing has been changed");
-  expect(restored.stdout).toContain("alone.");
+  expect(restored.stdout).toContain("is now the only member of mesh");
   expect(readdirSync(folderOf("n1"))).toContain("identity");
-  expect(none.stderr).toMatch(/cannot be read as a backup|is no backup/);
+  expect(none.stderr).toMatch(/cannot be read as a backup|is not a node backup/);
   expect(readdirSync(folder).filter((name) => name.startsWith(".backup"))).toEqual([]);
 });
 
@@ -164,7 +164,7 @@ test("a backup that cannot be written says so", async () => {
   const { code, stderr } = await run("backup", path.join(folder, "nowhere", "backup.tgz"));
 
   expect(code).toBe(1);
-  expect(stderr).toContain(`nothing can be written to ${path.join(folder, "nowhere")}`);
+  expect(stderr).toContain(`cannot write to ${path.join(folder, "nowhere")}`);
 });
 
 test("from Redis alone needs --yes, and a Redis", async () => {
@@ -172,7 +172,9 @@ test("from Redis alone needs --yes, and a Redis", async () => {
   const both = await run("recover", "--from-redis", "--from-backup", "x");
 
   expect(asked.code).toBe(2);
-  expect(asked.stderr).toContain("the same with --yes");
+  expect(asked.stderr).toContain("add --yes");
   expect(both.code).toBe(2);
-  expect((await run("recover", "--from-redis", "--yes")).stderr).toContain("no Redis is named");
+  expect((await run("recover", "--from-redis", "--yes")).stderr).toContain(
+    "no Redis is configured",
+  );
 });

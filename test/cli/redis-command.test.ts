@@ -80,7 +80,7 @@ describe("taskmesh redis", () => {
     expect(stdout).toMatch(/^status +dead$/m);
     expect(stdout).toMatch(/^lane +5:default: priority and queue$/m);
     expect(stdout).toMatch(/^data +"Hello World" \(13 bytes, in the record\)$/m);
-    expect(stdout).toMatch(/^stands in +all by \d+, dead by \d+, ended:dead by \d+$/m);
+    expect(stdout).toMatch(/^member of +all by \d+, dead by \d+, ended:dead by \d+$/m);
     expect(await redis.dbsize()).toBe(before);
   });
 
@@ -105,12 +105,12 @@ describe("taskmesh redis", () => {
 
     const unknown = await cli(["redis"]);
     expect(unknown.code).toBe(2);
-    expect(unknown.stderr).toMatch(/^taskmesh: no Redis is named, .*give --redis, .*\n$/);
+    expect(unknown.stderr).toMatch(/^taskmesh: no Redis is configured .*set --redis, .*\n$/);
 
     const wrong = await cli(["redis", "--redis", "host:6379"]);
     expect([wrong.code, wrong.stderr]).toEqual([
       2,
-      "taskmesh: --redis host:6379: give redis://host:port\n",
+      "taskmesh: --redis host:6379: expected redis://host:port\n",
     ]);
   });
 });

@@ -42,7 +42,7 @@ describe.each([
     expect(wrong.stderr).toContain(`Redis at redis://:***@127.0.0.1:${port} cannot be used`);
     expect(wrong.stderr).toContain("WRONGPASS");
     expect(missing.stderr).toContain("NOAUTH");
-    expect(missing.stderr).toContain("give user and password in REDIS_URL or redis.url");
+    expect(missing.stderr).toContain("set the user and password in REDIS_URL or redis.url");
     expect(wrong.stderr + wrong.stdout).not.toContain("mistaken");
   });
 
@@ -52,7 +52,9 @@ describe.each([
     const { code, stderr } = await start({ REDIS_URL: url });
 
     expect(code).toBe(1);
-    expect(stderr).toContain("cannot be used (it is a read-only replica of 127.0.0.1:1); name its");
+    expect(stderr).toContain(
+      "cannot be used (it is a read-only replica of 127.0.0.1:1); connect to its",
+    );
   });
 });
 
@@ -60,5 +62,5 @@ test("up says which sentinels it asked where none of them answers", async () => 
   const { code, stderr } = await up({ TASKMESH_REDIS_SENTINELS: "127.0.0.1:1" });
 
   expect(code).toBe(1);
-  expect(stderr).toContain("Redis of the group mymaster (sentinels 127.0.0.1:1) does not answer");
+  expect(stderr).toContain("Redis of the group mymaster (sentinels 127.0.0.1:1) is unreachable");
 }, 60_000);

@@ -45,7 +45,9 @@ test("is told of where something else has it", async () => {
   const { port, free } = await occupied();
   remember(port);
 
-  const said = new RegExp(`port ${port} on 127.0.0.1 is taken .*TASKMESH_REDIS_PORT or redis.port`);
+  const said = new RegExp(
+    `port ${port} on 127.0.0.1 is in use .*TASKMESH_REDIS_PORT or redis.port`,
+  );
   await expect(redisPort(folder, undefined, SAY_NOTHING)).rejects.toThrow(said);
   await expect(redisPort(folder, port, SAY_NOTHING)).rejects.toThrow(said);
   free();

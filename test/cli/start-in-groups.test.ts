@@ -103,9 +103,9 @@ describe("children that start in groups", () => {
     await new Promise(setImmediate);
     expect(names()).toHaveLength(3);
 
-    children[1]?.fail("n2 ended before it was ready");
+    children[1]?.fail("n2 exited before it was ready");
 
-    await vi.waitFor(() => expect(outcome()).toBe("Error: n2 ended before it was ready"));
+    await vi.waitFor(() => expect(outcome()).toBe("Error: n2 exited before it was ready"));
     expect(progress).toEqual([]);
   });
 

@@ -70,7 +70,7 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
     await followed();
 
     gateway.close();
-    const old = await terminal.shows(/^What is shown is \d+s old: no gateway answers/m);
+    const old = await terminal.shows(/^This view is \d+s old: cannot reach a gateway/m);
     expect(old).toContain("n1 leads");
 
     await gateway.open();

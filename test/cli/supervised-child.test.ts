@@ -59,7 +59,7 @@ describe("a supervised child", () => {
       notReady: () => Promise.resolve("not yet"),
     }).start();
 
-    await expect(start).rejects.toThrow("n1 ended before it was ready");
+    await expect(start).rejects.toThrow("n1 exited before it was ready");
   });
 
   test("is given its time to start though the clock is set meanwhile", async () => {
@@ -85,8 +85,8 @@ describe("a supervised child", () => {
     die();
 
     await vi.waitFor(() => expect(lines.length).toBeGreaterThan(1), { timeout: 20_000 });
-    expect(lines[0]).toContain("n1 ended (exit code 7); starting it again in 0.2 s");
-    expect(lines[1]).toContain("starting it again in 0.4 s");
+    expect(lines[0]).toContain("n1 exited (exit code 7); restarting it in 0.2 s");
+    expect(lines[1]).toContain("restarting it in 0.4 s");
   });
 
   test("that dies stays down where it was asked for", async () => {
@@ -97,7 +97,7 @@ describe("a supervised child", () => {
     die();
 
     await vi.waitFor(
-      () => expect(lines.join()).toContain("n1 ended (exit code 7); it stays down"),
+      () => expect(lines.join()).toContain("n1 exited (exit code 7); not restarting it"),
       {
         timeout: 20_000,
       },

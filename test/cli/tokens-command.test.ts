@@ -45,10 +45,10 @@ test("writes a token to a file that its owner alone can read, and prints nothing
 });
 
 test.for([
-  ["no role", ["add", "ada"], "a role"],
+  ["no role", ["add", "ada"], "at least one role"],
   ["a role that there is not", ["add", "ada", "--role", "root"], "submit, read, operate, admin"],
   ["a name that is none", ["add", "a b", "--role", "read"], "must be 1 to 63"],
-  ["an admin of one queue", ["add", "ada", "--role", "admin:mail"], "as a whole"],
+  ["an admin of one queue", ["add", "ada", "--role", "admin:mail"], "the whole mesh"],
   ["a token for whom there is none", ["remove", "eve"], "no token for eve"],
 ] as const)("refuses %s, and keeps nothing", async ([, args, words]) => {
   const { code, stderr } = await tokens(...args);
@@ -85,6 +85,6 @@ test("does not write over what it cannot read", async () => {
   const { code, stderr } = await tokens("add", "ada", "--role", "read");
 
   expect(code).toBe(1);
-  expect(stderr).toContain("half of it");
+  expect(stderr).toContain("is not valid JSON");
   expect(readFileSync(file, "utf8")).toBe('{"tokens": [');
 });

@@ -167,9 +167,9 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     const [taken = ""] = samePort.stderr.split(" (");
     const holder = process.platform === "linux" ? " by pid " : "";
     expect(taken).toContain(
-      `taskmesh: port ${env["TASKMESH_GATEWAY_PORT"]} on 127.0.0.1 is taken${holder}`,
+      `taskmesh: port ${env["TASKMESH_GATEWAY_PORT"]} on 127.0.0.1 is in use${holder}`,
     );
-    expect(samePort.stderr).toContain("(TASKMESH_GATEWAY_PORT or gateway.port chooses another)\n");
+    expect(samePort.stderr).toContain("(change it with TASKMESH_GATEWAY_PORT or gateway.port)\n");
   });
 });
 

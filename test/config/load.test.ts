@@ -306,7 +306,7 @@ describe("environment variables", () => {
 
   test("an unknown name is refused, and the nearest known one suggested", () => {
     expect(faultsOf({ env: { TASKMESH_GATWAY_PORT: "1" } })).toEqual([
-      "TASKMESH_GATWAY_PORT: no such variable is known; did you mean TASKMESH_GATEWAY_PORT?",
+      "TASKMESH_GATWAY_PORT: unknown variable; did you mean TASKMESH_GATEWAY_PORT?",
     ]);
   });
 });
@@ -355,7 +355,7 @@ describe("a Redis behind sentinels", () => {
 
   test("stands in place of a URL, not beside it, and each sentinel has a port", () => {
     write({ redis: { url: "redis://a:1", sentinels: ["a:2"] } });
-    expect(faultsOf()[0]).toContain("stands beside redis.url: set one of the two");
+    expect(faultsOf()[0]).toContain("cannot be combined with redis.url: set only one");
 
     write({ redis: { sentinels: ["a"] } });
     expect(faultsOf()[0]).toContain('must be "host:port" or {"host": …, "port": …}');
@@ -373,11 +373,11 @@ describe("faults", () => {
     write({ gateway: { port: 99_999, hots: "x" }, log: { level: "loud" }, nodes: { count: 1.5 } });
 
     expect(faultsOf({ env: { TASKMESH_WORKER_CONCURRENCY: "lots" } })).toEqual([
-      "cluster.config.json:10:5 nodes.count = 1.5: is no integer; give an integer from 1 to 50 (Nodes that `taskmesh up` starts; of others, how many form a new mesh together)",
-      "cluster.config.json:3:5 gateway.port = 99999: is over 65535; give an integer from 1 to 65535 (HTTP port of the gateway)",
+      "cluster.config.json:10:5 nodes.count = 1.5: is not an integer; expected an integer from 1 to 50 (Number of nodes started by `taskmesh up`, or required to bootstrap a mesh from separately started nodes)",
+      "cluster.config.json:3:5 gateway.port = 99999: is greater than 65535; expected an integer from 1 to 65535 (HTTP port of the gateway)",
       'cluster.config.json:4:5 gateway.hots: unknown key; did you mean "host"?',
-      'TASKMESH_WORKER_CONCURRENCY = "lots": is no number; give an integer from 1 to 1000 (Tasks that a node runs at a time)',
-      'cluster.config.json:7:5 log.level = "loud": is none of the known values; give trace, debug, info, warn, error, fatal, silent',
+      'TASKMESH_WORKER_CONCURRENCY = "lots": is not a valid number; expected an integer from 1 to 1000 (Maximum concurrent tasks per node)',
+      'cluster.config.json:7:5 log.level = "loud": is not an allowed value; expected trace, debug, info, warn, error, fatal, silent (Minimum log level)',
     ]);
   });
 
@@ -385,7 +385,7 @@ describe("faults", () => {
     const file = write('{\n  "mesh": "a",\n}');
 
     expect(faultsOf()).toEqual([
-      `${file}:3:1: malformed JSON: expected a key in double quotes, or "}"; mend it there`,
+      `${file}:3:1: malformed JSON: expected a key in double quotes, or "}"; correct the syntax`,
     ]);
   });
 
@@ -394,15 +394,15 @@ describe("faults", () => {
     writeFileSync(file, Buffer.from('{"nodes":{"dataDir":"donn\u00e9es"}}', "latin1"));
     const garbled = Buffer.from("donn\u00e9es", "latin1").toString("utf8");
 
-    expect(faultsOf({ file })).toEqual([`${file}: is not in UTF-8; save it in UTF-8`]);
+    expect(faultsOf({ file })).toEqual([`${file}: is not valid UTF-8; save it in UTF-8`]);
     expect(faultsOf({ env: { TASKMESH_DATA: garbled } })).toEqual([
-      "TASKMESH_DATA: is not in UTF-8; set it in UTF-8",
+      "TASKMESH_DATA: is not valid UTF-8; set it in UTF-8",
     ]);
   });
 
   test("a named file that is missing is told by its path", () => {
     expect(faultsOf({ file: "none.json" })).toEqual([
-      `${path.join(folder, "none.json")}: no such file; name an existing file with --config`,
+      `${path.join(folder, "none.json")}: no such file; specify an existing file with --config`,
     ]);
   });
 

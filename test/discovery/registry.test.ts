@@ -154,8 +154,10 @@ describe("a mesh that was refounded after a disaster", () => {
     await on.bench.node("n1", refounded);
 
     // Also where it lives: it may have stood still while it was given up.
-    expect((await told).message).toContain("node n2 is of mesh lost, which was given up");
-    await expect(before.adopt(lost)).rejects.toThrow("has made mesh refounded in its place");
+    expect((await told).message).toContain(
+      'node n2 belongs to mesh lost, which "taskmesh recover" replaced',
+    );
+    await expect(before.adopt(lost)).rejects.toThrow("replaced with mesh refounded");
     const [formation, stateful] = await on.redis.ask((client) =>
       Promise.all([client.get(keys.formation), client.smembers(keys.stateful)]),
     );

@@ -33,7 +33,9 @@ describe("the turn to start under a name", () => {
     const second = start("b");
 
     await expect(second).rejects.toThrow(NameTaken);
-    await expect(second).rejects.toThrow("another process starts as n1 (a, 127.0.0.1:1): end it");
+    await expect(second).rejects.toThrow(
+      "another process is starting as n1 (a, 127.0.0.1:1): stop it",
+    );
     await end();
   });
 

@@ -106,7 +106,10 @@ describe("a gateway with tokens", () => {
       const answers = await Promise.all(Array.from({ length: 200 }, () => send(options)));
       const refused = answers.find(({ statusCode }) => statusCode === 429);
 
-      expect(refused?.json()).toMatchObject({ code: "rate_limited", detail: like(/wrong tokens/) });
+      expect(refused?.json()).toMatchObject({
+        code: "rate_limited",
+        detail: like(/invalid tokens/),
+      });
       expect(refused?.headers["retry-after"]).toBe("1");
       expect((await send({ url: "/tasks", headers: by(tokens.admin) })).statusCode).toBe(200);
       await logIn(tokens.admin);

@@ -204,14 +204,14 @@ test("a node without the key says so, runs nothing that it cannot read, and lose
   });
   const { task: known } = await taskAt(await mesh.leader(), id);
   const { task: seen } = await taskAt(node, id);
-  await mesh.degraded(/sealed with .+, and it has no such key/);
+  await mesh.degraded(/tasks are encrypted with .+, which this node does not have/);
   expect([known?.data, known?.unopened]).toEqual(['"Ada"', undefined]);
   expect(seen?.unopened).toMatch(/this node does not have/);
   expect(JSON.parse(seen?.data ?? "")).toMatch(/this node does not have/);
 
   await mesh.http.expectOk("POST", "/cluster/transfer", { to: node });
   await mesh.http.submit({ type: "process", data: "seen" });
-  await mesh.degraded(/the leader has no keys, and keeps tasks unencrypted/);
+  await mesh.degraded(/the leader has no keys and stores tasks unencrypted/);
 
   await mesh.stopNode(node);
   await mesh.startNode(node);

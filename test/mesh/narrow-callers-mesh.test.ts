@@ -214,7 +214,9 @@ describe("a caller of the queue mail", () => {
 
   test("connects with his token from an application, and serves his queue", async () => {
     const node = mesh.addressOf("n2");
-    await expect(connect({ nodes: node, timeoutMs: 2_000 })).rejects.toThrow(/takes a token/);
+    await expect(connect({ nodes: node, timeoutMs: 2_000 })).rejects.toThrow(
+      /no token was provided/,
+    );
     const handlers = { greet: ({ data }: { data: unknown }) => `hello ${String(data)}` };
     const worker = createWorker({ nodes: node, token: mailToken, handlers, stopOnSignals: false });
     await worker.start();

@@ -50,7 +50,7 @@ test("the disk of a node that was replaced makes no majority, and is told why", 
 
   const early = startOld("n4");
   await expect(early).rejects.toThrow(
-    `another process answers as ${replaced} at ${mesh.addressOf(replaced)}`,
+    `another process is running as ${replaced} at ${mesh.addressOf(replaced)}`,
   );
 
   // While the new one is away nobody keeps the old one from its place.

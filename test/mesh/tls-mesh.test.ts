@@ -89,7 +89,7 @@ describe("a mesh with TLS", () => {
     }
     const files = certificates.filesOf(CLIENT);
     const none = { nodes: mesh.addressOf("n1"), tls: { ...files, key: `${folder}/none.key` } };
-    await expect(connectApplication(none)).rejects.toThrow(/tls.*there is no .*none\.key/);
+    await expect(connectApplication(none)).rejects.toThrow(/tls.*none\.key does not exist/);
   });
 
   test("gives work to an application that shows a client's certificate", async () => {

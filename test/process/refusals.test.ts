@@ -65,7 +65,7 @@ describe("up refuses, in one line and leaving nothing behind", () => {
   /** It names this process where the system tells. */
   const takenLine = (setting: string): string => {
     const by = process.platform === "linux" ? ` by pid ${process.pid} \\(.+\\)` : "";
-    const line = `^taskmesh: port ${taken} on 127.0.0.1 is taken${by} \\(${setting} chooses another\\)$`;
+    const line = `^taskmesh: port ${taken} on 127.0.0.1 is in use${by} \\(change it with ${setting}\\)$`;
     return expect.stringMatching(new RegExp(line)) as string;
   };
 
@@ -95,7 +95,7 @@ describe("up refuses, in one line and leaving nothing behind", () => {
     const { code, lines, left } = await refused([], env);
 
     expect(lines).toHaveLength(1);
-    expect(lines[0]).toContain("Redis at redis://127.0.0.1:1 does not answer (ECONNREFUSED)");
+    expect(lines[0]).toContain("Redis at redis://127.0.0.1:1 is unreachable (ECONNREFUSED)");
     expect(code).not.toBe(OK);
     expect(left).toEqual([]);
     expect(await Promise.all(ports.map(isFree))).toEqual([true, true, true, true]);

@@ -81,20 +81,20 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
       const options = { env: plainEnvironment(env), columns: 120, rows: 60 };
       const terminal = new PseudoTerminal(command, options);
       try {
-        const first = await terminal.shows(/next: 4 tasks are submitted[^]*Enter goes on/);
+        const first = await terminal.shows(/next: 4 tasks are submitted[^]*Enter to continue/);
         const url = /curl -s '(\S+)'/.exec(first)?.[1] ?? "";
         expect((await fetch(url)).status).toBe(200);
         await terminal.shows(/^ +n1 +(leader|follower) +·+ runs 0$/m);
 
         terminal.type("\r");
-        await terminal.shows(/next: kill -9 n\d[^]*Enter goes on/);
+        await terminal.shows(/next: kill -9 n\d[^]*Enter to continue/);
         // They end while one looks: there are new ones when it goes on.
-        await terminal.shows("4/4 tasks have ended");
+        await terminal.shows("4/4 tasks finished");
         terminal.type("\r");
-        await terminal.shows("as many are submitted again");
+        await terminal.shows("another batch is submitted");
         await terminal.shows(/again[^]*next: kill -9 n\d/);
         terminal.type("\r");
-        await terminal.shows(/every task has ended[^]*Enter goes on/);
+        await terminal.shows(/every task has finished[^]*Enter to continue/);
         terminal.type("\r");
 
         expect(await terminal.ended).toBe(0);
@@ -127,9 +127,9 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
   });
 
   test.each([
-    [["scenario"], "no scenario is named: give one of kill-worker, "],
-    [["scenario", "kill-all"], "there is no scenario kill-all: give one of kill-worker, "],
-    [["scenario", "kill-worker", "--tasks", "0"], "--tasks 0: give an integer from 1 to "],
+    [["scenario"], "no scenario was specified: expected one of kill-worker, "],
+    [["scenario", "kill-all"], "unknown scenario kill-all: expected one of kill-worker, "],
+    [["scenario", "kill-worker", "--tasks", "0"], "--tasks 0: expected an integer from 1 to "],
   ])("%j gets one line and exit code 2", async (args, line) => {
     const { code, stdout, stderr } = await cli(args);
 
@@ -144,7 +144,7 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
 
     expect(code).toBe(1);
     expect(stderr).toBe(
-      "taskmesh: TASKMESH_REDIS_SERVER = /nowhere/redis-server: no such program; name one or unset it\n",
+      "taskmesh: TASKMESH_REDIS_SERVER = /nowhere/redis-server: no such program; correct or unset it\n",
     );
   });
 });

@@ -34,14 +34,14 @@ test("what a module imports has changed: every node runs it, and none has been s
   expect(await answers("which")).toEqual(new Set(["first"]));
 
   write("name.ts", "export const name: string = ;");
-  await waitFor("up says so", () => mesh.said().includes("the nodes go on with the code before"));
+  await waitFor("up says so", () => mesh.said().includes("the nodes keep the previous handlers"));
   expect(mesh.said()).toContain(`${path.join(folder, "name.ts")}:1`);
   expect(await answers("which")).toEqual(new Set(["first"]));
 
   const more = "export default { which: () => name, more: () => 1 };";
   write("handlers.ts", `import { name } from "./name.ts";\n${more}`);
   write("name.ts", 'export const name: string = "second";');
-  await waitFor("all run it", () => mesh.said().includes("every node runs the new code"));
+  await waitFor("all run it", () => mesh.said().includes("reloaded the handlers on every node"));
   await waitFor("all give the new answer", async () => {
     const given = await answers("which");
     return given.size === 1 && given.has("second");

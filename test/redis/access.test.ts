@@ -92,7 +92,7 @@ describe("a user that may not do all", () => {
     const finding = await inspect(await userWith(rule));
     expect(finding).toMatchObject({
       kind: "unusable",
-      remedy: "let that user run every command on the keys and channels of the mesh",
+      remedy: "grant that user all commands on the mesh's keys and channels",
     });
     expect("reason" in finding && finding.reason).toMatch(reason);
   });
@@ -170,7 +170,7 @@ describe("a database", () => {
     (path) => {
       const parsed = configSchema.safeParse({ redis: { url: `redis://host${path}` } });
       expect(parsed.error?.issues[0]?.message).toBe(
-        "must end with the number of a database, 0 to 65535, or with none",
+        "must end with a database number from 0 to 65535, or omit it",
       );
     },
   );

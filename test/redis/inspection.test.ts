@@ -10,7 +10,7 @@ import { waitFor } from "../support/wait-for.js";
 
 const TIMEOUT_MS = 2_000;
 const KEYS = keyPrefix("taskmesh");
-const EVICTS = "Redis has maxmemory-policy allkeys-lru: when it is full it throws tasks away";
+const EVICTS = "Redis has maxmemory-policy allkeys-lru: when full, it evicts tasks";
 
 let server: RedisServer | undefined;
 let stop: (() => void) | undefined;

@@ -84,7 +84,7 @@ test("a text that looks sealed is sealed like any other", () => {
 });
 
 test.each([
-  ["no JSON", "{", /is no JSON/],
+  ["no JSON", "{", /is not valid JSON/],
   ["no key", '{"keys":[]}', /keys/],
   ["a short key", '{"keys":[{"id":"a","secret":"AAAA"}]}', /32 bytes/],
 ])("a file with %s is refused", (_, content, words) => {

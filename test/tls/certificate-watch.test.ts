@@ -48,7 +48,7 @@ describe("the certificate of a process", () => {
 
     expect(changes).toBe(1);
     expect(watched.current.fingerprint).not.toBe(before.fingerprint);
-    expect(told).toEqual([expect.stringContaining("is new and in use")]);
+    expect(told).toEqual([expect.stringContaining("reloaded ")]);
   });
 
   test("stays as it was while the files do not fit together, which is told of when it lasts", async () => {
@@ -75,11 +75,11 @@ describe("the certificate of a process", () => {
   });
 
   test.each([
-    ["is missing", (file: string) => writeFileSync(file, ""), "holds no certificate"],
+    ["is missing", (file: string) => writeFileSync(file, ""), "contains no valid PEM certificate"],
     [
       "is half of one",
       (file: string) => writeFileSync(file, readFileSync(file, "utf8").slice(0, 200)),
-      "holds no certificate",
+      "contains no valid PEM certificate",
     ],
   ])("is refused at the start where it %s", (_what, spoil, words) => {
     spoil(certificates.filesOf(NODE).certificate);
@@ -97,7 +97,7 @@ describe("the certificate of a process", () => {
       "is the certificate of node n2 of mesh shop, not of node n1 of mesh shop",
     );
     expect(() => new CertificateWatch({ mesh: "bank", holder: NODE, files })).toThrow(
-      'not of node n1 of mesh bank: "taskmesh certs node n1 --config <file>" makes it, where that file has "mesh": "bank"',
+      'not of node n1 of mesh bank: create it with "taskmesh certs node n1 --config <file>", using a config with "mesh": "bank"',
     );
     copyFileSync(other.filesOf(NODE).ca, files.ca);
     expect(() => watch()).toThrow("was issued by none of the CAs");
@@ -105,7 +105,7 @@ describe("the certificate of a process", () => {
   });
 
   test.each([
-    ["has expired", span(-10, -2), /has expired on .*, 2 days ago: renew it/],
+    ["has expired", span(-10, -2), /expired on .*, 2 days ago: renew it/],
     ["is not valid yet", span(3, 90), /is not valid before .*, 3 days from now/],
     ["soon expires", span(-85, 5), /expires in 5 days, on .*: renew it/],
   ])("that %s is told of in words", async (_what, when, words) => {

@@ -11,24 +11,24 @@ const MAX_CANDIDATES = 1_000;
 /** Where each shell looks for what it is to know always. */
 const PLACES = {
   bash: "~/.local/share/bash-completion/completions/taskmesh",
-  zsh: "a folder of $fpath, as _taskmesh",
+  zsh: "a directory in $fpath, as _taskmesh",
   fish: "~/.config/fish/completions/taskmesh.fish",
 } as const;
 
 /** The command `completion`. @param root the program whose commands are completed */
 export function completionCommand(root: Command): Command {
   const parent = new Command("completion")
-    .description("print what makes a shell complete commands, options and values")
+    .description("print a shell completion script")
     .addHelpText("after", "\nIn a running shell: source <(taskmesh completion bash)");
   for (const [shell, place] of Object.entries(PLACES)) {
     const script = new URL(`taskmesh.${shell}`, import.meta.url);
     const command = new Command(shell)
-      .description(`for ${shell}; to have it always, put it into ${place}`)
+      .description(`print the ${shell} script; to install it permanently, save it in ${place}`)
       .action(() => print(readFileSync(script, "utf8").trimEnd()));
     parent.addCommand(command);
   }
   const answer = new Command("answer")
-    .argument("[words...]", "behind the name of the program, up to the one under the cursor")
+    .argument("[words...]", "words after the program name, up to the one under the cursor")
     .allowUnknownOption()
     .action((words: readonly string[]) => tellCandidates(root, words));
   return parent.addCommand(answer, { hidden: true });

@@ -38,26 +38,25 @@ const SCENARIOS: readonly Listed[] = [
   },
   {
     name: "priority",
-    description: "a backlog of normal tasks, then high ones: they overtake, each kind in its order",
+    description: "high-priority tasks overtake a backlog; each priority keeps its order",
     sizes: { tasks: 40, taskMs: 200 },
     load: async () => (await import("./priority.js")).priority,
   },
   {
     name: "partition",
-    description:
-      "the leader is cut off: the majority goes on, it refuses, and the heal loses nothing",
+    description: "the leader is partitioned: the majority continues, and no task is lost",
     sizes: { forMs: 10_000 },
     load: async () => (await import("./partition.js")).partition,
   },
   {
     name: "rolling-restart",
-    description: "every node is restarted, one after the other, under load: nobody notices",
+    description: "nodes restart one at a time under load: no submission fails",
     sizes: { taskMs: 20, rate: 300, rounds: 1 },
     load: async () => (await import("./rolling-restart.js")).rollingRestart,
   },
   {
     name: "redis-outage",
-    description: "Redis is killed and stays away: tasks are accepted and run all the same",
+    description: "Redis is killed: tasks are still accepted and run",
     sizes: { forMs: 10_000, rate: 20 },
     load: async () => (await import("./redis-outage.js")).redisOutage,
   },
@@ -80,11 +79,11 @@ interface ScenarioOptions extends Partial<Sizes> {
 export function scenarioCommand(): Command {
   const names = SCENARIOS.map(({ name }) => name).join(", ");
   const parent = new Command("scenario")
-    .description("play an experiment on a mesh of its own, and say whether the promise held")
+    .description("run an experiment on a temporary mesh and check its guarantees")
     .argument("[name]", names)
     .action((name: string | undefined) => {
-      const problem = name === undefined ? "no scenario is named" : `there is no scenario ${name}`;
-      throw new ExitError(`${problem}: give one of ${names}`, exitCode.usage);
+      const problem = name === undefined ? "no scenario was specified" : `unknown scenario ${name}`;
+      throw new ExitError(`${problem}: expected one of ${names}`, exitCode.usage);
     });
   for (const scenario of SCENARIOS) parent.addCommand(commandOf(scenario));
   return parent;
@@ -93,33 +92,29 @@ export function scenarioCommand(): Command {
 function commandOf({ name, description, sizes, whenPaused, load }: Listed): Command {
   const command = new Command(name)
     .description(description)
-    .option("--json", "print the figures as one JSON object; the story goes to standard error")
-    .option("--keep", "keep the folder with the logs of the mesh")
-    .option("--pause", "wait for Enter at each step, and say where the mesh can be looked at")
-    .option("--secured", "with TLS on every connection of the mesh, and tokens")
-    .option("--verbose", "show the stack of an unexpected error");
+    .option("--json", "print the results as one JSON object; narration goes to stderr")
+    .option("--keep", "keep the mesh's log directory")
+    .option("--pause", "wait for Enter at each step, and show how to inspect the mesh")
+    .option("--secured", "enable TLS and token authentication")
+    .option("--verbose", "show stack traces for unexpected errors");
   if (sizes.tasks !== undefined) {
     const parse = integer("--tasks", 1, MAX_TASKS);
     command.option("--tasks <count>", `tasks (default: ${sizes.tasks})`, parse);
   }
   if (sizes.taskMs !== undefined) {
     const parse = integer("--task-ms", 1, MAX_TASK_MS);
-    command.option("--task-ms <ms>", `how long one takes (default: ${sizes.taskMs})`, parse);
+    command.option("--task-ms <ms>", `task duration (default: ${sizes.taskMs})`, parse);
   }
   if (sizes.rate !== undefined) {
     const parse = integer("--rate", 1, MAX_RATE);
-    command.option("--rate <tasks>", `submitted in a second (default: ${sizes.rate})`, parse);
+    command.option("--rate <tasks>", `submissions per second (default: ${sizes.rate})`, parse);
   }
   if (sizes.rounds !== undefined) {
     const parse = integer("--rounds", 1, MAX_ROUNDS);
-    command.option(
-      "--rounds <count>",
-      `times each node's turn comes (default: ${sizes.rounds})`,
-      parse,
-    );
+    command.option("--rounds <count>", `restarts per node (default: ${sizes.rounds})`, parse);
   }
   if (sizes.forMs !== undefined) {
-    const text = `how long it lasts (default: ${sizes.forMs / 1_000}s)`;
+    const text = `duration (default: ${sizes.forMs / 1_000}s)`;
     command.option("--for <time>", text, duration("--for"));
   }
   return command.action(async (options: ScenarioOptions & { readonly for?: number }) => {

@@ -28,7 +28,7 @@ function countLines(counts: MeshFrame["counts"], out: NodeJS.WriteStream): strin
   if (counts === null) return [];
   const done = counts.completed + counts.dead + counts.cancelled;
   const total = done + counts.scheduled + counts.pending + counts.running;
-  return total === 0 ? [] : [standingLine({ text: "tasks have ended", done, total }, out)];
+  return total === 0 ? [] : [standingLine({ text: "tasks finished", done, total }, out)];
 }
 
 function nodeLine(node: MeshNode, { links }: MeshFrame, out: NodeJS.WriteStream): string {

@@ -30,7 +30,7 @@ export async function clusterSeenBy({
     const bounds = { deadlineMs: Date.now() + CALL_MS };
     const answer = await callUnary(client.getCluster.bind(client), { withoutCounts: true }, bounds);
     if (answer.error === null) return answer.response;
-    throw new ExitError(`${address} does not answer (${statusLine(answer.error)})`);
+    throw new ExitError(`${address} is unreachable (${statusLine(answer.error)})`);
   } finally {
     client.close();
   }

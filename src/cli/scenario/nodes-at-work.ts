@@ -9,7 +9,7 @@ export async function nodesAtWork(
   options: UntilOptions,
 ): Promise<void> {
   await until(
-    "every node takes work",
+    "every node accepts tasks",
     async () => {
       const workers = await client.workers();
       return workers.filter(({ state }) => state === "active").length === count || undefined;

@@ -43,7 +43,7 @@ export const partition: Scenario = {
     const during = submitter.sentIn(cut.atMs, Date.now());
     await steps.next(
       "the links are healed",
-      `${cut.old} hears of the later term, follows, and drops what it alone had in its log`,
+      `${cut.old} sees the newer term, becomes a follower and discards its uncommitted entries`,
       { path: "/cluster" },
     );
     await mesh.client.heal();
@@ -57,7 +57,7 @@ export const partition: Scenario = {
     await submitter.stop();
     const ids = submitter.acknowledged.map(({ id }) => id);
     const tasks = await tasksEnded(stage, ids);
-    narration.say("every task has ended");
+    narration.say("every task has finished");
     const moved = tasks.filter(
       ({ history }) => new Set(history.map(({ workerId }) => workerId)).size > 1,
     );
@@ -66,27 +66,36 @@ export const partition: Scenario = {
       figures: [
         { key: "cutMs", label: "cut for", value: healedAtMs - cut.atMs, unit: "ms" },
         { key: "newLeaderMs", label: "new leader after", value: cut.newLeaderMs, unit: "ms" },
-        { key: "longestAckMs", label: "longest answer meanwhile", value: longestMs, unit: "ms" },
-        { key: "acknowledgedDuring", label: "tasks acknowledged meanwhile", value: during.length },
-        { key: "refused", label: "submissions refused", value: submitter.refusals.length },
+        {
+          key: "longestAckMs",
+          label: "slowest response during the partition",
+          value: longestMs,
+          unit: "ms",
+        },
+        {
+          key: "acknowledgedDuring",
+          label: "tasks acknowledged during the partition",
+          value: during.length,
+        },
+        { key: "refused", label: "submissions rejected", value: submitter.refusals.length },
         { key: "movedTasks", label: "tasks that ran elsewhere instead", value: moved.length },
-        { key: "agreedMs", label: "all agree after the heal in", value: agreedMs, unit: "ms" },
-        { key: "acknowledged", label: "tasks acknowledged in all", value: ids.length },
+        { key: "agreedMs", label: "time to converge after healing", value: agreedMs, unit: "ms" },
+        { key: "acknowledged", label: "total tasks acknowledged", value: ids.length },
       ],
       promises: [
         {
-          promise: "the majority has a leader of its own in a later term",
+          promise: "the majority elects a leader in a later term",
           found: `${cut.leader.leaderId} in term ${cut.leader.term}, after ${cut.old} in term ${cut.oldTerm}`,
           held: cut.leader.leaderId !== cut.old && cut.leader.term > cut.oldTerm,
         },
         {
           promise: "the old leader acknowledges nothing",
-          found: cut.refusal ?? `${cut.old} took a task`,
+          found: cut.refusal ?? `${cut.old} accepted a task`,
           held: cut.refusal !== undefined,
         },
         {
-          promise: "submissions go on being acknowledged",
-          found: `${during.length} were, ${submitter.refusals[0] ?? "none refused"}`,
+          promise: "submissions are still acknowledged",
+          found: `${during.length} acknowledged, ${submitter.refusals[0] ?? "none rejected"}`,
           held: during.some(({ sentAtMs }) => sentAtMs > cut.atMs + cut.newLeaderMs),
         },
         completedOnceCheck(ids, tasks),
@@ -106,7 +115,7 @@ async function cutLeaderOff({ mesh, narration, steps, sizes, signal }: Stage): P
   const others = NODES.filter((id) => id !== old);
   await steps.next(
     `${old}, the leader of term ${oldTerm}, is cut off from ${others.join(" and ")}`,
-    "they are a majority and elect another; without them it can have nothing decided",
+    "the majority elects a new leader; the old leader cannot commit anything",
     { path: "/cluster" },
   );
   const forMs = sizes.forMs + HEALS_ITSELF_AFTER_MS;
@@ -127,7 +136,7 @@ async function cutLeaderOff({ mesh, narration, steps, sizes, signal }: Stage): P
     `${leader.leaderId} leads the majority in term ${leader.term}, after ${newLeaderMs} ms`,
   );
   const refusal = await refusalOf(mesh.nodeAt(old));
-  narration.say(`${old} is given a task: ${refusal ?? "it takes it!"}`);
+  narration.say(`a task is submitted to ${old}: ${refusal ?? "unexpectedly accepted"}`);
   return { old, oldTerm, atMs, leader, newLeaderMs, refusal };
 }
 

@@ -27,7 +27,7 @@ export const priority: Scenario = {
 
     await steps.next(
       `${normalCount} normal tasks of ${sizes.taskMs} ms are submitted; ${NODES} may run at a time`,
-      `while most of them wait, ${highCount} high ones are submitted: these are to overtake them`,
+      `while most are waiting, ${highCount} high-priority tasks are submitted and should overtake them`,
     );
     const normal = await submit(normalCount, "normal");
     await tasksUntil(stage, "some of them run", (tasks) =>
@@ -35,7 +35,7 @@ export const priority: Scenario = {
     );
     const high = await submit(highCount, "high");
     const acknowledgedAtMs = Date.now();
-    narration.say(`${highCount} high ones are submitted behind them`);
+    narration.say(`${highCount} high-priority tasks are submitted after them`);
 
     const ids = [...normal, ...high];
     const tasks = await tasksEnded(stage, ids);
@@ -48,8 +48,8 @@ export const priority: Scenario = {
         `they overtook ${overtaken} normal ones`,
     );
     await steps.seen(
-      "every task has ended",
-      "the order is that of the log, in which the leader has written down each assignment",
+      "every task has finished",
+      "this order comes from the log, where the leader records each assignment",
       { path: "/tasks?limit=5" },
     );
     if (overtaken === 0 && firstHigh === normalCount) {

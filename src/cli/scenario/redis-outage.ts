@@ -20,84 +20,88 @@ export const redisOutage: Scenario = {
     const submitter = new SteadySubmitter(mesh.client, task, 1_000 / sizes.rate);
     const stopped = (): void => void submitter.stop();
     signal.addEventListener("abort", stopped, { once: true });
-    narration.say(`${sizes.rate} tasks of ${TASK_MS} ms each are submitted in a second`);
+    narration.say(`${sizes.rate} tasks of ${TASK_MS} ms each are submitted per second`);
     submitter.start();
     await sleep(AROUND_MS, undefined, { signal });
 
     await steps.next(
       `kill -9 of Redis, for ${sizes.forMs / 1_000} s`,
-      "the log says what is to be done, and the nodes have it: Redis is written later",
+      "the nodes work from the replicated log; Redis is updated later",
       { path: "/health", redis: "info persistence" },
     );
     await mesh.killRedis();
     const goneAtMs = Date.now();
     await watchOutage(stage, submitter, goneAtMs);
     await steps.next(
-      "Redis is started again with the data that it had",
-      "it knows the last entry that it has, and the leader goes on from there",
+      "Redis restarts with its existing data",
+      "the leader resumes from the last entry that Redis applied",
       { path: "/health", redis: "ping" },
     );
     const startedAtMs = Date.now();
     await mesh.reviveRedis();
     const backAtMs = Date.now();
-    const { commitIndex } = await until("the mesh says where it is", () => mesh.client.cluster(), {
-      signal,
-    });
+    const { commitIndex } = await until(
+      "the mesh reports its log position",
+      () => mesh.client.cluster(),
+      {
+        signal,
+      },
+    );
     const caughtUp = async (): Promise<true | undefined> => {
       const { redis, redisAppliedIndex } = await mesh.client.cluster();
       return (redis.connected && redisAppliedIndex >= commitIndex) || undefined;
     };
-    await until("Redis reflects the log again", caughtUp, { signal });
+    await until("Redis catches up with the log", caughtUp, { signal });
     const inStepMs = Date.now() - backAtMs;
     narration.say(
-      `Redis answers after ${backAtMs - startedAtMs} ms, and reflects the log again ${inStepMs} ms later`,
+      `Redis responds after ${backAtMs - startedAtMs} ms and catches up with the log ${inStepMs} ms later`,
     );
     await sleep(AROUND_MS, undefined, { signal });
     await submitter.stop();
 
     const ids = submitter.acknowledged.map(({ id }) => id);
     const tasks = await tasksEnded(stage, ids);
-    narration.say("every task has ended");
+    narration.say("every task has finished");
     const during = submitter.sentIn(goneAtMs, backAtMs);
     const completedDuring = tasks.filter(
       ({ finishedAt = 0 }) => finishedAt >= goneAtMs && finishedAt < backAtMs,
     ).length;
     return {
       figures: [
-        { key: "outageMs", label: "Redis was away for", value: backAtMs - goneAtMs, unit: "ms" },
-        { key: "acknowledged", label: "tasks acknowledged in all", value: ids.length },
+        { key: "outageMs", label: "Redis was down for", value: backAtMs - goneAtMs, unit: "ms" },
+        { key: "acknowledged", label: "total tasks acknowledged", value: ids.length },
         {
           key: "acknowledgedDuring",
-          label: "… submitted while Redis was away",
+          label: "… submitted during the outage",
           value: during.length,
         },
         {
           key: "acknowledgedPerSecond",
-          label: "… of them in a second",
+          label: "… per second",
           value: Math.round((during.length * 1_000) / (backAtMs - goneAtMs)),
         },
         {
           key: "completedDuring",
-          label: "tasks completed while Redis was away",
+          label: "tasks completed during the outage",
           value: completedDuring,
         },
         ...answerFigures(during),
-        { key: "refused", label: "submissions refused", value: submitter.refusals.length },
+        { key: "refused", label: "submissions rejected", value: submitter.refusals.length },
         {
           key: "caughtUpMs",
-          label: "Redis reflects the log again after",
+          label: "Redis caught up after",
           value: inStepMs,
           unit: "ms",
         },
       ],
       promises: [
         {
-          promise: "no submission is refused because Redis is away",
+          promise: "no submission is rejected during the outage",
           found: submitter.refusals[0] ?? "none was",
           held: submitter.refusals.length === 0,
         },
         {
-          promise: "tasks go on being completed while Redis is away",
+          promise: "tasks still complete during the outage",
           found: `${completedDuring} were`,
           held: completedDuring > 0,
         },
@@ -110,7 +114,7 @@ export const redisOutage: Scenario = {
 
 function answerFigures(during: readonly Acknowledgement[]): readonly Figure[] {
   const took = during.map(({ tookMs }) => tookMs);
-  const label = "answer while Redis was away";
+  const label = "response during the outage";
   return [
     { key: "ackMedianMs", label: `${label} (median)`, value: quantile(took, 0.5), unit: "ms" },
     { key: "ackP99Ms", label: `${label} (99 %)`, value: quantile(took, 0.99), unit: "ms" },

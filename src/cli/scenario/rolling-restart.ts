@@ -31,8 +31,8 @@ export const rollingRestart: Scenario = {
     const submitter = new SteadySubmitter(mesh.client, task, 1_000 / sizes.rate);
     signal.addEventListener("abort", () => void submitter.stop(), { once: true });
     await steps.next(
-      `${sizes.rate} tasks of ${sizes.taskMs} ms are submitted a second`,
-      "each node in turn is told to stop and started again; one that leads hands over first",
+      `${sizes.rate} tasks of ${sizes.taskMs} ms are submitted per second`,
+      "each node restarts gracefully in turn; the leader transfers leadership first",
     );
     submitter.start();
     const startedAtMs = Date.now();
@@ -48,7 +48,7 @@ export const rollingRestart: Scenario = {
 
     const ids = submitter.acknowledged.map(({ id }) => id);
     const tasks = await tasksEnded(stage, ids);
-    await steps.seen("every task has ended", "nobody who submitted one was told to come again");
+    await steps.seen("every task has finished", "no client had to retry");
     const handovers = restarts.filter(({ ledBefore }) => ledBefore);
     const waits = handovers.map((one) => longestWaitMs(submitter, one));
     const medianMs = median(waits);
@@ -57,17 +57,17 @@ export const rollingRestart: Scenario = {
       figures: [
         { key: "restarts", label: "nodes restarted", value: restarts.length },
         { key: "handovers", label: "… that led", value: handovers.length },
-        { key: "acknowledged", label: "tasks acknowledged in all", value: ids.length },
+        { key: "acknowledged", label: "total tasks acknowledged", value: ids.length },
         {
           key: "submissionsPerSecond",
-          label: "acknowledged a second",
+          label: "acknowledged per second",
           value: perSecond(ids.length, submittedForMs),
           unit: "1/s",
         },
-        { key: "refused", label: "submissions refused", value: submitter.refusals.length },
+        { key: "refused", label: "submissions rejected", value: submitter.refusals.length },
         {
           key: "handoverWaitMedianMs",
-          label: "longest wait for an answer while a leader was restarted (median)",
+          label: "longest wait while a leader was restarted (median)",
           value: medianMs,
           unit: "ms",
         },
@@ -86,7 +86,7 @@ export const rollingRestart: Scenario = {
       ],
       promises: [
         {
-          promise: "no submission is refused",
+          promise: "no submission is rejected",
           found: submitter.refusals[0] ?? "none was",
           held: submitter.refusals.length === 0,
         },

@@ -32,7 +32,7 @@ export async function runScenario(
   const shape = { ...scenario.shape(sizes), secured: options.secured };
   const enough = new AbortController();
   const steps = new Steps(options.pause, narration, () => mesh.addresses, enough.signal);
-  narration.say(`starting Redis, ${shape.nodes} nodes and a gateway, all for this scenario alone`);
+  narration.say(`starting Redis, ${shape.nodes} nodes and a gateway for this scenario`);
   const mesh = await ScenarioMesh.prepare(shape, (line) => narration.say(line));
   const stopRequested = stopSignal(() => {
     mesh.kill();
@@ -56,7 +56,7 @@ export async function runScenario(
   async function play(): Promise<Outcome> {
     narration.show((out) => [standingLine({ text: "ready", ...mesh.readiness }, out)]);
     await mesh.start(enough.signal);
-    narration.say("all nodes take work");
+    narration.say("all nodes accept tasks");
     const overview = new OverviewFeed(mesh.gateway);
     void overview.follow(enough.signal);
     narration.show((out) => livePicture(overview, out));
@@ -86,5 +86,5 @@ function tell(name: string, outcome: Outcome, narration: Narration, json: boolea
       narration.line(`  ${word}  ${promise}: ${found}`);
     }
   }
-  if (broken > 0) throw new ExitError(`${broken} of ${promises.length} promises did not hold`);
+  if (broken > 0) throw new ExitError(`${broken} of ${promises.length} guarantees did not hold`);
 }

@@ -24,11 +24,11 @@ export const scaleUp: Scenario = {
     const { mesh, narration, steps, sizes, signal } = stage;
     await steps.next(
       `${sizes.tasks} tasks of ${sizes.taskMs} ms are submitted; a node runs ${CONCURRENCY} at a time`,
-      `more than ${FOUNDERS} nodes can do soon: once some have ended, ${JOINERS} nodes join them`,
+      `a backlog builds on ${FOUNDERS} nodes; once some tasks finish, ${JOINERS} more nodes join`,
     );
     const task = { type: "sleep", data: { ms: sizes.taskMs } } as const;
     const ids = await mesh.client.submitAll(Array.from({ length: sizes.tasks }, () => task));
-    await tasksUntil(stage, "some tasks end", (tasks) => {
+    await tasksUntil(stage, "some tasks finish", (tasks) => {
       return tasks.filter(hasEnded).length >= Math.min(ENDED_BEFORE, sizes.tasks);
     });
     narration.say(`${JOINERS} more nodes are started`);
@@ -36,11 +36,11 @@ export const scaleUp: Scenario = {
     const joiners = await mesh.addNodes(JOINERS);
     await steps.seen(
       `${joiners.join(", ")} are ready, and the leader gives them work`,
-      `${VOTERS} members vote: more would make each decision slower, and none safer`,
+      `only ${VOTERS} members vote, because more voters would slow each commit`,
       { path: "/cluster" },
     );
     const tasks = await tasksEnded(stage, ids);
-    await steps.seen("every task has ended", "each node has counted what it ran");
+    await steps.seen("every task has finished", "each node has counted what it ran");
     const { before, after, joinedAtMs } = throughput(tasks, joiners);
     narration.say(`throughput before ${before} tasks/s, after ${after} tasks/s`);
     const voters = await until(
@@ -84,7 +84,7 @@ export const scaleUp: Scenario = {
       ],
       promises: [
         {
-          promise: `throughput rises (by more than chance: ${LEAST_RISE} times)`,
+          promise: `throughput rises by a factor of at least ${LEAST_RISE}`,
           found: `${(after / before).toFixed(2)} times`,
           held: after >= before * LEAST_RISE,
         },
@@ -101,7 +101,7 @@ function membersCheck(voters: number): PromiseCheck {
   const held = voters === VOTERS;
   return {
     promise: `of ${FOUNDERS + JOINERS} nodes ${VOTERS} vote, ${learners} are learners`,
-    found: held ? "so it is" : "it did not become so",
+    found: held ? "confirmed" : "not reached",
     held,
   };
 }

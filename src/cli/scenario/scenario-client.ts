@@ -86,8 +86,7 @@ export class ScenarioClient {
     const body = { from, to, both: true, cut: true, forMs };
     const answer = await this.#gateway.call("/chaos/links", { method: "PUT", body });
     const { at } = z.object({ at: z.array(z.string()) }).parse(answer);
-    if (at.length < 2)
-      throw new ExitError(`the link from ${from} to ${to} is cut at one end alone`);
+    if (at.length < 2) throw new ExitError(`the link from ${from} to ${to} is cut at only one end`);
   }
 
   /** Heals every link. */

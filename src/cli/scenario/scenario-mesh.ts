@@ -119,7 +119,7 @@ export class ScenarioMesh {
   /** Kills, freezes or resumes a node; returns the time at which the signal was sent. */
   signalNode(id: string, signal: "SIGKILL" | "SIGSTOP" | "SIGCONT"): number {
     const pid = this.#launcher.nodePid(id);
-    if (pid === undefined) throw new ExitError(`${id} has ended by itself`);
+    if (pid === undefined) throw new ExitError(`${id} exited unexpectedly`);
     process.kill(pid, signal);
     return Date.now();
   }

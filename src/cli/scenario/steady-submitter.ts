@@ -54,7 +54,7 @@ export class SteadySubmitter {
         answers.add(answer);
         void answer.then(() => answers.delete(answer));
       } else {
-        this.refusals.push(`not sent: ${MAX_UNDER_WAY} submissions wait for their answer`);
+        this.refusals.push(`not sent: ${MAX_UNDER_WAY} submissions are already in flight`);
       }
       dueMs += this.#everyMs;
       await sleep(Math.max(0, dueMs - Date.now()));

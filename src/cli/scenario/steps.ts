@@ -76,7 +76,7 @@ export class Steps {
       ["redis-cli", `redis-cli -u ${redis} ${command}`],
     ] as const;
     for (const line of pairs(rows)) this.#narration.explain(line);
-    this.#narration.explain(paint("bold", "Enter goes on, Ctrl+C ends it"));
+    this.#narration.explain(paint("bold", "Press Enter to continue or Ctrl+C to exit"));
     await this.#enter();
   }
 

@@ -20,7 +20,7 @@ export function tasksUntil(
 
 /** Waits until each of these tasks has ended; resolves with all tasks there are. */
 export function tasksEnded(stage: Stage, ids: readonly string[]): Promise<readonly ObservedTask[]> {
-  return tasksUntil(stage, `${ids.length} tasks end`, (tasks) => {
+  return tasksUntil(stage, `${ids.length} tasks finish`, (tasks) => {
     const ended = new Set(tasks.filter(hasEnded).map(({ id }) => id));
     return ids.every((id) => ended.has(id));
   });
@@ -48,7 +48,7 @@ export async function auditCheck(stage: Stage): Promise<PromiseCheck> {
   const count = await until("the mesh is audited", find, { signal: stage.signal });
   return {
     promise: "Redis, the assignment table and the log agree",
-    found: count === 0 ? "no contradiction" : `${count} contradictions`,
+    found: count === 0 ? "no inconsistencies" : `${count} inconsistencies`,
     held: count === 0,
   };
 }

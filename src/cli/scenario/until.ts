@@ -34,7 +34,7 @@ export async function until<T>(
       refusal = ` (${error.exitLine})`;
     }
     if (performance.now() > deadline) {
-      throw new ExitError(`waited ${timeoutMs / 1_000} s in vain: ${what}${refusal}`);
+      throw new ExitError(`timed out after ${timeoutMs / 1_000} s waiting until ${what}${refusal}`);
     }
     await sleep(POLL_MS, undefined, { signal });
   }

@@ -52,10 +52,14 @@ export const killWorker: Scenario = {
       `its ${moves.length} tasks were redistributed in ${medianMs} ms (median; slowest ${slowestMs} ms): ${placesOf(moves)}`,
     );
     const moved = tasks.find((one) => movesAway(one, victim, killedAtMs).length > 0);
-    await steps.seen("every task has ended", "why a task ran where it did is kept with it", {
-      path: `/tasks/${moved?.id ?? ""}/why`,
-      redis: "zrange '{tm:taskmesh}:completed' 0 -1",
-    });
+    await steps.seen(
+      "every task has finished",
+      "each task records why it was assigned to its node",
+      {
+        path: `/tasks/${moved?.id ?? ""}/why`,
+        redis: "zrange '{tm:taskmesh}:completed' 0 -1",
+      },
+    );
     return {
       figures: [
         { key: "tasks", label: "tasks", value: ids.length },
@@ -173,7 +177,7 @@ async function tasksAndVictim(
     const now = await mesh.client.tasks();
     if (now.some(({ status, workerId }) => status === "running" && workerId === id)) return id;
     if (!steps.isPausing) return id;
-    narration.say("they have ended meanwhile: as many are submitted again");
+    narration.say("those tasks have already finished, so another batch is submitted");
   }
 }
 

@@ -98,5 +98,7 @@ function parsed<T>(schema: z.ZodType<T>, told: unknown): T {
   const { data, error } = schema.safeParse(told);
   if (data !== undefined) return data;
   const field = error?.issues[0]?.path.join(".") ?? "";
-  throw new ExitError(`the gateway is of another version: its overview has another ${field}`);
+  throw new ExitError(
+    `the gateway runs a different version: its overview has an incompatible ${field}`,
+  );
 }

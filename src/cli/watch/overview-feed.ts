@@ -51,7 +51,7 @@ export class OverviewFeed {
   /** Undefined while the gateway tells how it is now. */
   get outage(): Outage | undefined {
     const silentMs = performance.now() - this.#heardAtMs;
-    const silence = silentMs > SILENCE_MS ? `${this.#gateway.url} is silent` : undefined;
+    const silence = silentMs > SILENCE_MS ? `${this.#gateway.url} is not responding` : undefined;
     const reason = this.#trouble ?? silence;
     return reason === undefined ? undefined : { sinceMs: Date.now() - silentMs, reason };
   }
@@ -61,7 +61,7 @@ export class OverviewFeed {
     while (!signal.aborted) {
       try {
         await this.#followOnce(signal);
-        this.#trouble ??= `${this.#gateway.url} has ended the connection`;
+        this.#trouble ??= `${this.#gateway.url} closed the connection`;
       } catch (error) {
         this.#trouble = reasonLineOf(error);
       }

@@ -38,7 +38,7 @@ export function picture(sight: Sight, room: Room, nowMs: number): string[] {
   const { frame, outage } = sight;
   const warning = outage === undefined ? [] : outageLines(outage, frame, room.columns, nowMs);
   if (frame === undefined) {
-    return [...warning, ...(outage === undefined ? ["asking the gateway …"] : [])];
+    return [...warning, ...(outage === undefined ? ["connecting to the gateway …"] : [])];
   }
   const head = [...warning, ...headLines(frame, sight.course, room.columns)];
   const left = room.rows - head.length - LEAST_TOLD - AROUND_NODES;
@@ -60,7 +60,7 @@ export function outageLines(
   columns: number,
   nowMs: number,
 ): string[] {
-  const old = `What is shown is ${spanText(nowMs - sinceMs)} old: `;
+  const old = `This view is ${spanText(nowMs - sinceMs)} old: `;
   const line = `${frame === undefined ? "" : old}${reason}`;
   return wrapped(line, columns).map((part) => paint(["bold", "red"], part));
 }
@@ -78,7 +78,7 @@ export function headLines(frame: MeshFrame, course: Course, columns: number): st
     `${submittedPerSecond} submitted`,
     `${completedPerSecond} completed`,
     ...(failedPerSecond > 0 ? [paint("red", `${failedPerSecond} failed`)] : []),
-    `${entriesPerSecond} entries a second`,
+    `${entriesPerSecond} entries per second`,
   ].join(", ");
   const sparks = Math.min(SPARKS, columns - visibleLength(figures) - 2);
   const graph = paint("cyan", sparkline(lastOf(course, Math.max(0, sparks))));
@@ -133,7 +133,7 @@ function storyLines(happenings: readonly MeshHappening[], rows: number, columns:
     if (lines.length + told.length > rows) break;
     lines.push(...told);
   }
-  const title = lines.length === 0 ? "nothing happened in the last ten minutes" : "WHAT HAPPENED";
+  const title = lines.length === 0 ? "no events in the last ten minutes" : "RECENT EVENTS";
   return [paint("dim", title), ...lines];
 }
 

@@ -50,7 +50,7 @@ export async function belongToMesh(options: FoundingOptions): Promise<string> {
     if (outcome.stateLost) {
       options.logger.warn(
         { meshId },
-        "this node was a member and its data folder is empty: it joins as a new one",
+        "this node was a member but its data directory is empty: joining as a new member",
       );
     }
     // First, so that it has no say before the mesh has let go of what it may have been.
@@ -78,7 +78,7 @@ async function becomeKnown(options: FoundingOptions, meshId: string): Promise<vo
   const { storage, writer, logger, signal } = options;
   const members = [...storage.membership.voters, ...storage.membership.learners];
   if (await writer.adopt({ meshId, members })) return;
-  logger.info({ meshId }, "waiting for Redis, which has to know this node before it votes");
+  logger.info({ meshId }, "waiting for Redis: this node must register before it votes");
   do {
     await sleep(RETRY_MS, undefined, { signal }).catch(() => signal.throwIfAborted());
   } while (!(await writer.adopt({ meshId, members })));

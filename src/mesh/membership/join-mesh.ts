@@ -60,8 +60,9 @@ function whyNobody({ meshId, registry }: JoinMeshOptions): string {
   const isLost = members.length > 0 && members.every(isBackEmpty);
   if (!isLost) return "no member of the mesh can be found";
   return (
-    `every member of mesh ${meshId} (${members.map(({ id }) => id).join(", ")}) is here with an empty data ` +
-    'folder: give one its folder back, or stop all and run "taskmesh recover --from-redis"'
+    `every member of mesh ${meshId} (${members.map(({ id }) => id).join(", ")}) has an ` +
+    'empty data directory: restore one, or stop all nodes and run "taskmesh recover ' +
+    '--from-redis"'
   );
 }
 

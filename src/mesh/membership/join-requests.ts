@@ -30,14 +30,14 @@ export class JoinRequests {
    */
   ask(request: Joining, obstacle: () => string): Promise<string | undefined> {
     const rival = this.#rivalOf(request);
-    if (rival) return Promise.resolve(`another process asks to join as ${request.id}`);
+    if (rival) return Promise.resolve(`another process is joining as ${request.id}`);
     if (this.#waiting.size >= MAX_JOINS && !this.#waiting.has(request.id)) {
-      throw new QueueError("overloaded", "too many nodes ask to join", {
+      throw new QueueError("overloaded", "too many pending join requests", {
         retryAfterMs: PATIENCE_MS,
       });
     }
     // The same process asks again: it did not get the first answer.
-    this.#waiting.get(request.id)?.answer("the same process asked again");
+    this.#waiting.get(request.id)?.answer("superseded by a newer request from the same process");
     return new Promise((resolve) => {
       const timer = setTimeout(() => waiting.answer(obstacle()), PATIENCE_MS);
       const waiting: Waiting = {

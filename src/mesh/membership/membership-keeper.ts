@@ -80,8 +80,8 @@ export class MembershipKeeper {
     const speaks = Math.max(FIRST_VERSION, request.speaks);
     if (speaks < version.active) {
       const reason =
-        `the mesh speaks version ${version.active}, and ${request.id} understands up to ` +
-        `${speaks}: start a later release of it`;
+        `the mesh uses version ${version.active}, but ${request.id} supports only up to ` +
+        `${speaks}: upgrade the node`;
       return { admitted: false, reason, incarnation: 0 };
     }
     const answer = this.#joins.ask(request, () => this.#obstacle(request.id));
@@ -90,7 +90,11 @@ export class MembershipKeeper {
     const admitted = raft.status().membership.learners.find(({ id }) => id === nodeId(request.id));
     return reason === undefined && admitted !== undefined
       ? { admitted: true, reason: "", incarnation: admitted.incarnation ?? 0 }
-      : { admitted: false, reason: reason ?? "it was let go of again", incarnation: 0 };
+      : {
+          admitted: false,
+          reason: reason ?? "the node was removed after admission",
+          incarnation: 0,
+        };
   }
 
   /** The registry, the leader or a decision to drain may have changed. */
@@ -226,12 +230,12 @@ export class MembershipKeeper {
     const { membership, role, term } = this.#options.raft.status();
     const has = (members: readonly { readonly id: string }[]): boolean =>
       members.some((member) => member.id === nodeId(id));
-    if (role !== "leader") return "the node that was asked does not lead any more";
+    if (role !== "leader") return "the contacted node is no longer the leader";
     if (!has(membership.voters) && !has(membership.learners)) {
       return "its admission is not committed yet";
     }
     return this.#stateOf(id, term).alive
-      ? `another process answers as ${id}: end it, or start this one under another id`
-      : `the ${id} of before cannot be removed while a majority of the voters does not answer`;
+      ? `another process is running as ${id}: stop it, or use a different ID`
+      : `the previous ${id} cannot be removed while a majority of the voters is unreachable`;
   }
 }

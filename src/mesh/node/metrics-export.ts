@@ -45,7 +45,8 @@ export async function exportMetrics(
   if (instruments === undefined) return undefined;
   const text = textOf(parts, instruments.metrics, consensus, sources);
   const { host, port = 0 } = config.metrics;
-  const onError = (error: unknown): void => logger.error({ err: error }, "metrics were not read");
+  const onError = (error: unknown): void =>
+    logger.error({ err: error }, "failed to collect metrics");
   const secured = certificates && {
     context: () => secureContextOptions(certificates.current),
     onChange: (listener: () => void) => certificates.onChange(listener),
@@ -59,7 +60,7 @@ export async function exportMetrics(
   logger.info({ address: joinHostPort(host, server.port) }, "metrics are at /metrics");
   // Where Redis is away the heartbeat writes it later.
   writer.update({ metrics: metricsAddress(config, server.port) }).catch((error: unknown) => {
-    logger.debug({ err: error }, "the registry does not know yet where the metrics are");
+    logger.debug({ err: error }, "failed to publish the metrics address to the registry");
   });
   return server;
 }

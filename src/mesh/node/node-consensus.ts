@@ -76,7 +76,7 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
   const { appliedWatch } = redis;
   const machine = new QueueMachine(
     new QueueSnapshots({ dump: redis.dump, storage, appliedWatch }),
-    (reason) => logger.error({ reason }, "the log contradicts itself"),
+    (reason) => logger.error({ reason }, "the log is inconsistent"),
   );
   const incarnations = new Incarnations();
   const addresses = new NodeAddresses({

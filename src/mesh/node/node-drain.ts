@@ -30,9 +30,9 @@ export class NodeDrain {
     const { nodeId, startedAtMs, drains, logger } = this.#options;
     if (this.#begun || !drains.holds(nodeId, startedAtMs)) return;
     this.#begun = true;
-    logger.info("this node is drained: it takes no more work");
+    logger.info("this node is drained: it accepts no new tasks");
     this.#options.yieldLeadership();
     this.#options.announce();
-    void this.#options.endWork().then(() => logger.info("nothing runs here any more"));
+    void this.#options.endWork().then(() => logger.info("no running tasks remain on this node"));
   }
 }

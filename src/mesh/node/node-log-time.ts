@@ -43,7 +43,7 @@ function tell(logger: Logger, event: ClockEvent): void {
   switch (event.kind) {
     case "refused": {
       const { byMs, heldMs } = event;
-      const text = `the clocks jumped by ${duration(byMs)}: log time does not follow unless that holds`;
+      const text = `the clocks jumped by ${duration(byMs)}: log time will follow only if the change persists`;
       logger.warn({ byMs: Math.round(byMs), heldMs }, text);
       return;
     }
@@ -51,21 +51,21 @@ function tell(logger: Logger, event: ClockEvent): void {
       const byMs = Math.round(event.byMs);
       // As after each time that the mesh was off.
       if (byMs > 0)
-        logger.info({ byMs }, `log time goes on ${duration(byMs)} after the last entry`);
+        logger.info({ byMs }, `log time resumes ${duration(byMs)} after the last entry`);
       else logger.warn({ byMs }, `log time is ${duration(byMs)} ahead of real time`);
       return;
     }
     case "followed": {
       const byMs = Math.round(event.byMs);
-      logger.warn({ byMs }, `the jump of the clocks by ${duration(byMs)} held: log time follows`);
+      logger.warn({ byMs }, `the clock jump of ${duration(byMs)} persisted: adjusting log time`);
       return;
     }
     case "astray": {
       const { nodeId, aheadMs } = event;
-      logger.warn({ peer: nodeId, aheadMs }, "a clock is far from what a majority's clocks say");
+      logger.warn({ peer: nodeId, aheadMs }, "a node's clock is skewed relative to the majority");
       return;
     }
     case "right-again":
-      logger.info({ peer: event.nodeId }, "a clock that was wrong is right again");
+      logger.info({ peer: event.nodeId }, "a skewed clock is back in sync");
   }
 }

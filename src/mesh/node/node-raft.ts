@@ -33,7 +33,7 @@ export function createRaft(
       keepEntries: raft.keepEntries,
     },
     ...(spans && { onPersisted: (index) => spans.persisted(index) }),
-    onSnapshotFailed: (error) => logger.warn({ err: error }, "no snapshot was taken; again later"),
+    onSnapshotFailed: (error) => logger.warn({ err: error }, "snapshot failed; will retry"),
     onFatal: endProcess,
   });
 }

@@ -47,7 +47,7 @@ export function createStatistics(
       tasks.sample(await depths.read(), now());
     } catch (error) {
       // What is not known is left open.
-      if (!isUnserved(error)) logger.error({ err: error }, "no task was counted");
+      if (!isUnserved(error)) logger.error({ err: error }, "failed to count tasks");
     }
   };
   /** Shared by concurrent requests. */

@@ -137,7 +137,7 @@ export function createDrain(
       announce();
       // Where Redis is away the heartbeat writes it later.
       writer.update({ draining: true }).catch((error: unknown) => {
-        logger.debug({ err: error }, "the registry does not know yet that this node is drained");
+        logger.debug({ err: error }, "failed to publish the drained state to the registry");
       });
     },
     yieldLeadership: () => raft.yieldLeadership(),

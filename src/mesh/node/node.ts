@@ -36,7 +36,7 @@ import type { NodeSpans } from "../tracing/node-spans.js";
 import { VERSION } from "../../config/version.js";
 
 const NO_REDIS =
-  "a node needs a Redis: set redis.url or redis.sentinels in the config, or REDIS_URL";
+  "a node requires Redis: set redis.url or redis.sentinels in the config, or REDIS_URL";
 
 export type { RunningNode } from "./node-runtime.js";
 
@@ -203,17 +203,18 @@ function requireOwnFolder(dir: string, storage: RaftStorage, id: string, mesh: s
   const { serverId, meshName = mesh } = identity;
   if (serverId !== id) {
     throw new NodeFailure(
-      `${dir} is the data folder of node ${serverId}, not of ${id}: start it as ${serverId}, or give ${id} a folder of its own`,
+      `${dir} is the data directory of node ${serverId}, not of ${id}: start it as ${serverId}, or give ${id} its own directory`,
     );
   }
   if (isHalfRefounded(storage)) {
     throw new NodeFailure(
-      `${dir} was left half way by "taskmesh recover", which was ended: run it again, with --id ${id}`,
+      `${dir} is incomplete because "taskmesh recover" was interrupted: run it again with --id ${id}`,
     );
   }
   if (meshName !== mesh) {
     throw new NodeFailure(
-      `${dir} is of mesh ${meshName}, and the config names mesh ${mesh}: set mesh to ${meshName}, or choose another data folder (nodes.dataDir)`,
+      `${dir} belongs to mesh ${meshName}, but the config specifies mesh ${mesh}: set ` +
+        `mesh to ${meshName}, or choose another data directory (nodes.dataDir)`,
     );
   }
 }

@@ -37,8 +37,8 @@ export async function requireOwnName(
       const seen = await whoAnswers(clients, place);
       if (seen.kind !== "node" || seen.nodeId !== id || seen.meshId !== meshId) continue;
       throw new NodeFailure(
-        `another process answers as ${id} at ${place}: end it, or start this one under another id; ` +
-          "if this is to be a mesh of its own, give it another name (mesh) or another Redis",
+        `another process is running as ${id} at ${place}: stop it, or use a different ID; ` +
+          "to run a separate mesh, use a different mesh name or Redis",
       );
     }
   } finally {
@@ -70,8 +70,8 @@ export async function heirOf(
       return undefined;
     }
     return new NodeFailure(
-      `another process has been started as ${own.id}, at ${rival.address}, while this one did not answer: ` +
-        "this one ends. Give each node an id and a data folder of its own",
+      `exiting because another process started as ${own.id} at ${rival.address} while ` +
+        "this one was unresponsive. Give each node its own ID and data directory",
     );
   } finally {
     clients.close();

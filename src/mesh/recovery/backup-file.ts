@@ -97,7 +97,7 @@ function parseManifest(file: string, text: string): BackupManifest {
   try {
     json = JSON.parse(text);
   } catch {
-    throw new RecoveryRefused(`${file} is no backup of a node: it has no ${MANIFEST}`);
+    throw new RecoveryRefused(`${file} is not a node backup: it has no ${MANIFEST}`);
   }
   const parsed = manifestSchema.safeParse(json);
   if (!parsed.success) throw new RecoveryRefused(`${file}: its ${MANIFEST} cannot be read`);

@@ -33,7 +33,7 @@ export async function backUp(options: BackupOptions): Promise<BackupManifest> {
   const { folder, file } = options;
   const where = path.dirname(path.resolve(file));
   const staging = await mkdtemp(path.join(where, ".backup-")).catch((error: unknown) => {
-    throw refusalFrom(error, `nothing can be written to ${where}`);
+    throw refusalFrom(error, `cannot write to ${where}`);
   });
   try {
     let failure: unknown;
@@ -52,7 +52,7 @@ export async function backUp(options: BackupOptions): Promise<BackupManifest> {
     }
     const reason = failure instanceof Error ? failure.message : String(failure);
     throw new RecoveryRefused(
-      `no copy of ${folder} could be read in ${MAX_TRIES} tries, the last one: ${reason}`,
+      `could not make a readable copy of ${folder} in ${MAX_TRIES} attempts; last error: ${reason}`,
       { cause: failure },
     );
   } finally {
@@ -64,7 +64,7 @@ async function copyFolder(from: string, to: string): Promise<void> {
   await mkdir(to);
   const logFirst = (name: string): number => (SNAPSHOT.test(name) ? 1 : 0);
   const names = await readdir(from).catch((cause: unknown) => {
-    throw new RecoveryRefused(`${from} cannot be read: there is no node's data`, { cause });
+    throw new RecoveryRefused(`${from} cannot be read: no node data found`, { cause });
   });
   for (const name of names.sort((a, b) => logFirst(a) - logFirst(b))) {
     if (!STATE.test(name)) continue;
@@ -80,7 +80,7 @@ async function describe(folder: string, options: BackupOptions): Promise<BackupM
   try {
     const { identity } = storage;
     if (identity === undefined) {
-      throw new RecoveryRefused(`${options.folder} holds no state of a node`);
+      throw new RecoveryRefused(`${options.folder} contains no node state`);
     }
     const { lastIndex, commit, snapshotIndex } = remainsOf(storage);
     return {

@@ -36,8 +36,8 @@ export function objectionOf(
   const successor = disks.find(({ identity }) => identity?.supersedes.includes(meshId) === true);
   if (successor !== undefined) {
     return (
-      `the disk of ${successor.id} has been made a mesh of its own in place of this one: start that, or, if ` +
-      "it was the wrong one, move it away first"
+      `${successor.id} has already been recovered as a replacement for this mesh: start ` +
+      "it, or move its data away first if that was a mistake"
     );
   }
   const here = new Set(
@@ -48,7 +48,7 @@ export function objectionOf(
   const isWhole = isMajority(voters) && (outgoing.length === 0 || isMajority(outgoing));
   if (voters.length < 2 || !isWhole) return undefined;
   return (
-    `the disks of ${[...here].join(" and ")} are here, a majority of the voters: start them, and nothing is ` +
-    "lost. Move away what cannot be read"
+    `the disks of ${[...here].join(" and ")} are here, a majority of the voters: start ` +
+    "them to avoid data loss. Move away any that are unreadable"
   );
 }

@@ -15,6 +15,6 @@ export class RecoveryRefused extends Error {
 export function refusalFrom(error: unknown, what: string): unknown {
   if (!(error instanceof Error) || !("syscall" in error)) return error;
   const isFull = "code" in error && (error.code === "ENOSPC" || error.code === "EDQUOT");
-  const remedy = isFull ? "; free some space, or name a place that has it" : "";
+  const remedy = isFull ? "; free some space, or choose another location" : "";
   return new RecoveryRefused(`${what}: ${error.message}${remedy}`, { cause: error });
 }

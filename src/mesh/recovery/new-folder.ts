@@ -21,7 +21,7 @@ export class NewFolder {
       // Of its own, as another recovery may be under way.
       return new NewFolder(folder, await mkdtemp(asideOf(folder)));
     } catch (error) {
-      throw refusalFrom(error, `nothing can be written to ${path.dirname(folder)}`);
+      throw refusalFrom(error, `cannot write to ${path.dirname(folder)}`);
     }
   }
 

@@ -74,8 +74,8 @@ export function obstacleOf(plan: SurvivorPlan): string | undefined {
   const alive = plan.others.find(({ isVoter, isAlive }) => isVoter && isAlive);
   if (alive !== undefined) {
     return (
-      `${alive.id} at ${alive.address} ${alive.told}: bring a majority of the voters together instead, ` +
-      "which loses nothing; or, if they are lost for good, stop what is left of them first"
+      `${alive.id} at ${alive.address} ${alive.told}: restore a majority of the voters ` +
+      "to avoid data loss; if they are permanently lost, stop the remaining nodes first"
     );
   }
   if (plan.objection !== undefined) return plan.objection;
@@ -84,7 +84,7 @@ export function obstacleOf(plan: SurvivorPlan): string | undefined {
       meshId === plan.meshId && plan.others.some((other) => other.isVoter && other.id === id),
   );
   if (registered === undefined) return undefined;
-  return `${registered.id} was registered in Redis a moment ago: it is alive, or was seconds ago; look again in 10 s`;
+  return `${registered.id} was registered in Redis a moment ago and may still be running; retry in 10 s`;
 }
 
 /**
@@ -100,7 +100,7 @@ export async function recoverFromSurvivor(folder: string, meshName: string): Pro
     await refound(storage, meshId, meshName);
     return meshId;
   } catch (error) {
-    throw refusalFrom(error, `${folder} could not be made a mesh of its own, and has to be again`);
+    throw refusalFrom(error, `recovery of ${folder} failed and must be run again`);
   } finally {
     await storage.close();
   }
@@ -153,8 +153,8 @@ export async function recoverFromRedis(options: RedisRecoveryOptions): Promise<R
   if (evidence.index <= 0) {
     throw new RecoveryRefused(
       evidence.index === 0
-        ? `Redis holds nothing of a mesh named ${place.mesh}`
-        : "Redis was left half restored: it cannot be recovered from",
+        ? `Redis has no data for a mesh named ${place.mesh}`
+        : "Redis is only partially restored and cannot be used for recovery",
     );
   }
   await requireNobody(evidence, options.channel);
@@ -178,7 +178,7 @@ export async function recoverFromRedis(options: RedisRecoveryOptions): Promise<R
     const { index, tasks, running, settingsIndex } = state;
     return { meshId, index, tasks, running, settingsIndex };
   } catch (error) {
-    throw refusalFrom(error, `${folder} could not be made`);
+    throw refusalFrom(error, `${folder} could not be created`);
   } finally {
     redis.disconnect();
     await rm(content, { force: true });
@@ -194,7 +194,8 @@ async function requireNobody(
   const known = registered.find((node) => node.meshId !== undefined);
   if (known !== undefined) {
     throw new RecoveryRefused(
-      `${known.id} was registered in Redis a moment ago, with a disk: recover from that one, or look again in 10 s`,
+      `${known.id} was registered in Redis a moment ago, with a disk: recover from that ` +
+        "disk, or retry in 10 s",
     );
   }
   const alive = (await lookFor(members, meshId, channel)).find(({ isAlive }) => isAlive);
@@ -209,21 +210,22 @@ async function requireNoDisk(nodes: string): Promise<void> {
   const survivors = (await disksIn(nodes)).map(({ id }) => id);
   if (survivors.length === 0) return;
   throw new RecoveryRefused(
-    `${nodes} has the disk of ${survivors.join(", ")}: where they are a majority of the voters, start the mesh ` +
-      `and nothing is lost; else recover from one of them ("taskmesh recover --id ${survivors[0] ?? ""}"), or ` +
-      "move them away where they cannot be read",
+    `${nodes} has the disk of ${survivors.join(", ")}: if they are a majority of the ` +
+      "voters, start the mesh to avoid data loss; otherwise recover from one of them " +
+      `("taskmesh recover --id ${survivors[0] ?? ""}"), or move them away if they are ` +
+      "unreadable",
   );
 }
 
 async function read(folder: string) {
   if ((await readdir(folder).catch(() => [])).length === 0) {
-    throw new RecoveryRefused(`${folder} holds no state of a node: there is nothing to recover`);
+    throw new RecoveryRefused(`${folder} contains no node state: there is nothing to recover`);
   }
   const storage = await openRaftStorage({ dir: folder });
   try {
     const { identity } = storage;
     if (identity === undefined) {
-      throw new RecoveryRefused(`${folder} holds no state of a node: there is nothing to recover`);
+      throw new RecoveryRefused(`${folder} contains no node state: there is nothing to recover`);
     }
     return { identity, remains: remainsOf(storage) };
   } finally {
@@ -235,7 +237,7 @@ async function askRedis(
   place: RedisPlace | undefined,
   lastIndex: number,
 ): Promise<Pick<SurvivorPlan, "redis" | "redisError">> {
-  if (place === undefined) return { redis: undefined, redisError: "the config names none" };
+  if (place === undefined) return { redis: undefined, redisError: "none is configured" };
   try {
     return { redis: await redisEvidence(place, lastIndex), redisError: undefined };
   } catch (error) {

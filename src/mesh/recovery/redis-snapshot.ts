@@ -44,7 +44,7 @@ export async function snapshotFromRedis(
   await RedisDump.endAbandoned({ redis, keys });
   const dump = await RedisDump.begin({ redis, keys });
   if (dump === undefined) {
-    throw new RecoveryRefused("Redis was left half restored: it cannot be recovered from");
+    throw new RecoveryRefused("Redis is only partially restored and cannot be used for recovery");
   }
   const running: Uint8Array[] = [];
   const seen = { tasks: 0, keys: 0, lastAtMs: nowMs };

@@ -42,16 +42,16 @@ async function look(
   const seen = await whoAnswers(clients, address);
   switch (seen.kind) {
     case "nobody":
-      return { id, address, told: "does not answer", isAlive: false };
+      return { id, address, told: "is unreachable", isAlive: false };
     case "silent":
       return {
         ...{ id, address, isAlive: true },
-        told: `has something at its address that does not tell who it is (${seen.reason})`,
+        told: `has an unidentified process at its address (${seen.reason})`,
       };
     case "node":
       return {
         ...{ id, address, isAlive: seen.meshId === meshId && seen.nodeId === id },
-        told: `answers as ${seen.nodeId} of mesh ${seen.meshId}`,
+        told: `is running as ${seen.nodeId} of mesh ${seen.meshId}`,
       };
   }
 }

@@ -21,9 +21,10 @@ export class LogWentBack extends InvariantViolation {
     readonly lastIndex: number,
   ) {
     super(
-      `acknowledged entries are lost: ${committed} is committed, the log ends at ${lastIndex}. An older copy ` +
-        "of this server's data folder was put back, or another process runs in its name: end that one, or " +
-        "move the folder away and start this server with an empty one, which gets everything from the others",
+      `acknowledged entries are lost: ${committed} is committed, the log ends at ` +
+        `${lastIndex}. An older copy of this server's data directory was restored, or ` +
+        "another process is using its ID: stop that process, or move the directory away " +
+        "and start with an empty one to replicate from the other nodes",
     );
   }
 }

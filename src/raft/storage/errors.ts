@@ -41,7 +41,7 @@ export class DataFolderLocked extends Error {
     /** The process as it is told to people. */
     readonly holder: string,
   ) {
-    super(`${dir} is in use by ${holder}: stop that process, or choose another data folder`);
+    super(`${dir} is in use by ${holder}: stop that process, or choose another data directory`);
   }
 }
 
@@ -54,8 +54,9 @@ export class DataFolderLost extends Error {
 
   constructor(readonly dir: string) {
     super(
-      `${dir} is no longer this process's: another one has taken it while this one stood still, or ` +
-        `its lock file was removed. Nothing was written since; start the node again where its data belongs`,
+      `lost the lock on ${dir}: another process took it while this one was stalled, or ` +
+        "the lock file was removed. Nothing has been written since; restart the node with " +
+        "its own data directory",
     );
   }
 }
@@ -80,7 +81,7 @@ export class StorageClosed extends Error {
   override readonly name = "StorageClosed";
 
   constructor(readonly dir: string) {
-    super(`${dir} is closed: open it again to go on`);
+    super(`${dir} is closed: reopen it to continue`);
   }
 }
 
@@ -100,7 +101,7 @@ function adviceFor(cause: unknown): string {
     case "EDQUOT":
       return "free some space, then start the node again";
     case "EFBIG":
-      return "raise the limit of a file's size (ulimit -f), then start the node again";
+      return "raise the file size limit (ulimit -f), then start the node again";
     case "EACCES":
     case "EPERM":
     case "EROFS":

@@ -67,7 +67,7 @@ export function describeHolder(holder: Holder | undefined): string {
   const own = ownPlace();
   const who = `process ${holder.pid}`;
   if (holder.host !== own.host) return `${who} on host ${holder.host}`;
-  if (holder.bootId !== own.bootId) return `${who} on another host of the name ${holder.host}`;
+  if (holder.bootId !== own.bootId) return `${who} on another host named ${holder.host}`;
   return holder.pidNamespace === own.pidNamespace ? who : `${who} in another container`;
 }
 

@@ -148,7 +148,7 @@ async function readSegment(
     throw new LogCorrupt(path, brokenAt, "a record does not match its checksum");
   }
   const isCutShort = end < bytes.byteLength || scan.nextBatch === 0;
-  if (!isLast && isCutShort) throw new LogCorrupt(path, end, "the file is cut short");
+  if (!isLast && isCutShort) throw new LogCorrupt(path, end, "the file is truncated");
   return scan.nextBatch === 0 ? undefined : { path, header, bytes, scan };
 }
 

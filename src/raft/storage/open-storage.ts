@@ -65,6 +65,6 @@ async function checkWithoutIdentity(
   snapshots: SnapshotStore,
 ): Promise<void> {
   if (snapshots.meta !== undefined || !(await isLogUnused(files, dir))) {
-    throw new StateLost(dir, "the file named identity is missing beside a log");
+    throw new StateLost(dir, "a log exists, but the identity file is missing");
   }
 }

@@ -61,7 +61,7 @@ export type ReadHeader =
 
 export function readSegmentHeader(bytes: Buffer): ReadHeader {
   if (bytes.byteLength < SEGMENT_HEADER_BYTES) {
-    return { kind: "broken", what: "the header is cut short" };
+    return { kind: "broken", what: "the header is truncated" };
   }
   if (crc32c(bytes, 0, 0, CRC_AT) !== bytes.readUInt32LE(CRC_AT)) {
     return { kind: "broken", what: "the header does not match its checksum" };

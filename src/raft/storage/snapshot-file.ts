@@ -74,7 +74,7 @@ export async function openSnapshot(files: FileSystem, filePath: string): Promise
 async function readDescription(file: OpenFile, filePath: string): Promise<SnapshotMeta> {
   const trailerAt = file.sizeBytes - TRAILER_BYTES;
   const damaged = (what: string) => new LogCorrupt(filePath, Math.max(trailerAt, 0), what);
-  if (trailerAt < 0) throw damaged("the snapshot is cut short");
+  if (trailerAt < 0) throw damaged("the snapshot is truncated");
   const trailer = Buffer.alloc(TRAILER_BYTES);
   await file.read(trailer, trailerAt);
   const descriptionBytes = trailer.readUInt32LE(0);

@@ -38,18 +38,18 @@ describe("a process that asks to join", () => {
     const second = leader.ask(n4, obstacle);
     leader.admitted("n4");
 
-    expect(await first).toBe("the same process asked again");
+    expect(await first).toBe("superseded by a newer request from the same process");
     expect(await second).toBeUndefined();
   });
 
   test("is refused while another one asks under the name, or has just been admitted", async () => {
     const first = leader.ask(n4, obstacle);
     const rival = { ...n4, process: "b" };
-    expect(await leader.ask(rival, obstacle)).toBe("another process asks to join as n4");
+    expect(await leader.ask(rival, obstacle)).toBe("another process is joining as n4");
 
     leader.admitted("n4");
     await first;
-    expect(await leader.ask(rival, obstacle)).toBe("another process asks to join as n4");
+    expect(await leader.ask(rival, obstacle)).toBe("another process is joining as n4");
 
     // The first has not come up since: its folder was wiped once more.
     await vi.advanceTimersByTimeAsync(10_001);

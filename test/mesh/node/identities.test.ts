@@ -58,7 +58,7 @@ test("a data folder is not started under another id", async () => {
   await expect(mesh.startNode("n2")).rejects.toMatchObject({
     name: "NodeFailure",
     message: expect.stringMatching(
-      /nodes\/n2 is the data folder of node n1, not of n2: /,
+      /nodes\/n2 is the data directory of node n1, not of n2: /,
     ) as string,
   });
 });
@@ -71,7 +71,7 @@ test("a data folder is not started in a mesh of another name", async () => {
   await expect(started).rejects.toMatchObject({
     name: "NodeFailure",
     message: expect.stringMatching(
-      /is of mesh test, and the config names mesh renamed: /,
+      /belongs to mesh test, but the config specifies mesh renamed: /,
     ) as string,
   });
   await mesh.startNode("n1");
@@ -127,7 +127,7 @@ test("a data folder that a recovery was ended on does not start", async () => {
   await storage.close();
 
   await expect(mesh.startNode("n1")).rejects.toThrow(
-    'n1 was left half way by "taskmesh recover", which was ended: run it again, with --id n1',
+    'n1 is incomplete because "taskmesh recover" was interrupted: run it again with --id n1',
   );
 
   await recoverFromSurvivor(dir, "test");

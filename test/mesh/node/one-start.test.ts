@@ -7,7 +7,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest
 import type { Config } from "../../../src/config/schema.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
-const REFUSED = [expect.stringContaining("another process answers as n1 at")];
+const REFUSED = [expect.stringContaining("another process is running as n1 at")];
 
 let mesh: TestMesh;
 let folder: string;

@@ -38,7 +38,7 @@ async function membersAreAsBefore(): Promise<void> {
 
 test("a node with an empty folder does not start under the name of one that lives", async () => {
   await expect(second()).rejects.toThrow(
-    `another process answers as n2 at ${mesh.addressOf("n2")}: end it`,
+    `another process is running as n2 at ${mesh.addressOf("n2")}: stop it`,
   );
   await membersAreAsBefore();
 });
@@ -48,7 +48,7 @@ test("nor does one on a copy of its folder", async () => {
   const isState = (file: string): boolean => !path.basename(file).startsWith("lock");
   cpSync(own, path.join(dataDir, "nodes", "n2"), { recursive: true, filter: isState });
 
-  await expect(second()).rejects.toThrow("another process answers as n2");
+  await expect(second()).rejects.toThrow("another process is running as n2");
   await membersAreAsBefore();
 });
 
@@ -89,7 +89,7 @@ test("of two that live under one name the later one stays, which came while the 
   const later = { ...first, address, startedAtMs: 2 };
 
   expect((await heirOf(first, later))?.exitLine).toContain(
-    `another process has been started as ${id}, at ${address}, while this one did not answer`,
+    `another process started as ${id} at ${address} while this one was unresponsive`,
   );
   expect(await heirOf(later, first)).toBeUndefined();
   // Of one that has ended, or never answered, nothing but its record is left.
@@ -100,10 +100,7 @@ test("a node whose disk went back ends with a line that says what to do", () => 
   const failure = asNodeFailure(new LogWentBack(15, 13));
 
   expect(failure).toBeInstanceOf(NodeFailure);
-  expect(failure).toHaveProperty(
-    "exitLine",
-    expect.stringContaining("start this server with an empty one"),
-  );
+  expect(failure).toHaveProperty("exitLine", expect.stringContaining("start with an empty one"));
 });
 
 test("a container that shares the address of another one finds it there, a restarted process is not kept out", async () => {
@@ -115,6 +112,6 @@ test("a container that shares the address of another one finds it there, a resta
 
   await requireOwnName(own, [address]);
   await expect(requireOwnName({ ...own, hasMoved: true }, [address])).rejects.toThrow(
-    `another process answers as n2 at ${address}: end it`,
+    `another process is running as n2 at ${address}: stop it`,
   );
 });

@@ -92,7 +92,7 @@ test("a survivor is left alone while another voter lives", async () => {
 
   const plan = await planFromSurvivor(folderOf("n2"), place());
 
-  expect(obstacleOf(plan)).toContain("answers as n1");
+  expect(obstacleOf(plan)).toContain("is running as n1");
 });
 
 test("what a survivor lacks is told by Redis, and Redis then shows what the survivor has", async () => {
