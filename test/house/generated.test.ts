@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { generatedHash } from "../../src/bootstrap/setup.mjs";
 import { configJsonSchema } from "../../src/config/leaves.js";
+import { commandsPage, settingsPage } from "../support/reference-pages.js";
 
 const read = (file: string) => readFileSync(new URL(`../../${file}`, import.meta.url), "utf8");
 
@@ -15,5 +16,12 @@ describe("what is generated", () => {
     expect(JSON.parse(read("docs/cluster.config.schema.json"))).toEqual(
       JSON.parse(JSON.stringify(configJsonSchema())),
     );
+  });
+
+  test.each([
+    ["commands.md", commandsPage],
+    ["settings.md", settingsPage],
+  ])("%s is up to date (npm run docs:reference)", async (file, render) => {
+    await expect(await render()).toMatchFileSnapshot(`../../docs/reference/${file}`);
   });
 });
