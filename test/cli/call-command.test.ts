@@ -64,7 +64,7 @@ describe("taskmesh call", () => {
 
     expect([code, stderr]).toEqual([
       1,
-      `taskmesh: ${address} answered NOT_FOUND: no task 01TASK\n`,
+      `taskmesh: ${address} returned NOT_FOUND: no task 01TASK\n`,
     ]);
   });
 

@@ -92,7 +92,7 @@ describe("taskmesh scenario", { timeout: 120_000 }, () => {
         await terminal.shows("4/4 tasks finished");
         terminal.type("\r");
         await terminal.shows("another batch is submitted");
-        await terminal.shows(/again[^]*next: kill -9 n\d/);
+        await terminal.shows(/another batch is submitted[^]*next: kill -9 n\d/);
         terminal.type("\r");
         await terminal.shows(/every task has finished[^]*Enter to continue/);
         terminal.type("\r");

@@ -40,13 +40,9 @@ export const redisOutage: Scenario = {
     const startedAtMs = Date.now();
     await mesh.reviveRedis();
     const backAtMs = Date.now();
-    const { commitIndex } = await until(
-      "the mesh reports its log position",
-      () => mesh.client.cluster(),
-      {
-        signal,
-      },
-    );
+    const { commitIndex } = await until("the mesh reports its state", () => mesh.client.cluster(), {
+      signal,
+    });
     const caughtUp = async (): Promise<true | undefined> => {
       const { redis, redisAppliedIndex } = await mesh.client.cluster();
       return (redis.connected && redisAppliedIndex >= commitIndex) || undefined;
@@ -87,12 +83,7 @@ export const redisOutage: Scenario = {
         },
         ...answerFigures(during),
         { key: "refused", label: "submissions rejected", value: submitter.refusals.length },
-        {
-          key: "caughtUpMs",
-          label: "Redis caught up after",
-          value: inStepMs,
-          unit: "ms",
-        },
+        { key: "caughtUpMs", label: "Redis caught up after", value: inStepMs, unit: "ms" },
       ],
       promises: [
         {
