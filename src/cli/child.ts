@@ -1,7 +1,10 @@
 // Entry of the processes that `up` starts: the built CLI without the setup before it, tied to the life
 // of `up`.
-import { tieToParent } from "./lifeline.js";
+import { tieToParent } from "../lifeline/lifeline.js";
 import { run } from "./main.js";
 
-tieToParent();
+/** Short, because the next start needs this process's ports and data directory. */
+const ORPHAN_GRACE_MS = 1_500;
+
+if (process.send !== undefined) tieToParent(ORPHAN_GRACE_MS);
 await run(process.argv.slice(2));

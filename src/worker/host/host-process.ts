@@ -1,5 +1,6 @@
 // A host in a process of its own: what the process runs.
 import { Socket } from "node:net";
+import { tieToParent } from "../../lifeline/lifeline.js";
 import { openMessagePipe } from "../protocol/message-pipe.js";
 import { HOST_PIPE_FD, type HostSetting, type ToHost } from "../protocol/messages.js";
 import { runHost } from "./run-host.js";
@@ -7,6 +8,10 @@ import { runHost } from "./run-host.js";
 type Batch = readonly ToHost[];
 /** The path of the user's module, and JSON of what else the host is told. */
 const SETTING_AT = 2;
+/** Time for abort listeners. It must be below NODE_GRACE_MS, after which the tasks are reassigned. */
+const ORPHAN_GRACE_MS = 150;
+
+tieToParent(ORPHAN_GRACE_MS);
 
 // Ctrl+C reaches every process of the terminal: the node decides when its host ends.
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) process.on(signal, () => undefined);

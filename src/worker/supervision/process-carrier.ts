@@ -3,6 +3,7 @@
 import { spawn } from "node:child_process";
 import type { Socket } from "node:net";
 import { fileURLToPath } from "node:url";
+import { holdLifeline } from "../../lifeline/lifeline.js";
 import { openMessagePipe } from "../protocol/message-pipe.js";
 import { type FromHost, HOST_PIPE_FD } from "../protocol/messages.js";
 import type { HostEnd, OpenCarrier } from "./carrier.js";
@@ -18,8 +19,9 @@ export function processCarrier(heapMb: number): OpenCarrier {
     const flags = process.execArgv.filter((flag) => !flag.startsWith("--inspect"));
     const args = [HOST_FILE, userModule, JSON.stringify({ tracing })];
     const child = spawn(process.execPath, [...flags, `--max-old-space-size=${heapMb}`, ...args], {
-      stdio: ["ignore", "inherit", "inherit", "pipe"],
+      stdio: ["ignore", "inherit", "inherit", "pipe", "pipe"],
     });
+    holdLifeline(child);
     let ended = false;
     let garbled: HostEnd | undefined;
     const end = (how: HostEnd): void => {
