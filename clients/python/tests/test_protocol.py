@@ -1,10 +1,12 @@
 """What a worker sends to a scripted node when it is stuck or loses its lease."""
 
+import asyncio
 import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from queue import SimpleQueue
+from types import SimpleNamespace
 
 import grpc
 import pytest
@@ -19,7 +21,7 @@ from taskmesh.gen.presence_service_pb2_grpc import (
     PresenceServiceServicer,
     add_PresenceServiceServicer_to_server,
 )
-from taskmesh.presence import Cover
+from taskmesh.presence import Cover, Presence
 
 LEASE_MS = 600_000
 
@@ -140,6 +142,35 @@ def test_lease_options(node, tmp_path):
 
         assert node.report("sum").result == "2"
         assert (node.hello.long_lease_ms, node.pings) == (90_000, 0)
+
+
+def test_presence_retries_quickly_only_during_the_reconnect_window(monkeypatch):
+    now, waits = 0.0, []
+
+    async def sleep(seconds):
+        nonlocal now
+        waits.append((now, seconds))
+        now += seconds
+        if now > 3:
+            raise asyncio.CancelledError
+
+    class Rejected(Presence):
+        async def _hold(self, slot, address):
+            return False
+
+    async def reconnect():
+        presence = Rejected("worker", None, lambda: ["node:1"], None, None)
+        presence.stop()
+        presence.cover.ended(0, True, now)
+        with monkeypatch.context() as patch, suppress(asyncio.CancelledError):
+            patch.setattr("taskmesh.presence.time", SimpleNamespace(monotonic=lambda: now))
+            patch.setattr("taskmesh.presence.asyncio", SimpleNamespace(sleep=sleep))
+            await presence._keep_open(0)
+
+    asyncio.run(reconnect())
+
+    assert max(seconds for at, seconds in waits if at < 0.6) == 0.05
+    assert waits[-1][1] == 1
 
 
 def test_cover():

@@ -62,13 +62,16 @@ class Channel(client.Channel):
     """One connection, reopened on demand. Create and use it in the background loop."""
 
     def __init__(self, address: str, tls: Tls | None, token: str | None, pings: bool) -> None:
-        self._target = host, port = host_and_port(address)
+        self._address = address
+        host, port = host_and_port(address)
         self._context = None if tls is None else tls.context()
         self._verified_name = None if tls is None else tls.verified_name() or host
         self._headers = {} if token is None else {"authorization": f"Bearer {token}"}
         self._connecting: asyncio.Task[bool] | None = None
+        name = self._verified_name or host
+        # grpclib builds the :authority header from this, without adding IPv6 brackets.
         super().__init__(
-            self._verified_name or host, port, ssl=self._context, config=PINGS if pings else None
+            f"[{name}]" if ":" in name else name, port, ssl=self._context, config=PINGS if pings else None
         )
 
     async def is_ready(self, seconds: float) -> bool:
@@ -160,7 +163,7 @@ class Channel(client.Channel):
 
     async def _create_connection(self) -> H2Protocol:
         async with asyncio.timeout(CONNECT_SECONDS):
-            sock = await open_socket(*self._target)
+            sock = await open_socket(self._address)
             _, protocol = await asyncio.get_running_loop().create_connection(
                 self._protocol_factory,
                 sock=sock,

@@ -1,17 +1,20 @@
-"""Opens TCP connections to nodes, directly or through an HTTP proxy."""
+"""Opens connections to nodes, directly or through an HTTP proxy."""
 
 from __future__ import annotations
 
 import asyncio
 import base64
 import ipaddress
+import logging
 import os
 import re
 import socket
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 from urllib.parse import SplitResult, unquote, urlsplit
 
+from .errors import RefusedError
 from .forks import private
 from .options import invalid
 
@@ -23,15 +26,43 @@ USES_PROXY = PROXY_SETTING.strip().lower() in ("true", "yes", "on", "1")
 STAGGER_SECONDS = 0.25
 
 
-async def open_socket(host: str, port: int) -> socket.socket:
+def seeds_of(nodes: Sequence[str]) -> list[str]:
+    """Expands gRPC address lists and skips malformed addresses, unless all are malformed."""
+    seeds, errors = [], []
+    for node in nodes:
+        for address in node.split(",") if node.startswith(("ipv4:", "ipv6:")) else [node]:
+            try:
+                host_and_port(address)
+                seeds.append(address)
+            except RefusedError as error:
+                errors.append(error)
+    for skipped in errors:
+        if not seeds:
+            raise skipped
+        logging.getLogger(__package__).warning("skipping an address: %s", skipped)
+    return seeds
+
+
+async def open_socket(address: str) -> socket.socket:
+    if path := unix_path(address):
+        return await connect(socket.AF_UNIX, path)
+    host, port = host_and_port(address)
     proxy = proxy_for(host)
     return await (tunnel(proxy, host, port) if proxy else dial(host, port))
 
 
+def unix_path(address: str) -> str | None:
+    if match := re.fullmatch(r"unix(-abstract)?:(?://)?(.+)", address):
+        return ("\0" if match[1] else "") + unquote(match[2])
+    return None
+
+
 def host_and_port(address: str) -> tuple[str, int]:
     """Accepts host:port, optionally with one of gRPC's resolver prefixes."""
+    if unix_path(address):
+        return "localhost", 443
     try:
-        url = urlsplit("//" + re.sub(r"^(dns|ipv4|ipv6):(///)?(?!\d+$)", "", address))
+        url = urlsplit("//" + re.sub(r"^(dns|ipv4|ipv6):(//[^/]*/|/)?(?!\d+$)", "", address))
         if url.hostname and not url.path:
             return url.hostname, url.port or 443
     except ValueError:
@@ -39,20 +70,22 @@ def host_and_port(address: str) -> tuple[str, int]:
     raise invalid("nodes", f"must be host:port addresses, not {address!r}")
 
 
+async def connect(family: int, address: Any) -> socket.socket:
+    # asyncio sets TCP_NODELAY only if the protocol is explicit.
+    protocol = socket.IPPROTO_TCP if family in (socket.AF_INET, socket.AF_INET6) else 0
+    sock = private(socket.socket(family, socket.SOCK_STREAM, protocol))
+    try:
+        sock.setblocking(False)
+        await asyncio.get_running_loop().sock_connect(sock, address)
+    except BaseException:
+        sock.close()
+        raise
+    return sock
+
+
 async def dial(host: str, port: int) -> socket.socket:
     """Connects to the first IP address of the host that accepts."""
     loop = asyncio.get_running_loop()
-
-    async def connect(family: int, address: Any) -> socket.socket:
-        sock = private(socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP))
-        try:
-            sock.setblocking(False)
-            await loop.sock_connect(sock, address)
-        except BaseException:
-            sock.close()
-            raise
-        return sock
-
     try:
         untried = list(await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM))
     except RuntimeError:

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 from grpclib.const import Status
 
 from .channel import Channels, RpcError, Service
+from .dial import seeds_of
 from .errors import RefusedError, TaskmeshError, UnavailableError
 from .gen import cluster_service_pb2, queue_service_pb2, schedule_service_pb2, task_service_pb2
 from .gen.cluster_service_pb2 import GetClusterRequest
@@ -93,7 +94,7 @@ class Mesh:
     def __init__(self, seeds: Sequence[str], channels: Channels) -> None:
         self.seeds = tuple(seeds)
         self._channels = channels
-        self._nodes = {address: Node(address, channels) for address in seeds}
+        self._nodes = {address: Node(address, channels) for address in seeds_of(seeds)}
         self._leader: str | None = None
         self._term = 0
         self._looked_at = 0.0

@@ -26,6 +26,8 @@ EXPOSURE_SECONDS = 6.0
 RECONNECT_SECONDS = 0.6
 CHECK_SECONDS = 0.05
 FIRST_RETRY_SECONDS, MAX_RETRY_SECONDS = 0.025, 1.0
+#: A longer backoff would sleep through the time that the worker has to reconnect.
+MAX_URGENT_RETRY_SECONDS = 0.05
 
 
 class Cover:
@@ -48,6 +50,10 @@ class Cover:
 
     def is_exposed(self, now: float) -> bool:
         return now < self._exposed_until
+
+    def is_reconnecting(self, now: float) -> bool:
+        """The worker has lost its cover, and can still save its tasks by reconnecting."""
+        return self.is_exposed(now) and now >= max(self._until) and not self.must_abort(now)
 
     def must_abort(self, now: float) -> bool:
         uncovered_since = max(self._exposed_since, *self._until)
@@ -93,6 +99,8 @@ class Presence:
                 address = self._witnesses[slot] = free[index % len(free)]
                 was_established = await self._hold(slot, address)
             wait = 0 if was_established else min(MAX_RETRY_SECONDS, 2 * wait + FIRST_RETRY_SECONDS)
+            if self.cover.is_reconnecting(time.monotonic()):
+                wait = min(wait, MAX_URGENT_RETRY_SECONDS)
             await asyncio.sleep(wait)
 
     async def _hold(self, slot: int, address: str) -> bool:

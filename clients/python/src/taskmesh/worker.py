@@ -19,6 +19,7 @@ from . import forks
 from .app import App
 from .attempt import Attempt, failure, now_ms
 from .current_task import TaskLogHandler
+from .dial import seeds_of
 from .gen.external_worker_service_pb2 import (
     AttemptEndings,
     ExternalWorkerHello,
@@ -130,7 +131,7 @@ class Worker:
         self._background = app.connection.background
         self._lease = Lease()
         self._stream = NodeStream(
-            app.nodes, app.channels, self._lease, self._hello, self._receive, self._beat
+            seeds_of(app.nodes), app.channels, self._lease, self._hello, self._receive, self._beat
         )
         #: By task: what the mesh has given to this worker and has not ended.
         self._attempts: dict[str, Attempt] = {}
