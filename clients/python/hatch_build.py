@@ -12,9 +12,15 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 class GeneratedMessages(BuildHookInterface[Any]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         proto = Path(self.root, "../../proto").resolve()
-        # A source distribution has brought them along.
+        generated = Path(self.root, "src/taskmesh/gen")
         if proto.is_dir():
-            generate(proto, Path(self.root, "src/taskmesh/gen"))
+            generate(proto, generated)
+        # A source distribution already contains the generated modules.
+        elif not generated.is_dir():
+            raise RuntimeError(
+                f"{proto} is missing: install from a full clone, or build a wheel in one "
+                'with "pip wheel --no-deps ./clients/python"'
+            )
 
 
 def generate(proto: Path, into: Path) -> None:
@@ -23,7 +29,7 @@ def generate(proto: Path, into: Path) -> None:
         outputs = [f"--{kind}_out={made}" for kind in ("python", "pyi", "grpc_python")]
         files = [str(file) for file in proto.glob("mesh/v1/*.proto")]
         if protoc.main(["protoc", f"--proto_path={proto}", *outputs, *files]) != 0:
-            raise RuntimeError("protoc has failed, and says why above")
+            raise RuntimeError("protoc failed; see its output above")
         for file in Path(made).glob("mesh/v1/*.py*"):
             # They import one another by the paths of their .proto files; here they are one package.
             text = re.sub(r"^from mesh\.v1 ", "from . ", file.read_text(), flags=re.MULTILINE)

@@ -1,5 +1,6 @@
 """The package alongside the Node.js package, and behind a proxy."""
 
+import shutil
 import signal
 import socket
 import subprocess
@@ -7,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from conftest import WorkerProcess, eventually
+from conftest import HERE, WorkerProcess, eventually
 from handlers import hold
 
 from taskmesh import App
@@ -42,6 +43,17 @@ def test_other_commands_are_forwarded(tmp_path: Path, name: str) -> None:
     forwarded = status()
 
     assert (forwarded.returncode, forwarded.stdout) == (7, "status --json\n")
+
+
+def test_a_build_without_the_proto_files_fails(tmp_path: Path) -> None:
+    copy = tmp_path / "clients/python"
+    shutil.copytree(HERE.parent, copy, ignore=shutil.ignore_patterns("gen", ".*"))
+
+    command = [sys.executable, "-m", "hatchling", "build", "-t", "wheel"]
+    build = subprocess.run(command, cwd=copy, capture_output=True, text=True, check=False)
+
+    assert build.returncode != 0
+    assert "install from a full clone" in build.stderr
 
 
 def test_a_worker_bypasses_the_proxy(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
