@@ -117,7 +117,7 @@ def test_losing_every_witness_aborts_tasks_but_keeps_finished_work(node, tmp_pat
 
         node.breaks_presence = True
 
-        assert node.report("coroutine").handed_back
+        assert node.report("coroutine").handed_back == "all connections to the mesh were closed"
         assert node.report("polling").handed_back
         (tmp_path / "done").touch()
         assert node.report("unaware").result == '"finished"'

@@ -134,7 +134,7 @@ def test_a_key_gives_the_same_task() -> None:
 def test_waiting_has_an_end() -> None:
     handle = add.with_options(delay=3600).submit(1)
 
-    with pytest.raises(TimeoutError, match="goes on"):
+    with pytest.raises(TimeoutError, match="may still finish"):
         handle.result(timeout=0.1)
     with pytest.raises(UnavailableError, match="no node"):
         App("localhost:1", timeout=4).submit("add")

@@ -1,4 +1,4 @@
-"""Submits tasks to a taskmesh, and runs them: see docs/guide/python.md."""
+"""Python client and worker for taskmesh. See docs/guide/python.md."""
 
 from .app import App, Task
 from .current_task import CurrentTask, current_task

@@ -1,4 +1,4 @@
-"""What an application begins with: its connection to a mesh, and the tasks that it declares."""
+"""The application's connection to a mesh and its task declarations."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ def nodes_from_environment() -> list[str]:
 
 
 class App:
-    """A mesh, by the address of one node or more, and the tasks of this application.
+    """A connection to a mesh and a registry of tasks.
 
-    :param nodes: host:port of nodes' gRPC, which name the others. Default: `TASKMESH_NODES`, with commas
-        between them, or localhost:50051
-    :param token: for a mesh that takes one. Default: `TASKMESH_TOKEN`
-    :param insecure: lets the token be sent to other machines, where everybody on the way can read it
-    :param timeout: seconds that a call may take; waiting for a result has a bound of its own
-    :param tls: for a mesh with TLS: the folder that `taskmesh certs` has made, or the files themselves
+    :param nodes: gRPC addresses (host:port) of one or more nodes; the rest are discovered.
+        Default: the comma-separated `TASKMESH_NODES`, or localhost:50051
+    :param token: the access token, if the mesh requires one. Default: `TASKMESH_TOKEN`
+    :param insecure: allow sending the token to other machines without TLS
+    :param timeout: time limit for each call, in seconds; `Handle.result` has its own
+    :param tls: the directory created by `taskmesh certs`, or a `Tls` with the file paths
 
     It connects on first use, and again in each forked child.
     """
@@ -76,21 +76,21 @@ class App:
     ) -> Any:
         """Declares a task: `@app.task`, or `@app.task(queue="mail", max_attempts=5)`.
 
-        :param name: its type in the mesh; default: that of the function
+        :param name: the task type; defaults to the function's name
         """
 
         def declare(function: Callable[P, R]) -> Task[P, R]:
             task = Task(self, name or function.__name__, function, cast(Options, options))
             if self.tasks.setdefault(task.name, task) is not task:
-                raise ValueError(f"this application has a task {task.name!r} already")
+                raise ValueError(f"task {task.name!r} is already declared; pass another name=")
             return task
 
         return declare if function is None else declare(function)
 
     def submit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
-        """Submits a task that is declared elsewhere, in whichever language.
+        """Submits a task that is declared elsewhere, in any language.
 
-        :param data: JSON. A handler in Python takes an object as its keyword arguments
+        :param data: a JSON value. A Python handler receives an object as keyword arguments
         """
         return self.connection.run(self._submit(submission_of(name, data, options)))
 
@@ -98,7 +98,7 @@ class App:
         return await self.connection.arun(self._submit(submission_of(name, data, options)))
 
     def handle(self, id: str) -> Handle[Any]:
-        """The handle of a task that was submitted elsewhere, or before."""
+        """Returns a handle for an existing task."""
         return Handle(self.connection, id)
 
     def list(
@@ -109,9 +109,9 @@ class App:
         queue: str | Sequence[str] = (),
         text: str = "",
     ) -> Listing[TaskInfo]:
-        """The tasks of the mesh that match all of this, newest first: for `for`, and for `async for`.
+        """Lists tasks that match every filter, newest first. Supports `for` and `async for`.
 
-        :param text: an id or a key; else what is looked for in data, metadata and errors
+        :param text: a task ID, a key, or text to find in data, metadata and errors
         """
         return tasks_like(self.connection, status, type, queue, text)
 
@@ -131,12 +131,12 @@ class App:
 
     @property
     def connection(self) -> Connection:
-        """That of this process."""
+        """The connection of the current process."""
         return self._connection.get()
 
 
 class Task(Generic[P, R]):
-    """A function that workers run. Called, it is the function itself."""
+    """A function that workers run. Calling it directly runs it locally."""
 
     def __init__(self, app: App, name: str, function: Callable[P, R], options: Options) -> None:
         functools.update_wrapper(self, function)
@@ -148,13 +148,15 @@ class Task(Generic[P, R]):
         self._signature = inspect.signature(function)
         for parameter in self._signature.parameters.values():
             if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL):
-                raise TypeError(f"{name}: {parameter} has no name that its data could have")
+                raise TypeError(
+                    f"{name}: {parameter} is not supported; parameters must accept keywords"
+                )
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.function(*args, **kwargs)
 
     def with_options(self, **options: Unpack[Options]) -> Task[P, R]:
-        """The same task, submitted otherwise: `email.with_options(delay=60).submit(to=…)`."""
+        """Returns a copy with other options: `email.with_options(delay=60).submit(to=…)`."""
         return Task(self.app, self.name, self.function, {**self.options, **options})
 
     @overload
@@ -164,10 +166,10 @@ class Task(Generic[P, R]):
     @overload
     def submit(self, *args: P.args, **kwargs: P.kwargs) -> Handle[R]: ...
     def submit(self, *args: Any, **kwargs: Any) -> Handle[Any]:
-        """Has a worker run it with these arguments, which must be JSON. Returns once the task is on the
-        disks of a majority of the nodes.
+        """Submits the task with JSON-serializable arguments. Returns once a majority of the nodes
+        have synced it to disk.
 
-        :raises TypeError: for arguments that the function does not take
+        :raises TypeError: if the arguments do not match the function's signature
         """
         return self.app.submit(self.name, self._data_of(args, kwargs), **self.options)
 
@@ -181,18 +183,16 @@ class Task(Generic[P, R]):
         return await self.app.asubmit(self.name, self._data_of(args, kwargs), **self.options)
 
     def bind(self, data: Any) -> functools.partial[R]:
-        """The function with the data of a task.
+        """Binds a task's data to the function's parameters.
 
-        :raises NonRetryableError: where it does not take them: it never will
+        :raises NonRetryableError: if the data does not match the signature
         """
         args = () if data is None or isinstance(data, dict) else (data,)
         kwargs = data if isinstance(data, dict) else {}
         try:
             self._signature.bind(*args, **kwargs)
         except TypeError as error:
-            raise NonRetryableError(
-                f"the data of the task does not fit {self.name}: {error}"
-            ) from None
+            raise NonRetryableError(f"the task's data does not fit {self.name}: {error}") from None
         return functools.partial(self.function, *args, **kwargs)
 
     def _data_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:

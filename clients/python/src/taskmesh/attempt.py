@@ -25,6 +25,8 @@ LONGEST_RETRY = 86_400
 
 #: One field of a TaskReport: `result`, `failure` or `handed_back`.
 Outcome = dict[str, Any]
+#: The server matches this exact text.
+LEASE_EXPIRED = "the lease had run out"
 
 
 class UnusableResult(NonRetryableError):
@@ -50,8 +52,8 @@ class Attempt:
         self.interrupt: Callable[[], None] | None = None
         self.timeout: asyncio.TimerHandle | None = None
         self.is_dispatched = self.is_stopped = False
-        #: The lease expired while the worker's own process was paused.
-        self.was_stalled = False
+        #: Reported to the mesh if the handler stops because the lease was lost.
+        self.abort_reason = LEASE_EXPIRED
         self._lease, self._on_begin, self._on_finish = lease, on_begin, on_finish
         #: Makes `begin` and `withdraw` mutually exclusive.
         self._lock = threading.Lock()
@@ -74,7 +76,7 @@ class Attempt:
         """Returns whether the handler may start now."""
         with self._lock:
             if self.is_stopped or not self._lease.is_held:
-                self.finish({"handed_back": "the lease had run out"})
+                self.finish({"handed_back": LEASE_EXPIRED})
                 return False
             self._started_at_ms, self._began = now_ms(), time.monotonic()
         self._on_begin(self)
@@ -151,23 +153,23 @@ def result_of(value: Any) -> str:
         text = json_of(value)
         size = len(text.encode())
     except (TypeError, ValueError, RecursionError) as error:
-        raise UnusableResult(f"the handler's result is no JSON: {error}") from None
+        raise UnusableResult(f"the handler's result is not JSON-serializable: {error}") from None
     if size > MOST_RESULT_BYTES:
-        raise UnusableResult(f"the handler's result has {size} bytes of JSON, more than 1 MiB")
+        raise UnusableResult(f"the handler's result is {size} bytes of JSON; the limit is 1 MiB")
     return text
 
 
 def outcome_of(error: BaseException) -> Outcome:
     if isinstance(error, asyncio.CancelledError):
-        return {"failure": failure("CancelledError", "the handler has cancelled itself")}
+        return {"failure": failure("CancelledError", "the handler cancelled itself")}
     if isinstance(error, SystemExit):
-        message = f"the handler has called sys.exit({error.code})"
+        message = f"the handler called sys.exit({error.code})"
         error = RuntimeError(message).with_traceback(error.__traceback__)
     try:
         return {"failure": failure_of(error)}
     except Exception:
         # Errors are code of the application's, too.
-        return {"failure": failure(type(error).__name__, "the error cannot be described")}
+        return {"failure": failure(type(error).__name__, "the exception cannot be formatted")}
 
 
 def failure_of(error: BaseException) -> TaskFailure:

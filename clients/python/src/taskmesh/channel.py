@@ -71,7 +71,10 @@ class Channel(client.Channel):
         name = self._verified_name or host
         # grpclib builds the :authority header from this, without adding IPv6 brackets.
         super().__init__(
-            f"[{name}]" if ":" in name else name, port, ssl=self._context, config=PINGS if pings else None
+            f"[{name}]" if ":" in name else name,
+            port,
+            ssl=self._context,
+            config=PINGS if pings else None,
         )
 
     async def is_ready(self, seconds: float) -> bool:
@@ -199,7 +202,7 @@ async def isolated(call: Coroutine[Any, Any, Any]) -> Any:
 class Channels:
     """Opens channels to nodes.
 
-    :param insecure: lets the token be sent to other machines, where everybody on the way can read it
+    :param insecure: allow sending the token to other machines without TLS
     """
 
     def __init__(
@@ -217,8 +220,8 @@ class Channels:
         is_protected = self._tls is not None or self._insecure or is_loopback(address)
         if self._token is not None and not is_protected:
             message = (
-                f"is not sent to {address} without TLS, where everybody on the way could read it: "
-                "give tls, or insecure=True if they may"
+                f"is not sent to {address} without TLS, because it could be intercepted: "
+                "pass tls, or insecure=True to allow it"
             )
             raise invalid("token", message)
         return Channel(address, self._tls, self._token, pings)

@@ -1,4 +1,4 @@
-"""`taskmesh worker -A tasks`: the tasks of an application, run in a process of their own."""
+"""`taskmesh worker -A tasks`: runs an application's tasks."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def main() -> None:
         sys.exit(f"taskmesh: {error}")
     if worker.has_stuck_threads:
         logging.getLogger(__package__).warning(
-            "functions that were told to stop go on: they end with the process"
+            "exiting while cancelled tasks are still running in threads"
         )
         logging.shutdown()
         os._exit(1)
@@ -70,14 +70,14 @@ def parser() -> argparse.ArgumentParser:
     worker = top.add_subparsers(required=True).add_parser("worker", help="run tasks")
     add = worker.add_argument
     add("-A", "--app", required=True, help="module with the App, or module:name")
-    add("-c", "--concurrency", type=int, default=10, help="tasks that run at a time (10)")
-    add("-Q", "--queues", help="queues whose tasks it takes, with commas between them (all)")
-    add("-n", "--name", default="worker", help="for people, in GET /workers (worker)")
+    add("-c", "--concurrency", type=int, default=10, help="maximum concurrent tasks (10)")
+    add("-Q", "--queues", help="comma-separated queues to serve (all)")
+    add("-n", "--name", default="worker", help="name in worker lists and task history (worker)")
     add(
         "--stop-grace",
         type=float,
         default=10,
-        help="seconds that tasks may go on after SIGTERM (10)",
+        help="seconds that tasks get to finish after SIGTERM (10)",
     )
     add(
         "-P",

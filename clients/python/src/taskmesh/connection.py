@@ -57,10 +57,10 @@ class Connection:
 async def within(
     seconds: float | None,
     work: Coroutine[Any, Any, T],
-    late: str = "it may or may not have been done",
+    late: str = "the operation may or may not have been applied",
 ) -> T:
     try:
         async with asyncio.timeout(seconds):
             return await work
     except TimeoutError:
-        raise TimedOutError(f"no answer within {seconds} s: {late}") from None
+        raise TimedOutError(f"no response within {seconds} s: {late}") from None

@@ -1,5 +1,4 @@
-"""The task that a handler runs, wherever in its code it is asked for; and the bridge from `logging` to the
-task's own log."""
+"""The current task's context, and the bridge from `logging` to the task's log."""
 
 from __future__ import annotations
 
@@ -23,13 +22,13 @@ class CurrentTask:
     id: str = ""
     name: str = ""
     queue: str = "default"
-    #: 1 for the first.
+    #: Starts at 1.
     attempt: int = 1
-    #: Grows with every attempt of the task: others can refuse a write with an older one.
+    #: Fencing token. It increases with each attempt, so other systems can reject stale writes.
     fence: int = 0
-    #: W3C trace context of the task; empty where it has none.
+    #: W3C trace context of the task; empty if it has none.
     traceparent: str = ""
-    #: Whether it is to stop. A coroutine is cancelled besides; a function looks here now and then.
+    #: Whether the handler should stop. Coroutines are also cancelled; threads must poll this.
     is_cancelled: bool = False
     percent: float | None = None
     lines: deque[TaskLogLine] = field(default_factory=lambda: deque(maxlen=MOST_LINES), repr=False)
@@ -37,7 +36,7 @@ class CurrentTask:
     tracestate: str = ""
 
     def progress(self, percent: float) -> None:
-        """Tells how much is done, 0 to 100."""
+        """Reports progress, from 0 to 100."""
         self.percent = float(percent)
 
 
@@ -71,7 +70,7 @@ def running(task: CurrentTask) -> Iterator[None]:
 
 
 def current_task() -> CurrentTask:
-    """Outside of a worker, such as in a test of the handler, a task that nobody hears."""
+    """Returns the running task, or a placeholder outside a worker, such as in a unit test."""
     return _current.get(None) or CurrentTask()
 
 

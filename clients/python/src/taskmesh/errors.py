@@ -1,4 +1,4 @@
-"""What calls to the mesh end with where they do not end with an answer, and what handlers may raise."""
+"""Errors raised by calls to the mesh, and errors that handlers can raise."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 
 class TaskmeshError(Exception):
-    """Every error of this package. The codes are those of docs/reference/http-api.md, and `timed_out`."""
+    """Base class of client errors. `code` is `timed_out` or one from docs/reference/http-api.md."""
 
     def __init__(
         self,
@@ -21,29 +21,29 @@ class TaskmeshError(Exception):
     ) -> None:
         super().__init__(message)
         self.code = code
-        #: The field at fault, such as `queue`.
+        #: The invalid field, such as `queue`.
         self.field = field
-        #: When to try again, in seconds.
+        #: Seconds to wait before retrying.
         self.retry_after = retry_after
 
 
 class RefusedError(TaskmeshError):
-    """It cannot be done, however often it is tried."""
+    """The request was rejected, and retrying will not help."""
 
 
 class UnavailableError(TaskmeshError):
-    """Nobody could do it now; tried again later, it may succeed."""
+    """The mesh is temporarily unavailable. A retry may succeed."""
 
 
 class TimedOutError(UnavailableError, TimeoutError):
-    """No answer in time."""
+    """The call timed out."""
 
     def __init__(self, message: str) -> None:
         super().__init__("timed_out", message)
 
 
 class TaskFailedError(TaskmeshError):
-    """The task has ended without a result: `code` is `dead` or `cancelled`."""
+    """The task finished without a result: `code` is `dead` or `cancelled`."""
 
     def __init__(self, task: TaskInfo) -> None:
         reason = "" if task.error is None else f": {task.error}"
@@ -52,12 +52,12 @@ class TaskFailedError(TaskmeshError):
 
 
 class NonRetryableError(Exception):
-    """Raised by a handler where another attempt cannot help: the task is dead at once."""
+    """Raise this in a handler to mark the task dead without further attempts."""
 
 
 class RetryAfterError(Exception):
-    """Raised by a handler that knows when another attempt makes sense, whatever the backoff says."""
+    """Raise this in a handler to retry after `seconds`, overriding the backoff."""
 
     def __init__(self, seconds: float, message: str = "") -> None:
-        super().__init__(message or f"to be tried again in {seconds} s")
+        super().__init__(message or f"retry in {seconds} s")
         self.seconds = float(seconds)

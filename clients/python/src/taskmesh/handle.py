@@ -1,4 +1,4 @@
-"""A task that the mesh has: what became of it, and its result."""
+"""The status and result of a submitted task."""
 
 from __future__ import annotations
 
@@ -25,25 +25,25 @@ POLL = 0.25
 
 @dataclass(frozen=True)
 class TaskInfo:
-    """A task as it stands."""
+    """A snapshot of a task."""
 
     id: str
     type: str
     data: Any
     queue: str
     status: Status
-    #: Attempts that were begun.
+    #: Number of attempts started.
     attempts: int
-    #: 0 to 100, as its handler has told it.
+    #: 0 to 100, as reported by the handler.
     progress: float | None
     result: Any
-    #: Of its last attempt.
+    #: The error of the last attempt.
     error: str | None
-    #: Who runs it, or ran it last.
+    #: The current or most recent worker.
     worker_id: str | None
     created_at: datetime
     finished_at: datetime | None
-    #: Whether `data` and `result` are not for the caller: what stands there is not what the task has.
+    #: Whether `data` and `result` are redacted because the caller may not read them.
     payload_hidden: bool = False
 
     @classmethod
@@ -67,14 +67,14 @@ class TaskInfo:
 
 
 class Handle(Generic[R]):
-    """Each method has a twin with an `a` before its name, for `await`."""
+    """Each blocking method has an asyncio variant with the prefix `a`."""
 
     def __init__(
         self, connection: Connection, id: str, created: bool = False, index: int = 0
     ) -> None:
         self._connection = connection
         self.id = id
-        #: False where its key was known: it is then the task that has the key.
+        #: False if the submission was deduplicated; the handle then refers to the existing task.
         self.created = created
         #: A read that is as new as this sees the task.
         self._index = index
@@ -83,10 +83,10 @@ class Handle(Generic[R]):
         return f"<Handle {self.id}>"
 
     def result(self, timeout: float | None = None) -> R:
-        """What the handler has returned; waits for as long as it takes, or for `timeout` seconds.
+        """Waits for the handler's return value, for at most `timeout` seconds if given.
 
-        :raises TaskFailedError: where the task is dead or was cancelled
-        :raises TimeoutError: the task goes on
+        :raises TaskFailedError: if the task is dead or was cancelled
+        :raises TimeoutError: if the wait times out, which does not cancel the task
         """
         return self._connection.background.run(self._within(timeout))
 
@@ -100,7 +100,7 @@ class Handle(Generic[R]):
         return await self._connection.arun(self._info())
 
     def cancel(self) -> None:
-        """A task that waits never runs; one that runs is told to stop.
+        """Cancels the task. A running handler is signalled to stop.
 
         :raises RefusedError: "already_ended"
         """
@@ -110,7 +110,9 @@ class Handle(Generic[R]):
         await self._connection.arun(self._cancel())
 
     async def _within(self, timeout: float | None) -> R:
-        return await within(timeout, self._result(), f"task {self.id} goes on")
+        return await within(
+            timeout, self._result(), f"task {self.id} was not cancelled and may still finish"
+        )
 
     async def _result(self) -> R:
         wait = AWAIT
@@ -122,7 +124,7 @@ class Handle(Generic[R]):
                         message = f"the result of task {self.id} cannot be read: {task.unopened}"
                         raise RefusedError("unopened", message)
                     if task.payload_hidden:
-                        message = f"the result of task {self.id} is for those who may operate"
+                        message = f"the result of task {self.id} requires the operate role"
                         raise RefusedError("forbidden", message)
                     return cast(R, json.loads(task.result or "null"))
                 if task.status in (task_pb2.TASK_STATUS_DEAD, task_pb2.TASK_STATUS_CANCELLED):

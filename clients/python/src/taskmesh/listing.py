@@ -1,4 +1,4 @@
-"""What a list of the mesh holds, whatever its length."""
+"""Iteration over paginated lists."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Page = tuple[Sequence[T], str]
 
 
 class Listing(Generic[T]):
-    """For `for` and for `async for`. Pages are fetched as they are read, each time anew."""
+    """Supports `for` and `async for`. Each iteration fetches pages on demand."""
 
     def __init__(
         self, connection: Connection, fetch: Callable[[str], Coroutine[Any, Any, Page[T]]]

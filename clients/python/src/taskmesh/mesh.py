@@ -120,7 +120,7 @@ class Mesh:
         """
         ends_at = time.monotonic() + retry_for
         pause, within, sent, may_be_done = FIRST_PAUSE, first_try, False, False
-        error: TaskmeshError = no_node(f"none can be reached of {', '.join(self._nodes)}")
+        error: TaskmeshError = no_node(f"cannot connect to {', '.join(self._nodes)}")
         while True:
             await self._know_leader()
             for node in self._in_order(changes):
@@ -249,9 +249,9 @@ def error_of(problem: Problem) -> TaskmeshError:
 
 
 def no_node(why: str) -> UnavailableError:
-    return UnavailableError("no_node", f"no node of the mesh has answered: {why}")
+    return UnavailableError("no_node", f"no node responded: {why}")
 
 
 def outcome_unknown() -> UnavailableError:
-    message = "the answer was lost: it may or may not have been done"
+    message = "the response was lost: the operation may or may not have been applied"
     return UnavailableError("outcome_unknown", message)

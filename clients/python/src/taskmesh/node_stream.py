@@ -82,7 +82,7 @@ class NodeStream:
         while True:
             node = self.nodes[0]
             why = await self._stay_at(node)
-            logger.warning("node %s is left for another one: %s", node, why)
+            logger.warning("disconnected from node %s, trying the next: %s", node, why)
             self.nodes = [*self.nodes[1:], node]
             rounds = self._failures // len(self.nodes)
             if rounds > 0:
@@ -141,10 +141,10 @@ class NodeStream:
             async with asyncio.timeout(None) as patience:
                 waiting = asyncio.create_task(self._lose(patience))
                 await channel.duplex(WORK, outbox, receive)
-            return "it has ended the stream"
+            return "the node closed the stream"
         except TimeoutError:
             self._silences += 1
-            return "it brings no lease"
+            return "the node did not renew the lease"
         except RpcError as failure:
             problem = problem_of(failure)
             if problem is not None and failure.status in FINAL:

@@ -1,4 +1,4 @@
-"""What a task can be given besides its data, and the submission that comes of it."""
+"""Task options and their conversion to a submission."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from .errors import RefusedError
 from .gen import task_pb2
 from .gen.task_service_pb2 import SubmitTaskRequest
 
-#: In seconds where it is a number.
+#: Numbers are seconds.
 Duration = float | timedelta
 
 PRIORITIES = {"high": 8, "normal": 5, "low": 2}
@@ -24,45 +24,45 @@ PRIORITIES = {"high": 8, "normal": 5, "low": 2}
 
 @dataclass(frozen=True)
 class Backoff:
-    """Waits between attempts."""
+    """Delays between attempts."""
 
-    #: The first wait.
+    #: The initial delay.
     delay: Duration
     type: Literal["exponential", "fixed"] = "exponential"
-    #: The longest wait; default: as the mesh has it.
+    #: The maximum delay; 0 uses the mesh's default.
     max: Duration = 0
-    #: Share of a wait that is added at random, 0 to 1.
+    #: Fraction of the delay that is added at random, 0 to 1.
     jitter: float = 0
 
 
 class Options(TypedDict, total=False):
-    """As over HTTP (docs/reference/http-api.md), where everything is described, with Python's own types for times."""
+    """The task options of docs/reference/http-api.md, with Python types for times."""
 
     queue: str
     #: 9 runs first.
     priority: Literal["high", "normal", "low"] | int
     max_attempts: int
     backoff: Backoff
-    #: Bound of one attempt.
+    #: Time limit for one attempt.
     timeout: Duration
-    #: From the submission to the end.
+    #: Time limit for the whole task, counted from submission.
     deadline: Duration
     #: Labels that a worker must have.
     requires: Sequence[str]
-    #: Not before this time has passed, or has come.
+    #: The earliest start, as a delay or as a time.
     delay: Duration
     run_at: datetime
-    #: The same key gives the same task, for 24 hours.
+    #: Submissions with the same key return the same task for 24 hours.
     idempotency_key: str
-    #: While a task with this key has not ended, that task is the answer.
+    #: Submissions with the same key return the same task until it finishes.
     unique_key: str
-    #: Ids of tasks that must end first.
+    #: IDs of tasks that must finish first.
     after: Sequence[str]
-    #: What becomes of this task where one of `after` does not complete.
+    #: What happens to this task if a dependency does not complete.
     on_dependency_failure: Literal["cancel", "run"]
-    #: Texts that are kept with the task, shown, and found by.
+    #: Searchable string pairs stored with the task.
     metadata: Mapping[str, str]
-    #: W3C trace context that it belongs to; default: that of the task whose handler submits it.
+    #: W3C trace context; defaults to that of the current task.
     traceparent: str
     #: W3C tracestate. It is inherited from the current task unless `traceparent` is given.
     tracestate: str
@@ -114,7 +114,9 @@ def submission_of(type: str, data: Any, options: Options) -> SubmitTaskRequest:
         raise invalid("data", f"cannot be sent: {error}") from error
     for name, value in with_trace_context(options).items():
         if name not in Options.__annotations__:
-            raise invalid(name, f"is none of the options: {', '.join(Options.__annotations__)}")
+            raise invalid(
+                name, f"is not a valid option; use one of: {', '.join(Options.__annotations__)}"
+            )
         if value is None:
             continue
         field, converted = ON_THE_WIRE.get(name, (name, lambda value: value))

@@ -1,4 +1,4 @@
-"""Named queues: how they stand, and what is set for them. A queue is there once it is named."""
+"""Queue state and limits. Queues are created on first use."""
 
 from __future__ import annotations
 
@@ -16,25 +16,25 @@ STATES = ("scheduled", "pending", "running", "completed", "dead", "cancelled")
 
 @dataclass(frozen=True)
 class Rate:
-    """At most `count` tasks begin in `per`, spaced out."""
+    """At most `count` tasks start in each interval `per`, evenly spaced."""
 
     count: int
     per: Duration = 1.0
-    #: Tasks that may begin at once after a while without any; 0: as the mesh has it.
+    #: Tasks that may start together after an idle period; 0 uses the mesh's default.
     burst: int = 0
 
 
 @dataclass(frozen=True)
 class Queue:
     name: str
-    #: None of its tasks begins; those that run go on.
+    #: If true, no new tasks start; running tasks continue.
     paused: bool
-    #: Tasks that run at a time over the whole mesh; None: no limit.
+    #: Maximum concurrent tasks across the mesh, or None for no limit.
     concurrency: int | None
     rate: Rate | None
-    #: Starts for each one of a queue with weight 1.
+    #: Share of task starts, relative to a queue with weight 1.
     weight: int
-    #: Tasks by their state; None while Redis cannot tell.
+    #: Task counts by status, or None while Redis is unavailable.
     counts: dict[str, int] | None
 
     @classmethod
@@ -54,7 +54,7 @@ class Queue:
 
 
 class Queues:
-    """Each method has a twin with an `a` before its name, for `await`."""
+    """Each blocking method has an asyncio variant with the prefix `a`."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -63,7 +63,7 @@ class Queues:
         return iter(self.list())
 
     def list(self) -> Listing[Queue]:
-        """By name: `for queue in app.queues.list()`, or `async for`."""
+        """Sorted by name: `for queue in app.queues.list()`, or `async for`."""
         return Listing(self._connection, self._page)
 
     def get(self, name: str) -> Queue:
@@ -75,7 +75,7 @@ class Queues:
     def limit(
         self, name: str, *, concurrency: int = 0, rate: Rate | None = None, weight: int = 1
     ) -> Queue:
-        """Puts these limits in the place of those that were; what is left out has none."""
+        """Replaces all limits of the queue. Omitted limits are removed."""
         return self._connection.run(self._limit(name, concurrency, rate, weight))
 
     async def alimit(
@@ -84,7 +84,7 @@ class Queues:
         return await self._connection.arun(self._limit(name, concurrency, rate, weight))
 
     def pause(self, name: str) -> Queue:
-        """None of its tasks begins from then on."""
+        """Stops the queue from starting tasks. Running tasks continue."""
         return self._connection.run(self._pause(name))
 
     async def apause(self, name: str) -> Queue:

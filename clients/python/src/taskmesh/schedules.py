@@ -1,4 +1,4 @@
-"""Tasks that the mesh submits by itself, at the times that a cron expression names."""
+"""Cron schedules, which submit tasks automatically."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ class Schedule:
     data: Any
     queue: str
     paused: bool
-    #: None while it is paused, or where there is no such time any more.
+    #: None if the schedule is paused or will never fire again.
     next_at: datetime | None
     last_fired_at: datetime | None
     last_task_id: str | None
-    #: Tasks that it has submitted.
+    #: Number of tasks submitted.
     fired: int
-    #: Whether `data` is not for the caller.
+    #: Whether `data` is redacted because the caller may not read it.
     payload_hidden: bool = False
 
     @classmethod
@@ -56,13 +56,13 @@ class Schedule:
 
 
 class Schedules:
-    """Each method has a twin with an `a` before its name, for `await`."""
+    """Each blocking method has an asyncio variant with the prefix `a`."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
     def list(self) -> Listing[Schedule]:
-        """By name: `for schedule in app.schedules.list()`, or `async for`."""
+        """Sorted by name: `for schedule in app.schedules.list()`, or `async for`."""
         return Listing(self._connection, self._page)
 
     def put(
@@ -77,12 +77,12 @@ class Schedules:
         misfire: Literal["once", "skip"] = "once",
         **options: Unpack[Options],
     ) -> Schedule:
-        """Creates the schedule, or puts it in the place of the one of that name.
+        """Creates or replaces a schedule.
 
         :param cron: five fields, six with seconds first, or `@hourly`, `@daily`, `@weekly` and so on
-        :param type: of the task; a handler in Python takes an object in `data` as its keyword arguments
+        :param type: the task type; a Python handler receives an object in `data` as keyword arguments
         :param timezone: IANA name such as Europe/Berlin
-        :param misfire: for times that were missed for want of a leader: one task for all of them, or none
+        :param misfire: whether runs missed without a leader produce one task or are skipped
         """
         request = _request(name, cron, type, data, timezone, paused, misfire, options)
         return _stored(self._connection.run(self._put(request)))
@@ -109,7 +109,7 @@ class Schedules:
         return await self._connection.arun(self._get(name))
 
     def delete(self, name: str) -> None:
-        """The tasks that it has submitted stay."""
+        """Deletes the schedule, but not the tasks that it submitted."""
         self._connection.run(self._delete(name))
 
     async def adelete(self, name: str) -> None:

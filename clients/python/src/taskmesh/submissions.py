@@ -39,7 +39,9 @@ class Submissions:
     async def submit(self, task: SubmitTaskRequest, retry_for: float) -> SubmitTaskResponse:
         """Its id is fixed here, before the first try: however often it is sent, it stays one task."""
         if len(self._waiting) >= MOST_WAITING:
-            raise UnavailableError("overloaded", f"{MOST_WAITING} submissions wait for the mesh")
+            raise UnavailableError(
+                "overloaded", f"{MOST_WAITING} submissions are already waiting; retry later"
+            )
         task.id = self._new_ulid()
         answered: asyncio.Future[SubmitTaskResponse] = asyncio.get_running_loop().create_future()
         self._waiting.append((task, answered))

@@ -1,4 +1,4 @@
-"""What an application shows to a mesh with TLS, and whom it trusts."""
+"""Client certificates and trusted CAs."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ REMEDIES = {
 
 @dataclass(frozen=True)
 class Tls:
-    """Files in PEM. They are read again for each connection, so that renewed ones are taken up."""
+    """Paths of PEM files. Each new connection reloads them, so renewal needs no restart."""
 
-    #: The certificates of those who sign for the mesh.
+    #: The CA certificates of the mesh.
     ca: str | Path
     certificate: str | Path
     key: str | Path
@@ -41,7 +41,7 @@ class Tls:
 
     @classmethod
     def of(cls, place: Tls | str | Path) -> Tls:
-        """:param place: the files, or the folder that `taskmesh certs` has made"""
+        """:param place: the files, or the directory created by `taskmesh certs`"""
         if isinstance(place, Tls):
             return place
         folder = Path(place)
@@ -49,7 +49,7 @@ class Tls:
 
     @property
     def state(self) -> tuple[int, ...]:
-        """Another one after the files have changed."""
+        """Changes whenever a file is modified."""
         files = (self.ca, self.certificate, self.key)
         try:
             return tuple(Path(file).stat().st_mtime_ns for file in files)

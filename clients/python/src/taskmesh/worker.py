@@ -17,7 +17,7 @@ from typing import Any, Literal, TypeVar
 
 from . import forks
 from .app import App
-from .attempt import Attempt, failure, now_ms
+from .attempt import LEASE_EXPIRED, Attempt, failure, now_ms
 from .current_task import TaskLogHandler
 from .dial import seeds_of
 from .gen.external_worker_service_pb2 import (
@@ -66,15 +66,17 @@ RETURN_SECONDS = 2.0
 MAX_STUCK_CHARACTERS = 256
 #: The mesh counts hand-backs with exactly this reason, so a task that always stalls becomes dead.
 STALLED = "the node stood still for longer than its lease"
+#: The server matches this exact text.
+DISCONNECTED = "all connections to the mesh were closed"
 
 
 class Worker:
     """
-    :param concurrency: tasks that run at a time
-    :param queues: whose tasks it takes; default: all
-    :param name: for people, in `GET /workers` and the history of tasks
-    :param labels: what tasks may ask for with `requires`
-    :param stop_grace: seconds that handlers may go on once the worker is to stop
+    :param concurrency: maximum concurrent tasks
+    :param queues: queues to serve; default: all
+    :param name: shown in worker lists and task history
+    :param labels: matched against a task's `requires`
+    :param stop_grace: seconds that handlers get to finish at shutdown
     :param lease: seconds for which a silent worker keeps its tasks; default: the mesh's setting
     :param fast_takeover: whether the mesh may treat closed connections as a crash
     :param pool: where synchronous tasks run
@@ -160,10 +162,10 @@ class Worker:
         return len(self._threads.running) > 0
 
     async def run(self) -> None:
-        """Takes tasks until `stop`, or until it is cancelled, which is the same: what runs may end within the
-        grace, and the rest goes to other workers. Coroutines run in the loop of the caller.
+        """Runs tasks until stopped or cancelled. Running tasks then get `stop_grace` seconds to
+        finish, and the rest are handed back. Coroutines run in the caller's event loop.
 
-        :raises RefusedError: where the mesh takes no such worker
+        :raises RefusedError: if the mesh rejects the worker
         """
         self._coroutines = LoopRunner(asyncio.get_running_loop())
         forks.workers.add(self)
@@ -185,7 +187,7 @@ class Worker:
             forks.workers.discard(self)
 
     def stop(self) -> None:
-        """Has `run` come to its end. From any thread."""
+        """Starts a graceful shutdown. Safe to call from any thread."""
         self._background.loop.call_soon_threadsafe(self._stop_asked.set)
 
     # From here on everything happens in the background loop.
@@ -244,7 +246,7 @@ class Worker:
         )
         for attempt in self._attempts.values():
             if attempt.is_running:
-                self._hand_back(attempt, "the worker has stopped before the handler ended")
+                self._hand_back(attempt, "the worker stopped before the handler finished")
         await self._until(lambda: len(self._attempts) == 0, SETTLE)
 
     async def _until(self, is_so: Callable[[], bool], seconds: float) -> None:
@@ -316,7 +318,7 @@ class Worker:
         if self._welcome is not None:
             # Only now the leader has it, too.
             logger.info(
-                "%s takes tasks by way of %s", self._welcome.worker_id, self._welcome.node_id
+                "%s takes tasks through node %s", self._welcome.worker_id, self._welcome.node_id
             )
             self._welcome = None
         if not was_held:
@@ -349,7 +351,7 @@ class Worker:
             if self._identity.draining:
                 self._hand_back(attempt, "the worker is stopping")
             elif attempt.assigned.fence <= self._doubted_index:
-                self._hand_back(attempt, "the lease had run out")
+                self._hand_back(attempt, LEASE_EXPIRED)
             else:
                 self._start(attempt)
 
@@ -373,7 +375,7 @@ class Worker:
         # Only a lost lease stops an attempt without ending it. A handler that noticed may have
         # returned partial work; any other has finished.
         if attempt.current.saw_cancellation:
-            outcome = {"handed_back": STALLED if attempt.was_stalled else "the lease has run out"}
+            outcome = {"handed_back": attempt.abort_reason}
         if "failure" in outcome:
             error = outcome["failure"].error
             logger.warning("%s failed: %s: %s", attempt, error.name, error.message)
@@ -400,19 +402,27 @@ class Worker:
     def _check_lease(self) -> None:
         """Stops handlers once the lease is lost. Each is reported when it returns, because handing
         it back now would discard work that the mesh may still accept."""
-        if self._presence is not None and self._presence.cover.must_abort(time.monotonic()):
+        is_uncovered = self._presence and self._presence.cover.must_abort(time.monotonic())
+        if is_uncovered:
             self._lease.revoke()
         if self._lease.is_held:
             return
         running = [one for one in self._attempts.values() if one.is_running and not one.is_stopped]
-        if running:
+        if not running:
+            return
+        if is_uncovered:
+            reason = DISCONNECTED
+            logger.warning("%s: stopping %d tasks", reason, len(running))
+        else:
+            was_stalled = time.monotonic() - self._watched_at > 2 * CHECK_SECONDS
+            reason = STALLED if was_stalled else LEASE_EXPIRED
             logger.warning(
-                "the lease has run out: stopping %d tasks; "
+                "the lease expired: stopping %d tasks; "
                 "if a task holds the GIL for this long, use --pool process or a longer --lease",
                 len(running),
             )
         for attempt in running:
-            attempt.was_stalled = time.monotonic() - self._watched_at > 2 * CHECK_SECONDS
+            attempt.abort_reason = reason
             attempt.stop()
 
     def _hand_back(self, attempt: Attempt, reason: str) -> None:
