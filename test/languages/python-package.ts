@@ -1,0 +1,84 @@
+// Installs clients/python and runs its tools. Each test file gets its own copy and virtual environment,
+// because the build rewrites the generated modules and test files run in parallel.
+import { cpSync, existsSync, rmSync } from "node:fs";
+import path from "node:path";
+import { beforeAll, expect, onTestFinished, type TestContext } from "vitest";
+import { packageRoot } from "../cli/built-cli.js";
+import { MeshProcess } from "../support/mesh-process.js";
+import { runProgram } from "../support/run-program.js";
+import { TestTokens } from "../support/tokens.js";
+
+const INSTALL_MS = 300_000;
+export const RUN_MS = 600_000;
+export const SLOW_TESTS = ["tests/test_hosts.py", "tests/test_pool.py"];
+/** What the build and the Python tests read. */
+const SOURCES = ["clients/python", "proto", "docs/examples", "docs/guide", "LICENSE"];
+
+export class PythonPackage {
+  readonly #root: string;
+  readonly #folder: string;
+  readonly #python: string;
+  #missing: string | undefined;
+
+  /** Call at the top level of a test file, with a name that no other file uses. */
+  constructor(name: string) {
+    this.#root = path.join(packageRoot, "node_modules/.cache/taskmesh-python", name);
+    this.#folder = path.join(this.#root, "clients/python");
+    this.#python = path.join(this.#root, "venv/bin/python");
+    beforeAll(() => this.#install(), INSTALL_MS);
+  }
+
+  skipIfMissing(context: TestContext): void {
+    if (this.#missing !== undefined) context.skip(`${this.#missing} is missing`);
+  }
+
+  /** Runs `python -m` in the package's directory and expects success. */
+  async run(args: readonly string[], variables: readonly string[] = []): Promise<void> {
+    await succeeds("env", "-C", this.#folder, ...variables, this.#python, "-m", ...args);
+  }
+
+  /** Runs pytest against a new mesh that requires a token. */
+  async testWithMesh(args: readonly string[]): Promise<void> {
+    const tokens = new TestTokens();
+    onTestFinished(() => tokens.remove());
+    const config = { chaos: { enabled: true }, access: tokens.access };
+    const mesh = await MeshProcess.start({ config, token: tokens.admin });
+    onTestFinished(() => mesh.close(), 60_000);
+    const [, ...grpcPorts] = mesh.ports;
+    await this.run(
+      ["pytest", "--quiet", ...args],
+      [
+        `TASKMESH_NODES=${grpcPorts.map((port) => `127.0.0.1:${port}`).join()}`,
+        `TASKMESH_URL=${mesh.http.url}`,
+        `TASKMESH_TOKEN=${tokens.admin}`,
+      ],
+    );
+  }
+
+  async #install(): Promise<void> {
+    const check = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))";
+    if (!(await runProgram("python3", ["-c", check])).ok) {
+      this.#missing = "Python 3.11 with venv";
+      return;
+    }
+    for (const source of SOURCES) {
+      const copy = path.join(this.#root, source);
+      rmSync(copy, { recursive: true, force: true });
+      cpSync(path.join(packageRoot, source), copy, { recursive: true });
+    }
+    if (!existsSync(this.#python))
+      await succeeds("python3", "-m", "venv", path.join(this.#root, "venv"));
+    const install = ["pip", "install", "--quiet", "--disable-pip-version-check"];
+    const requirements = path.join(this.#folder, "requirements-dev.txt");
+    if (!(await runProgram(this.#python, ["-m", ...install, "-r", requirements])).ok) {
+      this.#missing = "PyPI, for clients/python/requirements-dev.txt,";
+      return;
+    }
+    await this.run([...install, "--no-build-isolation", "--no-deps", "."]);
+  }
+}
+
+async function succeeds(program: string, ...args: string[]): Promise<void> {
+  const { ok, output } = await runProgram(program, args);
+  expect(ok, output).toBe(true);
+}
