@@ -42,7 +42,7 @@ async function look(
   const seen = await whoAnswers(clients, address);
   switch (seen.kind) {
     case "nobody":
-      return { id, address, told: "is unreachable", isAlive: false };
+      return { id, address, told: "does not answer", isAlive: false };
     case "silent":
       return {
         ...{ id, address, isAlive: true },
