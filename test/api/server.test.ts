@@ -150,7 +150,7 @@ describe.skipIf(!hasGrpcurl)("the reflection of a node (needs grpcurl)", () => {
 
   test("shows the comments of the .proto files", async () => {
     const described = await grpcurl(await startNode(), [], ["describe", "mesh.v1.TaskService"]);
-    expect(described).toContain("// Answers after the submission is on disk on a majority");
+    expect(described).toContain("// Returns after the submission is on disk on a majority");
   });
 
   test("submits a task", async () => {

@@ -67,6 +67,6 @@ describe("the page of the gRPC services", () => {
     ]);
 
     expect(names.filter((name) => !body.includes(name))).toEqual([]);
-    expect(body).toContain("Answers after the submission is on disk on a majority of the voters.");
+    expect(body).toContain("Returns after the submission is on disk on a majority of the voters.");
   });
 });
