@@ -1,4 +1,4 @@
-// Submits tasks from any process to the mesh of `npm start`, and awaits what comes of them.
+// Submits tasks from any process to the mesh of `npm start`, and awaits their results.
 import { connect, defineTasks, task, TaskFailedError } from "taskmesh/client";
 
 const tasks = defineTasks({
