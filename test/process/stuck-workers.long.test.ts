@@ -1,6 +1,6 @@
 // A blocked worker and a frozen one, on default settings: what happens to their tasks, and what operators see.
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
-import { STUCK_AFTER_MS } from "../../src/worker/stuck-watch.js";
+import { STUCK_AFTER_MS } from "../../src/worker/protocol/stuck-watch.js";
 import { ExternalWorkerProcess } from "../support/external-worker.js";
 import { Journal } from "../support/journal.js";
 import { MeshProcess } from "../support/mesh-process.js";

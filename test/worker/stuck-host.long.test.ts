@@ -7,7 +7,7 @@ import { Worker } from "node:worker_threads";
 import { transformWithOxc } from "vite";
 import { expect, onTestFinished, test } from "vitest";
 import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
-import { NOT_STARTED } from "../../src/worker/stuck-watch.js";
+import { NOT_STARTED } from "../../src/worker/protocol/stuck-watch.js";
 import { waitFor } from "../support/wait-for.js";
 import { failureIn, type HostBench, hostBench } from "./host-bench.js";
 

@@ -9,7 +9,7 @@ import { hearWords } from "../../worker/protocol/heard-words.js";
 import type { AttemptNumber } from "../../worker/protocol/messages.js";
 import type { SharedCell } from "../../worker/protocol/shared-cell.js";
 import type { StopOrder } from "../../worker/stop-order.js";
-import { NOT_STARTED, StuckWatch } from "../../worker/stuck-watch.js";
+import { NOT_STARTED, StuckWatch } from "../../worker/protocol/stuck-watch.js";
 import type { FromApplication, ToApplication } from "../messages.js";
 
 interface Attempt {

@@ -19,7 +19,7 @@ import type { FailedResult } from "../../worker/executor-options.js";
 import { NOWHERE } from "../../worker/handler-place.js";
 import type { HandlerRegistry } from "../../worker/handler-registry.js";
 import type { LogLine } from "../../worker/log-line.js";
-import { NOT_STARTED } from "../../worker/stuck-watch.js";
+import { NOT_STARTED } from "../../worker/protocol/stuck-watch.js";
 import { LeaseCell } from "../lease-cell.js";
 import type { SaidLine, ThreadSetting, ToApplication } from "../messages.js";
 import type { ApplicationPlace } from "./application-place.js";

@@ -7,7 +7,7 @@ import { refusalOf } from "../../access/principal.js";
 import { BindFailed, PortTaken } from "../../api/errors.js";
 import { joinHostPort } from "../../input/host-port.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
-import { releaseInMs } from "../../queue/why/worker-trouble.js";
+import { releaseInMs } from "../../queue/leader/worker-trouble.js";
 import { addCertificateMetric } from "../../telemetry/certificate-metric.js";
 import type { Metrics } from "../../telemetry/metrics.js";
 import { type MetricsServer, serveMetrics } from "../../telemetry/metrics-server.js";

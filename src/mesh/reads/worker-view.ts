@@ -9,7 +9,7 @@ import {
 import { isExternalWorker } from "../../input/external-worker-id.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
 import type { AttachedWorker, Reachability } from "../../queue/leader/worker-directory.js";
-import { releaseInMs } from "../../queue/why/worker-trouble.js";
+import { releaseInMs } from "../../queue/leader/worker-trouble.js";
 import type { RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 

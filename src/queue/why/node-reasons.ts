@@ -4,7 +4,7 @@ import type { ConsideredNode, Reason } from "../../gen/mesh/v1/task_why.js";
 import { type Candidate, takesQueue } from "../balancing/candidate.js";
 import type { QueuedNeed } from "../balancing/queue-openings.js";
 import { listed, loadText, reason } from "./reason.js";
-import { isRestarting } from "./worker-trouble.js";
+import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 
 /** A node that has attached to the leader, and how it stands. */
 export interface NodeStanding {
@@ -104,4 +104,9 @@ function noSlot(full: readonly ConsideredNode[]): Reason {
 function awayText(away: readonly ConsideredNode[]): string {
   if (away.length === 0) return "";
   return ` (${listed(away, ({ id, state }) => `${id}, which does, is ${state}`)})`;
+}
+
+/** Nodes of every release describe a crash loop in these words. Types held for any other cause are stuck. */
+export function isRestarting({ handlerTrouble }: Pick<WorkerHello, "handlerTrouble">): boolean {
+  return handlerTrouble.startsWith("the handler host has ended");
 }

@@ -12,7 +12,7 @@ import { hearWords } from "../protocol/heard-words.js";
 import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 import type { StopOrder } from "../stop-order.js";
-import { StuckWatch } from "../stuck-watch.js";
+import { StuckWatch } from "../protocol/stuck-watch.js";
 import { LOAD_MS } from "../user-module.js";
 import type { HostCarrier, HostEnd, OpenCarrier } from "./carrier.js";
 import { type Author, EndedAttempts } from "./ended-attempts.js";

@@ -10,7 +10,7 @@ import type { AttemptResult } from "../outcome.js";
 import { machineMs } from "../protocol/machine-clock.js";
 import type { HostedType } from "../protocol/messages.js";
 import type { StopOrder } from "../stop-order.js";
-import { NOT_STARTED } from "../stuck-watch.js";
+import { NOT_STARTED } from "../protocol/stuck-watch.js";
 import { BlockingTypes } from "./blocking-types.js";
 import { EarlierHosts } from "./earlier-hosts.js";
 import type { Author } from "./ended-attempts.js";

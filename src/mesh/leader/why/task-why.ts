@@ -15,7 +15,7 @@ import type { TaskReader } from "../../../queue/redis/reader.js";
 import { definitionOf } from "../../../queue/redis/run-state.js";
 import { submissionIndex } from "../../../queue/state/task-sequence.js";
 import { isEnd } from "../../../queue/task/task-end.js";
-import { ownerReasons } from "../../../queue/why/worker-trouble.js";
+import { ownerReasons } from "../../../queue/leader/worker-trouble.js";
 import type { RaftNode } from "../../../raft/index.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import { isSampled, parseTraceparent } from "../../../telemetry/tracing/trace-context.js";

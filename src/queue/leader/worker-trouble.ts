@@ -1,12 +1,9 @@
 // Workers that own tasks but may not be making progress: silent ones, and stuck ones.
 import type { Reason } from "../../gen/mesh/v1/task_why.js";
-import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
-import type { WorkerDirectory } from "../leader/worker-directory.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
-import { reason } from "./reason.js";
-
-/** The lease plus the margin of `WorkerDirectory.isLost`. */
-const RELEASE_FACTOR = 1.25;
+import { isRestarting } from "../why/node-reasons.js";
+import { reason } from "../why/reason.js";
+import { LEASE_MARGIN, type WorkerDirectory } from "./worker-directory.js";
 
 export interface WorkerSources {
   readonly workers: Pick<WorkerDirectory, "get" | "silentForMs">;
@@ -24,12 +21,7 @@ export function releaseInMs(
   const [oldest] = table.ofNode(id);
   if (oldest === undefined || (worker?.connected === true && !worker.silent)) return undefined;
   const leaseMs = oldest.leaseMs ?? worker?.leaseMs ?? 0;
-  return Math.max(0, Math.ceil(leaseMs * RELEASE_FACTOR - workers.silentForMs(id, nowMs)));
-}
-
-/** Nodes of every release describe a crash loop in these words. Types held for any other cause are stuck. */
-export function isRestarting({ handlerTrouble }: Pick<WorkerHello, "handlerTrouble">): boolean {
-  return handlerTrouble.startsWith("the handler host has ended");
+  return Math.max(0, Math.ceil(leaseMs * (1 + LEASE_MARGIN) - workers.silentForMs(id, nowMs)));
 }
 
 /** What is wrong with the worker of a running task, if anything. */

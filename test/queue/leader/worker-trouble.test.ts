@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { Assignment } from "../../../src/gen/mesh/v1/command.js";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
-import { releaseInMs } from "../../../src/queue/why/worker-trouble.js";
+import { releaseInMs } from "../../../src/queue/leader/worker-trouble.js";
 
 test("the announced release time is when the leader gives up on the worker", () => {
   const workers = new WorkerDirectory(600, 0, 1_000);

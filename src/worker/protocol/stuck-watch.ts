@@ -1,9 +1,9 @@
 // Detects, from another thread, that the handlers' event loop is blocked, and returns the attempts that
 // have not started there.
-import type { TaskAssignment } from "./attempt.js";
-import type { AttemptResult } from "./outcome.js";
-import type { AttemptNumber } from "./protocol/messages.js";
-import type { SharedCell } from "./protocol/shared-cell.js";
+import type { TaskAssignment } from "../attempt.js";
+import type { AttemptResult } from "../outcome.js";
+import type { AttemptNumber } from "./messages.js";
+import type { SharedCell } from "./shared-cell.js";
 
 const BEAT_MS = 250;
 /** Long enough for a major garbage collection or a briefly starved thread. */
