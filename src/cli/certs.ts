@@ -107,7 +107,9 @@ async function init(options: CertsOptions): Promise<void> {
     },
   );
   for (const role of ["gateway", "client"] as const) await make(role, role);
-  print(`${nodes.length} nodes, the gateway and a client have certificates`);
+  print(
+    `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"}, the gateway and a client have certificates`,
+  );
   if (config.tls.folder !== folder) print(`now set tls.folder, or TASKMESH_TLS_FOLDER=${folder}`);
 
   async function make(role: "node" | "gateway" | "client", name: string): Promise<void> {
@@ -179,5 +181,5 @@ async function show(options: CertsOptions): Promise<void> {
     `${identity.role} ${identity.name}`,
     ageTrouble("it", validity, nowMs) ?? `valid for ${spanWords(validity.toMs - nowMs)}`,
   ]);
-  for (const line of table(["FILE", "WHO", "UNTIL"], rows)) print(line);
+  for (const line of table(["FILE", "WHO", "VALIDITY"], rows)) print(line);
 }

@@ -87,10 +87,13 @@ async function send(
 
 /** For a gateway that could not be reached. */
 export function noGateway(base: string, error: unknown): ExitError {
-  return new ExitError(
-    `cannot reach a gateway at ${base} (${reasonOf(error)}); start one with "taskmesh ` +
-      'up" or specify another with --url',
-  );
+  const reason = reasonOf(error);
+  // A TLS server closes a plain-text connection without a response.
+  const remedy =
+    reason === "UND_ERR_SOCKET" && base.startsWith("http:")
+      ? "if it uses TLS, set TASKMESH_TLS_FOLDER"
+      : 'start one with "taskmesh up" or specify another with --url';
+  return new ExitError(`cannot reach a gateway at ${base} (${reason}); ${remedy}`);
 }
 
 function reasonOf(error: unknown): string {

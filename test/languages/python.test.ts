@@ -1,14 +1,16 @@
 // Checks and tests the Python package with its own tools.
+import { fileURLToPath } from "node:url";
 import { onTestFinished, test } from "vitest";
 import { TestCertificates } from "../support/certificates.js";
 import { startMesh } from "../support/start-mesh.js";
 import { PythonPackage, RUN_MS, SLOW_TESTS } from "./python-package.js";
 
+const COMPATIBILITY = fileURLToPath(new URL("../compatibility", import.meta.url));
 const python = new PythonPackage("short");
 
 test.for([
   ["passes the type check", "mypy"],
-  ["passes the linter", "ruff", "check", "--no-respect-gitignore"],
+  ["passes the linter", "ruff", "check", "--no-respect-gitignore", ".", COMPATIBILITY],
   ["is formatted", "ruff", "format", "--check", "--no-respect-gitignore"],
 ] as const)("%s", { timeout: RUN_MS }, async ([, ...args], context) => {
   python.skipIfMissing(context);

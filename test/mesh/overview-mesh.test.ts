@@ -60,7 +60,9 @@ describe("the overview", { timeout: 90_000 }, () => {
     const own = client.happenings.filter((one) => one.nodeId === nodeId && one.term === won);
     const cuts = client.happenings.filter(({ kind }) => kind === "link");
 
-    expect(elected.text).toBe(`${nodeId ?? ""} won term ${won ?? 0} with 2 of 3 votes and is the leader`);
+    expect(elected.text).toBe(
+      `${nodeId ?? ""} won term ${won ?? 0} with 2 of 3 votes and is the leader`,
+    );
     // It may ask again before it wins.
     const kinds = new Set(own.map(({ kind }) => kind).filter((kind) => kind !== "vote"));
     expect([...kinds].slice(0, 3)).toEqual(["pre-vote", "campaign", "leader"]);

@@ -89,7 +89,7 @@ def test_a_cancelled_task_is_told_to_stop(
 def test_an_attempt_ends_by_its_timeout(worker: WorkerProcess) -> None:
     handle = hold.with_options(timeout=0.1, max_attempts=1).submit(3600)
 
-    with pytest.raises(TaskFailedError, match="did not end within 100 ms"):
+    with pytest.raises(TaskFailedError, match="did not finish within 100 ms"):
         handle.result(timeout=60)
     worker.says(f"stopped {handle.id}")
 

@@ -384,7 +384,7 @@ class Worker:
     def _timed_out(self, attempt: Attempt) -> None:
         if self._is_running(attempt) and attempt.outcome is None:
             attempt.stop()
-            message = f"the handler did not end within {attempt.assigned.timeout_ms} ms"
+            message = f"the handler did not finish within {attempt.assigned.timeout_ms} ms"
             self._report(attempt.end(failure=failure("timeout", message, timed_out=True)))
 
     def _is_running(self, attempt: Attempt) -> bool:
