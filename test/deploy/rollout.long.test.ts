@@ -42,7 +42,16 @@ async function setReady(
 }
 
 async function replaced(pod: string, oldUid: string | undefined): Promise<void> {
-  await waitFor(`${pod} is replaced`, async () => (await uidOf(pod)) !== oldUid, TIMEOUT_MS);
+  await waitFor(
+    `${pod} is replaced`,
+    async () => {
+      // After rejected deletions the controller backs off for minutes, unless the StatefulSet changes.
+      const set = `statefulset/${pod.replace(/-\d+$/, "")}`;
+      await cluster.kubectl("annotate", "--overwrite", set, `retry=${Date.now()}`);
+      return (await uidOf(pod)) !== oldUid;
+    },
+    TIMEOUT_MS / 3,
+  );
 }
 
 /** Whether the controller would be kept from deleting the pod. */
