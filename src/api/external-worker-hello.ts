@@ -41,7 +41,7 @@ export function checkWorkerHello(hello: ExternalWorkerHello): void {
   requireThat(labels.every(isShort), "hello.labels", textRule);
   const queuesRule = `must name at most ${MAX_WORKER_QUEUES} queues`;
   requireThat(queues.length <= MAX_WORKER_QUEUES, "hello.queues", queuesRule);
-  requireThat(queues.every(isName), "hello.queues", `each ${NAME_RULE}`);
+  requireThat(queues.every(isName), "hello.queues", `${NAME_RULE} (each name)`);
   const heldRule = `must name at most ${MAX_HELD_ATTEMPTS} attempts`;
   requireThat(held.length <= MAX_HELD_ATTEMPTS, "hello.held", heldRule);
   const isBounded = (text: string): boolean => text.length <= MAX_TEXT_LENGTH && isPlain(text);

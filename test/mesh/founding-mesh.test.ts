@@ -87,7 +87,7 @@ describe("a node with the state of one mesh", () => {
     await expect(start).rejects.toMatchObject({
       name: "NodeFailure",
       exitLine: expect.stringMatching(
-        new RegExp(`registry holds mesh ${otherId}, but .* is of mesh ${meshId}: [^\n]*$`),
+        new RegExp(`registry holds mesh ${otherId}, but .* belongs to mesh ${meshId}: [^\n]*$`),
       ) as string,
     });
   });

@@ -21,7 +21,7 @@ export function writeFailure(
     [logField.attempt]: attempt,
   };
   if (result.kind === "given-back") {
-    logger.warn(fields, `an attempt was released: ${result.reason}`);
+    logger.warn(fields, `an attempt was handed back: ${result.reason}`);
     return;
   }
   const { name = "", message = "", stack = "" } = result.failure.error ?? {};
