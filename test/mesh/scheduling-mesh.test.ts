@@ -43,7 +43,8 @@ describe("a mesh with one slot", () => {
 describe("a mesh of three nodes", () => {
   let mesh: TestMesh;
   beforeAll(async () => {
-    mesh = await startMesh();
+    // Service times are kept per term, so a stall of the machine must not cause an election.
+    mesh = await startMesh({ raft: { electionTicks: 150 } });
   }, 60_000);
   afterAll(() => mesh.close(), 60_000);
 

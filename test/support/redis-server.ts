@@ -74,8 +74,9 @@ export class RedisServer {
 
   /** Ends the process gently and removes its folder. */
   async stop(): Promise<void> {
-    await this.#end("SIGTERM");
-    await rm(this.#folder, { recursive: true, force: true });
+    // Redis can ignore SIGTERM, for example while a replica writes its first append-only file.
+    await this.#end("SIGKILL");
+    await rm(this.#folder, { recursive: true, force: true, maxRetries: 5 });
   }
 
   /** Ends the process at once, as a crash would; `restart` brings it back. */
