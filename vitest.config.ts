@@ -11,7 +11,11 @@ const LONG = [
   "test/mesh/recovery/recovery-mesh.test.ts",
   "test/mesh/redis/{failover,troubles}.test.ts",
   "test/process/{chaos-nodes,events,external-workers,scenarios,tracing,up,upgrade}.test.ts",
-  "test/torture/histories.test.ts",
+  "test/process/{node-failures,redis-failures}.test.ts",
+  "test/torture/{histories,torture}.test.ts",
+  "test/browser/{takeover,views,work}.test.ts",
+  "test/languages/python.test.ts",
+  "test/mesh/{callers-table,statistics-mesh}.test.ts",
 ];
 const isAll = process.env["TASKMESH_ALL_TESTS"] === "true";
 

@@ -1,6 +1,6 @@
 """The mesh that the tests speak to, and workers in processes of their own.
 
-`npm test -- test/languages` starts both for them. By hand, beside `TASKMESH_CHAOS_ENABLED=true npm start`:
+`npm run test:all -- test/languages` starts both for them. By hand, beside `TASKMESH_CHAOS_ENABLED=true npm start`:
 `pytest clients/python`.
 """
 
