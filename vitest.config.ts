@@ -26,7 +26,7 @@ const isAll = process.env["TASKMESH_ALL_TESTS"] === "true";
 const APART = [
   "test/mesh/presence/*.test.ts",
   "test/queue/leader/**/*.test.ts",
-  "test/access/early-exit.test.ts",
+  "test/security/access/early-exit.test.ts",
 ];
 
 export default defineConfig({

@@ -5,7 +5,7 @@ import { POLICY_NAMES, type PolicyName } from "../src/queue/balancing/policy.js"
 import { PendingSet } from "../src/queue/pending/pending-set.js";
 import { matchTasks } from "../src/queue/leader/matching.js";
 import { WorkerDirectory } from "../src/queue/leader/worker-directory.js";
-import { seededRandom } from "../src/links/random.js";
+import { seededRandom } from "../src/rpc/links/random.js";
 import { NOW_MS, pendingTask, taskReport, workerHello } from "../test/support/queue-fixtures.js";
 
 const NODES = 20;

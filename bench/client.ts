@@ -1,7 +1,7 @@
 // Submissions through taskmesh/client beside the same ones over HTTP, acknowledged per second, in turn on the
 // same mesh. npm run bench -- client
 import { integer } from "../src/cli/context.js";
-import { connect } from "../src/client/index.js";
+import { connect } from "../src/sdk/client/index.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { cpuTimeOf } from "./measuring/cpu-time.js";
 import { closedLoop } from "./measuring/loops.js";

@@ -1,7 +1,7 @@
 // What the dashboard costs whoever looks at it: the time to its first paint, and how evenly it draws while
 // thousands of tasks change each second. Needs chromium. npm run bench -- dashboard. BENCH_SECONDS names how long.
 import { setTimeout as pause } from "node:timers/promises";
-import { print } from "../src/cli/output.js";
+import { print } from "../src/cli/terminal/output.js";
 import { DashboardBrowser } from "../test/browser/dashboard-page.js";
 import { MeshProcess } from "../test/support/mesh-process.js";
 import { percentile, spreadOf } from "./measuring/statistics.js";

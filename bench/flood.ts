@@ -2,7 +2,7 @@
 // nothing comes. npm run bench -- flood
 import { setTimeout as pause } from "node:timers/promises";
 import { integer } from "../src/cli/context.js";
-import { print } from "../src/cli/output.js";
+import { print } from "../src/cli/terminal/output.js";
 import { waitFor } from "../test/support/wait-for.js";
 import { run } from "./measuring/command.js";
 import { Results } from "./measuring/results.js";

@@ -1,6 +1,6 @@
 // What a mesh takes of a core while nothing is asked of it, by process. npm run bench -- idle
 import { setTimeout as pause } from "node:timers/promises";
-import { print } from "../src/cli/output.js";
+import { print } from "../src/cli/terminal/output.js";
 import { cpuTimeOf } from "./measuring/cpu-time.js";
 import { Taskmesh } from "./systems/taskmesh.js";
 

@@ -2,8 +2,8 @@
 // given to workers, reported by them. npm run bench -- leader
 import { cpuUsage } from "node:process";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { print } from "../src/cli/output.js";
-import { taskIds } from "../src/api/task-ids.js";
+import { print } from "../src/cli/terminal/output.js";
+import { taskIds } from "../src/rpc/transport/task-ids.js";
 import { BackoffType, OnDependencyFailure } from "../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../src/gen/mesh/v1/task_service.js";
 import type { TaskReport } from "../src/gen/mesh/v1/worker_service.js";

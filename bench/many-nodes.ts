@@ -4,8 +4,8 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
-import { heapFlags } from "../src/cli/child-arguments.js";
-import { configSchema } from "../src/config/schema.js";
+import { heapFlags } from "../src/cli/launcher/child-arguments.js";
+import { configSchema } from "../src/platform/config/schema.js";
 import { cliEntry, plainEnvironment } from "../test/cli/built-cli.js";
 import { freePorts } from "../test/support/free-ports.js";
 import { MeshProcess } from "../test/support/mesh-process.js";

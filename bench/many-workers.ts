@@ -2,8 +2,8 @@
 // and how soon the tasks of a killed one run elsewhere. Fails where one of these is not as promised.
 // npm run bench -- many-workers
 import { integer } from "../src/cli/context.js";
-import { print } from "../src/cli/output.js";
-import { configSchema } from "../src/config/schema.js";
+import { print } from "../src/cli/terminal/output.js";
+import { configSchema } from "../src/platform/config/schema.js";
 import { waitFor } from "../test/support/wait-for.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { openLoop } from "./measuring/loops.js";

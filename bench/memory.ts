@@ -2,7 +2,7 @@
 // ended. npm run bench -- memory
 import { setTimeout as pause } from "node:timers/promises";
 import { integer } from "../src/cli/context.js";
-import { print } from "../src/cli/output.js";
+import { print } from "../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { wholeNumbers } from "./measuring/number-list.js";
 import { diskMegabytes, memoryOf, requireProc } from "./measuring/process-memory.js";

@@ -1,7 +1,7 @@
 // What the metrics of nodes cost: CPU time of all processes for each task, and at rest, of two meshes in turn
 // of which one measures nothing. npm run bench -- metrics. BENCH_ROUNDS names another number of rounds.
 import { setTimeout as pause } from "node:timers/promises";
-import { print } from "../src/cli/output.js";
+import { print } from "../src/cli/terminal/output.js";
 import type { MeshProcess } from "../test/support/mesh-process.js";
 import { cpuOf, type MeshPair, tellCostOfTasks, withMeshPair } from "./measuring/mesh-pair.js";
 

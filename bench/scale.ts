@@ -1,5 +1,5 @@
 // What a task costs with much behind it, on more nodes, and with more in it. npm run bench -- scale
-import { print } from "../src/cli/output.js";
+import { print } from "../src/cli/terminal/output.js";
 import { integer } from "../src/cli/context.js";
 import { waitFor } from "../test/support/wait-for.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";

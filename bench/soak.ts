@@ -1,7 +1,7 @@
 // A steady load for a long time: fails where memory or disk goes on growing. npm run bench -- soak
 import { integer } from "../src/cli/context.js";
 import { ExitError } from "../src/cli/exit.js";
-import { print } from "../src/cli/output.js";
+import { print } from "../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { openLoop } from "./measuring/loops.js";
 import { diskMegabytes, memoryOf, requireProc } from "./measuring/process-memory.js";

@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
-import { print } from "../src/cli/output.js";
+import { print } from "../src/cli/terminal/output.js";
 import { tellCostOfTasks, withMeshPair } from "./measuring/mesh-pair.js";
 
 const SHARE = 0.01;

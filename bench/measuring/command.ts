@@ -2,7 +2,7 @@
 import { inspect } from "node:util";
 import { Command } from "commander";
 import { exitCodeOf, exitLineOf, reasonLineOf } from "../../src/cli/exit.js";
-import { printError } from "../../src/cli/output.js";
+import { printError } from "../../src/cli/terminal/output.js";
 import { isInterrupted } from "./interrupted.js";
 
 /** Options of every benchmark that compares. */

@@ -3,7 +3,7 @@
 import type { BatchView } from "../../test/support/mesh-http.js";
 import { MeshProcess, type MeshProcessOptions } from "../../test/support/mesh-process.js";
 import { waitFor } from "../../test/support/wait-for.js";
-import { print } from "../../src/cli/output.js";
+import { print } from "../../src/cli/terminal/output.js";
 import { cpuMs } from "./cpu-time.js";
 import { ratiosOf, spreadOf } from "./statistics.js";
 

@@ -1,7 +1,7 @@
 // What a benchmark has measured, round by round, and how it is told: as a table and as JSON.
 import { writeFileSync } from "node:fs";
-import { print } from "../../src/cli/output.js";
-import { table } from "../../src/cli/table.js";
+import { print } from "../../src/cli/terminal/output.js";
+import { table } from "../../src/cli/terminal/table.js";
 import { barChart } from "./bar-chart.js";
 import type { OutputOptions } from "./command.js";
 import type { CpuTime } from "./cpu-time.js";

@@ -1,11 +1,11 @@
 // A process of the cluster: Raft over its own folder and gRPC links, with a state machine that only
 // counts. Arguments: id, data folder, all ids.
-import { createRaftService } from "../../src/api/raft-service.js";
-import { createGrpcServer } from "../../src/api/server.js";
-import { configSchema } from "../../src/config/schema.js";
+import { createRaftService } from "../../src/node/api/raft-service.js";
+import { createGrpcServer } from "../../src/node/api/server/server.js";
+import { configSchema } from "../../src/platform/config/schema.js";
 import { RaftServiceService } from "../../src/gen/raft/v1/raft.js";
-import { PeerLinks } from "../../src/mesh/transport/peer-links.js";
-import { decodeExchange } from "../../src/mesh/transport/raft-codec.js";
+import { PeerLinks } from "../../src/node/transport/peer-links.js";
+import { decodeExchange } from "../../src/node/transport/raft-codec.js";
 import { nodeId, openRaftStorage, RaftNode } from "../../src/raft/index.js";
 import { proposalHandler, ProposalService } from "./proposal-stream.js";
 import { VALUE_BYTES } from "./sizes.js";

@@ -1,5 +1,5 @@
 // A process of an application that runs tasks of a mesh: NODES CONCURRENCY
-import { createWorker } from "../../dist/application-worker/index.js";
+import { createWorker } from "../../dist/sdk/worker/index.js";
 import handlers from "./own-handlers.mjs";
 
 const [nodes = "", concurrency] = process.argv.slice(2);

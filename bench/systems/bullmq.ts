@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { type Job, Queue, QueueEvents } from "bullmq";
-import { printError } from "../../src/cli/output.js";
+import { printError } from "../../src/cli/terminal/output.js";
 import type { RedisServer } from "../../test/support/redis-server.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { killed } from "../measuring/ended-process.js";

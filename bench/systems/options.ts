@@ -2,7 +2,7 @@
 import { type Command, Option } from "commander";
 import { integer } from "../../src/cli/context.js";
 import { ExitError } from "../../src/cli/exit.js";
-import { printError } from "../../src/cli/output.js";
+import { printError } from "../../src/cli/terminal/output.js";
 import { benchmark, type OutputOptions } from "../measuring/command.js";
 import { buildAsynq } from "./asynq-process.js";
 import type { QueueSystem, Setting } from "./queue-system.js";

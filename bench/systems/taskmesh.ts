@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { Pool } from "undici";
-import { print } from "../../src/cli/output.js";
+import { print } from "../../src/cli/terminal/output.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { forget, remember } from "../measuring/interrupted.js";
 import type { Counts, ProblemView } from "../../test/support/mesh-http.js";

@@ -1,5 +1,5 @@
 // Systems in turn: nothing of one runs while another is measured.
-import { print } from "../../src/cli/output.js";
+import { print } from "../../src/cli/terminal/output.js";
 import type { LoadedSystem } from "./queue-system.js";
 
 export interface Turns<System extends LoadedSystem> {

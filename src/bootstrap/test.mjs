@@ -138,7 +138,7 @@ function readFigures(file) {
 
 // The built CLI knows how to find a Redis server and how to have one installed.
 async function provideRedis() {
-  const module = new URL("../../dist/cli/redis-server.js", import.meta.url);
+  const module = new URL("../../dist/cli/launcher/redis/redis-server.js", import.meta.url);
   const { ensureRedisServer } = await import(module.href);
   try {
     /** @type {string} */

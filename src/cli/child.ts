@@ -1,6 +1,6 @@
 // Entry of the processes that `up` starts: the built CLI without the setup before it, tied to the life
 // of `up`.
-import { tieToParent } from "../lifeline/lifeline.js";
+import { tieToParent } from "../platform/lifeline/lifeline.js";
 import { run } from "./main.js";
 
 /** Short, because the next start needs this process's ports and data directory. */

@@ -1,20 +1,20 @@
 // What every command needs: its options read in one way, its configuration, its gateway.
 import { Command } from "commander";
-import { parseInstant } from "../input/date-time.js";
-import type { Override } from "../config/environment.js";
-import { type LoadedConfig, loadConfig } from "../config/load.js";
+import { parseInstant } from "../contract/input/date-time.js";
+import type { Override } from "../platform/config/environment.js";
+import { type LoadedConfig, loadConfig } from "../platform/config/load.js";
 import { ExitError, exitCode } from "./exit.js";
 import {
   type CallOptions,
   type GatewayClient,
   gatewayClient,
   type JsonObject,
-} from "./gateway-client.js";
-import { printError } from "./output.js";
-import { fetchOf } from "./own-certificate.js";
-import { gatewayUrl } from "./places.js";
+} from "./connect/gateway-client.js";
+import { printError } from "./terminal/output.js";
+import { fetchOf } from "./connect/own-certificate.js";
+import { gatewayUrl } from "./connect/places.js";
 import { withProgress } from "./terminal/progress.js";
-import { DURATION_RULE, isBareNumber, parseDurationMs } from "../input/duration.js";
+import { DURATION_RULE, isBareNumber, parseDurationMs } from "../contract/input/duration.js";
 
 /** Options that every command has. */
 export interface CommonOptions {

@@ -1,6 +1,6 @@
 // How a command ends other than well: which errors are told in one line, and with which exit code.
-import { PortTaken } from "../api/errors.js";
-import { holderOf } from "./processes.js";
+import { PortTaken } from "../rpc/transport/errors.js";
+import { holderOf } from "./launcher/processes.js";
 
 /** Exit codes of the CLI. */
 export const exitCode = { ok: 0, failed: 1, usage: 2 } as const;

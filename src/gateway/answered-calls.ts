@@ -1,9 +1,9 @@
 // Calls that this gateway carries out by itself, without the log: repeated with their Idempotency-Key they do
 // nothing more and get the first answer.
 import type { FastifyRequest } from "fastify";
-import { idempotencyKeyOf } from "./idempotency-key.js";
+import { idempotencyKeyOf } from "./http/idempotency-key.js";
 import { KEY_WINDOW_MS, operationOf } from "./operation.js";
-import { HttpProblem } from "./problem.js";
+import { HttpProblem } from "./http/problem.js";
 
 /** Past it those that were answered first are forgotten. */
 const MAX_CALLS = 1_000;

@@ -1,17 +1,17 @@
 // The gate of a gateway: before anything else looks at a request it is established who sent it, and whether
 // that may make the call. A route that is added later is behind it, too, or the gateway does not start.
 import type { FastifyInstance, FastifyRequest } from "fastify";
-import { type AuditLog, isAudited } from "../access/audit-log.js";
-import type { CallRates } from "../access/call-rates.js";
-import { bearerIn, callerBy } from "../access/callers.js";
-import { callerAt } from "../access/connection.js";
-import { httpRight } from "../access/http-calls.js";
-import type { KnownTokens } from "../access/known-tokens.js";
-import { ANYBODY, nameOf, type Principal, refusalOf } from "../access/principal.js";
-import { StandingCalls } from "../access/standing-calls.js";
-import { HttpProblem } from "./problem.js";
+import { type AuditLog, isAudited } from "../security/access/audit-log.js";
+import type { CallRates } from "../security/access/call-rates.js";
+import { bearerIn, callerBy } from "../security/access/callers.js";
+import { callerAt } from "../security/access/connection.js";
+import { httpRight } from "../security/access/http-calls.js";
+import type { KnownTokens } from "../security/access/known-tokens.js";
+import { ANYBODY, nameOf, type Principal, refusalOf } from "../security/access/principal.js";
+import { StandingCalls } from "../security/access/standing-calls.js";
+import { HttpProblem } from "./http/problem.js";
 import { pageOf, type SessionCookie } from "./session-cookie.js";
-import { pathPrefix } from "./public-address.js";
+import { pathPrefix } from "./http/public-address.js";
 
 const STATUS = { unauthenticated: 401, forbidden: 403, rate_limited: 429 } as const;
 const UNSHOWN: Principal = {

@@ -1,7 +1,7 @@
 // The mesh for each caller: the nodes are told whose call it is, and go by what he may do.
 import type { FastifyRequest } from "fastify";
-import { callerText } from "../access/callers.js";
-import type { Principal } from "../access/principal.js";
+import { callerText } from "../security/access/callers.js";
+import type { Principal } from "../security/access/principal.js";
 import { callerOf } from "./call-gate.js";
 import type { CallerMesh, Mesh } from "./mesh.js";
 

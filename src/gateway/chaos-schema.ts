@@ -1,6 +1,6 @@
 // What the calls of /chaos/links take.
 import { z } from "zod";
-import type { LinkPair } from "../api/link-control.js";
+import type { LinkPair } from "../rpc/links/link-control.js";
 import {
   isHarmless,
   type LinkRule,
@@ -9,10 +9,10 @@ import {
   MAX_JITTER_MS,
   MAX_RULE_MS,
   PEER_NAME,
-} from "../links/link-rule.js";
-import { invalidFields } from "./problem.js";
+} from "../rpc/links/link-rule.js";
+import { invalidFields } from "./http/problem.js";
 import type { ProcessAction } from "./process-control.js";
-import { validated } from "./validated.js";
+import { validated } from "./http/validated.js";
 
 const peer = z.string().regex(PEER_NAME, 'must be the id of a node, "gateway" or "redis"');
 const share = z.number().min(0).max(1).default(0);

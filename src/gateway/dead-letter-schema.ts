@@ -1,10 +1,10 @@
 // Which dead tasks are to be run again or dropped: by id, or the newest that match.
 import { z } from "zod";
 import type { DeadLetterSelection } from "../gen/mesh/v1/task_service.js";
-import { SUBMISSION_LIMITS } from "../input/request-limits.js";
+import { SUBMISSION_LIMITS } from "../contract/input/request-limits.js";
 import { name, pageLimit, plainText } from "./query-schema.js";
-import { validated } from "./validated.js";
-import { splitList } from "../input/text-rule.js";
+import { validated } from "./http/validated.js";
+import { splitList } from "../contract/input/text-rule.js";
 
 const MAX_SELECTED = 1_000;
 

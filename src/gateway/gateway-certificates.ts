@@ -2,14 +2,14 @@
 // see, which may be of a CA that browsers know.
 import type { Server as HttpServer } from "node:http";
 import { Server as TlsServer, type TlsOptions } from "node:tls";
-import type { Config } from "../config/schema.js";
-import { readKeyPair } from "../tls/certificate-files.js";
+import type { Config } from "../platform/config/schema.js";
+import { readKeyPair } from "../security/tls/certificate-files.js";
 import {
   type CertificateLog,
   type CertificateWatch,
   KeyPairWatch,
   watchCertificates,
-} from "../tls/certificate-watch.js";
+} from "../security/tls/certificate-watch.js";
 
 export class GatewayCertificates {
   readonly #mesh: CertificateWatch | undefined;

@@ -16,15 +16,15 @@ import type {
 } from "../gen/mesh/v1/task_service.js";
 import type { ListTaskLogsRequest, ListTaskLogsResponse } from "../gen/mesh/v1/task_log.js";
 import type { WhyTaskResponse } from "../gen/mesh/v1/task_why.js";
-import type { RegistryView } from "../discovery/registry-watch.js";
-import type { BulkCalls } from "../calls/bulk-calls.js";
-import type { ClusterListener } from "../calls/cluster-follower.js";
-import type { DeadLetterCalls } from "../calls/dead-letter-calls.js";
-import type { Patience } from "../calls/mesh-calls.js";
-import type { QueueCalls } from "../calls/queue-calls.js";
-import type { ScheduleCalls } from "../calls/schedule-calls.js";
-import type { SubmitOutcome } from "../calls/submit-all.js";
-import type { WatchRequest, WatchStep } from "../calls/task-watch.js";
+import type { RegistryView } from "../platform/discovery/registry-watch.js";
+import type { BulkCalls } from "../rpc/calls/bulk-calls.js";
+import type { ClusterListener } from "../rpc/calls/cluster-follower.js";
+import type { DeadLetterCalls } from "../rpc/calls/dead-letter-calls.js";
+import type { Patience } from "../rpc/calls/mesh-calls.js";
+import type { QueueCalls } from "../rpc/calls/queue-calls.js";
+import type { ScheduleCalls } from "../rpc/calls/schedule-calls.js";
+import type { SubmitOutcome } from "../rpc/calls/submit-all.js";
+import type { WatchRequest, WatchStep } from "../rpc/calls/task-watch.js";
 
 /** The registry in Redis, as the gateway reads it. */
 export type Registry = Pick<RegistryView, "records" | "formation" | "redisError">;

@@ -1,6 +1,6 @@
 // The nodes that Prometheus should scrape. A registry record expires when its node dies or Redis rejects writes.
 // Monitoring matters most at those times, so a node stays listed until it leaves the mesh.
-import { HttpProblem } from "./problem.js";
+import { HttpProblem } from "./http/problem.js";
 
 const RETRY_AFTER_MS = 1_000;
 

@@ -2,10 +2,10 @@
 // one whichever gateway it comes to, or new.
 import { createHash } from "node:crypto";
 import type { FastifyRequest } from "fastify";
-import { newOperation } from "../api/operation-id.js";
+import { newOperation } from "../rpc/transport/operation-id.js";
 import type { Operation } from "../gen/mesh/v1/operation.js";
 import { callerOf } from "./call-gate.js";
-import { idempotencyKeyOf } from "./idempotency-key.js";
+import { idempotencyKeyOf } from "./http/idempotency-key.js";
 
 /** How long a call that is repeated with its key is recognised. */
 export const KEY_WINDOW_MS = 10 * 60_000;

@@ -1,8 +1,8 @@
 // Recognises the submissions that most clients send, at a tenth of what the schema costs. It says nothing of
 // others: what it does not know, or what has a fault, is the schema's to judge.
-import { isName } from "../input/name-rule.js";
-import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../input/request-limits.js";
-import { isPlain } from "../input/text-rule.js";
+import { isName } from "../contract/input/name-rule.js";
+import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../contract/input/request-limits.js";
+import { isPlain } from "../contract/input/text-rule.js";
 
 type Check = (value: unknown) => boolean;
 

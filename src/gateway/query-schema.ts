@@ -1,16 +1,16 @@
 // What the query strings of the task calls take.
 import { z } from "zod";
-import { WORKER_ID, WORKER_ID_RULE } from "../input/external-worker-id.js";
-import { NAME, NAME_RULE } from "../input/name-rule.js";
-import { isPlain, PLAIN_RULE, splitList } from "../input/text-rule.js";
-import { SUBMISSION_LIMITS } from "../input/request-limits.js";
+import { WORKER_ID, WORKER_ID_RULE } from "../contract/input/external-worker-id.js";
+import { NAME, NAME_RULE } from "../contract/input/name-rule.js";
+import { isPlain, PLAIN_RULE, splitList } from "../contract/input/text-rule.js";
+import { SUBMISSION_LIMITS } from "../contract/input/request-limits.js";
 import type { ListTaskLogsRequest } from "../gen/mesh/v1/task_log.js";
 import type { GetStatisticsRequest } from "../gen/mesh/v1/statistics.js";
 import type { GetTaskRequest } from "../gen/mesh/v1/task_service.js";
-import { invalidFields } from "./problem.js";
-import type { WatchRequest } from "../calls/task-watch.js";
-import { validated } from "./validated.js";
-import { DURATION_RULE, parseDurationMs } from "../input/duration.js";
+import { invalidFields } from "./http/problem.js";
+import type { WatchRequest } from "../rpc/calls/task-watch.js";
+import { validated } from "./http/validated.js";
+import { DURATION_RULE, parseDurationMs } from "../contract/input/duration.js";
 
 const HOUR_MS = 3_600_000;
 

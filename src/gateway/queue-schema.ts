@@ -1,8 +1,8 @@
 // What PUT /queues/{name} takes, and queues in the form that HTTP shows.
 import { z } from "zod";
-import { QUEUE_LIMITS as MAX } from "../input/request-limits.js";
+import { QUEUE_LIMITS as MAX } from "../contract/input/request-limits.js";
 import type { LimitQueueRequest, Queue } from "../gen/mesh/v1/queue_service.js";
-import { ignoredField, repeatedName, requireSameName, validated } from "./validated.js";
+import { ignoredField, repeatedName, requireSameName, validated } from "./http/validated.js";
 
 /** The body of PUT /queues/{name}. */
 export const queueLimits = z.strictObject({

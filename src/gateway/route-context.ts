@@ -1,13 +1,13 @@
 // What every route file gets: the mesh, the configuration, and the signal of the gateway's stop.
 import type { FastifyReply, FastifyRequest } from "fastify";
-import type { ProcessAccess } from "../access/process-access.js";
-import type { LinkControl } from "../api/link-control.js";
-import type { Config } from "../config/schema.js";
-import { MeshRefusal } from "../calls/mesh-refusal.js";
+import type { ProcessAccess } from "../security/access/process-access.js";
+import type { LinkControl } from "../rpc/links/link-control.js";
+import type { Config } from "../platform/config/schema.js";
+import { MeshRefusal } from "../rpc/calls/mesh-refusal.js";
 import type { GatewayCertificates } from "./gateway-certificates.js";
 import type { CallerMesh, Mesh, Registry } from "./mesh.js";
 import type { Overview } from "./overview/overview.js";
-import { HttpProblem } from "./problem.js";
+import { HttpProblem } from "./http/problem.js";
 import type { ProcessControl } from "./process-control.js";
 
 export interface RouteContext {

@@ -1,9 +1,9 @@
 // A schedule as HTTP shows it.
 import { MisfirePolicy, type ScheduleState } from "../gen/mesh/v1/schedule.js";
 import type { TaskDefinition } from "../gen/mesh/v1/task.js";
-import { present } from "../calls/answers.js";
+import { present } from "../rpc/calls/answers.js";
 import { backoffJson, hiddenJson } from "./task-json.js";
-import { scheduleWarnings } from "../input/cron-dialects.js";
+import { scheduleWarnings } from "../contract/input/cron-dialects.js";
 
 /** A schedule as JSON text: the data of its task is taken over as it is, not parsed. */
 export function scheduleJson(state: ScheduleState): string {

@@ -1,10 +1,10 @@
 // What PUT /schedules/{name} takes, and its form on the wire.
 import { z } from "zod";
-import { SCHEDULE_LIMITS as MAX } from "../input/request-limits.js";
+import { SCHEDULE_LIMITS as MAX } from "../contract/input/request-limits.js";
 import { MisfirePolicy } from "../gen/mesh/v1/schedule.js";
 import type { PutScheduleRequest } from "../gen/mesh/v1/schedule_service.js";
 import { requestOf, type SubmissionContext, taskTemplate } from "./submission-schema.js";
-import { ignoredField, repeatedName, requireSameName, validated } from "./validated.js";
+import { ignoredField, repeatedName, requireSameName, validated } from "./http/validated.js";
 
 /** The body of PUT /schedules/{name}. */
 export const schedule = z.strictObject({

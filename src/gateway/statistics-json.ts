@@ -1,6 +1,6 @@
 // The last hour of tasks as HTTP shows it: null where nothing is known, counts by the second.
 import type { GetStatisticsResponse, Quantiles, TaskSeries } from "../gen/mesh/v1/statistics.js";
-import { present } from "../calls/answers.js";
+import { present } from "../rpc/calls/answers.js";
 
 type Points = readonly (number | null)[];
 

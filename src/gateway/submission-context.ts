@@ -1,10 +1,10 @@
 // What the headers of a request add to its submission.
 import type { FastifyRequest } from "fastify";
-import { parseTraceparent } from "../telemetry/tracing/trace-context.js";
+import { parseTraceparent } from "../platform/tracing/trace-context.js";
 import type { RouteContext } from "./route-context.js";
-import { idempotencyKeyOf } from "./idempotency-key.js";
+import { idempotencyKeyOf } from "./http/idempotency-key.js";
 import type { SubmissionContext } from "./submission-schema.js";
-import { boundedTracestate } from "../input/tracestate.js";
+import { boundedTracestate } from "../contract/input/tracestate.js";
 
 /** @throws HttpProblem 422 for an Idempotency-Key that is none */
 export function submissionContext(

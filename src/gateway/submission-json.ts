@@ -1,6 +1,6 @@
 // What a submission is answered with: the task, and the receipt that says how safe it is.
 import { isDeepStrictEqual } from "node:util";
-import { present } from "../calls/answers.js";
+import { present } from "../rpc/calls/answers.js";
 import type { Task } from "../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../gen/mesh/v1/task_service.js";
 import { openTaskJson } from "./task-json.js";

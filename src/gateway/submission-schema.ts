@@ -1,15 +1,15 @@
 // What POST /tasks takes, and its form on the wire. Every default that has to do with HTTP is
 // resolved here; the node checks once more and resolves the rest.
 import { z } from "zod";
-import { INSTANT_RULE, parseInstant } from "../input/date-time.js";
-import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../input/request-limits.js";
-import { isUlid } from "../input/ulid-rule.js";
-import type { Config } from "../config/schema.js";
+import { INSTANT_RULE, parseInstant } from "../contract/input/date-time.js";
+import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../contract/input/request-limits.js";
+import { isUlid } from "../contract/input/ulid-rule.js";
+import type { Config } from "../platform/config/schema.js";
 import { BackoffType, OnDependencyFailure } from "../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../gen/mesh/v1/task_service.js";
 import { isPlainSubmission } from "./plain-submission.js";
 import { name, plainText } from "./query-schema.js";
-import { validated } from "./validated.js";
+import { validated } from "./http/validated.js";
 
 const milliseconds = z.int().min(0).max(MAX.attemptMs);
 

@@ -7,13 +7,13 @@ import {
   failSend,
   failSpan,
   type Submit,
-} from "../telemetry/tracing/send-spans.js";
-import { rpcAttributes, spanAttribute } from "../telemetry/tracing/span-names.js";
-import { isSampled, type TraceCarrier } from "../telemetry/tracing/trace-context.js";
-import type { Tracing } from "../telemetry/tracing/tracing.js";
-import { MeshRefusal } from "../calls/mesh-refusal.js";
-import type { SendBatch } from "../calls/submission-batcher.js";
-import { contextOf } from "../telemetry/tracing/propagation.js";
+} from "../platform/tracing/send-spans.js";
+import { rpcAttributes, spanAttribute } from "../platform/tracing/span-names.js";
+import { isSampled, type TraceCarrier } from "../platform/tracing/trace-context.js";
+import type { Tracing } from "../platform/tracing/tracing.js";
+import { MeshRefusal } from "../rpc/calls/mesh-refusal.js";
+import type { SendBatch } from "../rpc/calls/submission-batcher.js";
+import { contextOf } from "../platform/tracing/propagation.js";
 
 const SUBMIT_TASKS = "mesh.v1.TaskService/SubmitTasks";
 

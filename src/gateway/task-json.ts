@@ -1,7 +1,7 @@
 // A task as HTTP shows it. The text is put together by hand: data and result are JSON text already,
 // and are neither parsed nor written again.
-import { deathReason } from "../api/death-reason.js";
-import { outcomeName, statusName } from "../calls/task-words.js";
+import { deathReason } from "../node/api/death-reason.js";
+import { outcomeName, statusName } from "../rpc/calls/task-words.js";
 import type { ListTasksResponse } from "../gen/mesh/v1/task_service.js";
 import type { ListTaskLogsResponse, TaskLogLine } from "../gen/mesh/v1/task_log.js";
 import {

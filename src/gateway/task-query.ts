@@ -1,15 +1,15 @@
 // Which tasks a query string or a body asks for: by status, type, queue, node, time, text and error.
 import { z } from "zod";
-import { statusByName } from "../calls/task-words.js";
+import { statusByName } from "../rpc/calls/task-words.js";
 import { TaskStatus } from "../gen/mesh/v1/task.js";
 import { type TaskFilter, TaskOrder } from "../gen/mesh/v1/task_selection.js";
 import type { ListTasksRequest } from "../gen/mesh/v1/task_service.js";
-import { parseInstant } from "../input/date-time.js";
-import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../input/request-limits.js";
-import { fieldMessage } from "./field-message.js";
+import { parseInstant } from "../contract/input/date-time.js";
+import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../contract/input/request-limits.js";
+import { fieldMessage } from "./http/field-message.js";
 import { name, pageQuery, plainText, workerId } from "./query-schema.js";
-import { validated } from "./validated.js";
-import { splitList } from "../input/text-rule.js";
+import { validated } from "./http/validated.js";
+import { splitList } from "../contract/input/text-rule.js";
 
 /** The words for the states of a task. */
 export const status = z.enum(Object.keys(statusByName) as [keyof typeof statusByName]);

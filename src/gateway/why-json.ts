@@ -6,7 +6,7 @@ import type {
   Reason,
   WhyTaskResponse,
 } from "../gen/mesh/v1/task_why.js";
-import { statusName } from "../calls/task-words.js";
+import { statusName } from "../rpc/calls/task-words.js";
 
 /**
  * Why a task stands where it does, as clients see it: details that a reason does not have are left

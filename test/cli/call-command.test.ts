@@ -1,7 +1,7 @@
 // `taskmesh call` as a shell sees it, against a node of the gRPC edge.
 import { beforeAll, describe, expect, test } from "vitest";
 import { WatchTasksResponse } from "../../src/gen/mesh/v1/task_service.js";
-import { startNode } from "../api/support.js";
+import { startNode } from "../node/api/support.js";
 import { buildCli, cli } from "./built-cli.js";
 
 beforeAll(() => buildCli(), 120_000);

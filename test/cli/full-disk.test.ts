@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeAll, beforeEach, expect, test } from "vitest";
-import { findRedisServer } from "../../src/cli/redis-server.js";
+import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
 import { freePort, RedisServer } from "../support/redis-server.js";
 import { buildCli, cli, cliEntry, ended, plainEnvironment } from "./built-cli.js";
 

@@ -14,7 +14,7 @@ import {
   onTestFinished,
   test,
 } from "vitest";
-import { type JsonObject, objectOf } from "../../src/cli/gateway-client.js";
+import { type JsonObject, objectOf } from "../../src/cli/connect/gateway-client.js";
 import { priorityOf } from "../../src/cli/import/bullmq-job.js";
 import type { ImportReport } from "../../src/cli/import/import-bullmq.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";

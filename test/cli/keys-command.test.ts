@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeAll, beforeEach, expect, test } from "vitest";
-import { changeKeyFile, newKey, readKeyFile } from "../../src/sealing/key-file.js";
+import { changeKeyFile, newKey, readKeyFile } from "../../src/security/encryption/key-file.js";
 import { buildCli, cli } from "./built-cli.js";
 
 let folder: string;

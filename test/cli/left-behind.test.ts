@@ -6,10 +6,10 @@ import { type AddressInfo, createConnection, createServer, type Socket } from "n
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { PortTaken } from "../../src/api/errors.js";
+import { PortTaken } from "../../src/rpc/transport/errors.js";
 import { exitLineOf } from "../../src/cli/exit.js";
-import { awaitLeftBehind } from "../../src/cli/left-behind.js";
-import { checkPorts } from "../../src/cli/ports.js";
+import { awaitLeftBehind } from "../../src/cli/launcher/left-behind.js";
+import { checkPorts } from "../../src/cli/launcher/ports.js";
 import { plainEnvironment } from "./built-cli.js";
 
 const started: ChildProcess[] = [];

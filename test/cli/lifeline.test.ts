@@ -6,7 +6,7 @@ import { pathToFileURL } from "node:url";
 import { afterEach, beforeAll, describe, expect, test, vi } from "vitest";
 import { buildCli, isRunning, packageRoot, plainEnvironment } from "./built-cli.js";
 
-const lifeline = pathToFileURL(path.join(packageRoot, "dist/lifeline/lifeline.js")).href;
+const lifeline = pathToFileURL(path.join(packageRoot, "dist/platform/lifeline/lifeline.js")).href;
 const WAIT = { timeout: 20_000, interval: 50 };
 
 const parents: ChildProcess[] = [];

@@ -1,7 +1,7 @@
 // The picture of `status --watch`: whatever the mesh and the terminal are like, it fits.
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { visibleLength } from "../../src/cli/output.js";
+import { visibleLength } from "../../src/cli/terminal/output.js";
 import { picture, type Sight } from "../../src/cli/watch/picture.js";
 import { meshFrame, meshNode } from "./fake-overview.js";
 

@@ -1,6 +1,6 @@
 // `taskmesh probe` as a health check of a container runs it: the exit code is the answer.
 import { afterEach, beforeAll, describe, expect, test } from "vitest";
-import { startNode } from "../api/support.js";
+import { startNode } from "../node/api/support.js";
 import { freePorts } from "../support/free-ports.js";
 import { buildCli, cli } from "./built-cli.js";
 import { FakeGateway } from "./fake-gateway.js";

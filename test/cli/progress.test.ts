@@ -13,7 +13,7 @@ import {
   test,
   vi,
 } from "vitest";
-import { print } from "../../src/cli/output.js";
+import { print } from "../../src/cli/terminal/output.js";
 import { LiveLines } from "../../src/cli/terminal/live-lines.js";
 import { hasTerminals, PseudoTerminal } from "../support/pseudo-terminal.js";
 import { waitFor } from "../support/wait-for.js";

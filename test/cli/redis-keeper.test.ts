@@ -6,15 +6,15 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { Redis } from "ioredis";
 import { afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
-import { pingRedis } from "../../src/cli/redis-ping.js";
-import { findRedisServer } from "../../src/cli/redis-server.js";
-import { keyPrefix } from "../../src/redis/key-prefix.js";
+import { pingRedis } from "../../src/cli/launcher/redis/redis-ping.js";
+import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
+import { keyPrefix } from "../../src/platform/redis/key-prefix.js";
 import { freePort } from "../support/redis-server.js";
 import { buildCli, isRunning, packageRoot, plainEnvironment } from "./built-cli.js";
 
 const server = findRedisServer();
 const KEYS = keyPrefix("taskmesh");
-const keeper = path.join(packageRoot, "dist/cli/redis-keeper.js");
+const keeper = path.join(packageRoot, "dist/cli/launcher/redis/redis-keeper.js");
 const WAIT = { timeout: 20_000, interval: 50 };
 
 let folder: string;

@@ -1,6 +1,6 @@
 // A Redis that is named and cannot be used is told before anything starts, with what to do.
 import { afterEach, beforeAll, describe, expect, test } from "vitest";
-import { findRedisServer } from "../../src/cli/redis-server.js";
+import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
 import { freePorts } from "../support/free-ports.js";
 import { RedisServer, type RedisServerOptions } from "../support/redis-server.js";
 import { buildCli, cli, type Ended } from "./built-cli.js";

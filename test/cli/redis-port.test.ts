@@ -6,8 +6,8 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { startTimeOf } from "../../src/bootstrap/process-lock.mjs";
-import { writeRedisInfo } from "../../src/cli/redis-info.js";
-import { redisPort } from "../../src/cli/redis-port.js";
+import { writeRedisInfo } from "../../src/cli/launcher/redis/redis-info.js";
+import { redisPort } from "../../src/cli/launcher/redis/redis-port.js";
 import { freePort } from "../support/redis-server.js";
 
 const SAY_NOTHING = (): void => undefined;

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { pino } from "pino";
 import { afterEach, describe, expect, test, vi } from "vitest";
-import { type ChildSpec, SupervisedChild } from "../../src/cli/supervised-child.js";
+import { type ChildSpec, SupervisedChild } from "../../src/cli/launcher/supervised-child.js";
 import { isRunning } from "./built-cli.js";
 
 const lines: string[] = [];

@@ -1,9 +1,9 @@
 // Tables and pairs on a terminal of a given width, and as they are in a pipe.
 import { describe, expect, test } from "vitest";
-import { textOf } from "../../src/cli/gateway-client.js";
-import { pairs } from "../../src/cli/output.js";
-import { type Column, table } from "../../src/cli/table.js";
-import { relativeTime } from "../../src/cli/when.js";
+import { textOf } from "../../src/cli/connect/gateway-client.js";
+import { pairs } from "../../src/cli/terminal/output.js";
+import { type Column, table } from "../../src/cli/terminal/table.js";
+import { relativeTime } from "../../src/cli/terminal/when.js";
 
 const columns: readonly (string | Column)[] = [
   "ID",

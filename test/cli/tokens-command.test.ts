@@ -3,7 +3,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync 
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeAll, beforeEach, expect, test } from "vitest";
-import { KnownTokens } from "../../src/access/known-tokens.js";
+import { KnownTokens } from "../../src/security/access/known-tokens.js";
 import { buildCli, cli } from "./built-cli.js";
 import { FakeGateway } from "./fake-gateway.js";
 

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, test, type TestContext } from "vitest";
 import { parse } from "yaml";
-import { type LoadedConfig, loadConfig } from "../../src/config/load.js";
+import { type LoadedConfig, loadConfig } from "../../src/platform/config/load.js";
 import { packageRoot } from "../cli/built-cli.js";
 import { runProgram } from "../support/run-program.js";
 

@@ -1,8 +1,8 @@
 // Parsing a batch item by item must agree with parsing it whole.
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { configSchema } from "../../src/config/schema.js";
-import { batchItems } from "../../src/gateway/batch-body.js";
+import { configSchema } from "../../src/platform/config/schema.js";
+import { batchItems } from "../../src/gateway/http/batch-body.js";
 
 const { limits } = configSchema.parse({ limits: { bodyBytes: 4_096 } });
 

@@ -3,8 +3,8 @@ import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import fastify, { type FastifyInstance } from "fastify";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { boundBodies } from "../../src/gateway/body-budget.js";
-import { HttpProblem } from "../../src/gateway/problem.js";
+import { boundBodies } from "../../src/gateway/http/body-budget.js";
+import { HttpProblem } from "../../src/gateway/http/problem.js";
 
 const KIB = 1024;
 const BODY = "x".repeat(60 * KIB);

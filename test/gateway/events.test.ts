@@ -1,8 +1,8 @@
 // GET /events: every change once, in order, whatever node it comes from.
 import { afterEach, describe, expect, it } from "vitest";
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
-import { positionAfter } from "../../src/calls/task-watch.js";
-import { until } from "../discovery/until.js";
+import { positionAfter } from "../../src/rpc/calls/task-watch.js";
+import { until } from "../platform/discovery/until.js";
 import { FakeMesh, type FakeMeshOptions } from "./fake-mesh.js";
 import { type FakeNode, NO_CHANGE } from "./fake-node.js";
 

@@ -1,10 +1,10 @@
 // A submission stays one task whatever happens to the leader, and finds the next one.
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
-import { GATEWAY_PEER, noImpairment } from "../../src/links/link-rule.js";
-import { LinkTable } from "../../src/links/link-table.js";
-import { OwnLinks } from "../../src/links/own-links.js";
-import { until } from "../discovery/until.js";
+import { GATEWAY_PEER, noImpairment } from "../../src/rpc/links/link-rule.js";
+import { LinkTable } from "../../src/rpc/links/link-table.js";
+import { OwnLinks } from "../../src/rpc/links/own-links.js";
+import { until } from "../platform/discovery/until.js";
 import { problem } from "./fake-answers.js";
 import { FakeMesh, type FakeMeshOptions } from "./fake-mesh.js";
 

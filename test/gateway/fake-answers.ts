@@ -1,6 +1,6 @@
 // How a fake node answers a unary call: with a message, a refusal, or never.
 import { Metadata, type ServiceError, status } from "@grpc/grpc-js";
-import { PROBLEM_METADATA_KEY } from "../../src/api/status.js";
+import { PROBLEM_METADATA_KEY } from "../../src/rpc/transport/status.js";
 import { Problem } from "../../src/gen/mesh/v1/task_service.js";
 
 export type Callback = (error: Partial<ServiceError> | null, response?: unknown) => void;

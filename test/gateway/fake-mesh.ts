@@ -1,13 +1,13 @@
 // A gateway in front of fake nodes that share one log, as a small library for tests.
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import { pino } from "pino";
-import { configSchema } from "../../src/config/schema.js";
-import type { NodeRecord } from "../../src/discovery/node-record.js";
-import { MeshClient } from "../../src/calls/mesh-client.js";
+import { configSchema } from "../../src/platform/config/schema.js";
+import type { NodeRecord } from "../../src/platform/discovery/node-record.js";
+import { MeshClient } from "../../src/rpc/calls/mesh-client.js";
 import { Overview } from "../../src/gateway/overview/overview.js";
 import { buildServer, type ServerBounds, type ServerOptions } from "../../src/gateway/server.js";
 import type { Task } from "../../src/gen/mesh/v1/task.js";
-import type { OwnLinks } from "../../src/links/own-links.js";
+import type { OwnLinks } from "../../src/rpc/links/own-links.js";
 import { FakeNode } from "./fake-node.js";
 import { differenceFrom } from "./openapi/description-check.js";
 

@@ -7,7 +7,7 @@ import {
   status,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
-import { OLDEST_INDEX_METADATA_KEY } from "../../src/api/status.js";
+import { OLDEST_INDEX_METADATA_KEY } from "../../src/rpc/transport/status.js";
 import {
   ClusterServiceService,
   type GetClusterResponse,
@@ -24,19 +24,7 @@ import {
   TaskSeries,
 } from "../../src/gen/mesh/v1/statistics.js";
 import { type Task, TaskStatus } from "../../src/gen/mesh/v1/task.js";
-import type { Problem } from "../../src/gen/mesh/v1/task_service.js";
-import {
-  type CancelTaskRequest,
-  type GetTaskRequest,
-  type ListTasksRequest,
-  type RetryTaskRequest,
-  type SubmitTaskRequest,
-  type SubmitTaskResult,
-  type SubmitTasksRequest,
-  TaskServiceService,
-  type WatchTasksRequest,
-  WatchTasksResponse,
-} from "../../src/gen/mesh/v1/task_service.js";
+import { type Problem, type CancelTaskRequest, type GetTaskRequest, type ListTasksRequest, type RetryTaskRequest, type SubmitTaskRequest, type SubmitTaskResult, type SubmitTasksRequest, TaskServiceService, type WatchTasksRequest, WatchTasksResponse } from "../../src/gen/mesh/v1/task_service.js";
 import type { ListTaskLogsRequest } from "../../src/gen/mesh/v1/task_log.js";
 import { WhyTaskResponse } from "../../src/gen/mesh/v1/task_why.js";
 import { answer, type Callback, Refusal, refuse, unary } from "./fake-answers.js";

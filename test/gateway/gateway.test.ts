@@ -2,12 +2,12 @@
 import { createServer } from "node:http";
 import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, expect, it } from "vitest";
-import { PortTaken } from "../../src/api/errors.js";
-import { configSchema, type Config } from "../../src/config/schema.js";
+import { PortTaken } from "../../src/rpc/transport/errors.js";
+import { configSchema, type Config } from "../../src/platform/config/schema.js";
 import { startGateway, type RunningGateway } from "../../src/gateway/gateway.js";
-import { RegistryBench, recordOf } from "../discovery/mesh-of-registries.js";
+import { RegistryBench, recordOf } from "../platform/discovery/mesh-of-registries.js";
 import { freePort, RedisServer } from "../support/redis-server.js";
-import { until } from "../discovery/until.js";
+import { until } from "../platform/discovery/until.js";
 import { FakeNode } from "./fake-node.js";
 
 const logger = pino({ level: "silent" });

@@ -1,7 +1,7 @@
 // The gateway and the node check the same bounds: what one takes the other does not refuse.
 import { ulid } from "ulid";
 import { expect, test } from "vitest";
-import { SUBMISSION_LIMITS as MAX } from "../../src/input/request-limits.js";
+import { SUBMISSION_LIMITS as MAX } from "../../src/contract/input/request-limits.js";
 import { submissionFrom } from "../../src/gateway/submission-schema.js";
 import { defineTask } from "../../src/queue/task/define-task.js";
 import { BACKOFF, NOW_MS } from "../support/queue-fixtures.js";

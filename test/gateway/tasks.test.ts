@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { AttemptOutcome, BackoffType, type Task, TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import { TaskOrder } from "../../src/gen/mesh/v1/task_selection.js";
-import { until } from "../discovery/until.js";
+import { until } from "../platform/discovery/until.js";
 import { FakeMesh } from "./fake-mesh.js";
 
 let mesh: FakeMesh;

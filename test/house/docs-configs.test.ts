@@ -3,8 +3,8 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "n
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { configLeaves } from "../../src/config/leaves.js";
-import { loadConfig } from "../../src/config/load.js";
+import { configLeaves } from "../../src/platform/config/leaves.js";
+import { loadConfig } from "../../src/platform/config/load.js";
 import { packageRoot } from "../cli/built-cli.js";
 
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-docs-"));

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { generatedHash } from "../../src/bootstrap/setup.mjs";
-import { configJsonSchema } from "../../src/config/leaves.js";
+import { configJsonSchema } from "../../src/platform/config/leaves.js";
 import { commandsPage, settingsPage } from "../support/reference-pages.js";
 
 const read = (file: string) => readFileSync(new URL(`../../${file}`, import.meta.url), "utf8");

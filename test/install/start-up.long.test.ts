@@ -15,9 +15,9 @@ import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { exemptLoopback } from "../../src/cli/proxy-exemptions.js";
-import { installRedisServer, userRedisDirectory } from "../../src/cli/redis-install.js";
-import { findRedisServer } from "../../src/cli/redis-server.js";
+import { exemptLoopback } from "../../src/cli/connect/proxy-exemptions.js";
+import { installRedisServer, userRedisDirectory } from "../../src/cli/launcher/redis/redis-install.js";
+import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
 import {
   buildCli,
   cli,

@@ -1,8 +1,8 @@
 // What a mesh refuses says what is wrong and what there is, over gRPC and over HTTP alike.
 import { Metadata, status } from "@grpc/grpc-js";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { UnaryStub } from "../../src/api/unary-client.js";
-import { problemOf } from "../../src/api/status.js";
+import type { UnaryStub } from "../../src/rpc/transport/unary-client.js";
+import { problemOf } from "../../src/rpc/transport/status.js";
 import { ListTasksRequest } from "../../src/gen/mesh/v1/task_service.js";
 import type { ProblemView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";

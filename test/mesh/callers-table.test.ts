@@ -2,12 +2,11 @@
 // that there are, so that a new one is in them.
 import { Metadata } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { GRPC_RIGHTS } from "../../src/access/grpc-calls.js";
-import { httpRight } from "../../src/access/http-calls.js";
-import { grpcMethods } from "../../src/cli/grpc-methods.js";
-import type { Holder } from "../../src/tls/certificate-files.js";
-import { readCertificates } from "../../src/tls/certificate-files.js";
-import { type Fetch, gatewayFetch } from "../../src/tls/gateway-fetch.js";
+import { GRPC_RIGHTS } from "../../src/security/access/grpc-calls.js";
+import { httpRight } from "../../src/security/access/http-calls.js";
+import { grpcMethods } from "../../src/cli/connect/grpc-methods.js";
+import { type Holder, readCertificates } from "../../src/security/tls/certificate-files.js";
+import { type Fetch, gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
 import { answerTo, channelWith } from "../support/answered-calls.js";
 import { TestCertificates } from "../support/certificates.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";

@@ -2,8 +2,8 @@
 // processes do.
 import { Metadata, type ServiceError, status } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type { PeerClients } from "../../src/api/client-pool.js";
-import type { UnaryStub } from "../../src/api/unary-client.js";
+import type { PeerClients } from "../../src/rpc/transport/client-pool.js";
+import type { UnaryStub } from "../../src/rpc/transport/unary-client.js";
 import { LinkRule } from "../../src/gen/mesh/v1/chaos_service.js";
 import type { ProblemView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";

@@ -1,6 +1,6 @@
 // Limits of queues in the configuration of a real node.
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { Config } from "../../src/config/schema.js";
+import type { Config } from "../../src/platform/config/schema.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 
 let mesh: TestMesh;

@@ -6,7 +6,7 @@ import path from "node:path";
 import { createWorker, type Worker, type WorkerOptions } from "taskmesh/worker";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import type { GetTaskResponse } from "../../src/gen/mesh/v1/task_service.js";
-import { changeKeyFile, newKey } from "../../src/sealing/key-file.js";
+import { changeKeyFile, newKey } from "../../src/security/encryption/key-file.js";
 import { COMPACTING } from "../support/compacting.js";
 import { EventClient } from "../support/event-client.js";
 import { submitLoad } from "../support/mesh-load.js";

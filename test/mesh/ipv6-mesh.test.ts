@@ -2,8 +2,8 @@
 import { createServer } from "node:net";
 import { describe, expect, test } from "vitest";
 import { startGateway } from "../../src/gateway/gateway.js";
-import { joinHostPort } from "../../src/input/host-port.js";
-import { createLogger } from "../../src/telemetry/logger.js";
+import { joinHostPort } from "../../src/contract/input/host-port.js";
+import { createLogger } from "../../src/platform/telemetry/logger.js";
 import { MeshHttp } from "../support/mesh-http.js";
 import { startMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";

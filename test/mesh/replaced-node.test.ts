@@ -3,8 +3,8 @@
 import { mkdir, rename } from "node:fs/promises";
 import path from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
-import { ClientPool } from "../../src/api/client-pool.js";
-import { problemOf } from "../../src/api/status.js";
+import { ClientPool } from "../../src/rpc/transport/client-pool.js";
+import { problemOf } from "../../src/rpc/transport/status.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 

@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
-import { type Client, connect } from "../../src/client/index.js";
+import { type Client, connect } from "../../src/sdk/client/index.js";
 import { cli, type Ended } from "../cli/built-cli.js";
 import { freePorts } from "../support/free-ports.js";
 import { MeshHttp, type TaskView } from "../support/mesh-http.js";

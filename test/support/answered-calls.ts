@@ -1,7 +1,7 @@
 // How a node answers any of its calls to whoever comes: let in, or refused.
 import { type ChannelCredentials, Client, credentials, Metadata, status } from "@grpc/grpc-js";
 import { readFileSync } from "node:fs";
-import type { Holder } from "../../src/tls/certificate-files.js";
+import type { Holder } from "../../src/security/tls/certificate-files.js";
 import type { TestCertificates } from "./certificates.js";
 
 const CLIENT = { role: "client" } as const;

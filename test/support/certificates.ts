@@ -8,17 +8,17 @@ import {
   issueCertificate,
   type IssuedCertificate,
   type Span,
-} from "../../src/tls/authority.js";
+} from "../../src/security/tls/authority.js";
 import {
   type CertificateFiles,
   type Certificates,
   fileNameOf,
   type Holder,
   readCertificates,
-} from "../../src/tls/certificate-files.js";
-import { CertificateWatch } from "../../src/tls/certificate-watch.js";
-import { type Fetch, gatewayFetch } from "../../src/tls/gateway-fetch.js";
-import { NodeChannelCredentials } from "../../src/tls/grpc-credentials.js";
+} from "../../src/security/tls/certificate-files.js";
+import { CertificateWatch } from "../../src/security/tls/certificate-watch.js";
+import { type Fetch, gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
+import { NodeChannelCredentials } from "../../src/security/tls/grpc-credentials.js";
 
 const HOSTS = ["localhost", "127.0.0.1", "::1"];
 

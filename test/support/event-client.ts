@@ -2,7 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { EventSourceParserStream } from "eventsource-parser/stream";
 import type { Frame, Happening } from "../../src/gateway/overview/frame.js";
-import type { Fetch } from "../../src/tls/gateway-fetch.js";
+import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 
 export interface Told {
   /** Event id: place in the log. */

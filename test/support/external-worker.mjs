@@ -1,6 +1,6 @@
 // A process with a worker of its own, as an application has it: the handlers of journal-handlers.mjs under the
 // name of the worker, those of them that are named. Says on its output when it is attached.
-import { createWorker } from "../../dist/application-worker/index.js";
+import { createWorker } from "../../dist/sdk/worker/index.js";
 import { handlersOf } from "./journal-handlers.mjs";
 
 const [name = "", nodes = "", types = "", concurrency = "4", proofs = "{}"] = process.argv.slice(2);
@@ -9,7 +9,7 @@ const handlers = Object.fromEntries(
   all.filter(([type, handler]) => types.split(",").includes(type) && typeof handler === "function"),
 );
 const worker = createWorker({
-  .../** @type {import("../../src/client/secured.js").Proofs} */ (JSON.parse(proofs)),
+  .../** @type {import("../../src/sdk/client/secured.js").Proofs} */ (JSON.parse(proofs)),
   name,
   nodes: nodes.split(","),
   handlers: /** @type {Record<string, (task: unknown, context: unknown) => unknown>} */ (handlers),

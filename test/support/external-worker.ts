@@ -1,7 +1,7 @@
 // An application's process with a worker, for tests that end it, freeze it or cut it off.
 import { type ChildProcess, spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import type { Proofs } from "../../src/client/secured.js";
+import type { Proofs } from "../../src/sdk/client/secured.js";
 import { type Ended, ended } from "../cli/built-cli.js";
 import type { Journal } from "./journal.js";
 import { waitFor } from "./wait-for.js";

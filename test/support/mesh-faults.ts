@@ -5,8 +5,8 @@ import {
   type LinkRule,
   noImpairment,
   REDIS_PEER,
-} from "../../src/links/link-rule.js";
-import type { LinkTable } from "../../src/links/link-table.js";
+} from "../../src/rpc/links/link-rule.js";
+import type { LinkTable } from "../../src/rpc/links/link-table.js";
 
 type Impairment = Partial<Omit<LinkRule, "from" | "to">>;
 

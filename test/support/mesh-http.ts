@@ -1,6 +1,6 @@
 // The gateway as its clients see it, over HTTP.
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Fetch } from "../../src/tls/gateway-fetch.js";
+import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 
 export interface TaskView {
   readonly id: string;

@@ -1,13 +1,12 @@
 // `taskmesh up` as a child process: the built product with ports, data folder and Redis of its own.
-import type { ChildProcess } from "node:child_process";
-import { spawn } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { withTokenHeader } from "../../src/access/token-header.js";
-import type { Proofs } from "../../src/client/secured.js";
-import type { CertificateFiles, Holder } from "../../src/tls/certificate-files.js";
-import type { Fetch } from "../../src/tls/gateway-fetch.js";
+import { withTokenHeader } from "../../src/security/access/token-header.js";
+import type { Proofs } from "../../src/sdk/client/secured.js";
+import type { CertificateFiles, Holder } from "../../src/security/tls/certificate-files.js";
+import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 import {
   buildCli,
   cliEntry,

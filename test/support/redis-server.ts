@@ -6,8 +6,8 @@ import { mkdtemp, readdir, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { delimiter, join } from "node:path";
 import { Redis } from "ioredis";
-import type { ClientOptions } from "../../src/redis/client.js";
-import type { CertificateFiles } from "../../src/tls/certificate-files.js";
+import type { ClientOptions } from "../../src/platform/redis/client.js";
+import type { CertificateFiles } from "../../src/security/tls/certificate-files.js";
 import { freePorts, isFree } from "./free-ports.js";
 import { waitFor } from "./wait-for.js";
 

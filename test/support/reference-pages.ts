@@ -3,7 +3,7 @@ import type { Command } from "commander";
 import { format } from "prettier";
 import type { z } from "zod";
 import { program } from "../../src/cli/main.js";
-import { configJsonSchema } from "../../src/config/leaves.js";
+import { configJsonSchema } from "../../src/platform/config/leaves.js";
 
 type Schema = z.core.JSONSchema.BaseSchema;
 type Row = readonly string[];

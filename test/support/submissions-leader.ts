@@ -1,7 +1,7 @@
 // The leader's side of submissions, whose log commits at once and whose Redis has what was committed.
 import type { SubmitTaskResult, SubmitTasksRequest } from "../../src/gen/mesh/v1/task_service.js";
 import type { Task, TaskDefinition } from "../../src/gen/mesh/v1/task.js";
-import { problemFrom } from "../../src/api/status.js";
+import { problemFrom } from "../../src/rpc/transport/status.js";
 import { Submissions } from "../../src/queue/leader/submissions.js";
 import { UniqueDecisions } from "../../src/queue/leader/unique-decisions.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";

@@ -2,11 +2,11 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { newToken } from "../../src/access/access-token.js";
-import { type Grant, parseGrant } from "../../src/access/grants.js";
-import { changeTokenFile } from "../../src/access/token-file.js";
-import { withTokenHeader } from "../../src/access/token-header.js";
-import type { Fetch } from "../../src/tls/gateway-fetch.js";
+import { newToken } from "../../src/security/access/access-token.js";
+import { type Grant, parseGrant } from "../../src/security/access/grants.js";
+import { changeTokenFile } from "../../src/security/access/token-file.js";
+import { withTokenHeader } from "../../src/security/access/token-header.js";
+import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 
 export class TestTokens {
   readonly #folder = mkdtempSync(path.join(tmpdir(), "taskmesh-tokens-"));

@@ -1,7 +1,7 @@
 // What can be done to a mesh of processes. Each fault heals by itself: `up` starts anew what was
 // killed, and what was frozen goes on.
 import { setTimeout as pause } from "node:timers/promises";
-import { GATEWAY_PEER, REDIS_PEER } from "../../src/links/link-rule.js";
+import { GATEWAY_PEER, REDIS_PEER } from "../../src/rpc/links/link-rule.js";
 import type { Prng } from "../simulation/prng.js";
 import type { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";

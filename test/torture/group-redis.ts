@@ -1,6 +1,6 @@
 // Hurts a group of Redis servers: whoever is its primary at the time. What was ended is started again
 // as it was, with its data: a primary by its own account, until the sentinels teach it better.
-import { configSchema } from "../../src/config/schema.js";
+import { configSchema } from "../../src/platform/config/schema.js";
 import type { Prng } from "../simulation/prng.js";
 import type { RedisGroup } from "../support/redis-group.js";
 import type { RedisServer } from "../support/redis-server.js";

@@ -2,10 +2,10 @@
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { describe, expect, test } from "vitest";
-import { AttemptContext } from "../../src/worker/attempt-context.js";
-import type { HandlerContext } from "../../src/worker/handler.js";
-import { NOT_ASKED_ANY_MORE } from "../../src/worker/mesh-request.js";
-import { StopOrder } from "../../src/worker/stop-order.js";
+import { AttemptContext } from "../../src/worker/attempts/attempt-context.js";
+import type { HandlerContext } from "../../src/worker/attempts/handler.js";
+import { NOT_ASKED_ANY_MORE } from "../../src/worker/attempts/mesh-request.js";
+import { StopOrder } from "../../src/worker/attempts/stop-order.js";
 
 describe("the context of a handler", () => {
   test.each<readonly [string, (context: HandlerContext) => HandlerContext]>([

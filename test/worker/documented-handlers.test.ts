@@ -3,10 +3,10 @@ import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { AttemptContext } from "../../src/worker/attempt-context.js";
-import { type MeshAnswer, NOT_ASKED_ANY_MORE } from "../../src/worker/mesh-request.js";
-import { StopOrder } from "../../src/worker/stop-order.js";
-import { loadUserTypes } from "../../src/worker/user-module.js";
+import { AttemptContext } from "../../src/worker/attempts/attempt-context.js";
+import { type MeshAnswer, NOT_ASKED_ANY_MORE } from "../../src/worker/attempts/mesh-request.js";
+import { StopOrder } from "../../src/worker/attempts/stop-order.js";
+import { loadUserTypes } from "../../src/worker/attempts/user-module.js";
 
 let folder = "";
 beforeAll(async () => {

@@ -4,17 +4,17 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, vi } from "vitest";
-import { configSchema } from "../../src/config/schema.js";
+import { configSchema } from "../../src/platform/config/schema.js";
 import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
-import type { TaskAssignment } from "../../src/worker/attempt.js";
-import { Executor } from "../../src/worker/executor.js";
-import type { ExecutorOptions } from "../../src/worker/executor-options.js";
-import type { LogLine } from "../../src/worker/log-line.js";
+import type { TaskAssignment } from "../../src/worker/attempts/attempt.js";
+import { Executor } from "../../src/worker/attempts/executor.js";
+import type { ExecutorOptions } from "../../src/worker/attempts/executor-options.js";
+import type { LogLine } from "../../src/worker/attempts/log-line.js";
 import {
   HostSupervisor,
   type HostSupervisorOptions,
 } from "../../src/worker/supervision/host-supervisor.js";
-import { registryOf } from "../../src/mesh/node/node-handlers.js";
+import { registryOf } from "../../src/node/assembly/node-handlers.js";
 import { assignmentOf, threadPool } from "./support.js";
 
 export type Outcome = TaskReport["outcome"];

@@ -2,12 +2,12 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
-import type { Executor } from "../../src/worker/executor.js";
-import type { ExecutorOptions } from "../../src/worker/executor-options.js";
-import { NOWHERE } from "../../src/worker/handler-place.js";
-import type { LogLine } from "../../src/worker/log-line.js";
+import type { Executor } from "../../src/worker/attempts/executor.js";
+import type { ExecutorOptions } from "../../src/worker/attempts/executor-options.js";
+import { NOWHERE } from "../../src/worker/attempts/handler-place.js";
+import type { LogLine } from "../../src/worker/attempts/log-line.js";
 import type { ThreadPoolOptions } from "../../src/worker/threads/thread-pool.js";
-import { loadUserTypes } from "../../src/worker/user-module.js";
+import { loadUserTypes } from "../../src/worker/attempts/user-module.js";
 import { assignmentOf, benchWith, type Bench, registryOfUser, threadPool } from "./support.js";
 
 const MODULE = `

@@ -4,8 +4,8 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import { UserModuleError } from "../../src/worker/errors.js";
-import { loadUserTypes } from "../../src/worker/user-module.js";
+import { UserModuleError } from "../../src/worker/attempts/errors.js";
+import { loadUserTypes } from "../../src/worker/attempts/user-module.js";
 import { registryOfUser } from "./support.js";
 
 let folder = "";

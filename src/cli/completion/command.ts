@@ -2,7 +2,7 @@
 // press of the key they ask this program, so that they are right after an upgrade, too.
 import { Command } from "commander";
 import { readFileSync } from "node:fs";
-import { print } from "../output.js";
+import { print } from "../terminal/output.js";
 import { candidatesFor } from "./candidates.js";
 
 /** More than anybody reads. */

@@ -1,9 +1,9 @@
 // Translates a BullMQ job into a task submission.
 import { createHash } from "node:crypto";
-import { jsonFaultOf } from "../../input/json-text.js";
-import { SUBMISSION_LIMITS as MAX } from "../../input/request-limits.js";
-import { isPlain } from "../../input/text-rule.js";
-import { type JsonObject, objectOf } from "../gateway-client.js";
+import { jsonFaultOf } from "../../contract/input/json-text.js";
+import { SUBMISSION_LIMITS as MAX } from "../../contract/input/request-limits.js";
+import { isPlain } from "../../contract/input/text-rule.js";
+import { type JsonObject, objectOf } from "../connect/gateway-client.js";
 import type { BullJob } from "./bullmq-source.js";
 
 const MAX_KEY_LENGTH = 200;

@@ -1,8 +1,8 @@
 // The mesh's side of an import: stores tasks and schedules, or predicts the result for a dry run.
 import { isDeepStrictEqual } from "node:util";
-import type { Config } from "../../config/schema.js";
+import type { Config } from "../../platform/config/schema.js";
 import { submission } from "../../gateway/submission-schema.js";
-import { SCHEDULE_LIMITS, SUBMISSION_LIMITS } from "../../input/request-limits.js";
+import { SCHEDULE_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import {
   type GatewayClient,
   gatewayProblem,
@@ -11,7 +11,7 @@ import {
   objectOf,
   objectsOf,
   textOf,
-} from "../gateway-client.js";
+} from "../connect/gateway-client.js";
 import { exitLineOf } from "../exit.js";
 import { type Left, left } from "./bullmq-job.js";
 import type { ScheduleDraft } from "./bullmq-scheduler.js";

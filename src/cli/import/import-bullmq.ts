@@ -1,12 +1,12 @@
 // Runs `taskmesh import bullmq` and reports what was imported and what stays in BullMQ.
-import { BUILTIN_TYPE_NAMES, isName, NAME_RULE } from "../../input/name-rule.js";
-import { createClient } from "../../redis/client.js";
-import { describeEndpoint } from "../../redis/endpoint.js";
-import { inspectRedis } from "../../redis/inspection.js";
+import { BUILTIN_TYPE_NAMES, isName, NAME_RULE } from "../../contract/input/name-rule.js";
+import { createClient } from "../../platform/redis/client.js";
+import { describeEndpoint } from "../../platform/redis/endpoint.js";
+import { inspectRedis } from "../../platform/redis/inspection.js";
 import { type ClientOptions, configOf, gatewayOf, warn } from "../context.js";
 import { ExitError, exitCode, exitLineOf } from "../exit.js";
-import { type JsonObject, textOf } from "../gateway-client.js";
-import { pairs, print, printJson } from "../output.js";
+import { type JsonObject, textOf } from "../connect/gateway-client.js";
+import { pairs, print, printJson } from "../terminal/output.js";
 import { type Standing, withProgress } from "../terminal/progress.js";
 import { FLOW_REASON, type Left, left, taskOfJob, type Translation } from "./bullmq-job.js";
 import { scheduleOfScheduler } from "./bullmq-scheduler.js";

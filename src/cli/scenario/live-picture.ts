@@ -1,5 +1,5 @@
 // Who runs what, while a scenario is played: a line for each node, and the last thing that happened in the mesh.
-import { paint, visibleLength } from "../output.js";
+import { paint, visibleLength } from "../terminal/output.js";
 import { standingLine } from "../terminal/progress.js";
 import { standingOf } from "../watch/mesh-lines.js";
 import type { MeshFrame, MeshNode } from "../watch/mesh-sight.js";

@@ -1,6 +1,6 @@
 // How a scenario tells what happens: a line with its time for each event, and on a terminal below them a picture
 // that changes in its place: who runs what, and how far the tasks are.
-import { paint } from "../output.js";
+import { paint } from "../terminal/output.js";
 import { LiveLines } from "../terminal/live-lines.js";
 import { standingLine } from "../terminal/progress.js";
 

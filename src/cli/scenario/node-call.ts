@@ -1,14 +1,14 @@
 // Asks one node directly over gRPC, past the gateway, which would turn to another node.
 import { credentials } from "@grpc/grpc-js";
-import { NODE_CHANNEL_OPTIONS } from "../../api/channel-options.js";
-import { callUnary } from "../../api/unary-client.js";
+import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
+import { callUnary } from "../../rpc/transport/unary-client.js";
 import {
   ClusterServiceClient,
   type GetClusterResponse,
 } from "../../gen/mesh/v1/cluster_service.js";
 import { SubmitTaskRequest, TaskServiceClient } from "../../gen/mesh/v1/task_service.js";
 import { ExitError } from "../exit.js";
-import { type CalledNode, statusLine } from "../grpc-call.js";
+import { type CalledNode, statusLine } from "../connect/grpc-call.js";
 import { QUEUE } from "./scenario-client.js";
 
 const CALL_MS = 5_000;

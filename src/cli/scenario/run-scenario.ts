@@ -1,8 +1,8 @@
 // Plays a scenario on a mesh of its own: starts it, tells the story and its figures, and ends all of it,
 // on Ctrl+C, too. The exit code says whether every promise held.
 import { ExitError, exitCode } from "../exit.js";
-import { paint, printJson } from "../output.js";
-import { stopSignal } from "../stop-signal.js";
+import { paint, printJson } from "../terminal/output.js";
+import { stopSignal } from "../launcher/stop-signal.js";
 import { standingLine } from "../terminal/progress.js";
 import { OverviewFeed } from "../watch/overview-feed.js";
 import { livePicture } from "./live-picture.js";

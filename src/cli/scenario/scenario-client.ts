@@ -1,7 +1,7 @@
 // What scenarios ask of the mesh through its gateway, like any client.
 import { z } from "zod";
 import { ExitError } from "../exit.js";
-import type { GatewayClient } from "../gateway-client.js";
+import type { GatewayClient } from "../connect/gateway-client.js";
 import { observedTask, type ObservedTask } from "./observed-task.js";
 
 /** The queue that the tasks of a scenario go to. */

@@ -1,8 +1,8 @@
 // Certificates and a token for the mesh of a scenario, made as `taskmesh certs` and `taskmesh tokens` make them.
-import { newToken } from "../../access/access-token.js";
-import { changeTokenFile } from "../../access/token-file.js";
-import type { Config } from "../../config/schema.js";
-import { CertificateFolder } from "../../tls/certificate-folder.js";
+import { newToken } from "../../security/access/access-token.js";
+import { changeTokenFile } from "../../security/access/token-file.js";
+import type { Config } from "../../platform/config/schema.js";
+import { CertificateFolder } from "../../security/tls/certificate-folder.js";
 
 const DAYS = 1;
 const HOSTS = ["localhost", "127.0.0.1", "::1"];

@@ -1,7 +1,7 @@
 // The steps of a scenario: what comes next and why; and with --pause the time to look around before it does.
 import { once } from "node:events";
 import { exitCode, ExitError } from "../exit.js";
-import { pairs, paint } from "../output.js";
+import { pairs, paint } from "../terminal/output.js";
 import { onWayOut } from "../terminal/way-out.js";
 import type { Narration } from "./narration.js";
 

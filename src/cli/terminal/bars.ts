@@ -1,5 +1,5 @@
 // Pictures made of characters: how full something is, and how it went.
-import { paint } from "../output.js";
+import { paint } from "./output.js";
 
 const SPARKS = ["▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"] as const;
 

@@ -1,6 +1,6 @@
 // A picture that fills the terminal and is drawn again in its place. What was on the terminal before is there
 // again afterwards, however the process ends.
-import { clipped, screenSize } from "../output.js";
+import { clipped, screenSize } from "./output.js";
 import { onWayOut } from "./way-out.js";
 
 // The other screen, no cursor, and no line that goes on in the next one.

@@ -1,6 +1,6 @@
 // Lines at the lower end of what a command prints, drawn again and again in their place. Nowhere but on a
 // terminal: in a pipe there is no place to go back to.
-import { beforeEachLine, clipped, isScreen, screenSize } from "../output.js";
+import { beforeEachLine, clipped, isScreen, screenSize } from "./output.js";
 import { onWayOut } from "./way-out.js";
 
 const CLEAR_LINE = "\u001b[K";

@@ -1,5 +1,5 @@
 // How far something is that takes longer than a moment: one line that moves, on a terminal only.
-import { paint } from "../output.js";
+import { paint } from "./output.js";
 import { shareBar } from "./bars.js";
 import { LiveLines } from "./live-lines.js";
 

@@ -1,6 +1,6 @@
 // The nodes as lines of a terminal: what each is, what it runs, and how far its log is beside the others'.
-import { paint, status } from "../output.js";
-import { type Column, table, withPictures } from "../table.js";
+import { paint, status } from "../terminal/output.js";
+import { type Column, table, withPictures } from "../terminal/table.js";
 import type { MeshFrame, MeshNode } from "./mesh-sight.js";
 
 /** The least number of entries that a bar shows, and by how much more it grows where a node is behind. */

@@ -1,8 +1,8 @@
 // The mesh as `GET /overview` tells it (docs/reference/http-api.md), as far as a terminal shows it.
 import { z } from "zod";
 import { ExitError } from "../exit.js";
-import { textOf } from "../gateway-client.js";
-import { cut } from "../output.js";
+import { textOf } from "../connect/gateway-client.js";
+import { cut } from "../terminal/output.js";
 
 const MAX_TEXT = 1_000;
 /** More than a mesh has. */

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
 import { reasonLineOf } from "../exit.js";
-import type { GatewayClient } from "../gateway-client.js";
+import type { GatewayClient } from "../connect/gateway-client.js";
 import { shownText } from "./mesh-sight.js";
 
 const POLL_MS = 2_000;

@@ -1,8 +1,8 @@
 // `taskmesh status --watch`: the mesh as it is now, until the user has seen enough. On a terminal one picture that
 // changes in its place; elsewhere a block for each change, which a log can keep.
 import { setTimeout as sleep } from "node:timers/promises";
-import type { GatewayClient } from "../gateway-client.js";
-import { isScreen, outputWidth, print } from "../output.js";
+import type { GatewayClient } from "../connect/gateway-client.js";
+import { isScreen, outputWidth, print } from "../terminal/output.js";
 import { FullScreen } from "../terminal/full-screen.js";
 import { nodeTable } from "./mesh-lines.js";
 import type { MeshFrame, MeshHappening } from "./mesh-sight.js";

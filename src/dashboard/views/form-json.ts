@@ -1,6 +1,6 @@
 // Parses JSON typed into a form. The page serializes it again, so the gateway cannot detect what
 // JSON.parse has silently changed.
-import { tokenFault } from "../../input/json-tokens.js";
+import { tokenFault } from "../../contract/input/json-tokens.js";
 
 /** @throws SyntaxError for invalid JSON; RangeError for a duplicate key or a number that would change */
 export function parseFormJson(field: string, text: string): unknown {

@@ -1,6 +1,6 @@
 // The OpenAPI document, made of what is written down of each call.
 import type { z } from "zod";
-import { VERSION } from "../../config/version.js";
+import { VERSION } from "../../platform/config/version.js";
 import { errorsOf } from "./call-errors.js";
 import { chaosCalls } from "./chaos.js";
 import { clusterCalls } from "./cluster.js";

@@ -1,14 +1,14 @@
 // Follows what one node tells of itself, for as long as the node is known: where the stream breaks it is taken
 // up again behind the last happening.
 import { setTimeout as pause } from "node:timers/promises";
-import { type ClientPool, isConnected } from "../../api/client-pool.js";
+import { type ClientPool, isConnected } from "../../rpc/transport/client-pool.js";
 import type {
   NodeHappening,
   NodeStanding,
   WatchNodeResponse,
 } from "../../gen/mesh/v1/node_watch.js";
-import { messagesOf } from "../../calls/answers.js";
-import { CONNECT_MS } from "../../calls/fixed-bounds.js";
+import { messagesOf } from "../../rpc/calls/answers.js";
+import { CONNECT_MS } from "../../rpc/calls/fixed-bounds.js";
 
 /** Wait before a node is tried again. */
 const RETRY_MS = 500;

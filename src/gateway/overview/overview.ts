@@ -1,10 +1,10 @@
 // The mesh summed up: follows every node, asks the leader, and tells frames and happenings in one order. Goes on
 // all the time, so that the last ten minutes are there when somebody looks.
-import { ClientPool, type ClientPoolOptions } from "../../api/client-pool.js";
-import { wireActiveRule } from "../../api/link-rule-codec.js";
-import type { LinkTable } from "../../links/link-table.js";
+import { ClientPool, type ClientPoolOptions } from "../../rpc/transport/client-pool.js";
+import { wireActiveRule } from "../../rpc/links/link-rule-codec.js";
+import type { LinkTable } from "../../rpc/links/link-table.js";
 import type { Mesh, Registry } from "../mesh.js";
-import { MAX_PEERS } from "../../calls/fixed-bounds.js";
+import { MAX_PEERS } from "../../rpc/calls/fixed-bounds.js";
 import type { ProcessControl } from "../process-control.js";
 import { buildFrame, type FollowedNode, leadershipOf } from "./build-frame.js";
 import { differences, type Finding } from "./differences.js";

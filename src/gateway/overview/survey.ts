@@ -1,7 +1,7 @@
 // What only the leader and Redis know of the mesh: asked for when something may have changed, and now and then.
 import type { GetClusterResponse, ListWorkersResponse } from "../../gen/mesh/v1/cluster_service.js";
 import type { Mesh } from "../mesh.js";
-import { orUndefined } from "../../calls/mesh-refusal.js";
+import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
 
 /** Time between two surveys while the mesh is at work. */
 const BUSY_MS = 1_000;

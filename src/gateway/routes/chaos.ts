@@ -2,17 +2,17 @@
 // allows it.
 import { setTimeout as pause } from "node:timers/promises";
 import type { FastifyInstance } from "fastify";
-import { type LinkControl, type LinkReach, UnknownPeer } from "../../api/link-control.js";
-import { outerFieldOf } from "../../api/link-rule-codec.js";
-import { InvalidLinkRule } from "../../links/link-rule.js";
-import { CHAOS_DISABLED } from "../../links/link-table.js";
+import { type LinkControl, type LinkReach, UnknownPeer } from "../../rpc/links/link-control.js";
+import { outerFieldOf } from "../../rpc/links/link-rule-codec.js";
+import { InvalidLinkRule } from "../../rpc/links/link-rule.js";
+import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
 import { AnsweredCalls } from "../answered-calls.js";
 import { linkPairFrom, linkRuleFrom, processActionFrom } from "../chaos-schema.js";
-import { MeshRefusal, unavailable } from "../../calls/mesh-refusal.js";
-import { takesNoQuery, takesNothing } from "../no-input.js";
-import { HttpProblem, invalidFields } from "../problem.js";
+import { MeshRefusal, unavailable } from "../../rpc/calls/mesh-refusal.js";
+import { takesNoQuery, takesNothing } from "../http/no-input.js";
+import { HttpProblem, invalidFields } from "../http/problem.js";
 import { NOT_SUPERVISED, ProcessRefusal, type ProcessRefusalReason } from "../process-control.js";
-import { requireBody } from "../request-body.js";
+import { requireBody } from "../http/request-body.js";
 import type { RouteContext } from "../route-context.js";
 
 /** How long nodes are waited for that were frozen or killed. */

@@ -1,12 +1,12 @@
 // /cluster: Raft as the nodes see it, and leadership handed over.
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
-import { clientSignal } from "../client-gone.js";
+import { clientSignal } from "../http/client-gone.js";
 import { clusterView, verifyView } from "../cluster-json.js";
-import { takesNoQuery, takesNothing } from "../no-input.js";
+import { takesNoQuery, takesNothing } from "../http/no-input.js";
 import { operationOf } from "../operation.js";
 import type { RouteContext } from "../route-context.js";
-import { validated } from "../validated.js";
+import { validated } from "../http/validated.js";
 
 /** The body of POST /cluster/transfer. */
 export const transferBody = z.strictObject({ to: z.string().min(1).max(256).optional() });

@@ -3,7 +3,7 @@
 import { fileURLToPath } from "node:url";
 import fastifyStatic from "@fastify/static";
 import type { FastifyInstance } from "fastify";
-import type { MethodTable } from "../method-table.js";
+import type { MethodTable } from "../http/method-table.js";
 
 /** From src and from dist alike. */
 const BUILT = fileURLToPath(new URL("../../../dist/dashboard", import.meta.url));

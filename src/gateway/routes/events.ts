@@ -2,14 +2,13 @@
 // server-sent events.
 import { once } from "node:events";
 import type { FastifyInstance, FastifyRequest } from "fastify";
-import { clientSignal } from "../client-gone.js";
-import { positionAfter } from "../../calls/task-watch.js";
-import { clusterFrame, framesOf } from "../event-stream.js";
-import { EventWriter } from "../event-writer.js";
-import { HttpProblem, invalidFields } from "../problem.js";
+import { clientSignal } from "../http/client-gone.js";
+import { positionAfter, type WatchPosition, type WatchStep } from "../../rpc/calls/task-watch.js";
+import { clusterFrame, framesOf } from "../http/event-stream.js";
+import { EventWriter } from "../http/event-writer.js";
+import { HttpProblem, invalidFields } from "../http/problem.js";
 import { eventsRequestFrom } from "../query-schema.js";
 import type { RouteContext } from "../route-context.js";
-import type { WatchPosition, WatchStep } from "../../calls/task-watch.js";
 
 /** Adds `GET /events`, a stream of server-sent events; 503 past the bound of clients. */
 export function eventRoutes(app: FastifyInstance, context: RouteContext): void {

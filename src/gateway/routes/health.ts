@@ -1,8 +1,8 @@
 // /health: how the mesh is, and probes of this process. They tell of a missing leader, not wait for it.
 import type { FastifyInstance } from "fastify";
 import { healthReport } from "../health.js";
-import { orUndefined } from "../../calls/mesh-refusal.js";
-import { HttpProblem } from "../problem.js";
+import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
+import { HttpProblem } from "../http/problem.js";
 import type { RouteContext } from "../route-context.js";
 
 const RETRY_AFTER_MS = 1_000;

@@ -1,8 +1,8 @@
 // What is measured: /metrics of this gateway, and where Prometheus finds the nodes, each of which serves its
 // own; /statistics, the last hour of the tasks for charts.
 import type { FastifyInstance } from "fastify";
-import { orUndefined } from "../../calls/mesh-refusal.js";
-import { Metrics } from "../../telemetry/metrics.js";
+import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
+import { Metrics } from "../../platform/telemetry/metrics.js";
 import { MetricsTargets } from "../metrics-targets.js";
 import { statisticsRequestFrom } from "../query-schema.js";
 import type { RouteContext } from "../route-context.js";

@@ -1,12 +1,12 @@
 // GET /overview: the mesh summed up, as server-sent events or as one JSON object.
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { z } from "zod";
-import { clientSignal } from "../client-gone.js";
-import { EventWriter } from "../event-writer.js";
+import { clientSignal } from "../http/client-gone.js";
+import { EventWriter } from "../http/event-writer.js";
 import { OVERVIEW_ID } from "../overview/timeline.js";
-import { HttpProblem, invalidFields } from "../problem.js";
+import { HttpProblem, invalidFields } from "../http/problem.js";
 import type { RouteContext } from "../route-context.js";
-import { validated } from "../validated.js";
+import { validated } from "../http/validated.js";
 
 const ID_RULE = "must be the id of an event of GET /overview, such as lq3k2v1a-42";
 

@@ -1,12 +1,12 @@
 // /queues: what is set for named queues, and how many tasks they have.
 import type { FastifyInstance } from "fastify";
-import { takesNoQuery, takesNothing } from "../no-input.js";
+import { takesNoQuery, takesNothing } from "../http/no-input.js";
 import { operationOf } from "../operation.js";
 import { namedPageFrom } from "../query-schema.js";
 import { limitsFrom, queueView } from "../queue-schema.js";
-import { requireBody } from "../request-body.js";
+import { requireBody } from "../http/request-body.js";
 import type { RouteContext } from "../route-context.js";
-import { invalidFields } from "../problem.js";
+import { invalidFields } from "../http/problem.js";
 
 interface ByName {
   readonly Params: { readonly name: string };

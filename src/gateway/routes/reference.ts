@@ -2,9 +2,9 @@
 import type { FastifyInstance } from "fastify";
 import { ADDRESS } from "../openapi/page/curl-text.js";
 import { PAGE_HEADERS, pageText } from "../openapi/page/frame.js";
-import { takesNothing } from "../no-input.js";
+import { takesNothing } from "../http/no-input.js";
 import { sendJson } from "../route-context.js";
-import { pathPrefix, publicAddress, VARY_BY_ADDRESS } from "../public-address.js";
+import { pathPrefix, publicAddress, VARY_BY_ADDRESS } from "../http/public-address.js";
 
 /** Adds `/openapi.json`, `/docs` and `/docs/grpc`. Each is loaded and made when it is first asked for. */
 export function referenceRoutes(app: FastifyInstance): void {

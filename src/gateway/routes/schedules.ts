@@ -1,14 +1,14 @@
 // /schedules: tasks that are submitted at the times of a cron expression.
 import type { FastifyInstance } from "fastify";
-import { present } from "../../calls/answers.js";
-import { takesNoQuery, takesNothing } from "../no-input.js";
+import { present } from "../../rpc/calls/answers.js";
+import { takesNoQuery, takesNothing } from "../http/no-input.js";
 import { operationOf } from "../operation.js";
 import { namedPageFrom } from "../query-schema.js";
-import { requireBody } from "../request-body.js";
+import { requireBody } from "../http/request-body.js";
 import { type RouteContext, sendJson } from "../route-context.js";
 import { scheduleJson } from "../schedule-json.js";
 import { scheduleFrom } from "../schedule-schema.js";
-import { pathPrefix } from "../public-address.js";
+import { pathPrefix } from "../http/public-address.js";
 
 interface ByName {
   readonly Params: { readonly name: string };

@@ -1,15 +1,15 @@
 // /session: logging in to the pages with a token, logging out, and what somebody may do there.
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
-import type { Reach, Right } from "../../access/grants.js";
-import type { KnownTokens } from "../../access/known-tokens.js";
-import { nameOf, type Principal, reachBy } from "../../access/principal.js";
+import type { Reach, Right } from "../../security/access/grants.js";
+import type { KnownTokens } from "../../security/access/known-tokens.js";
+import { nameOf, type Principal, reachBy } from "../../security/access/principal.js";
 import { callerOf, knowCaller } from "../call-gate.js";
-import { takesNoQuery, takesNothing } from "../no-input.js";
-import { HttpProblem } from "../problem.js";
-import { requireBody } from "../request-body.js";
+import { takesNoQuery, takesNothing } from "../http/no-input.js";
+import { HttpProblem } from "../http/problem.js";
+import { requireBody } from "../http/request-body.js";
 import { pageOf, type SessionCookie } from "../session-cookie.js";
-import { validated } from "../validated.js";
+import { validated } from "../http/validated.js";
 
 /** Longer than any token. */
 const MAX_TOKEN_LENGTH = 8_192;

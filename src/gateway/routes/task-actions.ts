@@ -2,15 +2,15 @@
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
-import { SEARCH_LIMITS } from "../../input/request-limits.js";
+import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import { operationOf } from "../operation.js";
-import { takesNoQuery } from "../no-input.js";
-import { invalidFields } from "../problem.js";
+import { takesNoQuery } from "../http/no-input.js";
+import { invalidFields } from "../http/problem.js";
 import { pageQuery } from "../query-schema.js";
-import { requireBody } from "../request-body.js";
+import { requireBody } from "../http/request-body.js";
 import type { RouteContext } from "../route-context.js";
 import { filterBody, filterOf } from "../task-query.js";
-import { validated } from "../validated.js";
+import { validated } from "../http/validated.js";
 
 const actionByName = {
   retry: TaskAction.RETRY,

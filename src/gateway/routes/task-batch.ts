@@ -1,16 +1,16 @@
 // POST /tasks/batch: many submissions, each kept or refused on its own.
 import type { FastifyInstance } from "fastify";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
-import { type BatchBody, type BatchItem, batchItems } from "../batch-body.js";
-import { rejectSubmissionQuery } from "../no-input.js";
+import { type BatchBody, type BatchItem, batchItems } from "../http/batch-body.js";
+import { rejectSubmissionQuery } from "../http/no-input.js";
 import type { CallerMesh } from "../mesh.js";
-import { HttpProblem, problemBody } from "../problem.js";
-import { requireBody, takeBodies } from "../request-body.js";
+import { HttpProblem, problemBody } from "../http/problem.js";
+import { requireBody, takeBodies } from "../http/request-body.js";
 import { isUnavailable, type RouteContext, sendJson } from "../route-context.js";
 import { submissionContext } from "../submission-context.js";
 import { submissionFrom, type SubmissionContext } from "../submission-schema.js";
 import { submittedJson } from "../submission-json.js";
-import { toProblem } from "../to-problem.js";
+import { toProblem } from "../http/to-problem.js";
 
 interface Refused {
   readonly kind: "error";

@@ -1,20 +1,20 @@
 // /tasks and /tasks/{id}: submit, look at, cancel, run again.
 import type { FastifyInstance } from "fastify";
-import { clientSignal } from "../client-gone.js";
-import { HttpProblem } from "../problem.js";
+import { clientSignal } from "../http/client-gone.js";
+import { HttpProblem } from "../http/problem.js";
 import { logJson, pageEnd, taskJson } from "../task-json.js";
-import { rejectSubmissionQuery, takesNothing } from "../no-input.js";
+import { rejectSubmissionQuery, takesNothing } from "../http/no-input.js";
 import { operationOf } from "../operation.js";
-import { isEnd } from "../../calls/task-words.js";
+import { isEnd } from "../../rpc/calls/task-words.js";
 import { getRequestFrom, logsRequestFrom } from "../query-schema.js";
-import { requireBody } from "../request-body.js";
+import { requireBody } from "../http/request-body.js";
 import { type RouteContext, sendJson, taskIdFrom } from "../route-context.js";
 import { submissionContext } from "../submission-context.js";
 import { submissionFrom } from "../submission-schema.js";
 import { submittedJson } from "../submission-json.js";
 import { listRequestFrom } from "../task-query.js";
 import { whyView } from "../why-json.js";
-import { pathPrefix } from "../public-address.js";
+import { pathPrefix } from "../http/public-address.js";
 
 interface ById {
   readonly Params: { readonly id: string };

@@ -7,9 +7,9 @@ import {
   type QueueLimits,
   type RateLimit,
 } from "../../gen/mesh/v1/queue.js";
-import { QueueError, requireThat } from "../errors.js";
-import { isName, NAME_RULE } from "../../input/name-rule.js";
-import { QUEUE_LIMITS as MAX } from "../../input/request-limits.js";
+import { QueueError, requireThat } from "../../contract/errors.js";
+import { isName, NAME_RULE } from "../../contract/input/name-rule.js";
+import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
 import {
   DEFAULT_WEIGHT,
   MAX_CONFIGURED_QUEUES,

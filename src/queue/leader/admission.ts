@@ -1,5 +1,5 @@
 // What the leader still takes: past these bounds a call is refused, so that nothing grows without end.
-import { QueueError } from "../errors.js";
+import { QueueError } from "../../contract/errors.js";
 import type { CountedLog } from "./counted-log.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { Foresight } from "./foresight.js";

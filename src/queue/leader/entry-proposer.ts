@@ -1,15 +1,14 @@
 // The leader's end of the log for one term: it gathers submissions, reports and losses into log
 // entries, and hands pending tasks to free slots as it writes them.
-import type { Command, Finish, OperateCommand, Release } from "../../gen/mesh/v1/command.js";
-import { CommandBatch } from "../../gen/mesh/v1/command.js";
+import { type Command, type Finish, type OperateCommand, type Release, CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../balancing/policy.js";
 import { QueueAlarm } from "../controls/queue-alarm.js";
-import { noLongerLeading, QueueError } from "../errors.js";
+import { noLongerLeading, QueueError } from "../../contract/errors.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { Fire } from "../schedules/schedule-clock.js";
-import { sealedBatch } from "../../sealing/sealed-commands.js";
-import { NO_SEALS, type Seals } from "../../sealing/seals.js";
+import { sealedBatch } from "../../security/encryption/sealed-commands.js";
+import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import type { Placements } from "../why/placements.js";
 import type { EndOfTurn } from "./end-of-turn.js";
 import type { Foresight } from "./foresight.js";

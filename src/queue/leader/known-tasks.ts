@@ -1,7 +1,7 @@
 // Recognises submissions that were sent before: by what is under way, by the log's recent part, and by
 // Redis where these may not suffice.
 import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { QueueError } from "../errors.js";
+import { QueueError } from "../../contract/errors.js";
 import { isUnserved } from "../redis/errors.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
 import type { Foresight } from "./foresight.js";

@@ -1,7 +1,7 @@
 // Which task types are accepted: those that a live worker handles or that the mesh remembers. After an
 // election or a disconnect, workers get a moment to attach before any other type is rejected.
-import { nearest } from "../../input/nearest.js";
-import { noLongerLeading } from "../errors.js";
+import { nearest } from "../../contract/input/nearest.js";
+import { noLongerLeading } from "../../contract/errors.js";
 import type { TypeRecorder } from "./type-recorder.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 

@@ -22,7 +22,7 @@ import type { RetentionReader, RetentionSettings } from "./retention.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
 import type { SubmissionDefaults } from "../task/define-task.js";
 import type { SubmissionReader } from "./known-tasks.js";
-import type { Seals } from "../../sealing/seals.js";
+import type { Seals } from "../../security/encryption/seals.js";
 
 export interface LeaderSettings {
   /** The short lease: that of workers that ask for no other. */

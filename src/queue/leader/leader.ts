@@ -11,7 +11,7 @@ import { createPolicy } from "../balancing/create-policy.js";
 import { configuredChanges } from "../controls/configured-limits.js";
 import { QueueControls } from "../controls/queue-controls.js";
 import { QueueGates } from "../controls/queue-gates.js";
-import { noLongerLeading } from "../errors.js";
+import { noLongerLeading } from "../../contract/errors.js";
 import { Dependents } from "./dependents.js";
 import { CountedLog } from "./counted-log.js";
 import { EndOfTurn } from "./end-of-turn.js";

@@ -3,8 +3,8 @@
 import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import { Problem } from "../../gen/mesh/v1/task_service.js";
-import { isOperationId, OPERATION_ID_RULE } from "../../input/operation-id-rule.js";
-import { expired, QueueError, type QueueErrorCode, requireThat } from "../errors.js";
+import { isOperationId, OPERATION_ID_RULE } from "../../contract/input/operation-id-rule.js";
+import { expired, QueueError, type QueueErrorCode, requireThat } from "../../contract/errors.js";
 import {
   type KnownOperation,
   MAX_OPERATION_LIFETIME_MS,

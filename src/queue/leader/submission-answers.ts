@@ -1,9 +1,9 @@
 // What the client is told of a submission that is committed: its task, or the one that stands for it.
 import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult } from "../../gen/mesh/v1/task_service.js";
-import { openedTask } from "../../sealing/opened.js";
-import { NO_SEALS, type Seals } from "../../sealing/seals.js";
-import { QueueError } from "../errors.js";
+import { openedTask } from "../../security/encryption/opened.js";
+import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
+import { QueueError } from "../../contract/errors.js";
 import { isUnserved } from "../redis/errors.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
 import type { DefinitionCache } from "../state/definition-cache.js";

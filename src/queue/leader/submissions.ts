@@ -7,7 +7,7 @@ import type {
   SubmitTaskResult,
   SubmitTasksRequest,
 } from "../../gen/mesh/v1/task_service.js";
-import { expired, QueueError } from "../errors.js";
+import { expired, QueueError } from "../../contract/errors.js";
 import { isUnserved } from "../redis/errors.js";
 import { asSpoken } from "../state/definition-rules.js";
 import { SPOKEN_VERSION } from "../state/mesh-version.js";

@@ -1,7 +1,7 @@
 // Writes the types that workers declare to the log, and knows them before they are committed.
 import type { DeclaredType } from "../../gen/mesh/v1/command.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
-import { isExternalWorker } from "../../input/external-worker-id.js";
+import { isExternalWorker } from "../../contract/input/external-worker-id.js";
 import { TYPES_SINCE } from "../state/mesh-version.js";
 import { MAX_REMEMBERED_TYPES, TypeTable } from "../state/type-table.js";
 

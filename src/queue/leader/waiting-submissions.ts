@@ -1,7 +1,7 @@
 // Submitted tasks that wait for a log entry, in the order in which they came. Those of one call may be spread
 // over several entries.
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { QueueError } from "../errors.js";
+import { QueueError } from "../../contract/errors.js";
 import { wait, type Waiter, type Waiting } from "./waiter.js";
 
 /** What one entry takes along. */

@@ -1,6 +1,6 @@
 // The nodes that take work, as the leader knows them: what they can run, how many slots are free,
 // and when a silent one may be taken for lost. One directory per leader's term.
-import { isExternalWorker } from "../../input/external-worker-id.js";
+import { isExternalWorker } from "../../contract/input/external-worker-id.js";
 import { DrainTable } from "../state/drain-table.js";
 import { type Candidate, fits, takesQueue } from "../balancing/candidate.js";
 import type { QueuedNeed } from "../balancing/queue-openings.js";

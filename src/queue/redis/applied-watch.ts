@@ -1,7 +1,7 @@
 // Waits until Redis reflects the log up to an index, told by the apply script over pub/sub.
-import type { RedisConnection } from "../../redis/connection.js";
+import type { RedisConnection } from "../../platform/redis/connection.js";
 import { readAppliedEntry } from "./applier.js";
-import { QueueError } from "../errors.js";
+import { QueueError } from "../../contract/errors.js";
 import type { RedisKeys } from "./keys.js";
 
 /** Most callers that wait at a time. */

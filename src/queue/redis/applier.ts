@@ -1,7 +1,7 @@
 // Applies committed log entries to Redis, in log order, together with the applied index.
 import type { Redis } from "ioredis";
-import { deniedAccess } from "../../redis/access.js";
-import { errorCode, isErrorReply } from "../../redis/error-reply.js";
+import { deniedAccess } from "../../platform/redis/access.js";
+import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
 import {
   type AppliedValue,
   belonging,

@@ -8,7 +8,7 @@ import type {
   OperateCommand,
 } from "../../gen/mesh/v1/command.js";
 import { AttemptOutcome, TaskDefinition, TaskError, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { isSealed } from "../../sealing/sealed-text.js";
+import { isSealed } from "../../security/encryption/sealed-text.js";
 import type { CommittedEntry } from "../state/committed-entry.js";
 import { IDEMPOTENCY_WINDOW_MS } from "../state/definition-rules.js";
 import { MAX_TASKS_PER_ENTRY } from "../state/task-sequence.js";

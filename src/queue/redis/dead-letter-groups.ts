@@ -1,7 +1,7 @@
 // Dead tasks by what they died of.
 import { TaskError, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { openedError } from "../../sealing/opened.js";
-import type { Seals } from "../../sealing/seals.js";
+import { openedError } from "../../security/encryption/opened.js";
+import type { Seals } from "../../security/encryption/seals.js";
 import { commonText, errorGroupOf } from "./error-group.js";
 import { cursorOf, decodeCursor } from "./list-cursor.js";
 import { StateHead } from "./state-head.js";

@@ -1,5 +1,5 @@
 // What can go wrong with Redis, as typed errors, and the one place that tells them apart.
-import { errorCode, isErrorReply } from "../../redis/error-reply.js";
+import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
 import { STATE_LAYOUT } from "../state/snapshot-format.js";
 import type { ApplyOutcome } from "./apply-outcome.js";
 

@@ -14,8 +14,8 @@ import {
 } from "./event-record.js";
 import type { RedisKeys } from "./keys.js";
 import type { TaskReading } from "./task-store.js";
-import { openedMessage } from "../../sealing/opened.js";
-import { NO_SEALS, type Seals } from "../../sealing/seals.js";
+import { openedMessage } from "../../security/encryption/opened.js";
+import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import { callRedis } from "./errors.js";
 
 /** Most records of one read. */

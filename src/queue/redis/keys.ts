@@ -1,5 +1,5 @@
 // Names of the Redis keys of one mesh. scripts/keys.lua makes the same names for the scripts.
-import { keyPrefix } from "../../redis/key-prefix.js";
+import { keyPrefix } from "../../platform/redis/key-prefix.js";
 
 /** Key builder of one mesh; all keys share the hash tag `{tm:<mesh>}`, hence one cluster slot. */
 export class RedisKeys {

@@ -1,8 +1,8 @@
 // Reads the logs of tasks, as log.lua keeps them.
 import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
-import { openedLine } from "../../sealing/opened.js";
-import { NO_SEALS, type Seals } from "../../sealing/seals.js";
+import { openedLine } from "../../security/encryption/opened.js";
+import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import { callRedis, InvalidCursor } from "./errors.js";
 import type { RedisKeys } from "./keys.js";
 import type { TaskReading } from "./task-store.js";

@@ -1,8 +1,8 @@
 // Writes down in Redis what handlers say, beside what the log decides.
 import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
-import { sealedLine } from "../../sealing/opened.js";
-import { NO_SEALS, type Seals } from "../../sealing/seals.js";
+import { sealedLine } from "../../security/encryption/opened.js";
+import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import { BackgroundWrites } from "./background-writes.js";
 import { callRedis } from "./errors.js";
 import type { RedisKeys } from "./keys.js";

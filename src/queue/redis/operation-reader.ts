@@ -11,7 +11,7 @@ import {
   readPacked,
   readPackedSequence,
 } from "./packed-reader.js";
-import { NO_SEALS } from "../../sealing/seals.js";
+import { NO_SEALS } from "../../security/encryption/seals.js";
 import { decodeRunState } from "./run-state.js";
 import { storedStatus } from "./stored-enums.js";
 import { type TaskReading, TaskStore } from "./task-store.js";

@@ -2,7 +2,7 @@
 import type { Redis } from "ioredis";
 import type { TaskCounts } from "../../gen/mesh/v1/cluster_service.js";
 import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { NO_SEALS, type Seals } from "../../sealing/seals.js";
+import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import { isEnd } from "../task/task-end.js";
 import { readAppliedEntry } from "./applier.js";
 import type { StoredPendingTask } from "../task/pending-task.js";

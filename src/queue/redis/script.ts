@@ -4,7 +4,7 @@
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import type { Redis } from "ioredis";
-import { errorCode, isErrorReply } from "../../redis/error-reply.js";
+import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
 import { inlineConstants } from "./lua-constants.js";
 
 const INCLUDE = /^--- @(include|enclose) "([a-z-]+\.lua)"$/gm;

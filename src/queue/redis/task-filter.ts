@@ -1,9 +1,9 @@
 // Which tasks are asked for, and whether one is among them, told from its state as Redis has it: of a
 // million that are looked through, few are worth decoding.
 import { TaskError, type TaskStatus } from "../../gen/mesh/v1/task.js";
-import { openedError, seenDefinition } from "../../sealing/opened.js";
-import { SEAL } from "../../sealing/sealed-text.js";
-import type { Seals } from "../../sealing/seals.js";
+import { openedError, seenDefinition } from "../../security/encryption/opened.js";
+import { SEAL } from "../../security/encryption/sealed-text.js";
+import type { Seals } from "../../security/encryption/seals.js";
 import { errorGroupOf } from "./error-group.js";
 import { StateHead } from "./state-head.js";
 import { TextPattern } from "./text-pattern.js";

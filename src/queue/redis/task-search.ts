@@ -1,7 +1,7 @@
 // Looks through tasks in the order of their submission for those that match, for a bounded time: whoever
 // wants more goes on where it ended.
 import type { Redis } from "ioredis";
-import type { Seals } from "../../sealing/seals.js";
+import type { Seals } from "../../security/encryption/seals.js";
 import { callRedis } from "./errors.js";
 import type { RedisKeys } from "./keys.js";
 import { asText, readPackedSequence } from "./packed-reader.js";

@@ -1,8 +1,8 @@
 // Reads the stored pieces of tasks by id: states, definitions with their data, whole tasks.
 import type { Redis } from "ioredis";
 import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { openedTask } from "../../sealing/opened.js";
-import type { Seals } from "../../sealing/seals.js";
+import { openedTask } from "../../security/encryption/opened.js";
+import type { Seals } from "../../security/encryption/seals.js";
 import type { RedisKeys } from "./keys.js";
 import { decodeRunState, definitionOf, type RunState } from "./run-state.js";
 import { taskView } from "./task-view.js";

@@ -3,10 +3,10 @@
 // again in those that come twice. One with certain hours, however they are written, names times of the
 // day: what comes twice counts the first time, and all that is left out counts once, where the gap ends.
 import { Cron, CronPattern } from "croner";
-import { SCHEDULE_LIMITS } from "../../input/request-limits.js";
-import { QueueError } from "../errors.js";
+import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
+import { QueueError } from "../../contract/errors.js";
 import { type TimeZone, timeZone } from "./time-zone.js";
-import { translateCron } from "../../input/cron-dialects.js";
+import { translateCron } from "../../contract/input/cron-dialects.js";
 
 export const TIME_ZONE_RULE = "must be an IANA time zone such as Europe/Berlin, or UTC";
 

@@ -13,13 +13,13 @@ import {
 } from "../../gen/mesh/v1/schedule_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
-import { QueueError, requireThat } from "../errors.js";
-import { isName, NAME_RULE } from "../../input/name-rule.js";
-import { SCHEDULE_LIMITS } from "../../input/request-limits.js";
+import { QueueError, requireThat } from "../../contract/errors.js";
+import { isName, NAME_RULE } from "../../contract/input/name-rule.js";
+import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
 import { cronToStore, nextOccurrence, TIME_ZONE_RULE } from "./cron.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
-import { scheduleWarnings } from "../../input/cron-dialects.js";
+import { scheduleWarnings } from "../../contract/input/cron-dialects.js";
 import { isNativeZone } from "./time-zone.js";
 
 const MAX_LISTED = 1_000;

@@ -1,5 +1,5 @@
 // A time zone as two questions: how far its clocks are ahead of UTC at a moment, and when they change.
-import { OldestFirstMap } from "../../collections/oldest-first-map.js";
+import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 
 /** Formatters that are kept: to make one takes a hundred times as long as to ask it. */
 const MAX_KEPT_ZONES = 256;

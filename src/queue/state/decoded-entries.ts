@@ -1,6 +1,6 @@
 // The newest committed entries that this node proposed as the leader, as it made them: it applies them to
 // Redis moments later. Whatever is older, or another's, is read from the log.
-import { OldestFirstMap } from "../../collections/oldest-first-map.js";
+import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import type { CommittedEntry } from "./committed-entry.js";
 
 /** What an entry weighs besides its commands. */

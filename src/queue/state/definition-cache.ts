@@ -4,7 +4,7 @@
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { SubmitCommand } from "../../gen/mesh/v1/command.js";
 import { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { OldestFirstMap } from "../../collections/oldest-first-map.js";
+import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import { IDEMPOTENCY_WINDOW_MS } from "./definition-rules.js";
 
 /** What a submission weighs beside its bytes, and what each id and each key of its tasks does. */

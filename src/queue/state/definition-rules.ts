@@ -1,6 +1,6 @@
 // What follows from the definition of a task alone, so that every node says the same of it.
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { QueueError } from "../errors.js";
+import { QueueError } from "../../contract/errors.js";
 import { METADATA_SINCE } from "./mesh-version.js";
 
 /** How long an idempotency key stands for the task that was submitted with it, milliseconds. */

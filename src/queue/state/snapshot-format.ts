@@ -5,7 +5,7 @@ import {
   type SnapshotKey,
   type SnapshotTask,
 } from "../../gen/mesh/v1/snapshot.js";
-import { MeteredReader } from "../../input/metered-reader.js";
+import { MeteredReader } from "../../contract/input/metered-reader.js";
 import { VersionTooNew } from "./mesh-version.js";
 
 /** Counted up with a change that older versions could not read. */

@@ -7,14 +7,14 @@ import {
   type TaskDefinition,
 } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
-import { requireThat } from "../errors.js";
-import { jsonFaultOf } from "../../input/json-text.js";
-import { DEFAULT_QUEUE, isName, NAME_RULE } from "../../input/name-rule.js";
-import { isPlain, PLAIN_RULE } from "../../input/text-rule.js";
-import { isUlid } from "../../input/ulid-rule.js";
-import { SUBMISSION_LIMITS as LIMITS } from "../../input/request-limits.js";
-import { timestampMs } from "../../input/date-time.js";
-import { boundedTracestate } from "../../input/tracestate.js";
+import { requireThat } from "../../contract/errors.js";
+import { jsonFaultOf } from "../../contract/input/json-text.js";
+import { DEFAULT_QUEUE, isName, NAME_RULE } from "../../contract/input/name-rule.js";
+import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
+import { isUlid } from "../../contract/input/ulid-rule.js";
+import { SUBMISSION_LIMITS as LIMITS } from "../../contract/input/request-limits.js";
+import { timestampMs } from "../../contract/input/date-time.js";
+import { boundedTracestate } from "../../contract/input/tracestate.js";
 
 export const DEFAULT_PRIORITY = 5;
 export const MAX_PRIORITY: number = LIMITS.priority;

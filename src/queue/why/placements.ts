@@ -3,7 +3,7 @@
 import type { AssignCommand } from "../../gen/mesh/v1/command.js";
 import type { CandidateHello } from "../balancing/candidate.js";
 import type { Opening, PolicyName } from "../balancing/policy.js";
-import { OldestFirstMap } from "../../collections/oldest-first-map.js";
+import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 
 /** Entries that are remembered. */
 export const MAX_PLACEMENTS = 1_000;

@@ -2,7 +2,7 @@
 // promises and callbacks, so that an error that nobody catches, a call of process.exit or a loop that
 // never yields has a name. Costs about 0.1 µs a callback.
 import { AsyncLocalStorage, createHook } from "node:async_hooks";
-import { own } from "../own-builtins.js";
+import { own } from "../attempts/own-builtins.js";
 import type { AttemptNumber } from "../protocol/messages.js";
 import type { SharedCell } from "../protocol/shared-cell.js";
 

@@ -1,14 +1,14 @@
 // Runs the user's handlers for a node, apart from it: whatever they do, the node's own thread goes on.
-import type { AttemptListener } from "../attempt-context.js";
-import type { AbortReason, TaskHandler } from "../handler.js";
-import { type AttemptResult, failureOf } from "../outcome.js";
-import { own } from "../own-builtins.js";
+import type { AttemptListener } from "../attempts/attempt-context.js";
+import type { AbortReason, TaskHandler } from "../attempts/handler.js";
+import { type AttemptResult, failureOf } from "../attempts/outcome.js";
+import { own } from "../attempts/own-builtins.js";
 import { BatchSender } from "../protocol/batch-sender.js";
 import type { AttemptNumber, FromHost, ToHost } from "../protocol/messages.js";
-import { OpenQuestions } from "../open-questions.js";
+import { OpenQuestions } from "../attempts/open-questions.js";
 import type { SharedCell } from "../protocol/shared-cell.js";
-import { type AroundHandler, runHandler } from "../run-handler.js";
-import { StopOrder } from "../stop-order.js";
+import { type AroundHandler, runHandler } from "../attempts/run-handler.js";
+import { StopOrder } from "../attempts/stop-order.js";
 import { Attribution } from "./attribution.js";
 import type { HostChannel } from "./channel.js";
 import { HostLease } from "./host-lease.js";

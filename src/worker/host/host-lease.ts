@@ -1,7 +1,7 @@
 // How long a host may take its attempts for its own without hearing from its node: while that stands
 // still, or is gone, they are given to others.
-import { startTimeout } from "../long-timeout.js";
-import { own } from "../own-builtins.js";
+import { startTimeout } from "../attempts/long-timeout.js";
+import { own } from "../attempts/own-builtins.js";
 import { machineMs } from "../protocol/machine-clock.js";
 
 /** Turns of the event loop in which a newer grant may arrive that has been waiting to be read. */

@@ -1,6 +1,6 @@
 // A host in a process of its own: what the process runs.
 import { Socket } from "node:net";
-import { tieToParent } from "../../lifeline/lifeline.js";
+import { tieToParent } from "../../platform/lifeline/lifeline.js";
 import { openMessagePipe } from "../protocol/message-pipe.js";
 import { HOST_PIPE_FD, type HostSetting, type ToHost } from "../protocol/messages.js";
 import { runHost } from "./run-host.js";

@@ -1,7 +1,7 @@
 // What the user's code prints, `console.log` and all, line by line and within bounds: unread it would
 // pile up, and a flood of it would keep the node busy.
-import { LineAllowance, LINES_PER_SECOND, MAX_LINE_LENGTH } from "../log-line.js";
-import { cutText, MAX_READ_LENGTH } from "../outcome.js";
+import { LineAllowance, LINES_PER_SECOND, MAX_LINE_LENGTH } from "../attempts/log-line.js";
+import { cutText, MAX_READ_LENGTH } from "../attempts/outcome.js";
 
 type StreamName = "stdout" | "stderr";
 

@@ -1,15 +1,15 @@
 // Sets a host going in this thread or process: watches for what would end it, loads the user's module,
 // says which types it has, and takes work.
 import { getPriority, setPriority } from "node:os";
-import type { HandlerSpans } from "../../telemetry/tracing/handler-spans.js";
-import type { TracingSubject } from "../../telemetry/tracing/tracing.js";
-import { UserModuleError } from "../errors.js";
-import type { TaskType } from "../handler.js";
-import { describeThrown } from "../outcome.js";
-import { keepBuiltins } from "../own-builtins.js";
+import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
+import type { TracingSubject } from "../../platform/tracing/tracing.js";
+import { UserModuleError } from "../attempts/errors.js";
+import type { TaskType } from "../attempts/handler.js";
+import { describeThrown } from "../attempts/outcome.js";
+import { keepBuiltins } from "../attempts/own-builtins.js";
 import type { HostedType, HostSetting } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
-import { loadUserTypes } from "../user-module.js";
+import { loadUserTypes } from "../attempts/user-module.js";
 import type { HostChannel } from "./channel.js";
 import { HandlerHost } from "./handler-host.js";
 import { OutputCapture } from "./output-capture.js";
@@ -58,7 +58,7 @@ export async function runHost(
 
 /** Loads OpenTelemetry only where it is used. */
 async function loadHandlerSpans(tracing: TracingSubject): Promise<HandlerSpans> {
-  const { openHandlerSpans } = await import("../../telemetry/tracing/handler-spans.js");
+  const { openHandlerSpans } = await import("../../platform/tracing/handler-spans.js");
   return openHandlerSpans(tracing);
 }
 

@@ -1,5 +1,5 @@
 // Notes what ends this host before it does: what was said is not to be lost, nor whose fault the end is.
-import { isOwnProcess } from "../own-process.js";
+import { isOwnProcess } from "../attempts/own-process.js";
 import type { HandlerHost } from "./handler-host.js";
 
 type Exit = (code?: number | string | null) => never;

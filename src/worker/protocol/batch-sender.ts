@@ -1,6 +1,6 @@
 // Gathers what is said within one turn of the event loop into one message, so that what crosses a
 // thread's or a process's boundary crosses it together.
-import { own } from "../own-builtins.js";
+import { own } from "../attempts/own-builtins.js";
 
 /** Where the event loop does not turn for longer, what is said next leaves at once. */
 const MAX_WAIT_MS = 20;

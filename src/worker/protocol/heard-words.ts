@@ -1,6 +1,6 @@
 // What a handler in another thread or process says while it runs, handed to whoever listens to its attempt.
-import type { AttemptListener } from "../attempt-context.js";
-import { NOT_ASKED_ANY_MORE } from "../mesh-request.js";
+import type { AttemptListener } from "../attempts/attempt-context.js";
+import { NOT_ASKED_ANY_MORE } from "../attempts/mesh-request.js";
 import type { FromHost, ToHost } from "./messages.js";
 
 type HeardWords = Extract<FromHost, { readonly kind: "progress" | "line" | "ask" }>;

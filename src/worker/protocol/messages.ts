@@ -14,14 +14,14 @@
 //   host → node  fallen                   its last words
 //   node → host  stop                     it is to end once nothing runs in it
 import type { TaskError } from "../../gen/mesh/v1/task.js";
-import type { TracingSubject } from "../../telemetry/tracing/tracing.js";
-import type { UserModuleErrorCode } from "../errors.js";
-import type { TaskAssignment } from "../attempt.js";
-import type { AbortReason } from "../handler.js";
-import type { LogLine } from "../log-line.js";
-import type { MeshAnswer, MeshRequest } from "../mesh-request.js";
-import type { AttemptResult } from "../outcome.js";
-import type { QuestionNumber } from "../open-questions.js";
+import type { TracingSubject } from "../../platform/tracing/tracing.js";
+import type { UserModuleErrorCode } from "../attempts/errors.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
+import type { AbortReason } from "../attempts/handler.js";
+import type { LogLine } from "../attempts/log-line.js";
+import type { MeshAnswer, MeshRequest } from "../attempts/mesh-request.js";
+import type { AttemptResult } from "../attempts/outcome.js";
+import type { QuestionNumber } from "../attempts/open-questions.js";
 
 /** Names one attempt among those of a host's life, in the order of assignment, from 1; 0 names none. */
 export type AttemptNumber = number;

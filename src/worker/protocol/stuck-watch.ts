@@ -1,7 +1,7 @@
 // Detects, from another thread, that the handlers' event loop is blocked, and returns the attempts that
 // have not started there.
-import type { TaskAssignment } from "../attempt.js";
-import type { AttemptResult } from "../outcome.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
+import type { AttemptResult } from "../attempts/outcome.js";
 import type { AttemptNumber } from "./messages.js";
 import type { SharedCell } from "./shared-cell.js";
 

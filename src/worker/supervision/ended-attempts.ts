@@ -1,6 +1,6 @@
 // The last attempts that ended in a host, by name: what they left behind, such as a timer, may still end it.
-import { OldestFirstMap } from "../../collections/oldest-first-map.js";
-import type { TaskAssignment } from "../attempt.js";
+import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
 import type { AttemptNumber } from "../protocol/messages.js";
 
 const MAX_REMEMBERED = 1_000;

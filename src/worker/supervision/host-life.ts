@@ -1,19 +1,19 @@
 // One life of a handler host, as its node sees it: hands attempts over and takes their ends back,
 // listens for signs of life, and ends it where it gives none.
-import { PassingMap } from "../../collections/passing-map.js";
-import type { TracingSubject } from "../../telemetry/tracing/tracing.js";
-import type { TaskAssignment } from "../attempt.js";
-import type { AttemptListener } from "../attempt-context.js";
-import { UserModuleError } from "../errors.js";
-import { startTimeout } from "../long-timeout.js";
-import type { AttemptResult } from "../outcome.js";
+import { PassingMap } from "../../platform/collections/passing-map.js";
+import type { TracingSubject } from "../../platform/tracing/tracing.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
+import type { AttemptListener } from "../attempts/attempt-context.js";
+import { UserModuleError } from "../attempts/errors.js";
+import { startTimeout } from "../attempts/long-timeout.js";
+import type { AttemptResult } from "../attempts/outcome.js";
 import { BatchSender } from "../protocol/batch-sender.js";
 import { hearWords } from "../protocol/heard-words.js";
 import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
-import type { StopOrder } from "../stop-order.js";
+import type { StopOrder } from "../attempts/stop-order.js";
 import { StuckWatch } from "../protocol/stuck-watch.js";
-import { LOAD_MS } from "../user-module.js";
+import { LOAD_MS } from "../attempts/user-module.js";
 import type { HostCarrier, HostEnd, OpenCarrier } from "./carrier.js";
 import { type Author, EndedAttempts } from "./ended-attempts.js";
 import { type HostEvidence, type HostVerdict, verdictOf } from "./host-verdict.js";

@@ -1,15 +1,15 @@
 // Keeps the handler host of a node going: starts it, starts it again when it has ended, later each
 // time where that happens again and again, and says so. Puts one with newer code in its place.
 import type { BlockingType } from "../../gen/mesh/v1/blocking_type.js";
-import type { Logger } from "../../telemetry/logger.js";
-import type { TracingSubject } from "../../telemetry/tracing/tracing.js";
-import type { TaskAssignment } from "../attempt.js";
-import type { AttemptListener } from "../attempt-context.js";
-import type { HandlerPlace } from "../handler-place.js";
-import type { AttemptResult } from "../outcome.js";
+import type { Logger } from "../../platform/telemetry/logger.js";
+import type { TracingSubject } from "../../platform/tracing/tracing.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
+import type { AttemptListener } from "../attempts/attempt-context.js";
+import type { HandlerPlace } from "../attempts/handler-place.js";
+import type { AttemptResult } from "../attempts/outcome.js";
 import { machineMs } from "../protocol/machine-clock.js";
 import type { HostedType } from "../protocol/messages.js";
-import type { StopOrder } from "../stop-order.js";
+import type { StopOrder } from "../attempts/stop-order.js";
 import { NOT_STARTED } from "../protocol/stuck-watch.js";
 import { BlockingTypes } from "./blocking-types.js";
 import { EarlierHosts } from "./earlier-hosts.js";

@@ -2,8 +2,8 @@
 // ended it fails, with a reason that names its remedy; the others run again elsewhere and are not
 // charged. Where nobody can tell, each counts as one that may have been it.
 import type { TaskError } from "../../gen/mesh/v1/task.js";
-import type { TaskAssignment } from "../attempt.js";
-import { type AttemptResult, describeThrown } from "../outcome.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
+import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
 import type { AttemptNumber } from "../protocol/messages.js";
 import type { HostEnd } from "./carrier.js";
 import type { Author, EndedAttempts } from "./ended-attempts.js";

@@ -3,7 +3,7 @@
 import { spawn } from "node:child_process";
 import type { Socket } from "node:net";
 import { fileURLToPath } from "node:url";
-import { holdLifeline } from "../../lifeline/lifeline.js";
+import { holdLifeline } from "../../platform/lifeline/lifeline.js";
 import { openMessagePipe } from "../protocol/message-pipe.js";
 import { type FromHost, HOST_PIPE_FD } from "../protocol/messages.js";
 import type { HostEnd, OpenCarrier } from "./carrier.js";

@@ -1,10 +1,10 @@
 // What travels between the node and the thread that runs a handler.
 import type { MessagePort } from "node:worker_threads";
-import type { TracingSubject } from "../../telemetry/tracing/tracing.js";
-import type { TaskAssignment } from "../attempt.js";
-import type { AbortReason } from "../handler.js";
-import type { LogLine } from "../log-line.js";
-import type { MeshAnswer, MeshRequest } from "../mesh-request.js";
+import type { TracingSubject } from "../../platform/tracing/tracing.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
+import type { AbortReason } from "../attempts/handler.js";
+import type { LogLine } from "../attempts/log-line.js";
+import type { MeshAnswer, MeshRequest } from "../attempts/mesh-request.js";
 
 /** One attempt, as a thread is given it; it answers with an `AttemptResult`. */
 export interface ThreadJob {

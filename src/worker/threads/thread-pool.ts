@@ -2,12 +2,12 @@
 // when idle, and replaced where a handler does not stop when it is told to.
 import type { Piscina } from "piscina";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
-import type { TracingSubject } from "../../telemetry/tracing/tracing.js";
-import type { TaskAssignment } from "../attempt.js";
-import type { AttemptListener } from "../attempt-context.js";
-import type { HandlerPlace } from "../handler-place.js";
-import { type AttemptResult, failure, failureOf } from "../outcome.js";
-import type { StopOrder } from "../stop-order.js";
+import type { TracingSubject } from "../../platform/tracing/tracing.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
+import type { AttemptListener } from "../attempts/attempt-context.js";
+import type { HandlerPlace } from "../attempts/handler-place.js";
+import { type AttemptResult, failure, failureOf } from "../attempts/outcome.js";
+import type { StopOrder } from "../attempts/stop-order.js";
 import { ThreadRun } from "./thread-run.js";
 
 /** What a thread runs: compiled, as threads load no TypeScript. */

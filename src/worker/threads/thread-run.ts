@@ -2,11 +2,11 @@
 // ends its thread where it does not.
 import { MessageChannel, receiveMessageOnPort } from "node:worker_threads";
 import type { Piscina } from "piscina";
-import type { AttemptListener } from "../attempt-context.js";
-import type { AbortReason } from "../handler.js";
-import { startTimeout } from "../long-timeout.js";
-import { type AttemptResult, describeThrown } from "../outcome.js";
-import type { StopOrder } from "../stop-order.js";
+import type { AttemptListener } from "../attempts/attempt-context.js";
+import type { AbortReason } from "../attempts/handler.js";
+import { startTimeout } from "../attempts/long-timeout.js";
+import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
+import type { StopOrder } from "../attempts/stop-order.js";
 import type { ThreadJob, ThreadMessage, ToThread } from "./thread-job.js";
 
 export interface ThreadRunOptions {

@@ -2,18 +2,18 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { getPriority, setPriority } from "node:os";
 import { type MessagePort, receiveMessageOnPort } from "node:worker_threads";
-import type { HandlerSpans } from "../../telemetry/tracing/handler-spans.js";
-import type { TracingSubject } from "../../telemetry/tracing/tracing.js";
-import type { TaskAssignment } from "../attempt.js";
-import { BUILTIN_TYPES } from "../builtin-handlers.js";
-import type { TaskType } from "../handler.js";
-import { type AttemptResult, describeThrown } from "../outcome.js";
-import { OpenQuestions } from "../open-questions.js";
-import { keepBuiltins, own } from "../own-builtins.js";
-import { refuseOwnSignals } from "../own-process.js";
-import { runHandler, type RunHandlerOptions } from "../run-handler.js";
-import { loadUserTypes } from "../user-module.js";
-import { StopOrder } from "../stop-order.js";
+import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
+import type { TracingSubject } from "../../platform/tracing/tracing.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
+import { BUILTIN_TYPES } from "../attempts/builtin-handlers.js";
+import type { TaskType } from "../attempts/handler.js";
+import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
+import { OpenQuestions } from "../attempts/open-questions.js";
+import { keepBuiltins, own } from "../attempts/own-builtins.js";
+import { refuseOwnSignals } from "../attempts/own-process.js";
+import { runHandler, type RunHandlerOptions } from "../attempts/run-handler.js";
+import { loadUserTypes } from "../attempts/user-module.js";
+import { StopOrder } from "../attempts/stop-order.js";
 import type { ThreadJob, ThreadMessage, ToThread } from "./thread-job.js";
 
 /** How much nicer a thread is than the node's own, which holds leases and votes. */
@@ -96,7 +96,7 @@ function received(port: MessagePort): { readonly message: ToThread } | undefined
 }
 
 async function loadHandlerSpans(tracing: TracingSubject): Promise<HandlerSpans> {
-  const { openHandlerSpans } = await import("../../telemetry/tracing/handler-spans.js");
+  const { openHandlerSpans } = await import("../../platform/tracing/handler-spans.js");
   return openHandlerSpans(tracing);
 }
 

@@ -3,9 +3,9 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { ConfigError } from "../../../src/config/errors.js";
-import { loadConfig } from "../../../src/config/load.js";
-import { configSchema } from "../../../src/config/schema.js";
+import { ConfigError } from "../../../src/platform/config/errors.js";
+import { loadConfig } from "../../../src/platform/config/load.js";
+import { configSchema } from "../../../src/platform/config/schema.js";
 import { spoiled, spoiledText } from "../odd-values.js";
 import { type FuzzTarget, mayRefuse, type OpenTarget } from "../target.js";
 

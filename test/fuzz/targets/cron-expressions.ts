@@ -1,5 +1,5 @@
 // When a schedule comes true: every expression is refused by name, or has a next time in bounded time.
-import { QueueError } from "../../../src/queue/errors.js";
+import { QueueError } from "../../../src/contract/errors.js";
 import { nextOccurrence } from "../../../src/queue/schedules/cron.js";
 import { oddText, spoiledText } from "../odd-values.js";
 import { type FuzzTarget, mayRefuse, Nonsense, type OpenTarget } from "../target.js";

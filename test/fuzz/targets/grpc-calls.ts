@@ -2,8 +2,8 @@
 // bytes that are no message: each is answered or refused with a status that says whose fault it is.
 import { Client, credentials, Metadata, type ServiceError, status } from "@grpc/grpc-js";
 import type { DescMethod } from "@bufbuild/protobuf";
-import { GRPC_RIGHTS } from "../../../src/access/grpc-calls.js";
-import { loadProtoFiles } from "../../../src/api/proto-files.js";
+import { GRPC_RIGHTS } from "../../../src/security/access/grpc-calls.js";
+import { loadProtoFiles } from "../../../src/rpc/transport/proto-files.js";
 import { oddMessage } from "../odd-messages.js";
 import { base64, spoiledBytes } from "../odd-values.js";
 import { type FuzzTarget, Nonsense, type OpenTarget } from "../target.js";

@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import { openApi } from "../../../src/gateway/openapi/document.js";
 import type { Operation } from "../../../src/gateway/openapi/open-api.js";
-import { PROBLEM_CONTENT_TYPE } from "../../../src/gateway/problem.js";
+import { PROBLEM_CONTENT_TYPE } from "../../../src/gateway/http/problem.js";
 import type { Prng } from "../../simulation/prng.js";
 import { base64, oddText, spoiled, spoiledBytes, spoiledText } from "../odd-values.js";
 import { type FuzzTarget, Nonsense, type OpenTarget } from "../target.js";

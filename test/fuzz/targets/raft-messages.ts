@@ -1,8 +1,8 @@
 // What a peer sends, from its bytes into the core: garbage is refused before it, and the core stops only
 // where a member breaks a promise that the whole of Raft stands on.
 import { ExchangeRequest } from "../../../src/gen/raft/v1/raft.js";
-import { MalformedRaftMessage } from "../../../src/api/errors.js";
-import { encodeExchange, receivedExchange } from "../../../src/mesh/transport/raft-codec.js";
+import { MalformedRaftMessage } from "../../../src/rpc/transport/errors.js";
+import { encodeExchange, receivedExchange } from "../../../src/node/transport/raft-codec.js";
 import {
   emptyMembership,
   encodeMembership,

@@ -1,7 +1,7 @@
 // What a snapshot holds, from a disk or from a leader: a node takes it whole, or refuses it by name and is as it
 // was before.
 import type { DescMessage } from "@bufbuild/protobuf";
-import { loadProtoFiles } from "../../../src/api/proto-files.js";
+import { loadProtoFiles } from "../../../src/rpc/transport/proto-files.js";
 import { VersionTooNew } from "../../../src/queue/state/mesh-version.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import {

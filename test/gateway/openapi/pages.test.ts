@@ -1,6 +1,6 @@
 // The pages at /docs: whole, without script, and with nothing from elsewhere.
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { loadProtoFiles } from "../../../src/api/proto-files.js";
+import { loadProtoFiles } from "../../../src/rpc/transport/proto-files.js";
 import { FakeMesh } from "../fake-mesh.js";
 import { describedCalls } from "./description-check.js";
 

@@ -1,7 +1,7 @@
 // The audit of Redis against the log, where what it goes by has to be told from damage.
 import { expect, test } from "vitest";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
-import { LogAudit } from "../../../src/mesh/leader/log-audit.js";
+import { LogAudit } from "../../../src/node/leader/log-audit.js";
 import { IDEMPOTENCY_WINDOW_MS } from "../../../src/queue/state/definition-rules.js";
 import { taskDefinition } from "../../support/queue-fixtures.js";
 

@@ -5,10 +5,10 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { pino } from "pino";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { ClientPool } from "../../../src/api/client-pool.js";
-import type { FormOptions } from "../../../src/discovery/registry.js";
-import { RegistryKeys } from "../../../src/discovery/keys.js";
-import { belongToMesh, type FoundingOptions } from "../../../src/mesh/membership/founding.js";
+import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
+import type { FormOptions } from "../../../src/platform/discovery/registry.js";
+import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
+import { belongToMesh, type FoundingOptions } from "../../../src/node/membership/founding.js";
 import {
   logIndex,
   nodeId,
@@ -16,7 +16,7 @@ import {
   type RaftStorage,
   term,
 } from "../../../src/raft/index.js";
-import { RegistryBench } from "../../discovery/mesh-of-registries.js";
+import { RegistryBench } from "../../platform/discovery/mesh-of-registries.js";
 import { RedisServer } from "../../support/redis-server.js";
 import { waitFor } from "../../support/wait-for.js";
 

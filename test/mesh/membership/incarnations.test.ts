@@ -1,6 +1,6 @@
 // What counts of a node that another log stands for by now.
 import { expect, test } from "vitest";
-import { Incarnations } from "../../../src/mesh/membership/incarnations.js";
+import { Incarnations } from "../../../src/node/membership/incarnations.js";
 import { emptyMembership, logIndex, type Message, nodeId, term } from "../../../src/raft/index.js";
 
 const envelope = { from: nodeId("n2"), to: nodeId("n1"), term: term(3) };

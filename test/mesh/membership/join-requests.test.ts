@@ -1,6 +1,6 @@
 // Who is admitted where processes without a log ask to join.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { JoinRequests } from "../../../src/mesh/membership/join-requests.js";
+import { JoinRequests } from "../../../src/node/membership/join-requests.js";
 
 const n4 = { id: "n4", address: "n4:1", process: "a" };
 const obstacle = (): string => "a majority does not answer";

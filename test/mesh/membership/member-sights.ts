@@ -1,5 +1,5 @@
 // Members as the leader sees them, for tests: well unless something else is said.
-import type { MemberSight, MembershipRules } from "../../../src/mesh/membership/membership-plan.js";
+import type { MemberSight, MembershipRules } from "../../../src/node/membership/membership-plan.js";
 
 export const RULES: MembershipRules = {
   voters: 3,

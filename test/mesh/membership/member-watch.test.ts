@@ -1,9 +1,8 @@
 // How the leader tells a follower that answers from one that does not, and one that keeps up from one
 // that falls behind.
 import { describe, expect, test } from "vitest";
-import { MemberWatch } from "../../../src/mesh/membership/member-watch.js";
-import type { RaftStatus } from "../../../src/raft/index.js";
-import { logIndex, nodeId } from "../../../src/raft/index.js";
+import { MemberWatch } from "../../../src/node/membership/member-watch.js";
+import { type RaftStatus, logIndex, nodeId } from "../../../src/raft/index.js";
 
 const LOOK_MS = 100;
 

@@ -7,7 +7,7 @@ import {
   type MembershipSight,
   planMembership,
   votersAfter,
-} from "../../../src/mesh/membership/membership-plan.js";
+} from "../../../src/node/membership/membership-plan.js";
 import { changeMembership } from "../../../src/raft/core/membership-change.js";
 import { nodeId } from "../../../src/raft/index.js";
 import { learner, RULES } from "./member-sights.js";

@@ -5,7 +5,7 @@ import {
   type MembershipRules,
   planMembership,
   type Stranger,
-} from "../../../src/mesh/membership/membership-plan.js";
+} from "../../../src/node/membership/membership-plan.js";
 import { learner, LONG_MS, RULES, voter } from "./member-sights.js";
 
 const DEAD = { alive: false, aliveForMs: 0, silentForMs: LONG_MS, registered: false } as const;

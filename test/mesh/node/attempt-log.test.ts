@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
-import { writeFailure } from "../../../src/mesh/node/attempt-log.js";
-import type { FailedResult } from "../../../src/worker/executor-options.js";
-import { failureOf } from "../../../src/worker/outcome.js";
+import { writeFailure } from "../../../src/node/assembly/attempt-log.js";
+import type { FailedResult } from "../../../src/worker/attempts/executor-options.js";
+import { failureOf } from "../../../src/worker/attempts/outcome.js";
 import { assignmentOf } from "../../worker/support.js";
 
 /** The lines of warning that a result leaves. */

@@ -1,13 +1,13 @@
 // What a node says of its services: by a table of conditions, and by a real client of real nodes.
 import { credentials } from "@grpc/grpc-js";
 import { afterEach, describe, expect, test } from "vitest";
-import { HEALTH_SERVICES } from "../../../src/api/health-service.js";
+import { HEALTH_SERVICES } from "../../../src/node/api/health-service.js";
 import {
   type HealthCheckResponse,
   HealthCheckResponse_ServingStatus as ServingStatus,
   HealthClient,
 } from "../../../src/gen/grpc/health/v1/health.js";
-import { type NodeCondition, servingOf } from "../../../src/mesh/node/node-health.js";
+import { type NodeCondition, servingOf } from "../../../src/node/assembly/node-health.js";
 import { meshStories } from "../../support/mesh-stories.js";
 import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";

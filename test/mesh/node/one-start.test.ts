@@ -4,7 +4,7 @@ import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
-import type { Config } from "../../../src/config/schema.js";
+import type { Config } from "../../../src/platform/config/schema.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
 const REFUSED = [expect.stringContaining("another process is running as n1 at")];

@@ -1,11 +1,11 @@
 // The real streams, witnesses and crash detector over a simulated network, under fake timers. The worker
 // is never attached to the leader, so only its presence streams protect it.
-import type { InquiryResult } from "../../../src/api/presence-service.js";
+import type { InquiryResult } from "../../../src/node/api/presence-service.js";
 import type { HoldRequest } from "../../../src/gen/mesh/v1/presence_service.js";
-import { CrashDetector } from "../../../src/mesh/presence/crash-detector.js";
-import { type DialWitness, PresenceStreams } from "../../../src/mesh/presence/presence-streams.js";
-import { HEALTHY_MS, WITNESS_CONTACT_MS } from "../../../src/mesh/presence/timing.js";
-import { Witness } from "../../../src/mesh/presence/witness.js";
+import { CrashDetector } from "../../../src/node/presence/crash-detector.js";
+import { type DialWitness, PresenceStreams } from "../../../src/worker/presence/presence-streams.js";
+import { HEALTHY_MS, WITNESS_CONTACT_MS } from "../../../src/worker/presence/timing.js";
+import { Witness } from "../../../src/node/presence/witness.js";
 import type { AttachedWorker } from "../../../src/queue/leader/worker-directory.js";
 
 const now = () => Date.now();

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { HEALTHY_MS, VOUCH_MS } from "../../../src/mesh/presence/timing.js";
-import { Witness } from "../../../src/mesh/presence/witness.js";
+import { HEALTHY_MS, VOUCH_MS } from "../../../src/worker/presence/timing.js";
+import { Witness } from "../../../src/node/presence/witness.js";
 
 const PING = { workerId: "worker~12345678", slot: 0 };
 

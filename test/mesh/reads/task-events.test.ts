@@ -6,7 +6,7 @@ import {
   WatchTasksRequest,
   type WatchTasksResponse,
 } from "../../../src/gen/mesh/v1/task_service.js";
-import { TaskEvents } from "../../../src/mesh/reads/task-events.js";
+import { TaskEvents } from "../../../src/node/reads/task-events.js";
 import {
   isBefore,
   type EventPosition,

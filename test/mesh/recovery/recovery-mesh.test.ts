@@ -3,16 +3,16 @@ import { existsSync } from "node:fs";
 import { mkdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
-import { backUp } from "../../../src/mesh/recovery/backup.js";
+import { backUp } from "../../../src/node/recovery/backup.js";
 import {
   obstacleOf,
   planFromSurvivor,
   recoverFromRedis,
   recoverFromSurvivor,
   unpackAside,
-} from "../../../src/mesh/recovery/recovery.js";
-import type { RedisPlace } from "../../../src/mesh/recovery/redis-evidence.js";
-import { createLogger } from "../../../src/telemetry/logger.js";
+} from "../../../src/node/recovery/recovery.js";
+import type { RedisPlace } from "../../../src/node/recovery/redis-evidence.js";
+import { createLogger } from "../../../src/platform/telemetry/logger.js";
 import { COMPACTING } from "../../support/compacting.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";

@@ -1,10 +1,10 @@
 // Two meshes on different shards of a real Redis Cluster. The tests run in order and share both.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { withRedis } from "../../../src/cli/redis-access.js";
-import { connectRedis } from "../../../src/mesh/recovery/redis-evidence.js";
+import { withRedis } from "../../../src/cli/commands/redis/redis-access.js";
+import { connectRedis } from "../../../src/node/recovery/redis-evidence.js";
 import { RedisKeys } from "../../../src/queue/redis/keys.js";
-import { inspectRedis } from "../../../src/redis/inspection.js";
-import { createLogger } from "../../../src/telemetry/logger.js";
+import { inspectRedis } from "../../../src/platform/redis/inspection.js";
+import { createLogger } from "../../../src/platform/telemetry/logger.js";
 import { keyCount, RedisCluster } from "../../support/redis-cluster.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 

@@ -1,6 +1,6 @@
 // A Redis that takes its time to answer is behind the log: nothing may be missed for that.
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { REDIS_PEER } from "../../../src/links/link-rule.js";
+import { REDIS_PEER } from "../../../src/rpc/links/link-rule.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
 let mesh: TestMesh;

@@ -7,7 +7,7 @@ import { RedisServer } from "../../support/redis-server.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const TRIED = [
-  ...readFileSync("src/redis/scripts/access.lua", "utf8").matchAll(/\{ "([A-Z]+)"/g),
+  ...readFileSync("src/platform/redis/scripts/access.lua", "utf8").matchAll(/\{ "([A-Z]+)"/g),
 ].map(([, command = ""]) => command);
 /** Tried by a call of their own, and what a connection says of itself. */
 const OF_CONNECTIONS = ["EVAL", "EVALSHA", "SUBSCRIBE", "INFO", "PING", "CLIENT"];

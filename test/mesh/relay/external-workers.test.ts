@@ -1,11 +1,11 @@
 // What a node tells an external worker, with log, leader and stream in the test's hands.
 import { describe, expect, test } from "vitest";
-import type { FromWorker, ToWorker } from "../../../src/api/external-worker-service.js";
+import type { FromWorker, ToWorker } from "../../../src/node/api/external-worker-service.js";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import { ExternalWorkerHello } from "../../../src/gen/mesh/v1/external_worker_service.js";
-import { ExternalWorkers } from "../../../src/mesh/relay/external-workers.js";
-import type { LinkChannel, LinkedAgent } from "../../../src/mesh/worker/leader-link.js";
-import type { QueueError } from "../../../src/queue/errors.js";
+import { ExternalWorkers } from "../../../src/node/relay/external-workers.js";
+import type { LinkChannel, LinkedAgent } from "../../../src/node/relay/leader-link.js";
+import type { QueueError } from "../../../src/contract/errors.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import { logIndex, term } from "../../../src/raft/index.js";
 import { taskReport } from "../../support/queue-fixtures.js";

@@ -1,7 +1,7 @@
 // Two nodes that tell each other what their clocks show, along with what they send anyhow.
 import { beforeEach, expect, test } from "vitest";
 import type { ClockReading } from "../../../src/gen/raft/v1/raft.js";
-import { ClockExchange } from "../../../src/mesh/transport/clock-exchange.js";
+import { ClockExchange } from "../../../src/node/transport/clock-exchange.js";
 import type { ClockSample } from "../../../src/queue/log-time/peer-clocks.js";
 import { FakeClocks } from "../../support/fake-clocks.js";
 

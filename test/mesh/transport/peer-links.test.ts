@@ -2,14 +2,14 @@
 import dns from "node:dns";
 import { createServer, type Server as TcpServer } from "node:net";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { createRaftService } from "../../../src/api/raft-service.js";
-import { createGrpcServer, type GrpcServer } from "../../../src/api/server.js";
+import { createRaftService } from "../../../src/node/api/raft-service.js";
+import { createGrpcServer, type GrpcServer } from "../../../src/node/api/server/server.js";
 import { RaftServiceService } from "../../../src/gen/raft/v1/raft.js";
-import { LinkTable } from "../../../src/links/link-table.js";
-import { noImpairment } from "../../../src/links/link-rule.js";
-import { OwnLinks } from "../../../src/links/own-links.js";
-import { PeerLinks } from "../../../src/mesh/transport/peer-links.js";
-import { decodeExchange } from "../../../src/mesh/transport/raft-codec.js";
+import { LinkTable } from "../../../src/rpc/links/link-table.js";
+import { noImpairment } from "../../../src/rpc/links/link-rule.js";
+import { OwnLinks } from "../../../src/rpc/links/own-links.js";
+import { PeerLinks } from "../../../src/node/transport/peer-links.js";
+import { decodeExchange } from "../../../src/node/transport/raft-codec.js";
 import { type Message, nodeId, term } from "../../../src/raft/index.js";
 import { waitFor } from "../../support/wait-for.js";
 

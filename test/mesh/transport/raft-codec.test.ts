@@ -2,12 +2,12 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { EntryKind as WireEntryKind, ExchangeRequest } from "../../../src/gen/raft/v1/raft.js";
-import { MalformedRaftMessage } from "../../../src/api/errors.js";
+import { MalformedRaftMessage } from "../../../src/rpc/transport/errors.js";
 import {
   decodeExchange,
   decodeMessage,
   encodeExchange,
-} from "../../../src/mesh/transport/raft-codec.js";
+} from "../../../src/node/transport/raft-codec.js";
 import { type Entry, logIndex, type Message, nodeId, term } from "../../../src/raft/index.js";
 
 const anId = fc.string({ minLength: 1, maxLength: 12 }).map(nodeId);

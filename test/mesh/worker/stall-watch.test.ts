@@ -1,7 +1,7 @@
 // An event loop that stands still is noticed by the process itself, and before anything that asks.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "vitest";
-import { StallWatch } from "../../../src/mesh/worker/stall-watch.js";
+import { StallWatch } from "../../../src/worker/agent/stall-watch.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const COUNTED_MS = 2_000;

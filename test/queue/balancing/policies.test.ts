@@ -1,8 +1,8 @@
 // What holds under every policy, whatever the nodes and the tasks are.
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { configSchema } from "../../../src/config/schema.js";
-import { seededRandom } from "../../../src/links/random.js";
+import { configSchema } from "../../../src/platform/config/schema.js";
+import { seededRandom } from "../../../src/rpc/links/random.js";
 import { createPolicy } from "../../../src/queue/balancing/create-policy.js";
 import { POLICY_NAMES } from "../../../src/queue/balancing/policy.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";

@@ -6,7 +6,7 @@ import { ulid } from "ulid";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import type { Command } from "../../../src/gen/mesh/v1/command.js";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import { QueueError } from "../../../src/queue/errors.js";
+import { QueueError } from "../../../src/contract/errors.js";
 import { submission, turns } from "../../support/queue-fixtures.js";
 import { LEASE_MS, QUEUES, SimulatedLeader } from "../../support/simulated-leader.js";
 import { ENDED } from "../../support/task-states.js";

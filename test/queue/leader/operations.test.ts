@@ -4,7 +4,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { ulid } from "ulid";
 import type { Command } from "../../../src/gen/mesh/v1/command.js";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import { QueueError } from "../../../src/queue/errors.js";
+import { QueueError } from "../../../src/contract/errors.js";
 import { operation, submission, turns } from "../../support/queue-fixtures.js";
 import { SimulatedLeader } from "../../support/simulated-leader.js";
 

@@ -6,7 +6,7 @@ import type { SubmitTaskRequest, SubmitTaskResult } from "../../../src/gen/mesh/
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
 import { UniqueDecisions } from "../../../src/queue/leader/unique-decisions.js";
 import { DefinitionCache } from "../../../src/queue/state/definition-cache.js";
-import { QueueError } from "../../../src/queue/errors.js";
+import { QueueError } from "../../../src/contract/errors.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
 import { Submissions } from "../../../src/queue/leader/submissions.js";
 import { taskFromLog } from "../../../src/queue/task/task-from-log.js";

@@ -1,7 +1,7 @@
 // Writing to a Redis that is over its maxmemory, and finding what to remove from it.
 import type { Redis } from "ioredis";
 import { afterEach, describe, expect, it, onTestFinished } from "vitest";
-import { configSchema } from "../../../src/config/schema.js";
+import { configSchema } from "../../../src/platform/config/schema.js";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { byteLimit, Retention } from "../../../src/queue/leader/retention.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";

@@ -1,6 +1,6 @@
 // When cron expressions come true.
 import { describe, expect, test } from "vitest";
-import { QueueError } from "../../../src/queue/errors.js";
+import { QueueError } from "../../../src/contract/errors.js";
 import { nextOccurrence } from "../../../src/queue/schedules/cron.js";
 
 const after = (cron: string, timezone: string, from: string, count = 1): string[] => {

@@ -2,7 +2,7 @@
 import { formatDuration } from "../../pieces/age.js";
 import { reasonOf } from "../../state/calls.js";
 import { cronToStore, nextOccurrence } from "../../../queue/schedules/cron.js";
-import { scheduleWarnings } from "../../../input/cron-dialects.js";
+import { scheduleWarnings } from "../../../contract/input/cron-dialects.js";
 
 const SHOWN = 5;
 

@@ -1,5 +1,5 @@
 // What the form submits: the body of `POST /tasks`, made from its fields.
-import { DURATION_RULE, parseDurationMs } from "../../../input/duration.js";
+import { DURATION_RULE, parseDurationMs } from "../../../contract/input/duration.js";
 import { parseFormJson } from "../form-json.js";
 
 /** Fields beside type and data, each as `POST /tasks` names it (docs/reference/http-api.md). */

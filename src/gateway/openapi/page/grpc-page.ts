@@ -7,7 +7,7 @@ import {
   type DescService,
   ScalarType,
 } from "@bufbuild/protobuf";
-import { commentsOf, loadProtoFiles } from "../../../api/proto-files.js";
+import { commentsOf, loadProtoFiles } from "../../../rpc/transport/proto-files.js";
 import type { Page } from "./frame.js";
 import { type Html, html, prose } from "./html.js";
 import { type Field, fieldList } from "./schema-fields.js";

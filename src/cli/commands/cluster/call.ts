@@ -1,0 +1,60 @@
+// `taskmesh call`: any method of a node, with JSON for its messages, as grpcurl does it.
+import type { Command } from "commander";
+import { baseCommand, type CommonOptions, configOf, duration } from "../../context.js";
+import { print, printJson } from "../../terminal/output.js";
+import { channelOf } from "../../connect/own-certificate.js";
+import { nodeAddress } from "../../connect/places.js";
+import { withProgress } from "../../terminal/progress.js";
+
+const TIMEOUT_MS = 10_000;
+
+interface CallOptions extends CommonOptions {
+  readonly node?: string;
+  readonly token?: string;
+  readonly json?: boolean;
+  readonly timeout?: number;
+}
+
+/** The command `call`. */
+export function callCommand(): Command {
+  return baseCommand("call", "call a gRPC method on a node, or list the methods")
+    .argument("[method]", "method name, such as mesh.v1.TaskService/GetTask")
+    .argument("[request]", "JSON object (default: {})")
+    .option("--node <address>", "host:port of the node (default: the first configured node)")
+    .option(
+      "--token <token>",
+      "access token (default: TASKMESH_TOKEN, or the file TASKMESH_TOKEN_FILE)",
+    )
+    .option("--json", "list the methods as JSON; responses are always JSON")
+    .option("--timeout <time>", "timeout for a unary call (default: 10s)", duration("--timeout"))
+    .action((method: string | undefined, request: string | undefined, options: CallOptions) =>
+      method === undefined ? list(options) : call(method, request ?? "{}", options),
+    );
+}
+
+async function list({ json = false }: CallOptions): Promise<void> {
+  const { grpcMethods, signatureOf } = await import("../../connect/grpc-methods.js");
+  const methods = grpcMethods();
+  if (json) printJson([...methods.keys()]);
+  else for (const [name, method] of methods) print(signatureOf(name, method));
+}
+
+async function call(name: string, text: string, options: CallOptions): Promise<void> {
+  const { methodNamed, requestFrom } = await import("../../connect/grpc-methods.js");
+  const { callOnce, callForStream } = await import("../../connect/grpc-call.js");
+  const method = methodNamed(name);
+  const request = requestFrom(method, text);
+  const { config } = configOf(options);
+  const address = options.node ?? nodeAddress(config, config.nodes.grpcPort);
+  const node = { address, channel: await channelOf(config, options.token) };
+  if (method.responseStream) {
+    for await (const answer of callForStream(node, method, request)) {
+      print(JSON.stringify(answer));
+    }
+  } else {
+    const answer = await withProgress(`waiting for a response from ${address}`, () =>
+      callOnce(node, method, request, options.timeout ?? TIMEOUT_MS),
+    );
+    printJson(answer);
+  }
+}

@@ -1,0 +1,172 @@
+// `taskmesh chaos`: links between nodes, gateway and Redis, cut and slowed on purpose, and processes of nodes
+// frozen and killed.
+import { Command } from "commander";
+import { askGateway, clientCommand, type ClientOptions, duration, gatewayOf } from "../../context.js";
+import { ExitError, exitCode } from "../../exit.js";
+import { type JsonObject, objectsOf, textOf } from "../../connect/gateway-client.js";
+import { paint, print, printError, printJson } from "../../terminal/output.js";
+import { table } from "../../terminal/table.js";
+
+interface ImpairOptions extends ClientOptions {
+  readonly oneWay?: boolean;
+  readonly for?: number;
+  readonly jitter?: number;
+}
+
+const LINKS = "/chaos/links";
+const EVERYTHING = "/chaos";
+const PEER = 'a node such as n2, "gateway" or "redis"';
+
+/** The command `chaos`; its options follow the name of what is to be done. */
+export function chaosCommand(): Command {
+  return new Command("chaos")
+    .description("inject and heal link and node faults (requires chaos.enabled)")
+    .addCommand(
+      impairCommand("cut", "block all traffic between two peers").action(
+        (a: string, b: string, options: ImpairOptions) => impair(a, b, { cut: true }, options),
+      ),
+    )
+    .addCommand(
+      impairCommand("delay", "delay traffic between two peers")
+        .argument("<time>", "added latency: 200ms, 1s", duration("<time>"))
+        .option("--jitter <time>", "maximum additional random delay", duration("--jitter"))
+        .action((a: string, b: string, delayMs: number, options: ImpairOptions) =>
+          impair(a, b, { delayMs, jitterMs: options.jitter }, options),
+        ),
+    )
+    .addCommand(
+      impairCommand("drop", "drop messages between two peers")
+        .argument("<share>", "fraction of messages to drop: 10%, 0.1", share)
+        .action((a: string, b: string, loss: number, options: ImpairOptions) =>
+          impair(a, b, { loss }, options),
+        ),
+    )
+    .addCommand(heldCommand("freeze", "suspend a node's process"))
+    .addCommand(nodeCommand("resume", "resume a frozen node"))
+    .addCommand(heldCommand("kill", "kill a node's process without restarting it"))
+    .addCommand(nodeCommand("restart", "kill a node's process and start it again"))
+    .addCommand(
+      clientCommand("heal", "heal both directions between two peers, or all links and nodes")
+        .argument("[a]", PEER)
+        .argument("[b]", PEER)
+        .action(heal),
+    )
+    .addCommand(clientCommand("list", "list injected link faults").action(list));
+}
+
+function impairCommand(name: string, description: string): Command {
+  return clientCommand(name, description)
+    .argument("<a>", PEER)
+    .argument("<b>", PEER)
+    .option("--one-way", "affect only traffic from the first peer to the second")
+    .option(
+      "--for <time>",
+      "heal automatically after this time: 500ms, 10s, 5m",
+      duration("--for"),
+    );
+}
+
+function nodeCommand(action: string, description: string): Command {
+  return clientCommand(action, description)
+    .argument("<node>", "a node started by `taskmesh up`, such as n2")
+    .action(async (id: string, options: ImpairOptions) => {
+      const path = `${EVERYTHING}/nodes/${encodeURIComponent(id)}`;
+      const body = { action, forMs: options.for };
+      const answer = await askGateway(gatewayOf(options), path, { method: "POST", body });
+      const time = options.for === undefined ? "" : `, for ${options.for} ms`;
+      tell(answer, options, `${id}: ${action}${time}`);
+    });
+}
+
+function heldCommand(action: string, description: string): Command {
+  return nodeCommand(action, description).option(
+    "--for <time>",
+    "undo automatically after this time: 500ms, 10s, 5m",
+    duration("--for"),
+  );
+}
+
+async function impair(
+  from: string,
+  to: string,
+  impairment: Readonly<Record<string, unknown>>,
+  options: ImpairOptions,
+): Promise<void> {
+  const both = options.oneWay !== true;
+  const body = { from, to, both, ...impairment, forMs: options.for };
+  const answer = await askGateway(gatewayOf(options), LINKS, { method: "PUT", body });
+  const time = options.for === undefined ? "until it is healed" : `for ${options.for} ms`;
+  const link = `${from} ${both ? "<->" : "->"} ${to}`;
+  tell(answer, options, `${link}: ${whatOf(body)} ${time}, applied at ${peersOf(answer)}`);
+}
+
+async function heal(
+  a: string | undefined,
+  b: string | undefined,
+  options: ClientOptions,
+): Promise<void> {
+  if (a !== undefined && b === undefined) {
+    throw new ExitError("specify both ends of the link, or neither for all links", exitCode.usage);
+  }
+  const query = new URLSearchParams({ from: a ?? "", to: b ?? "", both: "true" });
+  const path = a === undefined ? EVERYTHING : `${LINKS}?${query.toString()}`;
+  const answer = await askGateway(gatewayOf(options), path, { method: "DELETE" });
+  const link = a === undefined ? "every link and node" : `${a} <-> ${b ?? ""}`;
+  tell(answer, options, `${link}: healed at ${peersOf(answer)}`);
+}
+
+async function list(options: ClientOptions): Promise<void> {
+  const answer = await askGateway(gatewayOf(options), LINKS);
+  const links = objectsOf(answer["links"]);
+  if (options.json !== true && links.length > 0) {
+    const head = ["FROM", "TO", { title: "WHAT", min: 20 }, "HEALS", { title: "AT", min: 6 }];
+    for (const line of table(head, links.map(row))) print(line);
+  }
+  tell(answer, options, links.length === 0 ? "no link is impaired" : undefined);
+}
+
+function row(link: JsonObject): string[] {
+  const healsInMs = Number(link["healsInMs"]);
+  const heals = healsInMs === 0 ? "manually" : `in ${(healsInMs / 1_000).toFixed(1)} s`;
+  return [textOf(link["from"]), textOf(link["to"]), whatOf(link), heals, peersOf(link)];
+}
+
+/** The answer as JSON; or the line, and which peers do not know of it. */
+function tell(answer: JsonObject, { json }: ClientOptions, line: string | undefined): void {
+  if (json === true) {
+    printJson(answer);
+    return;
+  }
+  if (line !== undefined) print(line);
+  for (const { id, reason } of objectsOf(answer["unreachable"])) {
+    const line = `${textOf(id)} could not be notified: ${textOf(reason)}`;
+    printError(paint("yellow", line, process.stderr));
+  }
+}
+
+function whatOf(rule: JsonObject): string {
+  const number = (name: string): number => Number(rule[name] ?? 0);
+  const parts = [
+    rule["cut"] === true ? "cut" : "",
+    number("delayMs") > 0 ? `${number("delayMs")} ms delay` : "",
+    number("jitterMs") > 0 ? `up to ${number("jitterMs")} ms of jitter` : "",
+    number("loss") > 0 ? `${percent(number("loss"))} lost` : "",
+    number("duplicate") > 0 ? `${percent(number("duplicate"))} duplicated` : "",
+    number("bandwidthBytesPerSecond") > 0 ? `${number("bandwidthBytesPerSecond")} B/s` : "",
+  ];
+  return parts.filter((part) => part !== "").join(", ");
+}
+
+const percent = (part: number): string => `${Number((part * 100).toPrecision(4))}%`;
+
+function peersOf(answer: JsonObject): string {
+  const peers: unknown = answer["at"];
+  return Array.isArray(peers) ? peers.map(textOf).join(", ") : "";
+}
+
+function share(text: string): number {
+  const [, amount, sign] = /^(\d+(?:\.\d+)?)(%)?$/.exec(text) ?? [];
+  const part = Number(amount ?? Number.NaN) / (sign === undefined ? 1 : 100);
+  if (part >= 0 && part <= 1) return part;
+  throw new ExitError(`<share> ${text}: expected a fraction such as 10% or 0.1`, exitCode.usage);
+}

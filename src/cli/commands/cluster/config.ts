@@ -1,0 +1,80 @@
+// `taskmesh config`: the configuration that the commands run with, checked, or shown with where each
+// value comes from.
+import { Command } from "commander";
+import { configLeaves } from "../../../platform/config/leaves.js";
+import type { LoadedConfig, ValueSource } from "../../../platform/config/load.js";
+import { shownValue } from "../../../platform/config/explain.js";
+import { baseCommand, type CommonOptions, configOf, serverConfigOf } from "../../context.js";
+import { paint, print, printJson } from "../../terminal/output.js";
+import { table } from "../../terminal/table.js";
+
+interface ConfigOptions extends CommonOptions {
+  readonly json?: boolean;
+  readonly set?: boolean;
+}
+
+/** The command `config`; its options follow the name of what is to be done. */
+export function configCommand(): Command {
+  return new Command("config")
+    .description("validate or show the configuration")
+    .addCommand(
+      baseCommand("check", "validate the config file and environment, printing one line per error")
+        .option("--json", "print the result as JSON")
+        .action(check),
+    )
+    .addCommand(
+      baseCommand("show", "show each effective value and its source, with passwords masked")
+        .option("--json", "print as JSON")
+        .option("--set", "show only values set in the file or environment")
+        .action(show),
+    );
+}
+
+// Faults are thrown by the reading itself, and told like those of every command.
+function check(options: ConfigOptions): void {
+  const { file } = serverConfigOf(options);
+  if (options.json === true) printJson({ valid: true, file: file ?? null });
+  else print(`${paint("green", "valid")}: ${placeOf(file)} and the environment`);
+}
+
+function show(options: ConfigOptions): void {
+  const loaded = configOf(options);
+  const values = configLeaves
+    .map(({ path }) => valueOf(loaded, path))
+    .filter(({ source }) => options.set !== true || source.kind !== "default");
+  if (options.json === true) {
+    const shown = values.map(({ key, value, source }) => [key, { value, ...source }] as const);
+    printJson({ file: loaded.file ?? null, values: Object.fromEntries(shown) });
+    return;
+  }
+  print(paint("dim", placeOf(loaded.file)));
+  const rows = values.map(({ key, value, source }) => [
+    key,
+    value === null ? "" : JSON.stringify(value),
+    source.kind === "default" ? paint("dim", "default") : sourceText(source),
+  ]);
+  for (const line of table(["KEY", { title: "VALUE", min: 16 }, "SOURCE"], rows)) print(line);
+}
+
+interface ShownValue {
+  readonly key: string;
+  /** Null for a value that is not set and has no default. */
+  readonly value: unknown;
+  readonly source: ValueSource;
+}
+
+function valueOf({ config, sourceOf }: LoadedConfig, path: readonly string[]): ShownValue {
+  let value: unknown = config;
+  for (const key of path) {
+    value = typeof value === "object" && value !== null ? Reflect.get(value, key) : undefined;
+  }
+  return { key: path.join("."), value: shownValue(path, value) ?? null, source: sourceOf(path) };
+}
+
+function sourceText({ kind, place }: ValueSource): string {
+  return place === undefined ? kind : place;
+}
+
+function placeOf(file: string | undefined): string {
+  return file ?? "no config file: defaults";
+}

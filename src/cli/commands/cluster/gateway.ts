@@ -1,0 +1,36 @@
+// `taskmesh gateway`: the HTTP edge of the mesh, in this process.
+import type { Command } from "commander";
+import { logField } from "../../../platform/telemetry/fields.js";
+import { baseCommand, type CommonOptions, serverConfigOf, integer } from "../../context.js";
+import { host } from "../../launcher/hosted.js";
+import { processControl } from "../../launcher/process-requests.js";
+import { stopBounds } from "../../launcher/stop-bounds.js";
+
+interface GatewayOptions extends CommonOptions {
+  readonly port?: number;
+}
+
+/** The command `gateway`. */
+export function gatewayCommand(): Command {
+  return baseCommand("gateway", "run a gateway: HTTP for clients, gRPC to the nodes")
+    .option("--port <port>", "HTTP port to listen on", integer("--port", 1, 65_535))
+    .action(async (options: GatewayOptions) => {
+      const { port } = options;
+      const flags =
+        port === undefined ? [] : [{ variable: "--port", path: ["gateway", "port"], value: port }];
+      const { config } = serverConfigOf(options, flags);
+      // Loaded here: the client commands need none of it.
+      const { captureGrpcLog, createLogger } = await import("../../../platform/telemetry/logger.js");
+      const { startGateway } = await import("../../../gateway/gateway.js");
+      const logger = createLogger({
+        log: config.log,
+        fields: { [logField.component]: "gateway" },
+      });
+      captureGrpcLog(logger);
+      await host({
+        start: () => startGateway({ config, logger, processes: processControl() }),
+        logger,
+        stopTimeoutMs: stopBounds(config).gatewayMs,
+      });
+    });
+}

@@ -1,0 +1,72 @@
+// `taskmesh node`: one node of the mesh, in this process.
+import type { Command } from "commander";
+import type { Override } from "../../../platform/config/environment.js";
+import type { RunningNode } from "../../../node/assembly/node.js";
+import { logField } from "../../../platform/telemetry/fields.js";
+import { baseCommand, type CommonOptions, serverConfigOf, integer } from "../../context.js";
+import type { ChildMessage, ParentMessage } from "../../launcher/child-message.js";
+import { ExitError, exitCode, reasonLineOf } from "../../exit.js";
+import { host } from "../../launcher/hosted.js";
+import { stopBounds } from "../../launcher/stop-bounds.js";
+
+interface NodeOptions extends CommonOptions {
+  readonly id?: string;
+  readonly port?: number;
+}
+
+const NO_ID = "a node requires a unique ID: set --id n4, TASKMESH_NODE_ID or nodes.id";
+
+/** The command `node`. */
+export function nodeCommand(): Command {
+  return baseCommand("node", "run one node of the mesh")
+    .option("--id <name>", "node ID, such as n4 (default: TASKMESH_NODE_ID or nodes.id)")
+    .option(
+      "--port <port>",
+      "gRPC port to listen on (default: TASKMESH_GRPC_PORT or nodes.grpcPort)",
+      integer("--port", 1, 65_535),
+    )
+    .action(async (options: NodeOptions) => {
+      const { config } = serverConfigOf(options, flagsOf(options));
+      const { id, grpcPort: port } = config.nodes;
+      if (id === undefined) throw new ExitError(NO_ID, exitCode.usage);
+      const fields = { [logField.component]: "node", [logField.nodeId]: id };
+      // Loaded here: the client commands need none of it.
+      const { captureGrpcLog, createLogger } = await import("../../../platform/telemetry/logger.js");
+      const { startNode } = await import("../../../node/assembly/node.js");
+      const logger = createLogger({ log: config.log, fields });
+      captureGrpcLog(logger);
+      await host({
+        start: async () => {
+          const running = await startNode({ config, id, port, logger });
+          renewOnRequest(running);
+          return running;
+        },
+        logger,
+        stopTimeoutMs: stopBounds(config).nodeMs,
+      });
+    });
+}
+
+/** `up --watch` says when there is newer code. */
+function renewOnRequest({ renewHandlers }: Pick<RunningNode, "renewHandlers">): void {
+  const tell = (fault: string | undefined): void => {
+    const message: ChildMessage = { kind: "handlers-renewed", fault };
+    process.send?.(message, () => undefined);
+  };
+  process.on("message", ({ kind }: ParentMessage) => {
+    if (kind !== "renew-handlers") return;
+    renewHandlers().then(
+      () => tell(undefined),
+      (error: unknown) => tell(reasonLineOf(error)),
+    );
+  });
+}
+
+function flagsOf({ id, port }: NodeOptions): Override[] {
+  const flags: Override[] = [];
+  if (id !== undefined) flags.push({ variable: "--id", path: ["nodes", "id"], value: id });
+  if (port !== undefined) {
+    flags.push({ variable: "--port", path: ["nodes", "grpcPort"], value: port });
+  }
+  return flags;
+}

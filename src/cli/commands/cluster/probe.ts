@@ -1,0 +1,78 @@
+// `taskmesh probe`: whether the node or gateway of this machine does its work, for health checks of containers
+// and scripts. It says nothing where all is well, and the exit code is the answer.
+import { type Command, Option } from "commander";
+import type { Config } from "../../../platform/config/schema.js";
+import { baseCommand, type CommonOptions, configOf } from "../../context.js";
+import { ExitError } from "../../exit.js";
+import { gatewayClient } from "../../connect/gateway-client.js";
+import { channelOf, fetchOf } from "../../connect/own-certificate.js";
+import { gatewayUrl, nodeAddress } from "../../connect/places.js";
+import { withProgress } from "../../terminal/progress.js";
+
+/** Docker gives a health check 30 s, the kubelet one second unless told otherwise. */
+const PATIENCE_MS = 5_000;
+/** A node that waits for a leader lives; what it does for clients it does not do then. */
+const SERVICE_OF = { alive: "raft.v1.RaftService", ready: "" } as const;
+
+type Part = "node" | "gateway";
+
+interface ProbeOptions extends CommonOptions {
+  readonly part?: Part;
+  readonly ready?: boolean;
+}
+
+/** The command `probe`. */
+export function probeCommand(): Command {
+  return baseCommand(
+    "probe",
+    "check that the local node or gateway is alive; the exit code is the result",
+  )
+    .addOption(
+      new Option("--part <part>", "component to check (default: whichever is listening)").choices([
+        "node",
+        "gateway",
+      ]),
+    )
+    .option("--ready", "also check readiness: it has a leader and is not shutting down")
+    .action((options: ProbeOptions) =>
+      withProgress("waiting for a response", () => probe(options)),
+    );
+}
+
+async function probe(options: ProbeOptions): Promise<void> {
+  const { config } = configOf(options);
+  const part = options.part ?? (await partHere(config));
+  const isReady = options.ready === true;
+  if (part === "gateway") {
+    const gateway = gatewayClient(gatewayUrl(config), fetchOf(config));
+    await gateway.call(isReady ? "/health/ready" : "/health/live");
+  } else await probeNode(config, isReady ? SERVICE_OF.ready : SERVICE_OF.alive);
+}
+
+/** In a container there is one of the two. */
+async function partHere(config: Config): Promise<Part> {
+  const { connect } = await import("node:net");
+  const url = new URL(gatewayUrl(config));
+  const host = url.hostname.replace(/^\[|\]$/g, "");
+  return new Promise((resolve) => {
+    const socket = connect({ host, port: config.gateway.port });
+    const settle = (part: Part) => () => {
+      socket.destroy();
+      resolve(part);
+    };
+    socket.once("connect", settle("gateway")).once("error", settle("node"));
+    socket.setTimeout(PATIENCE_MS, settle("node"));
+  });
+}
+
+/** @throws ExitError where it does not answer, or not with SERVING */
+async function probeNode(config: Config, service: string): Promise<void> {
+  const { methodNamed } = await import("../../connect/grpc-methods.js");
+  const { callOnce } = await import("../../connect/grpc-call.js");
+  const address = nodeAddress(config, config.nodes.grpcPort);
+  const method = methodNamed("grpc.health.v1.Health/Check");
+  const node = { address, channel: await channelOf(config) };
+  const answer = await callOnce(node, method, { service }, PATIENCE_MS);
+  const status = "status" in answer ? String(answer.status) : "";
+  if (status !== "SERVING") throw new ExitError(`the node at ${address} reports ${status}`);
+}

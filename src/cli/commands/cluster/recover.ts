@@ -1,0 +1,186 @@
+// `taskmesh recover`: makes a mesh of one node again where a majority of the disks is lost.
+import path from "node:path";
+import type { Command } from "commander";
+import type { Config } from "../../../platform/config/schema.js";
+import type { SurvivorPlan } from "../../../node/recovery/recovery.js";
+import type { RedisPlace } from "../../../node/recovery/redis-evidence.js";
+import { baseCommand, type CommonOptions, serverConfigOf } from "../../context.js";
+import { ExitError, exitCode } from "../../exit.js";
+import { print, printJson } from "../../terminal/output.js";
+import { joinHostPort } from "../../../contract/input/host-port.js";
+import { advertisedPort, nodePlaces } from "../../connect/places.js";
+import { channelOf } from "../../connect/own-certificate.js";
+import { planLines } from "./recovery-lines.js";
+import { withProgress } from "../../terminal/progress.js";
+
+interface RecoverOptions extends CommonOptions {
+  readonly id?: string;
+  readonly data?: string;
+  readonly fromRedis?: boolean;
+  readonly fromBackup?: string;
+  readonly yes?: boolean;
+  readonly json?: boolean;
+}
+
+/** The command `recover`. */
+export function recoverCommand(): Command {
+  return baseCommand("recover", "rebuild a single-node mesh after losing a majority of the disks")
+    .option("--id <node>", "surviving node, such as n2; with --from-redis, the node to create")
+    .option("--data <folder>", "data directory (default: nodes.dataDir)")
+    .option("--from-backup <file>", "restore a file created by taskmesh backup")
+    .option("--from-redis", "recover from Redis if no disk survives")
+    .option("--yes", "perform the recovery; otherwise only show the plan and the data loss")
+    .option("--json", "print the plan as JSON")
+    .action((options: RecoverOptions) => recover(options));
+}
+
+async function recover(options: RecoverOptions): Promise<void> {
+  if (options.fromRedis === true && options.fromBackup !== undefined) {
+    throw new ExitError("use --from-redis or --from-backup, not both", exitCode.usage);
+  }
+  const flags =
+    options.data === undefined
+      ? []
+      : [{ variable: "--data", path: ["nodes", "dataDir"], value: options.data }];
+  const { config } = serverConfigOf(options, flags);
+  const nodes = path.join(config.nodes.dataDir, "nodes");
+  if (options.fromRedis === true) return fromRedis(options, config, nodes);
+  if (options.fromBackup !== undefined) return fromBackup(options, options.fromBackup, config);
+  return fromDisk(options, config, { folder: await survivorIn(nodes, options.id) });
+}
+
+async function fromBackup(options: RecoverOptions, file: string, config: Config): Promise<void> {
+  const { unpackAside } = await import("../../../node/recovery/recovery.js");
+  const { manifest, made } = await withProgress(`unpacking ${file}`, () =>
+    unpackAside(file, path.join(config.nodes.dataDir, "nodes")),
+  );
+  try {
+    const { nodeId, mesh, takenAt, lastIndex } = manifest;
+    if (options.json !== true) {
+      print(`${file}: ${nodeId} of mesh ${mesh}, as of ${takenAt}, up to entry ${lastIndex}`);
+    }
+    await fromDisk(options, config, { folder: made.aside, place: () => made.place() });
+  } finally {
+    await made.discard();
+  }
+}
+
+interface Survivor {
+  readonly folder: string;
+  /** Puts it where its node will look for it, if it is not there. */
+  readonly place?: () => Promise<void>;
+}
+
+async function fromDisk(
+  options: RecoverOptions,
+  config: Config,
+  { folder, place }: Survivor,
+): Promise<void> {
+  const { obstacleOf, planFromSurvivor, recoverFromSurvivor } =
+    await import("../../../node/recovery/recovery.js");
+  const { withRedis } = await import("./recovery-redis.js");
+  const channel = await channelOf(config);
+  const plan = await withProgress("reading the log, and looking for other members", () =>
+    withRedis(config, (redis) => planFromSurvivor(folder, redis, channel)),
+  );
+  const obstacle = obstacleOf(plan);
+  if (options.json === true) printJson({ ...plan, obstacle: obstacle ?? null });
+  else for (const line of planLines(plan, config.mesh)) print(line);
+  if (obstacle !== undefined) throw new ExitError(`nothing was changed: ${obstacle}`);
+  if (options.yes !== true) {
+    if (options.json !== true) print("Nothing has been changed. Add --yes to recover.");
+    return;
+  }
+  const meshId = await withProgress("recovering the mesh", () =>
+    recoverFromSurvivor(folder, config.mesh),
+  );
+  await place?.();
+  if (options.json === true) printJson({ meshId });
+  else for (const line of nextSteps(config, plan, meshId)) print(line);
+}
+
+async function fromRedis(options: RecoverOptions, config: Config, nodes: string): Promise<void> {
+  const id = options.id ?? "n1";
+  const place = nodePlaces(config).find((one) => one.id === id);
+  if (place === undefined) {
+    throw new ExitError(`--id ${id}: the config has no such node`, exitCode.usage);
+  }
+  if (options.yes !== true) {
+    throw new ExitError(
+      "recovering from Redis loses acknowledged changes that had not reached Redis, and " +
+        `no disk of the old mesh may be reused; add --yes to recover as ${id}`,
+      exitCode.usage,
+    );
+  }
+  const { recoverFromRedis } = await import("../../../node/recovery/recovery.js");
+  const { withRedis } = await import("./recovery-redis.js");
+  const channel = await channelOf(config);
+  const fromPlace = (redis: RedisPlace | undefined) => {
+    if (redis === undefined)
+      throw new ExitError("no Redis is configured, and none could be started");
+    return recoverFromRedis({
+      place: redis,
+      folder: path.join(nodes, id),
+      nodeId: id,
+      address: joinHostPort(
+        config.nodes.advertise.host ?? config.nodes.host,
+        advertisedPort(config, place) ?? place.port,
+      ),
+      nowMs: Date.now(),
+      channel,
+    });
+  };
+  const found = await withProgress("reading every task that Redis holds", () =>
+    withRedis(config, fromPlace),
+  );
+  if (options.json === true) {
+    printJson(found);
+    return;
+  }
+  print(
+    `recovered ${id} as mesh ${found.meshId} from entry ${found.index} in Redis: ` +
+      `${found.tasks} tasks that have not completed, of which ${found.running} were ` +
+      "running and will run again",
+  );
+  print(
+    found.settingsIndex === undefined
+      ? "Redis had no record of schedules, paused queues or limits: set them again."
+      : `Schedules, queues and drained nodes are as of entry ${found.settingsIndex}.`,
+  );
+  print("Start it: taskmesh up, or taskmesh node --id " + id);
+}
+
+/** The folder of the node that is named, or the only one that there is. */
+async function survivorIn(nodes: string, id: string | undefined): Promise<string> {
+  if (id !== undefined) return path.join(nodes, id);
+  const { disksIn } = await import("../../../node/recovery/disks.js");
+  const there = (await disksIn(nodes)).map((disk) => disk.id);
+  const [only, second] = there;
+  if (only === undefined) {
+    throw new ExitError(
+      `${nodes} contains no node data: specify the data directory with --data, or use ` +
+        "--from-redis or --from-backup",
+    );
+  }
+  if (second !== undefined) {
+    throw new ExitError(
+      `${nodes} contains ${there.join(", ")}: select the survivor with --id. If a ` +
+        "majority of the disks is here, start the mesh instead to avoid data loss",
+      exitCode.usage,
+    );
+  }
+  return path.join(nodes, only);
+}
+
+function nextSteps(config: Config, plan: SurvivorPlan, meshId: string): string[] {
+  const nodes = path.join(config.nodes.dataDir, "nodes");
+  const old = plan.others.map(({ id }) => path.join(nodes, id));
+  return [
+    `${plan.nodeId} is now the only member of mesh ${meshId}.`,
+    ...(old.length === 0
+      ? []
+      : [`Disks of the old mesh cannot join it: move ${old.join(" and ")} away if still present.`]),
+    `Start it: taskmesh up, or taskmesh node --id ${plan.nodeId}; nodes with empty ` +
+      "data directories will join it.",
+  ];
+}

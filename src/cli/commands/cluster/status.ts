@@ -1,0 +1,109 @@
+// `taskmesh status`: health, workers and queues at a glance, once or again and again.
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Command } from "commander";
+import { askGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
+import { ExitError, exitLineOf } from "../../exit.js";
+import {
+  type GatewayClient,
+  type JsonObject,
+  objectOf,
+  objectsOf,
+  textOf,
+} from "../../connect/gateway-client.js";
+import { pairs, print, printError, printJson, status } from "../../terminal/output.js";
+import { table } from "../../terminal/table.js";
+import { workerTable } from "./workers.js";
+
+interface StatusOptions extends ClientOptions {
+  readonly watch?: boolean;
+}
+
+const WATCH_INTERVAL_MS = 1_000;
+
+/** The command `status`. */
+export function statusCommand(): Command {
+  return clientCommand("status", "show health, leader, workers and queues")
+    .option(
+      "--watch",
+      "show live status until q or Ctrl+C; with --json, print one object per second",
+    )
+    .action((options: StatusOptions) => (options.watch === true ? watch(options) : once(options)));
+}
+
+async function once(options: StatusOptions): Promise<void> {
+  const seen = await look(gatewayOf(options));
+  if (options.json === true) printJson(seen);
+  else for (const line of statusLines(seen)) print(line);
+  if (textOf(seen.health["status"]) === "unhealthy") throw new ExitError("the mesh is unhealthy");
+}
+
+async function watch(options: StatusOptions): Promise<void> {
+  const gateway = gatewayOf(options);
+  if (options.json === true) return tellEverySecond(gateway);
+  // Loaded here: the status at a glance needs none of it.
+  const { watchMesh } = await import("../../watch/watch.js");
+  return watchMesh(gateway);
+}
+
+// A mesh that cannot be reached for a while is what one watches for: it is told, not given up.
+async function tellEverySecond(gateway: GatewayClient): Promise<never> {
+  for (;;) {
+    try {
+      print(JSON.stringify(await look(gateway)));
+    } catch (error) {
+      const line = exitLineOf(error);
+      if (line === undefined) throw error;
+      printError(line);
+    }
+    await sleep(WATCH_INTERVAL_MS);
+  }
+}
+
+interface Seen {
+  readonly health: JsonObject;
+  readonly workers: readonly JsonObject[];
+}
+
+async function look(gateway: GatewayClient): Promise<Seen> {
+  const health = await askGateway(gateway, "/health", { accept: [503] });
+  const workers = await askGateway(gateway, "/workers")
+    .then((answer) => objectsOf(answer["workers"]))
+    .catch((error: unknown) => {
+      // No leader, no list: the health above says why.
+      if (exitLineOf(error) === undefined) throw error;
+      return [];
+    });
+  return { health, workers };
+}
+
+function statusLines(seen: Seen): string[] {
+  const { health, workers } = seen;
+  const { queues: queuesOfHealth, ...counts } = objectOf(health["queues"]);
+  const rows = Object.entries({ ...health, queues: undefined, tasks: counts })
+    .map(
+      ([name, value]) => [name, name === "status" ? status(textOf(value)) : plain(value)] as const,
+    )
+    .filter(([, text]) => text !== "");
+  const lines = pairs(rows);
+  if (workers.length > 0) lines.push("", ...workerTable(workers));
+  const queues = objectsOf(queuesOfHealth);
+  if (queues.length > 0) lines.push("", ...queueTable(queues));
+  return lines;
+}
+
+function queueTable(queues: readonly JsonObject[]): string[] {
+  const rows = queues.map((queue) => [
+    textOf(queue["name"]),
+    textOf(queue["pending"]),
+    queue["paused"] === true ? "paused" : "open",
+  ]);
+  return table(["QUEUE", "PENDING", "STATE"], rows);
+}
+
+// {"pending": 3, "running": 1} → "pending 3   running 1"
+function plain(value: unknown): string {
+  if (Array.isArray(value)) return value.map(textOf).join("; ");
+  const entries = Object.entries(objectOf(value)).filter(([, part]) => textOf(part) !== "");
+  if (entries.length === 0) return typeof value === "object" ? "" : textOf(value);
+  return entries.map(([name, part]) => `${name} ${textOf(part)}`).join("   ");
+}

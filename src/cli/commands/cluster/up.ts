@@ -1,0 +1,19 @@
+// `taskmesh up`: its options.
+import type { Command } from "commander";
+import { baseCommand } from "../../context.js";
+import type { UpOptions } from "../../launcher/run-up.js";
+
+/** The command `up`. */
+export function upCommand(): Command {
+  return baseCommand("up", "run Redis, the nodes and the gateway locally until Ctrl+C")
+    .option("--nodes <count>", "nodes to start")
+    .option("--data <folder>", "directory for Raft logs and Redis data")
+    .option("--watch", "reload worker.handlers when its code changes")
+    .option("--no-restart", "do not restart processes that exit")
+    .option("--json", "print the addresses as one line of JSON")
+    .action(async (options: UpOptions) => {
+      // Loaded here: the client commands need none of it.
+      const { up } = await import("../../launcher/run-up.js");
+      await up(options);
+    });
+}

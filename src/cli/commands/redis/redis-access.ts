@@ -1,0 +1,77 @@
+// How the commands that look into Redis find it, and read it. They write nothing.
+import path from "node:path";
+import type { Redis } from "ioredis";
+import type { Config } from "../../../platform/config/schema.js";
+import { whyUnusable } from "../../../queue/redis/applier.js";
+import { RedisKeys } from "../../../queue/redis/keys.js";
+import { createClient } from "../../../platform/redis/client.js";
+import { connectToShard } from "../../../platform/redis/cluster.js";
+import { endpointOf, placeOf, type RedisEndpoint } from "../../../platform/redis/endpoint.js";
+import { type CommonOptions, configOf } from "../../context.js";
+import { ExitError, exitCode } from "../../exit.js";
+import { printError } from "../../terminal/output.js";
+import { readRedisInfo, runsStill } from "../../launcher/redis/redis-info.js";
+import { requireRedis } from "../../launcher/redis/redis-ping.js";
+import { withProgress } from "../../terminal/progress.js";
+
+const TIMEOUT_MS = 3_000;
+
+export interface RedisOptions extends CommonOptions {
+  readonly redis?: string;
+  readonly json?: boolean;
+}
+
+/** A Redis to be looked into. */
+export interface OpenRedis {
+  readonly redis: Redis;
+  readonly mesh: string;
+  /** Where it is, without its password. */
+  readonly place: string;
+}
+
+/** The Redis that `--redis`, the configuration or the `up` of the data folder names; undefined: none does. */
+export function knownRedis(options: RedisOptions, config: Config): RedisEndpoint | undefined {
+  if (options.redis !== undefined) {
+    if (!URL.canParse(options.redis) || !/^rediss?:/.test(options.redis)) {
+      throw new ExitError(`--redis ${options.redis}: expected redis://host:port`, exitCode.usage);
+    }
+    return { url: options.redis };
+  }
+  return endpointOf(config) ?? redisOfUp(config.nodes.dataDir);
+}
+
+/** Lets `look` read. @throws ExitError where there is no Redis, or none that answers */
+export async function withRedis(
+  options: RedisOptions,
+  look: (open: OpenRedis) => Promise<void>,
+): Promise<void> {
+  const { config } = configOf(options);
+  const endpoint = knownRedis(options, config);
+  if (endpoint === undefined) {
+    throw new ExitError(
+      'no Redis is configured or was started here by "taskmesh up": set --redis, ' +
+        "REDIS_URL or redis.url",
+      exitCode.usage,
+    );
+  }
+  await withProgress(`waiting for ${placeOf(endpoint)}`, () =>
+    requireRedis(endpoint, TIMEOUT_MS, undefined, printError),
+  );
+  const redis = createClient(endpoint, TIMEOUT_MS, { retryStrategy: () => null });
+  // What it throws is told by the call that is under way.
+  redis.on("error", () => undefined);
+  try {
+    const keys = new RedisKeys(config.mesh);
+    await connectToShard(redis, keys.prefix);
+    const unusable = await whyUnusable(redis, keys, undefined);
+    if (unusable !== undefined) throw new ExitError(unusable);
+    await look({ redis, mesh: config.mesh, place: placeOf(endpoint) });
+  } finally {
+    redis.disconnect();
+  }
+}
+
+function redisOfUp(dataDir: string): RedisEndpoint | undefined {
+  const info = readRedisInfo(path.join(dataDir, "redis"));
+  return info !== undefined && runsStill(info) ? { url: info.url } : undefined;
+}

@@ -1,0 +1,185 @@
+// `taskmesh certs`: a private CA, and the certificates of nodes, gateways and clients.
+import path from "node:path";
+import { Command } from "commander";
+import type { Config } from "../../../platform/config/schema.js";
+import { isHost, isWildcard } from "../../../contract/input/host-port.js";
+import { baseCommand, type CommonOptions, unfinishedConfigOf, integer } from "../../context.js";
+import { ExitError, exitCode } from "../../exit.js";
+import { paint, print, printJson } from "../../terminal/output.js";
+import { nodePlaces } from "../../connect/places.js";
+import { table } from "../../terminal/table.js";
+import { withProgress } from "../../terminal/progress.js";
+
+const DAYS = 365;
+const DEFAULT_FOLDER = "certs";
+const LOCAL = ["localhost", "127.0.0.1", "::1"];
+
+interface CertsOptions extends CommonOptions {
+  readonly folder?: string;
+  readonly days: number;
+  readonly host: readonly string[];
+  readonly caOnly?: boolean;
+  readonly newCa?: boolean;
+  readonly dropOldCa?: boolean;
+  readonly json?: boolean;
+}
+
+/** The command `certs`; its options follow the name of what is to be done. */
+export function certsCommand(): Command {
+  return new Command("certs")
+    .description("create and renew TLS certificates")
+    .addCommand(
+      issuing("init", "create a CA and certificates for the nodes, the gateway and a client")
+        .option("--ca-only", "create only the CA")
+        .action(init),
+    )
+    .addCommand(
+      issuing("node", "create node certificates")
+        .argument("<ids...>", "node IDs")
+        .action((ids: string[], options: CertsOptions) => issue("node", ids, options)),
+    )
+    .addCommand(
+      issuing("gateway", "create the gateway certificate").action((options: CertsOptions) =>
+        issue("gateway", ["gateway"], options),
+      ),
+    )
+    .addCommand(
+      issuing("client", "create a certificate for the CLI or a named client")
+        .argument("[name]", "client name", "client")
+        .action((name: string, options: CertsOptions) => issue("client", [name], options)),
+    )
+    .addCommand(
+      folderCommand("renew", "renew all certificates in the directory")
+        .option("--new-ca", "only add a new CA, trusted alongside the previous one")
+        .option("--drop-old-ca", "trust only the newest CA")
+        .action(renew),
+    )
+    .addCommand(
+      folderCommand("show", "list certificates and their expiry dates")
+        .option("--json", "print as JSON")
+        .action(show),
+    );
+}
+
+function folderCommand(name: string, description: string): Command {
+  return baseCommand(name, description)
+    .option("--folder <folder>", "certificate directory (default: tls.folder, or certs)")
+    .option("--days <days>", "validity period", integer("--days", 1, 3_650), DAYS);
+}
+
+function issuing(name: string, description: string): Command {
+  const collect = (host: string, hosts: readonly string[]): string[] => {
+    if (isHost(host) && !isWildcard(host)) return [...hosts, host];
+    throw new ExitError(`--host ${host}: expected a host name or an IP address`, exitCode.usage);
+  };
+  return folderCommand(name, description).option(
+    "--host <host>",
+    "host name or IP address that clients connect to (repeatable)",
+    collect,
+    [],
+  );
+}
+
+async function openFolder(options: CertsOptions, config: Config) {
+  const { CertificateFolder } = await import("../../../security/tls/certificate-folder.js");
+  const folder = path.resolve(options.folder ?? config.tls.folder ?? DEFAULT_FOLDER);
+  return new CertificateFolder(folder, config.mesh);
+}
+
+async function init(options: CertsOptions): Promise<void> {
+  const { config } = unfinishedConfigOf(options);
+  const { mesh } = config;
+  const certificates = await openFolder(options, config);
+  const { folder } = certificates;
+  await certificates.init();
+  print(`${paint("green", "created")} a CA for mesh ${mesh} in ${folder}`);
+  print("anyone with ca.key can impersonate a node: keep it off node and gateway machines");
+  if (options.caOnly === true) return;
+  const nodes = nodePlaces(config);
+  let done = 0;
+  await withProgress(
+    () => ({ text: "nodes have certificates", done, total: nodes.length }),
+    async () => {
+      for (const { id } of nodes) {
+        await make("node", id);
+        done += 1;
+      }
+    },
+  );
+  for (const role of ["gateway", "client"] as const) await make(role, role);
+  print(
+    `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"}, the gateway and a client have certificates`,
+  );
+  if (config.tls.folder !== folder) print(`now set tls.folder, or TASKMESH_TLS_FOLDER=${folder}`);
+
+  async function make(role: "node" | "gateway" | "client", name: string): Promise<void> {
+    const hosts = hostsOf(role, config, options);
+    await certificates.issue({ mesh, role, name }, hosts, options.days);
+  }
+}
+
+async function issue(
+  role: "node" | "gateway" | "client",
+  names: readonly string[],
+  options: CertsOptions,
+): Promise<void> {
+  const { CERTIFIED_NAME } = await import("../../../security/tls/identity.js");
+  const wrong = names.find((name) => !CERTIFIED_NAME.test(name));
+  if (wrong !== undefined) {
+    const rule =
+      "1 to 63 characters from a-z, A-Z, 0-9, ., _ and -, starting with a letter or a digit";
+    throw new ExitError(`${wrong} is not a valid ${role} name: use ${rule}`, exitCode.usage);
+  }
+  const { config } = unfinishedConfigOf(options);
+  const certificates = await openFolder(options, config);
+  for (const name of names) {
+    const identity = { mesh: config.mesh, role, name };
+    const file = await certificates.issue(identity, hostsOf(role, config, options), options.days);
+    print(`${paint("green", "created")} ${path.join(certificates.folder, file)} and its key`);
+  }
+}
+
+/** Nodes and gateways are known by their role; the names serve clients that check nothing else. */
+function hostsOf(role: string, { mesh, nodes, gateway }: Config, { host }: CertsOptions): string[] {
+  if (role === "client") return [...host];
+  const listening = role === "node" ? [nodes.host, nodes.advertise.host ?? ""] : [gateway.host];
+  const known = listening.filter((one) => one !== "" && !isWildcard(one));
+  return [...host, ...known, `${role}.${mesh}`, ...LOCAL];
+}
+
+async function renew(options: CertsOptions): Promise<void> {
+  const certificates = await openFolder(options, unfinishedConfigOf(options).config);
+  if (options.newCa === true) {
+    await certificates.addAuthority();
+    print("created a new CA and added it to ca.crt alongside the previous one");
+    print("copy ca.crt to every machine, wait 10 s, then run: taskmesh certs renew");
+  } else if (options.dropOldCa === true) {
+    certificates.dropOldAuthorities();
+    print("ca.crt now contains only the newest CA: copy it to every machine");
+  } else {
+    const files = await withProgress("renewing certificates", () =>
+      certificates.renew(options.days),
+    );
+    print(`renewed ${files.join(", ")}: processes that use these files reload them within 10 s`);
+  }
+}
+
+async function show(options: CertsOptions): Promise<void> {
+  const { ageTrouble, spanWords } = await import("../../../security/tls/certificate-age.js");
+  const kept = (await openFolder(options, unfinishedConfigOf(options).config)).list();
+  const nowMs = Date.now();
+  if (options.json === true) {
+    const shown = kept.map(({ file, identity, hosts, validity, isOfNewestCa }) => {
+      const expiresAt = new Date(validity.toMs).toISOString();
+      return { file, ...identity, hosts, expiresAt, isOfNewestCa };
+    });
+    printJson({ certificates: shown });
+    return;
+  }
+  const rows = kept.map(({ file, identity, validity }) => [
+    file,
+    `${identity.role} ${identity.name}`,
+    ageTrouble("it", validity, nowMs) ?? `valid for ${spanWords(validity.toMs - nowMs)}`,
+  ]);
+  for (const line of table(["FILE", "WHO", "VALIDITY"], rows)) print(line);
+}

@@ -1,0 +1,109 @@
+// `taskmesh keys`: the keys by which tasks are encrypted at rest, made, listed, changed over and removed.
+import path from "node:path";
+import { Command } from "commander";
+import { baseCommand, type CommonOptions, unfinishedConfigOf } from "../../context.js";
+import { ExitError } from "../../exit.js";
+import { paint, print, printError, printJson } from "../../terminal/output.js";
+import { table } from "../../terminal/table.js";
+
+const DEFAULT_FILE = "keys.json";
+
+interface KeysOptions extends CommonOptions {
+  readonly file?: string;
+  readonly standby?: boolean;
+  readonly json?: boolean;
+}
+
+/** The command `keys`; its options follow the name of what is to be done. */
+export function keysCommand(): Command {
+  return new Command("keys")
+    .description("create and rotate the keys for encryption at rest")
+    .addCommand(
+      fileCommand("new", "create and activate a key; older keys still decrypt")
+        .option("--standby", "use the key only for decryption until `keys use` activates it")
+        .action(add),
+    )
+    .addCommand(
+      fileCommand("use", "activate a key for encryption; every node must already have it")
+        .argument("<id>", "key ID")
+        .action(use),
+    )
+    .addCommand(
+      fileCommand("list", "list keys; the first is used for encryption")
+        .option("--json", "print as JSON")
+        .action(list),
+    )
+    .addCommand(
+      fileCommand("remove", "remove a key; data encrypted with it becomes permanently unreadable")
+        .argument("<id>", "key ID")
+        .action(remove),
+    );
+}
+
+function fileCommand(name: string, description: string): Command {
+  return baseCommand(name, description).option(
+    "--file <file>",
+    `key file (default: encryption.keysFile, or ${DEFAULT_FILE})`,
+  );
+}
+
+async function add(options: KeysOptions): Promise<void> {
+  const { changeKeyFile, newKey } = await import("../../../security/encryption/key-file.js");
+  const file = fileOf(options);
+  const made = newKey(Date.now());
+  changeKeyFile(file, (keys) => (options.standby === true ? [...keys, made] : [made, ...keys]));
+  print(made.id);
+  if (unfinishedConfigOf(options).config.encryption.keysFile !== file) {
+    printError(`now set encryption.keysFile, or TASKMESH_ENCRYPTION_KEYS_FILE=${file}`);
+  }
+}
+
+async function use(id: string, options: KeysOptions): Promise<void> {
+  const { changeKeyFile } = await import("../../../security/encryption/key-file.js");
+  const file = fileOf(options);
+  changeKeyFile(file, (keys) => {
+    const key = keys.find((one) => one.id === id);
+    if (key === undefined) throw noKey(file, id);
+    return [key, ...keys.filter((one) => one !== key)];
+  });
+  print(`${paint("green", id)} is now the active encryption key`);
+}
+
+async function list(options: KeysOptions): Promise<void> {
+  const { readKeyFile } = await import("../../../security/encryption/key-file.js");
+  const keys = readKeyFile(fileOf(options)).map(({ id, createdAt = null }, at) => {
+    return { id, createdAt, encrypts: at === 0 };
+  });
+  if (options.json === true) {
+    printJson({ keys });
+    return;
+  }
+  const rows = keys.map(({ id, createdAt, encrypts }) => [
+    id,
+    createdAt?.slice(0, 10) ?? "",
+    encrypts ? "encrypts and decrypts" : "decrypts",
+  ]);
+  for (const line of table(["KEY", "SINCE", "USAGE"], rows)) print(line);
+}
+
+async function remove(id: string, options: KeysOptions): Promise<void> {
+  const { changeKeyFile } = await import("../../../security/encryption/key-file.js");
+  const file = fileOf(options);
+  changeKeyFile(file, (keys) => {
+    const others = keys.filter((one) => one.id !== id);
+    if (others.length === keys.length) throw noKey(file, id);
+    if (keys[0]?.id !== id) return others;
+    throw new ExitError(`${id} is the active encryption key: create another first ("keys new")`);
+  });
+  print(`${paint("green", "removed")} the key ${id}`);
+}
+
+function noKey(file: string, id: string): ExitError {
+  return new ExitError(`${file} has no key ${id}: see "taskmesh keys list"`);
+}
+
+function fileOf(options: KeysOptions): string {
+  return path.resolve(
+    options.file ?? unfinishedConfigOf(options).config.encryption.keysFile ?? DEFAULT_FILE,
+  );
+}

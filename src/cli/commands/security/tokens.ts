@@ -1,0 +1,161 @@
+// `taskmesh tokens`: who may call, made, listed and removed.
+import { writeFileSync } from "node:fs";
+import path from "node:path";
+import { Command } from "commander";
+import type { Grant } from "../../../security/access/grants.js";
+import { baseCommand, type CommonOptions, unfinishedConfigOf, integer } from "../../context.js";
+import { ExitError, exitCode } from "../../exit.js";
+import { paint, print, printError, printJson } from "../../terminal/output.js";
+import { table } from "../../terminal/table.js";
+
+const DAY_MS = 86_400_000;
+const DEFAULT_FILE = "tokens.json";
+
+interface TokensOptions extends CommonOptions {
+  readonly file?: string;
+  readonly role: readonly string[];
+  readonly days?: number;
+  readonly to?: string;
+  readonly json?: boolean;
+}
+
+/** The command `tokens`; its options follow the name of what is to be done. */
+export function tokensCommand(): Command {
+  return new Command("tokens")
+    .description("create, list and revoke authentication tokens")
+    .addCommand(
+      fileCommand("add", "create a token; it is printed once, and only its hash is stored")
+        .argument("<name>", "token name")
+        .option(
+          "--role <role>",
+          "submit, read, operate or admin, optionally scoped to queues as in " +
+            "submit:mail,reports (repeatable)",
+          (role: string, before: readonly string[]) => [...before, role],
+          [],
+        )
+        .option(
+          "--days <days>",
+          "validity period (default: no expiry)",
+          integer("--days", 1, 3_650),
+        )
+        .option(
+          "--to <file>",
+          "write the token to a file that only its owner can read, instead of printing it",
+        )
+        .addHelpText("after", "\nRole mesh is for nodes and gateways of a mesh without TLS.")
+        .action(add),
+    )
+    .addCommand(
+      fileCommand("list", "list tokens and their roles")
+        .option("--json", "print as JSON")
+        .action(list),
+    )
+    .addCommand(
+      fileCommand("remove", "revoke a token; takes effect within 10 s")
+        .argument("<name>", "token name")
+        .action(remove),
+    );
+}
+
+function fileCommand(name: string, description: string): Command {
+  return baseCommand(name, description).option(
+    "--file <file>",
+    `token file (default: access.tokensFile, or ${DEFAULT_FILE})`,
+  );
+}
+
+async function add(name: string, options: TokensOptions): Promise<void> {
+  const { isName, NAME_RULE } = await import("../../../contract/input/name-rule.js");
+  if (!isName(name)) throw new ExitError(`${name}: a name ${NAME_RULE}`, exitCode.usage);
+  const grants = await grantsOf(options.role);
+  const { newToken } = await import("../../../security/access/access-token.js");
+  const { changeTokenFile } = await import("../../../security/access/token-file.js");
+  const { token, record } = newToken();
+  const now = Date.now();
+  const expiresAt =
+    options.days === undefined
+      ? {}
+      : { expiresAt: new Date(now + options.days * DAY_MS).toISOString() };
+  const kept = { name, ...record, grants, createdAt: new Date(now).toISOString(), ...expiresAt };
+  const file = fileOf(options);
+  changeTokenFile(file, (tokens) => {
+    if (tokens.some((one) => one.name === name)) {
+      throw new ExitError(
+        `${file} already has a token for ${name}: remove it first, or choose another name`,
+      );
+    }
+    // First: one that cannot be handed over is not kept either.
+    if (options.to !== undefined) writeToken(options.to, token);
+    return [...tokens, kept];
+  });
+  if (options.to === undefined) print(token);
+  if (unfinishedConfigOf(options).config.access.tokensFile !== file) {
+    printError(`now set access.tokensFile, or TASKMESH_ACCESS_TOKENS_FILE=${file}`);
+  }
+}
+
+function writeToken(to: string, token: string): void {
+  try {
+    writeFileSync(to, `${token}\n`, { mode: 0o600, flag: "wx" });
+  } catch (error) {
+    const code = error instanceof Error && "code" in error ? String(error.code) : String(error);
+    throw new ExitError(`${to} cannot be written (${code}): choose another file`);
+  }
+}
+
+async function grantsOf(texts: readonly string[]): Promise<readonly Grant[]> {
+  const { grantsFault, parseGrant, ROLES } = await import("../../../security/access/grants.js");
+  const grants = texts.map((text) => {
+    const grant = parseGrant(text);
+    if (grant !== undefined) return grant;
+    throw new ExitError(`--role ${text}: expected one of ${ROLES.join(", ")}`, exitCode.usage);
+  });
+  const fault = grantsFault(grants);
+  if (fault === undefined) return grants;
+  throw new ExitError(
+    `--role ${texts.join(" --role ") || "is missing: it"} ${fault}`,
+    exitCode.usage,
+  );
+}
+
+async function list(options: TokensOptions): Promise<void> {
+  const { readTokenFile } = await import("../../../security/access/token-file.js");
+  const { grantText } = await import("../../../security/access/grants.js");
+  const tokens = readTokenFile(fileOf(options));
+  if (options.json === true) {
+    const shown = tokens.map(({ name, id, grants, createdAt, expiresAt = null }) => {
+      return { name, id, roles: grants.map(grantText), createdAt, expiresAt };
+    });
+    printJson({ tokens: shown });
+    return;
+  }
+  const nowMs = Date.now();
+  const rows = tokens.map(({ name, grants, createdAt, expiresAt }) => [
+    name,
+    grants.map(grantText).join(" "),
+    createdAt.slice(0, 10),
+    expiresAt === undefined
+      ? "it is removed"
+      : Date.parse(expiresAt) > nowMs
+        ? expiresAt.slice(0, 10)
+        : paint("red", "it has expired"),
+  ]);
+  for (const line of table(["NAME", "ROLES", "SINCE", "UNTIL"], rows)) print(line);
+}
+
+async function remove(name: string, options: TokensOptions): Promise<void> {
+  const { changeTokenFile } = await import("../../../security/access/token-file.js");
+  const file = fileOf(options);
+  changeTokenFile(file, (tokens) => {
+    const others = tokens.filter((one) => one.name !== name);
+    if (others.length < tokens.length) return others;
+    throw new ExitError(`${file} has no token for ${name}: see "taskmesh tokens list"`);
+  });
+  print(`${paint("green", "removed")} the token of ${name}`);
+}
+
+function fileOf(options: TokensOptions): string {
+  return path.resolve(
+    options.file ?? unfinishedConfigOf(options).config.access.tokensFile ?? DEFAULT_FILE,
+  );
+}

@@ -1,0 +1,151 @@
+// `taskmesh dead-letters`: what has failed for good, looked at, run again or dropped.
+import { Argument, type Command } from "commander";
+import { askGateway, clientCommand, type ClientOptions, gatewayOf, integer } from "../../context.js";
+import { exitCode, ExitError } from "../../exit.js";
+import {
+  type GatewayClient,
+  type JsonObject,
+  objectOf,
+  objectsOf,
+  searchOf,
+  textOf,
+} from "../../connect/gateway-client.js";
+import { listGroups } from "./dead-letter-groups.js";
+import { cut, print, printJson, printMore } from "../../terminal/output.js";
+import { type Column, table } from "../../terminal/table.js";
+import { withProgress } from "../../terminal/progress.js";
+import { relativeTime } from "../../terminal/when.js";
+
+/** What one call takes, and the default of the gateway. */
+const MAX_TAKEN = 1_000;
+
+interface DeadLetterOptions extends ClientOptions {
+  readonly ids?: readonly string[];
+  readonly type?: string;
+  readonly queue?: string;
+  readonly limit?: number;
+  readonly cursor?: string;
+  readonly all?: boolean;
+}
+
+const DONE = { retry: "retried", drop: "dropped" } as const;
+const ACTIONS = ["list", "groups", "retry", "drop"] as const;
+type Action = (typeof ACTIONS)[number];
+
+const COLUMNS: readonly (string | Column)[] = [
+  "ID",
+  { title: "TYPE", min: 6 },
+  { title: "QUEUE", min: 6 },
+  { title: "REASON", min: 12 },
+  { title: "ATTEMPTS", narrow: { title: "TRY" } },
+  { title: "DIED", narrow: { title: "DIED", cell: relativeTime } },
+  { title: "ERROR", min: 10 },
+];
+const ERROR_LENGTH = 60;
+
+/** The command `dead-letters`. */
+export function deadLettersCommand(): Command {
+  return clientCommand("dead-letters", "list, group, retry or drop permanently failed tasks")
+    .addArgument(new Argument("[action]", "action to perform").choices(ACTIONS).default("list"))
+    .option("--ids <ids>", "tasks to retry or drop: ID,ID", (text) => text.split(","))
+    .option("--type <type>", "filter by task type")
+    .option("--queue <name>", "filter by queue")
+    .option("--limit <count>", "maximum number of tasks", integer("--limit", 1, MAX_TAKEN))
+    .option("--cursor <cursor>", "with list: continue from a previous page")
+    .option("--all", "retry or drop all matching tasks")
+    .addHelpText("after", "\nretry and drop require --ids, a filter or --all.")
+    .action((action: Action, options: DeadLetterOptions) => {
+      if (action === "retry" || action === "drop") return take(action, options);
+      if (options.ids !== undefined || options.all !== undefined) {
+        throw new ExitError("--ids and --all apply only to retry and drop", exitCode.usage);
+      }
+      return action === "list" ? list(options) : listGroups(options);
+    });
+}
+
+async function list(options: DeadLetterOptions): Promise<void> {
+  const { type, queue, limit, cursor } = options;
+  const answer = await askGateway(
+    gatewayOf(options),
+    `/dead-letters${searchOf({ type, queue, limit, cursor })}`,
+  );
+  if (options.json === true) {
+    printJson(answer);
+    return;
+  }
+  const letters = objectsOf(answer["deadLetters"]);
+  if (letters.length === 0) {
+    print("no dead letters");
+    return;
+  }
+  for (const line of table(COLUMNS, letters.map(row))) print(line);
+  printMore(textOf(answer["nextCursor"]));
+}
+
+function row(letter: JsonObject): string[] {
+  return [
+    textOf(letter["id"]),
+    textOf(letter["type"]),
+    textOf(letter["queue"]),
+    textOf(letter["reason"]),
+    `${textOf(letter["attempts"])}/${textOf(letter["maxAttempts"])}`,
+    textOf(letter["finishedAt"]),
+    cut(textOf(objectOf(letter["error"])["message"]), ERROR_LENGTH),
+  ];
+}
+
+async function take(action: "retry" | "drop", options: DeadLetterOptions): Promise<void> {
+  const body = selectionOf(options);
+  const gateway = gatewayOf(options);
+  const ids: string[] = [];
+  const standing = () => ({ text: `${ids.length.toLocaleString("en")} ${DONE[action]}` });
+  const isMore = await withProgress(standing, async () => {
+    for (;;) {
+      const answer = await call(gateway, action, body);
+      const taken: unknown = answer["ids"];
+      if (Array.isArray(taken)) ids.push(...taken.map(textOf));
+      const hasMore = answer["more"] === true;
+      // One that took none will take none the next time either.
+      const goesOn = options.all === true && hasMore && Array.isArray(taken) && taken.length > 0;
+      if (!goesOn) return hasMore;
+    }
+  });
+  tell(action, ids, isMore, options);
+}
+
+function call(gateway: GatewayClient, action: "retry" | "drop", body: JsonObject) {
+  return action === "retry"
+    ? gateway.call("/dead-letters/retry", { method: "POST", body })
+    : gateway.call("/dead-letters", { method: "DELETE", body });
+}
+
+function selectionOf({ ids, type, queue, limit, cursor, all }: DeadLetterOptions): JsonObject {
+  const hasFilter = type !== undefined || queue !== undefined;
+  if (cursor !== undefined) throw new ExitError("--cursor applies only to list", exitCode.usage);
+  if (ids !== undefined && (hasFilter || limit !== undefined || all === true)) {
+    throw new ExitError("--ids cannot be combined with a filter, --limit or --all", exitCode.usage);
+  }
+  if (all === true && limit !== undefined) {
+    throw new ExitError("use --limit or --all, not both", exitCode.usage);
+  }
+  if (ids === undefined && !hasFilter && limit === undefined && all !== true) {
+    const line = "select tasks with --ids, --type, --queue, --limit or --all";
+    throw new ExitError(line, exitCode.usage);
+  }
+  return ids === undefined ? { type, queue, limit: limit ?? MAX_TAKEN } : { ids };
+}
+
+function tell(
+  action: "retry" | "drop",
+  ids: readonly string[],
+  isMore: boolean,
+  { json }: ClientOptions,
+): void {
+  const done = DONE[action];
+  if (json === true) {
+    printJson({ [done]: ids.length, ids, more: isMore });
+    return;
+  }
+  print(`${ids.length} ${done}`);
+  if (isMore) print("more tasks match: run the command again, or use --all");
+}

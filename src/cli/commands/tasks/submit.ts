@@ -1,0 +1,197 @@
+// `taskmesh submit`: hands a task to the mesh, and waits for its end where asked to.
+import { type Command, Option } from "commander";
+import {
+  askGateway,
+  clientCommand,
+  type ClientOptions,
+  dateTime,
+  duration,
+  gatewayOf,
+  integer,
+  warn,
+} from "../../context.js";
+import { jsonFaultOf } from "../../../contract/input/json-text.js";
+import { exitCode, ExitError } from "../../exit.js";
+import { type GatewayClient, type JsonObject, textOf } from "../../connect/gateway-client.js";
+import { paint, print, printJson } from "../../terminal/output.js";
+import { taskDetails } from "./task-view.js";
+import { withProgress } from "../../terminal/progress.js";
+import { splitList } from "../../../contract/input/text-rule.js";
+
+interface SubmitOptions extends ClientOptions {
+  readonly queue?: string;
+  readonly priority?: string;
+  readonly delay?: number;
+  readonly runAt?: string;
+  readonly maxAttempts?: number;
+  readonly backoff?: string;
+  readonly backoffDelay?: number;
+  readonly timeout?: number;
+  readonly requires?: readonly string[];
+  readonly idempotencyKey?: string;
+  readonly deadline?: number;
+  readonly unique?: string;
+  readonly after?: readonly string[];
+  readonly onDependencyFailure?: string;
+  readonly metadata?: Readonly<Record<string, string>>;
+  readonly wait?: number | true;
+}
+
+const ENDED = ["completed", "dead", "cancelled"];
+const DEFAULT_WAIT_MS = 60_000;
+/** Longest wait of one call; a longer one is made of several. */
+const CALL_WAIT_MS = 10_000;
+
+/** The command `submit`. */
+export function submitCommand(): Command {
+  return clientCommand("submit", "submit a task")
+    .argument("<type>", "task type, such as process")
+    .argument("[data]", "task data as JSON; anything else is sent as a string")
+    .option("--queue <name>", "queue")
+    .option("--priority <priority>", "high, normal, low or 0 to 9 (9 first)")
+    .option("--delay <time>", "delay before the task can run: 500ms, 10s, 5m", duration("--delay"))
+    .option(
+      "--run-at <time>",
+      "earliest start time in ISO 8601, such as 2030-01-31T12:00+01:00",
+      dateTime("--run-at"),
+    )
+    .option("--max-attempts <count>", "attempts", integer("--max-attempts", 1, 1_000))
+    .addOption(
+      new Option("--backoff <type>", "retry backoff strategy").choices(["exponential", "fixed"]),
+    )
+    .option("--backoff-delay <time>", "delay before the first retry", duration("--backoff-delay"))
+    .option("--timeout <time>", "timeout for each attempt", duration("--timeout"))
+    .option("--requires <labels>", "labels that a node must have: gpu,eu", splitList)
+    .option("--idempotency-key <key>", "idempotency key: submitting it again returns the same task")
+    .option(
+      "--deadline <time>",
+      "mark the task dead if it has not completed within this time",
+      duration("--deadline"),
+    )
+    .option("--unique <key>", "deduplication key: if an unfinished task has it, return that task")
+    .option("--after <ids>", "tasks that must finish first: ID,ID", splitList)
+    .addOption(
+      new Option(
+        "--on-dependency-failure <what>",
+        "action if a dependency fails (default: cancel)",
+      ).choices(["cancel", "run"]),
+    )
+    .option(
+      "--metadata <key=value>",
+      "metadata to store with the task (repeatable)",
+      metadataOption,
+    )
+    .option("--wait [time]", "wait for the task to finish (default: 60s)", duration("--wait"))
+    .action((type: string, data: string | undefined, options: SubmitOptions) =>
+      submit(type, data, options),
+    );
+}
+
+async function submit(type: string, data: string | undefined, options: SubmitOptions) {
+  const gateway = gatewayOf(options);
+  const submitted = await askGateway(gateway, "/tasks", {
+    method: "POST",
+    body: requestBody(type, data, options),
+  });
+  const task =
+    options.wait === undefined
+      ? submitted
+      : await waitForEnd(
+          gateway,
+          submitted,
+          options.wait === true ? DEFAULT_WAIT_MS : options.wait,
+        );
+  if (options.json === true) printJson(task);
+  else for (const line of taskDetails(task)) print(line);
+  if (options.wait === undefined) {
+    if (options.json !== true) print(paint("dim", `\ntaskmesh task ${textOf(task["id"])}`));
+    return;
+  }
+  const ending = textOf(task["status"]);
+  if (ending === "completed") return;
+  const end = ENDED.includes(ending)
+    ? `finished as ${ending}`
+    : `is still ${ending}: the wait timed out`;
+  throw new ExitError(`task ${textOf(task["id"])} ${end}`);
+}
+
+function requestBody(type: string, data: string | undefined, options: SubmitOptions): JsonObject {
+  const { backoff, backoffDelay } = options;
+  const wanted = {
+    type,
+    data: data === undefined ? undefined : parseData(data),
+    queue: options.queue,
+    priority: options.priority === undefined ? undefined : parsePriority(options.priority),
+    delayMs: options.delay,
+    runAt: options.runAt,
+    maxAttempts: options.maxAttempts,
+    backoff:
+      backoff === undefined && backoffDelay === undefined
+        ? undefined
+        : { type: backoff, delayMs: backoffDelay },
+    timeoutMs: options.timeout,
+    requires: options.requires,
+    idempotencyKey: options.idempotencyKey,
+    deadlineMs: options.deadline,
+    uniqueKey: options.unique,
+    after: options.after,
+    onDependencyFailure: options.onDependencyFailure,
+    metadata: options.metadata,
+  };
+  return Object.fromEntries(Object.entries(wanted).filter(([, value]) => value !== undefined));
+}
+
+/**
+ * JSON as what it says, any other text as itself.
+ *
+ * @throws ExitError for JSON that would come back as something else
+ */
+export function parseData(text: string): unknown {
+  const fault = jsonFaultOf(text);
+  if (fault === undefined) return JSON.parse(text);
+  if (fault.isSyntax) {
+    if (/^\s*'?[[{]/.test(text))
+      warn(`data is not valid JSON and is sent as a string: ${fault.problem}`);
+    return text;
+  }
+  throw new ExitError(`${["data", ...fault.path].join(".")} ${fault.problem}`, exitCode.usage);
+}
+
+/** @throws ExitError for what has no key */
+function metadataOption(
+  text: string,
+  before: Readonly<Record<string, string>> = {},
+): Readonly<Record<string, string>> {
+  const [key = ""] = text.split("=", 1);
+  if (key === "" || key === text) {
+    throw new ExitError(
+      `--metadata must be key=value, not ${JSON.stringify(text)}`,
+      exitCode.usage,
+    );
+  }
+  return { ...before, [key]: text.slice(key.length + 1) };
+}
+
+function parsePriority(text: string): number | string {
+  return /^\d$/.test(text) ? Number(text) : text;
+}
+
+async function waitForEnd(
+  gateway: GatewayClient,
+  submitted: JsonObject,
+  waitMs: number,
+): Promise<JsonObject> {
+  const deadline = performance.now() + waitMs;
+  let task = submitted;
+  const id = textOf(submitted["id"]);
+  return withProgress(`waiting for ${id} to finish`, async () => {
+    while (!ENDED.includes(textOf(task["status"]))) {
+      const leftMs = deadline - performance.now();
+      if (leftMs <= 0) break;
+      const callMs = Math.min(Math.ceil(leftMs), CALL_WAIT_MS);
+      const path = `/tasks/${encodeURIComponent(id)}?wait=${callMs}ms`;
+      task = await gateway.call(path, { waitMs: callMs });
+    }
+    return task;
+  });
+}

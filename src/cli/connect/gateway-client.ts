@@ -1,0 +1,165 @@
+// Talks HTTP to a gateway on behalf of the client commands, and turns every failure into one line.
+import type { Fetch } from "../../security/tls/gateway-fetch.js";
+import { ExitError, exitLineOf } from "../exit.js";
+
+const TIMEOUT_MS = 15_000;
+
+/** A JSON object of which nothing is known yet. */
+export type JsonObject = Readonly<Record<string, unknown>>;
+
+export interface CallOptions {
+  readonly method?: "GET" | "POST" | "DELETE" | "PUT";
+  readonly body?: unknown;
+  readonly headers?: Readonly<Record<string, string>>;
+  /** Added to the bound of the call: how long the gateway itself may wait. */
+  readonly waitMs?: number;
+  /** Statuses past 2xx that are answers, too. */
+  readonly accept?: readonly number[];
+}
+
+export interface GatewayClient {
+  readonly url: string;
+  /** Sends to it, by TLS where it has that. */
+  readonly fetch: Fetch;
+  /** The body of the answer. Throws ExitError for anything but an answer that is accepted. */
+  call(path: string, options?: CallOptions): Promise<JsonObject>;
+}
+
+/**
+ * A client of the gateway at `url`.
+ * @param send default: `fetch`, which shows no certificate
+ */
+export function gatewayClient(url: string, send: Fetch = fetch): GatewayClient {
+  const base = parseBase(url);
+  const gateway = { url: base, fetch: send };
+  return { ...gateway, call: (path, options = {}) => call(gateway, path, options) };
+}
+
+type Gateway = Pick<GatewayClient, "url" | "fetch">;
+
+function parseBase(url: string): string {
+  if (!URL.canParse(url) || !/^https?:/.test(url)) {
+    throw new ExitError(`${url} is not a valid http:// or https:// gateway URL (--url)`, 2);
+  }
+  return url.replace(/\/+$/, "");
+}
+
+async function call(gateway: Gateway, path: string, options: CallOptions): Promise<JsonObject> {
+  const { url: base } = gateway;
+  const response = await send(gateway, path, options);
+  const text = await response.text();
+  const body = parseObject(text);
+  if (response.ok || options.accept?.includes(response.status) === true) {
+    if (body === undefined) throw new ExitError(`${base}${path} did not return JSON`);
+    return body;
+  }
+  throw refusal(response, body);
+}
+
+/** What the gateway refused a call with, as the one line to show. */
+export async function gatewayProblem(response: Response): Promise<ExitError> {
+  return refusal(response, parseObject(await response.text()));
+}
+
+function refusal(response: Response, body: JsonObject | undefined): ExitError {
+  return new ExitError(`${problemLine(body) ?? response.statusText} (${response.status})`);
+}
+
+async function send(
+  { url: base, fetch: sendTo }: Gateway,
+  path: string,
+  options: CallOptions,
+): Promise<Response> {
+  const hasBody = options.body !== undefined;
+  try {
+    return await sendTo(`${base}${path}`, {
+      method: options.method ?? "GET",
+      headers: { ...(hasBody ? { "content-type": "application/json" } : {}), ...options.headers },
+      ...(hasBody ? { body: JSON.stringify(options.body) } : {}),
+      signal: AbortSignal.timeout(TIMEOUT_MS + (options.waitMs ?? 0)),
+    });
+  } catch (error) {
+    // A certificate of our own that cannot be read, and the like.
+    if (exitLineOf(error) !== undefined) throw error;
+    throw noGateway(base, error);
+  }
+}
+
+/** For a gateway that could not be reached. */
+export function noGateway(base: string, error: unknown): ExitError {
+  const reason = reasonOf(error);
+  // A TLS server closes a plain-text connection without a response.
+  const remedy =
+    reason === "UND_ERR_SOCKET" && base.startsWith("http:")
+      ? "if it uses TLS, set TASKMESH_TLS_FOLDER"
+      : 'start one with "taskmesh up" or specify another with --url';
+  return new ExitError(`cannot reach a gateway at ${base} (${reason}); ${remedy}`);
+}
+
+function reasonOf(error: unknown): string {
+  if (!(error instanceof Error)) return String(error);
+  if (error.name === "TimeoutError") return "timed out";
+  const { cause } = error;
+  return cause instanceof Error && "code" in cause ? String(cause.code) : error.message;
+}
+
+function parseObject(text: string): JsonObject | undefined {
+  try {
+    const value: unknown = JSON.parse(text);
+    return isObject(value) ? value : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function isObject(value: unknown): value is JsonObject {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+// RFC 9457: title and detail are for people, code is ours and stable.
+function problemLine(body: JsonObject | undefined): string | undefined {
+  const parts = [textOf(body?.["title"]), textOf(body?.["detail"])].filter((part) => part !== "");
+  const code = textOf(body?.["code"]);
+  const words = parts.join(": ");
+  if (words === "") return code === "" ? undefined : code;
+  return code === "" ? words : `${words} [${code}]`;
+}
+
+/**
+ * A field as text: "" for what is missing, JSON for what is no plain value. What a handler or a client wrote
+ * must not command the terminal: control characters but line breaks and tabs are shown as escapes.
+ */
+export function textOf(value: unknown): string {
+  if (value === undefined || value === null) return "";
+  if (typeof value === "string") return value.replaceAll(CONTROL_CHARACTER, escaped);
+  try {
+    return JSON.stringify(value).replaceAll(CONTROL_CHARACTER, escaped);
+  } catch {
+    return "(nested too deep to be shown)";
+  }
+}
+
+const CONTROL_CHARACTER = /(?![\n\t])\p{Cc}/gu;
+
+function escaped(character: string): string {
+  return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
+}
+
+/** The objects of a list; [] if it is none. */
+export function objectsOf(value: unknown): readonly JsonObject[] {
+  return Array.isArray(value) ? value.filter(isObject) : [];
+}
+
+/** An object, or an empty one. */
+export function objectOf(value: unknown): JsonObject {
+  return isObject(value) ? value : {};
+}
+
+/** Query of a path, with its question mark; empty where no value is given. */
+export function searchOf(values: Readonly<Record<string, string | number | undefined>>): string {
+  const query = new URLSearchParams();
+  for (const [name, value] of Object.entries(values)) {
+    if (value !== undefined) query.set(name, String(value));
+  }
+  return query.size === 0 ? "" : `?${query.toString()}`;
+}

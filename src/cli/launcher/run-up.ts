@@ -1,0 +1,181 @@
+// What `taskmesh up` does: the whole mesh on this machine until it is told to stop.
+import path from "node:path";
+import { describeHolder, type Lock, tryLock } from "../../bootstrap/process-lock.mjs";
+import type { Override } from "../../platform/config/environment.js";
+import type { Config } from "../../platform/config/schema.js";
+import { placeOf, type RedisEndpoint } from "../../platform/redis/endpoint.js";
+import { logField } from "../../platform/telemetry/fields.js";
+import { createLogger } from "../../platform/telemetry/logger.js";
+import { type CommonOptions, serverConfigOf } from "../context.js";
+import { ExitError, exitCode } from "../exit.js";
+import { awaitLeftBehind } from "./left-behind.js";
+import { MeshLauncher } from "./mesh-launcher.js";
+import { ModuleWatch } from "./module-watch.js";
+import { paint, pairs, print, printError } from "../terminal/output.js";
+import { gatewayUrl, metricsPort, nodeAddress, nodePlaces } from "../connect/places.js";
+import { checkPorts, type PortClaim } from "./ports.js";
+import { stopSignal } from "./stop-signal.js";
+import { Progress, withProgress } from "../terminal/progress.js";
+
+/** More are shown as a range. */
+const NODES_SHOWN = 5;
+const EXIT_GRACE_MS = 500;
+const NOTHING_TO_WATCH =
+  "--watch has nothing to watch: set worker.handlers or TASKMESH_WORKER_HANDLERS";
+
+export interface UpOptions extends CommonOptions {
+  readonly nodes?: string;
+  readonly data?: string;
+  readonly watch?: boolean;
+  readonly restart: boolean;
+  readonly json?: boolean;
+}
+
+/** Runs the mesh until it is told to stop. */
+export async function up(options: UpOptions): Promise<void> {
+  const { config, file } = serverConfigOf(options, flagsOf(options));
+  const { handlers } = config.worker;
+  if (options.watch === true && handlers === undefined) {
+    throw new ExitError(NOTHING_TO_WATCH, exitCode.usage);
+  }
+  const lock = await lockDataFolder(config.nodes.dataDir);
+  const say = (line: string): void => printError(`taskmesh: ${line}`);
+  await awaitLeftBehind(config.nodes.dataDir, say);
+  await checkPorts(portClaims(config), say);
+  const logger = createLogger({ log: config.log, fields: { [logField.component]: "up" } });
+  const { restart } = options;
+  const launcher = new MeshLauncher({ config, file, restart, logger, say });
+  // Few words: what the processes print meanwhile takes their place.
+  const progress = new Progress(() => ({ text: "ready", ...launcher.readiness }));
+  const stopRequested = stopSignal(() => {
+    launcher.kill();
+    process.exit(1);
+  });
+  void lock.lost.then(() => {
+    // The Redis of the other one writes to the same files.
+    launcher.kill();
+    const { dataDir } = config.nodes;
+    printError(
+      `taskmesh: another process took over the data directory ${dataDir} while this one was stalled`,
+    );
+    process.exit(1);
+  });
+  try {
+    const started = launcher.start();
+    const redis = await Promise.race([started, stopRequested]);
+    progress.end();
+    if (redis !== undefined) {
+      announce(config, redis, options.json === true);
+      const watched = options.watch === true ? handlers : undefined;
+      const watch = watched === undefined ? undefined : await watchHandlers(watched, launcher, say);
+      await stopRequested;
+      watch?.close();
+    } else {
+      // What is still starting fails when it is stopped below; that is no news.
+      started.catch(() => undefined);
+    }
+    say("stopping");
+  } finally {
+    progress.end();
+    await withProgress("ending", () => launcher.stop());
+    lock.release();
+    // Every child has exited. A probe or installer that is still pending must not delay the exit.
+    setTimeout(() => process.exit(), EXIT_GRACE_MS).unref();
+  }
+}
+
+/** Has the nodes take up each change of the handlers' module, or says why they go on with what they have. */
+function watchHandlers(
+  file: string,
+  launcher: Pick<MeshLauncher, "renewHandlers">,
+  say: (line: string) => void,
+): Promise<ModuleWatch> {
+  return ModuleWatch.start(file, async () => {
+    const fault = await launcher.renewHandlers();
+    if (fault === undefined) say("reloaded the handlers on every node");
+    else say(`reload failed; the nodes keep the previous handlers: ${fault}`);
+  });
+}
+
+function flagsOf(options: UpOptions): Override[] {
+  const flags: Override[] = [];
+  if (options.nodes !== undefined) {
+    const value = /^\d+$/.test(options.nodes) ? Number(options.nodes) : options.nodes;
+    flags.push({ variable: "--nodes", path: ["nodes", "count"], value });
+  }
+  if (options.data !== undefined) {
+    flags.push({ variable: "--data", path: ["nodes", "dataDir"], value: options.data });
+  }
+  return flags;
+}
+
+async function lockDataFolder(folder: string): Promise<Lock> {
+  let attempt: Awaited<ReturnType<typeof tryLock>>;
+  try {
+    attempt = await tryLock(folder, "up");
+  } catch (error) {
+    const reason = error instanceof Error && "code" in error ? String(error.code) : String(error);
+    throw new ExitError(
+      `the data directory ${folder} cannot be written (${reason}); choose another with --data or TASKMESH_DATA`,
+    );
+  }
+  if (attempt.kind === "taken") return attempt.lock;
+  throw new ExitError(
+    `the data directory ${folder} is in use by another "taskmesh up" ` +
+      `(${describeHolder(attempt.by)}); stop it, or choose another with --data or ` +
+      "TASKMESH_DATA",
+  );
+}
+
+function portClaims(config: Config): PortClaim[] {
+  const nodes = nodePlaces(config).map((place) => ({
+    host: config.nodes.host,
+    port: place.port,
+    setting: "TASKMESH_GRPC_PORT or nodes.grpcPort",
+  }));
+  const metrics = nodePlaces(config).flatMap((place): PortClaim[] => {
+    const port = metricsPort(config, place);
+    if (port === undefined) return [];
+    return [{ host: config.metrics.host, port, setting: "TASKMESH_METRICS_PORT or metrics.port" }];
+  });
+  const { host, port } = config.gateway;
+  return [{ host, port, setting: "TASKMESH_GATEWAY_PORT or gateway.port" }, ...nodes, ...metrics];
+}
+
+function announce(config: Config, endpoint: RedisEndpoint, json: boolean): void {
+  const url = gatewayUrl(config);
+  const nodes = nodePlaces(config).map(({ id, port }) => ({
+    id,
+    address: nodeAddress(config, port),
+  }));
+  const redis = placeOf(endpoint);
+  if (json) {
+    print(JSON.stringify({ gateway: url, nodes, redis, data: config.nodes.dataDir }));
+    return;
+  }
+  const { folder, ca } = config.tls;
+  const trust = folder === undefined ? "" : `--cacert ${path.resolve(folder, ca)} `;
+  const rows: [string, string][] = [
+    ["gateway", url],
+    ["nodes", nodesLine(nodes.map((node) => `${node.id} ${node.address}`))],
+    ["redis", redis],
+    ["metrics", `${url}/metrics, of the nodes: ${url}/metrics/targets`],
+    ["data", config.nodes.dataDir],
+    [
+      "try",
+      `curl ${trust}-H 'content-type: application/json' -d '{"type":"process","data":"Hello World"}' ${url}/tasks`,
+    ],
+  ];
+  print();
+  print(
+    `${paint(["bold", "green"], `${config.mesh} is ready`)}  ${paint("dim", "Ctrl+C stops it")}`,
+  );
+  for (const line of pairs(rows)) print(`  ${line}`);
+  print();
+}
+
+function nodesLine(nodes: readonly string[]): string {
+  const [first = "", ...others] = nodes;
+  if (nodes.length <= NODES_SHOWN) return nodes.join("   ");
+  return `${nodes.length}: ${first} to ${others.at(-1) ?? first}`;
+}

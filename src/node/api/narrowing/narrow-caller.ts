@@ -1,0 +1,151 @@
+// A caller who does not reach everything. What is in other queues is to him as if it were not there; a queue that he
+// names himself he is refused in words.
+import { createHash } from "node:crypto";
+import { HIDDEN_PAYLOAD, type Reach } from "../../../security/access/grants.js";
+import type { Operation } from "../../../gen/mesh/v1/operation.js";
+import type { Task } from "../../../gen/mesh/v1/task.js";
+import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
+import { DEFAULT_QUEUE } from "../../../contract/input/name-rule.js";
+import { isOperationId } from "../../../contract/input/operation-id-rule.js";
+import { QueueError } from "../../../contract/errors.js";
+import type { CallerReach } from "../server/caller-reach.js";
+
+/** @throws QueueError "not_found", "redis_unavailable" */
+export type FindTask = (id: string) => Promise<Pick<Task, "queue">>;
+
+const EVERY_TASK = TaskFilter.decode(new Uint8Array());
+
+export class NarrowCaller {
+  readonly #reach: CallerReach;
+  readonly #findTask: FindTask;
+  /** Tasks of this answer that the same call has made. */
+  readonly #ownTasks = new WeakSet<object>();
+
+  constructor(reach: CallerReach, findTask: FindTask) {
+    this.#reach = reach;
+    this.#findTask = findTask;
+  }
+
+  /** Those that he is held to; undefined where he reaches all. */
+  get queues(): readonly string[] | undefined {
+    const { queues } = this.#reach;
+    return queues === "all" ? undefined : [...queues];
+  }
+
+  reaches(queue: string): boolean {
+    return isIn(this.#reach.queues, queue);
+  }
+
+  /** @throws QueueError "forbidden" */
+  requireQueue(queue: string, field = "queue"): void {
+    if (this.reaches(queue)) return;
+    const name = queue === "" ? DEFAULT_QUEUE : queue;
+    const message = `the caller may do this in ${this.queues?.join(", ") ?? ""}, but not in ${name}`;
+    throw new QueueError("forbidden", message, { field });
+  }
+
+  /** @throws QueueError "not_found", for a task of another queue as for none */
+  async requireTask(id: string): Promise<void> {
+    if (this.#reach.queues === "all") return;
+    const { queue } = await this.#findTask(id);
+    if (!this.reaches(queue)) throw noTask(id);
+  }
+
+  /** @throws QueueError "not_found", "forbidden" where he must not know what the task is given */
+  async requirePayload(id: string): Promise<void> {
+    const { queue } = await this.#findTask(id);
+    if (!this.reaches(queue)) throw noTask(id);
+    if (this.opens(queue)) return;
+    throw new QueueError("forbidden", "reading task logs requires the operate role");
+  }
+
+  /** Whether there is a task with this id that he must not know of. */
+  async isHidden(id: string): Promise<boolean> {
+    try {
+      return !this.reaches((await this.#findTask(id)).queue);
+    } catch (error) {
+      if (error instanceof QueueError && error.code === "not_found") return false;
+      throw error;
+    }
+  }
+
+  /**
+   * What he asks for, in his queues alone; undefined where nothing is left of it.
+   * @throws QueueError "forbidden" for a text that is looked for in what is hidden from him
+   */
+  filter(asked: TaskFilter | undefined, queue = ""): TaskFilter | undefined {
+    const filter = asked ?? EVERY_TASK;
+    if (filter.text !== "" && this.#reach.payloads !== "all") {
+      const message = "text search covers task data, so it requires the operate role";
+      throw new QueueError("forbidden", message, { field: "q" });
+    }
+    const named = [...filter.queues, queue].filter((name) => name !== "");
+    const queues =
+      named.length === 0 ? (this.queues ?? []) : named.filter((one) => this.reaches(one));
+    const isNothing = queues.length === 0 && (named.length > 0 || this.queues !== undefined);
+    return isNothing ? undefined : { ...filter, queues: [...queues] };
+  }
+
+  /** Whether he sees what tasks of the queue are given, and what comes of them. */
+  opens(queue: string): boolean {
+    return isIn(this.#reach.payloads, queue);
+  }
+
+  /**
+   * The request under an operation that is of callers with his queues alone: repeated under the id of somebody else's
+   * call, it would be answered with what that one was told.
+   */
+  asHisOwn(request: unknown): unknown {
+    const { queues } = this;
+    if (queues === undefined || !isOperated(request)) return request;
+    const { operation } = request;
+    // One that is no id is refused in its own words.
+    if (!isOperationId(operation.id)) return request;
+    const whose = JSON.stringify([operation.id, queues.toSorted()]);
+    const id = createHash("sha256").update(whose).digest("base64url");
+    return { ...request, operation: { ...operation, id } };
+  }
+
+  /** What the task was given is no secret to him: it has come with this call. */
+  hasGiven(task: Task): void {
+    this.#ownTasks.add(task);
+  }
+
+  /** An answer without what is hidden from him: whatever has data and a queue is a task. */
+  shown<T>(answer: T): T {
+    return this.#reach.payloads === "all" ? answer : (this.#withoutPayloads(answer) as T);
+  }
+
+  #withoutPayloads(value: unknown): unknown {
+    if (Array.isArray(value)) return value.map((one: unknown) => this.#withoutPayloads(one));
+    if (typeof value !== "object" || value === null || value instanceof Uint8Array) return value;
+    if (this.#ownTasks.has(value)) return value;
+    const copy = Object.fromEntries(
+      Object.entries(value).map(([key, one]) => [key, this.#withoutPayloads(one)]),
+    );
+    const { data, queue, result } = copy;
+    if (typeof data !== "string" || typeof queue !== "string" || this.opens(queue)) return copy;
+    return {
+      ...copy,
+      data: HIDDEN_PAYLOAD,
+      ...(result === undefined ? {} : { result: HIDDEN_PAYLOAD }),
+      metadata: {},
+      payloadHidden: true,
+    };
+  }
+}
+
+function isOperated(request: unknown): request is { readonly operation: Operation } {
+  return typeof request === "object" && request !== null && "operation" in request
+    ? request.operation !== undefined
+    : false;
+}
+
+function isIn(reach: Reach, queue: string): boolean {
+  return reach === "all" || reach.has(queue === "" ? DEFAULT_QUEUE : queue);
+}
+
+/** In the words in which the mesh says it of any id. */
+function noTask(id: string): QueueError {
+  return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
+}

@@ -1,0 +1,131 @@
+// A request that cannot be decoded is the caller's fault and answered as such: gRPC by itself would
+// call it INTERNAL, as if the node had failed. Strings that are no UTF-8 are among them: protobuf's
+// decoder would take each of their bytes for the same U+FFFD.
+import type {
+  ServiceDefinition,
+  StatusObject,
+  UntypedHandleCall,
+  UntypedServiceImplementation,
+} from "@grpc/grpc-js";
+
+import { MeteredReader, TooManyRecords } from "../../../contract/input/metered-reader.js";
+import { QueueError } from "../../../contract/errors.js";
+import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
+
+/** Stands in the place of a request that could not be decoded. */
+class Unreadable {
+  constructor(readonly reason: string) {}
+
+  status(): StatusObject {
+    const message = `the request cannot be read: ${this.reason}`;
+    return statusOf(problemFrom(new QueueError("invalid_field", message)));
+  }
+}
+
+export interface ServedService {
+  readonly definition: ServiceDefinition;
+  readonly implementation: UntypedServiceImplementation;
+}
+
+/**
+ * The service with each undecodable single request answered INVALID_ARGUMENT. A stream with one ends,
+ * with INTERNAL, as gRPC has it, which keeps the reason to itself: but for a message that takes too much memory, whose
+ * sender has to learn of the bound.
+ */
+export function readable({ definition, implementation }: ServedService): ServedService {
+  const served = Object.entries(definition).map(([name, method]) => {
+    const handler = implementation[name];
+    const decode = strictly(method.requestDeserialize);
+    if (handler === undefined) return { name, method, handler };
+    if (method.requestStream) {
+      const requestDeserialize = unlessTooMany(decode);
+      return { name, method: { ...method, requestDeserialize }, handler: guardedStream(handler) };
+    }
+    const requestDeserialize = (encoded: Buffer): unknown => {
+      try {
+        return decode(encoded);
+      } catch (error) {
+        return new Unreadable(error instanceof Error ? error.message : "it is malformed");
+      }
+    };
+    return { name, method: { ...method, requestDeserialize }, handler: guarded(handler) };
+  });
+  return {
+    definition: Object.fromEntries(served.map(({ name, method }) => [name, method])),
+    implementation: Object.fromEntries(
+      served.flatMap(({ name, handler }) => (handler === undefined ? [] : [[name, handler]])),
+    ),
+  };
+}
+
+const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+function decodeStrictly(bytes: Uint8Array): string {
+  try {
+    return utf8.decode(bytes);
+  } catch {
+    throw new Error("it contains a string that is not valid UTF-8");
+  }
+}
+
+type Deserialize = (encoded: Buffer) => unknown;
+
+function strictly(deserialize: Deserialize): Deserialize {
+  return (encoded) => deserialize(new MeteredReader(encoded, decodeStrictly) as unknown as Buffer);
+}
+
+function unlessTooMany(decode: Deserialize): Deserialize {
+  return (encoded) => {
+    try {
+      return decode(encoded);
+    } catch (error) {
+      if (error instanceof TooManyRecords) return new Unreadable(error.message);
+      throw error;
+    }
+  };
+}
+
+interface StreamCall {
+  emit(event: string, ...values: readonly unknown[]): boolean;
+}
+
+/** The stream ends with the first message that is refused; what comes behind it is dropped. */
+function guardedStream(handler: UntypedHandleCall): UntypedHandleCall {
+  const inner = handler as unknown as (call: StreamCall, answer?: unknown) => void;
+  const serve = (call: StreamCall, answer?: unknown): void => {
+    const emit = call.emit.bind(call);
+    let isRefused = false;
+    call.emit = (event, ...values) => {
+      if (event !== "data") return emit(event, ...values);
+      if (isRefused) return false;
+      const [message] = values;
+      if (!(message instanceof Unreadable)) return emit(event, ...values);
+      isRefused = true;
+      return emit("error", message.status());
+    };
+    inner(call, answer);
+  };
+  return serve as UntypedHandleCall;
+}
+
+interface SingleRequestCall {
+  readonly request: unknown;
+  emit(event: "error", status: StatusObject): boolean;
+}
+
+type SingleRequestHandler = (
+  call: SingleRequestCall,
+  answer?: (status: StatusObject) => void,
+) => void;
+
+function guarded(handler: UntypedHandleCall): UntypedHandleCall {
+  const inner = handler as unknown as SingleRequestHandler;
+  const serve: SingleRequestHandler = (call, answer) => {
+    const { request } = call;
+    if (!(request instanceof Unreadable)) inner(call, answer);
+    // A server stream has no callback.
+    else if (answer === undefined) call.emit("error", request.status());
+    else answer(request.status());
+  };
+  return serve as UntypedHandleCall;
+}

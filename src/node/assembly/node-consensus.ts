@@ -1,0 +1,284 @@
+// The wiring of a node's log and what stands on it: Raft with its links, the state machine, the members,
+// and while it leads the queue's leader and what asks after silent nodes.
+import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
+import type { ChannelCredentials } from "@grpc/grpc-js";
+import type { Caller } from "../../rpc/transport/caller-identity.js";
+import type { ClientPool } from "../../rpc/transport/client-pool.js";
+import { probe } from "../api/liveness-service.js";
+import { problemFrom } from "../../rpc/transport/status.js";
+import { MeshMismatch } from "../../platform/discovery/errors.js";
+import { CommandBatch } from "../../gen/mesh/v1/command.js";
+import type { Introduction } from "../../gen/raft/v1/raft.js";
+import { QueueLeader } from "../../queue/leader/leader.js";
+import { logIndex, nodeId, type RaftNode } from "../../raft/index.js";
+import { endProcess } from "./errors.js";
+import { leaderSettings } from "../leader/leader-settings.js";
+import { LeaderSessions } from "../leader/leader-sessions.js";
+import { LeadershipTracker } from "../leader/leadership-tracker.js";
+import { SettingsMirror } from "../leader/settings-mirror.js";
+import { wary } from "../leader/rolled-back-log.js";
+import { VersionKeeper } from "../leader/version-keeper.js";
+import { WorkerProbes } from "../leader/worker-probes.js";
+import { Incarnations } from "../membership/incarnations.js";
+import { MembershipKeeper } from "../membership/membership-keeper.js";
+import { committedLog } from "./committed-log.js";
+import { createLogTime, type NodeLogTime } from "./node-log-time.js";
+import type { OwnAccount } from "./own-account.js";
+import type { NodeParts } from "./node-parts.js";
+import { createRaft } from "./node-raft.js";
+import { NodeAddresses } from "./node-addresses.js";
+import { members, voters } from "./raft-members.js";
+import { PeerLinks } from "../transport/peer-links.js";
+import { QueueMachine } from "../../queue/state/queue-machine.js";
+import { QueueSnapshots } from "../snapshots/queue-snapshots.js";
+import { RedisRestore } from "../snapshots/redis-restore.js";
+import type { StallWatch } from "../../worker/agent/stall-watch.js";
+
+/** Others elect a leader after one election timeout: a leader that stood still doubts long before. */
+const DOUBTS_PER_ELECTION_TIMEOUT = 2;
+
+export interface Consensus {
+  readonly raft: RaftNode;
+  readonly machine: QueueMachine;
+  readonly links: PeerLinks;
+  readonly sessions: LeaderSessions;
+  readonly leadership: LeadershipTracker;
+  /** Where a node is reached: as it says itself, else as the membership says. */
+  readonly addressOf: (id: string) => string | undefined;
+  /** A peer says where it is reached. */
+  readonly introduced: (peer: Introduction) => void;
+  /** Tells the members where this node is reached, if none of them leads it. */
+  readonly introduce: () => void;
+  /** Address by id of every node that is registered or a member. */
+  readonly knownNodes: () => ReadonlyMap<string, string>;
+  /** Of calls and streams to other nodes; undefined: no TLS, and links as they are. */
+  readonly peerCredentials: ChannelCredentials | undefined;
+  /** This node, as its calls and streams to others introduce it. */
+  readonly caller: Caller;
+  readonly incarnations: Incarnations;
+  readonly logTime: NodeLogTime;
+}
+
+/** Those who look on from the first moment. */
+interface Watchers {
+  readonly stalls: StallWatch;
+  readonly account: OwnAccount;
+}
+
+/**
+ * Puts Raft, the tables that follow the log, and what leads when elected together; nothing runs
+ * yet.
+ */
+export function createConsensus(parts: NodeParts, { stalls, account }: Watchers): Consensus {
+  const { config, meshId, registry, logger, links: own } = parts;
+  const { storage, redis } = parts;
+  const channel = parts.access.channel();
+  const { appliedWatch } = redis;
+  const machine = new QueueMachine(
+    new QueueSnapshots({ dump: redis.dump, storage, appliedWatch }),
+    (reason) => logger.error({ reason }, "the log is inconsistent"),
+  );
+  const incarnations = new Incarnations();
+  const addresses = new NodeAddresses({
+    ...{ meshId, incarnations },
+    registry: registry.watch,
+    raft: () => raft,
+  });
+  const addressOf = (id: string): string | undefined => addresses.of(id);
+  const nameOf = (address: string): string | undefined => addresses.nameAt(address);
+  const self = { nodeId: parts.id, incarnation: storage.identity?.incarnation ?? 0 };
+  const caller = { mesh: config.mesh, meshId: () => meshId, node: self };
+  const logTime = createLogTime(parts, machine, {
+    voters: () => voters(raft),
+    all: () => members(raft),
+  });
+  const now = (): number => logTime.clock.now();
+  const links: PeerLinks = new PeerLinks({
+    meshId,
+    // Who is called may be the one that is behind: its Raft judges this node by what it says.
+    caller: { ...caller, node: undefined },
+    incarnationOf: (peer) => incarnations.of(peer),
+    self: { ...self, address: parts.description.address },
+    addressOf,
+    onUnreachable: (peer) => raft.reportUnreachable(nodeId(peer)),
+    onGone: (peer) => raft.reportGone(nodeId(peer)),
+    onSuperseded: (found) => endProcess(new MeshMismatch(parts.id, meshId, found, true)),
+    credentials: own?.credentials("messages", nameOf, channel) ?? channel,
+    surviving: own && ((peer, messages) => own.surviving(peer, messages)),
+    clockFor: (peer) => logTime.exchange.toSend(peer),
+  });
+  const raft: RaftNode = createRaft(parts, machine, links, account.raftDid);
+  incarnations.follow(raft.status().membership);
+  raft.onMembership((membership) => incarnations.follow(membership));
+  const sessions = new LeaderSessions({
+    term: () => raft.softState.term,
+    lastIndex: () => raft.lastIndex,
+    confirmLeadership: () => raft.readIndex(),
+    onHello: () => versions.check(),
+    lookForStall: () => stalls.look(),
+  });
+  stalls.onStall(electionMs(parts) / DOUBTS_PER_ELECTION_TIMEOUT, () => sessions.doubt());
+  const leadership: LeadershipTracker = new LeadershipTracker({
+    raft,
+    sessions,
+    addressOf,
+    logger,
+    emptyCommand: () => CommandBatch.encode({ atMs: now(), commands: [] }).finish(),
+    open: (startIndex, onLost) => {
+      logTime.clock.begin();
+      return openLeader(parts, { raft, machine, sessions, settings, now }, startIndex, onLost);
+    },
+  });
+  leadership.onChange(() => {
+    if (leadership.leader === undefined) logTime.clock.end();
+  });
+  const settings: SettingsMirror = mirrorSettings(parts, machine, leadership);
+  const versions = new VersionKeeper({
+    raft,
+    leader: () => leadership.leader,
+    version: machine.version,
+    logger,
+  });
+  raft.onMembership(() => versions.check());
+  const peerCredentials = own?.credentials("calls", nameOf, channel) ?? channel;
+  const introduced = (peer: Introduction): void => {
+    if (addresses.introduced(peer)) links.heardFrom(peer.nodeId);
+  };
+  const introduce = (): void => {
+    if (raft.softState.leader === undefined) links.introduce(members(raft).map(({ id }) => id));
+  };
+  return {
+    ...{ raft, machine, links, sessions, leadership, addressOf, peerCredentials },
+    ...{ logTime, introduced, introduce, caller, incarnations },
+    knownNodes: () => addresses.all(),
+  };
+}
+
+function mirrorSettings(
+  { redis }: NodeParts,
+  machine: QueueMachine,
+  leadership: LeadershipTracker,
+): SettingsMirror {
+  const settings = new SettingsMirror({
+    settings: () => machine.settings(),
+    leads: () => leadership.leader !== undefined,
+    keep: (all) => redis.settings.keep(all),
+  });
+  machine.onApplied(({ changesSettings }) => {
+    if (changesSettings) settings.changed();
+  });
+  leadership.onChange(() => settings.changed());
+  redis.onConnected(() => settings.changed());
+  return settings;
+}
+
+export function createKeeper(
+  { config, meshId, registry, logger }: NodeParts,
+  { raft, leadership, machine, links }: Consensus,
+): MembershipKeeper {
+  return new MembershipKeeper({
+    meshId,
+    raft,
+    registry: registry.watch,
+    drains: machine.drains,
+    version: machine.version,
+    isConnected: (peer) => links.isConnected(peer),
+    workers: () => leadership.leader?.workers,
+    rules: config.nodes,
+    electionMs: config.raft.electionTicks * config.raft.tickMs,
+    logger,
+  });
+}
+
+export function createProbes(
+  { config, id, meshId, logger }: NodeParts,
+  { raft, leadership, sessions }: Consensus,
+  clients: ClientPool,
+): WorkerProbes {
+  return new WorkerProbes({
+    nodeId: id,
+    meshId,
+    leaseMs: shortLeaseMs(config.worker),
+    longLeaseMs: longLeaseMs(config.worker),
+    // One that stood still itself hears of nobody for a moment.
+    leader: () => (sessions.isDoubted ? undefined : leadership.leader),
+    term: () => raft.softState.term,
+    lastIndex: () => raft.lastIndex,
+    probe: (address, request, timeoutMs) => probe(clients, address, request, timeoutMs),
+    monotonicMs: () => performance.now(),
+    random: Math.random,
+    logger,
+  });
+}
+
+type LeaderSurroundings = Pick<Consensus, "raft" | "machine" | "sessions"> & {
+  readonly settings: SettingsMirror;
+  readonly now: () => number;
+};
+
+function openLeader(
+  { config, clocks, storage, redis, instruments, logger, seals, spans }: NodeParts,
+  { raft, machine, sessions, settings, now }: LeaderSurroundings,
+  startIndex: number,
+  onLost: (reason: string) => void,
+): QueueLeader {
+  const ownLog = {
+    lastIndex: () => raft.lastIndex,
+    termAt: (index: number) => storage.term(logIndex(index)),
+    confirmLeadership: () => raft.readIndex(),
+  };
+  const own = wary(redis.applier, ownLog, endProcess);
+  const applier = spans?.watched(own) ?? own;
+  return new QueueLeader({
+    settings: leaderSettings(config),
+    startIndex,
+    log: {
+      nextIndex: () => raft.lastIndex + 1,
+      writable: () => raft.canPropose(),
+      propose: (data, batch) => {
+        // The leader has gathered what a turn had to propose.
+        const proposal = raft.propose(data, true);
+        instruments?.proposed(proposal);
+        if (proposal.kind === "accepted") {
+          const { index, term } = proposal;
+          machine.proposed({ index, term, batch });
+          spans?.proposed({ index, term, batch });
+        }
+        return proposal;
+      },
+    },
+    committedLog: committedLog(storage, machine),
+    applier: instruments?.timing(applier) ?? applier,
+    snapshots: new RedisRestore({
+      storage,
+      restorer: redis.restorer,
+      leaderTerm: () => raft.softState.term,
+      onRestored: () => settings.changed(),
+      logger,
+    }),
+    reader: redis.reader,
+    keepProgress: (all) => redis.progress.keep(all),
+    keepLines: (all) => redis.logWriter.keep(all),
+    table: machine.table,
+    schedules: machine.schedules,
+    queues: machine.queues,
+    operations: machine.operations,
+    drains: machine.drains,
+    types: machine.types,
+    definitions: machine.definitions,
+    now,
+    monotonicMs: () => clocks.monotonicMs(),
+    mayRelease: () => !sessions.isDoubted,
+    traceOf: spans && ((task) => spans.scheduled(task)),
+    version: () => machine.version.active,
+    random: Math.random,
+    seals,
+    refusal: (error) => ({ outcome: { $case: "refused", value: problemFrom(error) } }),
+    logger,
+    onLost,
+  });
+}
+
+function electionMs({ config }: NodeParts): number {
+  return config.raft.electionTicks * config.raft.tickMs;
+}

@@ -1,0 +1,81 @@
+// Where the handlers of a node run: its built-in types, the threads, and the host of the user's module.
+import { shortLeaseMs } from "../../platform/config/worker-schema.js";
+import { availableParallelism } from "node:os";
+import type { Config } from "../../platform/config/schema.js";
+import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
+import type { Logger } from "../../platform/telemetry/logger.js";
+import type { TracingSubject } from "../../platform/tracing/tracing.js";
+import {
+  createHandlerRegistry,
+  type HandlerRegistry,
+  type RegisteredType,
+} from "../../worker/attempts/handler-registry.js";
+import { keepaliveIntervalMs } from "../../worker/agent/lease.js";
+import { HostSupervisor } from "../../worker/supervision/host-supervisor.js";
+import { ThreadPool } from "../../worker/threads/thread-pool.js";
+
+const MIN_BEAT_MS = 50;
+
+/**
+ * Starts the handler host, where the config names a module; its types are known when this resolves.
+ *
+ * @param tracing whose spans the handlers' are, where the node traces
+ * @throws UserModuleError
+ */
+export async function startHost(
+  { worker, nodes }: Config,
+  tracing: TracingSubject | undefined,
+  logger: Logger,
+): Promise<HostSupervisor | undefined> {
+  if (worker.handlers === undefined) return undefined;
+  return HostSupervisor.start({
+    isolation: worker.isolation,
+    userModule: worker.handlers,
+    heapMb: nodes.heapMb,
+    beatMs: Math.max(MIN_BEAT_MS, Math.floor(keepaliveIntervalMs(shortLeaseMs(worker)))),
+    maxBlockMs: worker.maxBlockMs,
+    abortGraceMs: worker.threads.abortGraceMs,
+    tracing,
+    logger,
+  });
+}
+
+/** The built-in types and the user's, which change where the host takes up newer code. */
+export function registryOf({ worker }: Config, host: HostSupervisor | undefined): HandlerRegistry {
+  const userTypes = (): ReadonlyMap<string, RegisteredType> =>
+    new Map(
+      host?.types.map(({ name, thread }) => [name, { place: thread ? "thread" : "host" }] as const),
+    );
+  const registry = createHandlerRegistry(userTypes(), worker);
+  host?.onRenewed(() => registry.replaceUserTypes(userTypes()));
+  return registry;
+}
+
+/** Threads, of which none is started before it is needed. */
+export function createThreads(
+  { worker, nodes }: Config,
+  tracing: TracingSubject | undefined,
+): ThreadPool {
+  const { max = Math.min(worker.concurrency, availableParallelism()), abortGraceMs } =
+    worker.threads;
+  return new ThreadPool({
+    maxThreads: max,
+    abortGraceMs,
+    heapMb: nodes.heapMb,
+    userModule: worker.handlers,
+    tracing,
+  });
+}
+
+/** What the leader is told of the handler host. */
+export function hostHello(
+  host: HostSupervisor | undefined,
+): Pick<WorkerHello, "heldTypes" | "handlerTrouble" | "blockingTypes"> {
+  const { isHeld = false, trouble = "", blockingTypes = [] } = host?.status() ?? {};
+  const hosted = (host?.types ?? []).filter(({ thread }) => !thread).map(({ name }) => name);
+  return {
+    heldTypes: isHeld ? hosted : [],
+    handlerTrouble: trouble,
+    blockingTypes: [...blockingTypes],
+  };
+}

@@ -1,0 +1,83 @@
+// Wires a node's three parts in crash detection: witness, worker and, while it leads, detector.
+import { introducing } from "../../rpc/transport/caller-identity.js";
+import { ClientPool } from "../../rpc/transport/client-pool.js";
+import { inquire, PresenceService } from "../api/presence-service.js";
+import type { QueueLeader } from "../../queue/leader/leader.js";
+import { CrashDetector } from "../presence/crash-detector.js";
+import { grpcDialer, PresenceStreams } from "../../worker/presence/presence-streams.js";
+import { HEALTHY_MS, WITNESS_CONTACT_MS } from "../../worker/presence/timing.js";
+import { Witness } from "../presence/witness.js";
+import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
+import type { Consensus } from "./node-consensus.js";
+import type { NodeParts } from "./node-parts.js";
+import { members } from "./raft-members.js";
+
+/** An inquiry goes to every member. */
+const MAX_CONNECTIONS = 256;
+
+export function createPresenceService(
+  { logger }: NodeParts,
+  { machine }: Consensus,
+  agent: WorkerAgent,
+): PresenceService {
+  return new PresenceService({
+    witness: new Witness(() => performance.now()),
+    vouches: () => agent.leaseAgeMs < WITNESS_CONTACT_MS,
+    maxSilenceMs: HEALTHY_MS,
+    queuesOf: (id) => Array.from(machine.table.ofNode(id), ({ assignment }) => assignment.queue),
+    log: logger,
+  });
+}
+
+/** Returns the function that stops it. */
+export function startCrashDetection(
+  { config, id, clocks }: NodeParts,
+  { raft, machine, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,
+): () => void {
+  if (!config.worker.fastTakeover) return () => undefined;
+  const memberIds = (): string[] => members(raft).map((member) => member.id);
+  const monotonicMs = (): number => clocks.monotonicMs();
+  const hold = (): PresenceStreams =>
+    new PresenceStreams({
+      workerId: id,
+      addresses: () => memberIds().flatMap((peer) => (peer === id ? [] : (addressOf(peer) ?? []))),
+      dial: grpcDialer(peerCredentials, [introducing(caller)]),
+      monotonicMs,
+    });
+  const clients = new ClientPool({
+    credentials: peerCredentials,
+    caller,
+    maxPeers: MAX_CONNECTIONS,
+  });
+  const detect = (leader: QueueLeader): CrashDetector =>
+    new CrashDetector({
+      workers: leader.workers,
+      owners: () => machine.table.nodes(),
+      members: memberIds,
+      inquire: async (member, workerIds) => {
+        const address = addressOf(member);
+        return address === undefined
+          ? { kind: "unreachable" }
+          : inquire(clients.at(address), workerIds);
+      },
+      onCrashed: (workerId) => {
+        if (!sessions.isDoubted) leader.attempts.releaseCrashed(workerId);
+      },
+      monotonicMs,
+    });
+  let streams: PresenceStreams | undefined;
+  let detector: CrashDetector | undefined;
+  const unsubscribe = leadership.onChange(() => {
+    // Before there is a leader this node has no tasks, and its peers may not be listening.
+    if (leadership.leadership().kind !== "unknown") streams ??= hold();
+    detector?.stop();
+    clients.close();
+    detector = leadership.leader && detect(leadership.leader);
+  });
+  return () => {
+    unsubscribe();
+    streams?.stop();
+    detector?.stop();
+    clients.close();
+  };
+}

@@ -1,0 +1,37 @@
+// The wiring of what this node does for external workers: their streams, and one to the leader for each.
+import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
+import { advertisedAddress, type NodeParts } from "./node-parts.js";
+import { LeaderLink } from "../relay/leader-link.js";
+import { ExternalWorkers } from "../relay/external-workers.js";
+import type { Consensus } from "./node-consensus.js";
+import { members } from "./raft-members.js";
+
+/** Serves external workers once the node's server hands their streams over. */
+export function createExternalWorkers(
+  { config, id, meshId, port, redis, seals, spans, logger }: NodeParts,
+  { machine, raft, leadership, addressOf, peerCredentials, caller }: Consensus,
+): ExternalWorkers {
+  const address = advertisedAddress(config, port);
+  return new ExternalWorkers({
+    ...{ nodeId: id, address, meshId, machine, seals, logger },
+    leaseMs: shortLeaseMs(config.worker),
+    longLeaseMs: longLeaseMs(config.worker),
+    fastTakeover: config.worker.fastTakeover,
+    addresses: () => [
+      ...new Set([address, ...members(raft).flatMap((member) => addressOf(member.id) ?? [])]),
+    ],
+    fetchDefinitions: async (ids) => {
+      const found = await redis.reader.getDefinitions(ids);
+      spans?.found(found.values());
+      return found;
+    },
+    link: (agent, hello) =>
+      new LeaderLink({
+        ...{ agent, hello, caller },
+        ownAddress: address,
+        leadership: () => leadership.leadership(),
+        credentials: peerCredentials,
+        sharesConnection: true,
+      }),
+  });
+}

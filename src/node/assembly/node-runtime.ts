@@ -1,0 +1,217 @@
+// The composition root of a node: the one place where Raft, the queue, the worker, Redis and gRPC
+// meet. Data flows one way: a command is proposed, committed, applied, and what it changed is told.
+import type { RaftNode } from "../../raft/index.js";
+import { detachedContext } from "../api/forwarding/forwarding.js";
+import { TaskFeed } from "../reads/task-feed.js";
+import type { ExternalWorkers } from "../relay/external-workers.js";
+import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
+import { createHealth, createReads, type NodeStage, serveCalls, viewOf } from "./node-calls.js";
+import { isSealed } from "../../security/encryption/sealed-text.js";
+import { createSelfWatch } from "./node-chronicle.js";
+import { type Consensus, createConsensus, createKeeper, createProbes } from "./node-consensus.js";
+import { endProcess } from "./errors.js";
+import { exportMetrics } from "./metrics-export.js";
+import type { NodeDrain } from "./node-drain.js";
+import type { NodeParts } from "./node-parts.js";
+import { startCrashDetection } from "./node-presence.js";
+import type { NodeServer } from "./node-server.js";
+import { createStatistics } from "./node-statistics.js";
+import { createExternalWorkers } from "./node-relay.js";
+import { createAgent, createDrain, createLeaderLink, createStallWatch } from "./node-worker.js";
+import { openAccount } from "./own-account.js";
+import { heirOf } from "./own-name.js";
+
+/** How long calls under way are given when the node stops. */
+const CLOSE_GRACE_MS = 1_000;
+/** How long a leader that stops tries to hand over; nobody may be there to take it. */
+const HAND_OVER_MS = 1_000;
+/** A node that no leader finds, since it moved, says now and then where it is. */
+const INTRODUCE_MS = 1_000;
+
+export interface RunningNode {
+  /** host:port of its gRPC server. */
+  readonly address: string;
+  /** What it knows of leadership, members and log, and their changes. */
+  readonly raft: Pick<
+    RaftNode,
+    "softState" | "onSoftState" | "status" | "onMembership" | "snapshotIndex"
+  >;
+  /**
+   * Takes up the module of `worker.handlers` as it is now; what runs goes on with the code that it began with.
+   * @throws UserModuleError where it does not load; the node goes on with the code that it has
+   */
+  renewHandlers(): Promise<void>;
+  /** Finishes or hands back what runs, then leaves. */
+  stop(): Promise<void>;
+}
+
+/** Sets the parts to work; resolves when the node serves. */
+export async function runNode(parts: NodeParts): Promise<RunningNode> {
+  const { config, logger, redis, registry } = parts;
+  const stalls = createStallWatch(parts, () => link.helloChanged());
+  const account = openAccount(parts, () => consensus.raft);
+  const consensus: Consensus = createConsensus(parts, { stalls, account });
+  const { raft, leadership, machine } = consensus;
+  const feed = new TaskFeed();
+  const agent = createAgent(parts, machine, stalls, account.leaseChanged, {
+    get: (request, signal) => reads.get(request, signal),
+    submit: (item, signal) =>
+      server.submissions.one(item, { ...detachedContext(Infinity), signal }),
+  });
+  const keeper = createKeeper(parts, consensus);
+  const stage: NodeStage = { up: false, draining: false, stopping: false };
+  const link = createLeaderLink(parts, consensus, agent, () => ({
+    draining: stage.draining,
+    ...stalls.counts(),
+  }));
+  const drain = createDrain(parts, consensus, agent, () => {
+    stage.draining = true;
+    health.review();
+    link.helloChanged();
+  });
+  const externalWorkers = createExternalWorkers(parts, consensus);
+  const health = createHealth(parts, consensus, stage);
+  const leaderMayDiffer = (): void => {
+    health.review();
+    link.follow();
+    externalWorkers.follow();
+  };
+  leadership.onChange(leaderMayDiffer);
+  leadership.onChange(() => keeper.check());
+  registry.watch.onChange(leaderMayDiffer);
+  raft.onMembership(leaderMayDiffer);
+  redis.onConnected(() => leadership.leader?.redisConnected());
+  followLog(parts, consensus, { agent, externalWorkers, feed, drain });
+  const { events, reads } = createReads(parts, consensus, feed);
+  const statistics = createStatistics(parts, consensus);
+  const cluster = viewOf(parts, consensus, statistics);
+  const self = createSelfWatch(parts, consensus, { agent, stalls, account });
+  const served = { reads, cluster, self, health, keeper, agent, externalWorkers };
+  const server = await serveCalls(parts, consensus, served);
+  const metrics = await exportMetrics(parts, consensus, { statistics, agent, stalls }).catch(
+    async (error: unknown) => {
+      await server.close(0);
+      throw error;
+    },
+  );
+  const probes = createProbes(parts, consensus, server.clients);
+  const stopCrashDetection = startCrashDetection(parts, consensus);
+  guardName(parts, stage);
+  raft.start();
+  stage.up = true;
+  health.review();
+  // At once, too: the others may wait between two tries to reach the process before this one.
+  consensus.introduce();
+  const introducing = setInterval(consensus.introduce, INTRODUCE_MS);
+  agent.start();
+  stalls.start();
+  logger.info({ address: server.address, mesh: config.mesh }, "node is up");
+  let stopping: Promise<void> | undefined;
+  const stop = async (): Promise<void> => {
+    stage.draining = true;
+    stage.stopping = true;
+    health.review();
+    events.close();
+    cluster.changes.close();
+    self.close();
+    externalWorkers.stop();
+    link.helloChanged();
+    await agent.stop(config.worker.stopGraceMs);
+    link.stop();
+    keeper.stop();
+    probes.stop();
+    stopCrashDetection();
+    clearInterval(introducing);
+    statistics.stop();
+    await metrics?.close();
+    stalls.stop();
+    await handOver(consensus);
+    await leave(parts, consensus, server);
+  };
+  return {
+    address: server.address,
+    raft,
+    renewHandlers: async () => parts.host?.renew(),
+    stop: () => (stopping ??= stop()),
+  };
+}
+
+interface LogFollowers {
+  readonly agent: WorkerAgent;
+  readonly externalWorkers: ExternalWorkers;
+  readonly feed: TaskFeed;
+  readonly drain: NodeDrain;
+}
+
+/** Tells the parts of the node what the log has changed, the leader's side first. */
+function followLog(
+  { storage, spans, keys }: NodeParts,
+  { machine, leadership }: Consensus,
+  { agent, externalWorkers, feed, drain }: LogFollowers,
+): void {
+  machine.onApplied((entry) => {
+    leadership.entryApplied(entry);
+    agent.entryApplied(entry);
+    externalWorkers.entryApplied(entry);
+    feed.applied(entry);
+    drain.check();
+    spans?.applied(entry, leadership.leader !== undefined);
+  });
+  leadership.onChange(() => {
+    if (leadership.leader === undefined) spans?.deposed();
+  });
+  const bornWith = storage.snapshot()?.index;
+  const bornAtIndex = storage.lastIndex();
+  machine.onApplied(({ index, term, changes }) => {
+    if (index <= bornAtIndex || keys.sealing === undefined) return;
+    const submitted = changes.find((change) => change.kind === "submitted");
+    keys.saw(term, submitted && isSealed(submitted.task.data));
+  });
+  machine.onRestored(({ index }, tableIndex) => {
+    agent.restored(index === bornWith ? Math.max(bornAtIndex, tableIndex) : bornAtIndex);
+    externalWorkers.restored(Math.max(index, tableIndex));
+    feed.restored(Math.max(index, tableIndex));
+    drain.check();
+  });
+}
+
+/** Ends the process once its mesh, or its name in it, is another's. */
+function guardName({ writer, access }: NodeParts, stage: NodeStage): void {
+  writer.onSuperseded(endProcess);
+  writer.onRival((rival) => {
+    void heirOf(writer.record, rival, access.channel()).then((failure) => {
+      if (failure !== undefined && !stage.stopping) endProcess(failure);
+    });
+  });
+}
+
+/** A leader that leaves on purpose spares the others the wait for an election. */
+async function handOver({ raft }: Consensus): Promise<void> {
+  if (raft.softState.role !== "leader") return;
+  const transfer = raft.transferLeadership().catch(() => undefined);
+  let timer: NodeJS.Timeout | undefined;
+  const timeout = new Promise((resolve) => (timer = setTimeout(resolve, HAND_OVER_MS)));
+  await Promise.race([transfer, timeout]);
+  clearTimeout(timer);
+}
+
+/** The worker is done: the rest is taken down, from what others see to what is on disk. */
+async function leave(
+  { writer, registry, redis, storage, spans, certificates, access, keys }: NodeParts,
+  { leadership, raft, links }: Consensus,
+  server: NodeServer,
+): Promise<void> {
+  await writer.stop();
+  await leadership.stop();
+  await raft.stop();
+  links.close();
+  await server.close(CLOSE_GRACE_MS);
+  server.clients.close();
+  registry.close();
+  redis.close();
+  certificates?.close();
+  access.close();
+  keys.close();
+  await storage.close();
+  await spans?.close();
+}

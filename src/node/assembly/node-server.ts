@@ -1,0 +1,205 @@
+// The gRPC server of a node: every service that it offers to clients, peers and workers.
+import type { ChannelCredentials } from "@grpc/grpc-js";
+import type { CallGateOptions } from "../api/server/call-gate.js";
+import type { CallListener } from "../api/server/call-counting.js";
+import {
+  type Caller,
+  type CallingNode,
+  forReceiver,
+  type Receiver,
+} from "../../rpc/transport/caller-identity.js";
+import { ClientPool } from "../../rpc/transport/client-pool.js";
+import { createChaosService } from "../api/chaos-service.js";
+import { createClusterService } from "../api/cluster-service.js";
+import { Forwarder } from "../api/forwarding/forwarding.js";
+import type { HealthService } from "../api/health-service.js";
+import type { LinkControl } from "../../rpc/links/link-control.js";
+import { createLivenessService } from "../api/liveness-service.js";
+import { narrowedServices } from "../api/narrowing/narrowed-services.js";
+import { createMembershipService, type LeaderAdmissions } from "../api/membership-service.js";
+import type { PresenceService } from "../api/presence-service.js";
+import { createRaftService } from "../api/raft-service.js";
+import { createQueueService } from "../api/queue-service.js";
+import { createReflectionServices } from "../api/reflection-service.js";
+import { createScheduleService } from "../api/schedule-service.js";
+import { createGrpcServer, type GrpcServer } from "../api/server/server.js";
+import { SubmissionForwarder } from "../api/forwarding/submission-forwarder.js";
+import type {
+  ClusterReads,
+  LeaderQueueOperations,
+  LeaderScheduleOperations,
+  SelfReads,
+  TaskReads,
+} from "../api/task-backend.js";
+import { createTaskService, type TracedSubmissions } from "../api/task-service.js";
+import {
+  createExternalWorkerService,
+  type ExternalWorkerBackend,
+} from "../api/external-worker-service.js";
+import { createWorkerAttachService } from "../api/worker-attach-service.js";
+import { ChaosServiceService } from "../../gen/mesh/v1/chaos_service.js";
+import {
+  LivenessServiceService,
+  type ProbeRequest,
+  type ProbeResponse,
+} from "../../gen/mesh/v1/liveness_service.js";
+import { MembershipServiceService } from "../../gen/mesh/v1/membership_service.js";
+import {
+  type ClockReading,
+  type Introduction,
+  RaftServiceService,
+} from "../../gen/raft/v1/raft.js";
+import type { RaftNode } from "../../raft/index.js";
+import type { Logger } from "../../platform/telemetry/logger.js";
+import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
+import type { LeaderOperations } from "../leader/leader-operations.js";
+import type { LeaderSessions } from "../leader/leader-sessions.js";
+import type { LeadershipTracker } from "../leader/leadership-tracker.js";
+import type { Incarnations } from "../membership/incarnations.js";
+import { receivedExchange } from "../transport/raft-codec.js";
+
+export interface NodeServerOptions {
+  readonly host: string;
+  readonly port: number;
+  readonly id: string;
+  /** Name of the mesh. */
+  readonly mesh: string;
+  readonly meshId: string;
+  /** Meshes that it has taken the place of after a disaster. */
+  readonly supersedes: readonly string[];
+  /** This node, as its calls to others introduce it. */
+  readonly caller: Caller;
+  readonly raft: RaftNode;
+  readonly leadership: LeadershipTracker;
+  readonly operations: LeaderOperations;
+  readonly schedules: LeaderScheduleOperations;
+  readonly queues: LeaderQueueOperations;
+  readonly admissions: LeaderAdmissions;
+  /** A peer says where it is reached. */
+  readonly introduced: (peer: Introduction) => void;
+  /** Which log stands for each member. */
+  readonly incarnations: Incarnations;
+  /** A peer says what its clock shows. */
+  readonly clock: (peer: Introduction, reading: ClockReading) => void;
+  readonly reads: TaskReads;
+  readonly cluster: ClusterReads;
+  readonly self: SelfReads;
+  readonly sessions: LeaderSessions;
+  readonly externalWorkers: ExternalWorkerBackend;
+  readonly presence: PresenceService;
+  readonly health: HealthService;
+  /** Told how each call ended. */
+  readonly onCall: CallListener | undefined;
+  /** What this node answers where the leader asks after it. */
+  readonly answerProbe: (request: ProbeRequest) => ProbeResponse;
+  readonly addressOf: (nodeId: string) => string | undefined;
+  /** Undefined where links may not be impaired. */
+  readonly chaos: LinkControl | undefined;
+  readonly logger: Logger;
+  /** Log time, milliseconds since the epoch. */
+  readonly now: () => number;
+  /** Undefined where there is no TLS. */
+  readonly certificates: CertificateWatch | undefined;
+  /** Undefined where everybody may do everything. */
+  readonly gate: CallGateOptions | undefined;
+  /** Of calls that are forwarded. Default: no TLS. */
+  readonly peerCredentials: ChannelCredentials | undefined;
+  /** Where this node traces. */
+  readonly traced: TracedSubmissions | undefined;
+}
+
+export interface NodeServer extends GrpcServer {
+  readonly clients: ClientPool;
+  /** Hands submissions of this node's own handlers to the leader. */
+  readonly submissions: SubmissionForwarder;
+}
+
+/** Listens; throws PortTaken or BindFailed. */
+export async function serveNode(options: NodeServerOptions): Promise<NodeServer> {
+  const { operations, reads, leadership, traced, logger: log } = options;
+  const { admissions, caller, chaos, incarnations } = options;
+  const clients = new ClientPool({ credentials: options.peerCredentials, caller });
+  const forwarder = new Forwarder({ leadership, clients, now: options.now });
+  const submissions = new SubmissionForwarder(operations, forwarder);
+  const tasks = createTaskService({
+    ...{ operations, reads, forwarder, submissions, traced, log },
+  });
+  const cluster = createClusterService({
+    ...{ operations, forwarder, log },
+    reads: options.cluster,
+    self: options.self,
+  });
+  const schedules = createScheduleService({ schedules: options.schedules, forwarder, log });
+  const queues = createQueueService({ queues: options.queues, forwarder, log });
+  const services = [
+    // What is said of single queues is for those who reach them.
+    ...narrowedServices({ tasks, cluster, schedules, queues }, { reads, log }),
+    {
+      definition: ChaosServiceService,
+      implementation: createChaosService({ control: chaos, self: options.id, log }),
+    },
+    {
+      definition: MembershipServiceService,
+      implementation: createMembershipService({
+        meshId: options.meshId,
+        admissions,
+        forwarder,
+        log,
+      }),
+    },
+    {
+      definition: LivenessServiceService,
+      implementation: createLivenessService({
+        meshId: options.meshId,
+        nodeId: options.id,
+        answer: options.answerProbe,
+        addressOf: options.addressOf,
+        clients,
+        log,
+      }),
+    },
+    createWorkerAttachService({ leadership, sessions: options.sessions, log }),
+    createExternalWorkerService({ workers: options.externalWorkers, log }),
+    options.presence.served(),
+    {
+      definition: RaftServiceService,
+      implementation: createRaftService({
+        meshId: () => options.meshId,
+        introduced: options.introduced,
+        clock: options.clock,
+        receive: (messages, sender) => {
+          options.raft.receive(incarnations.counting(sender, receivedExchange(messages)));
+        },
+        log,
+      }),
+    },
+    ...createReflectionServices(log),
+  ];
+  const receiver = receiverOf(options);
+  const server = await createGrpcServer({
+    host: options.host,
+    port: options.port,
+    services: services.map((service) => forReceiver(service, receiver, log)),
+    extend: [(grpc) => options.health.addToServer(grpc)],
+    onCall: options.onCall,
+    certificates: options.certificates,
+    gate: options.gate,
+  });
+  return {
+    ...server,
+    clients,
+    submissions,
+    close: (graceMs) => {
+      chaos?.close();
+      options.presence.stop();
+      return server.close(graceMs);
+    },
+  };
+}
+
+function receiverOf(options: NodeServerOptions): Receiver {
+  const { mesh, meshId, id, supersedes, caller, incarnations } = options;
+  const { incarnation = 0 } = caller.node ?? {};
+  const isReplaced = (node: CallingNode): boolean => incarnations.isReplaced(node);
+  return { mesh, meshId, nodeId: id, supersedes, incarnation, isReplaced };
+}

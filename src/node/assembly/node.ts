@@ -1,0 +1,274 @@
+// Starts a node: opens its log, registers it, founds or joins the mesh, and sets its parts to work.
+//
+// This folder puts a node together and takes it apart. What has a state of its own is a class in a file
+// of its own; what only ties parts together lies by whom it serves: the log and who leads by it
+// (node-consensus.ts), the work that this node is given (node-worker.ts), those who call it
+// (node-calls.ts, and node-server.ts for gRPC). node-runtime.ts sets all of that going, and ends it.
+import { hostname } from "node:os";
+import { join } from "node:path";
+import { openAccess, type ProcessAccess } from "../../security/access/process-access.js";
+import { ClientPool } from "../../rpc/transport/client-pool.js";
+import type { Config } from "../../platform/config/schema.js";
+import type { OwnMesh } from "../../platform/discovery/registry-writer.js";
+import { Registry } from "../../platform/discovery/registry.js";
+import { linkTable, type LinkTable } from "../../rpc/links/link-table.js";
+import { OwnLinks } from "../../rpc/links/own-links.js";
+import { type Clocks, PROCESS_CLOCKS } from "../../queue/log-time/clocks.js";
+import { isHalfRefounded, openRaftStorage, type RaftStorage, remainsOf } from "../../raft/index.js";
+import type { Logger } from "../../platform/telemetry/logger.js";
+import { openTracing } from "../../platform/tracing/open-tracing.js";
+import type { Tracing } from "../../platform/tracing/tracing.js";
+import { keyPrefix } from "../../platform/redis/key-prefix.js";
+import { describeEndpoint, endpointOf, type RedisEndpoint } from "../../platform/redis/endpoint.js";
+import { inspectRedis } from "../../platform/redis/inspection.js";
+import { NodeKeys } from "../../security/encryption/node-keys.js";
+import { Seals } from "../../security/encryption/seals.js";
+import { watchCertificates } from "../../security/tls/certificate-watch.js";
+import { advertisedAddress } from "./node-parts.js";
+import { asNodeFailure, NodeFailure } from "./errors.js";
+import { Instruments } from "../metrics/instruments.js";
+import { belongToMesh, type FoundingOptions } from "../membership/founding.js";
+import { registryOf, startHost } from "./node-handlers.js";
+import { NodeRedis } from "./node-redis.js";
+import { type OwnName, requireOwnName } from "./own-name.js";
+import { runNode, type RunningNode } from "./node-runtime.js";
+import type { NodeSpans } from "../tracing/node-spans.js";
+import { VERSION } from "../../platform/config/version.js";
+
+const NO_REDIS =
+  "a node requires Redis: set redis.url or redis.sentinels in the config, or REDIS_URL";
+
+export type { RunningNode } from "./node-runtime.js";
+
+export interface StartNodeOptions {
+  /** It must name a Redis. */
+  readonly config: Config;
+  readonly id: string;
+  readonly port: number;
+  readonly logger: Logger;
+  /** What is wrong with the links on purpose, shared with other nodes. Default: `config.chaos`. */
+  readonly links?: LinkTable;
+  /** Default: those of the process. Raft's own timers go by none of them. */
+  readonly clocks?: Clocks;
+  /** Ends the wait for a mesh to found or to join. */
+  readonly signal?: AbortSignal;
+}
+
+/**
+ * Starts a node: opens its log, registers, founds or joins the mesh, serves.
+ *
+ * @throws NodeFailure with one line for what the user can mend
+ */
+export async function startNode(options: StartNodeOptions): Promise<RunningNode> {
+  const cleanups: (() => Promise<void> | void)[] = [];
+  try {
+    return await assemble(options, cleanups);
+  } catch (error) {
+    for (const cleanup of cleanups.reverse()) await cleanup();
+    throw asNodeFailure(error);
+  }
+}
+
+async function assemble(
+  options: StartNodeOptions,
+  cleanups: (() => Promise<void> | void)[],
+): Promise<RunningNode> {
+  const { config, id, port, logger } = options;
+  const address = advertisedAddress(config, port);
+  const endpoint = endpointOf(config);
+  if (endpoint === undefined) throw new NodeFailure(NO_REDIS);
+  const certificates = watchCertificates(config, { role: "node", id }, logger);
+  if (certificates !== undefined) cleanups.push(() => certificates.close());
+  const access = await openAccess({ name: `node-${id}`, config, certificates, log: logger });
+  cleanups.push(() => access.close());
+  const keys = new NodeKeys({ file: config.encryption.keysFile, log: logger });
+  cleanups.push(() => keys.close());
+  const seals = new Seals(keys);
+  const subject = { mesh: config.mesh, instance: id };
+  const tracing = await openTracing(subject, logger);
+  if (tracing !== undefined) cleanups.push(() => tracing.close());
+  const host = await startHost(config, tracing && subject, logger);
+  if (host !== undefined) cleanups.push(() => host.close());
+  const handlers = registryOf(config, host);
+  const dir = join(config.nodes.dataDir, "nodes", id);
+  const instruments = config.metrics.enabled ? new Instruments() : undefined;
+  const storage = await openRaftStorage({
+    dir,
+    segmentBytes: config.raft.segmentBytes,
+    onSync: instruments && ((durationMs, bytes) => instruments.synced(durationMs, bytes)),
+  });
+  cleanups.push(() => storage.close());
+  requireOwnFolder(dir, storage, id, config.mesh);
+  const links = ownLinks(options);
+  const connector = links?.redisConnector();
+  if (storage.identity === undefined) await requireUsable(endpoint, config);
+  const redis = new NodeRedis({ config, nodeId: id, endpoint, connector, seals });
+  cleanups.push(() => redis.close());
+  if (storage.identity !== undefined) redis.belongsTo(storage.identity);
+  redis.onWarning((warning) => logger.warn(warning));
+  const registry = new Registry({
+    mesh: config.mesh,
+    redis: { endpoint, commandTimeoutMs: config.redis.commandTimeoutMs, connector },
+    logger,
+  });
+  cleanups.push(() => registry.close());
+  const description = {
+    id,
+    address,
+    concurrency: config.worker.concurrency,
+    labels: config.worker.labels,
+    types: handlers.types,
+    version: VERSION,
+    host: hostname(),
+    pid: process.pid,
+    startedAtMs: Date.now(),
+  };
+  const writer = registry.writer({ ...description, draining: false }, ownMesh(storage));
+  cleanups.push(() => writer.stop());
+  await registry.start();
+  const turn = { address, registry, storage, channel: access.channel() };
+  const endTurn = await takeName(options, turn, cleanups);
+  await writer.start();
+  const meshId = await found(options, {
+    ...{ address, registry, writer, storage, links, access },
+  });
+  redis.belongsTo(storage.identity ?? { meshId, supersedes: [] });
+  const node = await runNode({
+    ...{ config, id, port, logger },
+    links,
+    certificates,
+    ...{ access, keys, seals },
+    description,
+    meshId,
+    handlers,
+    host,
+    storage,
+    redis,
+    registry,
+    writer,
+    clocks: options.clocks ?? PROCESS_CLOCKS,
+    spans: tracing && (await openSpans(tracing, id, storage)),
+    instruments,
+  });
+  await endTurn();
+  return node;
+}
+
+interface NameParts {
+  readonly address: string;
+  readonly registry: Registry;
+  readonly storage: RaftStorage;
+  readonly channel: OwnName["channel"];
+}
+
+/**
+ * Resolves once nobody else lives, or starts, under this node's name; to be told when this process answers as it.
+ * @throws NodeFailure, NameTaken
+ */
+async function takeName(
+  options: StartNodeOptions,
+  { address, registry, storage, channel }: NameParts,
+  cleanups: (() => Promise<void> | void)[],
+): Promise<() => Promise<void>> {
+  const { id } = options;
+  const starter = `${hostname()}, ${address}`;
+  const needsRedis = storage.identity === undefined;
+  const { signal = new AbortController().signal } = options;
+  const endTurn = await registry.startTurn({ nodeId: id, starter, needsRedis }, signal);
+  cleanups.push(endTurn);
+  const registered = registry.watch.get(id);
+  const { formation } = registry.watch;
+  const { voters, learners } = storage.membership;
+  const founders = [...voters, ...learners, ...(formation?.members ?? [])];
+  const knownMesh = storage.identity?.meshId ?? registered?.meshId ?? formation?.meshId;
+  const hasMoved = registered !== undefined && registered.host !== hostname();
+  const ownName = { id, address, meshId: knownMesh, hasMoved, channel };
+  await requireOwnName(ownName, [
+    registered?.address,
+    ...founders.filter((member) => member.id === id).map((member) => member.address),
+  ]);
+  return endTurn;
+}
+
+/** Loads OpenTelemetry only where it is used. */
+async function openSpans(tracing: Tracing, id: string, log: RaftStorage): Promise<NodeSpans> {
+  const module = await import("../tracing/node-spans.js");
+  return new module.NodeSpans(tracing, { nodeId: id, bornAtIndex: log.lastIndex() });
+}
+
+/** Under another name a node would vote, and answer, as somebody whom the mesh does not know. */
+function requireOwnFolder(dir: string, storage: RaftStorage, id: string, mesh: string): void {
+  const { identity } = storage;
+  if (identity === undefined) return;
+  const { serverId, meshName = mesh } = identity;
+  if (serverId !== id) {
+    throw new NodeFailure(
+      `${dir} is the data directory of node ${serverId}, not of ${id}: start it as ${serverId}, or give ${id} its own directory`,
+    );
+  }
+  if (isHalfRefounded(storage)) {
+    throw new NodeFailure(
+      `${dir} is incomplete because "taskmesh recover" was interrupted: run it again with --id ${id}`,
+    );
+  }
+  if (meshName !== mesh) {
+    throw new NodeFailure(
+      `${dir} belongs to mesh ${meshName}, but the config specifies mesh ${mesh}: set ` +
+        `mesh to ${meshName}, or choose another data directory (nodes.dataDir)`,
+    );
+  }
+}
+
+/**
+ * Without a log of its own a node needs Redis to find the others. It waits for one that is away, not
+ * for one that somebody has to mend.
+ */
+async function requireUsable(endpoint: RedisEndpoint, config: Config): Promise<void> {
+  const { commandTimeoutMs } = config.redis;
+  const finding = await inspectRedis(endpoint, commandTimeoutMs, keyPrefix(config.mesh));
+  if (finding.kind !== "unusable") return;
+  const { reason, remedy } = finding;
+  throw new NodeFailure(`${describeEndpoint(endpoint)} cannot be used (${reason}); ${remedy}`);
+}
+
+/** Founds or joins the mesh where the node has no log yet; the id of its mesh. */
+async function found(
+  { config, id, logger, signal = new AbortController().signal }: StartNodeOptions,
+  parts: Pick<FoundingOptions, "address" | "registry" | "writer" | "storage"> & {
+    readonly links: OwnLinks | undefined;
+    readonly access: ProcessAccess;
+  },
+): Promise<string> {
+  const { registry, links, access } = parts;
+  const nameOf = (address: string): string | undefined =>
+    registry.watch.records().find((record) => record.address === address)?.id;
+  const caller = { mesh: config.mesh, meshId: () => undefined };
+  const channel = access.channel();
+  const credentials = links?.credentials("calls", nameOf, channel) ?? channel;
+  const clients = new ClientPool({ credentials, caller });
+  try {
+    const { mesh } = config;
+    const { count: expect, voters } = config.nodes;
+    return await belongToMesh({ ...parts, id, mesh, expect, voters, clients, logger, signal });
+  } finally {
+    clients.close();
+  }
+}
+
+function ownLinks({ config, id, links }: StartNodeOptions): OwnLinks | undefined {
+  const table = links ?? linkTable(config.chaos);
+  return table === undefined ? undefined : new OwnLinks(table, id);
+}
+
+function ownMesh(storage: RaftStorage): OwnMesh | undefined {
+  const { identity } = storage;
+  if (identity === undefined) return undefined;
+  const { meshId, supersedes, incarnation } = identity;
+  // Those that founded a mesh which was lost are no members of the one that took its place.
+  const membership = supersedes.length > 0 ? remainsOf(storage).membership : storage.membership;
+  const members = [...membership.voters, ...membership.learners];
+  return {
+    ...{ meshId, supersedes, incarnation },
+    members: members.map(({ id, address }) => ({ id, address })),
+  };
+}

@@ -1,0 +1,148 @@
+// What a node measures as it happens: once for each sync, entry, call or batch, never once for each task.
+import type { Applier } from "../../queue/leader/redis-sync.js";
+import { OTHER } from "../../queue/statistics/tally-table.js";
+import type { Proposal } from "../../raft/index.js";
+import { doubling, Metrics } from "../../platform/telemetry/metrics.js";
+
+/** Peers that are told apart; the rest are `other`. */
+const MAX_PEERS = 50;
+const KIB = 1024;
+
+export class Instruments {
+  readonly metrics = new Metrics();
+  readonly #fsync = this.metrics.histogram(
+    {
+      name: "taskmesh_raft_fsync_seconds",
+      help: "Time to sync a log append to disk.",
+    },
+    doubling(0.001, 14),
+  );
+  readonly #append = this.metrics.histogram(
+    {
+      name: "taskmesh_raft_append_bytes",
+      help: "Bytes written per log sync, which can cover several entries.",
+    },
+    doubling(KIB / 4, 16),
+  );
+  readonly #commit = this.metrics.histogram(
+    {
+      name: "taskmesh_raft_commit_seconds",
+      help: "Time from proposing an entry to applying it on the leader.",
+    },
+    doubling(0.001, 14),
+  );
+  readonly #roundTrip = this.metrics.histogram(
+    {
+      name: "taskmesh_peer_round_trip_seconds",
+      help: "Round-trip time of Raft messages, sampled about once a second.",
+      labels: ["peer"],
+    },
+    doubling(0.0001, 16),
+  );
+  readonly #submission = this.metrics.histogram(
+    {
+      name: "taskmesh_submit_seconds",
+      help: "Time for the leader to acknowledge a submit call.",
+    },
+    doubling(0.001, 14),
+  );
+  readonly #redisApply = this.metrics.histogram(
+    {
+      name: "taskmesh_redis_apply_seconds",
+      help: "How long Redis took to apply a batch of committed entries.",
+    },
+    doubling(0.001, 14),
+  );
+  readonly #calls = this.metrics.counter({
+    name: "taskmesh_grpc_calls_total",
+    help: "Finished gRPC calls; a stream counts as one.",
+    labels: ["service", "method", "code"],
+  });
+  readonly #peers = new Set<string>();
+  #pending = 0;
+  #committed = 0;
+  #failed = 0;
+
+  constructor() {
+    this.metrics.gauge(
+      {
+        name: "taskmesh_raft_proposals_pending",
+        help: "Proposals of this leader that are not yet committed.",
+      },
+      () => this.#pending,
+    );
+    this.metrics.total(
+      {
+        name: "taskmesh_raft_proposals_committed_total",
+        help: "Proposals of this node that were committed.",
+      },
+      () => this.#committed,
+    );
+    this.metrics.total(
+      {
+        name: "taskmesh_raft_proposals_failed_total",
+        help: "Proposals rejected, or interrupted by a loss of leadership.",
+      },
+      () => this.#failed,
+    );
+  }
+
+  /** A sync of the log has ended. */
+  synced(durationMs: number, sizeBytes: number): void {
+    this.#fsync.observe(durationMs / 1_000);
+    this.#append.observe(sizeBytes);
+  }
+
+  /** A peer has answered. */
+  answered(peer: string, roundTripMs: number): void {
+    if (this.#peers.size < MAX_PEERS) this.#peers.add(peer);
+    const label = this.#peers.has(peer) ? peer : OTHER;
+    this.#roundTrip.observe({ peer: label }, Math.max(0, roundTripMs) / 1_000);
+  }
+
+  /** A call with submissions was answered. */
+  acknowledged(durationMs: number): void {
+    this.#submission.observe(durationMs / 1_000);
+  }
+
+  /** @param path as gRPC has it: /package.Service/Method */
+  called(path: string, code: string): void {
+    const [, service = "", method = ""] = path.split("/");
+    this.#calls.inc({ service, method, code });
+  }
+
+  /** This node, which leads, has proposed an entry. */
+  proposed(proposal: Proposal): void {
+    if (proposal.kind === "refused") {
+      this.#failed += 1;
+      return;
+    }
+    this.#pending += 1;
+    const startedAtMs = performance.now();
+    proposal.committed.then(
+      () => {
+        this.#pending -= 1;
+        this.#committed += 1;
+        this.#commit.observe((performance.now() - startedAtMs) / 1_000);
+      },
+      () => {
+        this.#pending -= 1;
+        this.#failed += 1;
+      },
+    );
+  }
+
+  /** The applier, with each batch timed that Redis took. */
+  timing(applier: Applier): Applier {
+    return {
+      appliedIndex: () => applier.appliedIndex(),
+      prove: () => applier.prove(),
+      apply: async (entries) => {
+        const startedAtMs = performance.now();
+        const outcomes = await applier.apply(entries);
+        this.#redisApply.observe((performance.now() - startedAtMs) / 1_000);
+        return outcomes;
+      },
+    };
+  }
+}

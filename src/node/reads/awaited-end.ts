@@ -1,0 +1,90 @@
+// Reads of a task that wait for its end: answered as soon as Redis shows it, which may be long after the log
+// has it.
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Task } from "../../gen/mesh/v1/task.js";
+import { QueueError } from "../../contract/errors.js";
+import type { AppliedIndexWatch } from "../../queue/redis/applied-watch.js";
+import type { QueueMachine } from "../../queue/state/queue-machine.js";
+import { isEnd } from "../../queue/task/task-end.js";
+import type { TaskFeed } from "./task-feed.js";
+
+/** Waits before a Redis that does not answer is asked again: the first one, which doubles, and the longest. */
+const AWAY_RETRY_MS = 50;
+const MAX_AWAY_RETRY_MS = 800;
+
+export interface AwaitedEndParts {
+  readonly machine: Pick<QueueMachine, "appliedIndex" | "table">;
+  readonly appliedWatch: Pick<AppliedIndexWatch, "applied" | "waitFor">;
+  readonly feed: Pick<TaskFeed, "watch">;
+  /**
+   * The task, in a state not older than the entry at `shows`; Redis is waited for until shortly after
+   * `untilMs` of the process's clock, or until nobody waits.
+   * @throws QueueError "not_found", "no_leader", "redis_unavailable"
+   */
+  readonly find: (id: string, shows: number, untilMs: number, signal: AbortSignal) => Promise<Task>;
+}
+
+export class AwaitedEnd {
+  readonly #parts: AwaitedEndParts;
+
+  constructor(parts: AwaitedEndParts) {
+    this.#parts = parts;
+  }
+
+  /**
+   * Answers when the task has ended, at `untilMs` of the process's clock, or where nobody waits.
+   *
+   * @param shows index of an entry that the answer must reflect
+   * @throws QueueError as `find` does; "redis_unavailable" only once the time is up
+   */
+  async of(id: string, shows: number, untilMs: number, signal: AbortSignal): Promise<Task> {
+    const { feed, find } = this.#parts;
+    let atLeast = shows;
+    for (;;) {
+      // Registered before the task is looked at, so that its end is not missed in between.
+      const watch = feed.watch(id, Math.max(0, untilMs - performance.now()), signal);
+      try {
+        const runs = this.#runs(id, atLeast);
+        const task = runs ? undefined : await this.#shown(id, atLeast, untilMs, signal);
+        if (task !== undefined && isEnd(task.status)) return task;
+        if (task === undefined || task.waitsFor.length === 0) watch.dependsOnNone();
+        const index = await watch.ended;
+        if (index === undefined) return await find(id, atLeast, untilMs, signal);
+        atLeast = Math.max(atLeast, index);
+      } finally {
+        watch.stop();
+      }
+    }
+  }
+
+  /** Whether it runs by the log, which is here as far as Redis has it: no read would show its end. */
+  #runs(id: string, shows: number): boolean {
+    const { machine, appliedWatch } = this.#parts;
+    const isBehind = machine.appliedIndex < Math.max(shows, appliedWatch.applied);
+    return !isBehind && machine.table.get(id) !== undefined;
+  }
+
+  /** The task as Redis has it, as far as the log is here: the feed tells of no earlier end. */
+  async #shown(id: string, shows: number, untilMs: number, signal: AbortSignal): Promise<Task> {
+    const { machine, appliedWatch } = this.#parts;
+    const logged = machine.appliedIndex;
+    const shown = Math.min(logged, appliedWatch.applied);
+    const task = await this.#found(id, Math.max(shows, shown), untilMs, signal);
+    if (isEnd(task.status) || shown === logged) return task;
+    const isThere = await appliedWatch.waitFor(logged, untilMs - performance.now(), signal);
+    return isThere ? this.#found(id, logged, untilMs, signal) : task;
+  }
+
+  /** The task, where Redis tells it in time: who waits is not refused because it is away at this moment. */
+  async #found(id: string, shows: number, untilMs: number, signal: AbortSignal): Promise<Task> {
+    for (let waitMs = AWAY_RETRY_MS; ; waitMs = Math.min(2 * waitMs, MAX_AWAY_RETRY_MS)) {
+      try {
+        return await this.#parts.find(id, shows, untilMs, signal);
+      } catch (error) {
+        const isAway = error instanceof QueueError && error.code === "redis_unavailable";
+        if (!isAway || signal.aborted || performance.now() + waitMs > untilMs) throw error;
+      }
+      await sleep(waitMs);
+    }
+  }
+}

@@ -1,0 +1,290 @@
+// Reads of tasks on any node: from Redis, as fresh as asked for, and from the log where Redis is
+// away.
+import { setTimeout as sleep } from "node:timers/promises";
+import type { TaskReads } from "../api/task-backend.js";
+import type { Task } from "../../gen/mesh/v1/task.js";
+import type {
+  CountTasksRequest,
+  CountTasksResponse,
+  GroupDeadLettersRequest,
+  GroupDeadLettersResponse,
+} from "../../gen/mesh/v1/task_selection.js";
+import type {
+  GetTaskRequest,
+  ListTasksRequest,
+  ListTasksResponse,
+  WatchTasksRequest,
+  WatchTasksResponse,
+} from "../../gen/mesh/v1/task_service.js";
+import type { ListTaskLogsRequest, ListTaskLogsResponse } from "../../gen/mesh/v1/task_log.js";
+import { QueueError } from "../../contract/errors.js";
+import type { AppliedIndexWatch } from "../../queue/redis/applied-watch.js";
+import { InvalidCursor, isUnserved, RedisBehind, RedisRefused } from "../../queue/redis/errors.js";
+import type { LogReader } from "../../queue/redis/log-reader.js";
+import type { TaskReader } from "../../queue/redis/reader.js";
+import { openedTask } from "../../security/encryption/opened.js";
+import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
+import { taskFromLog } from "../../queue/task/task-from-log.js";
+import { NoLeader, type RaftNode } from "../../raft/index.js";
+import type { QueueMachine } from "../../queue/state/queue-machine.js";
+import { AwaitedEnd } from "./awaited-end.js";
+import type { TaskEvents } from "./task-events.js";
+import { changeableBy } from "./task-action.js";
+import { listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
+import type { TaskFeed } from "./task-feed.js";
+
+const DEFAULT_PAGE = 50;
+const MAX_PAGE = 1_000;
+/** How long tasks are counted before the caller is told how many there are so far. */
+const COUNT_MS = 500;
+/** How long a read waits for Redis to reflect what it must show: its caller waits little longer. */
+const FRESHNESS_MS = 1_500;
+/** The same of a list: what comes in all the time is shown with so much delay at most. */
+const LIST_FRESHNESS_MS = 250;
+/**
+ * Wait before a Redis server is read again that is behind the applied index another one published.
+ */
+const BEHIND_RETRY_MS = 50;
+const RETRY_AFTER_MS = 1_000;
+
+export interface TaskReadsOptions {
+  readonly raft: Pick<RaftNode, "readIndex">;
+  readonly machine: Pick<QueueMachine, "appliedIndex" | "definitions" | "table">;
+  readonly reader: Pick<
+    TaskReader,
+    "reflecting" | "getTask" | "list" | "count" | "deadLetterGroups"
+  >;
+  readonly logs: Pick<LogReader, "read">;
+  readonly appliedWatch: Pick<AppliedIndexWatch, "applied" | "furthest" | "waitFor">;
+  readonly redisConnected: () => boolean;
+  readonly feed: Pick<TaskFeed, "watch">;
+  readonly events: Pick<TaskEvents, "watch">;
+  /** Default: what is sealed stays so. */
+  readonly seals?: Seals | undefined;
+  readonly maxWaitMs: number;
+  readonly now: () => number;
+}
+
+export class NodeTaskReads implements TaskReads {
+  readonly #options: TaskReadsOptions;
+  readonly #awaitedEnd: AwaitedEnd;
+
+  constructor(options: TaskReadsOptions) {
+    this.#options = options;
+    this.#awaitedEnd = new AwaitedEnd({
+      ...options,
+      find: (id, shows, untilMs, signal) => this.#find(id, shows, untilMs + FRESHNESS_MS, signal),
+    });
+  }
+
+  /**
+   * A task from Redis, or from the log where it runs and Redis is away; waits for its end where the
+   * request says so.
+   * @throws QueueError "not_found", "invalid_field", "no_leader" for a linearizable read,
+   *   "redis_unavailable"
+   */
+  async get(request: GetTaskRequest, signal: AbortSignal): Promise<Task> {
+    const { maxWaitMs } = this.#options;
+    if (request.waitMs > maxWaitMs) {
+      throw new QueueError("invalid_field", `wait must be at most ${maxWaitMs} ms`, {
+        field: "wait",
+      });
+    }
+    const readIndex = request.linearizable ? await this.#readIndex() : 0;
+    const shows = Math.max(readIndex, request.minIndex);
+    if (request.waitMs === 0) {
+      return this.#find(request.id, shows, performance.now() + FRESHNESS_MS);
+    }
+    const untilMs = performance.now() + request.waitMs;
+    return this.#awaitedEnd.of(request.id, shows, untilMs, signal);
+  }
+
+  /**
+   * A page of the tasks that match.
+   * @throws QueueError "invalid_field", "invalid_cursor", "redis_unavailable"
+   */
+  async list(request: ListTasksRequest): Promise<ListTasksResponse> {
+    const limit = pageLimit(request.limit, DEFAULT_PAGE);
+    const query = { ...listFilterOf(request), limit, order: orderOf(request.order) };
+    const { tasks, nextCursor, searched } = await this.#search((reader) =>
+      reader.list({ ...query, cursor: cursorOf(request) }),
+    );
+    return { tasks: [...tasks], nextCursor: nextCursor ?? "", searched };
+  }
+
+  /**
+   * How many tasks an action would change, of all that was acknowledged before.
+   * @throws QueueError "invalid_field", "invalid_cursor", "redis_unavailable"
+   */
+  async count(request: CountTasksRequest): Promise<CountTasksResponse> {
+    const { appliedWatch } = this.#options;
+    const filter = changeableBy(request.action, taskFilterOf(request.filter));
+    // Where nobody leads, nothing can be changed either: what Redis has is as good.
+    const shows = await this.#readIndex().catch(() => 0);
+    if (!(await appliedWatch.waitFor(shows, FRESHNESS_MS))) {
+      throw unavailable(new RedisBehind(appliedWatch.applied, shows));
+    }
+    const { count, nextCursor, searched } = await this.#search((reader) =>
+      reader.count({ ...filter, cursor: cursorOf(request), patienceMs: COUNT_MS }),
+    );
+    return { count, nextCursor: nextCursor ?? "", searched };
+  }
+
+  /**
+   * Dead tasks by type and error.
+   * @throws QueueError "invalid_field", "invalid_cursor", "redis_unavailable"
+   */
+  async deadLetterGroups(request: GroupDeadLettersRequest): Promise<GroupDeadLettersResponse> {
+    const filter = taskFilterOf(request.filter);
+    const { groups, nextCursor, searched } = await this.#search((reader) =>
+      reader.deadLetterGroups({ ...filter, cursor: cursorOf(request), patienceMs: COUNT_MS }),
+    );
+    return { groups: [...groups], nextCursor: nextCursor ?? "", searched };
+  }
+
+  /**
+   * What the handler of a task wrote, oldest first.
+   * @throws QueueError "not_found", "invalid_field", "invalid_cursor", "redis_unavailable"
+   */
+  async logs(request: ListTaskLogsRequest): Promise<ListTaskLogsResponse> {
+    const { id, attempt, cursor } = request;
+    const limit = pageLimit(request.limit, MAX_PAGE);
+    await this.#find(id, 0, performance.now() + FRESHNESS_MS);
+    try {
+      return await this.#options.logs.read(id, {
+        attempt: attempt === 0 ? undefined : attempt,
+        limit,
+        cursor,
+      });
+    } catch (error) {
+      throw refusal(error);
+    }
+  }
+
+  /**
+   * Changes in log order, until `signal` is aborted or the node stops.
+   * @throws QueueError "events_gone", "overloaded", "invalid_field"
+   */
+  watch(request: WatchTasksRequest, signal: AbortSignal): AsyncIterable<WatchTasksResponse> {
+    return this.#options.events.watch(request, signal);
+  }
+
+  /**
+   * With what the log has by now, where Redis has it soon.
+   *
+   * A Redis that was emptied, or has lost writes, would show too few until it is brought back. The log bounds what is
+   * asked of it: that of a mesh that was recovered may end before what Redis had.
+   */
+  async #search<T>(read: (reader: TaskReadsOptions["reader"]) => Promise<T>): Promise<T> {
+    const { reader, appliedWatch, machine } = this.#options;
+    await appliedWatch.waitFor(machine.appliedIndex, LIST_FRESHNESS_MS);
+    const shows = Math.min(appliedWatch.furthest, machine.appliedIndex);
+    try {
+      return await reader.reflecting(shows, () => read(reader));
+    } catch (error) {
+      throw refusal(error);
+    }
+  }
+
+  /**
+   * Reads again with everything committed before it says that there is no such task.
+   *
+   * @param byMs time of the process's clock until which Redis is waited for
+   * @param signal aborted where nobody waits any more
+   */
+  async #find(id: string, shows: number, byMs: number, signal?: AbortSignal): Promise<Task> {
+    const { redisConnected } = this.#options;
+    const running = redisConnected() ? undefined : this.#fromLog(id, shows);
+    if (running !== undefined) return running;
+    try {
+      const task = await this.#read(id, shows, byMs, signal);
+      if (task !== undefined) return task;
+      const again = await this.#read(id, await this.#readIndex(), byMs, signal);
+      if (again !== undefined) return again;
+    } catch (error) {
+      const known = isUnserved(error) ? this.#fromLog(id, shows) : undefined;
+      if (known !== undefined) return known;
+      throw unavailable(error);
+    }
+    throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
+  }
+
+  /**
+   * The published applied index may come from another Redis server than the one that is read: in a
+   * failover connections change over one by one.
+   */
+  async #read(
+    id: string,
+    shows: number,
+    byMs: number,
+    signal?: AbortSignal,
+  ): Promise<Task | undefined> {
+    const { appliedWatch, reader } = this.#options;
+    const leftMs = Math.max(0, byMs - performance.now());
+    if (!(await appliedWatch.waitFor(shows, leftMs, signal))) {
+      throw new RedisBehind(appliedWatch.applied, shows);
+    }
+    for (;;) {
+      try {
+        return await reader.reflecting(shows, () => reader.getTask(id));
+      } catch (error) {
+        const isOver = signal?.aborted === true || performance.now() > byMs;
+        if (!(error instanceof RedisBehind) || isOver) throw error;
+        await sleep(BEHIND_RETRY_MS);
+      }
+    }
+  }
+
+  #fromLog(id: string, shows: number): Task | undefined {
+    const { machine, now, seals = NO_SEALS } = this.#options;
+    if (machine.appliedIndex < shows) return undefined;
+    const definition = machine.definitions.get(id);
+    const running = machine.table.get(id);
+    // Once a task has ended its result is in Redis alone: undefined rather than an incomplete
+    // answer.
+    if (definition === undefined || machine.definitions.hasEnded(id)) return undefined;
+    return openedTask(taskFromLog(definition, running, now()), seals);
+  }
+
+  async #readIndex(): Promise<number> {
+    try {
+      return await this.#options.raft.readIndex();
+    } catch (error) {
+      if (!(error instanceof NoLeader)) throw error;
+      throw new QueueError("no_leader", error.message, {
+        retryAfterMs: RETRY_AFTER_MS,
+        cause: error,
+      });
+    }
+  }
+}
+
+function cursorOf({ cursor }: { readonly cursor: string }): string | undefined {
+  return cursor === "" ? undefined : cursor;
+}
+
+function pageLimit(asked: number, ifNone: number): number {
+  if (asked <= MAX_PAGE) return asked === 0 ? ifNone : asked;
+  throw new QueueError("invalid_field", `limit must be 1 to ${MAX_PAGE}`, { field: "limit" });
+}
+
+/** What a page that could not be read is refused with. */
+export function refusal(error: unknown): unknown {
+  if (!(error instanceof InvalidCursor)) return unavailable(error);
+  return new QueueError("invalid_cursor", error.message, { field: "cursor" });
+}
+
+/** Redis that does not answer is a refusal that says so; the rest stays what it is. */
+export function unavailable(error: unknown): unknown {
+  if (!isUnserved(error)) return error;
+  const message =
+    error instanceof RedisBehind
+      ? `Redis reflects entry ${error.applied} of the log and has not reached ${error.expected} yet`
+      : error instanceof RedisRefused
+        ? `${error.message}: reads fail until this is fixed`
+        : "the read failed because Redis is unavailable";
+  return new QueueError("redis_unavailable", message, {
+    retryAfterMs: RETRY_AFTER_MS,
+    cause: error,
+  });
+}

@@ -1,0 +1,299 @@
+// One stream of an external worker: what the log says of the worker goes down to it, what it says goes up
+// to whoever leads. Nothing is kept here that the log does not have: what the leader cannot take yet is not
+// read, and where the leader changes the worker says again what no log has shown it. The leader takes it for a
+// worker like any other; the lease is between those two alone, as the worker counts from when it asked, however
+// long the answer lies here.
+import { QueueError } from "../../contract/errors.js";
+import type {
+  FromWorker,
+  WorkerConnection,
+  WorkerRelay,
+} from "../api/external-worker-service.js";
+import {
+  type AttemptEnding,
+  AttemptEndingCause,
+  type ExternalWorkerHello,
+  type WorkerWelcome,
+} from "../../gen/mesh/v1/external_worker_service.js";
+import type { LeaseGrant, TaskLog, WorkerHello } from "../../gen/mesh/v1/worker_service.js";
+import type {
+  AssignmentTable,
+  QueueChange,
+  RunningTask,
+} from "../../queue/state/assignment-table.js";
+import { ReportOutbox } from "../../worker/agent/report-outbox.js";
+import { unopenedReport } from "../../worker/agent/unopened-report.js";
+import type { LeaderLink, LinkChannel, LinkedAgent } from "./leader-link.js";
+import { Deliveries, type DeliveriesOptions } from "./deliveries.js";
+import { LineGate } from "./line-gate.js";
+import { boundedPercent, boundedReport } from "./worker-words.js";
+
+export type EndingChange = Extract<QueueChange, { readonly running: RunningTask | undefined }>;
+
+const CAUSES: Readonly<Record<Exclude<EndingChange["kind"], "assigned">, AttemptEndingCause>> = {
+  finished: AttemptEndingCause.REPORTED,
+  released: AttemptEndingCause.RELEASED,
+  cancelled: AttemptEndingCause.CANCELLED,
+  overdue: AttemptEndingCause.OVERDUE,
+};
+/** A stream on which nothing comes for so long is cut: who holds it may be frozen, or gone behind a proxy. */
+const MAX_SILENCE_MS = 30_000;
+
+export interface ExternalWorkerOptions extends Omit<
+  DeliveriesOptions,
+  "mustWait" | "send" | "refuse"
+> {
+  readonly id: string;
+  readonly hello: ExternalWorkerHello;
+  readonly connection: WorkerConnection;
+  readonly table: Pick<AssignmentTable, "get" | "ofNode">;
+  /** Newest entry that the table knows. */
+  readonly appliedIndex: () => number;
+  readonly link: (agent: LinkedAgent, hello: () => WorkerHello) => WorkerLink;
+  /** The worker's hello as the leader is to read it. */
+  readonly describe: (hello: ExternalWorkerHello) => WorkerHello;
+  readonly welcome: () => WorkerWelcome;
+  readonly onEnded: () => void;
+}
+
+/** The way to whoever leads. */
+export type WorkerLink = Pick<LeaderLink, "follow" | "helloChanged" | "stop">;
+
+export class ExternalWorker implements WorkerRelay, LinkedAgent {
+  readonly attachment: number;
+  readonly #options: Omit<ExternalWorkerOptions, "hello">;
+  readonly #seenIndex: number;
+  readonly #deliveries: Deliveries;
+  readonly #lines = new LineGate();
+  /** Attempts that the worker was not sent, as this node could not open them. */
+  readonly #refused = new ReportOutbox((reports) => this.#channel?.reports(reports));
+  readonly #link: WorkerLink;
+  /** Fence by task of what the worker has been sent, or holds since an earlier stream. */
+  readonly #held: Map<string, number>;
+  readonly #silence: NodeJS.Timeout;
+  #hello: ExternalWorkerHello;
+  /** Not sent yet; bounded by the worker's slots, as new attempts wait behind them. */
+  #endings: AttemptEnding[] = [];
+  /** Newest entry that has changed something for the worker. */
+  #changedIndex = 0;
+  #channel: LinkChannel | undefined;
+  /** The newest that came while something else was being sent. */
+  #lateLease: LeaseGrant | undefined;
+  #isCaughtUp = false;
+  #isWelcomed = false;
+
+  constructor({ hello, ...options }: ExternalWorkerOptions) {
+    this.#options = options;
+    const { connection } = options;
+    this.attachment = hello.attachment;
+    this.#seenIndex = hello.seenIndex;
+    this.#hello = { ...hello, held: [] };
+    this.#held = new Map(hello.held.map(({ taskId, fence }) => [taskId, fence]));
+    this.#silence = setTimeout(() => this.close(silent()), MAX_SILENCE_MS);
+    this.#deliveries = new Deliveries({
+      ...options,
+      mustWait: () => connection.isSending,
+      send: (tasks) => {
+        // Among them may be another attempt at the same task.
+        this.#sendEndings();
+        for (const { taskId, fence } of tasks) this.#held.set(taskId, fence);
+        connection.send({ $case: "assignments", value: { tasks } });
+      },
+      refuse: (running, reason) => this.#refused.add(unopenedReport(running, reason)),
+    });
+    this.#link = options.link(this, () => options.describe(this.#hello));
+  }
+
+  /** Those that it serves; empty: all. */
+  get queues(): readonly string[] {
+    return this.#hello.queues;
+  }
+
+  /** Another stream has taken the place of this one, or nobody serves it any more. */
+  close(reason: QueueError): void {
+    this.#options.connection.close(reason);
+  }
+
+  /**
+   * Serves the worker if the node's tables, which are as they are after `index`, are as new as what it
+   * has been told: older ones would have it run again what it has ended. It is welcomed once there is a leader.
+   */
+  caughtUp(index: number): boolean {
+    if (index < this.#seenIndex) return false;
+    this.#isCaughtUp = true;
+    this.#link.follow();
+    return true;
+  }
+
+  /** Holds what the worker has against the whole table, as after a snapshot was restored. */
+  reconcile(index: number): void {
+    if (!this.#isWelcomed) return;
+    for (const [taskId, fence] of this.#held) {
+      if (this.#running(taskId, fence) === undefined) {
+        this.#ended(taskId, fence, AttemptEndingCause.UNSPECIFIED);
+      }
+    }
+    this.#deliveries.clear();
+    this.#refused.keepOnly(() => false);
+    for (const running of this.#options.table.ofNode(this.#options.id)) {
+      if (!this.#held.has(running.assignment.taskId)) this.#deliver(running);
+    }
+    this.flush(index);
+  }
+
+  /** The log has given an attempt to the worker, or ended one of its own; `flush` follows. */
+  changed(change: EndingChange, running: RunningTask): void {
+    if (!this.#isWelcomed) return;
+    if (change.kind === "assigned") {
+      this.#deliver(running);
+      return;
+    }
+    if (this.#deliveries.drop(running)) return;
+    if (this.#refused.has(running.assignment.taskId)) {
+      this.#refused.acknowledge(change);
+      return;
+    }
+    this.#ended(running.assignment.taskId, running.fence, CAUSES[change.kind]);
+  }
+
+  /**
+   * Tells the worker what the entry at `index` has changed. While something is being sent it waits, and travels with
+   * what comes after it: a message for each entry would have every lease wait behind a queue of them.
+   */
+  flush(index: number): void {
+    this.#changedIndex = index;
+    this.#sendChanges();
+  }
+
+  /** The leader may have changed. */
+  follow(): void {
+    if (this.#isCaughtUp) this.#link.follow();
+  }
+
+  received(message: FromWorker): void {
+    this.#silence.refresh();
+    if (message.$case === "hello") {
+      this.#hello = { ...message.value, held: [] };
+      this.#link.helloChanged();
+      return;
+    }
+    const channel = this.#channel;
+    // Lost with the leader that it was for; of what must not be lost the next welcome asks again.
+    if (channel === undefined) return;
+    switch (message.$case) {
+      case "keepalive":
+        channel.keepalive(message.value.sequence);
+        break;
+      case "reports": {
+        const ours = message.value.reports.filter((one) => this.#isOurs(one));
+        if (ours.length > 0) channel.reports(ours.map(boundedReport));
+        break;
+      }
+      case "progress": {
+        const ours = message.value.tasks.filter((one) => this.#isOurs(one));
+        const told = ours.flatMap((one) => {
+          const percent = boundedPercent(one.percent);
+          return percent === undefined ? [] : { ...one, percent };
+        });
+        if (told.length > 0) channel.progress(told);
+        break;
+      }
+      case "logs":
+        this.#logs(channel, message.value.tasks);
+        break;
+    }
+    if (channel.isFull) this.#options.connection.pause();
+  }
+
+  written(): void {
+    const lease = this.#lateLease;
+    this.#lateLease = undefined;
+    if (lease !== undefined) this.leaseGranted(lease);
+    this.#sendChanges();
+  }
+
+  ended(): void {
+    clearTimeout(this.#silence);
+    this.#link.stop();
+    this.#deliveries.stop();
+    this.#options.onEnded();
+  }
+
+  /** A leader answers: the worker is to say what no log has shown it yet, as an earlier one may not have heard it. */
+  attached(channel: LinkChannel): void {
+    this.#channel = channel;
+    const { connection, welcome, appliedIndex } = this.#options;
+    connection.send({ $case: "welcome", value: welcome() });
+    connection.resume();
+    this.#refused.resend();
+    if (this.#isWelcomed) return;
+    this.#isWelcomed = true;
+    this.reconcile(appliedIndex());
+  }
+
+  leaderReads(): void {
+    this.#options.connection.resume();
+  }
+
+  detached(channel: LinkChannel): void {
+    if (this.#channel !== channel) return;
+    this.#channel = undefined;
+    this.#options.connection.resume();
+  }
+
+  /** Of those that come while something is being sent the last one waits, before all else: it is worth most. */
+  leaseGranted(lease: LeaseGrant): void {
+    const { connection } = this.#options;
+    if (connection.isSending) this.#lateLease = lease;
+    else connection.send({ $case: "lease", value: lease });
+  }
+
+  #sendChanges(): void {
+    if (this.#options.connection.isSending) return;
+    this.#deliveries.flush();
+    this.#sendEndings();
+  }
+
+  #sendEndings(): void {
+    const attempts = this.#endings;
+    if (attempts.length === 0) return;
+    this.#endings = [];
+    const value = { index: this.#changedIndex, attempts };
+    this.#options.connection.send({ $case: "endings", value });
+  }
+
+  #logs(channel: LinkChannel, logs: readonly TaskLog[]): void {
+    const told = logs.flatMap((log) => {
+      const running = this.#running(log.taskId, log.fence);
+      return running === undefined ? [] : this.#lines.pass(log, running.assignment.attempt);
+    });
+    if (told.length > 0) channel.logs(told);
+  }
+
+  #deliver(running: RunningTask): void {
+    if (this.#options.connection.reaches(running.assignment.queue)) this.#deliveries.add(running);
+  }
+
+  #isOurs({ taskId, fence }: { readonly taskId: string; readonly fence: number }): boolean {
+    return this.#running(taskId, fence) !== undefined;
+  }
+
+  /** The attempt, where it is this worker's own and the log has not ended it. */
+  #running(taskId: string, fence: number): RunningTask | undefined {
+    const running = this.#options.table.get(taskId);
+    const { id, connection } = this.#options;
+    if (running?.nodeId !== id || running.fence !== fence) return undefined;
+    return connection.reaches(running.assignment.queue) ? running : undefined;
+  }
+
+  #ended(taskId: string, fence: number, cause: AttemptEndingCause): void {
+    if (this.#held.get(taskId) === fence) this.#held.delete(taskId);
+    this.#lines.ended(taskId);
+    this.#endings.push({ taskId, fence, cause });
+  }
+}
+
+function silent(): QueueError {
+  const message = `the worker has been silent for ${MAX_SILENCE_MS / 1_000} s`;
+  return new QueueError("no_leader", message, { retryAfterMs: 0 });
+}

@@ -1,0 +1,180 @@
+// The external workers that are attached to this node, each by its newest stream.
+import type { ExternalWorkerBackend, WorkerConnection } from "../api/external-worker-service.js";
+import { notItsOwn, requireSuccessor } from "../api/worker-succession.js";
+import type {
+  ExternalWorkerHello,
+  WorkerWelcome,
+} from "../../gen/mesh/v1/external_worker_service.js";
+import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
+import { externalWorkerId } from "../../contract/input/external-worker-id.js";
+import { QueueError } from "../../contract/errors.js";
+import type { AppliedEntry, QueueMachine } from "../../queue/state/queue-machine.js";
+import { ExternalWorker, type ExternalWorkerOptions } from "./external-worker.js";
+
+/** Streams that one node serves; a worker that is refused goes to the next node. */
+export const MAX_EXTERNAL_WORKERS = 1_000;
+/** When a worker that found no place is to ask again. */
+const RETRY_AFTER_MS = 1_000;
+
+export interface ExternalWorkersOptions extends Pick<
+  ExternalWorkerOptions,
+  "fetchDefinitions" | "seals" | "link" | "logger"
+> {
+  readonly nodeId: string;
+  /** host:port of this node. */
+  readonly address: string;
+  readonly meshId: string;
+  /** The short lease. */
+  readonly leaseMs: number;
+  /** For workers that ask for the default long lease. */
+  readonly longLeaseMs: number;
+  readonly fastTakeover: boolean;
+  readonly machine: Pick<QueueMachine, "table" | "definitions" | "appliedIndex">;
+  /** host:port of every member. */
+  readonly addresses: () => readonly string[];
+}
+
+export class ExternalWorkers implements ExternalWorkerBackend {
+  readonly #options: ExternalWorkersOptions;
+  readonly #workers = new Map<string, ExternalWorker>();
+  /** Those that know more of the log than this node has applied. */
+  readonly #ahead = new Set<ExternalWorker>();
+  #stopped = false;
+
+  constructor(options: ExternalWorkersOptions) {
+    this.#options = options;
+  }
+
+  /** @throws QueueError "no_leader", "overloaded", "superseded", "forbidden" */
+  connected(hello: ExternalWorkerHello, connection: WorkerConnection): ExternalWorker {
+    if (this.#stopped) throw stopping();
+    const id = externalWorkerId(hello.name, hello.session);
+    const before = this.#workers.get(id);
+    if (before !== undefined) requireSuccessor(hello, before.queues);
+    const running = [...this.#options.machine.table.ofNode(id)];
+    if (!running.every(({ assignment }) => connection.reaches(assignment.queue))) throw notItsOwn();
+    if (before !== undefined && before.attachment >= hello.attachment) throw superseded();
+    if (before === undefined && this.#workers.size >= MAX_EXTERNAL_WORKERS) {
+      const message = `this node has reached its limit of ${MAX_EXTERNAL_WORKERS} external workers: try another one`;
+      throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
+    }
+    before?.close(superseded());
+    const { machine, fetchDefinitions, seals, link, logger } = this.#options;
+    const leaseMs = hello.longLeaseMs === 0 ? this.#options.longLeaseMs : hello.longLeaseMs;
+    const worker = new ExternalWorker({
+      ...{ id, connection, fetchDefinitions, seals, link, logger },
+      hello: this.#ofThisMesh(hello),
+      table: machine.table,
+      appliedIndex: () => machine.appliedIndex,
+      definitions: machine.definitions,
+      describe: (newest) => ({ ...this.#describe(id, hello.attachment, newest), leaseMs }),
+      welcome: () => this.#welcome(id, leaseMs),
+      onEnded: () => {
+        if (this.#workers.get(id) === worker) this.#workers.delete(id);
+        this.#ahead.delete(worker);
+        logger.info({ worker: id }, "external worker detached");
+      },
+    });
+    this.#workers.set(id, worker);
+    logger.info({ worker: id, concurrency: hello.slots }, "external worker attached");
+    if (!worker.caughtUp(machine.appliedIndex)) this.#ahead.add(worker);
+    return worker;
+  }
+
+  /** An entry was applied to the tables: passes on what it says of these workers. */
+  entryApplied({ index, changes }: AppliedEntry): void {
+    if (this.#workers.size === 0) return;
+    const touched = new Set<ExternalWorker>();
+    for (const change of changes) {
+      const running = "running" in change ? change.running : undefined;
+      const worker = running && this.#workers.get(running.nodeId);
+      if (running === undefined || worker === undefined || !("running" in change)) continue;
+      worker.changed(change, running);
+      touched.add(worker);
+    }
+    for (const worker of touched) worker.flush(index);
+    this.#welcomeThrough(index);
+  }
+
+  /** A snapshot has taken the place of the tables, which are as they are after `index`. */
+  restored(index: number): void {
+    for (const worker of this.#workers.values()) worker.reconcile(index);
+    this.#welcomeThrough(index);
+  }
+
+  /** The leader may have changed. */
+  follow(): void {
+    for (const worker of this.#workers.values()) worker.follow();
+  }
+
+  /** Sends every worker to another node; none is taken any more. */
+  stop(): void {
+    this.#stopped = true;
+    for (const worker of [...this.#workers.values()]) worker.close(stopping());
+  }
+
+  #welcomeThrough(index: number): void {
+    for (const worker of this.#ahead) if (worker.caughtUp(index)) this.#ahead.delete(worker);
+  }
+
+  /** What the session was told by another mesh, at the same address before, is of another log. */
+  #ofThisMesh(hello: ExternalWorkerHello): ExternalWorkerHello {
+    const isForeign = hello.meshId !== "" && hello.meshId !== this.#options.meshId;
+    return isForeign ? { ...hello, seenIndex: 0 } : hello;
+  }
+
+  #welcome(workerId: string, longLeaseMs: number | undefined): WorkerWelcome {
+    const { nodeId, leaseMs, fastTakeover, meshId, addresses } = this.#options;
+    return {
+      workerId,
+      leaseMs,
+      longLeaseMs,
+      fastTakeover,
+      nodeId,
+      meshId,
+      nodes: [...addresses()],
+    };
+  }
+
+  #describe(id: string, attachment: number, hello: ExternalWorkerHello): WorkerHello {
+    const { nodeId, address, meshId } = this.#options;
+    const { slots, types, labels, queues, host, pid, version, draining, startedAtMs } = hello;
+    const { stuck = "" } = hello;
+    return {
+      nodeId: id,
+      attachedBy: nodeId,
+      ...{
+        address,
+        meshId,
+        attachment,
+        types,
+        labels,
+        queues,
+        host,
+        pid,
+        version,
+        draining,
+        startedAtMs,
+      },
+      concurrency: slots,
+      stalls: 0,
+      longestStallMs: 0,
+      heldTypes: stuck === "" ? [] : types,
+      handlerTrouble: stuck,
+      certificateTrouble: "",
+      blockingTypes: [],
+      speaks: 0,
+    };
+  }
+}
+
+function stopping(): QueueError {
+  return new QueueError("no_leader", "this node is stopping: connect to another one", {
+    retryAfterMs: 0,
+  });
+}
+
+function superseded(): QueueError {
+  const message = "this stream was replaced by a newer one in the same session";
+  return new QueueError("superseded", message);
+}

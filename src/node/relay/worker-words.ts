@@ -1,0 +1,80 @@
+// What an external worker says of its attempts, held to the bounds that a node's own worker keeps by itself: it
+// may be any program, and others read what it has said.
+import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
+import type { TaskFailure, TaskReport } from "../../gen/mesh/v1/worker_service.js";
+import { jsonFaultOf } from "../../contract/input/json-text.js";
+import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import { type LogLevel, MAX_LINE_LENGTH } from "../../worker/attempts/log-line.js";
+import {
+  cutText,
+  DEFAULT_MAX_RESULT_BYTES,
+  failure,
+  MAX_ERROR_MESSAGE_LENGTH,
+  MAX_ERROR_NAME_LENGTH,
+  MAX_ERROR_STACK_LENGTH,
+  resultOfJson,
+} from "../../worker/attempts/outcome.js";
+
+const LEVELS: ReadonlySet<string> = new Set<LogLevel>(["debug", "info", "warn", "error"]);
+/** A worker's clock may be wrong; past this its word on the time counts for nothing. */
+const MAX_CLOCK_ERROR_MS = 86_400_000;
+
+/** A report as the log can have it: a result that is no result is a failure that no other attempt would mend. */
+export function boundedReport(report: TaskReport): TaskReport {
+  return { ...report, outcome: boundedOutcome(report.outcome) };
+}
+
+function boundedOutcome(outcome: TaskReport["outcome"]): TaskReport["outcome"] {
+  switch (outcome?.$case) {
+    case undefined: {
+      const message = "the worker reported an unknown outcome";
+      return { $case: "failure", value: failure("UnusableReport", message, true) };
+    }
+    case "result": {
+      const checked = resultOfJson(outcome.value, DEFAULT_MAX_RESULT_BYTES);
+      if (checked.kind !== "failure") return outcome;
+      return { $case: "failure", value: checked.failure };
+    }
+    case "failure":
+      return { $case: "failure", value: boundedFailure(outcome.value) };
+    case "handedBack":
+    case "lost":
+      return { ...outcome, value: cutText(outcome.value, MAX_ERROR_MESSAGE_LENGTH) };
+  }
+}
+
+function boundedFailure({ error, retryAfterMs, ...rest }: TaskFailure): TaskFailure {
+  const { name = "", message = "", stack = "" } = error ?? {};
+  const bounded = {
+    ...rest,
+    error: {
+      name: cutText(name || "Error", MAX_ERROR_NAME_LENGTH),
+      message: cutText(message, MAX_ERROR_MESSAGE_LENGTH),
+      stack: cutText(stack, MAX_ERROR_STACK_LENGTH),
+    },
+  };
+  if (retryAfterMs === undefined) return bounded;
+  return { ...bounded, retryAfterMs: Math.min(retryAfterMs, SUBMISSION_LIMITS.attemptMs) };
+}
+
+/** @param attempt what the log says of it */
+export function boundedLine(line: TaskLogLine, attempt: number, nowMs: number): TaskLogLine {
+  const message = cutText(line.message, MAX_LINE_LENGTH);
+  const { fields } = line;
+  const fits =
+    fields.startsWith("{") &&
+    message.length + fields.length <= MAX_LINE_LENGTH &&
+    jsonFaultOf(fields) === undefined;
+  return {
+    atMs: Math.abs(line.atMs - nowMs) <= MAX_CLOCK_ERROR_MS ? line.atMs : nowMs,
+    attempt,
+    level: LEVELS.has(line.level) ? line.level : "info",
+    message,
+    fields: fits ? fields : "",
+  };
+}
+
+/** Undefined for what is no number. */
+export function boundedPercent(percent: number): number | undefined {
+  return Number.isNaN(percent) ? undefined : Math.min(100, Math.max(0, percent));
+}

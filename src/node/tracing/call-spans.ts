@@ -1,0 +1,115 @@
+// Spans of what clients submit to this node over gRPC: one for the call, and in it one for each task, as the
+// gateway makes them for HTTP. The context comes in the metadata, unless a task brings one of its own.
+import { ROOT_CONTEXT, type Span, SpanKind } from "@opentelemetry/api";
+import { isOfMesh } from "../../rpc/transport/caller-identity.js";
+import type { TracedSubmissions } from "../api/task-service.js";
+import type { CallContext, UnaryMethod } from "../api/server/unary-call.js";
+import type {
+  SubmitTaskRequest,
+  SubmitTaskResponse,
+  SubmitTasksRequest,
+  SubmitTasksResponse,
+} from "../../gen/mesh/v1/task_service.js";
+import { QueueError } from "../../contract/errors.js";
+import { beginSend, endSend, failSend, failSpan } from "../../platform/tracing/send-spans.js";
+import { rpcAttributes, spanAttribute } from "../../platform/tracing/span-names.js";
+import type { TraceCarrier } from "../../platform/tracing/trace-context.js";
+import type { Tracing } from "../../platform/tracing/tracing.js";
+import { carrierOf, contextOf } from "../../platform/tracing/propagation.js";
+
+const SERVICE = "mesh.v1.TaskService";
+
+export class CallSpans implements TracedSubmissions {
+  readonly #tracing: Tracing;
+
+  constructor(tracing: Tracing) {
+    this.#tracing = tracing;
+  }
+
+  /** The same, with spans where a client of this node calls it. */
+  one(
+    submit: UnaryMethod<SubmitTaskRequest, SubmitTaskResponse>,
+  ): UnaryMethod<SubmitTaskRequest, SubmitTaskResponse> {
+    return (request, context) =>
+      this.#within("SubmitTask", context, async (carrier) => {
+        const { item, span } = beginSend(this.#tracing, withTrace(request, carrier));
+        if (span === undefined) return submit(item, context);
+        try {
+          const response = await submit(item, context);
+          endSend(span, response);
+          return response;
+        } catch (error) {
+          failSend(span, item, errorTypeOf(error));
+          throw error;
+        }
+      }) ?? submit(request, context);
+  }
+
+  /** The same, with spans where a client of this node calls it. */
+  many(
+    submit: UnaryMethod<SubmitTasksRequest, SubmitTasksResponse>,
+  ): UnaryMethod<SubmitTasksRequest, SubmitTasksResponse> {
+    return (request, context) =>
+      this.#within("SubmitTasks", context, async (carrier) => {
+        const begun = request.items.map((item) =>
+          beginSend(this.#tracing, withTrace(item, carrier)),
+        );
+        const items = begun.map(({ item }) => item);
+        const fail = (error: unknown): never => {
+          for (const { item, span } of begun) if (span) failSend(span, item, errorTypeOf(error));
+          throw error;
+        };
+        // The spans name the tasks.
+        const response = await submit({ ...request, items, brief: false }, context).catch(fail);
+        for (const [at, { item, span }] of begun.entries()) {
+          const outcome = response.results[at]?.outcome;
+          if (span === undefined) continue;
+          if (outcome?.$case === "submitted") endSend(span, outcome.value);
+          else failSend(span, item, outcome?.$case === "refused" ? outcome.value.code : "unknown");
+        }
+        return response;
+      }) ?? submit(request, context);
+  }
+
+  /**
+   * Runs a call within a span of its own; undefined where it needs none: it is not traced, or a gateway or
+   * another node calls, and the submissions have their spans already.
+   *
+   * @param call is given the context of that span
+   */
+  #within<Response>(
+    method: string,
+    { metadata }: CallContext,
+    call: (carrier: TraceCarrier) => Promise<Response>,
+  ): Promise<Response> | undefined {
+    if (isOfMesh(metadata)) return undefined;
+    const [given] = metadata.get("traceparent");
+    const tracestate = metadata.get("tracestate").join(",");
+    const outer = contextOf({ traceparent: String(given ?? ""), tracestate }, "remote");
+    const name = `${SERVICE}/${method}`;
+    const options = { kind: SpanKind.SERVER, attributes: rpcAttributes(name) };
+    const span = this.#tracing.tracer.startSpan(name, options, outer);
+    if (!span.isRecording() && outer === ROOT_CONTEXT) return undefined;
+    return ended(span, call(carrierOf(span.spanContext())));
+  }
+}
+
+async function ended<Response>(span: Span, answer: Promise<Response>): Promise<Response> {
+  try {
+    const response = await answer;
+    span.setAttribute(spanAttribute.rpcStatus, "OK").end();
+    return response;
+  } catch (error) {
+    failSpan(span, errorTypeOf(error));
+    throw error;
+  }
+}
+
+function withTrace(item: SubmitTaskRequest, carrier: TraceCarrier): SubmitTaskRequest {
+  return item.traceparent === "" ? { ...item, ...carrier } : item;
+}
+
+function errorTypeOf(error: unknown): string {
+  if (error instanceof QueueError) return error.code;
+  return error instanceof Error ? error.name : "unknown";
+}

@@ -1,0 +1,158 @@
+// What the log does for a task, as the leader sees it: each entry that submits, assigns or ends a traced task
+// has three spans in its trace. `raft commit` lasts from the proposal until a majority has the entry, `raft
+// persist` until the leader's own disk has it, and `redis apply` from the commit until Redis shows it.
+import type { Attributes, Context, Span } from "@opentelemetry/api";
+import type { Command, CommandBatch } from "../../gen/mesh/v1/command.js";
+import { failSpan } from "../../platform/tracing/send-spans.js";
+import { spanAttribute } from "../../platform/tracing/span-names.js";
+import type { Tracing } from "../../platform/tracing/tracing.js";
+import type { TracedTask, TracedTasks } from "./traced-tasks.js";
+import { contextOf } from "../../platform/tracing/propagation.js";
+
+/** Traces that one entry has spans in: it may hold thousands of tasks. */
+const MAX_TRACES_PER_ENTRY = 100;
+/** Entries that wait for the disk or for Redis; of what is past it no more is told. */
+const MAX_ENTRIES = 1_000;
+
+export interface ProposedEntry {
+  readonly index: number;
+  readonly term: number;
+  readonly batch: CommandBatch;
+}
+
+/** One trace that an entry is part of. */
+interface Part {
+  readonly parent: Context;
+  readonly attributes: Attributes;
+  readonly commit: Span;
+  readonly persist: Span;
+  apply: Span | undefined;
+}
+
+interface TracedCommands {
+  readonly task: TracedTask;
+  readonly names: string[];
+}
+
+interface Entry {
+  readonly term: number;
+  readonly parts: readonly Part[];
+  isPersisted: boolean;
+  isCommitted: boolean;
+  isShown: boolean;
+}
+
+export class EntrySpans {
+  readonly #tracing: Tracing;
+  readonly #tasks: TracedTasks;
+  /** By index, in the order of the log. */
+  readonly #entries = new Map<number, Entry>();
+
+  constructor(tracing: Tracing, tasks: TracedTasks) {
+    this.#tracing = tracing;
+    this.#tasks = tasks;
+  }
+
+  /** This node leads, and has put an entry into its log. */
+  proposed({ index, term, batch }: ProposedEntry): void {
+    const commands = new Map<string, TracedCommands>();
+    for (const command of batch.commands) this.#note(command, commands);
+    if (commands.size === 0 || this.#entries.size >= MAX_ENTRIES) return;
+    const parts: Part[] = [];
+    for (const { task, names } of commands.values()) {
+      if (parts.length === MAX_TRACES_PER_ENTRY) break;
+      parts.push(this.#begin(index, term, task, names));
+    }
+    const stage = { isPersisted: false, isCommitted: false, isShown: false };
+    this.#entries.set(index, { term, parts, ...stage });
+  }
+
+  /** The leader's own disk has the log up to here. */
+  persisted(index: number): void {
+    for (const [at, entry] of this.#entries) {
+      if (at > index) return;
+      if (entry.isPersisted) continue;
+      entry.isPersisted = true;
+      for (const { persist } of entry.parts) persist.end();
+      // A majority and Redis may be faster than the disk of a leader.
+      if (entry.isShown) this.#entries.delete(at);
+    }
+  }
+
+  /** An entry was committed, and applied to the tables of this node. */
+  committed(index: number, term: number): void {
+    const entry = this.#entries.size === 0 ? undefined : this.#entries.get(index);
+    if (entry?.term !== term) return;
+    entry.isCommitted = true;
+    for (const part of entry.parts) {
+      part.commit.end();
+      part.apply = this.#start("redis apply", part);
+    }
+  }
+
+  /** Redis shows what the log did up to here. */
+  shown(index: number): void {
+    for (const [at, entry] of this.#entries) {
+      if (at > index) return;
+      if (entry.isShown) continue;
+      entry.isShown = true;
+      for (const { apply } of entry.parts) apply?.end();
+      if (entry.isPersisted) this.#entries.delete(at);
+    }
+  }
+
+  /** This node leads no more: what becomes of its entries others see. */
+  deposed(): void {
+    for (const { parts, isCommitted } of this.#entries.values()) {
+      if (isCommitted) continue;
+      for (const { commit } of parts) failSpan(commit, "leadership_lost");
+    }
+    this.#entries.clear();
+  }
+
+  /** Adds what a command does to traced tasks: names of commands by the trace that they are part of. */
+  #note({ kind }: Command, found: Map<string, TracedCommands>): void {
+    const add = (taskId: string): void => {
+      const task = this.#tasks.get(taskId);
+      if (task === undefined || kind === undefined) return;
+      const names = found.get(task.traceparent)?.names;
+      if (names === undefined) found.set(task.traceparent, { task, names: [kind.$case] });
+      else if (names.at(-1) !== kind.$case) names.push(kind.$case);
+    };
+    switch (kind?.$case) {
+      case "submit":
+        for (const task of kind.value.tasks) {
+          // The leader gives it to a node before the log has it.
+          this.#tasks.learn(task);
+          add(task.id);
+        }
+        break;
+      case "assign":
+        for (const { taskId } of kind.value.assignments) add(taskId);
+        break;
+      case "finish":
+        for (const { taskId } of kind.value.outcomes) add(taskId);
+        break;
+      case "release":
+        for (const { taskId } of kind.value.releases) add(taskId);
+        break;
+      default:
+        break;
+    }
+  }
+
+  #begin(index: number, term: number, task: TracedTask, names: readonly string[]): Part {
+    const attributes = {
+      [spanAttribute.index]: index,
+      [spanAttribute.term]: term,
+      [spanAttribute.commands]: [...names],
+    };
+    const place = { parent: contextOf(task, "remote"), attributes };
+    const commit = this.#start("raft commit", place);
+    return { ...place, commit, persist: this.#start("raft persist", place), apply: undefined };
+  }
+
+  #start(name: string, { parent, attributes }: Pick<Part, "parent" | "attributes">): Span {
+    return this.#tracing.tracer.startSpan(name, { attributes }, parent);
+  }
+}

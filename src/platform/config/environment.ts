@@ -1,0 +1,150 @@
+// Environment variables that win over the config file. Every leaf has one, TASKMESH_ and its path in
+// upper snake case; the most used ones have a short name besides.
+import { mayBeGarbled } from "../../contract/input/text-rule.js";
+import type { ConfigFault } from "./errors.js";
+import { configLeaves, type ConfigLeaf } from "./leaves.js";
+import { nearest } from "../../contract/input/nearest.js";
+import { serviceLinks } from "./service-links.js";
+
+/** Environment as process.env gives it. */
+export type Environment = Readonly<Record<string, string | undefined>>;
+
+/** Value of one leaf as the environment or a flag sets it. */
+export interface Override {
+  /** Name of the variable or flag, for messages. */
+  readonly variable: string;
+  readonly path: readonly string[];
+  readonly value: unknown;
+}
+
+const PREFIX = "TASKMESH_";
+
+// Short names; where both are set, the short one wins.
+const SHORT_NAMES: ReadonlyMap<string, string> = new Map([
+  ["REDIS_URL", "redis.url"],
+  ["TASKMESH_GRPC_PORT", "nodes.grpcPort"],
+  ["TASKMESH_NODE_ID", "nodes.id"],
+  ["TASKMESH_NODES", "nodes.count"],
+  ["TASKMESH_DATA", "nodes.dataDir"],
+]);
+
+const BOOLEANS: ReadonlyMap<string, boolean> = new Map([
+  ...["true", "yes", "on", "1"].map((word) => [word, true] as const),
+  ...["false", "no", "off", "0"].map((word) => [word, false] as const),
+]);
+
+/** Log levels as Python and syslog name them. */
+const LOG_LEVEL_ALIASES: ReadonlyMap<string, string> = new Map([
+  ["warning", "warn"],
+  ["critical", "fatal"],
+]);
+
+/** TASKMESH_ names that are no part of the configuration. */
+export const OTHER_VARIABLES: ReadonlyMap<string, string> = new Map([
+  ["TASKMESH_CONFIG", "config file to use if --config is omitted"],
+  ["TASKMESH_FIGURES_FILE", "file to which `npm test` writes its results"],
+  ["TASKMESH_USE_PROXY", "connect to nodes through the proxy that https_proxy names"],
+  ["TASKMESH_TOKEN", "access token for commands"],
+  ["TASKMESH_TOKEN_FILE", "file containing the access token"],
+  ["TASKMESH_REDIS_SERVER", "redis-server or valkey-server to start if none is on PATH"],
+]);
+
+/** The variable of a leaf: `worker.leaseMs` → `TASKMESH_WORKER_LEASE_MS`. */
+export function variableOf(path: readonly string[]): string {
+  return (
+    PREFIX + path.map((key) => key.replace(/([a-z0-9])([A-Z])/g, "$1_$2").toUpperCase()).join("_")
+  );
+}
+
+/** Every variable that sets a leaf; a later one wins over an earlier. */
+export function variables(): ReadonlyMap<string, ConfigLeaf> {
+  const byPath = new Map(configLeaves.map((leaf) => [leaf.path.join("."), leaf]));
+  const result = new Map(configLeaves.map((leaf) => [variableOf(leaf.path), leaf]));
+  for (const [variable, path] of SHORT_NAMES) {
+    const leaf = byPath.get(path);
+    if (leaf === undefined) throw new Error(`${variable} names no leaf of the configuration`);
+    result.set(variable, leaf);
+  }
+  return result;
+}
+
+/** Whether a value of TASKMESH_NODES holds addresses, for clients and workers, instead of a count. */
+export function isAddressList(text: string): boolean {
+  return text.includes(":");
+}
+
+/**
+ * Reads the overrides; an empty variable counts as not set. Unknown TASKMESH_ names are faults,
+ * unless `allowsUnknown` is set: then only likely misspellings are reported, as warnings.
+ */
+export function readEnvironment(
+  env: Environment,
+  allowsUnknown = false,
+): {
+  overrides: Override[];
+  faults: ConfigFault[];
+  warnings: ConfigFault[];
+} {
+  const known = variables();
+  const links = serviceLinks(env);
+  const overrides: Override[] = [];
+  const garbled: ConfigFault[] = [];
+  for (const [variable, leaf] of known) {
+    const text = env[variable];
+    if (text === undefined || text === "" || links.has(variable)) continue;
+    if (variable === "TASKMESH_NODES" && isAddressList(text)) continue;
+    if (mayBeGarbled(text)) {
+      garbled.push({ source: variable, problem: "is not valid UTF-8", remedy: "set it in UTF-8" });
+    }
+    overrides.push({ variable, path: leaf.path, value: valueOf(leaf, text) });
+  }
+  const names = [...known.keys(), ...OTHER_VARIABLES.keys()];
+  const unknown = Object.keys(env)
+    .filter((variable) => variable.startsWith(PREFIX) && !names.includes(variable))
+    .filter((variable) => !links.has(variable))
+    .map((variable): ConfigFault => {
+      const meant = nearest(variable, names);
+      return {
+        source: variable,
+        problem: "unknown variable",
+        remedy:
+          meant === undefined
+            ? "unset it (see docs/reference/settings.md for valid names)"
+            : `did you mean ${meant}?`,
+      };
+    });
+  if (!allowsUnknown) return { overrides, faults: [...garbled, ...unknown], warnings: [] };
+  // Compared without the prefix, which would make any two short names look alike.
+  const suffixes = names.map((name) => name.replace(PREFIX, ""));
+  const warnings = unknown.filter(
+    ({ source }) => nearest(source.replace(PREFIX, ""), suffixes) !== undefined,
+  );
+  return { overrides, faults: garbled, warnings };
+}
+
+// A text that is not of the leaf's type is passed on as it is: the schema then refuses it by name.
+function valueOf(leaf: ConfigLeaf, text: string): unknown {
+  const word = text.trim().toLowerCase();
+  switch (leaf.type) {
+    case "integer":
+    case "number":
+      return /^-?\d+(\.\d+)?$/.test(text.trim()) ? Number(text) : text;
+    case "boolean":
+      return BOOLEANS.get(word) ?? text;
+    case "list":
+      return text
+        .split(",")
+        .map((item) => item.trim())
+        .filter((item) => item !== "");
+    case "object":
+      try {
+        return JSON.parse(text);
+      } catch {
+        return text;
+      }
+    case "string": {
+      const meant = LOG_LEVEL_ALIASES.get(word) ?? word.replaceAll("_", "-");
+      return leaf.choices.find((choice) => [word, meant].includes(choice.toLowerCase())) ?? text;
+    }
+  }
+}

@@ -1,0 +1,101 @@
+// Section `redis` of the configuration.
+import { z } from "zod";
+import { parseHostPort } from "../../contract/input/host-port.js";
+import { host, milliseconds, port } from "./value-types.js";
+
+const SENTINEL = 'must be "host:port" or {"host": …, "port": …}, an IPv6 address in brackets';
+
+const URL_RULE =
+  "must be redis://[user:password@]host[:port][/database], with a port up to 65535 and " +
+  "percent-encoding in the password";
+
+const HIGHEST_DATABASE = 65_535;
+
+/** The path of a URL, or `db` of its query, is the number of a database. */
+function namesDatabase(url: string): boolean {
+  if (!URL.canParse(url)) return true;
+  const { pathname, searchParams } = new URL(url);
+  const numbers = [pathname.replace(/^\//, ""), searchParams.get("db") ?? ""];
+  return numbers.every((text) => text === "" || isDatabase(text));
+}
+
+function isDatabase(text: string): boolean {
+  return /^\d{1,5}$/.test(text) && Number(text) <= HIGHEST_DATABASE;
+}
+
+const sentinel = z.union(
+  [
+    z.string().refine((text) => parseHostPort(text) !== undefined, SENTINEL),
+    z.strictObject({ host, port: port.default(26_379) }),
+  ],
+  { error: SENTINEL },
+);
+
+export const redis = z
+  .strictObject({
+    url: z
+      .string()
+      .regex(/^rediss?:\/\//, { error: "must start with redis:// or rediss://", abort: true })
+      .refine((url) => URL.canParse(url), URL_RULE)
+      .refine(
+        namesDatabase,
+        `must end with a database number from 0 to ${HIGHEST_DATABASE}, or omit it`,
+      )
+      .optional()
+      .describe(
+        "An existing Redis server, or any node of a Redis Cluster. Without it, `taskmesh up` " +
+          "starts its own Redis.",
+      ),
+    port: port
+      .optional()
+      .describe(
+        "Port of the Redis started by `taskmesh up`. Default: chosen at first start and " +
+          "saved in the data directory.",
+      ),
+    sentinels: z
+      .array(sentinel)
+      .max(32)
+      .default([])
+      .describe(
+        'Redis Sentinel addresses, each as "host:port" or {"host", "port"}. Use instead of ' +
+          "`url`.",
+      ),
+    tls: z
+      .boolean()
+      .default(false)
+      .describe("Connect to sentinels and servers over TLS. With `url`, use rediss:// instead."),
+    ca: z
+      .string()
+      .min(1)
+      .optional()
+      .describe("CA file for verifying the Redis certificate. Default: the standard trusted CAs."),
+    certificate: z
+      .string()
+      .min(1)
+      .optional()
+      .describe("Client certificate file, if Redis requires one."),
+    key: z.string().min(1).optional().describe("Private key file for the client certificate."),
+    name: z.string().min(1).default("mymaster").describe("Sentinel master group name."),
+    username: z.string().min(1).optional().describe("Redis user name, if `url` has none."),
+    password: z.string().min(1).optional().describe("Redis password, if `url` has none."),
+    database: z
+      .int()
+      .min(0)
+      .max(HIGHEST_DATABASE)
+      .default(0)
+      .describe("Database number when using `sentinels`. With `url`, put it in the URL."),
+    sentinelUsername: z.string().min(1).optional().describe("User name for the sentinels."),
+    sentinelPassword: z.string().min(1).optional().describe("Password for the sentinels."),
+    commandTimeoutMs: milliseconds(50, 60_000)
+      .default(2_000)
+      .describe("Redis is considered down after this long without a response."),
+  })
+  .refine(({ url, sentinels }) => url === undefined || sentinels.length === 0, {
+    path: ["sentinels"],
+    error: "cannot be combined with redis.url: set only one",
+  })
+  .refine(({ certificate, key }) => (certificate === undefined) === (key === undefined), {
+    path: ["certificate"],
+    error: "must be set together with redis.key",
+  })
+  .prefault({});

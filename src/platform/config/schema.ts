@@ -1,0 +1,308 @@
+// The one description of the configuration: types, bounds, defaults and the words that explain them.
+// docs/cluster.config.schema.json is generated from it.
+import { z } from "zod";
+import { isWildcard } from "../../contract/input/host-port.js";
+import { encryption, unsealableBodies } from "./encryption-schema.js";
+import { gateway } from "./gateway-schema.js";
+import { limits } from "./limits-schema.js";
+import { redis } from "./redis-schema.js";
+import { retries } from "./retries-schema.js";
+import { balancer, queue, queues } from "./scheduling-schema.js";
+import { access, missingTokens, unprovenMesh } from "./access-schema.js";
+import { exposureOf, tls } from "./tls-schema.js";
+import { heapMb, host, milliseconds, name, port } from "./value-types.js";
+import { worker } from "./worker-schema.js";
+
+const NODE_ID =
+  "must be 1 to 63 characters from a-z, A-Z, 0-9, ., _ and -, starting with a letter " +
+  "or a digit";
+const WILDCARD = "is a wildcard address, which peers cannot connect to";
+
+const nodes = z
+  .strictObject({
+    count: z
+      .int()
+      .min(1)
+      .max(50)
+      .default(3)
+      .describe(
+        "Number of nodes started by `taskmesh up`, or required to bootstrap a mesh from " +
+          "separately started nodes.",
+      ),
+    voters: z
+      .int()
+      .min(1)
+      .max(7)
+      .refine((value) => value % 2 === 1, {
+        error: "must be odd (1, 3, 5 or 7): an even number adds no fault tolerance",
+      })
+      .default(3)
+      .describe(
+        "Number of Raft voters: 1, 3, 5 or 7. A majority must be available. Additional " +
+          "nodes are learners, which also run tasks.",
+      ),
+    replaceVoterAfterMs: milliseconds(1_000, 86_400_000)
+      .default(30_000)
+      .describe(
+        "Replace a voter with a learner after it has been unreachable for this long. " +
+          "Should exceed a node's restart time.",
+      ),
+    removeLearnerAfterMs: milliseconds(1_000, 604_800_000)
+      .default(300_000)
+      .describe("Remove a learner after it has been unreachable for this long."),
+    id: z
+      .string()
+      .regex(/^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/, NODE_ID)
+      .optional()
+      .describe("Node ID for `taskmesh node` if --id is omitted."),
+    host: host
+      .default("127.0.0.1")
+      .describe(
+        "Address that nodes listen on. Peers also connect to it unless `advertise` is set.",
+      ),
+    grpcPort: port
+      .default(50_051)
+      .describe(
+        "gRPC port for `taskmesh node` if --port is omitted. `taskmesh up` assigns " +
+          "consecutive ports starting here.",
+      ),
+    advertise: z
+      .strictObject({
+        host: host
+          .refine((value) => !isWildcard(value), WILDCARD)
+          .optional()
+          .describe(
+            "Host name or address that peers connect to, if different from the listen address. " +
+              "Required if `host` is 0.0.0.0 or ::.",
+          ),
+        port: port
+          .optional()
+          .describe(
+            "Port that peers connect to, if different from the listen port. `taskmesh up` " +
+              "assigns consecutive ports starting here.",
+          ),
+      })
+      .prefault({}),
+    dataDir: z
+      .string()
+      .min(1)
+      .default(".taskmesh")
+      .describe("Directory for Raft logs and for the data of the Redis started by `taskmesh up`."),
+    heapMb: heapMb.describe(
+      "JavaScript heap limit in MB for each node started by `taskmesh up`. A lower limit " +
+        "also makes V8 collect garbage sooner.",
+    ),
+  })
+  .refine((value) => !isWildcard(value.host) || value.advertise.host !== undefined, {
+    path: ["host"],
+    error: `${WILDCARD}: set nodes.advertise.host, too`,
+  })
+  .prefault({});
+
+const raft = z
+  .strictObject({
+    tickMs: milliseconds(5, 1_000)
+      .default(50)
+      .describe("Duration of a tick, the unit of `heartbeatTicks` and `electionTicks`."),
+    heartbeatTicks: z.int().min(1).max(100).default(2).describe("Ticks between heartbeats."),
+    electionTicks: z
+      .int()
+      .min(3)
+      .max(1_000)
+      .default(12)
+      .describe("Election timeout in ticks, randomized in [n, 2n)."),
+    maxAppendBytes: z
+      .int()
+      .min(1_024)
+      .max(16_777_216)
+      .default(1_048_576)
+      .describe("Maximum size of an append message."),
+    maxInflightAppends: z
+      .int()
+      .min(1)
+      .max(4_096)
+      .default(128)
+      .describe("Maximum appends in flight per follower."),
+    maxUncommittedBytes: z
+      .int()
+      .min(65_536)
+      .max(1_073_741_824)
+      .default(67_108_864)
+      .describe("Limit on pending proposals; above it, submissions return 503 with Retry-After."),
+    segmentBytes: z
+      .int()
+      .min(65_536)
+      .max(1_073_741_824)
+      .default(16_777_216)
+      .describe("Size at which a log segment is closed."),
+    snapshotEveryEntries: z
+      .int()
+      .min(100)
+      .max(100_000_000)
+      .default(100_000)
+      .describe("Take a snapshot and compact the log after this many entries."),
+    snapshotEveryBytes: z
+      .int()
+      .min(65_536)
+      .max(68_719_476_736)
+      .default(268_435_456)
+      .describe(
+        "Also take a snapshot after this many bytes of entries. No snapshot is taken until " +
+          "the new entries reach the size of the previous one.",
+      ),
+    keepEntries: z
+      .int()
+      .min(0)
+      .max(10_000_000)
+      .default(20_000)
+      .describe(
+        "Recent entries retained after compaction, so that lagging nodes and a Redis that " +
+          "lost recent writes can catch up.",
+      ),
+  })
+  .refine((value) => value.heartbeatTicks * 3 <= value.electionTicks, {
+    path: ["electionTicks"],
+    error: "must be at least 3 times heartbeatTicks",
+  })
+  .prefault({});
+
+const events = z
+  .strictObject({
+    maxEntries: z
+      .int()
+      .min(100)
+      .max(10_000_000)
+      .default(10_000)
+      .describe(
+        "Approximate number of event records that Redis retains for reconnecting watchers. " +
+          "Each holds up to 128 changes from one log entry (0.1 to 9 KB).",
+      ),
+  })
+  .prefault({});
+
+const DAY_MS = 86_400_000;
+
+const retained = (maxAgeMs: number, maxCount: number) =>
+  z
+    .strictObject({
+      maxAgeMs: milliseconds(0, 3_650 * DAY_MS)
+        .default(maxAgeMs)
+        .describe("How long to retain a task after it finishes."),
+      maxCount: z
+        .int()
+        .min(0)
+        .max(1_000_000_000)
+        .default(maxCount)
+        .describe("Maximum number of retained tasks; the oldest are removed first."),
+      maxBytes: z
+        .int()
+        .min(0)
+        .optional()
+        .describe(
+          "Maximum total size of the retained tasks; the oldest are removed first. By default, " +
+            "completed and cancelled tasks are trimmed when Redis nears its maxmemory, or to 1 GiB " +
+            "each if it has none, and dead letters have no size limit.",
+        ),
+    })
+    .prefault({});
+
+const retention = z
+  .strictObject({
+    completed: retained(3_600_000, 100_000),
+    dead: retained(7 * DAY_MS, 100_000),
+    cancelled: retained(DAY_MS, 100_000),
+  })
+  .prefault({})
+  .describe("Retention of finished tasks. Tasks beyond these limits are permanently deleted.");
+
+const tasks = z
+  .strictObject({
+    acceptUnknownTypes: z
+      .boolean()
+      .default(false)
+      .describe(
+        "Accept tasks of a type that no worker has ever declared; they wait for one that does.",
+      ),
+  })
+  .prefault({});
+
+const chaos = z
+  .strictObject({
+    enabled: z
+      .boolean()
+      .default(false)
+      .describe(
+        "Allow fault injection: cut, delay or drop traffic between nodes, gateway and " +
+          "Redis, and freeze or kill nodes started by `taskmesh up`.",
+      ),
+    seed: z.int().min(0).max(4_294_967_295).default(1).describe("Random seed for fault injection."),
+  })
+  .prefault({});
+
+const log = z
+  .strictObject({
+    level: z
+      .enum(["trace", "debug", "info", "warn", "error", "fatal", "silent"])
+      .default("info")
+      .describe("Minimum log level."),
+    format: z
+      .enum(["auto", "pretty", "json"])
+      .default("auto")
+      .describe("auto: pretty on a terminal, JSON elsewhere."),
+  })
+  .prefault({});
+
+const metrics = z
+  .strictObject({
+    enabled: z.boolean().default(true).describe("Collect node metrics and serve /metrics."),
+    host: host.default("127.0.0.1").describe("Address at which nodes serve /metrics."),
+    port: port
+      .optional()
+      .describe(
+        "Metrics port for `taskmesh node`. `taskmesh up` assigns consecutive ports " +
+          "starting here. Default: any free port, listed by the gateway at GET " +
+          "/metrics/targets.",
+      ),
+  })
+  .prefault({})
+  .describe("Prometheus metrics for nodes. The gateway serves its own metrics on its HTTP port.");
+
+/** Each part by itself: what another part asks for may be missing. Unknown keys are refused. */
+export const unfinishedConfigSchema = z.strictObject({
+  $schema: z.string().optional(),
+  mesh: name.default("taskmesh").describe("Mesh name, used in the prefix of its Redis keys."),
+  redis,
+  nodes,
+  gateway,
+  tls,
+  access,
+  encryption,
+  raft,
+  worker,
+  retries,
+  limits,
+  events,
+  retention,
+  tasks,
+  queue,
+  queues,
+  balancer,
+  chaos,
+  metrics,
+  log,
+});
+
+/** The whole configuration. */
+export const configSchema = unfinishedConfigSchema.superRefine((config, context) => {
+  for (const [path, message] of [
+    [["tls", "insecure"], exposureOf(config)],
+    [["access", "meshTokenFile"], unprovenMesh(config)],
+    [["access", "tokensFile"], missingTokens(config)],
+    [["limits", "bodyBytes"], unsealableBodies(config)],
+  ] as const) {
+    if (message !== undefined) context.addIssue({ code: "custom", path: [...path], message });
+  }
+});
+
+/** Configuration with every default in place. */
+export type Config = Readonly<z.infer<typeof configSchema>>;

@@ -1,0 +1,138 @@
+// Makes the client of an endpoint: the one place that knows how ioredis is told of it.
+import { Redis, type RedisOptions } from "ioredis";
+import { readFileSync } from "node:fs";
+import { isIP } from "node:net";
+import { checkServerIdentity, type ConnectionOptions } from "node:tls";
+import type { HostPort } from "../../contract/input/host-port.js";
+import type { Credentials, RedisEndpoint, RedisTlsFiles, SentinelGroup } from "./endpoint.js";
+import { selectFailureOf } from "./error-reply.js";
+
+export type ClientOptions = Omit<RedisOptions, "replyMapping">;
+
+/**
+ * A connection is in the database of the endpoint, or it is none.
+ *
+ * @param timeoutMs for a connection, and for each answer, of a sentinel too
+ */
+export function createClient(
+  endpoint: RedisEndpoint,
+  timeoutMs: number,
+  options: ClientOptions,
+): Redis {
+  const bounded: ClientOptions = {
+    protocol: 2,
+    connectTimeout: timeoutMs,
+    commandTimeout: timeoutMs,
+    disconnectTimeout: timeoutMs,
+    ...options,
+    ...credentialsOf(endpoint),
+    ...(endpoint.tls === undefined ? {} : { tls: tlsOptions(endpoint.tls) }),
+  };
+  const redis =
+    "url" in endpoint
+      ? clientOfUrl(endpoint.url, bounded)
+      : new Redis({ ...groupOptions(endpoint, timeoutMs), ...bounded });
+  // It goes on in database 0, where another mesh may be. The error comes before it counts as connected.
+  redis.on("error", (error: Error) => {
+    if (selectFailureOf(error) !== undefined) redis.disconnect(true);
+  });
+  return redis;
+}
+
+/** The server that a client created from a URL connects to. */
+export function addressOf({ options }: Redis): HostPort {
+  return { host: options.host ?? "localhost", port: options.port ?? 6_379 };
+}
+
+/** Takes effect on the client's next connection. */
+export function setAddress({ options }: Redis, { host, port }: HostPort): void {
+  options.host = host;
+  options.port = port;
+}
+
+function clientOfUrl(text: string, options: ClientOptions): Redis {
+  const url = new URL(text);
+  // If a URL has only one of the two credentials, ioredis overrides the other with an empty string.
+  const username = decodeURIComponent(url.username) || (options.username ?? "");
+  const password = decodeURIComponent(url.password) || (options.password ?? "");
+  url.username = "";
+  url.password = "";
+  const tls = options.tls ?? (url.protocol === "rediss:" ? {} : undefined);
+  const redis = new Redis(url.href, {
+    ...options,
+    ...{ username, password, lazyConnect: true },
+    ...(tls === undefined ? {} : { tls }),
+  });
+  if (tls !== undefined) identifyServer(redis, tls);
+  // A failure is also emitted as an "error" event.
+  if (options.lazyConnect !== true) redis.connect().catch(() => undefined);
+  return redis;
+}
+
+/**
+ * Sends SNI, which Node.js does not do by default. Cluster nodes often announce IP addresses but share
+ * a certificate for the name in the URL, so a certificate may match either.
+ */
+function identifyServer(redis: Redis, tls: ConnectionOptions): void {
+  const urlHost = addressOf(redis).host;
+  Object.defineProperty(tls, "servername", {
+    enumerable: true,
+    get: () => [addressOf(redis).host, urlHost].find(isHostName),
+  });
+  tls.checkServerIdentity = (_name, certificate) =>
+    checkServerIdentity(urlHost, certificate) &&
+    checkServerIdentity(addressOf(redis).host, certificate);
+}
+
+/** SNI must not be an IP address. */
+function isHostName(host: string): boolean {
+  return isIP(host) === 0;
+}
+
+/** ioredis passes the result of `natMap` to tls.connect, which is how a sentinel's primary gets SNI. */
+function withServerName(address: string): (HostPort & { readonly servername: string }) | null {
+  const colon = address.lastIndexOf(":");
+  const host = address.slice(0, colon);
+  return isHostName(host)
+    ? { host, port: Number(address.slice(colon + 1)), servername: host }
+    : null;
+}
+
+function groupOptions(group: SentinelGroup, timeoutMs: number): ClientOptions {
+  const { sentinels, name, database, sentinelUsername, sentinelPassword, tls } = group;
+  return {
+    sentinels: sentinels.map(({ host, port }) => ({ host, port })),
+    name,
+    db: database,
+    sentinelCommandTimeout: timeoutMs,
+    // A primary that was cut off goes on to answer: its clients leave it when the sentinels say so.
+    failoverDetector: true,
+    sentinelReconnectStrategy: () => timeoutMs,
+    ...(tls === undefined
+      ? {}
+      : { enableTLSForSentinelMode: true, sentinelTLS: tlsOptions(tls), natMap: withServerName }),
+    ...(sentinelUsername === undefined ? {} : { sentinelUsername }),
+    ...(sentinelPassword === undefined ? {} : { sentinelPassword }),
+  };
+}
+
+/** The client copies them for each connection: so it has what the files hold by then. */
+function tlsOptions({ ca, certificate, key }: RedisTlsFiles): ConnectionOptions {
+  const content = (file: string | undefined): object =>
+    file === undefined ? {} : { enumerable: true, get: () => readFileSync(file) };
+  return Object.defineProperties(
+    {},
+    Object.fromEntries(
+      Object.entries({ ca, cert: certificate, key })
+        .filter(([, file]) => file !== undefined)
+        .map(([name, file]) => [name, content(file)]),
+    ),
+  );
+}
+
+function credentialsOf({ username, password }: Credentials): ClientOptions {
+  return {
+    ...(username === undefined ? {} : { username }),
+    ...(password === undefined ? {} : { password }),
+  };
+}

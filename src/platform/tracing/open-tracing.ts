@@ -1,0 +1,25 @@
+// Whether this process traces, as OpenTelemetry's own variables say. Where it does not, nothing of
+// OpenTelemetry is loaded.
+import type { Logger } from "../telemetry/logger.js";
+import type { Tracing, TracingSubject } from "./tracing.js";
+
+type Environment = Readonly<Record<string, string | undefined>>;
+
+/** On where an exporter or an address to export to is named, and nothing says otherwise. */
+export function isTracingOn(env: Environment): boolean {
+  if (env["OTEL_SDK_DISABLED"]?.trim().toLowerCase() === "true") return false;
+  const exporter = env["OTEL_TRACES_EXPORTER"]?.trim() ?? "";
+  if (exporter !== "") return exporter.split(",").some((name) => name.trim() === "otlp");
+  const endpoint = env["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"] || env["OTEL_EXPORTER_OTLP_ENDPOINT"];
+  return endpoint !== undefined && endpoint !== "";
+}
+
+/** Undefined where this process does not trace. */
+export async function openTracing(
+  subject: TracingSubject,
+  logger: Pick<Logger, "warn">,
+): Promise<Tracing | undefined> {
+  if (!isTracingOn(process.env)) return undefined;
+  const { openSdk } = await import("./sdk.js");
+  return openSdk(subject, logger);
+}

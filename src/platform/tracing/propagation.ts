@@ -1,0 +1,34 @@
+// Converts between OpenTelemetry contexts and the trace headers of a task. It is separate from
+// trace-context.ts, which does not load the OpenTelemetry API.
+import {
+  type Context,
+  createTraceState,
+  ROOT_CONTEXT,
+  type SpanContext,
+  trace,
+} from "@opentelemetry/api";
+import { boundedTracestate } from "../../contract/input/tracestate.js";
+import { formatTraceparent, parseTraceparent, type TraceCarrier } from "./trace-context.js";
+
+/** The context in which to start child spans, or the root context if traceparent is invalid. */
+export function contextOf(
+  { traceparent, tracestate }: TraceCarrier,
+  origin: "local" | "remote",
+): Context {
+  const parent = parseTraceparent(traceparent);
+  if (parent === undefined) return ROOT_CONTEXT;
+  // createTraceState would discard an overlong value entirely.
+  const state = boundedTracestate(tracestate);
+  return trace.setSpanContext(ROOT_CONTEXT, {
+    ...parent,
+    isRemote: origin === "remote",
+    ...(state !== undefined && { traceState: createTraceState(state) }),
+  });
+}
+
+export function carrierOf(span: SpanContext): TraceCarrier {
+  return {
+    traceparent: formatTraceparent(span),
+    tracestate: span.traceState?.serialize() || undefined,
+  };
+}

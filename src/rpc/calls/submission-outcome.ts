@@ -1,0 +1,61 @@
+// What came of one submission, by the leader's answer to the whole call. That is held to what it can be: one of a broken
+// leader must neither stop who has asked, nor tell him of a task that he has not submitted.
+import type {
+  SubmitTaskRequest,
+  SubmitTaskResponse,
+  SubmitTaskResult,
+} from "../../gen/mesh/v1/task_service.js";
+import { MeshRefusal, unavailable } from "./mesh-refusal.js";
+import type { SubmitOutcome } from "./submit-all.js";
+
+/** Never throws. @param at position of the item in the call */
+export function outcomeOf(
+  results: readonly SubmitTaskResult[],
+  at: number,
+  item: SubmitTaskRequest,
+): SubmitOutcome {
+  const outcome = results[at]?.outcome;
+  switch (outcome?.$case) {
+    case "submitted": {
+      const { value } = outcome;
+      if (!mayBeOf(item, value)) return senseless("a task that was not submitted");
+      // A task under the id that was chosen here is new to the client, also where a resend found it.
+      const isKnown = value.created || value.task?.id !== item.id;
+      return isKnown ? outcome : { $case: "submitted", value: { ...value, created: true } };
+    }
+    case "refused":
+      return { $case: "failed", error: new MeshRefusal(outcome.value) };
+    case "like": {
+      const other = outcome.value < at ? results[outcome.value]?.outcome : undefined;
+      const value = other?.$case === "submitted" ? likeTask(other.value, item) : undefined;
+      return value === undefined
+        ? senseless(`a reference to result ${outcome.value}, which is not an earlier new task`)
+        : { $case: "submitted", value };
+    }
+    case undefined:
+      return senseless("no result");
+  }
+}
+
+/** By its keys alone a submission may be a task of another id, which is there already. */
+function mayBeOf(item: SubmitTaskRequest, { task, created }: SubmitTaskResponse): boolean {
+  if (task === undefined) return false;
+  const hasKey = item.idempotencyKey !== "" || item.uniqueKey !== "";
+  return task.id === item.id || (!created && hasKey);
+}
+
+/** A new task of which the leader has said no more than that it is like this one: what tells them apart is what was sent. */
+function likeTask(
+  { task, created, index }: SubmitTaskResponse,
+  { id, type, data, requires, idempotencyKey, uniqueKey, metadata }: SubmitTaskRequest,
+): SubmitTaskResponse | undefined {
+  if (task === undefined || !created) return undefined;
+  const own = { id, type, data: data || "null", requires, idempotencyKey, uniqueKey, metadata };
+  return { task: { ...task, ...own }, created, index };
+}
+
+/** The task may be there all the same: who sends it again under its id, or its key, does not have two. */
+function senseless(what: string): SubmitOutcome {
+  const message = `the node responded to a submission with ${what}: it may or may not have been accepted`;
+  return { $case: "failed", error: unavailable("outcome_unknown", message) };
+}

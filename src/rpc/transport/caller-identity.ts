@@ -1,0 +1,201 @@
+// Who calls whom, in the metadata of each call between nodes and from the gateway: a call that reached
+// another mesh or another node by an address that is another's now is refused, not answered wrongly.
+// A call that says nothing of that, such as one of grpcurl, is anybody's.
+import {
+  InterceptingCall,
+  type Interceptor,
+  type Metadata,
+  type StatusObject,
+} from "@grpc/grpc-js";
+import { QueueError } from "../../contract/errors.js";
+import type { EdgeLog } from "./edge-log.js";
+import type { ServedService } from "../../node/api/server/readable-requests.js";
+import { isServiceError, problemFrom, statusOf } from "./status.js";
+
+const MESH_KEY = "taskmesh-mesh";
+const MESH_ID_KEY = "taskmesh-mesh-id";
+const RECEIVER_KEY = "taskmesh-receiver";
+const RECEIVER_INCARNATION_KEY = "taskmesh-receiver-incarnation";
+/** "<node id> <incarnation>". */
+const SENDER_KEY = "taskmesh-sender";
+/** In a refusal: the mesh that has taken the place of the caller's. */
+const SUCCESSOR_KEY = "taskmesh-successor";
+/** Callers that were told apart and logged; past it all of them may be logged again. */
+const MAX_LOGGED = 256;
+
+/** A node or a gateway, as its calls introduce it. */
+export interface Caller {
+  /** Name of its mesh. */
+  readonly mesh: string;
+  /** Undefined while it does not know; asked with each call. */
+  readonly meshId: () => string | undefined;
+  /** The member that calls, and which log stands for it; undefined of a gateway, and of who is none yet. */
+  readonly node?: CallingNode | undefined;
+}
+
+export interface CallingNode {
+  readonly nodeId: string;
+  /** Tells its log from those that stood for its name before: a later one has a higher number. */
+  readonly incarnation: number;
+}
+
+/** A node that is called. */
+export interface Receiver {
+  readonly mesh: string;
+  readonly meshId: string;
+  readonly nodeId: string;
+  /** Of its own log, see CallingNode. */
+  readonly incarnation: number;
+  /** Whether another log stands for the caller's name by now. */
+  readonly isReplaced: (caller: CallingNode) => boolean;
+  /** Meshes that this one has taken the place of after a disaster. */
+  readonly supersedes: readonly string[];
+}
+
+/**
+ * For the channels of a caller.
+ * @param receiver the node that is meant, where that is known
+ * @param incarnation of the log that is meant, asked with each call; default any
+ */
+export function introducing(
+  caller: Caller,
+  receiver?: string,
+  incarnation?: () => number,
+): Interceptor {
+  const mesh = encodeURIComponent(caller.mesh);
+  const { node } = caller;
+  const sender = node && `${encodeURIComponent(node.nodeId)} ${node.incarnation}`;
+  return (options, nextCall) =>
+    new InterceptingCall(nextCall(options), {
+      start: (metadata, listener, next) => {
+        metadata.set(MESH_KEY, mesh);
+        const meshId = caller.meshId();
+        if (meshId !== undefined) metadata.set(MESH_ID_KEY, encodeURIComponent(meshId));
+        if (sender !== undefined) metadata.set(SENDER_KEY, sender);
+        if (receiver !== undefined) metadata.set(RECEIVER_KEY, encodeURIComponent(receiver));
+        if (incarnation !== undefined) {
+          metadata.set(RECEIVER_INCARNATION_KEY, String(incarnation()));
+        }
+        next(metadata, listener);
+      },
+    });
+}
+
+/** Whether a gateway or a node calls, not a client. */
+export function isOfMesh(metadata: Metadata): boolean {
+  return metadata.get(MESH_KEY).length > 0;
+}
+
+/** Id of the node that a call says it comes from. */
+export function claimedSender(metadata: Metadata): string | undefined {
+  return senderOf(metadata)?.nodeId;
+}
+
+/** As `introducing`, for options that want a list; empty where nobody introduces himself. */
+export function introducedTo(
+  caller: Caller | undefined,
+  receiver: string | undefined,
+  incarnation?: () => number,
+): Interceptor[] {
+  return caller === undefined ? [] : [introducing(caller, receiver, incarnation)];
+}
+
+/** The mesh that has taken the place of the caller's, where its call was refused for that. */
+export function successorIn(error: unknown): string | undefined {
+  if (!isServiceError(error)) return undefined;
+  const [value] = error.metadata.get(SUCCESSOR_KEY);
+  return typeof value === "string" ? decoded(value) : undefined;
+}
+
+/** The service with each call refused that is not meant for `receiver`. */
+export function forReceiver(
+  service: ServedService,
+  receiver: Receiver,
+  log: EdgeLog,
+): ServedService {
+  const logged = new Set<string>();
+  const refusalOf = (call: Call): StatusObject | undefined => {
+    const reason = misdirected(call.metadata, receiver);
+    if (reason === undefined) return undefined;
+    if (logged.size >= MAX_LOGGED) logged.clear();
+    if (!logged.has(reason))
+      log.warn({ peer: call.getPeer(), reason }, "rejected a call meant for another node or mesh");
+    logged.add(reason);
+    const refusal = statusOf(problemFrom(new QueueError("wrong_node", reason)));
+    if (isOfLostMesh(call.metadata, receiver)) {
+      refusal.metadata.set(SUCCESSOR_KEY, encodeURIComponent(receiver.meshId));
+    }
+    return refusal;
+  };
+  const implementation = Object.fromEntries(
+    Object.entries(service.implementation).map(([name, handler]) => {
+      const inner = handler as unknown as Handler;
+      const guarded: Handler = (call, answer) => {
+        const refusal = refusalOf(call);
+        if (refusal === undefined) inner(call, answer);
+        // A stream has no callback.
+        else if (answer === undefined) call.emit("error", refusal);
+        else answer(refusal);
+      };
+      return [name, guarded];
+    }),
+  );
+  return { definition: service.definition, implementation };
+}
+
+interface Call {
+  readonly metadata: Metadata;
+  getPeer(): string;
+  emit(event: "error", status: StatusObject): boolean;
+}
+
+type Handler = (call: Call, answer?: (status: StatusObject) => void) => void;
+
+/** Why a call is not for this node; undefined where it is, or says nothing of it. */
+function misdirected(metadata: Metadata, receiver: Receiver): string | undefined {
+  const { mesh, meshId, nodeId } = receiver;
+  const isAnother = (key: string, own: string): string | undefined => {
+    const [value] = metadata.get(key);
+    if (typeof value !== "string" || value === encodeURIComponent(own)) return undefined;
+    return decoded(value);
+  };
+  const otherMesh = isAnother(MESH_KEY, mesh);
+  if (otherMesh !== undefined) {
+    return `node ${nodeId} belongs to mesh ${mesh}, but the caller belongs to mesh ${otherMesh}`;
+  }
+  const otherId = isAnother(MESH_ID_KEY, meshId);
+  if (otherId !== undefined) {
+    return `node ${nodeId} belongs to mesh ${mesh} with id ${meshId}, but the caller's mesh id is ${otherId}`;
+  }
+  const otherNode = isAnother(RECEIVER_KEY, nodeId);
+  if (otherNode !== undefined) return `this is node ${nodeId}, but the call was for ${otherNode}`;
+  const [meant] = metadata.get(RECEIVER_INCARNATION_KEY);
+  if (Number(meant) > receiver.incarnation) return replaced(nodeId, "this node");
+  const sender = senderOf(metadata);
+  if (sender === undefined || !receiver.isReplaced(sender)) return undefined;
+  return replaced(sender.nodeId, "the caller");
+}
+
+function replaced(id: string, who: string): string {
+  return `another ${id} has replaced ${who} in the mesh: stop ${who}, or empty its data folder so that it can rejoin`;
+}
+
+function senderOf(metadata: Metadata): CallingNode | undefined {
+  const [value] = metadata.get(SENDER_KEY);
+  if (typeof value !== "string") return undefined;
+  const [id = "", incarnation] = value.split(" ");
+  return { nodeId: decoded(id), incarnation: Number(incarnation) };
+}
+
+function isOfLostMesh(metadata: Metadata, { supersedes }: Receiver): boolean {
+  const [value] = metadata.get(MESH_ID_KEY);
+  return typeof value === "string" && supersedes.includes(decoded(value));
+}
+
+function decoded(value: string): string {
+  try {
+    return decodeURIComponent(value);
+  } catch {
+    return value;
+  }
+}

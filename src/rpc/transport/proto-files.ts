@@ -1,0 +1,57 @@
+// The .proto files of the mesh as they were compiled, comments included.
+import {
+  createFileRegistry,
+  type DescEnum,
+  type DescEnumValue,
+  type DescField,
+  type DescFile,
+  type DescMessage,
+  type DescMethod,
+  type DescService,
+  type FileRegistry,
+  fromBinary,
+} from "@bufbuild/protobuf";
+import { FileDescriptorSetSchema } from "@bufbuild/protobuf/wkt";
+import { DESCRIPTOR_SET_BASE64 } from "../../gen/descriptor-set.js";
+
+export function loadProtoFiles(): FileRegistry {
+  const bytes = Buffer.from(DESCRIPTOR_SET_BASE64, "base64");
+  return createFileRegistry(fromBinary(FileDescriptorSetSchema, bytes));
+}
+
+type Documented = DescService | DescMethod | DescMessage | DescField | DescEnum | DescEnumValue;
+
+/** What stands before each declaration of a file, and before `package`: one paragraph of text. */
+export function commentsOf(file: DescFile): ReadonlyMap<Documented | DescFile, string> {
+  const locations = file.proto.sourceCodeInfo?.location ?? [];
+  const byPath = new Map(
+    locations.map(({ path, leadingComments }) => [
+      path.join(),
+      leadingComments.trim().replace(/\s*\n\s*/g, " "),
+    ]),
+  );
+  // The numbers are those of the fields of descriptor.proto: see SourceCodeInfo there.
+  const declared: (readonly [Documented | DescFile, string])[] = [
+    [file, "2"],
+    ...file.services.flatMap((service, at) => [
+      [service, `6,${at}`] as const,
+      ...service.methods.map((method, of) => [method, `6,${at},2,${of}`] as const),
+    ]),
+    ...file.messages.flatMap((message, at) => inMessage(message, `4,${at}`)),
+    ...file.enums.flatMap((one, at) => inEnum(one, `5,${at}`)),
+  ];
+  return new Map(declared.map(([one, path]) => [one, byPath.get(path) ?? ""]));
+}
+
+function inMessage(message: DescMessage, path: string): (readonly [Documented, string])[] {
+  return [
+    [message, path],
+    ...message.fields.map((field, at) => [field, `${path},2,${at}`] as const),
+    ...message.nestedMessages.flatMap((nested, at) => inMessage(nested, `${path},3,${at}`)),
+    ...message.nestedEnums.flatMap((nested, at) => inEnum(nested, `${path},4,${at}`)),
+  ];
+}
+
+function inEnum(one: DescEnum, path: string): (readonly [Documented, string])[] {
+  return [[one, path], ...one.values.map((value, at) => [value, `${path},2,${at}`] as const)];
+}

@@ -1,0 +1,240 @@
+// What an application asks of the mesh: tasks submitted, awaited, found and changed.
+import { newOperation } from "../../rpc/transport/operation-id.js";
+import type { MeshClient } from "../../rpc/calls/mesh-client.js";
+import { type Task as WireTask, TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
+import type { SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
+import { checkValue } from "../../contract/task-types/check-value.js";
+import type { DataOf, ResultOf, SubmitOptions, TaskTypes } from "../../contract/task-types/index.js";
+import { endOf } from "./awaited-end.js";
+import { invalidField, RefusedError, TaskFailedError, TaskmeshError } from "./errors.js";
+import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-bounds.js";
+import type { CallOptions, OpenCalls } from "./open-calls.js";
+import { isArray, isObject, requireText } from "./option-rules.js";
+import { itemsOf } from "./pages.js";
+import { Queues } from "./queues.js";
+import { Schedules } from "./schedules.js";
+import { dataTextOf, submissionOf } from "./submission.js";
+import { type Task, taskFrom, valueOf } from "./task.js";
+import { TaskChanges, type WatchFilter } from "./task-changes.js";
+import { selectionOf, type TaskFilter } from "./task-filter.js";
+import { TaskHandle } from "./task-handle.js";
+
+type NameOf<Types extends TaskTypes> = keyof Types & string;
+
+/** One task in a `submitMany` call. */
+export type Submission<Types extends TaskTypes> = {
+  [Name in NameOf<Types>]: SubmitOptions & {
+    readonly type: Name;
+    readonly data: DataOf<Types[Name]>;
+  };
+}[NameOf<Types>];
+
+/** The outcome of one submission. Each is accepted or rejected independently. */
+export type SubmissionOutcome<Result = unknown> =
+  | { readonly handle: TaskHandle<Result>; readonly error?: undefined }
+  | { readonly handle?: undefined; readonly error: TaskmeshError };
+
+/** @internal */
+export interface Connection {
+  readonly mesh: MeshClient;
+  readonly calls: OpenCalls;
+  /** Closes what the connection has opened. */
+  readonly stop: () => void;
+}
+
+/**
+ * A connection to a mesh, created by `connect`. Methods reject with a TaskmeshError, or with the
+ * abort reason of the caller's signal.
+ */
+export class Client<Types extends TaskTypes = TaskTypes> {
+  readonly schedules: Schedules<Types>;
+  readonly queues: Queues;
+  readonly #mesh: MeshClient;
+  readonly #calls: OpenCalls;
+  readonly #types: Types | undefined;
+  readonly #stop: () => void;
+
+  /** @internal */
+  constructor({ mesh, calls, stop }: Connection, types: Types | undefined) {
+    this.#mesh = mesh;
+    this.#calls = calls;
+    this.#stop = stop;
+    this.#types = types;
+    this.schedules = new Schedules(mesh.schedules, calls, types);
+    this.queues = new Queues(mesh.queues, calls);
+  }
+
+  /**
+   * Submits a task and resolves once a majority of the voters have stored it. Concurrent
+   * submissions are batched, and automatic retries never create duplicates.
+   *
+   * @throws RefusedError "invalid_field", "unknown_type" and others
+   * @throws UnavailableError; after "timed_out" or "outcome_unknown" the task may have been
+   *   accepted
+   */
+  async submit<Name extends NameOf<Types>>(
+    type: Name,
+    data: DataOf<Types[Name]>,
+    options: SubmitOptions = {},
+    call: CallOptions = {},
+  ): Promise<TaskHandle<ResultOf<Types[Name]>>> {
+    const answer = await this.#calls.run(
+      call,
+      async (open) => {
+        const text = await dataTextOf(data, this.#types?.[type]);
+        return this.#mesh.submit(submissionOf(type, text, options), open);
+      },
+      "the task may or may not have been accepted",
+    );
+    return this.#handleOf(type, answer);
+  }
+
+  /**
+   * Submits several tasks. Each is accepted or rejected independently.
+   *
+   * @returns the outcomes, in input order
+   */
+  async submitMany(
+    tasks: readonly Submission<Types>[],
+    call: CallOptions = {},
+  ): Promise<SubmissionOutcome[]> {
+    if (!isArray(tasks)) throw invalidField("tasks", "must be an array");
+    const outcomes: SubmissionOutcome[] = [];
+    for (let from = 0; from < tasks.length; from += MAX_SUBMITTED_TOGETHER) {
+      const together = tasks.slice(from, from + MAX_SUBMITTED_TOGETHER);
+      outcomes.push(...(await Promise.all(together.map((task) => this.#outcomeOf(task, call)))));
+    }
+    return outcomes;
+  }
+
+  /** Returns a handle for an existing task without contacting the mesh. */
+  handle<Name extends NameOf<Types>>(type: Name, id: string): TaskHandle<ResultOf<Types[Name]>> {
+    requireText("id", id);
+    return new TaskHandle(id, false, (call) => this.#resultOf(type, id, call));
+  }
+
+  /**
+   * Returns the current state of a task.
+   *
+   * @throws RefusedError "not_found"
+   */
+  async get(id: string, call: CallOptions = {}): Promise<Task> {
+    requireText("id", id);
+    const request = { id, waitMs: 0, linearizable: false, minIndex: 0 };
+    return taskFrom(
+      await this.#calls.run(call, ({ limits }) =>
+        this.#mesh.get(request, limits.signal, limits.retryForMs),
+      ),
+    );
+  }
+
+  /**
+   * Waits for a task to finish with any outcome. Without `timeoutMs`, waits indefinitely.
+   *
+   * @throws RefusedError "not_found"; UnavailableError "timed_out"
+   */
+  async wait(id: string, call: CallOptions = {}): Promise<Task> {
+    return taskFrom(await this.#endOf(id, call));
+  }
+
+  /**
+   * Cancels a task. A waiting task never runs; a running task is signalled to abort.
+   *
+   * @throws RefusedError "already_ended"
+   */
+  async cancel(id: string, call: CallOptions = {}): Promise<Task> {
+    requireText("id", id);
+    const operation = newOperation(Date.now());
+    return taskFrom(
+      await this.#calls.run(call, ({ limits }) => this.#mesh.cancel(id, operation, limits)),
+    );
+  }
+
+  /** Runs a dead or cancelled task again. @throws RefusedError "not_retryable" */
+  async retry(id: string, call: CallOptions = {}): Promise<Task> {
+    requireText("id", id);
+    const operation = newOperation(Date.now());
+    return taskFrom(
+      await this.#calls.run(call, ({ limits }) => this.#mesh.retry(id, operation, limits)),
+    );
+  }
+
+  /** Iterates over matching tasks, newest first by default. Pages are fetched on demand. */
+  list(filter: TaskFilter = {}, call: CallOptions = {}): AsyncIterable<Task> {
+    const asked = {
+      ...selectionOf(filter),
+      ...{ status: WireStatus.UNSPECIFIED, type: "", queue: "", limit: PAGE_ITEMS },
+    };
+    return itemsOf(async (cursor) => {
+      const page = await this.#calls.run(call, ({ limits }) =>
+        this.#mesh.bulk.list({ ...asked, cursor }, limits),
+      );
+      return { items: page.tasks.map((task) => taskFrom(task)), next: page.nextCursor };
+    });
+  }
+
+  /** Streams task changes, once each and in order, until the loop exits or the signal aborts. */
+  watch(filter: WatchFilter = {}, { signal }: Pick<CallOptions, "signal"> = {}): TaskChanges {
+    const { closing } = this.#calls;
+    const end = signal === undefined ? closing : AbortSignal.any([signal, closing]);
+    return new TaskChanges(this.#mesh, filter, end);
+  }
+
+  /**
+   * Rejects new calls, waits for calls in flight and closes the connections. Pending waits and
+   * watches fail with "closed".
+   */
+  async close(): Promise<void> {
+    await this.#calls.close();
+    this.#stop();
+  }
+
+  #handleOf<Name extends NameOf<Types>>(
+    type: Name,
+    { task, created }: SubmitTaskResponse,
+  ): TaskHandle<ResultOf<Types[Name]>> {
+    const id = task?.id ?? "";
+    return new TaskHandle(id, created, (call) => this.#resultOf(type, id, call));
+  }
+
+  async #outcomeOf(task: Submission<Types>, call: CallOptions): Promise<SubmissionOutcome> {
+    try {
+      if (!isObject(task)) throw invalidField("task", "must be an object with type and data");
+      const { type, data, ...options } = task;
+      return { handle: await this.submit(type, data, options, call) };
+    } catch (error) {
+      if (error instanceof TaskmeshError) return { error };
+      throw error;
+    }
+  }
+
+  async #endOf(id: string, call: CallOptions): Promise<WireTask> {
+    requireText("id", id);
+    const late = `task ${id} has not finished and is unaffected`;
+    return this.#calls.wait(call, ({ limits }) => endOf(this.#mesh, id, limits), late);
+  }
+
+  async #resultOf<Name extends NameOf<Types>>(
+    type: Name,
+    id: string,
+    call: CallOptions,
+  ): Promise<ResultOf<Types[Name]>> {
+    const task = await this.#endOf(id, call);
+    if (task.status !== WireStatus.COMPLETED) throw new TaskFailedError(taskFrom(task));
+    if (task.unopened !== undefined) {
+      const message = `task ${id} completed, but its result cannot be read: ${task.unopened}`;
+      throw new RefusedError("unopened", message);
+    }
+    if (task.payloadHidden === true) {
+      const message = `task ${id} completed, but reading its result requires the operate role`;
+      throw new RefusedError("forbidden", message);
+    }
+    const result = valueOf(task.result ?? "");
+    const schema = this.#types?.[type]?.result;
+    if (schema === undefined) return result;
+    const checked = await checkValue(schema, result);
+    if (checked.kind === "value") return checked.value;
+    const field = checked.path === "" ? "result" : `result.${checked.path}`;
+    throw invalidField(field, `of task ${id} does not match its schema: ${checked.message}`);
+  }
+}

@@ -1,0 +1,79 @@
+// Finds a mesh from the address of any of its nodes.
+import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
+import { MeshClient } from "../../rpc/calls/mesh-client.js";
+import type { NodeDirectory } from "../../rpc/calls/peers.js";
+import type { TaskTypes } from "../../contract/task-types/index.js";
+import { Client } from "./client.js";
+import { UnavailableError } from "./errors.js";
+import { DEFAULT_TIMEOUT_MS } from "./fixed-bounds.js";
+import { FoundNodes } from "./found-nodes.js";
+import { directoryOf, type MeshPlace } from "./mesh-place.js";
+import { type CallOptions, OpenCalls, retryTimeOf } from "./open-calls.js";
+import { holdTo, type Rule } from "./option-rules.js";
+import { PROOF_RULES, type Proofs, securedBy } from "./secured.js";
+
+export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
+  Proofs & {
+    /** Task types from `defineTasks`. Default: any type, with any data. */
+    readonly tasks?: Types | undefined;
+    /** Timeout for calls that do not set their own, in milliseconds. Default 10,000. */
+    readonly timeoutMs?: number | undefined;
+  };
+
+/** What they must be is said where they are read. */
+const ANY: Rule = [() => true, ""];
+const RULES = {
+  nodes: ANY,
+  gateway: ANY,
+  registry: ANY,
+  tasks: ANY,
+  timeoutMs: ANY,
+  ...PROOF_RULES,
+};
+
+/**
+ * Connects to a mesh and resolves once a node responds.
+ *
+ * @throws RefusedError "invalid_field"; UnavailableError "no_node" if no node is reached in time
+ */
+export async function connect<const Types extends TaskTypes = TaskTypes>(
+  options: ConnectOptions<Types>,
+  call: CallOptions = {},
+): Promise<Client<Types>> {
+  holdTo(RULES, options);
+  const { tasks, timeoutMs = DEFAULT_TIMEOUT_MS, tls, token, insecure, ...place } = options;
+  const calls = new OpenCalls(timeoutMs);
+  const secured = await securedBy({ tls, token, insecure });
+  const directory = await directoryOf(place, secured.fetch).catch((error: unknown) => {
+    secured.close();
+    throw error;
+  });
+  const { channel } = secured;
+  const mesh = new MeshClient({ directory, retryForMs: retryTimeOf(timeoutMs), channel });
+  const stop = (): void => {
+    mesh.stop();
+    secured.close();
+  };
+  try {
+    await calls.run(call, ({ limits }) => meet(mesh, directory, limits), "no node responded");
+  } catch (error) {
+    stop();
+    throw whyNone(error, directory);
+  }
+  mesh.start();
+  return new Client({ mesh, calls, stop }, tasks);
+}
+
+async function meet(mesh: MeshClient, directory: NodeDirectory, limits: CallLimits): Promise<void> {
+  if (directory instanceof FoundNodes) await directory.look();
+  await mesh.meet(limits);
+}
+
+/** Where nobody named a node, that is the reason; where the time was up, no node has answered. */
+function whyNone(error: unknown, directory: NodeDirectory): unknown {
+  if (!(error instanceof UnavailableError)) return error;
+  const failure = directory instanceof FoundNodes ? directory.failure : undefined;
+  if (failure === undefined && error.code !== "timed_out") return error;
+  const message = failure === undefined ? error.message : `no node was found: ${failure}`;
+  return new UnavailableError("no_node", message, { cause: error });
+}

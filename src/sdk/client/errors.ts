@@ -1,0 +1,115 @@
+// What the calls of a client end with where they do not end with an answer.
+import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
+import type { Task } from "./task.js";
+
+/** What can be done about each kind of error, where what the mesh says of it leaves that open. */
+const REMEDIES = {
+  invalid_field: "",
+  unknown_type: "start a worker that handles the type, or correct the name",
+  not_found: "check the id: finished tasks are removed after the retention period",
+  gone: "",
+  already_ended: "there is nothing to cancel",
+  not_retryable: "",
+  invalid_cursor: "",
+  too_many_items: "",
+  key_reused: "use another key",
+  unauthenticated: "connect with a valid token or certificate",
+  forbidden: "",
+  rate_limited: "make fewer calls, or ask the operator to raise the limit",
+  no_leader: "a majority of the nodes must be running and able to reach each other",
+  no_node: "use a node address that is reachable from this machine",
+  wrong_node: "list only nodes of the same mesh",
+  overloaded: "await the calls in flight before making more",
+  redis_unavailable: "try again when Redis is available",
+  not_upgraded: "",
+  /** The task is encrypted with a key that the node lacks. */
+  unopened: "",
+  outcome_unknown: "set an idempotencyKey to resubmit without creating a duplicate",
+  expired: "",
+  events_gone: "list the tasks to get their current state, then start a new watch",
+  internal: "see the node's log for details",
+  /** The call timed out. */
+  timed_out: "",
+  /** The client was closed. */
+  closed: "create a new client with connect()",
+  /** The awaited task has used up its attempts, or its deadline has passed. */
+  dead: "its history shows the outcome of each attempt; retry() runs it again",
+  /** The awaited task was cancelled. */
+  cancelled: "retry() runs it again",
+} as const;
+
+/** The HTTP API's error codes plus a few client-only codes. See docs/guide/client.md. */
+export type ErrorCode = keyof typeof REMEDIES;
+
+export interface ErrorDetails {
+  /** The invalid field. */
+  readonly field?: string | undefined;
+  /** When to try again, in milliseconds. */
+  readonly retryAfterMs?: number | undefined;
+  readonly cause?: unknown;
+}
+
+/** Base class of all client errors. The message describes the problem and its remedy. */
+export class TaskmeshError extends Error {
+  override readonly name: string = "TaskmeshError";
+  readonly code: ErrorCode;
+  /** The invalid field, if any, such as `data.to`. */
+  readonly field: string | undefined;
+  /** Suggested retry delay in milliseconds; undefined if unknown or if retrying will not help. */
+  readonly retryAfterMs: number | undefined;
+
+  constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
+    const remedy = REMEDIES[code];
+    super(
+      remedy === "" ? message : `${message}; ${remedy}`,
+      details.cause === undefined ? undefined : { cause: details.cause },
+    );
+    this.code = code;
+    this.field = details.field;
+    this.retryAfterMs = details.retryAfterMs;
+  }
+}
+
+/** The request was rejected. Retrying it unchanged will not help. */
+export class RefusedError extends TaskmeshError {
+  override readonly name = "RefusedError";
+}
+
+/** A temporary failure. The call may succeed if retried later. */
+export class UnavailableError extends TaskmeshError {
+  override readonly name = "UnavailableError";
+}
+
+/** The awaited task finished without a result. `code` is `dead` or `cancelled`. */
+export class TaskFailedError extends TaskmeshError {
+  override readonly name = "TaskFailedError";
+
+  constructor(readonly task: Task) {
+    const { id, type, error } = task;
+    const isDead = task.status === "dead";
+    const reason = error === null ? "" : `: ${error.name}: ${error.message}`;
+    const end = isDead ? `is dead${reason}` : "was cancelled";
+    super(isDead ? "dead" : "cancelled", `task ${id} (${type}) ${end}`);
+  }
+}
+
+/** A field that the client itself refuses. @param rule to stand behind its name */
+export function invalidField(field: string, rule: string, cause?: unknown): RefusedError {
+  return new RefusedError("invalid_field", `${field} ${rule}`, { field, cause });
+}
+
+const isErrorCode = (code: string): code is ErrorCode => Object.hasOwn(REMEDIES, code);
+
+/** What a caller is told of an error: a refusal of the mesh in the client's words, any other as it is. */
+export function errorFrom(error: unknown): unknown {
+  if (!(error instanceof MeshRefusal)) return error;
+  const { code, message, field, httpStatus, retryAfterMs } = error.problem;
+  const known = isErrorCode(code) ? code : "internal";
+  const details = {
+    field: field === "" ? undefined : field,
+    retryAfterMs: retryAfterMs === 0 ? undefined : retryAfterMs,
+    cause: error,
+  };
+  if (httpStatus < 500 && httpStatus !== 429) return new RefusedError(known, message, details);
+  return new UnavailableError(known, message, details);
+}

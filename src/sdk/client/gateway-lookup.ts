@@ -1,0 +1,37 @@
+// The addresses of the nodes, as a gateway names them. Nothing else goes through it.
+import { z } from "zod";
+import type { Fetch } from "../../security/tls/gateway-fetch.js";
+import { invalidField } from "./errors.js";
+import { LOOKUP_MS } from "./fixed-bounds.js";
+import type { FindNodes } from "./found-nodes.js";
+
+/** What is read of `GET /cluster`. */
+const cluster = z.object({
+  members: z.array(z.object({ id: z.string(), address: z.string() })).min(1),
+});
+
+/**
+ * @param url of the gateway, such as `http://localhost:5000`
+ * @param send asks it
+ * @throws RefusedError "invalid_field"
+ */
+export function gatewayLookup(url: unknown, send: Fetch): FindNodes {
+  if (typeof url !== "string" || !/^https?:\/\//.test(url) || !URL.canParse(url)) {
+    throw invalidField("gateway", 'must be the URL of a gateway, such as "http://localhost:5000"');
+  }
+  const asked = new URL("cluster", url.endsWith("/") ? url : `${url}/`);
+  return async () => {
+    const response = await send(asked.href, { signal: AbortSignal.timeout(LOOKUP_MS) }).catch(
+      (error: unknown) => {
+        throw new Error(`${asked.origin} cannot be reached`, { cause: error });
+      },
+    );
+    if (!response.ok) {
+      await response.body?.cancel();
+      throw new Error(`${asked.origin} returned status ${response.status}`);
+    }
+    const answer = cluster.safeParse(await response.json().catch(() => undefined));
+    if (answer.success) return answer.data.members;
+    throw new Error(`${asked.href} is not a taskmesh gateway`);
+  };
+}

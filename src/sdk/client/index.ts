@@ -1,0 +1,19 @@
+// What the package exports as `taskmesh/client`.
+export { connect, type ConnectOptions } from "./connect.js";
+export type { MeshPlace } from "./mesh-place.js";
+export type { Client, Submission, SubmissionOutcome } from "./client.js";
+export {
+  type ErrorCode,
+  RefusedError,
+  TaskFailedError,
+  TaskmeshError,
+  UnavailableError,
+} from "./errors.js";
+export type { CallOptions } from "./open-calls.js";
+export type { Queue, QueueCounts, QueueLimits, Queues } from "./queues.js";
+export type { Schedule, ScheduledTask, ScheduleOptions, Schedules } from "./schedules.js";
+export type { Attempt, Task, TaskStatus } from "./task.js";
+export type { EndedAttempt, TaskChange, TaskChanges, WatchFilter } from "./task-changes.js";
+export type { TaskFilter } from "./task-filter.js";
+export type { TaskHandle } from "./task-handle.js";
+export * from "../../contract/task-types/index.js";

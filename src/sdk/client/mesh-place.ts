@@ -1,0 +1,67 @@
+// Where an application says that its mesh is: at nodes that it names, or at those that a gateway or the
+// registry names.
+import type { NodeDirectory } from "../../rpc/calls/peers.js";
+import { parseHostPort } from "../../contract/input/host-port.js";
+import type { Fetch } from "../../security/tls/gateway-fetch.js";
+import { invalidField } from "./errors.js";
+import { FoundNodes } from "./found-nodes.js";
+import type { RegistryPlace } from "./registry-lookup.js";
+
+/** How to discover the nodes. Calls always go directly to the nodes. */
+export type MeshPlace =
+  | {
+      /** `host:port` of one or more nodes. One reachable node is enough to discover the rest. */
+      readonly nodes: string | readonly string[];
+      readonly gateway?: undefined;
+      readonly registry?: undefined;
+    }
+  | {
+      /** URL of a gateway to discover the nodes from. */
+      readonly gateway: string;
+      readonly nodes?: undefined;
+      readonly registry?: undefined;
+    }
+  | {
+      /** URL or connection options of the Redis in which the nodes register. */
+      readonly registry: string | RegistryPlace;
+      readonly nodes?: undefined;
+      readonly gateway?: undefined;
+    };
+
+/**
+ * What is asked where the nodes are. What one way needs is loaded where it is used.
+ * @param send calls a gateway; default: with nothing to show
+ * @throws RefusedError "invalid_field"
+ */
+export async function directoryOf(
+  place: MeshPlace,
+  send: () => Promise<Fetch> = () => Promise.resolve(fetch),
+): Promise<NodeDirectory> {
+  const { nodes, gateway, registry } = place;
+  const given = [nodes, gateway, registry].filter((way) => way !== undefined);
+  if (given.length > 1) {
+    throw invalidField("nodes", "must be used alone: set only one of nodes, gateway and registry");
+  }
+  if (gateway !== undefined) {
+    const { gatewayLookup } = await import("./gateway-lookup.js");
+    return new FoundNodes(gatewayLookup(gateway, await send()));
+  }
+  if (registry !== undefined) {
+    const { registryLookup } = await import("./registry-lookup.js");
+    return new FoundNodes(registryLookup(registry));
+  }
+  const seeds = addressesOf(nodes).map((address) => ({ id: address, address }));
+  return { records: () => seeds, formation: undefined };
+}
+
+function addressesOf(nodes: unknown): readonly string[] {
+  const addresses: readonly unknown[] = Array.isArray(nodes) ? nodes : [nodes];
+  const known = addresses.filter(
+    (address): address is string =>
+      typeof address === "string" && parseHostPort(address) !== undefined,
+  );
+  if (addresses.length > 0 && known.length === addresses.length) return known;
+  const given = JSON.stringify(nodes) as string | undefined;
+  const rule = `must be host:port of a node, such as "127.0.0.1:50051", or a list of them; it is ${given ?? "missing"}`;
+  throw invalidField("nodes", rule);
+}

@@ -1,0 +1,121 @@
+// Named queues as a client sees them and sets them. A queue need not be created: it is there once it is named.
+import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
+import type { QueueCalls } from "../../rpc/calls/queue-calls.js";
+import { newOperation } from "../../rpc/transport/operation-id.js";
+import type { Operation } from "../../gen/mesh/v1/operation.js";
+import type { Queue as WireQueue } from "../../gen/mesh/v1/queue_service.js";
+import { PAGE_ITEMS } from "./fixed-bounds.js";
+import type { CallOptions, OpenCalls } from "./open-calls.js";
+import { hasEach, holdTo, requireText, type Rules, WHOLE, withoutNulls } from "./option-rules.js";
+import { itemsOf } from "./pages.js";
+
+/** Queue settings. Omitted limits are unlimited, and the default weight is 1. */
+export interface QueueLimits {
+  /** Maximum number of running tasks across the mesh. */
+  readonly concurrency?: number | undefined;
+  /** At most `count` tasks start per `perMs` milliseconds; `burst` may start together after idling. */
+  readonly rate?:
+    | { readonly count: number; readonly perMs: number; readonly burst?: number | undefined }
+    | undefined;
+  /** Share of task starts relative to other queues. */
+  readonly weight?: number | undefined;
+}
+
+export interface Queue {
+  readonly name: string;
+  /** While paused, no new tasks start. Running tasks continue. */
+  readonly paused: boolean;
+  readonly concurrency: number | null;
+  readonly rate: { readonly count: number; readonly perMs: number; readonly burst: number } | null;
+  readonly weight: number;
+  /** Task counts by state; null while Redis is unavailable. */
+  readonly counts: QueueCounts | null;
+}
+
+export type QueueCounts = Readonly<
+  Record<"scheduled" | "pending" | "running" | "completed" | "dead" | "cancelled", number>
+>;
+
+const RATE: Rules<NonNullable<QueueLimits["rate"]>> = { count: WHOLE, perMs: WHOLE, burst: WHOLE };
+const LIMITS: Rules<QueueLimits> = {
+  concurrency: WHOLE,
+  rate: [hasEach("count", "perMs"), "must be an object with count and perMs"],
+  weight: WHOLE,
+};
+
+export class Queues {
+  readonly #queues: QueueCalls;
+  readonly #calls: OpenCalls;
+
+  /** @internal */
+  constructor(queues: QueueCalls, calls: OpenCalls) {
+    this.#queues = queues;
+    this.#calls = calls;
+  }
+
+  /** Lists every queue that has settings or ever had a task, sorted by name. */
+  list(options: CallOptions = {}): AsyncIterable<Queue> {
+    return itemsOf(async (after) => {
+      const page = { limit: PAGE_ITEMS, after };
+      const answer = await this.#calls.run(options, ({ limits }) =>
+        this.#queues.list(page, limits),
+      );
+      return { items: answer.queues.map(queueFrom), next: answer.nextAfter };
+    });
+  }
+
+  async get(name: string, options: CallOptions = {}): Promise<Queue> {
+    requireText("name", name);
+    const queue = await this.#calls.run(options, ({ limits }) => this.#queues.get(name, limits));
+    return queueFrom(queue);
+  }
+
+  /** Replaces all limits of the queue. */
+  async limit(name: string, limits: QueueLimits, options: CallOptions = {}): Promise<Queue> {
+    const given = withoutNulls(limits);
+    holdTo(LIMITS, given);
+    const { concurrency = 0, rate, weight = 0 } = given;
+    if (rate !== undefined) holdTo(RATE, withoutNulls(rate), "rate.");
+    const wireRate = rate && { ...rate, burst: rate.burst ?? 0 };
+    const asked = { concurrency, rate: wireRate, weight };
+    return this.#change(name, options, (operation, limits) =>
+      this.#queues.limit({ name, limits: asked, operation }, limits),
+    );
+  }
+
+  /** Pauses the queue. No task starts after this resolves; running tasks continue. */
+  async pause(name: string, options: CallOptions = {}): Promise<Queue> {
+    return this.#change(name, options, (operation, limits) =>
+      this.#queues.pause({ name, operation }, limits),
+    );
+  }
+
+  /** Resumes a paused queue. */
+  async resume(name: string, options: CallOptions = {}): Promise<Queue> {
+    return this.#change(name, options, (operation, limits) =>
+      this.#queues.resume({ name, operation }, limits),
+    );
+  }
+
+  async #change(
+    name: string,
+    options: CallOptions,
+    change: (operation: Operation, limits: CallLimits) => Promise<WireQueue>,
+  ): Promise<Queue> {
+    requireText("name", name);
+    const operation = newOperation(Date.now());
+    return queueFrom(await this.#calls.run(options, ({ limits }) => change(operation, limits)));
+  }
+}
+
+function queueFrom({ controls, counts }: WireQueue): Queue {
+  const { concurrency = 0, rate, weight = 1 } = controls?.limits ?? {};
+  return {
+    name: controls?.name ?? "",
+    paused: controls?.paused ?? false,
+    concurrency: concurrency === 0 ? null : concurrency,
+    rate: rate ?? null,
+    weight,
+    counts: counts ?? null,
+  };
+}

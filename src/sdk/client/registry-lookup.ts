@@ -1,0 +1,63 @@
+// The addresses of the nodes, as they stand in the registry in Redis. It is read and left: an application
+// keeps no connection to Redis.
+import { setTimeout as pause } from "node:timers/promises";
+import { redis as redisSection } from "../../platform/config/redis-schema.js";
+import { Registry } from "../../platform/discovery/registry.js";
+import { endpointOf, placeOf } from "../../platform/redis/endpoint.js";
+import { createLogger } from "../../platform/telemetry/logger.js";
+import { invalidField } from "./errors.js";
+import { LOOKUP_MS } from "./fixed-bounds.js";
+import type { FindNodes } from "./found-nodes.js";
+import { requireText } from "./option-rules.js";
+
+const DEFAULT_MESH = "taskmesh";
+
+/** Redis connection options (as in the `redis` config section) and the mesh name. */
+export interface RegistryPlace {
+  /** Name of the mesh in its configuration. Default `taskmesh`. */
+  readonly mesh?: string | undefined;
+  readonly url?: string | undefined;
+  /** `host:port` of the Redis Sentinels. Use instead of `url`. */
+  readonly sentinels?: readonly string[] | undefined;
+  /** Name of the Sentinel group. Default `mymaster`. */
+  readonly name?: string | undefined;
+  readonly username?: string | undefined;
+  readonly password?: string | undefined;
+  readonly database?: number | undefined;
+  readonly sentinelUsername?: string | undefined;
+  readonly sentinelPassword?: string | undefined;
+}
+
+/** @throws RefusedError "invalid_field" */
+export function registryLookup(place: string | RegistryPlace): FindNodes {
+  const { mesh = DEFAULT_MESH, ...given } = typeof place === "string" ? { url: place } : place;
+  requireText("registry.mesh", mesh);
+  const section = redisSection.safeParse(given);
+  if (!section.success) {
+    const [issue] = section.error.issues;
+    const path = ["registry", ...(issue?.path ?? [])].join(".");
+    throw invalidField(path, issue?.message ?? "is invalid", section.error);
+  }
+  const endpoint = endpointOf({ redis: section.data });
+  if (endpoint === undefined) throw invalidField("registry", "must have url or sentinels");
+  const logger = createLogger({ log: { level: "silent", format: "json" } });
+  const redis = { endpoint, commandTimeoutMs: LOOKUP_MS };
+  return async () => {
+    const registry = new Registry({ mesh, redis, logger });
+    try {
+      await Promise.race([registry.start(), pause(LOOKUP_MS, undefined, { ref: false })]);
+      const { watch } = registry;
+      const nodes = new Map((watch.formation?.members ?? []).map((node) => [node.id, node]));
+      for (const node of watch.records()) nodes.set(node.id, node);
+      if (nodes.size > 0) return [...nodes.values()];
+      const where = `the registry at ${placeOf(endpoint)}`;
+      throw new Error(
+        watch.redisReachable
+          ? `${where} has no nodes of a mesh called ${mesh}`
+          : `${where} cannot be read: ${watch.redisError ?? "no response"}`,
+      );
+    } finally {
+      registry.close();
+    }
+  };
+}

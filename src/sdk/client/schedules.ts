@@ -1,0 +1,218 @@
+// Tasks that the mesh submits by itself, at the times that a cron expression names.
+import { newOperation } from "../../rpc/transport/operation-id.js";
+import { present } from "../../rpc/calls/answers.js";
+import type { ScheduleCalls } from "../../rpc/calls/schedule-calls.js";
+import { MisfirePolicy, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
+import type { Backoff, DataOf, TaskOptions, TaskTypes } from "../../contract/task-types/index.js";
+import { PAGE_ITEMS } from "./fixed-bounds.js";
+import type { CallOptions, OpenCalls } from "./open-calls.js";
+import {
+  FLAG,
+  hasEach,
+  holdTo,
+  isOneOf,
+  requireEach,
+  requireText,
+  type Rules,
+  TEXT,
+  isObject,
+  withoutNulls,
+} from "./option-rules.js";
+import { itemsOf } from "./pages.js";
+import { dataTextOf, submissionOf } from "./submission.js";
+import { backoffFrom, dateOf, hiddenIn, textOf, valueOf } from "./task.js";
+import { invalidField } from "./errors.js";
+
+/** The type, data and options of the task that a schedule submits. */
+export type ScheduledTask<Types extends TaskTypes> = {
+  [Name in keyof Types & string]: TaskOptions & {
+    readonly type: Name;
+    readonly data: DataOf<Types[Name]>;
+  };
+}[keyof Types & string];
+
+export interface ScheduleOptions<Types extends TaskTypes> {
+  /** Five fields, six with seconds first, or `@hourly`, `@daily`, `@weekly` and so on. */
+  readonly cron: string;
+  /** IANA name such as `Europe/Berlin`. Default `UTC`. */
+  readonly timezone?: string | undefined;
+  readonly task: ScheduledTask<Types>;
+  /** A paused schedule submits no tasks. */
+  readonly paused?: boolean | undefined;
+  /** Whether occurrences missed without a leader submit one task in total (the default) or none. */
+  readonly misfire?: "once" | "skip" | undefined;
+}
+
+export interface Schedule {
+  readonly name: string;
+  readonly cron: string;
+  readonly timezone: string;
+  readonly task: {
+    readonly type: string;
+    readonly data: unknown;
+    readonly queue: string;
+    readonly priority: number;
+    readonly maxAttempts: number;
+    readonly backoff: Backoff | null;
+    readonly timeoutMs: number | null;
+    readonly requires: readonly string[];
+    readonly deadlineMs: number | null;
+    readonly uniqueKey: string | null;
+    readonly metadata: Readonly<Record<string, string>>;
+    /** Set if the caller may not read `data` and `metadata`. */
+    readonly payloadHidden?: true;
+  };
+  readonly paused: boolean;
+  readonly misfire: "once" | "skip";
+  readonly nextAt: Date | null;
+  readonly lastFiredAt: Date | null;
+  readonly lastTaskId: string | null;
+  /** Number of times the schedule has fired. */
+  readonly fired: number;
+  readonly createdAt: Date;
+  readonly updatedAt: Date;
+}
+
+const READ_ONLY: ReadonlySet<string> = new Set<keyof Schedule>([
+  "name",
+  "nextAt",
+  "lastFiredAt",
+  "lastTaskId",
+  "fired",
+  "createdAt",
+  "updatedAt",
+]);
+
+const MISFIRES = { once: MisfirePolicy.ONCE, skip: MisfirePolicy.SKIP } as const;
+
+const RULES: Rules<ScheduleOptions<TaskTypes>> = {
+  cron: TEXT,
+  timezone: TEXT,
+  task: [hasEach("type"), "must be an object with type and data"],
+  paused: FLAG,
+  misfire: [isOneOf(MISFIRES), 'must be "once" or "skip"'],
+};
+
+export class Schedules<Types extends TaskTypes> {
+  readonly #schedules: ScheduleCalls;
+  readonly #calls: OpenCalls;
+  readonly #types: Types | undefined;
+
+  /** @internal */
+  constructor(schedules: ScheduleCalls, calls: OpenCalls, types: Types | undefined) {
+    this.#schedules = schedules;
+    this.#calls = calls;
+    this.#types = types;
+  }
+
+  /** Creates or replaces a schedule. */
+  async put(
+    name: string,
+    given: ScheduleOptions<Types> | Schedule,
+    options: CallOptions = {},
+  ): Promise<Schedule> {
+    requireText("name", name);
+    const schedule = settingsOf(name, given);
+    holdTo(RULES, schedule);
+    requireEach(RULES, schedule, "cron", "task");
+    const { cron, timezone = "", paused = false, misfire = "once" } = schedule;
+    if ("payloadHidden" in schedule.task) {
+      throw invalidField(
+        "task.payloadHidden",
+        "means that data and metadata were hidden from you: supply them and remove this field",
+      );
+    }
+    const { type, data, ...others } = schedule.task;
+    const text = await dataTextOf(data, this.#types?.[type]);
+    const request = {
+      name,
+      cron,
+      timezone,
+      task: submissionOf(type, text, { ...others, traceparent: "" }),
+      paused,
+      misfire: MISFIRES[misfire],
+      operation: newOperation(Date.now()),
+    };
+    const answer = await this.#calls.run(options, ({ limits }) =>
+      this.#schedules.put(request, limits),
+    );
+    if (answer.warning !== undefined)
+      process.emitWarning(`schedule ${name}: ${answer.warning}`, "TaskmeshWarning");
+    return scheduleFrom(present(answer.schedule));
+  }
+
+  /** @throws RefusedError "not_found" if the schedule does not exist */
+  async get(name: string, options: CallOptions = {}): Promise<Schedule> {
+    requireText("name", name);
+    return scheduleFrom(
+      await this.#calls.run(options, ({ limits }) => this.#schedules.get(name, limits)),
+    );
+  }
+
+  /** Lists all schedules, sorted by name. */
+  list(options: CallOptions = {}): AsyncIterable<Schedule> {
+    return itemsOf(async (after) => {
+      const page = { limit: PAGE_ITEMS, after };
+      const answer = await this.#calls.run(options, ({ limits }) =>
+        this.#schedules.list(page, limits),
+      );
+      return { items: answer.schedules.map(scheduleFrom), next: answer.nextAfter };
+    });
+  }
+
+  /**
+   * Deletes a schedule and returns it. Tasks that it already submitted are unaffected.
+   *
+   * @throws RefusedError "not_found" if the schedule does not exist
+   */
+  async delete(name: string, options: CallOptions = {}): Promise<Schedule> {
+    requireText("name", name);
+    const request = { name, operation: newOperation(Date.now()) };
+    return scheduleFrom(
+      await this.#calls.run(options, ({ limits }) => this.#schedules.delete(request, limits)),
+    );
+  }
+}
+
+/** Drops the read-only fields, so that the result of `get` can be passed to `put`. */
+function settingsOf(name: string, given: unknown): ScheduleOptions<TaskTypes> {
+  if (!isObject(given)) throw invalidField("options", "must be an object");
+  if ("name" in given && given.name !== name)
+    throw invalidField("name", "must match the first argument, or be omitted");
+  const settings: unknown = Object.fromEntries(
+    Object.entries(given).filter(([field]) => !READ_ONLY.has(field)),
+  );
+  return withoutNulls(settings as ScheduleOptions<TaskTypes>);
+}
+
+function scheduleFrom(state: ScheduleState): Schedule {
+  const { name, cron, timezone, task: wire, paused, misfire } = present(state.schedule);
+  const task = present(wire);
+  return {
+    name,
+    cron,
+    timezone,
+    task: {
+      type: task.type,
+      data: valueOf(task.data),
+      queue: task.queue,
+      priority: task.priority,
+      maxAttempts: task.maxAttempts,
+      backoff: backoffFrom(task.backoff),
+      timeoutMs: task.timeoutMs === 0 ? null : task.timeoutMs,
+      requires: task.requires,
+      deadlineMs: task.deadlineMs === 0 ? null : task.deadlineMs,
+      uniqueKey: textOf(task.uniqueKey),
+      metadata: task.metadata,
+      ...hiddenIn(task),
+    },
+    paused,
+    misfire: misfire === MisfirePolicy.SKIP ? "skip" : "once",
+    nextAt: dateOf(state.nextAtMs),
+    lastFiredAt: dateOf(state.lastFiredAtMs),
+    lastTaskId: textOf(state.lastTaskId),
+    fired: state.fired,
+    createdAt: new Date(state.createdAtMs),
+    updatedAt: new Date(state.updatedAtMs),
+  };
+}

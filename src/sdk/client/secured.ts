@@ -1,0 +1,114 @@
+// What an application shows to a mesh: a certificate, a token, or both. What that takes is loaded where it is used.
+import type { ChannelCredentials } from "@grpc/grpc-js";
+import type { CertificatePlace } from "../../security/tls/application-certificate.js";
+import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
+import type { Fetch } from "../../security/tls/gateway-fetch.js";
+import { invalidField } from "./errors.js";
+import { FLAG, holdTo, isText, requireEach, type Rule, TEXT } from "./option-rules.js";
+
+/** A token, or a token file that is reloaded when it changes. */
+export type TokenPlace = string | { readonly file: string };
+
+/** Credentials for authenticating to the mesh. */
+export interface Proofs {
+  /**
+   * The TLS certificate directory, or the PEM files `{ca, certificate, key}`. Files are reloaded
+   * when they change.
+   */
+  readonly tls?: CertificatePlace | undefined;
+  /** A token created by `taskmesh tokens add`, or the `{file}` that contains it. */
+  readonly token?: TokenPlace | undefined;
+  /** Allows sending the token to other machines in plaintext, without TLS. Default: false. */
+  readonly insecure?: boolean | undefined;
+}
+
+/** What they must be is said where they are read. */
+const ANY: Rule = [() => true, ""];
+export const PROOF_RULES = { tls: ANY, token: ANY, insecure: FLAG };
+
+const TOKEN = /^[\x21-\x7e]{1,8192}$/;
+
+export interface Secured {
+  /** Default: no TLS. */
+  readonly channel: ChannelCredentials | undefined;
+  /** For calls to a gateway. */
+  readonly fetch: () => Promise<Fetch>;
+  /** Looks at the files no more. */
+  close(): void;
+}
+
+/** @throws RefusedError "invalid_field" */
+export async function securedBy({ tls, token, insecure }: Proofs): Promise<Secured> {
+  const certificates = tls === undefined ? undefined : await certificatesIn(tls);
+  const shown = token === undefined ? undefined : await tokenIn(token);
+  const send = async (): Promise<Fetch> => {
+    const plain = certificates === undefined ? fetch : await fetchBy(certificates);
+    if (shown === undefined) return plain;
+    const { withTokenHeader } = await import("../../security/access/token-header.js");
+    return withTokenHeader(plain, () => Promise.resolve(shown.current()), insecure);
+  };
+  return {
+    channel: await channelOf(certificates, shown?.current, insecure),
+    fetch: send,
+    close: () => {
+      certificates?.close();
+      shown?.close();
+    },
+  };
+}
+
+async function channelOf(
+  certificates: CertificateWatch | undefined,
+  token: (() => string) | undefined,
+  insecure: boolean | undefined,
+): Promise<ChannelCredentials | undefined> {
+  if (certificates === undefined && token === undefined) return undefined;
+  const { nodeChannel } = await import("../../security/tls/grpc-credentials.js");
+  const channel = nodeChannel(certificates);
+  if (token === undefined) return channel;
+  const { withToken } = await import("../../security/access/token-credentials.js");
+  return withToken(channel, { token, insecure });
+}
+
+async function fetchBy(certificates: CertificateWatch): Promise<Fetch> {
+  const { gatewayFetch } = await import("../../security/tls/gateway-fetch.js");
+  return gatewayFetch(() => certificates.current, certificates.mesh);
+}
+
+async function certificatesIn(tls: CertificatePlace): Promise<CertificateWatch> {
+  if (!isText(tls)) {
+    const files = { ca: TEXT, certificate: TEXT, key: TEXT };
+    holdTo(files, tls, "tls.");
+    requireEach(files, tls, "ca", "certificate", "key");
+  }
+  const { watchApplicationCertificate } = await import("../../security/tls/application-certificate.js");
+  try {
+    return watchApplicationCertificate(tls);
+  } catch (error) {
+    throw invalidField("tls", error instanceof Error ? error.message : String(error), error);
+  }
+}
+
+interface ShownToken {
+  readonly current: () => string;
+  readonly close: () => void;
+}
+
+async function tokenIn(place: TokenPlace): Promise<ShownToken> {
+  if (isText(place)) {
+    if (!TOKEN.test(place))
+      throw invalidField("token", "is not a valid token: pass it exactly as it was printed");
+    return { current: () => place, close: () => undefined };
+  }
+  const rules = { file: TEXT };
+  holdTo(rules, place, "token.");
+  requireEach(rules, place, "file");
+  const { readToken } = await import("../../security/access/token-file.js");
+  const { WatchedFile } = await import("../../security/access/watched-file.js");
+  try {
+    const watched = new WatchedFile({ file: place.file, read: readToken });
+    return { current: () => watched.current, close: () => watched.close() };
+  } catch (error) {
+    throw invalidField("token", error instanceof Error ? error.message : String(error), error);
+  }
+}

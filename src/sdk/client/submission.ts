@@ -1,0 +1,144 @@
+// From what an application asks for to a submission on the wire. Values that could not be encoded are refused
+// here, since others share the call; everything else is judged by the node, which names the field.
+import { isSpanContextValid, trace } from "@opentelemetry/api";
+import { BackoffType, OnDependencyFailure } from "../../gen/mesh/v1/task.js";
+import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
+import type { TraceCarrier } from "../../platform/tracing/trace-context.js";
+import { checkValue } from "../../contract/task-types/check-value.js";
+import type { Backoff, SubmitOptions, TaskType } from "../../contract/task-types/index.js";
+import { invalidField } from "./errors.js";
+import {
+  DURATION,
+  hasEach,
+  holdTo,
+  isObject,
+  isOneOf,
+  requireText,
+  isText,
+  isWhole,
+  type Rules,
+  TEXT,
+  TEXTS,
+  WHOLE,
+  withoutNulls,
+} from "./option-rules.js";
+import { carrierOf } from "../../platform/tracing/propagation.js";
+
+const BACKOFF_TYPES = { exponential: BackoffType.EXPONENTIAL, fixed: BackoffType.FIXED } as const;
+const FAILURES = { cancel: OnDependencyFailure.CANCEL, run: OnDependencyFailure.RUN } as const;
+
+const RULES: Rules<SubmitOptions> = {
+  queue: TEXT,
+  priority: [
+    (value) => isWhole(value) || (isText(value) && isOneOf(PRIORITY_BY_WORD)(value)),
+    'must be "high", "normal", "low" or a whole number from 0 to 9',
+  ],
+  maxAttempts: WHOLE,
+  backoff: [
+    hasEach("type", "delayMs"),
+    'must be an object with type and delayMs, such as { type: "fixed", delayMs: 1000 }',
+  ],
+  timeoutMs: WHOLE,
+  requires: TEXTS,
+  deadlineMs: DURATION,
+  delayMs: DURATION,
+  runAt: [
+    (value) => value instanceof Date && Number.isFinite(value.getTime()),
+    "must be a valid Date",
+  ],
+  idempotencyKey: TEXT,
+  uniqueKey: TEXT,
+  metadata: [
+    (value) => isObject(value) && Object.values(value).every(isText),
+    'must be an object of strings, such as { order: "1042" }',
+  ],
+  after: TEXTS,
+  onDependencyFailure: [isOneOf(FAILURES), 'must be "cancel" or "run"'],
+  traceparent: TEXT,
+  tracestate: TEXT,
+};
+
+const BACKOFF_RULES: Rules<Backoff> = {
+  type: [isOneOf(BACKOFF_TYPES), 'must be "exponential" or "fixed"'],
+  delayMs: WHOLE,
+  maxMs: WHOLE,
+  jitter: [(value) => typeof value === "number", "must be a number from 0 to 1"],
+};
+
+/**
+ * One submission on the wire, without an id.
+ * @throws RefusedError "invalid_field"
+ */
+export function submissionOf(type: string, data: string, given: SubmitOptions): SubmitTaskRequest {
+  requireText("type", type);
+  const options = withoutNulls(given);
+  holdTo(RULES, options);
+  const { priority, onDependencyFailure } = options;
+  const backoff = options.backoff && withoutNulls(options.backoff);
+  if (backoff !== undefined) holdTo(BACKOFF_RULES, backoff, "backoff.");
+  const carrier: TraceCarrier =
+    options.traceparent === undefined ? activeTrace() : { traceparent: options.traceparent };
+  return {
+    type,
+    data,
+    queue: options.queue ?? "",
+    priority: typeof priority === "string" ? PRIORITY_BY_WORD[priority] : priority,
+    delayMs: options.delayMs,
+    runAtMs: options.runAt?.getTime(),
+    maxAttempts: options.maxAttempts,
+    backoff: backoff && {
+      type: BACKOFF_TYPES[backoff.type],
+      delayMs: backoff.delayMs,
+      maxMs: backoff.maxMs ?? 0,
+      jitter: backoff.jitter ?? 0,
+    },
+    timeoutMs: options.timeoutMs,
+    requires: [...(options.requires ?? [])],
+    idempotencyKey: options.idempotencyKey ?? "",
+    id: "",
+    traceparent: carrier.traceparent,
+    tracestate: options.tracestate ?? carrier.tracestate,
+    deadlineMs: options.deadlineMs,
+    uniqueKey: options.uniqueKey ?? "",
+    after: [...(options.after ?? [])],
+    onDependencyFailure:
+      onDependencyFailure === undefined
+        ? OnDependencyFailure.UNSPECIFIED
+        : FAILURES[onDependencyFailure],
+    parent: "",
+    metadata: { ...options.metadata },
+  };
+}
+
+/**
+ * The data of a task as JSON text, held to its schema as the worker will read it.
+ * @throws RefusedError "invalid_field" naming the path in the data
+ */
+export async function dataTextOf(data: unknown, type: TaskType | undefined): Promise<string> {
+  const text = jsonOf(data);
+  if (type?.data === undefined) return text;
+  const checked = await checkValue(type.data, JSON.parse(text));
+  if (checked.kind === "value") return text;
+  const field = checked.path === "" ? "data" : `data.${checked.path}`;
+  throw invalidField(field, `does not match its schema: ${checked.message}`);
+}
+
+function jsonOf(data: unknown): string {
+  try {
+    const text = JSON.stringify(data ?? null) as string | undefined;
+    if (text !== undefined) return text;
+  } catch (error) {
+    const reason = error instanceof Error ? error.message : String(error);
+    throw invalidField("data", `cannot be serialized as JSON: ${reason}`, error);
+  }
+  throw invalidField("data", `cannot be serialized as JSON: it is a ${typeof data}`);
+}
+
+/** Of the active span: what becomes of the task hangs below it. Empty without an OpenTelemetry SDK. */
+function activeTrace(): TraceCarrier {
+  const context = trace.getActiveSpan()?.spanContext();
+  return context === undefined || !isSpanContextValid(context)
+    ? { traceparent: "" }
+    : carrierOf(context);
+}

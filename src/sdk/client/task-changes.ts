@@ -1,0 +1,128 @@
+// Changes of tasks as they happen, each once and in order, whichever node goes away meanwhile.
+import type { MeshClient } from "../../rpc/calls/mesh-client.js";
+import { positionAfter, type WatchRequest, type WatchStep } from "../../rpc/calls/task-watch.js";
+import { type AttemptOutcomeWord, outcomeName, statusName } from "../../rpc/calls/task-words.js";
+import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
+import { errorFrom, invalidField, UnavailableError } from "./errors.js";
+import { holdTo, type Rules, TEXT, TEXTS } from "./option-rules.js";
+import { type TaskStatus, textOf } from "./task.js";
+
+/** Selects the changes to watch. Default: all. */
+export interface WatchFilter {
+  /** Watch only these tasks. */
+  readonly ids?: readonly string[] | undefined;
+  readonly type?: string | undefined;
+  readonly queue?: string | undefined;
+  /** Resume after the change with this `eventId`. Default: start from now. */
+  readonly lastEventId?: string | undefined;
+}
+
+export interface TaskChange {
+  readonly id: string;
+  readonly type: string;
+  readonly queue: string;
+  readonly status: TaskStatus;
+  readonly at: Date;
+  /** Number of the current or last attempt; null before the first. */
+  readonly attempt: number | null;
+  readonly workerId: string | null;
+  /** The attempt's outcome, if this change ended an attempt without completing the task. */
+  readonly ended: EndedAttempt | null;
+  /** Position in the log. Pass it as `lastEventId` to resume after this change. */
+  readonly eventId: string;
+}
+
+export interface EndedAttempt {
+  readonly attempt: number;
+  readonly outcome: AttemptOutcomeWord;
+  readonly error: string | null;
+}
+
+/** A stream of changes to read with `for await`. Exiting the loop closes it. */
+export class TaskChanges implements AsyncIterable<TaskChange> {
+  readonly #ending = new AbortController();
+  readonly #signal: AbortSignal;
+  readonly #steps: AsyncIterator<WatchStep>;
+  #first: Promise<IteratorResult<WatchStep>> | undefined;
+
+  /**
+   * @internal
+   * @param signal ends the watch, with its reason
+   * @throws RefusedError "invalid_field"
+   */
+  constructor(mesh: Pick<MeshClient, "watch">, filter: WatchFilter, signal: AbortSignal) {
+    this.#signal = AbortSignal.any([signal, this.#ending.signal]);
+    this.#steps = mesh.watch(requestOf(filter), this.#signal)[Symbol.asyncIterator]();
+  }
+
+  /**
+   * Resolves once the watch is established. It includes all tasks submitted afterwards.
+   *
+   * @throws TaskmeshError if no node can serve the watch
+   */
+  async ready(): Promise<void> {
+    this.#first ??= this.#steps.next();
+    try {
+      await this.#first;
+    } catch (error) {
+      throw errorFrom(error);
+    }
+  }
+
+  /** @throws UnavailableError "events_gone" if missed changes are no longer retained */
+  async *[Symbol.asyncIterator](): AsyncGenerator<TaskChange, void, void> {
+    try {
+      await this.ready();
+      let step = await this.#first;
+      while (step?.done === false) {
+        const { value } = step;
+        if (value.kind === "reset") {
+          const what = "the watch missed changes that are no longer retained";
+          throw new UnavailableError("events_gone", what);
+        }
+        for (const change of value.changes) yield changeFrom(change);
+        step = await this.#steps.next();
+      }
+      this.#signal.throwIfAborted();
+    } catch (error) {
+      throw errorFrom(error);
+    } finally {
+      this.#ending.abort();
+      await this.#steps.return?.();
+    }
+  }
+}
+
+const RULES: Rules<WatchFilter> = { ids: TEXTS, type: TEXT, queue: TEXT, lastEventId: TEXT };
+
+function requestOf(filter: WatchFilter): WatchRequest {
+  holdTo(RULES, filter);
+  const { ids = [], type = "", queue = "", lastEventId } = filter;
+  const from = lastEventId === undefined ? undefined : positionAfter(lastEventId);
+  if (lastEventId !== undefined && from === undefined) {
+    throw invalidField("lastEventId", "must be the eventId of a change");
+  }
+  return { ids, type, queue, from };
+}
+
+function changeFrom(change: WatchTasksResponse): TaskChange {
+  const { ended } = change;
+  return {
+    id: change.id,
+    type: change.type,
+    queue: change.queue,
+    status: statusName[change.status],
+    at: new Date(change.atMs),
+    attempt: change.attempt === 0 ? null : change.attempt,
+    workerId: textOf(change.workerId),
+    ended:
+      ended === undefined
+        ? null
+        : {
+            attempt: ended.attempt,
+            outcome: outcomeName[ended.outcome],
+            error: textOf(ended.error),
+          },
+    eventId: `${change.index}-${change.position}`,
+  };
+}

@@ -1,0 +1,98 @@
+// Runs the application's handlers in its own thread, as the thread that speaks to the mesh tells.
+import { PassingMap } from "../../platform/collections/passing-map.js";
+import type { AttemptListener } from "../../worker/attempts/attempt-context.js";
+import type { TaskHandler } from "../../worker/attempts/handler.js";
+import { BatchSender } from "../../worker/protocol/batch-sender.js";
+import type { AttemptNumber } from "../../worker/protocol/messages.js";
+import type { SharedCell } from "../../worker/protocol/shared-cell.js";
+import { OpenQuestions } from "../../worker/attempts/open-questions.js";
+import { runHandler } from "../../worker/attempts/run-handler.js";
+import { StopOrder } from "../../worker/attempts/stop-order.js";
+import type { LeaseCell } from "./lease-cell.js";
+import type { FromApplication, ToApplication } from "./messages.js";
+
+type Assign = Extract<ToApplication, { kind: "assign" }>;
+
+export interface HandlerRunnerOptions {
+  readonly handlers: ReadonlyMap<string, TaskHandler>;
+  readonly lease: Pick<LeaseCell, "isHeld">;
+  readonly cell: Pick<SharedCell, "claim">;
+  readonly send: (batch: readonly FromApplication[]) => void;
+}
+
+/** Invariant: each assign is answered by one report, unless it is recalled. */
+export class HandlerRunner {
+  readonly #options: HandlerRunnerOptions;
+  readonly #outbox: BatchSender<FromApplication>;
+  /** Not started yet: what takes them away may be in the same batch, or right behind it. */
+  readonly #waiting = new PassingMap<AttemptNumber, Assign>();
+  readonly #running = new PassingMap<AttemptNumber, StopOrder>();
+  readonly #questions = new OpenQuestions();
+
+  constructor(options: HandlerRunnerOptions) {
+    this.#options = options;
+    this.#outbox = new BatchSender((batch) => options.send(batch));
+  }
+
+  assign(message: Assign): void {
+    this.#waiting.set(message.number, message);
+    // One callback each, so that a handler that finishes immediately settles before the next can block.
+    setImmediate(() => {
+      if (this.#waiting.delete(message.number)) this.#start(message);
+    });
+  }
+
+  cancel({ number, reason }: Extract<ToApplication, { kind: "cancel" }>): void {
+    if (this.#waiting.delete(number)) this.#giveBack(number, "it was told to stop");
+    this.#running.get(number)?.give(reason);
+  }
+
+  answered({ question, answer }: Extract<ToApplication, { kind: "answer" }>): void {
+    this.#questions.answered(question, answer);
+  }
+
+  /** Nothing that runs here is this worker's any more, and nobody hears how it ends. */
+  abandon(): void {
+    this.#waiting.clear();
+    for (const order of this.#running.values()) order.give("lease-lost");
+  }
+
+  #start({ number, assignment, maxResultBytes }: Assign): void {
+    const handler = this.#options.handlers.get(assignment.type);
+    // Handlers before it in this turn may have held up the thread for longer than the lease.
+    if (handler === undefined || !this.#options.lease.isHeld) {
+      this.#giveBack(number, "the lease had run out");
+      return;
+    }
+    if (!this.#options.cell.claim(number)) return;
+    // The other thread runs the timeout. It must learn of the start and the end before a handler can block.
+    const isTimed = assignment.timeoutMs > 0;
+    if (isTimed) {
+      this.#outbox.add({ kind: "started", number });
+      this.#outbox.flush();
+    }
+    const order = new StopOrder();
+    this.#running.set(number, order);
+    const listener: AttemptListener = {
+      progress: (percent) => this.#outbox.add({ kind: "progress", number, percent }),
+      line: (line) => this.#outbox.add({ kind: "line", number, line }),
+      ask: (request) =>
+        this.#questions.ask((question) =>
+          this.#outbox.add({ kind: "ask", number, question, request }),
+        ),
+    };
+    const nowMs = Date.now;
+    void runHandler({ handler, assignment, order, listener, maxResultBytes, nowMs }).then(
+      (result) => {
+        this.#running.delete(number);
+        this.#outbox.add({ kind: "report", number, result });
+        if (isTimed) this.#outbox.flush();
+      },
+    );
+  }
+
+  #giveBack(number: AttemptNumber, reason: string): void {
+    const result = { kind: "given-back", reason, lost: false } as const;
+    this.#outbox.add({ kind: "report", number, result });
+  }
+}

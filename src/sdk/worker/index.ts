@@ -1,0 +1,28 @@
+// What the package exports as `taskmesh/worker`.
+export { createWorker, type Worker } from "./create-worker.js";
+export {
+  fakeContext,
+  type FakeContext,
+  type FakeContextOptions,
+  runHandler,
+  type SubmittedChild,
+} from "./fake-context.js";
+export type { Handler, HandlersOf, TaskOf } from "./handlers.js";
+export type { Concurrency } from "./lanes.js";
+export type { MeshPlace } from "../client/mesh-place.js";
+export type { RegistryPlace } from "../client/registry-lookup.js";
+export type { SaidLine } from "./messages.js";
+export type { WorkerLog, WorkerOptions } from "./worker-options.js";
+export {
+  type AbortReason,
+  AttemptAborted,
+  type AwaitedResult,
+  type ChildTask,
+  type HandledTask,
+  type HandlerContext,
+  MeshRequestError,
+  NonRetryableError,
+  RetryAfterError,
+  type TaskLog,
+} from "../../worker/attempts/handler.js";
+export * from "../../contract/task-types/index.js";

@@ -1,0 +1,126 @@
+// The application's end of the thread that speaks to the mesh.
+import { MessageChannel, type MessagePort, Worker as Thread } from "node:worker_threads";
+import type { TaskHandler } from "../../worker/attempts/handler.js";
+import { SharedCell } from "../../worker/protocol/shared-cell.js";
+import { HandlerRunner } from "./handler-runner.js";
+import type { Lane } from "./lanes.js";
+import { LeaseCell } from "./lease-cell.js";
+import type { FromApplication, ThreadSetting, ToApplication } from "./messages.js";
+import type { ResolvedOptions } from "./worker-options.js";
+
+/** Compiled, as threads load no TypeScript. */
+const THREAD_FILE = new URL("../../../dist/sdk/worker/thread/thread.js", import.meta.url);
+
+export interface MeshLinkListener {
+  /** The leader has the worker, under this id. */
+  readonly attached: (workerId: string) => void;
+  /** The mesh takes no such worker. */
+  readonly refused: (message: string) => void;
+  /** The thread has ended by itself: what ran was told to stop. */
+  readonly failed: (error: unknown) => void;
+}
+
+export class MeshLink {
+  readonly #options: ResolvedOptions;
+  readonly #listener: MeshLinkListener;
+  readonly #lease = new LeaseCell();
+  readonly #thread: Thread;
+  readonly #port: MessagePort;
+  readonly #runner: HandlerRunner;
+  readonly #ended: Promise<void>;
+  #onEnded: () => void = () => undefined;
+  #stopping = false;
+
+  constructor(
+    options: ResolvedOptions,
+    handlers: ReadonlyMap<string, TaskHandler>,
+    lane: Lane,
+    listener: MeshLinkListener,
+  ) {
+    this.#options = options;
+    this.#listener = listener;
+    const { place, proofs, name, labels, leaseMs, fastTakeover } = options;
+    const lease = this.#lease.buffer;
+    const cell = new SharedCell();
+    const setting: ThreadSetting = {
+      place,
+      proofs,
+      name,
+      labels,
+      leaseMs,
+      fastTakeover,
+      ...lane,
+      cell: cell.buffer,
+      lease,
+    };
+    const { port1, port2 } = new MessageChannel();
+    this.#port = port1;
+    this.#thread = new Thread(THREAD_FILE, {
+      workerData: { ...setting, port: port2 },
+      transferList: [port2],
+      // Options of the application's own process, such as loaders, are nothing for it.
+      execArgv: [],
+    });
+    this.#runner = new HandlerRunner({
+      handlers,
+      lease: this.#lease,
+      cell,
+      send: (batch) => this.#send(batch),
+    });
+    this.#ended = new Promise((resolve) => (this.#onEnded = resolve));
+    port1.on("message", (batch: readonly ToApplication[]) => {
+      for (const message of batch) this.#take(message);
+    });
+    let failure: unknown;
+    this.#thread.on("error", (error: unknown) => (failure = error));
+    this.#thread.on("exit", (code) => this.#exited(failure ?? `exit code ${code}`));
+  }
+
+  /** Lets what runs end within the grace; resolves once the mesh knows, and the thread is no more. */
+  async stop(graceMs: number): Promise<void> {
+    if (!this.#stopping) this.#send([{ kind: "stop", graceMs }]);
+    this.#stopping = true;
+    await this.#ended;
+  }
+
+  #send(batch: readonly FromApplication[]): void {
+    this.#port.postMessage(batch);
+  }
+
+  #take(message: ToApplication): void {
+    switch (message.kind) {
+      case "assign":
+        this.#runner.assign(message);
+        break;
+      case "cancel":
+        this.#runner.cancel(message);
+        break;
+      case "answer":
+        this.#runner.answered(message);
+        break;
+      case "ping":
+        this.#send([{ kind: "pong" }]);
+        break;
+      case "attached":
+        this.#listener.attached(message.workerId);
+        break;
+      case "said":
+        this.#options.log(message.line);
+        break;
+      case "refused":
+        this.#listener.refused(message.message);
+        break;
+      case "stopped":
+        void this.#thread.terminate();
+        break;
+    }
+  }
+
+  #exited(failure: unknown): void {
+    this.#port.close();
+    this.#lease.set(0);
+    this.#runner.abandon();
+    this.#onEnded();
+    if (!this.#stopping) this.#listener.failed(failure);
+  }
+}

@@ -1,0 +1,311 @@
+// The worker as the mesh knows it: the same agent that runs tasks in a node, but for the log, which is told
+// by the node that it is attached to.
+import { write } from "node:fs";
+import { hostname } from "node:os";
+import type {
+  ExternalWorkerHello,
+  WorkerWelcome,
+} from "../../../gen/mesh/v1/external_worker_service.js";
+import { FoundNodes } from "../../client/found-nodes.js";
+import type { NodeDirectory } from "../../../rpc/calls/peers.js";
+import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
+import { HandlerCalls } from "../../../worker/agent/handler-calls.js";
+import { StallWatch } from "../../../worker/agent/stall-watch.js";
+import { WorkerAgent } from "../../../worker/agent/worker-agent.js";
+import type { LeaderChannel } from "../../../worker/agent/worker-agent-options.js";
+import type { TaskAssignment } from "../../../worker/attempts/attempt.js";
+import { Executor } from "../../../worker/attempts/executor.js";
+import type { FailedResult } from "../../../worker/attempts/executor-options.js";
+import { NOWHERE } from "../../../worker/attempts/handler-place.js";
+import type { HandlerRegistry } from "../../../worker/attempts/handler-registry.js";
+import type { LogLine } from "../../../worker/attempts/log-line.js";
+import { NOT_STARTED } from "../../../worker/protocol/stuck-watch.js";
+import { LeaseCell } from "../lease-cell.js";
+import type { SaidLine, ThreadSetting, ToApplication } from "../messages.js";
+import type { ApplicationPlace } from "./application-place.js";
+import { AssignedTasks } from "./assigned-tasks.js";
+import { ChildSubmissions } from "./child-submissions.js";
+import { NodeStream, type ReachedMesh } from "./node-stream.js";
+
+/** How long the last stream is given to end well. */
+const LAST_WORDS_MS = 50;
+/** The first lease waits this long for a witness: the first task may be the one that crashes the process. */
+const FIRST_WITNESS_MS = 200;
+const REPORTED_STALL_MS = 1_000;
+const STUCK_LOG_INTERVAL_MS = 60_000;
+const STDERR_FD = 2;
+
+export interface MeshWorkerOptions {
+  readonly mesh: ReachedMesh;
+  readonly setting: ThreadSetting;
+  /** Names this process: see `session` of the protocol. */
+  readonly session: string;
+  readonly version: string;
+  readonly application: ApplicationPlace;
+}
+
+type Availability = Pick<ExternalWorkerHello, "stuck" | "draining">;
+
+export class MeshWorker {
+  readonly #options: MeshWorkerOptions;
+  readonly #tasks = new AssignedTasks();
+  readonly #lease: LeaseCell;
+  readonly #stream: NodeStream;
+  readonly #submissions: ChildSubmissions;
+  readonly #startedAtMs = Date.now();
+  #agent: WorkerAgent | undefined;
+  #stalls: StallWatch | undefined;
+  #presence: PresenceStreams | undefined;
+  #witnessed = Promise.resolve();
+  #channel: LeaderChannel | undefined;
+  /** Fixed by the first welcome that names it: nodes may have different defaults. */
+  #longLeaseMs: number | undefined;
+  /** Empty before the first welcome. */
+  #meshId = "";
+  /** Of the last welcome, until a lease shows that the leader has the worker, too, and knows its types. */
+  #welcomedAs: string | undefined;
+  #draining = false;
+  #nodeIgnoresStuck = false;
+  /** As of the last hello. */
+  #announced: Availability | undefined;
+  #stuckLoggedAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(options: MeshWorkerOptions) {
+    this.#options = options;
+    const { setting, mesh } = options;
+    this.#lease = new LeaseCell(setting.lease);
+    const records = () => this.#stream.nodes.map((address) => ({ id: address, address }));
+    this.#submissions = new ChildSubmissions({
+      directory: { records, formation: undefined },
+      channel: mesh.channel,
+    });
+    this.#stream = new NodeStream({
+      ...mesh,
+      random: Math.random,
+      hello: (attachment) => this.#hello(attachment),
+      onWelcome: (welcome, channel) => this.#welcomed(welcome, channel),
+      onMessage: (message) => {
+        switch (message.$case) {
+          case "lease":
+            this.#agent?.leaseGranted(message.value);
+            this.#tellAttached();
+            break;
+          case "assignments": {
+            const { tasks } = message.value;
+            const changes = this.#tasks.assigned(this.#name, tasks, Date.now());
+            this.#agent?.entryApplied({ index: this.#tasks.seenIndex, changes });
+            break;
+          }
+          case "endings": {
+            const { index, attempts } = message.value;
+            this.#agent?.entryApplied({ index, changes: this.#tasks.ended(index, attempts) });
+            break;
+          }
+        }
+      },
+      onBroken: (channel) => {
+        this.#channel = undefined;
+        this.#agent?.detached(channel);
+      },
+      onRefused: (message) => this.#tell({ kind: "refused", message }),
+      onNone: () => this.#say("warn", `no node was found: ${reasonOf(mesh.directory)}`),
+      onLeft: (node, why) =>
+        this.#say("warn", `switching from node ${node} to another node: ${why}`),
+    });
+  }
+
+  start(): void {
+    this.#options.application.onChange(() => {
+      this.#announce();
+      this.#logStuck();
+    });
+    this.#stream.start();
+  }
+
+  /** Takes no more tasks, lets those that run end within the grace, and waits until the mesh knows it. */
+  async stop(graceMs: number): Promise<void> {
+    this.#draining = true;
+    this.#stream.helloChanged();
+    await this.#agent?.stop(graceMs);
+    this.#stalls?.stop();
+    this.#stream.stop();
+    this.#presence?.stop();
+    this.#submissions.stop();
+    await new Promise((resolve) => setTimeout(resolve, LAST_WORDS_MS));
+    this.#tell({ kind: "stopped" });
+    await this.#options.application.close();
+  }
+
+  get #name(): string {
+    return this.#options.setting.name;
+  }
+
+  /** An older node would assign returned tasks here again and again, so it is told that the worker is draining. */
+  get #availability(): Availability {
+    const { stuck } = this.#options.application;
+    return { stuck, draining: this.#draining || (stuck !== undefined && this.#nodeIgnoresStuck) };
+  }
+
+  #announce(): void {
+    const { stuck, draining } = this.#availability;
+    if (stuck !== this.#announced?.stuck || draining !== this.#announced?.draining) {
+      this.#stream.helloChanged();
+    }
+  }
+
+  /** Both the application's logger and `process.stderr` depend on the blocked thread. */
+  #logStuck(): void {
+    const { stuck } = this.#options.application;
+    if (stuck === undefined || performance.now() - this.#stuckLoggedAtMs < STUCK_LOG_INTERVAL_MS)
+      return;
+    this.#stuckLoggedAtMs = performance.now();
+    const remedy = "move synchronous work to a thread or a child process";
+    write(
+      STDERR_FD,
+      `taskmesh worker: taking no new tasks: ${stuck}; ${remedy}\n`,
+      () => undefined,
+    );
+    // Delivered when the event loop resumes.
+    this.#say("warn", "the event loop was blocked and has resumed", { cause: stuck });
+  }
+
+  #hello(attachment: number) {
+    this.#announced = this.#availability;
+    const { session, version, setting } = this.#options;
+    const { name, slots, types, labels, queues } = setting;
+    return {
+      ...{ name, session, version, attachment, slots, types: [...types], labels: [...labels] },
+      queues: [...queues],
+      ...this.#announced,
+      seenIndex: this.#tasks.seenIndex,
+      meshId: this.#meshId,
+      longLeaseMs: this.#longLeaseMs ?? setting.leaseMs ?? 0,
+      held: this.#tasks.held(),
+      host: hostname(),
+      pid: process.pid,
+      startedAtMs: this.#startedAtMs,
+    };
+  }
+
+  #welcomed(welcome: WorkerWelcome, channel: LeaderChannel): void {
+    const { workerId, leaseMs, longLeaseMs, fastTakeover = false, meshId } = welcome;
+    if (meshId !== this.#meshId) this.#tasks.forgetIndex();
+    this.#meshId = meshId;
+    this.#longLeaseMs ??= longLeaseMs;
+    // Long leases and `stuck` entered the protocol together.
+    this.#nodeIgnoresStuck = longLeaseMs === undefined;
+    this.#announce();
+    const agent = (this.#agent ??= this.#createAgent(leaseMs));
+    if (fastTakeover && this.#options.setting.fastTakeover && this.#presence === undefined) {
+      this.#witnessed = this.#findWitnesses(workerId, agent);
+    }
+    this.#channel = channel;
+    this.#welcomedAs = workerId;
+    void this.#witnessed.then(() => {
+      if (this.#channel === channel) agent.attached(channel);
+    });
+  }
+
+  #findWitnesses(workerId: string, agent: WorkerAgent): Promise<void> {
+    return new Promise((resolve) => {
+      setTimeout(resolve, agent.leaseLeftMs === undefined ? FIRST_WITNESS_MS : 0);
+      this.#presence = new PresenceStreams({
+        workerId,
+        addresses: () => this.#stream.nodes,
+        dial: grpcDialer(this.#options.mesh.channel),
+        monotonicMs: () => performance.now(),
+        onEstablished: resolve,
+        onUncovered: () => agent.disconnected(),
+      });
+    });
+  }
+
+  #tellAttached(): void {
+    if (this.#welcomedAs === undefined) return;
+    this.#tell({ kind: "attached", workerId: this.#welcomedAs });
+    this.#welcomedAs = undefined;
+  }
+
+  #createAgent(leaseMs: number): WorkerAgent {
+    const { setting, application } = this.#options;
+    const stalls = new StallWatch({
+      monotonicMs: () => performance.now(),
+      countedMs: Math.min(REPORTED_STALL_MS, this.#longLeaseMs ?? leaseMs),
+      onCounted: (stallMs) => {
+        this.#say("warn", `the process stalled for ${Math.round(stallMs)} ms`);
+        if (stallMs > (this.#longLeaseMs ?? leaseMs)) agent.stalled();
+      },
+    });
+    const calls = new HandlerCalls(this.#submissions);
+    const agent: WorkerAgent = new WorkerAgent({
+      nodeId: this.#name,
+      leaseMs,
+      table: this.#tasks,
+      definitions: { get: (taskId) => this.#tasks.definitionOf(taskId) },
+      bornAtIndex: 0,
+      executor: (report, progress, mayStart, keepLine) =>
+        new Executor({
+          slots: setting.slots,
+          handlers: registryOf(setting.types),
+          places: { thread: NOWHERE, host: application },
+          report,
+          mayStart,
+          ask: (assignment, request, signal) => calls.answer(assignment, request, signal),
+          failed: (assignment, result) => this.#failed(assignment, result),
+          progress: (taskId, fence, percent) => progress({ taskId, fence, percent }),
+          line: ({ taskId, fence, attempt }, line) =>
+            keepLine(taskId, fence, storedLine(attempt, line)),
+        }),
+      onLease: (leftMs) => this.#lease.set(leftMs),
+      onLeaseChange: (isHeld) => {
+        if (!isHeld) this.#lease.set(0);
+      },
+      lookForStall: () => stalls.look(),
+      // Assignments bring their definitions along.
+      fetchDefinitions: () => Promise.resolve(new Map()),
+      monotonicMs: () => performance.now(),
+      logger: {
+        warn: (fields: object, message: string) => this.#say("warn", message, fields),
+        debug: () => undefined,
+      },
+    });
+    stalls.start();
+    agent.start();
+    this.#stalls = stalls;
+    return agent;
+  }
+
+  #failed({ taskId, type, attempt }: TaskAssignment, result: FailedResult): void {
+    const fields = { taskId, taskType: type, attempt };
+    if (result.kind === "given-back") {
+      const level = result.reason === NOT_STARTED ? "debug" : "warn";
+      this.#say(level, `an attempt was handed back: ${result.reason}`, fields);
+      return;
+    }
+    const { name = "", message = "", stack = "" } = result.failure.error ?? {};
+    this.#say("warn", `an attempt failed: ${name}: ${message}`, { ...fields, stack });
+  }
+
+  #say(level: SaidLine["level"], message: string, fields: object = {}): void {
+    this.#tell({ kind: "said", line: { level, message, fields: { ...fields } } });
+  }
+
+  #tell(message: ToApplication): void {
+    this.#options.application.say(message);
+  }
+}
+
+function registryOf(types: readonly string[]): HandlerRegistry {
+  const known = new Set(types);
+  return { types, get: (type) => (known.has(type) ? { place: "host" } : undefined) };
+}
+
+function storedLine(attempt: number, { atMs, level, message, fieldsJson }: LogLine) {
+  return { atMs, attempt, level, message, fields: fieldsJson };
+}
+
+function reasonOf(directory: NodeDirectory): string {
+  return (
+    (directory instanceof FoundNodes ? directory.failure : undefined) ?? "none has responded yet"
+  );
+}

@@ -1,0 +1,45 @@
+// The thread that speaks to the mesh for an application: handlers that keep the application's own thread busy
+// cost it no lease.
+import { randomBytes } from "node:crypto";
+import { type MessagePort, workerData } from "node:worker_threads";
+import { VERSION } from "../../../platform/config/version.js";
+import { directoryOf } from "../../client/mesh-place.js";
+import { securedBy } from "../../client/secured.js";
+import { SharedCell } from "../../../worker/protocol/shared-cell.js";
+import type { FromApplication, ThreadSetting, ToApplication } from "../messages.js";
+import { ApplicationPlace } from "./application-place.js";
+import { MeshWorker } from "./mesh-worker.js";
+
+const SESSION_BYTES = 8;
+
+const { port, ...setting } = workerData as ThreadSetting & { readonly port: MessagePort };
+const application = new ApplicationPlace(
+  (batch) => port.postMessage(batch),
+  new SharedCell(setting.cell),
+);
+const session = randomBytes(SESSION_BYTES).toString("hex");
+
+/** The mesh is nowhere: the application is told why, and stops. */
+function refuse(error: unknown): undefined {
+  const message = error instanceof Error ? error.message : String(error);
+  port.postMessage([{ kind: "refused", message }] satisfies ToApplication[]);
+  return undefined;
+}
+
+async function openWorker({ place, proofs }: ThreadSetting): Promise<MeshWorker> {
+  const secured = await securedBy(proofs);
+  const directory = await directoryOf(place, secured.fetch);
+  const mesh = { directory, channel: secured.channel };
+  return new MeshWorker({ setting, session, version: VERSION, application, mesh });
+}
+
+const worker = await openWorker(setting).catch(refuse);
+
+port.on("message", (batch: readonly FromApplication[]) => {
+  for (const message of batch) {
+    if (message.kind !== "stop") application.take(message);
+    else if (worker !== undefined) void worker.stop(message.graceMs).then(() => port.close());
+    else port.postMessage([{ kind: "stopped" }] satisfies ToApplication[]);
+  }
+});
+worker?.start();

@@ -1,0 +1,128 @@
+// The file of tokens: who they were made for, what they may do, and their hashes. `taskmesh tokens` writes it.
+import { readFileSync } from "node:fs";
+import { z } from "zod";
+import { parseDateTime } from "../../contract/input/date-time.js";
+import { isName, NAME_RULE } from "../../contract/input/name-rule.js";
+import { AccessError } from "./errors.js";
+import { grantsFault, ROLES } from "./grants.js";
+import { codeOf, isMissing, replaceFile } from "./replaced-file.js";
+
+/** Each has about 400 bytes. */
+const MAX_TOKENS = 10_000;
+const MAX_TOKEN_BYTES = 8_192;
+/** Of any kind: what is printable and has no space. */
+const TOKEN = /^[\x21-\x7e]+$/;
+const MAX_FILE_BYTES = 16 * 1_048_576;
+
+const bytes = (count: number) =>
+  z
+    .string()
+    .refine((text) => Buffer.from(text, "base64url").length === count, `must be ${count} bytes`);
+
+const utcTimestamp = z.iso.datetime();
+
+/** A time with any offset. It is converted to UTC, so that older releases can read the file when it is written back. */
+const timestamp = z
+  .string({ error: 'must be a string with a time zone, such as "2030-01-31T12:00:00Z"' })
+  .transform((text, context) => {
+    if (utcTimestamp.safeParse(text).success) return text;
+    const parsed = parseDateTime(text);
+    if (parsed.kind === "time") return new Date(parsed.atMs).toISOString();
+    context.addIssue({ code: "custom", message: parsed.reason });
+    return z.NEVER;
+  });
+
+/** Null counts as absent, because the `list --json` commands print it that way. */
+export const optionalTimestamp = timestamp
+  .nullable()
+  .transform((text) => text ?? undefined)
+  .optional();
+
+const grant = z.strictObject({
+  role: z.enum(ROLES),
+  queues: z.array(z.string()).readonly().optional(),
+});
+
+const keptToken = z.strictObject({
+  name: z.string().refine(isName, NAME_RULE),
+  id: z.string().regex(/^[0-9a-f]{12}$/, "must be 12 hexadecimal digits"),
+  salt: bytes(16),
+  hash: bytes(32),
+  sessionKey: bytes(32),
+  grants: z
+    .array(grant)
+    .readonly()
+    .superRefine((grants, context) => {
+      const message = grantsFault(grants);
+      if (message !== undefined) context.addIssue({ code: "custom", message });
+    }),
+  createdAt: timestamp,
+  expiresAt: optionalTimestamp,
+});
+
+const tokenFile = z.strictObject({ tokens: z.array(keptToken).max(MAX_TOKENS) });
+
+/** A token as it is kept, with whom it was made for. */
+export type KeptToken = Readonly<z.infer<typeof keptToken>>;
+
+/** @throws AccessError for a file that is missing, cannot be read, or is not as `taskmesh tokens` writes it */
+export function readTokenFile(file: string): readonly KeptToken[] {
+  const text = readSmallFile(file, MAX_FILE_BYTES, 'create it with "taskmesh tokens add"');
+  let content: unknown;
+  try {
+    content = JSON.parse(text);
+  } catch {
+    throw new AccessError(`${file} is not valid JSON`);
+  }
+  const { success, data, error } = tokenFile.safeParse(content);
+  if (!success) {
+    const [issue] = error.issues;
+    throw new AccessError(`${file}: ${issue?.path.join(".") ?? ""} ${issue?.message ?? ""}`);
+  }
+  for (const key of ["name", "id"] as const) {
+    const known = new Set<string>();
+    for (const token of data.tokens) {
+      if (known.has(token[key]))
+        throw new AccessError(`${file} has a duplicate token ${token[key]}`);
+      known.add(token[key]);
+    }
+  }
+  return data.tokens;
+}
+
+/** The token in a file that has nothing else in it. @throws AccessError */
+export function readToken(file: string): string {
+  const remedy = 'create one with "taskmesh tokens add --to"';
+  const token = readSmallFile(file, MAX_TOKEN_BYTES, remedy).trim();
+  if (TOKEN.test(token)) return token;
+  throw new AccessError(`${file} must contain exactly one token`);
+}
+
+/** @param remedy where there is none. @throws AccessError */
+export function readSmallFile(file: string, maxBytes: number, remedy: string): string {
+  let content: Buffer;
+  try {
+    content = readFileSync(file);
+  } catch (error) {
+    const code = codeOf(error);
+    throw new AccessError(
+      code === "ENOENT" ? `${file} does not exist: ${remedy}` : `${file} cannot be read (${code})`,
+    );
+  }
+  // TextDecoder drops the byte order mark that some editors write.
+  if (content.length <= maxBytes) return new TextDecoder().decode(content);
+  throw new AccessError(`${file} has ${content.length} bytes: the maximum is ${maxBytes}`);
+}
+
+/** Changes the file as a whole. @throws AccessError, and whatever `change` throws */
+export function changeTokenFile(
+  file: string,
+  change: (tokens: readonly KeptToken[]) => readonly KeptToken[],
+): void {
+  replaceFile(file, () => {
+    const tokens = change(isMissing(file) ? [] : readTokenFile(file));
+    if (tokens.length > MAX_TOKENS)
+      throw new AccessError(`at most ${MAX_TOKENS} tokens are allowed`);
+    return `${JSON.stringify({ tokens }, null, 2)}\n`;
+  });
+}

@@ -1,0 +1,131 @@
+// What leaves the mesh's own storage: definitions for those who run them, and tasks, errors and lines for those who
+// look at them. Who looks is told in the place of a text why it does not open; who runs a task must have it, or not
+// begin.
+import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
+import type { Task, TaskDefinition, TaskError } from "../../gen/mesh/v1/task.js";
+import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
+import { FIELD, givenPlace, metadataField, taskPlace } from "./places.js";
+import { isSealed, type Place } from "./sealed-text.js";
+import { CannotOpen, type Seals } from "./seals.js";
+
+type Given = Pick<TaskDefinition, "id" | "schedule" | "data" | "metadata">;
+type Open = (text: string, place: Place) => string;
+
+/** As its handler is to be given it. @throws CannotOpen */
+export function openedDefinition(definition: TaskDefinition, seals: Seals): TaskDefinition {
+  const open: Open = (text, place) => seals.open(text, place);
+  return hasSealed(definition)
+    ? { ...definition, ...openedGiven(definition, open, open) }
+    : definition;
+}
+
+/** `unopened` says why, where something of it does not open. */
+export function openedTask(task: Task, seals: Seals): Task {
+  const { id, result, error, history } = task;
+  const texts = [result, error?.message, ...history.map((attempt) => attempt.error)];
+  if (!hasSealed(task) && !texts.some((text) => text !== undefined && isSealed(text))) return task;
+  const look = new Look(seals);
+  return {
+    ...task,
+    ...openedGiven(task, look.json, look.words),
+    result: result === undefined ? undefined : look.json(result, taskPlace(id, FIELD.result)),
+    error: error && errorSeen(id, error, look),
+    history: history.map((attempt) => ({
+      ...attempt,
+      error: look.words(attempt.error, taskPlace(id, FIELD.message)),
+      stack: look.words(attempt.stack, taskPlace(id, FIELD.stack)),
+    })),
+    unopened: look.fault,
+  };
+}
+
+export function openedError(id: string, error: TaskError, seals: Seals): TaskError {
+  return errorSeen(id, error, new Look(seals));
+}
+
+/** Of an error, whole or its beginning. */
+export function openedMessage(id: string, message: string, seals: Seals): string {
+  return new Look(seals).words(message, taskPlace(id, FIELD.message));
+}
+
+/** What a task was submitted with, to be searched. */
+export function seenDefinition(definition: TaskDefinition, seals: Seals): TaskDefinition {
+  const { json, words } = new Look(seals);
+  return hasSealed(definition)
+    ? { ...definition, ...openedGiven(definition, json, words) }
+    : definition;
+}
+
+export function openedSchedule(state: ScheduleState, seals: Seals): ScheduleState {
+  const { schedule } = state;
+  const { task } = schedule ?? {};
+  if (schedule === undefined || task === undefined) return state;
+  const opened = seenDefinition({ ...task, schedule: schedule.name }, seals);
+  return { ...state, schedule: { ...schedule, task: { ...opened, schedule: task.schedule } } };
+}
+
+/** What a handler has written, as it is kept. */
+export function sealedLine(taskId: string, line: TaskLogLine, seals: Seals): TaskLogLine {
+  return {
+    ...line,
+    message: seals.sealWords(line.message, taskPlace(taskId, FIELD.line)),
+    fields: seals.seal(line.fields, taskPlace(taskId, FIELD.lineFields)),
+  };
+}
+
+export function openedLine(taskId: string, line: TaskLogLine, seals: Seals): TaskLogLine {
+  const look = new Look(seals);
+  const message = look.words(line.message, taskPlace(taskId, FIELD.line));
+  const fields = look.words(line.fields, taskPlace(taskId, FIELD.lineFields));
+  return { ...line, message, fields: look.fault === undefined ? fields : "" };
+}
+
+function hasSealed({ data, metadata }: Given): boolean {
+  return isSealed(data) || Object.values(metadata).some(isSealed);
+}
+
+function openedGiven(given: Given, json: Open, words: Open): Pick<Given, "data" | "metadata"> {
+  const metadata = Object.entries(given.metadata).map(([name, text]) => [
+    name,
+    words(text, givenPlace(given, metadataField(name))),
+  ]);
+  return {
+    data: json(given.data, givenPlace(given, FIELD.data)),
+    metadata: Object.fromEntries(metadata) as Record<string, string>,
+  };
+}
+
+function errorSeen(id: string, { name, message, stack }: TaskError, look: Look): TaskError {
+  return {
+    name,
+    message: look.words(message, taskPlace(id, FIELD.message)),
+    stack: look.words(stack, taskPlace(id, FIELD.stack)),
+  };
+}
+
+/** Opens texts for somebody who looks at them. */
+class Look {
+  readonly #seals: Seals;
+  /** Why a text does not open, of the first one. */
+  fault: string | undefined;
+
+  constructor(seals: Seals) {
+    this.#seals = seals;
+  }
+
+  readonly words: Open = (text, place) => this.#open(text, place, (fault) => `(${fault})`);
+
+  /** JSON text in any case. */
+  readonly json: Open = (text, place) =>
+    this.#open(text, place, (fault) => JSON.stringify(`(${fault})`));
+
+  #open(text: string, place: Place, inItsPlace: (fault: string) => string): string {
+    try {
+      return this.#seals.open(text, place);
+    } catch (error) {
+      if (!(error instanceof CannotOpen)) throw error;
+      this.fault ??= error.message;
+      return inItsPlace(error.message);
+    }
+  }
+}

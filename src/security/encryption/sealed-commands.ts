@@ -1,0 +1,126 @@
+// What goes into the log: commands, with whatever handlers are given and give back sealed. From here on nothing that
+// follows the log has the plain text: neither the tables of a node and their snapshots, nor Redis.
+import type {
+  Command,
+  CommandBatch,
+  Dead,
+  Finish,
+  OperateCommand,
+  Release,
+} from "../../gen/mesh/v1/command.js";
+import type { Schedule } from "../../gen/mesh/v1/schedule.js";
+import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+import { FIELD, givenPlace, metadataField, taskPlace } from "./places.js";
+import type { Seals } from "./seals.js";
+
+export function sealedBatch({ atMs, commands }: CommandBatch, seals: Seals): CommandBatch {
+  return { atMs, commands: commands.map(({ kind }) => ({ kind: sealedKind(kind, seals) })) };
+}
+
+function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
+  switch (kind?.$case) {
+    case "submit": {
+      if (!seals.isOn) return kind;
+      const tasks = kind.value.tasks.map((task) => sealedDefinition(task, seals));
+      return { $case: "submit", value: { tasks } };
+    }
+    case "finish": {
+      const outcomes = kind.value.outcomes.map((finish) => sealedFinish(finish, seals));
+      return { $case: "finish", value: { outcomes } };
+    }
+    case "release": {
+      const releases = kind.value.releases.map((release) => sealedRelease(release, seals));
+      return { $case: "release", value: { releases } };
+    }
+    case "putSchedule": {
+      const { schedule } = kind.value;
+      if (schedule === undefined || !seals.isOn) return kind;
+      const value = { ...kind.value, schedule: sealedSchedule(schedule, seals) };
+      return { $case: "putSchedule", value };
+    }
+    case "operate":
+      return { $case: "operate", value: sealedOperation(kind.value, seals) };
+    // Nothing of a handler's is in these.
+    case "assign":
+    case "cancel":
+    case "retry":
+    case "promote":
+    case "configureQueue":
+    case "drop":
+    case "expire":
+    case "overdue":
+    case "settle":
+    case "drainNode":
+    case "deleteSchedule":
+    case "fireSchedule":
+    case "declareTypes":
+    case "activateVersion":
+    case "transfer":
+    case undefined:
+      return kind;
+  }
+}
+
+function sealedOperation(operate: OperateCommand, seals: Seals): OperateCommand {
+  const { command } = operate;
+  if (command === undefined) return operate;
+  return { ...operate, command: { kind: sealedKind(command.kind, seals) } };
+}
+
+/** Occurrences of a schedule come with what it has, which is sealed already. */
+function sealedDefinition(task: TaskDefinition, seals: Seals): TaskDefinition {
+  const metadata = Object.entries(task.metadata).map(([name, text]) => [
+    name,
+    seals.seal(text, givenPlace(task, metadataField(name))),
+  ]);
+  return {
+    ...task,
+    data: seals.seal(task.data, givenPlace(task, FIELD.data)),
+    metadata: Object.fromEntries(metadata) as Record<string, string>,
+  };
+}
+
+function sealedSchedule(schedule: Schedule, seals: Seals): Schedule {
+  const { name, task } = schedule;
+  if (task === undefined) return schedule;
+  const sealed = sealedDefinition({ ...task, schedule: name }, seals);
+  return { ...schedule, task: { ...sealed, schedule: task.schedule } };
+}
+
+function sealedFinish(finish: Finish, seals: Seals): Finish {
+  const { taskId, outcome } = finish;
+  switch (outcome?.$case) {
+    case "completed": {
+      if (!seals.isOn) return finish;
+      const value = seals.seal(outcome.value, taskPlace(taskId, FIELD.result));
+      return { ...finish, outcome: { $case: "completed", value } };
+    }
+    case "retry": {
+      const value = { ...outcome.value, ...sealedFailure(taskId, outcome.value, seals) };
+      return { ...finish, outcome: { $case: "retry", value } };
+    }
+    case "dead": {
+      const value = { ...outcome.value, ...sealedFailure(taskId, outcome.value, seals) };
+      return { ...finish, outcome: { $case: "dead", value } };
+    }
+    case undefined:
+      return finish;
+  }
+}
+
+function sealedFailure(id: string, { error }: Dead, seals: Seals): Pick<Dead, "error"> {
+  if (error === undefined) return { error };
+  const { name, message, stack } = error;
+  return {
+    error: {
+      name,
+      message: seals.sealWords(message, taskPlace(id, FIELD.message)),
+      stack: seals.sealWords(stack, taskPlace(id, FIELD.stack)),
+    },
+  };
+}
+
+function sealedRelease(release: Release, seals: Seals): Release {
+  const place = taskPlace(release.taskId, FIELD.message);
+  return { ...release, cause: seals.sealWords(release.cause, place) };
+}

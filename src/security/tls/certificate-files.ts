@@ -1,0 +1,169 @@
+// The files with a process's certificate, its key and the CAs that it trusts: where they are, and whether
+// they fit together.
+import { createHash, createPrivateKey, X509Certificate } from "node:crypto";
+import { readFileSync } from "node:fs";
+import path from "node:path";
+import type { Config } from "../../platform/config/schema.js";
+import { CertificateError } from "./errors.js";
+
+/** In PEM. */
+export interface KeyPairFiles {
+  /** The certificate, and behind it those between it and its CA. */
+  readonly certificate: string;
+  readonly key: string;
+}
+
+export interface CertificateFiles extends KeyPairFiles {
+  /** CAs that are trusted, one or several. */
+  readonly ca: string;
+}
+
+/** A certificate with its key, as the files have them. */
+export interface KeyPair {
+  /** That of the certificate. */
+  readonly file: string;
+  /** Another one where anything has changed. */
+  readonly fingerprint: string;
+  readonly certificate: Buffer;
+  readonly key: Buffer;
+  /** The certificate, then those that lead to its CA. */
+  readonly chain: readonly [X509Certificate, ...X509Certificate[]];
+  /** The CA that they lead to, where it is known. */
+  readonly authority?: X509Certificate;
+}
+
+export interface Certificates extends KeyPair {
+  readonly ca: Buffer;
+  /** Every CA of the file. */
+  readonly trusted: readonly X509Certificate[];
+  readonly authority: X509Certificate;
+}
+
+/** Of which kind a process is; nodes have an id besides. */
+export type Holder =
+  | { readonly role: "node"; readonly id: string }
+  | { readonly role: "gateway" }
+  | { readonly role: "client" };
+
+const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+/** No bundle of CAs is near that. */
+const MAX_FILE_BYTES = 4 * 1_048_576;
+
+/** What stands for `{name}` in the names of files. */
+export function fileNameOf(holder: Holder): string {
+  return holder.role === "node" ? `node-${holder.id}` : holder.role;
+}
+
+/** The files of a holder; undefined where the configuration wants no TLS. */
+export function certificateFiles(
+  { tls }: Pick<Config, "tls">,
+  holder: Holder,
+): CertificateFiles | undefined {
+  const { folder } = tls;
+  if (folder === undefined) return undefined;
+  const place = (file: string): string =>
+    path.resolve(folder, file.replaceAll("{name}", fileNameOf(holder)));
+  return { ca: place(tls.ca), certificate: place(tls.certificate), key: place(tls.key) };
+}
+
+/**
+ * Reads a certificate and its key, and checks that one is of the other.
+ * @throws CertificateError
+ */
+export function readKeyPair({ certificate: file, key: keyFile }: KeyPairFiles): KeyPair {
+  const certificate = readPem(file);
+  const [own, ...others] = certificatesIn(certificate, file);
+  const key = readPem(keyFile);
+  if (!isKeyOf(key, keyFile, own)) {
+    throw new CertificateError(`${keyFile} is not the key of ${file}: renew both together`);
+  }
+  const fingerprint = fingerprintOf(certificate, key);
+  return { file, fingerprint, certificate, key, chain: [own, ...others] };
+}
+
+/**
+ * Reads all files and checks that they belong together. Whether the certificate is valid by now is not asked.
+ * @throws CertificateError
+ */
+export function readCertificates(files: CertificateFiles): Certificates {
+  const pair = readKeyPair(files);
+  const ca = readPem(files.ca);
+  const trusted = certificatesIn(ca, files.ca);
+  const authority = authorityOf(pair.chain, trusted);
+  if (authority === undefined) {
+    throw new CertificateError(
+      `${files.certificate} was issued by none of the CAs in ${files.ca}: its issuer is ${quotedName(pair.chain[0].issuer)}. ` +
+        "Use the CA file of the same mesh, or append the intermediate CAs to the certificate in order",
+    );
+  }
+  const fingerprint = fingerprintOf(pair.certificate, pair.key, ca);
+  return { ...pair, fingerprint, ca, trusted, authority };
+}
+
+/** The CA that a certificate leads to, by those that come with it. */
+function authorityOf(
+  [first, ...others]: readonly X509Certificate[],
+  trusted: readonly X509Certificate[],
+): X509Certificate | undefined {
+  if (first === undefined) return undefined;
+  const found = trusted.find((authority) => isIssuedBy(first, authority));
+  if (found !== undefined) return found;
+  const [next] = others;
+  return next !== undefined && isIssuedBy(first, next) ? authorityOf(others, trusted) : undefined;
+}
+
+/** For Node.js, which has names of its own. */
+export function secureContextOptions({ ca, certificate, key }: Certificates) {
+  return { ca, cert: certificate, key };
+}
+
+function fingerprintOf(...files: readonly Buffer[]): string {
+  const hash = createHash("sha256");
+  for (const file of files) hash.update(file).update("\0");
+  return hash.digest("base64");
+}
+
+/** A distinguished name on one line, for messages. */
+export function quotedName(name: string): string {
+  return `"${name.replaceAll("\n", ", ")}"`;
+}
+
+/** Checks both the issuer's name and the signature. */
+export function isIssuedBy(certificate: X509Certificate, authority: X509Certificate): boolean {
+  return certificate.checkIssued(authority) && certificate.verify(authority.publicKey);
+}
+
+function readPem(file: string): Buffer {
+  let bytes: Buffer;
+  try {
+    bytes = readFileSync(file);
+  } catch (error) {
+    const code = error instanceof Error && "code" in error ? String(error.code) : String(error);
+    const remedy = 'see "taskmesh certs --help" to create it';
+    throw new CertificateError(
+      code === "ENOENT" ? `${file} does not exist: ${remedy}` : `${file} cannot be read (${code})`,
+    );
+  }
+  if (bytes.length <= MAX_FILE_BYTES) return bytes;
+  throw new CertificateError(`${file} has ${bytes.length} bytes: too large for a certificate`);
+}
+
+/** @throws CertificateError where there is none */
+export function certificatesIn(pem: Buffer, file: string): [X509Certificate, ...X509Certificate[]] {
+  try {
+    const found = pem.toString("latin1").match(CERTIFICATE) ?? [];
+    const [first, ...others] = found.map((text) => new X509Certificate(text));
+    if (first !== undefined) return [first, ...others];
+  } catch {
+    // Told below.
+  }
+  throw new CertificateError(`${file} contains no valid PEM certificate`);
+}
+
+function isKeyOf(key: Buffer, file: string, certificate: X509Certificate): boolean {
+  try {
+    return certificate.checkPrivateKey(createPrivateKey(key));
+  } catch {
+    throw new CertificateError(`${file} contains no unencrypted PEM private key`);
+  }
+}

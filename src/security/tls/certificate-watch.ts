@@ -1,0 +1,227 @@
+// The certificates of a process, read again whenever their files change. What does not fit together is told
+// of and not taken: the last good ones stay in use, so that nobody is refused while files are being replaced.
+import { createSecureContext, type SecureContext } from "node:tls";
+import { ageTrouble, validityOf } from "./certificate-age.js";
+import type { Config } from "../../platform/config/schema.js";
+import {
+  certificateFiles,
+  type CertificateFiles,
+  type Certificates,
+  type Holder,
+  type KeyPair,
+  readCertificates,
+} from "./certificate-files.js";
+import { CertificateError } from "./errors.js";
+import { handshakeProblem, type KeyUsage } from "./handshake-problem.js";
+import { identityOf, identityWords, makingWords } from "./identity.js";
+
+/** Three small files; secrets of Kubernetes are replaced by links, which the system's own watches miss. */
+const LOOK_MS = 5_000;
+/** What is wrong is told again after so long. */
+const REMIND_MS = 86_400_000;
+
+/** What this asks of a log; a pino logger is one. */
+export interface CertificateLog {
+  info(message: string): void;
+  warn(message: string): void;
+  error(message: string): void;
+}
+
+export interface WatchOptions<Pair extends KeyPair> {
+  /** Reads the files. @throws CertificateError */
+  readonly read: () => Pair;
+  readonly log?: CertificateLog | undefined;
+  /** How often the files are looked at. Default: 5,000. */
+  readonly lookMs?: number | undefined;
+}
+
+/** A certificate with its key, and whatever is read along with them. */
+export class KeyPairWatch<Pair extends KeyPair = KeyPair> {
+  readonly #options: WatchOptions<Pair>;
+  readonly #listeners = new Set<() => void>();
+  readonly #troubleListeners = new Set<() => void>();
+  readonly #timer: NodeJS.Timeout;
+  #current: Pair;
+  /** Why the files as they are now were not taken. */
+  #rejected: string | undefined;
+  /** That of the last look; files that are being replaced do not fit for a moment. */
+  #doubt: string | undefined;
+  #told: { readonly text: string; readonly atMs: number } | undefined;
+
+  /** Reads the files. @throws CertificateError where they cannot be used */
+  constructor(options: WatchOptions<Pair>) {
+    this.#options = options;
+    this.#current = options.read();
+    this.#tellTrouble();
+    this.#timer = setInterval(() => this.look(), options.lookMs ?? LOOK_MS).unref();
+  }
+
+  get current(): Pair {
+    return this.#current;
+  }
+
+  /** When the certificate, or its CA, ends: milliseconds since the epoch. */
+  get expiresAtMs(): number {
+    const { chain, authority } = this.#current;
+    return Math.min(...[...chain, authority ?? chain[0]].map((one) => validityOf(one).toMs));
+  }
+
+  /** What somebody has to mend, in words; undefined while all is well. */
+  get trouble(): string | undefined {
+    const { file, chain, authority } = this.#current;
+    const nowMs = Date.now();
+    return (
+      this.#rejected ??
+      ageTrouble(`the certificate ${file}`, validityOf(chain[0]), nowMs) ??
+      (authority && ageTrouble(`the CA of ${file}`, validityOf(authority), nowMs))
+    );
+  }
+
+  /** Calls `listener` when `current` is another one. */
+  onChange(listener: () => void): void {
+    this.#listeners.add(listener);
+  }
+
+  /** Calls `listener` when `trouble` is another one, or none any more. */
+  onTrouble(listener: () => void): void {
+    this.#troubleListeners.add(listener);
+  }
+
+  /** Reads the files now, and not at the next turn. */
+  look(): void {
+    try {
+      const next = this.#options.read();
+      this.#rejected = this.#doubt = undefined;
+      if (next.fingerprint !== this.#current.fingerprint) this.#take(next);
+    } catch (error) {
+      if (!(error instanceof CertificateError)) throw error;
+      if (this.#doubt === error.message) {
+        this.#rejected = `${error.message}; the previous certificate is still in use`;
+      }
+      this.#doubt = error.message;
+    }
+    this.#tellTrouble();
+  }
+
+  /** Looks no more. */
+  close(): void {
+    clearInterval(this.#timer);
+    this.#listeners.clear();
+    this.#troubleListeners.clear();
+  }
+
+  #take(next: Pair): void {
+    this.#current = next;
+    const until = new Date(this.expiresAtMs).toISOString();
+    this.#options.log?.info(`reloaded ${next.file}, valid until ${until}`);
+    for (const listener of [...this.#listeners]) listener();
+  }
+
+  #tellTrouble(): void {
+    const { trouble } = this;
+    const atMs = performance.now();
+    // The time that is left is another one each time.
+    const text = trouble?.replaceAll(/\d+ (day|hour|minute)s?/g, "");
+    const isNews = text !== this.#told?.text;
+    if (!isNews && atMs - (this.#told?.atMs ?? atMs) < REMIND_MS) return;
+    this.#told = text === undefined ? undefined : { text, atMs };
+    if (trouble !== undefined) this.#options.log?.warn(trouble);
+    for (const listener of isNews ? this.#troubleListeners : []) listener();
+  }
+}
+
+export interface CertificateWatchOptions extends Omit<WatchOptions<Certificates>, "read"> {
+  /** Name of the mesh. */
+  readonly mesh: string;
+  /** Whom the certificate must name. */
+  readonly holder: Holder;
+  readonly files: CertificateFiles;
+  /** Whether the process also accepts connections with this certificate. Default: false. */
+  readonly isServer?: boolean;
+}
+
+/** The certificate of a process in its mesh, with the CAs that it trusts. */
+export class CertificateWatch extends KeyPairWatch<Certificates> {
+  readonly mesh: string;
+  #context: { readonly of: Certificates; readonly context: SecureContext } | undefined;
+
+  /** @throws CertificateError where the files cannot be used */
+  constructor(options: CertificateWatchOptions) {
+    super({ ...options, read: checkedReader(options) });
+    this.mesh = options.mesh;
+  }
+
+  /** For connections that this process opens from now on. */
+  get context(): SecureContext {
+    const { current } = this;
+    if (this.#context?.of !== current) {
+      const { ca, certificate: cert, key } = current;
+      this.#context = { of: current, context: createSecureContext({ ca, cert, key }) };
+    }
+    return this.#context.context;
+  }
+}
+
+/**
+ * Nodes and gateways reject a certificate that would fail in a handshake. A client only gets a warning, because it
+ * may authenticate with a token instead.
+ */
+function checkedReader({
+  mesh,
+  holder,
+  files,
+  isServer = false,
+  log,
+}: CertificateWatchOptions): () => Certificates {
+  const usages: readonly KeyUsage[] = isServer ? ["serverAuth", "clientAuth"] : ["clientAuth"];
+  let checkedFingerprint: string | undefined;
+  return () => {
+    const certificates = readOwn(mesh, holder, files);
+    if (certificates.fingerprint === checkedFingerprint) return certificates;
+    const problem = handshakeProblem(certificates, files.ca, usages);
+    if (problem !== undefined) {
+      if (holder.role !== "client") throw new CertificateError(problem);
+      if (log === undefined) process.emitWarning(problem, "CertificateWarning");
+      else log.warn(problem);
+    }
+    checkedFingerprint = certificates.fingerprint;
+    return certificates;
+  };
+}
+
+function readOwn(mesh: string, holder: Holder, files: CertificateFiles): Certificates {
+  const certificates = readCertificates(files);
+  const identity = identityOf(certificates.chain[0]);
+  const isOwn =
+    identity?.mesh === mesh &&
+    // Whoever has the certificate of a node may be its client, too.
+    (holder.role === "client" || identity.role === holder.role) &&
+    (holder.role !== "node" || identity.name === holder.id);
+  if (isOwn) return certificates;
+  const wanted = holder.role === "node" ? `node ${holder.id}` : `a ${holder.role}`;
+  const found = identity === undefined ? "an unknown identity" : identityWords(identity);
+  const remedy = makingWords({
+    mesh,
+    role: holder.role,
+    name: holder.role === "node" ? holder.id : holder.role,
+  });
+  throw new CertificateError(
+    `${files.certificate} is the certificate of ${found}, not of ${wanted} of mesh ${mesh}: ${remedy}`,
+  );
+}
+
+/**
+ * The certificates of a process; undefined where the configuration wants no TLS.
+ * @throws CertificateError
+ */
+export function watchCertificates(
+  config: Pick<Config, "mesh" | "tls"> & Partial<Pick<Config, "gateway">>,
+  holder: Holder,
+  log?: CertificateLog,
+): CertificateWatch | undefined {
+  const files = certificateFiles(config, holder);
+  const isServer =
+    holder.role === "node" ||
+    (holder.role === "gateway" && config.gateway?.certificate === undefined);
+  return files && new CertificateWatch({ mesh: config.mesh, holder, files, isServer, log });
+}

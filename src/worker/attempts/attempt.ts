@@ -1,0 +1,138 @@
+// One run of a handler: started once, settled once, whatever the handler does in between or after.
+import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
+import type { AttemptListener } from "./attempt-context.js";
+import type { AbortReason } from "./handler.js";
+import type { RegisteredType } from "./handler-registry.js";
+import type { LogLine } from "./log-line.js";
+import { startTimeout } from "./long-timeout.js";
+import { type MeshAnswer, type MeshRequest, NOT_ASKED_ANY_MORE } from "./mesh-request.js";
+import { type AttemptResult, timeoutFailure } from "./outcome.js";
+import { own } from "./own-builtins.js";
+import { StopOrder } from "./stop-order.js";
+
+/** What a node must know to run a task it was given. */
+export interface TaskAssignment {
+  readonly taskId: string;
+  /** Log index of the assignment. */
+  readonly fence: number;
+  readonly type: string;
+  /** JSON text; empty means null. */
+  readonly dataJson: string;
+  readonly attempt: number;
+  /** 0: no bound. */
+  readonly timeoutMs: number;
+  readonly queue: string;
+  readonly priority: number;
+  /** W3C traceparent of the task; empty where it is not traced. */
+  readonly traceparent: string;
+  readonly tracestate?: string | undefined;
+  /** Tasks whose end it has waited for. */
+  readonly after: readonly string[];
+  readonly metadata: Readonly<Record<string, string>>;
+}
+
+export type AttemptTimes = Pick<TaskReport, "startedAtMs" | "finishedAtMs">;
+
+/** What all attempts of an executor share. */
+export interface AttemptOwner {
+  /** Runs the handler, in whichever thread; never rejects. */
+  readonly run: (attempt: Attempt, order: StopOrder) => Promise<AttemptResult>;
+  readonly progress: (assignment: TaskAssignment, percent: number) => void;
+  readonly line: (assignment: TaskAssignment, line: LogLine) => void;
+  /** Does what the handler asks of the mesh, until `signal` is aborted; never rejects. */
+  readonly ask: (
+    assignment: TaskAssignment,
+    request: MeshRequest,
+    signal: AbortSignal,
+  ) => Promise<MeshAnswer>;
+  readonly nowMs: () => number;
+  /** Called once, unless the attempt was aborted before. A lost lease does not suppress a result. */
+  readonly onSettled: (attempt: Attempt, result: AttemptResult) => void;
+}
+
+/** Hears its own handler: what another thread said before it heard that it is to stop may still arrive. */
+export class Attempt implements AttemptListener {
+  readonly assignment: TaskAssignment;
+  readonly taskType: RegisteredType;
+  readonly #startedAtMs: number;
+  /** Monotonic. */
+  readonly #beganMs = own.elapsedMs();
+  readonly #owner: AttemptOwner;
+  readonly #order = new StopOrder();
+  #stopTimeout: (() => void) | undefined;
+  /** Once true nothing of the handler's is heard any more. */
+  #over = false;
+  #hasLostLease = false;
+
+  constructor(assignment: TaskAssignment, taskType: RegisteredType, owner: AttemptOwner) {
+    this.#owner = owner;
+    this.assignment = assignment;
+    this.taskType = taskType;
+    this.#startedAtMs = owner.nowMs();
+  }
+
+  /**
+   * When it began, and when it ends where that is now, milliseconds since the epoch. They are as far apart as it took, also
+   * where the clock was set meanwhile.
+   */
+  get times(): AttemptTimes {
+    const tookMs = Math.round(own.elapsedMs() - this.#beganMs);
+    return { startedAtMs: this.#startedAtMs, finishedAtMs: this.#startedAtMs + tookMs };
+  }
+
+  /** Runs the handler; where that is in this thread, its synchronous part runs before this returns. */
+  start(): void {
+    // In a host, the attempt may have to wait behind a handler that blocks the event loop.
+    if (this.taskType.place !== "host") this.started();
+    void this.#run();
+  }
+
+  /** Starts the timeout. */
+  started(): void {
+    const { timeoutMs } = this.assignment;
+    if (timeoutMs > 0 && !this.#over) {
+      this.#stopTimeout = startTimeout(timeoutMs, () => {
+        this.#settle({ kind: "failure", failure: timeoutFailure(timeoutMs) });
+        this.#order.give("timed-out");
+      });
+    }
+  }
+
+  /** Tells the handler to stop. */
+  abort(reason: AbortReason): void {
+    if (!this.#end()) return;
+    this.#hasLostLease = reason === "lease-lost";
+    this.#order.give(reason);
+  }
+
+  progress(percent: number): void {
+    if (!this.#over) this.#owner.progress(this.assignment, percent);
+  }
+
+  line(line: LogLine): void {
+    if (!this.#over) this.#owner.line(this.assignment, line);
+  }
+
+  ask(request: MeshRequest): Promise<MeshAnswer> {
+    if (this.#over) return Promise.resolve(NOT_ASKED_ANY_MORE);
+    return this.#owner.ask(this.assignment, request, this.#order.signal);
+  }
+
+  async #run(): Promise<void> {
+    const result = await this.#owner.run(this, this.#order);
+    if (this.#hasLostLease && result.kind === "result") this.#owner.onSettled(this, result);
+    else this.#settle(result);
+  }
+
+  #settle(result: AttemptResult): void {
+    if (this.#end()) this.#owner.onSettled(this, result);
+  }
+
+  /** True for the first caller only. */
+  #end(): boolean {
+    if (this.#over) return false;
+    this.#over = true;
+    this.#stopTimeout?.();
+    return true;
+  }
+}

@@ -1,0 +1,160 @@
+// What a task type is made of: the function that a user writes and what it is given.
+import type { ChildOptions } from "../../contract/task-types/index.js";
+
+/** The task as its handler sees it. */
+export interface HandledTask {
+  readonly id: string;
+  readonly type: string;
+  /** Parsed JSON of the submission. */
+  readonly data: unknown;
+  readonly queue: string;
+  /** 0 to 9, 9 first. */
+  readonly priority: number;
+  /** Attempt number, starting at 1. */
+  readonly attempt: number;
+  /** The submitted metadata. */
+  readonly metadata: Readonly<Record<string, string>>;
+}
+
+type WriteLine = (message: string, fields?: Readonly<Record<string, unknown>>) => void;
+
+/**
+ * A handler's logger. Lines are tagged with the task id and limited to 4,096 characters. An
+ * attempt may write a burst of 1,000 lines and 200 per second after that. Excess lines are
+ * dropped, and their count is logged.
+ */
+export interface TaskLog {
+  readonly debug: WriteLine;
+  readonly info: WriteLine;
+  readonly warn: WriteLine;
+  readonly error: WriteLine;
+}
+
+export interface HandlerContext {
+  /**
+   * Aborted on cancellation, timeout, lease loss or shutdown. Any result returned afterwards is
+   * ignored. `signal.reason` is an `AttemptAborted`. In a thread, reading `context.signal` detects
+   * the abort even if the handler never yields.
+   */
+  readonly signal: AbortSignal;
+  /**
+   * Fencing token, which increases with every assignment of the task. Pass it to external systems
+   * so that they can reject writes with an older token.
+   */
+  readonly fence: number;
+  /** Attempt number, starting at 1. */
+  readonly attempt: number;
+  /** Reports progress from 0 to 100. Out-of-range numbers are clamped; invalid values are ignored. */
+  readonly progress: (percent: number) => void;
+  readonly log: TaskLog;
+  /**
+   * Fails the attempt and retries after `ms` milliseconds, overriding the backoff. Use it to honor
+   * a service's `Retry-After`. Counts as a failed attempt.
+   *
+   * @throws RetryAfterError always
+   */
+  readonly retryAfter: (ms: number, message?: string) => never;
+  /**
+   * Submits a child task in the same trace and resolves once it is stored durably. Retries do not
+   * create duplicates: a child is identified by its `key`, or else by its position among children
+   * of its type, in call order.
+   *
+   * @throws MeshRequestError if the mesh rejects the task or remains unreachable
+   */
+  readonly submit: (type: string, data?: unknown, options?: ChildOptions) => Promise<ChildTask>;
+  /**
+   * Returns the results of the tasks in `after`, in order, up to 4 MiB of JSON in total.
+   *
+   * @throws MeshRequestError if the results remain unavailable
+   */
+  readonly results: () => Promise<readonly AwaitedResult[]>;
+}
+
+type UnendedStatus = "scheduled" | "pending" | "running" | "failed" | "unknown";
+
+/** The outcome of a dependency. */
+export interface AwaitedResult {
+  readonly id: string;
+  /** `gone` means that the task was removed. A task retried in the meantime may have any status. */
+  readonly status: "completed" | "dead" | "cancelled" | "gone" | UnendedStatus;
+  /** Null if there is no result or it was omitted. */
+  readonly result: unknown;
+  /** True if the result was omitted to stay within the 4 MiB total. Fetch it with a client. */
+  readonly isLeftOut: boolean;
+}
+
+/** A task submitted by a handler. Do not wait for it in the handler; use `after` instead. */
+export interface ChildTask {
+  readonly id: string;
+}
+
+/**
+ * Runs one attempt. The return value is the task's result and must be JSON-serializable.
+ * Throwing fails the attempt, which is retried unless the error is a `NonRetryableError`. A task
+ * may run again if its worker is lost, so handlers should be idempotent.
+ */
+export type TaskHandler = (task: HandledTask, context: HandlerContext) => unknown;
+
+/** A task type's handler and where it runs. */
+export interface TaskType {
+  readonly handler: TaskHandler;
+  /** Run in a dedicated thread. Use it for CPU-bound handlers that would block the event loop. */
+  readonly thread: boolean;
+}
+
+/** Throw this from a handler to mark the task dead immediately, without retries. */
+export class NonRetryableError extends Error {
+  override readonly name = "NonRetryableError";
+}
+
+/**
+ * Throw this from a handler to set the delay before the next attempt. Any error with a numeric
+ * `retryAfterMs` has the same effect.
+ */
+export class RetryAfterError extends Error {
+  override readonly name = "RetryAfterError";
+
+  constructor(
+    readonly retryAfterMs: number,
+    message = `retry requested in ${retryAfterMs} ms`,
+    options?: ErrorOptions,
+  ) {
+    super(message, options);
+  }
+}
+
+/** A handler's request to the mesh failed. If uncaught, this error fails the attempt. */
+export class MeshRequestError extends Error {
+  override readonly name = "MeshRequestError";
+  /** The HTTP API's error code, such as "unknown_type". */
+  readonly code: string;
+  /** The invalid option, if any. */
+  readonly field: string | undefined;
+  /** Suggested retry delay in milliseconds; undefined if unknown or if retrying will not help. */
+  readonly retryAfterMs: number | undefined;
+
+  constructor(refusal: {
+    readonly code: string;
+    readonly message: string;
+    readonly field: string;
+    readonly retryAfterMs: number;
+  }) {
+    super(refusal.message);
+    this.code = refusal.code;
+    this.field = refusal.field === "" ? undefined : refusal.field;
+    this.retryAfterMs = refusal.retryAfterMs === 0 ? undefined : refusal.retryAfterMs;
+  }
+}
+
+/** Why a handler's signal was aborted. */
+export type AbortReason =
+  "cancelled" | "deadline-exceeded" | "lease-lost" | "superseded" | "timed-out" | "stopping";
+
+/** `signal.reason` of an aborted handler. */
+export class AttemptAborted extends Error {
+  override readonly name = "AttemptAborted";
+
+  constructor(readonly reason: AbortReason) {
+    super(`the attempt was aborted: ${reason}`);
+  }
+}

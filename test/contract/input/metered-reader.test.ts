@@ -1,0 +1,76 @@
+// Messages that are small on the wire and large in memory: refused for every kind that peers and clients send, while the
+// largest that the documentation allows are read.
+import { expect, test } from "vitest";
+import { SnapshotFrame } from "../../../src/gen/mesh/v1/snapshot.js";
+import { SubmitTasksRequest } from "../../../src/gen/mesh/v1/task_service.js";
+import { EntryKind, ExchangeRequest } from "../../../src/gen/raft/v1/raft.js";
+import { SUBMISSION_LIMITS } from "../../../src/contract/input/request-limits.js";
+import { MeteredReader, TooManyRecords } from "../../../src/contract/input/metered-reader.js";
+import { submissionOf } from "../../../src/sdk/client/submission.js";
+
+/** As gRPC bounds it. */
+const MAX_WIRE_BYTES = 64 * 1_048_576;
+
+const MESSAGE = "decoding it would use more than 256 MiB of memory";
+
+/** A field of this number around some bytes. */
+function field(number: number, body: Uint8Array): Buffer {
+  const tag = (number << 3) | 2;
+  const head = [tag, body.length].flatMap((value) => {
+    const bytes: number[] = [];
+    for (; value > 127; value >>>= 7) bytes.push((value & 127) | 128);
+    return [...bytes, value];
+  });
+  return Buffer.concat([Buffer.from(head), body]);
+}
+
+/** The same field without a byte in it, as often as there is room in a message. */
+function flood(number: number, text = ""): Buffer {
+  return Buffer.alloc(MAX_WIRE_BYTES - 1_024, field(number, Buffer.from(text)));
+}
+
+test.each([
+  ["messages of Raft", ExchangeRequest, () => flood(2)],
+  ["entries of an append", ExchangeRequest, () => field(2, field(6, flood(3)))],
+  ["members", ExchangeRequest, () => field(2, field(10, field(1, field(3, flood(1)))))],
+  ["submissions", SubmitTasksRequest, () => flood(1)],
+  ["tasks that one waits for", SubmitTasksRequest, () => field(1, flood(32, "ab"))],
+  ["records of a snapshot's table", SnapshotFrame, () => field(2, flood(2))],
+  ["tasks of a snapshot", SnapshotFrame, () => field(3, flood(1))],
+])("a message full of tiny %s is refused, with the bound", (_what, type, bytes) => {
+  const read = () => type.decode(new MeteredReader(bytes()));
+
+  expect(read).toThrow(new TooManyRecords(MESSAGE));
+});
+
+test("10,000 submissions with as much to each as it may have are read", () => {
+  const { dependencies, labels, metadata } = SUBMISSION_LIMITS;
+  const names = (count: number): string[] => Array.from({ length: count }, (_, at) => `n${at}`);
+  const item = {
+    ...submissionOf("process", "1", {}),
+    after: names(dependencies),
+    requires: names(labels),
+    metadata: Object.fromEntries(names(metadata).map((name) => [name, name])),
+  };
+  const items = Array.from({ length: 10_000 }, () => item);
+  const bytes = SubmitTasksRequest.encode({ ...NOTHING, items }).finish();
+
+  expect(SubmitTasksRequest.decode(new MeteredReader(bytes)).items).toHaveLength(items.length);
+});
+
+test("the largest append that can be configured is read, of entries as small as a task's end", () => {
+  const data = Buffer.alloc(32);
+  const entries = Array.from({ length: 16_777_216 / data.length }, () => ({
+    ...{ term: 1, kind: EntryKind.COMMAND, data },
+  }));
+  const value = { prevLogIndex: 0, prevLogTerm: 0, leaderCommit: 0, entries };
+  const envelope = { from: "n1", to: "n2", term: 1, admittedAt: 0 };
+  const messages = [{ ...envelope, kind: { $case: "appendRequest", value } as const }];
+  const request = { meshId: "mesh", messages, introduction: undefined, clock: undefined };
+  const bytes = ExchangeRequest.encode(request).finish();
+
+  const [read] = ExchangeRequest.decode(new MeteredReader(bytes)).messages;
+  expect(read?.kind?.value).toMatchObject({ entries: { length: entries.length } });
+});
+
+const NOTHING = SubmitTasksRequest.decode(new Uint8Array());

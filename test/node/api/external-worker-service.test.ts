@@ -1,0 +1,39 @@
+// The stream of an external worker as whoever relays for it sees it.
+import { expect, test } from "vitest";
+import {
+  createExternalWorkerService,
+  type WorkerConnection,
+} from "../../../src/node/api/external-worker-service.js";
+import { createGrpcServer } from "../../../src/node/api/server/server.js";
+import { RawWorker } from "../../support/raw-worker.js";
+import { waitFor } from "../../support/wait-for.js";
+import { afterTest, RecordingLog } from "./support.js";
+
+const MESSAGES = 50;
+
+test("a connection says when all that was sent is written, and more can be", async () => {
+  const seen: boolean[] = [];
+  const connected = (_: unknown, connection: WorkerConnection) => {
+    for (let index = 1; index <= MESSAGES; index += 1) {
+      connection.send({ $case: "endings", value: { index, attempts: [] } });
+    }
+    seen.push(connection.isSending);
+    const nothing = (): void => undefined;
+    return {
+      received: nothing,
+      written: () => void seen.push(connection.isSending),
+      ended: nothing,
+    };
+  };
+  const service = createExternalWorkerService({ workers: { connected }, log: new RecordingLog() });
+  const server = await createGrpcServer({ host: "127.0.0.1", port: 0, services: [service] });
+  afterTest(() => server.close(0));
+  const worker = new RawWorker(server.address, () => undefined);
+  afterTest(() => worker.close());
+
+  worker.hello({ types: ["process"] });
+
+  await waitFor("it is told so", () => seen.length > 1);
+  expect(seen).toEqual([true, false]);
+  await waitFor("the worker has all", () => worker.heard.length === MESSAGES);
+});

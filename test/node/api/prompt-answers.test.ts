@@ -1,0 +1,66 @@
+// The answer of a unary call is taken when it is there; its status may take longer.
+import { createServer, type Http2Server, type ServerHttp2Stream } from "node:http2";
+import type { AddressInfo } from "node:net";
+import { Metadata, status } from "@grpc/grpc-js";
+import { afterEach, expect, test } from "vitest";
+import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
+import { callUnary } from "../../../src/rpc/transport/unary-client.js";
+import { GetTaskResponse } from "../../../src/gen/mesh/v1/task_service.js";
+
+const DEADLINE_MS = 20_000;
+const HEADERS = { ":status": 200, "content-type": "application/grpc+proto" };
+
+let server: Http2Server | undefined;
+let pool: ClientPool | undefined;
+
+afterEach(() => {
+  pool?.close();
+  server?.close();
+});
+
+/** A node that answers each call as it is told to, byte by byte. */
+async function nodeThat(answers: (stream: ServerHttp2Stream) => void) {
+  const node = createServer();
+  node.on("stream", (stream) => {
+    stream.on("error", () => undefined).resume();
+    stream.respond(HEADERS, { waitForTrailers: true });
+    answers(stream);
+  });
+  await new Promise<void>((listening) => node.listen(0, "127.0.0.1", listening));
+  server = node;
+  pool = new ClientPool();
+  const { tasks } = pool.at(`127.0.0.1:${(node.address() as AddressInfo).port}`);
+  const request = { id: "a", waitMs: 0, linearizable: false, minIndex: 0 };
+  return callUnary(tasks.getTask.bind(tasks), request, { deadlineMs: Date.now() + DEADLINE_MS });
+}
+
+function answer(): Buffer {
+  const message = Buffer.from(GetTaskResponse.encode({ task: undefined }).finish());
+  const head = Buffer.alloc(5);
+  head.writeUInt32BE(message.byteLength, 1);
+  return Buffer.concat([head, message]);
+}
+
+test("an answer is taken though its status never comes", async () => {
+  const got = await nodeThat((stream) => stream.write(answer()));
+
+  expect(got).toEqual({ error: null, response: { task: undefined } });
+});
+
+test("a call that fails has no answer, and its status is told", async () => {
+  const got = await nodeThat((stream) => {
+    stream.once("wantTrailers", () => {
+      stream.sendTrailers({ "grpc-status": String(status.NOT_FOUND), "grpc-message": "none" });
+    });
+    stream.end();
+  });
+
+  expect(got.error).toMatchObject({ code: status.NOT_FOUND, details: "none" });
+  expect(got.error?.metadata).toBeInstanceOf(Metadata);
+});
+
+test("a connection that breaks before the answer is a failure", async () => {
+  const got = await nodeThat((stream) => stream.session?.destroy());
+
+  expect(got.error?.code).toBe(status.UNAVAILABLE);
+});

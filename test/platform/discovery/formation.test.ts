@@ -1,0 +1,130 @@
+// One mesh comes out of any number of nodes that start at once, and never a second one.
+import { describe, expect, it } from "vitest";
+import { MeshMismatch } from "../../../src/platform/discovery/errors.js";
+import type { FormationOutcome } from "../../../src/platform/discovery/formation.js";
+import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
+import { registriesOnRedis } from "./mesh-of-registries.js";
+import { until } from "./until.js";
+
+const keys = new RegistryKeys("test");
+const never = new AbortController().signal;
+const living = { meshId: "mesh-a", members: [{ id: "n1", address: "127.0.0.1:50001" }] };
+
+const on = registriesOnRedis();
+
+async function form(id: string, expected: number, settleMs = 0): Promise<FormationOutcome> {
+  const { registry } = await on.bench.node(id);
+  return registry.form({ nodeId: id, expect: expected, voters: 3, settleMs }, never);
+}
+
+describe("formation", () => {
+  it("makes exactly one mesh of seven nodes that start at once", async () => {
+    const nodes = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
+
+    const outcomes = await Promise.all(nodes.map((id) => form(id, 3)));
+
+    const founders = outcomes.filter(({ kind }) => kind === "founder");
+    expect(new Set(outcomes.map(({ meshId }) => meshId)).size).toBe(1);
+    expect(new Set(outcomes.map(({ members }) => JSON.stringify(members))).size).toBe(1);
+    expect(founders).toHaveLength(3);
+    const members = outcomes[0]?.members.map(({ id }) => id) ?? [];
+    expect(nodes.filter((_id, at) => outcomes[at]?.kind === "founder")).toEqual(members);
+  });
+
+  it("waits until as many nodes are there as the mesh needs", async () => {
+    const first = form("n2", 2);
+    const early = await Promise.race([first, until(async () => (await count()) === 1)]);
+    expect(early).toBeUndefined();
+
+    const second = await form("n1", 2);
+
+    expect((await first).kind).toBe("founder");
+    expect(second.members.map(({ id }) => id)).toEqual(["n1", "n2"]);
+  });
+
+  it("does not wait for a time that Redis wrote down before its clock was set back", async () => {
+    const toCome = String(Date.now() + 86_400_000);
+    await on.redis.ask((client) => client.set(keys.since, toCome));
+
+    expect((await form("n1", 1, 20)).kind).toBe("founder");
+  });
+
+  it("takes a node that comes later as a joiner", async () => {
+    const founder = await form("n1", 1);
+
+    const joiner = await form("n2", 1);
+
+    expect(joiner).toEqual({
+      kind: "joiner",
+      meshId: founder.meshId,
+      members: founder.members,
+      stateLost: false,
+    });
+  });
+
+  it("lets no mesh form in a wiped registry while a node of the old one lives", async () => {
+    await on.bench.node("n1", living);
+    await on.redis.flush();
+
+    const outcome = await form("n2", 1, 800);
+
+    expect(outcome).toEqual({ kind: "joiner", ...living, stateLost: false });
+  });
+
+  it("makes no founder of a node that founded before and lost its Raft state", async () => {
+    const founder = await form("n1", 1);
+    const { writer } = await on.bench.node("n1");
+    await writer.adopt(founder);
+
+    const again = await form("n1", 1);
+
+    expect(again).toMatchObject({ kind: "joiner", meshId: founder.meshId, stateLost: true });
+  });
+
+  it("makes no founder by a record that was rewritten", async () => {
+    await on.bench.node("n2", living);
+
+    expect(await form("n1", 1)).toMatchObject({ kind: "joiner", meshId: "mesh-a" });
+  });
+
+  it("forms once Redis is there where it was down at the start", async () => {
+    await on.redis.kill();
+    const outcome = form("n1", 1);
+
+    await on.redis.restart();
+
+    expect((await outcome).kind).toBe("founder");
+  });
+
+  it("ends with the reason of the signal that is aborted", async () => {
+    const { registry } = await on.bench.node("n1");
+    const stop = new AbortController();
+    const outcome = registry.form({ nodeId: "n1", expect: 2, voters: 3, settleMs: 0 }, stop.signal);
+
+    stop.abort(new Error("stopping"));
+
+    await expect(outcome).rejects.toThrow("stopping");
+  });
+});
+
+describe("a node with Raft state", () => {
+  it("writes its mesh's record where it is missing, and forms none", async () => {
+    await on.bench.node("n1", living);
+
+    const formation = await on.redis.ask((client) => client.get(keys.formation));
+
+    expect(JSON.parse(formation ?? "null")).toEqual({ ...living, rewritten: true });
+  });
+
+  it("is refused where another mesh lives under the name, and leaves its record alone", async () => {
+    await on.bench.node("n1", living);
+
+    const stranger = on.bench.node("n2", { ...living, meshId: "mesh-b" });
+
+    await expect(stranger).rejects.toThrow(MeshMismatch);
+    expect(await on.redis.ask((client) => client.smembers(keys.index))).toEqual(["n1"]);
+    expect(await on.redis.ask((client) => client.get(keys.formation))).toContain("mesh-a");
+  });
+});
+
+const count = (): Promise<number> => on.redis.ask((client) => client.scard(keys.index));

@@ -1,0 +1,202 @@
+// The registry against a real Redis: records come, change and go, and outlive Redis's troubles.
+import { describe, expect, it } from "vitest";
+import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
+import { decodeNodeRecord, encodeNodeRecord } from "../../../src/platform/discovery/node-record.js";
+import type { RegistryChange } from "../../../src/platform/discovery/registry-watch.js";
+import { recordOf, registriesOnRedis } from "./mesh-of-registries.js";
+import { until } from "./until.js";
+
+const keys = new RegistryKeys("test");
+const ids = (records: readonly { readonly id: string }[]): string[] => records.map(({ id }) => id);
+
+const on = registriesOnRedis();
+
+describe("a node's record", () => {
+  it("reads back as it was written", () => {
+    const record = { ...recordOf("n1"), meshId: "m" };
+
+    expect(decodeNodeRecord(encodeNodeRecord(record))).toEqual(record);
+  });
+
+  it.each(["", "{", "[]", '{"id":"n1"}', '{"id":"n1","address":"nowhere"}'])(
+    "is refused where it is garbage: %s",
+    (text) => {
+      expect(decodeNodeRecord(text)).toBeUndefined();
+    },
+  );
+
+  it("expires, and its id leaves the index, when its node is gone without a word", async () => {
+    const { registry } = await on.bench.node("n1");
+    await on.redis.ask(async (client) => {
+      const record = encodeNodeRecord({ ...recordOf("n2"), meshId: undefined });
+      await client.sadd(keys.index, "n2");
+      await until(async () => {
+        await client.set(keys.node("n2"), record, "PX", 300);
+        return registry.watch.get("n2") !== undefined;
+      });
+    });
+
+    await until(() => registry.watch.get("n2") === undefined);
+
+    expect(await on.redis.ask((client) => client.smembers(keys.index))).toEqual(["n1"]);
+    expect(ids(registry.watch.records())).toEqual(["n1"]);
+  });
+});
+
+describe("two processes under one id", () => {
+  it("hear of one another, and a process that only changed its record hears of nobody", async () => {
+    const { writer: first } = await on.bench.node("n1");
+    const heard: number[] = [];
+    first.onRival(({ startedAtMs }) => heard.push(startedAtMs));
+    await first.update({ draining: true });
+    await first.update({ draining: false });
+    expect(heard).toEqual([]);
+
+    const registry = await on.bench.registry();
+    const startedAtMs = 1_800_000_000_000;
+    const second = registry.writer({ ...recordOf("n1"), startedAtMs }, undefined);
+    await second.start();
+
+    await until(() => heard.includes(startedAtMs));
+    await second.stop();
+  });
+});
+
+describe("the watch", () => {
+  it("tells of nodes that register, change and leave, without waiting for the slow refresh", async () => {
+    const registry = await on.bench.registry({ refreshMs: 60_000, missingGraceMs: 60_000 });
+    const changes: RegistryChange[] = [];
+    registry.watch.onChange((change) => changes.push(change));
+
+    const { writer } = await on.bench.node("n1");
+    await until(() => changes.some((change) => change.added.some(({ id }) => id === "n1")));
+    await writer.update({ draining: true });
+    await until(() => changes.some((change) => change.updated.some(({ draining }) => draining)));
+    await writer.stop();
+    await until(() => changes.some((change) => change.removed.length === 1));
+
+    expect(registry.watch.records()).toEqual([]);
+  });
+
+  it("skips a record that is garbage and keeps the others", async () => {
+    const { registry } = await on.bench.node("n1");
+    await on.redis.ask(async (client) => {
+      await client.set(keys.node("n9"), "{garbage");
+      await client.sadd(keys.index, "n9");
+    });
+
+    await registry.watch.refresh();
+
+    expect(ids(registry.watch.records())).toEqual(["n1"]);
+  });
+
+  it("keeps what it knew while Redis is down, and says that it is", async () => {
+    const { registry } = await on.bench.node("n1");
+    await on.bench.node("n2");
+    await until(() => registry.watch.records().length === 2);
+
+    await on.redis.kill();
+    await until(() => !registry.watch.redisReachable);
+    expect(await registry.watch.refresh()).toBe(false);
+
+    expect(ids(registry.watch.records())).toEqual(["n1", "n2"]);
+    await on.redis.restart();
+  });
+
+  it("says that Redis is not reachable where it stands still", async () => {
+    const registry = await on.bench.registry({
+      redis: { endpoint: { url: on.redis.url }, commandTimeoutMs: 100 },
+    });
+    expect(registry.watch.redisReachable).toBe(true);
+
+    on.redis.freeze();
+    await until(() => !registry.watch.redisReachable);
+    on.redis.thaw();
+
+    await until(() => registry.watch.redisReachable);
+  });
+
+  it("starts while Redis is down and finds the nodes once it is up", async () => {
+    await on.redis.kill();
+    const { registry } = await on.bench.node("n1");
+    expect(registry.watch.redisReachable).toBe(false);
+
+    await on.redis.restart();
+    await until(() => registry.watch.get("n1") !== undefined);
+
+    expect(registry.watch.redisReachable).toBe(true);
+  });
+});
+
+describe("a node that another one has taken the name of", () => {
+  const members = [{ id: "n1", address: "127.0.0.1:50001" }];
+  const joined = (incarnation: number) => ({ meshId: "m", members, incarnation });
+
+  it("is kept out of the registry, and told where the other one is", async () => {
+    const { writer: before } = await on.bench.node("n2", joined(0));
+    await on.bench.node("n2", joined(7));
+
+    await expect(before.update({ address: "127.0.0.1:1" })).rejects.toThrow(
+      "another n2 (127.0.0.1:50002) has joined the mesh since",
+    );
+    const record = await on.redis.ask((client) => client.get(keys.node("n2")));
+    expect(decodeNodeRecord(record ?? "")).toMatchObject({ incarnation: 7 });
+  });
+});
+
+describe("a mesh that was refounded after a disaster", () => {
+  const lost = { meshId: "lost", members: [{ id: "n1", address: "127.0.0.1:50001" }] };
+  const refounded = { ...lost, meshId: "refounded", supersedes: ["lost"] };
+
+  it("takes the place of the one before it, whose nodes are registered no more", async () => {
+    const { writer: before } = await on.bench.node("n2", lost);
+    const told = new Promise<Error>((resolve) => before.onSuperseded(resolve));
+    await on.bench.node("n1", refounded);
+
+    // Also where it lives: it may have stood still while it was given up.
+    expect((await told).message).toContain(
+      'node n2 belongs to mesh lost, which "taskmesh recover" replaced',
+    );
+    await expect(before.adopt(lost)).rejects.toThrow("replaced with mesh refounded");
+    const [formation, stateful] = await on.redis.ask((client) =>
+      Promise.all([client.get(keys.formation), client.smembers(keys.stateful)]),
+    );
+    expect(JSON.parse(formation ?? "null")).toMatchObject({ meshId: "refounded", rewritten: true });
+    expect(stateful).toEqual(["n1"]);
+  });
+
+  it("takes the place of no other", async () => {
+    await on.bench.node("n2", { ...lost, meshId: "a third one" });
+
+    await expect(on.bench.node("n1", refounded)).rejects.toThrow(
+      "the registry holds mesh a third one",
+    );
+  });
+});
+
+describe("after Redis lost everything", () => {
+  const mesh = { meshId: "mesh-a", members: [{ id: "n1", address: "127.0.0.1:50001" }] };
+
+  it.each(["restarted empty", "wiped"])(
+    "(%s) the records and the formation come back",
+    async (how) => {
+      const { registry } = await on.bench.node("n1", mesh);
+      await on.bench.node("n2", mesh);
+      await until(() => registry.watch.records().length === 2);
+      const removed: string[] = [];
+      registry.watch.onChange((change) => removed.push(...ids(change.removed)));
+
+      if (how === "wiped") await on.redis.flush();
+      else await on.redis.kill().then(() => on.redis.restart());
+      await until(() =>
+        on.redis.ask((client) => client.scard(keys.index)).then((count) => count === 2),
+      );
+
+      const formation = await on.redis.ask((client) => client.get(keys.formation));
+      expect(JSON.parse(formation ?? "null")).toEqual({ ...mesh, rewritten: true });
+      await registry.watch.refresh();
+      expect(ids(registry.watch.records())).toEqual(["n1", "n2"]);
+      expect(removed).toEqual([]);
+    },
+  );
+});

@@ -1,0 +1,209 @@
+// A connection says why it is not there, and leaves a server that hangs, that only listens, or that is
+// no primary any more.
+import { copyFileSync } from "node:fs";
+import { afterEach, describe, expect, it } from "vitest";
+import {
+  RedisConnection,
+  type RedisConnectionOptions,
+  type RedisConnectionState,
+} from "../../../src/platform/redis/connection.js";
+import { endpointOf, type RedisEndpoint } from "../../../src/platform/redis/endpoint.js";
+import { inspectRedis } from "../../../src/platform/redis/inspection.js";
+import { configSchema } from "../../../src/platform/config/schema.js";
+import { TestCertificates } from "../../support/certificates.js";
+import { RedisGroup } from "../../support/redis-group.js";
+import { RedisServer, type RedisServerOptions, SLOW_LOADING } from "../../support/redis-server.js";
+import { waitFor } from "../../support/wait-for.js";
+
+const TIMEOUT_MS = 400;
+
+const cleanups: (() => Promise<void> | void)[] = [];
+afterEach(async () => {
+  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
+});
+
+async function serve(options: RedisServerOptions = {}): Promise<RedisServer> {
+  const server = await RedisServer.start(options);
+  cleanups.push(() => server.stop());
+  return server;
+}
+
+function connect(
+  endpoint: RedisEndpoint,
+  more: Partial<RedisConnectionOptions> = {},
+): RedisConnection {
+  const bounds = { commandTimeoutMs: TIMEOUT_MS, ...more };
+  const connection = new RedisConnection({ endpoint, name: "test", ...bounds });
+  cleanups.push(() => connection.close());
+  return connection;
+}
+
+/** Certificates of one CA for a server and its clients. */
+async function certify() {
+  const certificates = await TestCertificates.create("test");
+  cleanups.push(() => certificates.remove());
+  const server = await certificates.issue({ role: "node", id: "redis" });
+  return { server, client: await certificates.issue({ role: "client" }) };
+}
+
+function endpointTo(redis: Readonly<Record<string, unknown>>): RedisEndpoint {
+  const endpoint = endpointOf(configSchema.parse({ redis }));
+  if (endpoint === undefined) throw new Error("no endpoint");
+  return endpoint;
+}
+
+async function comesToBe(connection: RedisConnection, state: Partial<RedisConnectionState>) {
+  await expect.poll(() => connection.state, { timeout: 20_000 }).toMatchObject(state);
+}
+
+const away = (reason: string) => ({
+  connected: false,
+  error: expect.stringContaining(reason) as unknown as string,
+});
+const well = { connected: true, error: undefined };
+
+describe("a connection", () => {
+  it("says that its password is wrong, and is there when it is right", async () => {
+    const server = await serve({ password: "secret" });
+    const connection = connect({ url: server.url, password: "secret" });
+    await comesToBe(connection, well);
+
+    await server.changePassword("other");
+    await comesToBe(connection, away("WRONGPASS"));
+
+    await server.changePassword("secret");
+    await comesToBe(connection, well);
+  });
+
+  it("says that a password is missing", async () => {
+    const server = await serve({ password: "secret" });
+
+    await comesToBe(connect({ url: server.url }), away("NOAUTH"));
+  });
+
+  it("says that Redis loads its data, and is there when that is done", async () => {
+    const server = await serve({ appendOnly: true });
+    await server.ask(async (client) => {
+      const pipeline = client.pipeline();
+      for (let at = 0; at < 2_000; at += 1) pipeline.set(`key-${at}`, "x".repeat(100));
+      await pipeline.exec();
+    });
+    await server.compact();
+    const connection = connect({ url: server.url });
+    await comesToBe(connection, well);
+
+    await server.restart(SLOW_LOADING);
+
+    await comesToBe(connection, away("loading"));
+    await comesToBe(connection, well);
+  });
+
+  it("that only listens leaves a server that hangs", async () => {
+    const server = await serve();
+    const connection = connect({ url: server.url }, { probeEveryMs: 300 });
+    await comesToBe(connection, well);
+    await connection.client.subscribe("news");
+
+    server.freeze();
+    await comesToBe(connection, { connected: false });
+
+    server.thaw();
+    await comesToBe(connection, well);
+  });
+
+  it("that only listens stays while the server is well", async () => {
+    const server = await serve();
+    const connection = connect({ url: server.url }, { probeEveryMs: 300 });
+    await comesToBe(connection, well);
+    await connection.client.subscribe("news");
+    const changes: RedisConnectionState[] = [];
+    connection.onChange((state) => changes.push(state));
+
+    const pingsSeen = () =>
+      server.ask(async (client) =>
+        Number(/cmdstat_ping:calls=(\d+)/.exec(await client.info("commandstats"))?.[1]),
+      );
+    const before = await pingsSeen();
+    await waitFor("it has asked several times", async () => (await pingsSeen()) >= before + 3);
+
+    expect(changes).toEqual([]);
+  });
+
+  it("says that it was given a replica, where it is to write", async () => {
+    const server = await serve({ args: ["--replicaof", "127.0.0.1", "1"] });
+    const connection = connect({ url: server.url });
+    await comesToBe(connection, well);
+    const told: RedisConnectionState[] = [];
+    connection.onChange((state) => told.push(state));
+
+    await expect(connection.client.set("a", "b")).rejects.toThrow("READONLY");
+
+    await waitFor("it is told", () => told.some(({ error }) => error?.startsWith("READONLY")));
+  });
+});
+
+describe("a connection over TLS", () => {
+  it("shows its certificate, and trusts the CA that it is told of", async () => {
+    const { server: tls, client } = await certify();
+    const { url } = await serve({ tls });
+
+    await comesToBe(connect(endpointTo({ url, ...client })), well);
+  });
+
+  it("says what is wrong with the certificates, and is there once the files are right", async () => {
+    const { server: tls, client } = await certify();
+    const { url } = await serve({ tls });
+    const files = (await certify()).client;
+    const connection = connect(endpointTo({ url, ...files }));
+
+    await comesToBe(connection, away("self-signed certificate in certificate chain"));
+    await comesToBe(connect(endpointTo({ url, ca: client.ca })), away("certificate required"));
+
+    for (const file of ["ca", "certificate", "key"] as const)
+      copyFileSync(client[file], files[file]);
+    await comesToBe(connection, well);
+  });
+});
+
+describe("a connection by sentinels", { timeout: 60_000 }, () => {
+  it.each([
+    ["hangs", "password"],
+    ["is killed", "TLS"],
+  ])("goes to the new primary when the old one %s, with %s", async (what, secured) => {
+    const group = await RedisGroup.start(
+      secured === "TLS" ? { tls: (await certify()).server } : { password: "secret" },
+    );
+    cleanups.push(() => group.stop());
+    const endpoint = endpointTo(group.settings);
+    const [writer, listener] = [connect(endpoint), connect(endpoint)];
+    await comesToBe(writer, well);
+    await comesToBe(listener, well);
+    await listener.client.subscribe("news");
+    expect(await inspectRedis(endpoint, TIMEOUT_MS, "{tm:test}:")).toMatchObject({
+      kind: "usable",
+    });
+
+    if (what === "hangs") group.first.freeze();
+    else await group.first.kill();
+    await group.promoted();
+
+    await waitFor("the new primary is written to", async () => {
+      await writer.client.set("a", "b");
+      return (await group.second.ask((client) => client.get("a"))) === "b";
+    });
+    await waitFor("who listens has come along", async () => {
+      const clients = await group.second.ask((client) => client.call("CLIENT", "LIST"));
+      return String(clients).split("name=test").length === 3;
+    });
+    await comesToBe(listener, well);
+  });
+
+  it("says what the sentinels say", async () => {
+    const group = await RedisGroup.start();
+    cleanups.push(() => group.stop());
+    const endpoint = endpointTo({ ...group.settings, name: "unknown" });
+
+    expect(await inspectRedis(endpoint, TIMEOUT_MS, "{tm:test}:")).toMatchObject({ kind: "away" });
+    await comesToBe(connect(endpoint), away("No such master"));
+  });
+});

@@ -1,0 +1,94 @@
+// Metrics as they are written for Prometheus, and the small server that hands them out.
+import { afterEach, describe, expect, test } from "vitest";
+import { doubling, Metrics } from "../../../src/platform/telemetry/metrics.js";
+import { type MetricsServer, serveMetrics } from "../../../src/platform/telemetry/metrics-server.js";
+import { parseMetrics } from "../../support/prometheus-text.js";
+
+describe("metrics", () => {
+  test("a value that is not known has no series", async () => {
+    const metrics = new Metrics();
+    let value: number | undefined = 3;
+    metrics.gauge({ name: "depth", help: "How deep." }, () => value);
+
+    const known = parseMetrics(await metrics.text()).get("depth");
+    value = undefined;
+    const unknown = parseMetrics(await metrics.text()).get("depth");
+
+    expect(known?.series).toMatchObject([{ value: 3 }]);
+    expect(unknown).toEqual({ type: "gauge", help: "How deep.", series: [] });
+  });
+
+  test("series that are gone are told no more", async () => {
+    const metrics = new Metrics();
+    let queues = ["mail", 'odd"\\'];
+    const description = { name: "tasks_total", help: "All.", labels: ["queue"] } as const;
+    metrics.totals(description, () => queues.map((queue) => [{ queue }, 1] as const));
+
+    const before = parseMetrics(await metrics.text()).get("tasks_total");
+    queues = ["mail"];
+    const after = parseMetrics(await metrics.text()).get("tasks_total");
+
+    expect(before?.series.map(({ labels }) => labels["queue"])).toEqual(["mail", 'odd\\"\\\\']);
+    expect(after?.series).toMatchObject([{ labels: { queue: "mail" }, value: 1 }]);
+  });
+
+  test("a histogram that is counted elsewhere reads like any other", async () => {
+    const metrics = new Metrics();
+    const buckets = doubling(0.25, 3);
+    const own = metrics.histogram({ name: "own", help: "Own.", labels: ["queue"] }, buckets);
+    for (const value of [0.25, 0.3, 9]) own.observe({ queue: "mail" }, value);
+    metrics.bucketed({ name: "other", help: "Own.", labels: ["queue"] }, buckets, () => [
+      {
+        ...{ labels: { queue: "mail" }, count: 3, sum: 9.55 },
+        upTo: (bound) => [0.25, 0.3, 9].filter((value) => value <= bound).length,
+      },
+    ]);
+
+    const text = await metrics.text();
+    const parts = text.trim().split("\n\n");
+
+    expect(parts[1]).toBe(parts[0]?.replaceAll("own", "other"));
+    expect(text).toContain('own_bucket{le="0.5",queue="mail"} 2');
+  });
+
+  test("bounds that double have no tail of digits", () => {
+    expect(doubling(0.0001, 16).slice(-3)).toEqual([0.8192, 1.6384, 3.2768]);
+  });
+});
+
+describe("the server of metrics", () => {
+  let server: MetricsServer | undefined;
+  afterEach(() => server?.close());
+
+  async function start(text: () => Promise<string>, onError = (): void => undefined) {
+    server = await serveMetrics({ host: "127.0.0.1", port: 0, text, onError });
+    return `http://127.0.0.1:${server.port}`;
+  }
+
+  test("has them at /metrics, and says so elsewhere", async () => {
+    const url = await start(() => Promise.resolve("a 1\n"));
+
+    const answer = await fetch(`${url}/metrics?name=a`);
+    const others = await Promise.all([fetch(url), fetch(`${url}/metrics`, { method: "POST" })]);
+
+    expect(answer.headers.get("content-type")).toBe("text/plain; version=0.0.4; charset=utf-8");
+    expect(await answer.text()).toBe("a 1\n");
+    expect(others.map(({ status }) => status)).toEqual([404, 405]);
+  });
+
+  test("answers 500 where they cannot be read, and goes on", async () => {
+    const errors: unknown[] = [];
+    let isBroken = true;
+    const url = await start(
+      () => (isBroken ? Promise.reject(new Error("no")) : Promise.resolve("a 1\n")),
+      (...error: unknown[]) => void errors.push(...error),
+    );
+
+    const broken = await fetch(`${url}/metrics`);
+    isBroken = false;
+    const whole = await fetch(`${url}/metrics`);
+
+    expect([broken.status, whole.status]).toEqual([500, 200]);
+    expect(errors).toHaveLength(1);
+  });
+});

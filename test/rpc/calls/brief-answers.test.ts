@@ -1,0 +1,159 @@
+// What callers are shown of their submissions is the same whether the leader tells them whole tasks, as one of the
+// release before does, or in brief. Between the two is the wire.
+import { Metadata } from "@grpc/grpc-js";
+import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+import { ulid } from "ulid";
+import { describe, expect, test } from "vitest";
+import { NarrowCaller } from "../../../src/node/api/narrowing/narrow-caller.js";
+import { TASK_RULES } from "../../../src/node/api/narrowing/task-rules.js";
+import { batchSender } from "../../../src/rpc/calls/batch-sender.js";
+import type { MeshCaller } from "../../../src/rpc/calls/mesh-caller.js";
+import { SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
+import { submissionOf } from "../../../src/sdk/client/submission.js";
+import { submittedJson } from "../../../src/gateway/submission-json.js";
+import { submissionFrom } from "../../../src/gateway/submission-schema.js";
+import {
+  type SubmitTaskRequest,
+  SubmitTasksRequest,
+  SubmitTasksResponse,
+} from "../../../src/gen/mesh/v1/task_service.js";
+import { CallSpans } from "../../../src/node/tracing/call-spans.js";
+import { NOW_MS } from "../../support/queue-fixtures.js";
+import { submissionsLeader } from "../../support/submissions-leader.js";
+
+type Answer = (request: SubmitTasksRequest) => Promise<SubmitTasksResponse>;
+/** What stands between a caller and the leader. */
+type Way = (leader: Answer) => Answer;
+
+const TRACEPARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+const RUNNING = "begins-at-once";
+/** The same for every leader that is asked. */
+const IDS = Array.from({ length: 100 }, (_, at) => ulid(at));
+const [FIRST = "", OTHER = ""] = IDS;
+
+const HTTP_BODIES: readonly object[] = [
+  { type: "process" },
+  { type: "process", data: "Hello World" },
+  { type: "other", data: { nested: [1, null, { "ä \u2028": '\ud83d\ude00\\"' }], big: 1e300 } },
+  { type: 'quoted " type', data: JSON.parse('{"__proto__": 1, "2": 0, "1": -0.5}') as unknown },
+  { type: "process", data: "" },
+  { type: "process", queue: "mails", priority: "high" },
+  { type: "process", queue: "mails", priority: 8, data: [] },
+  { type: "process", queue: "default", priority: 5, maxAttempts: 3, timeoutMs: 0 },
+  { type: "process", maxAttempts: 7, timeoutMs: 500 },
+  { type: "process", backoff: { type: "fixed", delayMs: 5 } },
+  { type: "process", backoff: { type: "fixed", delayMs: 5 } },
+  { type: "process", delayMs: 60_000 },
+  { type: "process", delayMs: 60_000, data: 1 },
+  { type: "process", runAt: NOW_MS + 60_000 },
+  { type: "process", runAt: 5 },
+  { type: "process", deadlineMs: 9_000 },
+  { type: "process", deadlineMs: 9_000, data: false },
+  { type: "process", requires: ["gpu", "a b"] },
+  { type: "process", metadata: { order: "1042", "7": "x", constructor: "y" } },
+  { type: "process", idempotencyKey: "a" },
+  { type: "process", idempotencyKey: "a", data: "differs" },
+  { type: "process", uniqueKey: "u" },
+  { type: "process", uniqueKey: "u", data: "differs" },
+  { type: "process", uniqueKey: "v" },
+  { type: "process", after: [FIRST, OTHER, FIRST] },
+  { type: "process", after: [FIRST], onDependencyFailure: "run" },
+  { type: "refused" },
+  { type: "process", deadlineMs: 5, delayMs: 10 },
+  { type: RUNNING },
+  { type: RUNNING, data: "on the same node" },
+  { type: RUNNING, data: "of another queue", queue: "mails" },
+  { type: "process", data: "last" },
+];
+
+/** With ids, as MeshCalls gives them. */
+function submissions(): SubmitTaskRequest[] {
+  const backoff = { type: "exponential", delayMs: 1_000, maxMs: 60_000, jitter: 0.25 } as const;
+  const context = { backoff, idempotencyKey: undefined };
+  const overHttp = HTTP_BODIES.map((body, at) =>
+    submissionFrom(body, { ...context, traceparent: at % 2 === 0 ? TRACEPARENT : undefined }),
+  );
+  const ofClients = [
+    submissionOf("process", "null", {}),
+    submissionOf("process", ' { "a" : 1 } ', { traceparent: TRACEPARENT }),
+    { ...submissionOf("process", "1", {}), parent: FIRST },
+    { ...submissionOf("process", "2", {}), parent: FIRST },
+  ];
+  return [...overHttp, ...ofClients].map((item, at) => ({ ...item, id: IDS[at] ?? "" }));
+}
+
+/** What is shown of each submission, all of which are sent twice; and how many the leader told in brief. */
+async function shown(way: Way): Promise<{ readonly texts: string[]; readonly brief: number }> {
+  const leader = submissionsLeader(RUNNING);
+  let brief = 0;
+  const answer = way(async (request) => {
+    const results = await leader.submit(request);
+    brief += results.filter(({ outcome }) => outcome?.$case === "like").length;
+    return { results };
+  });
+  const call = async ({ request }: { request: (sentBefore: boolean) => SubmitTasksRequest }) => {
+    const sent = SubmitTasksRequest.encode(request(false)).finish();
+    const answered = await answer(SubmitTasksRequest.decode(sent));
+    return SubmitTasksResponse.decode(SubmitTasksResponse.encode(answered).finish());
+  };
+  const inLogTime = (send: (logTimeOf: (ms: number) => number) => unknown): unknown =>
+    send((ms) => ms);
+  const caller = { call, inLogTime } as unknown as Pick<MeshCaller, "call" | "inLogTime">;
+  const batcher = new SubmissionBatcher(batchSender(caller));
+  const items = submissions();
+  // Half of them under their id, the others as new ones, which their keys may tell.
+  const again = items.map((item, at) => (at % 2 === 0 ? item : { ...item, id: IDS.at(-at) ?? "" }));
+  const outcomes = [...(await batcher.submitAll(items)), ...(await batcher.submitAll(again))];
+  const texts = outcomes.map((outcome, at) =>
+    outcome.$case === "submitted"
+      ? `${outcome.value.created} ${submittedJson(outcome.value, [...items, ...again][at] as never)}`
+      : String(outcome.error),
+  );
+  return { texts, brief };
+}
+
+/** A leader, or a node on the way, that does not know of brief answers. */
+const ofOldNode: Way = (leader) => (request) => leader({ ...request, brief: undefined });
+
+/** The caller may submit, and does not see payloads. */
+const narrowed: Way = (leader) => async (request) => {
+  const caller = new NarrowCaller({ queues: "all", payloads: new Set(["mails"]) }, () =>
+    Promise.reject(new Error("no task is looked for")),
+  );
+  const { submitTasks } = TASK_RULES;
+  if (submitTasks === "whole") throw new Error("submissions have a rule");
+  const ask = (_method: string, asked: unknown): unknown => leader(asked as SubmitTasksRequest);
+  return caller.shown(await submitTasks(request, caller, ask as never));
+};
+
+/** The node makes the spans of a client that has none. */
+const traced: Way = (leader) => {
+  const tracer = new NodeTracerProvider().getTracer("test");
+  const tracing = { tracer, chooseId: () => undefined, close: () => Promise.resolve() };
+  const { signal } = new AbortController();
+  const context = { signal, deadlineMs: Infinity, metadata: new Metadata() };
+  const submit = new CallSpans(tracing).many(leader);
+  return (request) => submit(request, context);
+};
+
+describe("a submission that is answered in brief", () => {
+  test("is shown as one that is answered with the whole task", async () => {
+    const whole = await shown(ofOldNode);
+    const inBrief = await shown((leader) => leader);
+
+    expect(inBrief.texts).toEqual(whole.texts);
+    expect(whole.brief).toBe(0);
+    expect(inBrief.brief).toBeGreaterThan(10);
+  });
+
+  test.each([
+    { who: "a caller who does not see payloads", way: narrowed },
+    { who: "a client whose spans the node makes", way: traced },
+  ])("is told whole to $who", async ({ way }) => {
+    const whole = await shown((leader) => way(ofOldNode(leader)));
+    const asked = await shown(way);
+
+    expect(asked.texts).toEqual(whole.texts);
+    expect(asked.brief).toBe(0);
+  });
+});

@@ -1,0 +1,52 @@
+// A leader that is broken, or none at all, answers submissions with what no leader says.
+import { ulid } from "ulid";
+import { expect, test } from "vitest";
+import { MeshRefusal } from "../../../src/rpc/calls/mesh-refusal.js";
+import { SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
+import { submissionOf } from "../../../src/sdk/client/submission.js";
+import { Task } from "../../../src/gen/mesh/v1/task.js";
+import type { SubmitTaskResult } from "../../../src/gen/mesh/v1/task_service.js";
+
+type Outcome = SubmitTaskResult["outcome"];
+
+const IDS = [ulid(1), ulid(2), ulid(3)];
+const ITEMS = IDS.map((id) => ({ ...submissionOf("process", "1", {}), id }));
+
+const like = (value: number): Outcome => ({ $case: "like", value });
+const submitted = (id: string | undefined, created = true): Outcome => {
+  const task = id === undefined ? undefined : { ...Task.decode(new Uint8Array()), id };
+  return { $case: "submitted", value: { task, created, index: 1 } };
+};
+const refused: Outcome = {
+  $case: "refused",
+  value: { code: "gone", message: "", field: "", httpStatus: 410, retryAfterMs: 0, logTimeMs: 0 },
+};
+
+/** The ids of the tasks that callers are told of, or why there is none. */
+async function told(outcomes: readonly Outcome[]): Promise<readonly (string | undefined)[]> {
+  const results = outcomes.map((outcome) => ({ outcome }));
+  const batcher = new SubmissionBatcher(() => Promise.resolve(results));
+  const all = await batcher.submitAll(ITEMS);
+  return all.map((one) => {
+    if (one.$case === "submitted") return one.value.task?.id;
+    return one.error instanceof MeshRefusal ? one.error.problem.code : String(one.error);
+  });
+}
+
+const [first = "", second = "", third = ""] = IDS;
+const unknown = "outcome_unknown";
+
+test.each<[string, readonly Outcome[], readonly string[]]>([
+  ["the likeness of one before", [submitted(first), like(0), like(0)], [first, second, third]],
+  ["the likeness of itself", [submitted(first), like(1), like(0)], [first, unknown, third]],
+  ["that of a later one", [like(2), submitted(second), submitted(third)], [unknown, second, third]],
+  ["that of none", [submitted(first), like(3), like(2 ** 32 - 1)], [first, unknown, unknown]],
+  ["that of a likeness", [submitted(first), like(0), like(1)], [first, second, unknown]],
+  ["that of a refusal", [refused, like(0), submitted(third)], ["gone", unknown, third]],
+  ["that of an old task", [submitted(first, false), like(0), like(0)], [first, unknown, unknown]],
+  ["no task", [submitted(undefined), like(0), submitted(third)], [unknown, unknown, third]],
+  ["somebody else's", [submitted(ulid()), submitted(ulid(), false)], [unknown, unknown, unknown]],
+  ["nothing", [undefined], [unknown, unknown, unknown]],
+])("a submission that is answered with %s", async (_what, outcomes, expected) => {
+  expect(await told(outcomes)).toEqual(expected);
+});

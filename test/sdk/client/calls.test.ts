@@ -1,0 +1,297 @@
+// What a client sends, in which calls, and what it does where nodes do not answer: against fake nodes.
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import { z } from "zod";
+import {
+  type Client,
+  connect,
+  type ConnectOptions,
+  defineTasks,
+  task,
+} from "../../../src/sdk/client/index.js";
+import { MAX_BATCHES_IN_FLIGHT } from "../../../src/rpc/calls/fixed-bounds.js";
+import { MAX_OPEN_CALLS } from "../../../src/sdk/client/fixed-bounds.js";
+import type { Task } from "../../../src/gen/mesh/v1/task.js";
+import { FakeNode } from "../../gateway/fake-node.js";
+
+const problem = { field: "", httpStatus: 422, retryAfterMs: 0, logTimeMs: 0 };
+
+let nodes: readonly FakeNode[];
+let client: Client;
+
+function elect(leader: FakeNode, term = leader.term + 1): void {
+  for (const node of nodes) {
+    node.leader = leader;
+    node.term = term;
+    node.behaviour = node === leader ? "answer" : "not_leader";
+  }
+}
+
+const nodeAt = (at: number): FakeNode => {
+  const node = nodes[at];
+  if (node === undefined) throw new Error(`there is no node ${at}`);
+  return node;
+};
+/** How many submissions each call had that came to the mesh. */
+const callSizes = () =>
+  nodes.flatMap(({ submissions }) => submissions.map((call) => call.items.length));
+
+async function startNodes(): Promise<void> {
+  const tasks = new Map<string, Task>();
+  const operations = new Map<string, Task>();
+  nodes = ["n1", "n2", "n3"].map((id) => new FakeNode(id, tasks, operations));
+  await Promise.all(nodes.map((node) => node.start()));
+  for (const node of nodes) node.members = nodes;
+  elect(nodeAt(0));
+}
+
+beforeEach(async () => {
+  await startNodes();
+  client = await connect({ nodes: nodeAt(1).address });
+});
+afterEach(async () => {
+  await client.close();
+  for (const node of nodes) node.kill();
+});
+
+describe("connecting", () => {
+  test("needs one address: the leader is found from any node", async () => {
+    const { id } = await client.submit("email", { to: "a@b.c" });
+
+    expect(nodeAt(0).submissions).toHaveLength(1);
+    expect(nodeAt(0).tasks.get(id)?.data).toBe('{"to":"a@b.c"}');
+  });
+
+  test("calls go through the nodes that can be reached, where the leader cannot", async () => {
+    for (const node of nodes) {
+      // As behind a port that is forwarded: the nodes reach one another, and hand on what is the leader's.
+      node.leader = { id: "n9", address: "127.0.0.1:1" };
+      node.members = [node.leader];
+      node.behaviour = "answer";
+      node.term += 1;
+    }
+    const outside = await connect({ nodes: nodeAt(2).address });
+
+    const { created } = await outside.submit("note", 1);
+
+    expect(created).toBe(true);
+    expect(nodeAt(2).submissions).toHaveLength(1);
+    await outside.close();
+  });
+
+  test("says which addresses nobody answered at, and what to do", async () => {
+    const connecting = connect({ nodes: "127.0.0.1:1", timeoutMs: 300 });
+
+    await expect(connecting).rejects.toMatchObject({ name: "UnavailableError", code: "no_node" });
+    await expect(connecting).rejects.toThrow("use a node address that is reachable");
+  });
+
+  test("asks the gateway again where none of the nodes is left that it named", async () => {
+    const gateway = createServer((_request, response) => {
+      const members = nodes.map(({ id, address }) => ({ id, address }));
+      response.end(JSON.stringify({ members }));
+    });
+    await new Promise<void>((resolve) => gateway.listen(0, "127.0.0.1", resolve));
+    const { port } = gateway.address() as AddressInfo;
+    const outside = await connect({ gateway: `http://127.0.0.1:${port}` });
+    await outside.submit("note", 1);
+
+    for (const node of nodes) node.kill();
+    await startNodes();
+
+    expect((await outside.submit("note", 2)).created).toBe(true);
+    await outside.close();
+    gateway.close();
+  });
+
+  test.each([
+    ["nodes", { nodes: "localhost:1", gateway: "http://localhost:1" }],
+    ["gateway", { gateway: "localhost:5000" }],
+    ["registry.url", { registry: "localhost:6379" }],
+    ["registry", { registry: { mesh: "mine" } }],
+    ["token", { nodes: "localhost:1", token: "two words" }],
+    ["password", { nodes: "localhost:1", password: "secret" }],
+    ["options", null],
+  ])("refuses what names no mesh, and says what is wrong: %s", async (field, options) => {
+    const connecting = connect(options as ConnectOptions);
+
+    await expect(connecting).rejects.toMatchObject({ code: "invalid_field", field });
+  });
+
+  test.each([undefined, [], "localhost", "http://localhost:50051", ["a:1", 2]])(
+    "refuses %j as nodes",
+    async (given) => {
+      const connecting = connect({ nodes: given as string });
+
+      await expect(connecting).rejects.toMatchObject({ code: "invalid_field", field: "nodes" });
+    },
+  );
+});
+
+describe("submissions at the same time", () => {
+  test("share calls, without waiting for more than what is there", async () => {
+    const handles = await Promise.all(
+      Array.from({ length: 500 }, (_, at) => client.submit("note", at)),
+    );
+
+    expect(new Set(handles.map(({ id }) => id)).size).toBe(500);
+    expect(callSizes().length).toBeLessThanOrEqual(2);
+  });
+
+  test("are refused each by itself", async () => {
+    nodeAt(0).refusalOfType.set("emial", {
+      ...problem,
+      ...{ code: "unknown_type", message: "no live node handles emial", field: "type" },
+    });
+
+    const [good, bad] = await client.submitMany([
+      { type: "email", data: 1 },
+      { type: "emial", data: 1 },
+    ]);
+
+    expect(good?.handle?.created).toBe(true);
+    expect(bad?.error).toMatchObject({ name: "RefusedError", code: "unknown_type", field: "type" });
+    expect(bad?.error?.message).toContain("start a worker that handles the type");
+  });
+
+  test("are not held up by one that cannot be encoded", async () => {
+    const good = client.submit("note", 1);
+    const bad = client.submit("note", 1, { priority: "urgent" as "high" });
+
+    await expect(bad).rejects.toMatchObject({ code: "invalid_field", field: "priority" });
+    expect((await good).created).toBe(true);
+  });
+
+  test("are bounded, and the error says so", async () => {
+    nodeAt(0).behaviour = "hang";
+    const giveUp = new AbortController();
+    const waiting = Array.from({ length: MAX_OPEN_CALLS }, () =>
+      client.submit("note", 1, {}, { signal: giveUp.signal }).catch(() => undefined),
+    );
+
+    await expect(client.submit("note", 1)).rejects.toMatchObject({ code: "overloaded" });
+    giveUp.abort();
+    await Promise.all(waiting);
+  });
+});
+
+describe("a submission whose leader does not answer", () => {
+  test("is sent to the next one under the same id, and is one task", async () => {
+    nodeAt(0).behaviour = "keep_and_hang";
+    const submitting = client.submit("note", 1);
+    await vi.waitFor(() => expect(nodeAt(0).submissions).toHaveLength(1));
+
+    elect(nodeAt(2));
+
+    const { id, created } = await submitting;
+    expect(created).toBe(true);
+    expect([...nodeAt(2).tasks.keys()]).toEqual([id]);
+  });
+
+  test("ends with its time, and says that it may have been taken", async () => {
+    nodeAt(0).behaviour = "keep_and_hang";
+
+    const submitting = client.submit("note", 1, {}, { timeoutMs: 200 });
+
+    await expect(submitting).rejects.toMatchObject({ name: "UnavailableError", code: "timed_out" });
+    await expect(submitting).rejects.toThrow("may or may not have been accepted");
+  });
+
+  test("is given up with its signal, and is not sent where it waits for a call", async () => {
+    const leader = nodeAt(0);
+    leader.behaviour = "hang";
+    const sent = () => leader.submissions.flatMap(({ items }) => items);
+    const others: Promise<unknown>[] = [];
+    for (let count = 1; count <= MAX_BATCHES_IN_FLIGHT; count += 1) {
+      others.push(client.submit("other", count));
+      await vi.waitFor(() => expect(new Set(sent().map(({ id }) => id)).size).toBe(count));
+    }
+    const giveUp = new AbortController();
+    const submitting = client.submit("given-up", 1, {}, { signal: giveUp.signal });
+
+    giveUp.abort(new Error("the user went away"));
+
+    await expect(submitting).rejects.toThrow("the user went away");
+    leader.behaviour = "answer";
+    await Promise.all(others);
+    await client.submit("last", 1);
+    expect(sent().map(({ type }) => type)).not.toContain("given-up");
+  });
+});
+
+describe("what was submitted", () => {
+  const tasks = defineTasks({ email: task({ data: z.object({ to: z.email() }) }) });
+
+  test("is held to its schema before it is sent, as the worker will read it", async () => {
+    const typed = await connect({ nodes: nodeAt(0).address, tasks });
+
+    const submitting = typed.submit("email", { to: "nobody" });
+
+    await expect(submitting).rejects.toMatchObject({ code: "invalid_field", field: "data.to" });
+    expect(callSizes()).toEqual([]);
+    await typed.close();
+  });
+
+  test.each([
+    ["data", { data: 1n }],
+    ["maxAttempts", { options: { maxAttempts: 1.5 } }],
+    ["backoff", { options: { backoff: { delayMs: 5 } } }],
+    ["backoff.type", { options: { backoff: { type: "linear", delayMs: 5 } } }],
+    ["runAt", { options: { runAt: new Date("tomorrow") } }],
+    ["retries", { options: { retries: 3 } }],
+  ])(
+    "is refused with the name of what is wrong: %s",
+    async (field, { data = 1, options = {} }: { data?: unknown; options?: object }) => {
+      const submitting = client.submit("note", data, options);
+
+      await expect(submitting).rejects.toMatchObject({ code: "invalid_field", field });
+    },
+  );
+});
+
+describe("what JavaScript lets through", () => {
+  const nothing = null as unknown as object;
+  const some = (given: object): never => given as never;
+
+  test.each<[string, () => Promise<unknown>]>([
+    ["options", () => client.submit("note", 1, nothing)],
+    ["timeout", () => client.get("x", some({ timeout: 5 }))],
+    ["timeoutMs", () => client.get("x", some({ timeoutMs: "5" }))],
+    ["signal", () => client.get("x", some({ signal: {} }))],
+    ["tasks", () => client.submitMany(some({}))],
+    ["rate", () => client.queues.limit("q", some({ rate: {} }))],
+    ["cron", () => client.schedules.put("s", some({ task: { type: "note" } }))],
+    ["task", () => client.schedules.put("s", some({ cron: "@daily" }))],
+  ])("is refused by its name, and costs no call: %s", async (field, call) => {
+    await expect(call()).rejects.toMatchObject({ code: "invalid_field", field });
+  });
+
+  test("is refused by itself among many tasks", async () => {
+    const [bad, good] = await client.submitMany([some(nothing), { type: "note", data: 1 }]);
+
+    expect(bad?.error).toMatchObject({ code: "invalid_field", field: "task" });
+    expect(good?.handle?.created).toBe(true);
+  });
+
+  test("is refused for a watch when it is made", () => {
+    expect(() => client.watch(some({ ids: "x" }))).toThrow("ids must be an array of strings");
+  });
+});
+
+describe("a closed client", () => {
+  test("lets submissions come to their end, ends those who wait, and takes no more", async () => {
+    const handle = await client.submit("note", 1);
+    nodeAt(1).holdReads = nodeAt(2).holdReads = nodeAt(0).holdReads = true;
+    const waiting = handle.result();
+    const submitting = client.submit("note", 2);
+
+    await Promise.all([
+      client.close(),
+      expect(waiting).rejects.toMatchObject({ code: "closed" }),
+      expect(submitting).resolves.toMatchObject({ created: true }),
+    ]);
+
+    await expect(client.submit("note", 3)).rejects.toMatchObject({ code: "closed" });
+  });
+});

@@ -1,0 +1,206 @@
+// The client against a mesh of three real nodes, some of which go away.
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { type Client, connect, defineTasks, task, type Task } from "../../../src/sdk/client/index.js";
+import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+
+const tasks = defineTasks({
+  process: task<string, { output: string }>(),
+  note: task<null>(),
+  hold: task<{ ms: number }>(),
+  fail: task<{ times: number }>(),
+});
+
+let mesh: TestMesh;
+let client: Client<typeof tasks>;
+beforeAll(async () => {
+  mesh = await startMesh();
+  client = await connect({ nodes: mesh.addressOf("n1"), tasks, timeoutMs: 20_000 });
+}, 60_000);
+afterAll(async () => {
+  await client.close();
+  await mesh.close();
+}, 60_000);
+
+async function all<Item>(items: AsyncIterable<Item>): Promise<Item[]> {
+  const found: Item[] = [];
+  for await (const item of items) found.push(item);
+  return found;
+}
+
+describe("a task", () => {
+  test("gives its result to whoever has its handle, or its id", async () => {
+    const handle = await client.submit("process", "hi", { queue: "results" });
+
+    const result = await handle.result();
+
+    expect(result.output).toContain("hi");
+    expect(await client.handle("process", handle.id).result()).toEqual(result);
+    expect(await client.wait(handle.id)).toMatchObject({ status: "completed", result });
+  });
+
+  test("looks as it does over HTTP", async () => {
+    const { id } = await client.submit("process", "hi", { queue: "looks", priority: "high" });
+    const seen = await client.wait(id);
+
+    expect(JSON.parse(JSON.stringify(seen))).toEqual(await mesh.http.task(id));
+  });
+
+  test("that is dead or cancelled rejects with the task and why", async () => {
+    const failing = await client.submit("fail", { times: 9 }, { maxAttempts: 1 });
+    const held = await client.submit("hold", { ms: 60_000 });
+    const cancelled = expect(held.result()).rejects.toMatchObject({ code: "cancelled" });
+
+    await client.cancel(held.id);
+
+    await cancelled;
+    await expect(failing.result()).rejects.toMatchObject({
+      name: "TaskFailedError",
+      code: "dead",
+      task: { id: failing.id, attempts: 1 },
+    });
+    expect(await client.retry(failing.id)).toMatchObject({ id: failing.id, attempts: 0 });
+  });
+
+  test("that goes on is not waited for longer than asked, and goes on", async () => {
+    const { id } = await client.submit("hold", { ms: 60_000 });
+
+    const waiting = client.wait(id, { timeoutMs: 100 });
+
+    await expect(waiting).rejects.toMatchObject({ code: "timed_out" });
+    expect((await client.cancel(id)).status).toBe("cancelled");
+  });
+});
+
+describe("the nodes are found", () => {
+  test.each([
+    ["through a gateway", () => ({ gateway: mesh.http.url })],
+    ["in the registry", () => ({ registry: { url: mesh.redis.url, mesh: "test" } })],
+  ])("%s, and are then called themselves", async (_way, place) => {
+    const found = await connect({ ...place(), tasks });
+
+    const handle = await found.submit("process", "hi", { queue: "found" });
+
+    expect((await handle.result()).output).toContain("hi");
+    await found.close();
+  });
+
+  test("not by another name of the mesh, and the error says so", async () => {
+    const connecting = connect({ registry: mesh.redis.url, timeoutMs: 1_500 });
+
+    await expect(connecting).rejects.toMatchObject({ code: "no_node" });
+    await expect(connecting).rejects.toThrow("has no nodes of a mesh called taskmesh");
+  });
+});
+
+describe("tasks", () => {
+  test("are listed over as many pages as there are", async () => {
+    const count = 250;
+    const outcomes = await client.submitMany(
+      Array.from({ length: count }, () => ({ type: "note", data: null, queue: "many" })),
+    );
+
+    const listed = await all(client.list({ queue: "many", order: "oldest" }));
+
+    const ids = outcomes.map(({ handle }) => handle?.id);
+    expect(listed.map(({ id }: Task) => id).sort()).toEqual(ids.sort());
+  });
+});
+
+describe("a watch", () => {
+  test("tells each change once and in order, although the node goes away that serves it", async () => {
+    const changes = client.watch({ queue: "watched" });
+    await changes.ready();
+    const seen: string[] = [];
+    const reading = (async () => {
+      for await (const { id, status } of changes) {
+        if (status === "completed") seen.push(id);
+        if (seen.length === 40) return;
+      }
+    })();
+    const first = await client.submitMany(batch(20));
+    await Promise.all(first.map(async ({ handle }) => handle?.result()));
+
+    for (const id of await mesh.followers()) {
+      await mesh.stopNode(id);
+      await mesh.startNode(id);
+      await mesh.whole(3);
+    }
+    const second = await client.submitMany(batch(20));
+
+    await reading;
+    const ids = [...first, ...second].map(({ handle }) => handle?.id);
+    expect([...seen].sort()).toEqual(ids.sort());
+  }, 60_000);
+
+  const batch = (count: number) =>
+    Array.from({ length: count }, () => ({ type: "note", data: null, queue: "watched" }) as const);
+});
+
+describe("queues and schedules", () => {
+  test("a queue is limited, paused and resumed", async () => {
+    expect(await client.queues.limit("mail", { rate: { count: 5, perMs: 1_000 } })).toMatchObject({
+      name: "mail",
+      rate: { count: 5, perMs: 1_000 },
+      paused: false,
+    });
+    expect((await client.queues.pause("mail")).paused).toBe(true);
+    expect((await client.queues.resume("mail")).paused).toBe(false);
+    expect((await all(client.queues.list())).map(({ name }) => name)).toContain("mail");
+  });
+
+  test("a schedule is put, found and deleted", async () => {
+    const put = await client.schedules.put("nightly", {
+      cron: "0 3 * * *",
+      timezone: "Europe/Berlin",
+      task: { type: "process", data: "good night" },
+    });
+
+    expect(put).toMatchObject({ name: "nightly", task: { type: "process", data: "good night" } });
+    expect(await client.schedules.get("nightly")).toEqual(put);
+    expect(await all(client.schedules.list())).toEqual([put]);
+    await client.schedules.delete("nightly");
+    await expect(client.schedules.get("nightly")).rejects.toMatchObject({ code: "not_found" });
+  });
+
+  test("a schedule that makes no sense is refused with the field at fault", async () => {
+    const putting = client.schedules.put("odd", {
+      cron: "every day",
+      task: { type: "process", data: "" },
+    });
+
+    await expect(putting).rejects.toMatchObject({ code: "invalid_field", field: "cron" });
+  });
+});
+
+describe("while the leader goes away", () => {
+  test("every submission is taken once, and its result comes", async () => {
+    const submitted: Promise<string>[] = [];
+    const submitting = setInterval(() => {
+      submitted.push(client.submit("process", "x", { queue: "failover" }).then(({ id }) => id));
+    }, 5);
+    const leader = await mesh.leader();
+
+    mesh.kill(leader);
+    await mesh.leaderAmong([...mesh.nodes.keys()]);
+    clearInterval(submitting);
+
+    const ids = await Promise.all(submitted);
+    await Promise.all(ids.map((id) => client.handle("process", id).result()));
+    const kept = await all(client.list({ queue: "failover" }));
+    expect(kept.map(({ id }) => id).sort()).toEqual([...ids].sort());
+    await mesh.restart(leader);
+    await mesh.whole(3);
+  }, 60_000);
+
+  test("calls go on where the old leader is cut off from the others, and still answers", async () => {
+    const leader = await mesh.leader();
+    const others = await mesh.followers();
+
+    mesh.faults.partition([leader], others);
+    const { id } = await client.submit("process", "x");
+
+    expect(await client.handle("process", id).result()).toBeDefined();
+    mesh.faults.heal();
+    await mesh.whole(3);
+  }, 60_000);
+});

@@ -1,0 +1,47 @@
+// The programs of docs/guide/migration.md, one with BullMQ and one with taskmesh, run as they are printed.
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { buildCli, packageRoot } from "../../cli/built-cli.js";
+import { runProgram } from "../../support/run-program.js";
+import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+
+const page = readFileSync(path.join(packageRoot, "docs/guide/migration.md"), "utf8");
+const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-moving-over-"));
+let mesh: TestMesh;
+
+beforeAll(async () => {
+  buildCli();
+  mesh = await startMesh({ nodes: 1 });
+  // As an application has them that has installed both.
+  const packages = path.join(folder, "node_modules");
+  mkdirSync(packages);
+  symlinkSync(packageRoot, path.join(packages, "taskmesh"));
+  symlinkSync(path.join(packageRoot, "node_modules/bullmq"), path.join(packages, "bullmq"));
+}, 120_000);
+afterAll(async () => {
+  await mesh.close();
+  rmSync(folder, { recursive: true });
+}, 60_000);
+
+/** @returns its last line; before it, taskmesh tells of the attempt that failed */
+async function resultOf(name: string): Promise<string | undefined> {
+  const program = new RegExp("```js\n(// With " + name + "\n.*?)```", "s").exec(page)?.[1];
+  if (program === undefined) throw new Error(`the page has no program with ${name}`);
+  const file = path.join(folder, `${name}.mjs`);
+  const placed = program
+    .replace("redis://localhost:6379", mesh.redis.url)
+    .replace("localhost:50051", mesh.addressOf("n1"));
+  writeFileSync(file, placed);
+  const { ok, output } = await runProgram(process.execPath, [file]);
+  expect(ok, output).toBe(true);
+  return output.trim().split("\n").at(-1);
+}
+
+test("both programs print the same result", async () => {
+  const result = "{ sentTo: 'ada@example.org', attempt: 2 }";
+
+  expect(await resultOf("taskmesh")).toBe(result);
+  expect(await resultOf("BullMQ")).toBe(result);
+}, 60_000);

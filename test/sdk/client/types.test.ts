@@ -1,0 +1,58 @@
+// What the compiler lets an application ask, by the types that it has declared.
+import { describe, expect, expectTypeOf, test } from "vitest";
+import { z } from "zod";
+import {
+  type Client,
+  type connect,
+  defineTasks,
+  task,
+  type Task,
+  type TaskHandle,
+} from "../../../src/sdk/client/index.js";
+
+const tasks = defineTasks({
+  email: task<{ to: string }, { sent: boolean }>(),
+  remind: task({ data: z.object({ at: z.coerce.date<string>() }) }),
+});
+type Typed = Client<typeof tasks>;
+declare const client: Typed;
+
+test("the types of an application are there at run time, too, by their names", () => {
+  expect(Object.keys(tasks)).toEqual(["email", "remind"]);
+});
+
+describe("a client with task types", () => {
+  test("takes their names and their data, and knows their results", () => {
+    const submit = () => client.submit("email", { to: "a@b.c" });
+    const later = () => client.handle("email", "01M8CAF30E4WZZGW7WTYK8212A").result();
+
+    expectTypeOf(submit).returns.resolves.toEqualTypeOf<TaskHandle<{ sent: boolean }>>();
+    expectTypeOf(later).returns.resolves.toEqualTypeOf<{ sent: boolean }>();
+    expectTypeOf<Parameters<Typed["submit"]>[0]>().toEqualTypeOf<"email" | "remind">();
+    expectTypeOf<Parameters<typeof client.submit<"email">>[1]>().toEqualTypeOf<{ to: string }>();
+    expectTypeOf<Parameters<typeof client.submit<"remind">>[1]>().toEqualTypeOf<{ at: string }>();
+  });
+
+  test("holds the data of each of many tasks to its own type", () => {
+    type Item = Parameters<Typed["submitMany"]>[0][number];
+
+    expectTypeOf<{ type: "email"; data: { to: string } }>().toExtend<Item>();
+    expectTypeOf<{ type: "email"; data: { at: string } }>().not.toExtend<Item>();
+    expectTypeOf<{ type: "emial"; data: { to: string } }>().not.toExtend<Item>();
+  });
+
+  test("holds schedules to them as well", () => {
+    type Scheduled = Parameters<Typed["schedules"]["put"]>[1]["task"];
+
+    expectTypeOf<{ type: "remind"; data: { at: string } }>().toExtend<Scheduled>();
+    expectTypeOf<{ type: "remind"; data: { to: string } }>().not.toExtend<Scheduled>();
+  });
+});
+
+test("a client without them takes any type and any data", () => {
+  type Any = Awaited<ReturnType<typeof connect>>;
+
+  expectTypeOf<Parameters<Any["submit"]>[0]>().toEqualTypeOf<string>();
+  expectTypeOf<Parameters<Any["submit"]>[1]>().toBeUnknown();
+  expectTypeOf<Awaited<ReturnType<Any["get"]>>>().toEqualTypeOf<Task>();
+});

@@ -1,0 +1,50 @@
+// The examples in the documentation do what they say.
+import { type ChildProcessByStdio, spawn } from "node:child_process";
+import type { Readable } from "node:stream";
+import { fileURLToPath } from "node:url";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { ended } from "../../cli/built-cli.js";
+import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+
+let mesh: TestMesh;
+beforeAll(async () => {
+  mesh = await startMesh({ nodes: 1 });
+}, 60_000);
+afterAll(() => mesh.close(), 60_000);
+
+/** Runs an example as it is printed; resolves once it says something. */
+async function start(example: string): Promise<ChildProcessByStdio<null, Readable, Readable>> {
+  const file = fileURLToPath(new URL(`../../../docs/examples/${example}`, import.meta.url));
+  const program = spawn(process.execPath, [file], {
+    env: { ...process.env, TASKMESH_NODES: mesh.addressOf("n1") },
+    stdio: ["ignore", "pipe", "pipe"],
+  });
+  onTestFinished(() => void program.kill("SIGKILL"));
+  await new Promise((resolve) => program.stdout.once("data", resolve));
+  return program;
+}
+
+test("the worker of the example counts words, and ends in order when it is told to", async () => {
+  const program = await start("word-worker.mjs");
+  const end = ended(program);
+
+  const data = { text: "To be or not to be" };
+  const { id } = await mesh.http.submit({ type: "count-words", data });
+  expect(await mesh.http.ended(id)).toMatchObject({ result: { words: 6, different: 4 } });
+
+  program.kill("SIGTERM");
+  expect(await end).toMatchObject({ stderr: "" });
+  expect(program.signalCode).toBe("SIGTERM");
+});
+
+test("the worker that speaks the protocol by itself runs tasks, too", async () => {
+  await start("protocol-worker.mjs");
+
+  const tasks = await Promise.all(
+    Array.from({ length: 20 }, () => mesh.http.submit({ type: "upper", data: "hello" })),
+  );
+
+  for (const { id } of tasks) {
+    expect(await mesh.http.ended(id)).toMatchObject({ result: { upper: "HELLO" }, attempts: 1 });
+  }
+});

@@ -1,0 +1,147 @@
+// A worker's stream among nodes that answer late: one node is left for the next, but not all of them for one another.
+import { Server, ServerCredentials, type ServerDuplexStream } from "@grpc/grpc-js";
+import { afterEach, expect, test } from "vitest";
+import { NodeStream } from "../../../src/sdk/worker/thread/node-stream.js";
+import {
+  ExternalWorkerHello,
+  ExternalWorkerServiceService,
+  WorkerWelcome,
+  type WorkRequest,
+  type WorkResponse,
+} from "../../../src/gen/mesh/v1/external_worker_service.js";
+import type { LeaderChannel } from "../../../src/worker/agent/worker-agent-options.js";
+import { waitFor } from "../../support/wait-for.js";
+
+const LEASE_MS = 200;
+/** Longer than half a lease, for which a worker waits at first. */
+const LATE_MS = 150;
+const IN_A_ROW = 20;
+const STALLS = 5;
+const SLOWER_FROM = 5;
+
+const closing: (() => void)[] = [];
+afterEach(() => {
+  for (const close of closing.splice(0)) close();
+});
+
+/**
+ * A node that answers every keepalive so long after it came; from the `SLOWER_FROM`th on `laterMs`, or never.
+ * @param others whom it names besides itself
+ */
+async function startNode(
+  lateMs: number,
+  laterMs = lateMs,
+  others: readonly string[] = [],
+): Promise<string> {
+  let address = "";
+  const server = new Server();
+  const work = (stream: ServerDuplexStream<WorkRequest, WorkResponse>): void => {
+    const say = (kind: WorkResponse["kind"]): void => void stream.write({ kind });
+    stream.on("error", () => undefined);
+    stream.on("data", ({ kind }: WorkRequest) => {
+      if (kind?.$case === "hello") {
+        const welcome = WorkerWelcome.decode(new Uint8Array());
+        const nodes = [address, ...others];
+        say({
+          $case: "welcome",
+          value: { ...welcome, workerId: "late", leaseMs: LEASE_MS, nodes },
+        });
+      }
+      if (kind?.$case !== "keepalive") return;
+      const { sequence } = kind.value;
+      const lease = { sequence, leaseMs: LEASE_MS, term: 1, index: 1 };
+      const delayMs = sequence < SLOWER_FROM ? lateMs : laterMs;
+      if (delayMs < Infinity) setTimeout(() => say({ $case: "lease", value: lease }), delayMs);
+    });
+  };
+  server.addService(ExternalWorkerServiceService, { work });
+  closing.push(() => server.forceShutdown());
+  const port = await new Promise<number>((resolve, reject) => {
+    server.bindAsync("127.0.0.1:0", ServerCredentials.createInsecure(), (error, bound) => {
+      if (error === null) resolve(bound);
+      else reject(error);
+    });
+  });
+  address = `127.0.0.1:${port}`;
+  return address;
+}
+
+/** A worker that asks for a lease whenever it has one. @param onLease hears how many one node has brought in a row */
+function attach(addresses: readonly string[], onLease: (inARow: number) => void): string[] {
+  const records = () => addresses.map((address) => ({ id: address, address }));
+  const left: string[] = [];
+  let inARow = 0;
+  let channel: LeaderChannel | undefined;
+  const stream = new NodeStream({
+    directory: { records, formation: undefined },
+    channel: undefined,
+    random: () => 0,
+    hello: (attachment) => ({ ...ExternalWorkerHello.decode(new Uint8Array()), attachment }),
+    onWelcome: (_, opened) => {
+      channel = opened;
+      inARow = 0;
+      opened.keepalive(1);
+    },
+    onMessage: () => {
+      inARow += 1;
+      onLease(inARow);
+      channel?.keepalive(inARow + 1);
+    },
+    onBroken: () => undefined,
+    onRefused: () => undefined,
+    onNone: () => undefined,
+    onLeft: (node) => left.push(node),
+  });
+  closing.push(() => stream.stop());
+  stream.start();
+  return left;
+}
+
+test("a worker stays at a node where all of them are as slow", async () => {
+  const addresses = [await startNode(LATE_MS), await startNode(LATE_MS)];
+  let most = 0;
+
+  attach(addresses, (inARow) => (most = Math.max(most, inARow)));
+
+  await waitFor("one node brings leases for long", () => most >= IN_A_ROW);
+});
+
+test("a worker does not leave a node that has become slower for another one that may be as slow", async () => {
+  const addresses = [await startNode(LATE_MS / 2, LATE_MS), await startNode(0)];
+  let leases = 0;
+
+  const left = attach(addresses, () => (leases += 1));
+
+  await waitFor("it has had leases for long", () => leases >= IN_A_ROW);
+  expect(left).toEqual([]);
+});
+
+test("a worker does not leave a node for the time in which it stood still itself", async () => {
+  const addresses = [await startNode(0), await startNode(0)];
+  let leases = 0;
+
+  const left = attach(addresses, () => {
+    leases += 1;
+    // What the node answers meanwhile is read after timers that are due.
+    if (leases <= STALLS) setImmediate(() => standStill(2 * LEASE_MS));
+  });
+
+  await waitFor("it has had leases after each of them", () => leases > STALLS);
+  expect(left).toEqual([]);
+});
+
+test("a worker does not try a silent node again by its other name", async () => {
+  const heir = await startNode(0);
+  const silent = await startNode(0, Infinity, [heir]);
+  const name = silent.replace("127.0.0.1", "localhost");
+  let most = 0;
+
+  const left = attach([name], (inARow) => (most = Math.max(most, inARow)));
+
+  await waitFor("the other node brings leases", () => most >= IN_A_ROW);
+  expect(left).toEqual([name]);
+});
+
+function standStill(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT)), 0, 0, ms);
+}

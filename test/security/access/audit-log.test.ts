@@ -1,0 +1,70 @@
+import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { AuditLog } from "../../../src/security/access/audit-log.js";
+import { CallRates } from "../../../src/security/access/call-rates.js";
+import { waitFor } from "../../support/wait-for.js";
+
+let folder: string;
+beforeEach(() => {
+  folder = mkdtempSync(path.join(tmpdir(), "taskmesh-audit-"));
+});
+afterEach(() => rmSync(folder, { recursive: true, force: true }));
+
+const log = { warn: (line: string) => expect.fail(line) };
+const CALL = { who: "ada", call: "POST /tasks", target: "/tasks", from: "::1", outcome: "201" };
+const linesOf = (file: string): string[] =>
+  readFileSync(path.join(folder, file), "utf8")
+    .split("\n")
+    .filter((line) => line !== "");
+
+test("each call is a line of JSON, whatever is in it", async () => {
+  const audit = new AuditLog({ folder, name: "gateway", maxBytes: 10_000, files: 2, log });
+  audit.write({ ...CALL, who: 'eve"\n{"who":"ada"}', target: `/${"x".repeat(10_000)}` });
+  audit.close();
+
+  const [line = ""] = await waitFor("it is written", () => {
+    const lines = linesOf("gateway.jsonl");
+    return lines.length > 0 && lines;
+  });
+  expect(linesOf("gateway.jsonl")).toHaveLength(1);
+  expect(JSON.parse(line)).toMatchObject({ who: 'eve"\n{"who":"ada"}', outcome: "201" });
+  expect(line.length).toBeLessThan(1_000);
+  expect(statSync(path.join(folder, "gateway.jsonl")).mode & 0o777).toBe(0o600);
+});
+
+test("the files have a bound, and so has their number", async () => {
+  const audit = new AuditLog({ folder, name: "gateway", maxBytes: 10_000, files: 3, log });
+  for (let at = 0; at < 1_000; at += 1) {
+    audit.write({ ...CALL, target: `/${at}` });
+    if (at % 50 !== 49) continue;
+    const isWritten = (file: string): boolean => readFileSync(file, "utf8").includes(`"/${at}"`);
+    await waitFor("it is written", () =>
+      readdirSync(folder).some((file) => isWritten(path.join(folder, file))),
+    );
+  }
+  audit.close();
+
+  expect(readdirSync(folder).sort()).toEqual([
+    "gateway.jsonl",
+    "gateway.jsonl.1",
+    "gateway.jsonl.2",
+  ]);
+});
+
+test("a caller may call so often in a second, and again when that is over", () => {
+  const rates = new CallRates(10);
+  const ada = { kind: "granted", name: "ada", grants: [{ role: "read" }] } as const;
+  const mesh = { kind: "granted", name: "mesh", grants: [{ role: "mesh" }] } as const;
+  const taken = Array.from({ length: 20 }, () => rates.take(ada, 1_000));
+
+  expect(taken.filter((waitMs) => waitMs === 0)).toHaveLength(10);
+  expect(taken.at(-1)).toBe(100);
+  expect(rates.take(ada, 1_100)).toBe(0);
+  expect(rates.take(ada, 1_100)).toBe(100);
+  expect(rates.take({ ...ada }, 1_100)).toBe(0);
+  expect(Array.from({ length: 20 }, () => rates.take(mesh, 1_000)).every((ms) => ms === 0)).toBe(
+    true,
+  );
+});

@@ -1,0 +1,74 @@
+import { describe, expect, test } from "vitest";
+import { callerText, mayNameCallers, parseCaller } from "../../../src/security/access/callers.js";
+import {
+  type Grant,
+  grantsFault,
+  grantText,
+  parseGrant,
+  reachOf,
+} from "../../../src/security/access/grants.js";
+
+const granted = (grants: readonly Grant[]) => ({ kind: "granted", name: "ada", grants }) as const;
+
+describe("what is granted", () => {
+  test("opens a right for the queues of every role that has it", () => {
+    const grants: readonly Grant[] = [
+      { role: "submit", queues: ["mail"] },
+      { role: "operate", queues: ["reports"] },
+      { role: "read" },
+    ];
+
+    expect(reachOf(grants, "submit")).toEqual(new Set(["mail", "reports"]));
+    expect(reachOf(grants, "operate")).toEqual(new Set(["reports"]));
+    expect(reachOf(grants, "read")).toBe("all");
+    expect(reachOf(grants, "admin")).toBeUndefined();
+    expect(reachOf(grants, "mesh")).toBeUndefined();
+  });
+
+  test("is written as it is read", () => {
+    for (const text of ["read", "submit:mail", "operate:mail,reports"]) {
+      const grant = parseGrant(text);
+      expect(grant && grantText(grant)).toBe(text);
+    }
+    expect(parseGrant("root")).toBeUndefined();
+  });
+
+  test.for([
+    ["no role", [], "at least one role"],
+    ["an admin of some queues", [parseGrant("admin:mail")], "the whole mesh"],
+    ["no queue behind a colon", [parseGrant("read:")], "which must"],
+    ["a name that no queue has", [parseGrant("read:a b")], "a b"],
+    ["more queues than are searched", [parseGrant(`read:${[...Array(21).keys()].join()}`)], "20"],
+  ] as const)("is refused where it is %s", ([, grants, words]) => {
+    expect(grantsFault(grants.flatMap((grant) => grant ?? []))).toContain(words);
+  });
+});
+
+describe("the caller whom a gateway names", () => {
+  test("arrives as he was, whatever his name", () => {
+    const ada = { ...granted([{ role: "read", queues: ["mail"] }]), name: "Ada, \n ☃" };
+
+    expect(parseCaller(callerText(ada))).toEqual(ada);
+    expect(callerText(ada)).toMatch(/^[\x21-\x7e]+$/);
+  });
+
+  test.for([
+    "",
+    "%",
+    "{}",
+    "null",
+    '{"name":"a","grants":[]}',
+    '{"name":"a","grants":[{"role":1}]}',
+  ])("is nobody where he cannot be read: %s", (text) => {
+    expect(parseCaller(text)).toBeUndefined();
+  });
+
+  test("is believed of the mesh's own processes alone", () => {
+    expect(mayNameCallers(granted([{ role: "mesh" }]))).toBe(true);
+    expect(mayNameCallers(granted([{ role: "admin" }]))).toBe(false);
+    const identity = (role: "gateway" | "client") => ({ mesh: "test", role, name: "x" });
+    expect(mayNameCallers({ kind: "certified", identity: identity("gateway") })).toBe(true);
+    expect(mayNameCallers({ kind: "certified", identity: identity("client") })).toBe(false);
+    expect(mayNameCallers({ kind: "anybody" })).toBe(true);
+  });
+});

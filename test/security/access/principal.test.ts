@@ -1,0 +1,32 @@
+import { expect, test } from "vitest";
+import { principalOf } from "../../../src/security/access/principal.js";
+
+test.each([
+  ["another mesh", "URI:taskmesh://bank/node/n1", "node n1 of mesh bank", "node n1"],
+  [
+    "another client",
+    "URI:taskmesh://bank/client/alice",
+    "client alice of mesh bank",
+    "client alice",
+  ],
+  ["a gateway", "URI:taskmesh://bank/gateway/gateway", "gateway gateway of mesh bank", "gateway"],
+  ["nobody", "DNS:localhost", "has no mesh identity", "client"],
+])(
+  "whoever shows the certificate of %s is told how to make his",
+  (_whose, names, found, command) => {
+    const shown = { subjectAltName: names };
+
+    for (const [principal, words] of [
+      [principalOf(shown, "shop"), found],
+      [principalOf(undefined, "shop"), "none was provided"],
+      [principalOf(undefined, "shop", "CERT_HAS_EXPIRED"), "is invalid (CERT_HAS_EXPIRED)"],
+    ] as const) {
+      const reason = principal.kind === "stranger" ? principal.reason : "";
+      const who = words === found ? command : "client";
+      expect(reason).toContain(words);
+      expect(reason).toContain(
+        `create it with "taskmesh certs ${who} --config <file>", using a config with "mesh": "shop"`,
+      );
+    }
+  },
+);

@@ -1,0 +1,272 @@
+// Tokens of an identity provider, signed here with keys of its own.
+import { randomUUID } from "node:crypto";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from "jose";
+import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { KnownTokens } from "../../../src/security/access/known-tokens.js";
+import { SignedTokens } from "../../../src/security/access/signed-tokens.js";
+import type { FileLog } from "../../../src/security/access/watched-file.js";
+import { configSchema } from "../../../src/platform/config/schema.js";
+import { TestTokens } from "../../support/tokens.js";
+import { waitFor } from "../../support/wait-for.js";
+
+const ISSUER = { issuer: "https://id.example", audience: "taskmesh" };
+const tokens = new TestTokens();
+const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-keys-"));
+const keysFile = path.join(folder, "jwks.json");
+let sign: (claims: JWTPayload, header?: object) => Promise<string>;
+let keySet: string;
+
+beforeAll(async () => {
+  const { publicKey, privateKey } = await generateKeyPair("ES256");
+  keySet = JSON.stringify({ keys: [{ ...(await exportJWK(publicKey)), kid: "k1", alg: "ES256" }] });
+  writeFileSync(keysFile, keySet);
+  const claims = { iss: ISSUER.issuer, aud: ISSUER.audience, sub: "ada" };
+  sign = (more) =>
+    new SignJWT({ ...claims, exp: Date.now() / 1_000 + 600, ...more })
+      .setProtectedHeader({ alg: "ES256", kid: "k1" })
+      .sign(privateKey);
+});
+
+afterEach(() => void vi.useRealTimers());
+afterAll(() => {
+  tokens.remove();
+  rmSync(folder, { recursive: true, force: true });
+});
+
+async function holderOf(token: string, settings: object = {}): Promise<unknown> {
+  const { access } = configSchema.parse({
+    access: {
+      ...{ tokensFile: tokens.file, meshTokenFile: tokens.meshFile },
+      jwt: { ...("keysUrl" in settings ? {} : { keysFile }), ...ISSUER, ...settings },
+    },
+  });
+  const signed = access.jwt && new SignedTokens(access.jwt, undefined);
+  const known = new KnownTokens({ file: tokens.file, signed });
+  await known.judge(token);
+  const holder = known.holderOf(token);
+  known.close();
+  return holder;
+}
+
+const ADA = { kind: "granted", name: "jwt:ada" };
+
+test("their holder has the roles that a claim names, or stands for", async () => {
+  const own = await sign({ roles: ["read", "submit:mail", "unknown"] });
+  const nested = await sign({ realm_access: { roles: ["ops", "shop", "others"] } });
+  const roles = ["ops=operate", "shop=submit:mail"];
+
+  expect(await holderOf(own)).toEqual({
+    ...ADA,
+    grants: [{ role: "read" }, { role: "submit", queues: ["mail"] }],
+  });
+  expect(await holderOf(nested, { rolesClaim: "realm_access.roles", roles })).toEqual({
+    ...ADA,
+    grants: [{ role: "operate" }, { role: "submit", queues: ["mail"] }],
+  });
+});
+
+test.for([
+  ["that is over", { exp: 1_000 }, "exp"],
+  ["for somebody else", { aud: "shop" }, "aud"],
+  ["of another provider", { iss: "https://elsewhere.example" }, "iss"],
+  ["without a role", {}, "role"],
+  ["that would be one of the mesh's own", { roles: ["mesh"] }, "role"],
+] as const)("one %s opens nothing", async ([, claims, words]) => {
+  const holder = await holderOf(
+    await sign({ ...(words === "role" ? {} : { roles: ["read"] }), ...claims }),
+  );
+
+  expect(holder).toEqual({ kind: "stranger", reason: expect.stringContaining(words) as string });
+});
+
+test("one that is signed with a key of somebody else, or with none, opens nothing", async () => {
+  const good = await sign({ roles: ["read"] });
+  const [head = "", body = "", signature = ""] = good.split(".");
+  const none = Buffer.from('{"alg":"none"}').toString("base64url");
+  const { privateKey } = await generateKeyPair("ES256");
+  const other = await new SignJWT({ roles: ["admin"], sub: "eve", exp: Date.now() })
+    .setProtectedHeader({ alg: "ES256", kid: "k1" })
+    .sign(privateKey);
+  const admin = Buffer.from('{"roles":["admin"]}').toString("base64url");
+
+  for (const forged of [`${none}.${body}.x`, other, `${head}.${admin}.${signature}`]) {
+    expect(await holderOf(forged)).toMatchObject({ kind: "stranger" });
+  }
+});
+
+test("one whose key has left the file opens nothing more", async () => {
+  const file = path.join(folder, "changing.json");
+  writeFileSync(file, keySet);
+  const { access } = configSchema.parse({
+    access: {
+      ...{ tokensFile: tokens.file, meshTokenFile: tokens.meshFile },
+      jwt: { ...ISSUER, keysFile: file },
+    },
+  });
+  if (access.jwt === undefined) throw new Error("it was given");
+  const signed = new SignedTokens(access.jwt, undefined);
+  const token = await sign({ roles: ["read"] });
+  await signed.judge(token);
+  expect(signed.holderOf(token).kind).toBe("granted");
+  const { publicKey } = await generateKeyPair("ES256");
+  const other = { ...(await exportJWK(publicKey)), kid: "k2", alg: "ES256" };
+  writeFileSync(file, JSON.stringify({ keys: [other] }));
+
+  await waitFor("it is a stranger's", () => signed.holderOf(token).kind === "stranger");
+  signed.close();
+});
+
+test("their keys are fetched from where the provider has them", async () => {
+  const server = createServer((_request, response) => response.end(keySet));
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  const { port } = server.address() as AddressInfo;
+  const token = await sign({ roles: "read operate" });
+
+  expect(await holderOf(token, { keysUrl: `http://127.0.0.1:${port}/jwks` })).toMatchObject(ADA);
+  server.closeAllConnections();
+  server.close();
+  const gone = `http://127.0.0.1:${port}/other`;
+  expect(await holderOf(token, { keysUrl: gone })).toMatchObject({ kind: "stranger" });
+});
+
+test("one whose key the provider has withdrawn opens nothing more, and others do while he is away", async () => {
+  let answer: string | undefined = keySet;
+  let unanswered = 0;
+  const server = createServer((_request, response) => {
+    if (answer === undefined) unanswered += 1;
+    response.writeHead(answer === undefined ? 503 : 200).end(answer);
+  });
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  const { port } = server.address() as AddressInfo;
+  const jwt = { ...ISSUER, keysUrl: `http://127.0.0.1:${port}/jwks` };
+  const files = { tokensFile: tokens.file, meshTokenFile: tokens.meshFile };
+  const { access } = configSchema.parse({ access: { ...files, jwt } });
+  if (access.jwt === undefined) throw new Error("it was given");
+  const signed = new SignedTokens(access.jwt, undefined, 20);
+  const token = await sign({ roles: ["read"] });
+  await signed.judge(token);
+
+  answer = undefined;
+  await waitFor("the keys are asked for in vain", () => unanswered > 3);
+  expect(signed.holderOf(token).kind).toBe("granted");
+  answer = '{"keys":[]}';
+  await waitFor("it is a stranger's", () => signed.holderOf(token).kind === "stranger");
+
+  signed.close();
+  server.closeAllConnections();
+  server.close();
+});
+
+const HOUR_MS = 3_600_000;
+
+/** Signed tokens of a configuration, judged anew by whoever asks. */
+function signedTokens(settings: object, log?: FileLog): SignedTokens {
+  const files = { tokensFile: tokens.file, meshTokenFile: tokens.meshFile };
+  const { access } = configSchema.parse({ access: { ...files, jwt: { ...ISSUER, ...settings } } });
+  if (access.jwt === undefined) throw new Error("it was given");
+  return new SignedTokens(access.jwt, log);
+}
+
+test("one that was refused by a clock that was ahead counts soon after that is set right", async () => {
+  vi.useFakeTimers({ toFake: ["Date", "performance"] });
+  const signed = signedTokens({ keysFile });
+  const token = await sign({ roles: ["read"] });
+  vi.setSystemTime(Date.now() + HOUR_MS);
+  await signed.judge(token);
+  expect(signed.holderOf(token).kind).toBe("stranger");
+
+  vi.setSystemTime(Date.now() - HOUR_MS);
+  vi.advanceTimersByTime(6_000);
+  await signed.judge(token);
+
+  expect(signed.holderOf(token)).toMatchObject(ADA);
+  signed.close();
+});
+
+test("one that is signed with a new key counts though the clock was set back since the keys were fetched", async () => {
+  let keys = '{"keys":[]}';
+  const server = createServer((_request, response) => response.end(keys));
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  const { port } = server.address() as AddressInfo;
+  const signed = signedTokens({ keysUrl: `http://127.0.0.1:${port}/jwks` });
+  vi.useFakeTimers({ toFake: ["Date", "performance"] });
+  await signed.judge(await sign({ roles: ["admin"] }));
+
+  vi.setSystemTime(Date.now() - 24 * HOUR_MS);
+  vi.advanceTimersByTime(30_000);
+  keys = keySet;
+  const token = await sign({ roles: ["read"] });
+  await signed.judge(token);
+
+  expect(signed.holderOf(token)).toMatchObject(ADA);
+  signed.close();
+  server.closeAllConnections();
+  server.close();
+});
+
+test.for([
+  ["https://shop.example/roles", { "https://shop.example/roles": ["read"] }],
+  ["https://shop.example/app.roles", { "https://shop.example/app": { roles: ["read"] } }],
+  ["resource_access.shop.api.roles", { resource_access: { "shop.api": { roles: ["read"] } } }],
+  ["app.roles", { app: { roles: ["read"] }, "app.roles": ["admin"] }],
+] as const)("rolesClaim %s finds the roles", async ([rolesClaim, claims]) => {
+  const holder = await holderOf(await sign(claims), { rolesClaim });
+
+  expect(holder).toEqual({ ...ADA, grants: [{ role: "read" }] });
+});
+
+test("the error for a missing roles claim names the claim and the setting", async () => {
+  expect(await holderOf(await sign({ groups: ["read"] }))).toMatchObject({
+    reason: expect.stringContaining('no claim "roles": check access.jwt.rolesClaim') as string,
+  });
+});
+
+test.for([
+  [503, ""],
+  [200, "<h1>Maintenance</h1>"],
+  [200, '{"error":"maintenance"}'],
+] as const)(
+  "cached keys last an hour while the provider returns %i %s",
+  async (failure, context) => {
+    let reply: readonly [number, string] = [200, keySet];
+    let requests = 0;
+    const server = createServer((_request, response) => {
+      requests += 1;
+      response.writeHead(reply[0], { connection: "close" }).end(reply[1]);
+    });
+    await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+    const { port } = server.address() as AddressInfo;
+    vi.useFakeTimers({ toFake: ["performance", "setInterval", "clearInterval"] });
+    const log = { info: vi.fn<FileLog["info"]>(), warn: vi.fn<FileLog["warn"]>() };
+    const signed = signedTokens({ keysUrl: `http://127.0.0.1:${port}/jwks` }, log);
+    context.onTestFinished(() => void server.close());
+    const acceptsNewToken = async (): Promise<boolean> => {
+      const token = await sign({ roles: ["read"], jti: randomUUID() });
+      await signed.judge(token);
+      return signed.holderOf(token).kind === "granted";
+    };
+    expect(await acceptsNewToken()).toBe(true);
+
+    reply = failure;
+    vi.advanceTimersByTime(HOUR_MS - 1_000);
+    expect(await acceptsNewToken()).toBe(true);
+    await waitFor("the failed refresh is logged", () => log.warn.mock.calls.length > 0);
+    expect(await acceptsNewToken()).toBe(true);
+
+    vi.advanceTimersByTime(2_000);
+    expect(await acceptsNewToken()).toBe(false);
+    const requestsSoFar = requests;
+    expect(await acceptsNewToken()).toBe(false);
+    expect(requests).toBe(requestsSoFar);
+
+    reply = [200, keySet];
+    vi.advanceTimersByTime(5_000);
+    expect(await acceptsNewToken()).toBe(true);
+    signed.close();
+  },
+);

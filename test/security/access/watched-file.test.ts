@@ -1,0 +1,55 @@
+// A file that is read again when it changes, looked at by the test's hand.
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { AccessError } from "../../../src/security/access/errors.js";
+import { WatchedFile } from "../../../src/security/access/watched-file.js";
+
+let folder: string;
+let file: string;
+
+beforeEach(() => {
+  folder = mkdtempSync(path.join(tmpdir(), "taskmesh-watched-"));
+  file = path.join(folder, "secret");
+  writeFileSync(file, "good");
+});
+afterEach(() => rmSync(folder, { recursive: true, force: true }));
+
+/** Only what begins with "good" can be used. */
+function read(from: string): string {
+  let text: string;
+  try {
+    text = readFileSync(from, "utf8");
+  } catch {
+    throw new AccessError("it is gone");
+  }
+  if (!text.startsWith("good")) throw new AccessError(`it is ${text}`);
+  return text;
+}
+
+test("tells the newest reason why a file is not taken, once, and keeps what there was", () => {
+  const warned: string[] = [];
+  const log = { info: () => undefined, warn: (message: string) => void warned.push(message) };
+  const watched = new WatchedFile({ file, read, log });
+  const lookTwice = (): void => {
+    // What is so at one look alone may be a file that is being written.
+    watched.look();
+    watched.look();
+  };
+
+  rmSync(file);
+  lookTwice();
+  lookTwice();
+  expect(watched.trouble).toContain("it is gone");
+  writeFileSync(file, "half");
+  lookTwice();
+  expect(watched.trouble).toContain("it is half");
+  expect(watched.current).toBe("good");
+  expect(warned).toHaveLength(2);
+  writeFileSync(file, "good again");
+  watched.look();
+
+  expect([watched.trouble, watched.current]).toEqual([undefined, "good again"]);
+  watched.close();
+});

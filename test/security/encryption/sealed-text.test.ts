@@ -1,0 +1,73 @@
+// A sealed text opens with its key in its place, and nowhere else.
+import { randomBytes } from "node:crypto";
+import { describe, expect, test } from "vitest";
+import { isSealed, NotGenuine, openText, sealText } from "../../../src/security/encryption/sealed-text.js";
+
+const key = { id: "a1", secret: randomBytes(32) };
+const place = { owner: "task 1", field: "data" };
+const seal = (text: string) => sealText(text, key, place, "whole");
+
+test.each([
+  ["nothing", ""],
+  ["a short text", '"Hello"'],
+  ["a long one", "ä€😀".repeat(1_000)],
+])("opens as it was: %s", (_, text) => {
+  for (const extent of ["whole", "in-pieces"] as const) {
+    const sealed = sealText(text, key, place, extent);
+
+    expect(isSealed(sealed)).toBe(true);
+    expect(openText(sealed, key, place)).toBe(text);
+  }
+});
+
+test("is no JSON text, so that none is ever taken for it", () => {
+  expect(() => JSON.parse(seal('"Hello"')) as unknown).toThrow(SyntaxError);
+  expect(isSealed(JSON.stringify(seal("x")))).toBe(false);
+});
+
+describe("does not open", () => {
+  const other = { id: "a1", secret: randomBytes(32) };
+
+  test.each([
+    ["with another key of the same name", other, place],
+    ["in another task", key, { ...place, owner: "task 2" }],
+    ["in another field of its task", key, { ...place, field: "result" }],
+  ])("%s", (_, opener, where) => {
+    expect(() => openText(seal('"Hello"'), opener, where)).toThrow(NotGenuine);
+  });
+
+  test("where any of its characters was changed, or it was cut", () => {
+    const sealed = seal('"Hello"');
+    const begin = sealed.lastIndexOf(".") + 1;
+    for (let at = begin; at < sealed.length - 1; at += 1) {
+      const changed = sealed.slice(0, at) + (sealed[at] === "A" ? "B" : "A") + sealed.slice(at + 1);
+      expect(() => openText(changed, key, place)).toThrow(NotGenuine);
+    }
+    expect(() => openText(sealed.slice(0, -4), key, place)).toThrow(NotGenuine);
+  });
+
+  test("where pieces have changed places", () => {
+    const sealed = sealText("x".repeat(2_000), key, place, "in-pieces");
+    const [head = "", id = "", first = "", second = "", third = "", ...rest] = sealed.split(".");
+
+    const swapped = [head, id, first, third, second, ...rest].join(".");
+    expect(() => openText(swapped, key, place)).toThrow(NotGenuine);
+  });
+});
+
+test("of a text in pieces there is what was not cut off, to the last whole character", () => {
+  const text = "€".repeat(1_000);
+  const sealed = sealText(text, key, place, "in-pieces");
+
+  const lengths = [200, 1_024, 3_000].map((length) => {
+    const opened = openText(sealed.slice(0, length), key, place);
+    expect(text.startsWith(opened)).toBe(true);
+    return opened.length;
+  });
+  expect(lengths).toEqual([32, 192, 672]);
+});
+
+test("the same text is sealed the same way in its place, and in no other one", () => {
+  expect(seal("x")).toBe(seal("x"));
+  expect(seal("x")).not.toBe(sealText("x", key, { ...place, owner: "task 2" }, "whole"));
+});

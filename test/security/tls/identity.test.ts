@@ -1,0 +1,34 @@
+import { describe, expect, test } from "vitest";
+import { identityOf, identityUri, namesIn } from "../../../src/security/tls/identity.js";
+
+const identityIn = (subjectAltName: string) => identityOf({ subjectAltName });
+
+describe("the holder of a certificate", () => {
+  test("is who its URI names, whatever other names there are", () => {
+    const node = { mesh: "shop", role: "node", name: "n1" } as const;
+
+    expect(identityUri(node)).toBe("taskmesh://shop/node/n1");
+    expect(identityIn(`DNS:localhost, URI:${identityUri(node)}, IP Address:127.0.0.1`)).toEqual(
+      node,
+    );
+  });
+
+  test.each([
+    ["names no mesh", "DNS:localhost"],
+    ["has no names", ""],
+    ["has a role that is none", "URI:taskmesh://shop/king/n1"],
+    ["has a path behind its name", "URI:taskmesh://shop/node/n1/n2"],
+    ["speaks for two", "URI:taskmesh://shop/node/n1, URI:taskmesh://shop/node/n2"],
+    ["has another scheme", "URI:https://shop/node/n1"],
+  ])("is nobody where it %s", (_why, names) => {
+    expect(identityIn(names)).toBeUndefined();
+  });
+
+  test("is not who stands inside of another name, which Node.js writes in quotes", () => {
+    const hostile = 'DNS:"a, URI:taskmesh://shop/node/n1", URI:taskmesh://shop/client/eve';
+
+    expect(namesIn(hostile).map(({ kind }) => kind)).toEqual(["DNS", "URI"]);
+    expect(identityIn(hostile)?.name).toBe("eve");
+    expect(identityIn('DNS:"a", b, URI:taskmesh://shop/node/n1')).toBeUndefined();
+  });
+});
