@@ -1,11 +1,11 @@
 // What a decision of the scheduler costs under each policy: 20 nodes of 32 slots, tasks of one type.
 // Run: node bench/run.mjs balancing
-import { createPolicy } from "../src/queue/balancing/create-policy.js";
+import { createPolicy } from "../src/queue/balancing/policies.js";
 import { POLICY_NAMES, type PolicyName } from "../src/queue/balancing/policy.js";
 import { PendingSet } from "../src/queue/pending/pending-set.js";
 import { matchTasks } from "../src/queue/leader/matching.js";
 import { WorkerDirectory } from "../src/queue/leader/worker-directory.js";
-import { seededRandom } from "../src/rpc/links/random.js";
+import { seededRandom } from "../src/rpc/links/link-table.js";
 import { NOW_MS, pendingTask, taskReport, workerHello } from "../test/support/queue-fixtures.js";
 
 const NODES = 20;

@@ -6,7 +6,10 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { Executor } from "../src/worker/attempts/executor.js";
 import { NOWHERE } from "../src/worker/attempts/handler-place.js";
-import { createHandlerRegistry, type RegisteredType } from "../src/worker/attempts/handler-registry.js";
+import {
+  createHandlerRegistry,
+  type RegisteredType,
+} from "../src/worker/attempts/handler-registry.js";
 import { HostSupervisor } from "../src/worker/supervision/host-supervisor.js";
 
 const TASKS = 100_000;

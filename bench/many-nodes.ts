@@ -4,7 +4,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
-import { heapFlags } from "../src/cli/launcher/child-arguments.js";
+import { heapFlags } from "../src/cli/launcher/child-message.js";
 import { configSchema } from "../src/platform/config/schema.js";
 import { cliEntry, plainEnvironment } from "../test/cli/built-cli.js";
 import { freePorts } from "../test/support/free-ports.js";

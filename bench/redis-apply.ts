@@ -5,7 +5,7 @@ import { cpuUsage } from "node:process";
 import { Redis } from "ioredis";
 import type { Command } from "../src/gen/mesh/v1/command.js";
 import { BackoffType, OnDependencyFailure, type TaskDefinition } from "../src/gen/mesh/v1/task.js";
-import { RedisApplier } from "../src/queue/redis/applier.js";
+import { RedisApplier } from "../src/queue/redis/apply/applier.js";
 import { RedisKeys } from "../src/queue/redis/keys.js";
 
 const TASKS = Number(process.env["BENCH_TASKS"] ?? 40_000);

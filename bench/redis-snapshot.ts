@@ -4,7 +4,7 @@
 import { Redis } from "ioredis";
 import type { Command } from "../src/gen/mesh/v1/command.js";
 import { BackoffType, OnDependencyFailure, type TaskDefinition } from "../src/gen/mesh/v1/task.js";
-import { RedisApplier } from "../src/queue/redis/applier.js";
+import { RedisApplier } from "../src/queue/redis/apply/applier.js";
 import { type DumpPiece, RedisDump } from "../src/queue/redis/dump.js";
 import { RedisKeys } from "../src/queue/redis/keys.js";
 import { RedisRestorer } from "../src/queue/redis/restorer.js";

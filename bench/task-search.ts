@@ -4,7 +4,7 @@
 import { Redis } from "ioredis";
 import type { Command, Finish } from "../src/gen/mesh/v1/command.js";
 import { TaskDefinition, TaskStatus } from "../src/gen/mesh/v1/task.js";
-import { RedisApplier } from "../src/queue/redis/applier.js";
+import { RedisApplier } from "../src/queue/redis/apply/applier.js";
 import { RedisKeys } from "../src/queue/redis/keys.js";
 import { TaskReader } from "../src/queue/redis/reader.js";
 

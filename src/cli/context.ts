@@ -11,7 +11,7 @@ import {
   type JsonObject,
 } from "./connect/gateway-client.js";
 import { printError } from "./terminal/output.js";
-import { fetchOf } from "./connect/own-certificate.js";
+import { fetchOf } from "./connect/credentials.js";
 import { gatewayUrl } from "./connect/places.js";
 import { withProgress } from "./terminal/progress.js";
 import { DURATION_RULE, isBareNumber, parseDurationMs } from "../contract/input/duration.js";

@@ -3,25 +3,28 @@ import { Command, CommanderError } from "commander";
 import { readFileSync } from "node:fs";
 import { callCommand } from "./commands/cluster/call.js";
 import { backupCommand } from "./commands/cluster/backup.js";
-import { cancelCommand } from "./commands/tasks/cancel.js";
+import {
+  cancelCommand,
+  retryCommand,
+  logsCommand,
+  taskCommand,
+  whyCommand,
+} from "./commands/tasks/task.js";
 import { configCommand } from "./commands/cluster/config.js";
 import { deadLettersCommand } from "./commands/tasks/dead-letters.js";
 import { redisCommand } from "./commands/redis/redis.js";
-import { retryCommand } from "./commands/tasks/retry.js";
 import { tokensCommand } from "./commands/security/tokens.js";
-import { transferCommand } from "./commands/cluster/transfer.js";
+import { transferCommand, drainCommand, verifyCommand } from "./commands/cluster/maintenance.js";
 import { benchCommand } from "./commands/tasks/bench.js";
 import { certsCommand } from "./commands/security/certs.js";
 import { chaosCommand } from "./commands/cluster/chaos.js";
 import { completionCommand } from "./completion/command.js";
 import { describeError, exitCode, exitCodeOf, ExitError } from "./exit.js";
 import { mayBeGarbled } from "../contract/input/text-rule.js";
-import { drainCommand } from "./commands/cluster/drain.js";
 import { eventsCommand } from "./commands/tasks/events.js";
 import { gatewayCommand } from "./commands/cluster/gateway.js";
 import { importCommand } from "./import/command.js";
 import { keysCommand } from "./commands/security/keys.js";
-import { logsCommand } from "./commands/tasks/logs.js";
 import { nodeCommand } from "./commands/cluster/node.js";
 import { printError } from "./terminal/output.js";
 import { probeCommand } from "./commands/cluster/probe.js";
@@ -31,14 +34,10 @@ import { recoverCommand } from "./commands/cluster/recover.js";
 import { scenarioCommand } from "./scenario/command.js";
 import { queueCommand, queuesCommand } from "./commands/tasks/queues.js";
 import { scheduleCommand, schedulesCommand } from "./commands/tasks/schedules.js";
-import { statusCommand } from "./commands/cluster/status.js";
+import { statusCommand, workersCommand } from "./commands/cluster/status.js";
 import { submitCommand } from "./commands/tasks/submit.js";
-import { taskCommand } from "./commands/tasks/task.js";
 import { tasksCommand } from "./commands/tasks/tasks.js";
 import { upCommand } from "./commands/cluster/up.js";
-import { verifyCommand } from "./commands/cluster/verify.js";
-import { whyCommand } from "./commands/tasks/why.js";
-import { workersCommand } from "./commands/cluster/workers.js";
 
 /** Runs the command that `args` name and sets the exit code of the process. */
 export async function run(args: readonly string[]): Promise<void> {

@@ -2,7 +2,7 @@
 // that may make the call. A route that is added later is behind it, too, or the gateway does not start.
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { type AuditLog, isAudited } from "../security/access/audit-log.js";
-import type { CallRates } from "../security/access/call-rates.js";
+import type { CallRates } from "../security/access/rate-limits.js";
 import { bearerIn, callerBy } from "../security/access/callers.js";
 import { callerAt } from "../security/access/connection.js";
 import { httpRight } from "../security/access/http-calls.js";

@@ -1,6 +1,6 @@
 // Recognises the submissions that most clients send, at a tenth of what the schema costs. It says nothing of
 // others: what it does not know, or what has a fault, is the schema's to judge.
-import { isName } from "../contract/input/name-rule.js";
+import { isName } from "../contract/input/identifiers.js";
 import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../contract/input/request-limits.js";
 import { isPlain } from "../contract/input/text-rule.js";
 

@@ -1,7 +1,6 @@
 // What the query strings of the task calls take.
 import { z } from "zod";
-import { WORKER_ID, WORKER_ID_RULE } from "../contract/input/external-worker-id.js";
-import { NAME, NAME_RULE } from "../contract/input/name-rule.js";
+import { WORKER_ID, WORKER_ID_RULE, NAME, NAME_RULE } from "../contract/input/identifiers.js";
 import { isPlain, PLAIN_RULE, splitList } from "../contract/input/text-rule.js";
 import { SUBMISSION_LIMITS } from "../contract/input/request-limits.js";
 import type { ListTaskLogsRequest } from "../gen/mesh/v1/task_log.js";

@@ -1,17 +1,15 @@
 // The HTTP server: how bodies are read, how errors are answered, and the routes. It knows the mesh by
 // its interface alone.
 import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from "fastify";
-import { logField } from "../platform/telemetry/fields.js";
-import type { Logger } from "../platform/telemetry/logger.js";
+import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { type AnswerBudget, boundAnswers } from "./http/answer-budget.js";
 import { boundBodies } from "./http/body-budget.js";
 import { gateCalls } from "./call-gate.js";
 import { meshesOf } from "./caller-meshes.js";
-import { answerClientError } from "./http/client-error.js";
+import { answerClientError, toProblem } from "./http/to-problem.js";
 import type { GatewayCertificates } from "./gateway-certificates.js";
 import { measureRequests } from "./http/http-metrics.js";
-import { parseJson } from "./http/json-body.js";
-import { takeBodies } from "./http/request-body.js";
+import { parseJson, takeBodies } from "./http/request-body.js";
 import {
   ANSWER_PATIENCE_MS,
   ANSWER_STALL_MS,
@@ -21,10 +19,15 @@ import {
   REQUEST_TIMEOUT_MS,
   SLOW_BODY_BYTES,
 } from "./fixed-bounds.js";
-import type { BodyPace } from "./http/metered-body.js";
+import type { BodyPace } from "./http/body-pool.js";
 import { MethodTable } from "./http/method-table.js";
-import { HttpProblem, PROBLEM_CONTENT_TYPE, problemBody, retryAfterSeconds } from "./http/problem.js";
-import { requireQueryText } from "./http/query-text.js";
+import {
+  HttpProblem,
+  PROBLEM_CONTENT_TYPE,
+  problemBody,
+  retryAfterSeconds,
+} from "./http/problem.js";
+import { requireQueryText } from "./http/validated.js";
 import type { RouteContext } from "./route-context.js";
 import { chaosRoutes } from "./routes/chaos.js";
 import { clusterRoutes } from "./routes/cluster.js";
@@ -44,7 +47,6 @@ import { taskRoutes } from "./routes/tasks.js";
 import { workerRoutes } from "./routes/workers.js";
 import { addSafeHeaders } from "./http/safe-headers.js";
 import { SessionCookie } from "./session-cookie.js";
-import { toProblem } from "./http/to-problem.js";
 import { pathPrefix } from "./http/public-address.js";
 
 /** How often requests that have not come whole are looked at: of itself Node.js does so every 30 s. */

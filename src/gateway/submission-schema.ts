@@ -3,7 +3,7 @@
 import { z } from "zod";
 import { INSTANT_RULE, parseInstant } from "../contract/input/date-time.js";
 import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../contract/input/request-limits.js";
-import { isUlid } from "../contract/input/ulid-rule.js";
+import { isUlid } from "../contract/input/identifiers.js";
 import type { Config } from "../platform/config/schema.js";
 import { BackoffType, OnDependencyFailure } from "../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../gen/mesh/v1/task_service.js";

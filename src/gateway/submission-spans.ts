@@ -8,9 +8,8 @@ import {
   failSpan,
   type Submit,
 } from "../platform/tracing/send-spans.js";
-import { rpcAttributes, spanAttribute } from "../platform/tracing/span-names.js";
+import { rpcAttributes, spanAttribute, type Tracing } from "../platform/tracing/tracing.js";
 import { isSampled, type TraceCarrier } from "../platform/tracing/trace-context.js";
-import type { Tracing } from "../platform/tracing/tracing.js";
 import { MeshRefusal } from "../rpc/calls/mesh-refusal.js";
 import type { SendBatch } from "../rpc/calls/submission-batcher.js";
 import { contextOf } from "../platform/tracing/propagation.js";

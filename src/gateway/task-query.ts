@@ -6,9 +6,8 @@ import { type TaskFilter, TaskOrder } from "../gen/mesh/v1/task_selection.js";
 import type { ListTasksRequest } from "../gen/mesh/v1/task_service.js";
 import { parseInstant } from "../contract/input/date-time.js";
 import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../contract/input/request-limits.js";
-import { fieldMessage } from "./http/field-message.js";
+import { fieldMessage, validated } from "./http/validated.js";
 import { name, pageQuery, plainText, workerId } from "./query-schema.js";
-import { validated } from "./http/validated.js";
 import { splitList } from "../contract/input/text-rule.js";
 
 /** The words for the states of a task. */

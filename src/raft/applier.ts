@@ -1,9 +1,17 @@
 // Brings committed entries to the state machine, in order, and snapshots in their place. While a
 // snapshot is being restored, entries wait; the core bounds how many by maxApplyingBytes.
-import { type Entry, logIndex, type LogIndex, type SnapshotMeta } from "./core/index.js";
-import type { DurableLog } from "./storage/durable-log.js";
-import { SnapshotContent } from "./snapshot-content.js";
+import { setImmediate } from "node:timers/promises";
+import {
+  type Entry,
+  logIndex,
+  type LogIndex,
+  type SnapshotMeta,
+  invariant,
+  type LogReader,
+} from "./core/index.js";
+import { NodeStopped, SnapshotReplaced } from "./errors.js";
 import type { StateMachine } from "./state-machine.js";
+import type { DurableLog } from "./storage/durable-log.js";
 
 export interface ApplierParts {
   readonly log: Pick<DurableLog, "snapshot" | "snapshotChunk">;
@@ -105,5 +113,47 @@ export class Applier {
     this.#waiting = [];
     for (const entries of waiting) this.apply(entries);
     return true;
+  }
+}
+
+// The content of a snapshot on disk, for a state machine that is restored from it: chunk by chunk,
+// with a turn of the event loop between two, so that ticks and messages are not held up.
+
+/** Of what one read takes from the disk, and holds in memory. */
+const CHUNK_BYTES = 256 * 1024;
+
+export class SnapshotContent implements AsyncIterable<Uint8Array> {
+  readonly #log: Pick<LogReader, "snapshotChunk">;
+  readonly #meta: SnapshotMeta;
+  readonly #signal: AbortSignal;
+  #isReplaced = false;
+
+  constructor(log: Pick<LogReader, "snapshotChunk">, meta: SnapshotMeta, signal: AbortSignal) {
+    this.#log = log;
+    this.#meta = meta;
+    this.#signal = signal;
+  }
+
+  /** A newer one has taken its place on disk before it was read to its end. */
+  get isReplaced(): boolean {
+    return this.#isReplaced;
+  }
+
+  /** @throws SnapshotReplaced, NodeStopped */
+  async *[Symbol.asyncIterator](): AsyncGenerator<Uint8Array, void, void> {
+    const log = this.#log;
+    const meta = this.#meta;
+    for (let offset = 0; offset < meta.sizeBytes;) {
+      if (this.#signal.aborted) throw new NodeStopped();
+      const chunk = log.snapshotChunk(meta, offset, CHUNK_BYTES);
+      if (chunk === undefined) {
+        this.#isReplaced = true;
+        throw new SnapshotReplaced(meta.index);
+      }
+      invariant(chunk.byteLength > 0, `snapshot ${meta.index} ends before its size`);
+      offset += chunk.byteLength;
+      yield chunk;
+      await setImmediate();
+    }
   }
 }

@@ -18,8 +18,8 @@ export {
 } from "./refounding.js";
 export { RaftNode } from "./node.js";
 export type { RaftNodeOptions, RaftTransport, SnapshotPolicy } from "./node-options.js";
-export type { Proposal } from "./pending-proposals.js";
-export { SnapshotContent } from "./snapshot-content.js";
+export type { Proposal } from "./pending-requests.js";
+export { SnapshotContent } from "./applier.js";
 export type { StateMachine, StateSnapshot } from "./state-machine.js";
 export {
   DataFolderLocked,

@@ -23,10 +23,8 @@ import {
   type RaftNodeOptions,
   resolveNodeOptions,
 } from "./node-options.js";
-import { Listeners } from "./listeners.js";
-import { PendingProposals, type Proposal } from "./pending-proposals.js";
-import { PendingReads } from "./pending-reads.js";
-import { SoftStates } from "./soft-states.js";
+import { Listeners, SoftStates } from "./soft-states.js";
+import { PendingProposals, type Proposal, PendingReads } from "./pending-requests.js";
 import { SnapshotTaker } from "./snapshot-taker.js";
 import { TickClock } from "./tick-clock.js";
 

@@ -1,7 +1,6 @@
 // Role, leader and term as they are: those who want to hear of each change, and those who wait for a leader,
 // or for another one.
 import type { SoftState } from "./core/index.js";
-import { Listeners } from "./listeners.js";
 
 interface Wait {
   /** True where it was what was waited for. */
@@ -65,5 +64,21 @@ export class SoftStates {
   rejectAll(error: Error): void {
     for (const { reject } of this.#waits) reject(error);
     this.#waits.clear();
+  }
+}
+
+// Those who want to hear of something, each until it says otherwise.
+
+export class Listeners<Event> {
+  readonly #all = new Set<(event: Event) => void>();
+
+  /** Returns how to stop listening. */
+  add(listener: (event: Event) => void): () => void {
+    this.#all.add(listener);
+    return () => this.#all.delete(listener);
+  }
+
+  tell(event: Event): void {
+    for (const listener of this.#all) listener(event);
   }
 }

@@ -1,7 +1,7 @@
 // V8 prints an error for a flag that it does not know, and each of its versions has others.
 import { execFileSync } from "node:child_process";
 import { expect, test } from "vitest";
-import { optimizationFlag } from "../../src/cli/launcher/early-optimization.js";
+import { optimizationFlag } from "../../src/cli/launcher/hosted.js";
 
 test("the V8 of this Node.js knows the flag that it is given", () => {
   const known = execFileSync(process.execPath, ["--v8-options"], { encoding: "utf8" });

@@ -1,10 +1,8 @@
 // `taskmesh redis` as a shell sees it: the keys explained, a task's record decoded, nothing written.
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { registryKeyKinds } from "../../src/platform/discovery/key-guide.js";
-import { RegistryKeys } from "../../src/platform/discovery/keys.js";
-import { queueKeyKinds } from "../../src/queue/redis/key-guide.js";
-import { RedisKeys } from "../../src/queue/redis/keys.js";
+import { registryKeyKinds, RegistryKeys } from "../../src/platform/discovery/keys.js";
+import { queueKeyKinds, RedisKeys } from "../../src/queue/redis/keys.js";
 import { AppliedLog, assign, dead, finish, submit } from "../queue/redis/applied-log.js";
 import { RedisServer } from "../support/redis-server.js";
 import { buildCli, cli, type Ended } from "./built-cli.js";

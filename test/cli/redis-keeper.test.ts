@@ -8,7 +8,7 @@ import { Redis } from "ioredis";
 import { afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 import { pingRedis } from "../../src/cli/launcher/redis/redis-ping.js";
 import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
-import { keyPrefix } from "../../src/platform/redis/key-prefix.js";
+import { keyPrefix } from "../../src/platform/redis/endpoint.js";
 import { freePort } from "../support/redis-server.js";
 import { buildCli, isRunning, packageRoot, plainEnvironment } from "./built-cli.js";
 

@@ -1,6 +1,6 @@
 // The verdicts of scenarios: what breaks a promise is seen to break it.
 import { describe, expect, test } from "vitest";
-import type { ObservedTask } from "../../src/cli/scenario/observed-task.js";
+import type { ObservedTask } from "../../src/cli/scenario/scenario-client.js";
 import { fifoCheck, overtakingCheck } from "../../src/cli/scenario/priority.js";
 import { median, perSecond, quantile } from "../../src/cli/scenario/statistics.js";
 import { completedOnceCheck } from "../../src/cli/scenario/task-watch.js";

@@ -5,7 +5,7 @@ import {
   type GroupStart,
   type Startable,
   startInGroups,
-} from "../../src/cli/launcher/start-in-groups.js";
+} from "../../src/cli/launcher/readiness.js";
 
 /** A child that does what the test says. */
 class DirectedChild implements Startable {

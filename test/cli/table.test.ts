@@ -2,8 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { textOf } from "../../src/cli/connect/gateway-client.js";
 import { pairs } from "../../src/cli/terminal/output.js";
-import { type Column, table } from "../../src/cli/terminal/table.js";
-import { relativeTime } from "../../src/cli/terminal/when.js";
+import { type Column, table, relativeTime } from "../../src/cli/terminal/table.js";
 
 const columns: readonly (string | Column)[] = [
   "ID",

@@ -1,6 +1,6 @@
 // The table of `taskmesh workers`.
 import { expect, test } from "vitest";
-import { workerTable } from "../../src/cli/commands/cluster/workers.js";
+import { workerTable } from "../../src/cli/commands/cluster/status.js";
 
 test("a node that the leader has never heard shows neither slots nor a process", () => {
   const silent = { id: "n1", address: "127.0.0.1:1", role: "follower", state: "lost", labels: [] };

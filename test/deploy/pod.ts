@@ -6,8 +6,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { Agent, fetch } from "undici";
 import { parseAllDocuments } from "yaml";
-import { callOnce } from "../../src/cli/connect/grpc-call.js";
-import { methodNamed } from "../../src/cli/connect/grpc-methods.js";
+import { callOnce, methodNamed } from "../../src/cli/connect/grpc-call.js";
 import {
   cli,
   type Ended,

@@ -2,7 +2,7 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import { pino } from "pino";
 import { configSchema } from "../../src/platform/config/schema.js";
-import type { NodeRecord } from "../../src/platform/discovery/node-record.js";
+import type { NodeRecord } from "../../src/platform/discovery/records.js";
 import { MeshClient } from "../../src/rpc/calls/mesh-client.js";
 import { Overview } from "../../src/gateway/overview/overview.js";
 import { buildServer, type ServerBounds, type ServerOptions } from "../../src/gateway/server.js";

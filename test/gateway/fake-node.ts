@@ -24,7 +24,19 @@ import {
   TaskSeries,
 } from "../../src/gen/mesh/v1/statistics.js";
 import { type Task, TaskStatus } from "../../src/gen/mesh/v1/task.js";
-import { type Problem, type CancelTaskRequest, type GetTaskRequest, type ListTasksRequest, type RetryTaskRequest, type SubmitTaskRequest, type SubmitTaskResult, type SubmitTasksRequest, TaskServiceService, type WatchTasksRequest, WatchTasksResponse } from "../../src/gen/mesh/v1/task_service.js";
+import {
+  type Problem,
+  type CancelTaskRequest,
+  type GetTaskRequest,
+  type ListTasksRequest,
+  type RetryTaskRequest,
+  type SubmitTaskRequest,
+  type SubmitTaskResult,
+  type SubmitTasksRequest,
+  TaskServiceService,
+  type WatchTasksRequest,
+  WatchTasksResponse,
+} from "../../src/gen/mesh/v1/task_service.js";
 import type { ListTaskLogsRequest } from "../../src/gen/mesh/v1/task_log.js";
 import { WhyTaskResponse } from "../../src/gen/mesh/v1/task_why.js";
 import { answer, type Callback, Refusal, refuse, unary } from "./fake-answers.js";

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { WeightedSemaphore } from "../../src/gateway/http/weighted-semaphore.js";
+import { WeightedSemaphore } from "../../src/gateway/http/body-budget.js";
 
 const LONG_MS = 60_000;
 

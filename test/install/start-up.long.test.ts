@@ -16,7 +16,10 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { exemptLoopback } from "../../src/cli/connect/proxy-exemptions.js";
-import { installRedisServer, userRedisDirectory } from "../../src/cli/launcher/redis/redis-install.js";
+import {
+  installRedisServer,
+  userRedisDirectory,
+} from "../../src/cli/launcher/redis/redis-install.js";
 import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
 import {
   buildCli,

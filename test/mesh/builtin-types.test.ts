@@ -1,7 +1,7 @@
 // An application's worker that handles a type with the name of a built-in example.
 import { createWorker } from "taskmesh/worker";
 import { expect, onTestFinished, test } from "vitest";
-import { BUILTIN_TYPE_NAMES } from "../../src/contract/input/name-rule.js";
+import { BUILTIN_TYPE_NAMES } from "../../src/contract/input/identifiers.js";
 import { BUILTIN_TYPES } from "../../src/worker/attempts/builtin-handlers.js";
 import { startMesh } from "../support/start-mesh.js";
 

@@ -7,7 +7,7 @@ import { GRPC_RIGHTS } from "../../src/security/access/grpc-calls.js";
 import { httpRight } from "../../src/security/access/http-calls.js";
 import { createWorker } from "../../src/sdk/worker/index.js";
 import { connect as connectApplication } from "../../src/sdk/client/index.js";
-import { grpcMethods } from "../../src/cli/connect/grpc-methods.js";
+import { grpcMethods } from "../../src/cli/connect/grpc-call.js";
 import { type Holder, readCertificates } from "../../src/security/tls/certificate-files.js";
 import { gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
 import { answerTo, channelWith } from "../support/answered-calls.js";

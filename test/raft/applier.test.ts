@@ -8,8 +8,7 @@ import {
   type SnapshotMeta,
   term,
 } from "../../src/raft/index.js";
-import { Applier } from "../../src/raft/applier.js";
-import { SnapshotContent } from "../../src/raft/snapshot-content.js";
+import { Applier, SnapshotContent } from "../../src/raft/applier.js";
 import { broken, gate, Journal } from "./journal-machine.js";
 
 /** What the disk holds: the newest snapshot, in chunks of one line each. */

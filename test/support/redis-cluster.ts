@@ -1,5 +1,5 @@
 // A real Redis Cluster for tests: three shards, each with a primary and a replica.
-import { keyPrefix } from "../../src/platform/redis/key-prefix.js";
+import { keyPrefix } from "../../src/platform/redis/endpoint.js";
 import { freePort, RedisServer } from "./redis-server.js";
 import { waitFor } from "./wait-for.js";
 

@@ -4,7 +4,7 @@ import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import type { LeaderReader } from "../../src/queue/leader/leader.js";
 import type { StoredPendingTask } from "../../src/queue/task/pending-task.js";
 import type { StoredDeadlines, EndedTasks } from "../../src/queue/redis/reader.js";
-import type { ApplyOutcome } from "../../src/queue/redis/apply-outcome.js";
+import type { ApplyOutcome } from "../../src/queue/redis/apply/apply-outcome.js";
 import type { CommittedEntry } from "../../src/queue/state/committed-entry.js";
 import {
   AppliedIndexMismatch,

@@ -3,7 +3,7 @@ import type { BalancerPolicy } from "../../src/queue/balancing/policy.js";
 import { PendingSet } from "../../src/queue/pending/pending-set.js";
 import { matchTasks } from "../../src/queue/leader/matching.js";
 import { WorkerDirectory } from "../../src/queue/leader/worker-directory.js";
-import { seededRandom } from "../../src/rpc/links/random.js";
+import { seededRandom } from "../../src/rpc/links/link-table.js";
 import { NOW_MS, pendingTask, taskReport, workerHello } from "./queue-fixtures.js";
 
 const REVIEW_MS = 100;

@@ -5,10 +5,9 @@ import {
   pendingFromDefinition,
   type StoredPendingTask,
 } from "../../src/queue/task/pending-task.js";
-import type { ApplyOutcome } from "../../src/queue/redis/apply-outcome.js";
-import type { CommittedEntry } from "../../src/queue/state/committed-entry.js";
+import type { ApplyOutcome } from "../../src/queue/redis/apply/apply-outcome.js";
+import { type CommittedEntry, taskSequence } from "../../src/queue/state/committed-entry.js";
 import { deadlineAtMs } from "../../src/queue/state/definition-rules.js";
-import { taskSequence } from "../../src/queue/state/task-sequence.js";
 
 export interface Stored {
   readonly definition: TaskDefinition;

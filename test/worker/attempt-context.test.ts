@@ -4,7 +4,7 @@ import { runInNewContext } from "node:vm";
 import { describe, expect, test } from "vitest";
 import { AttemptContext } from "../../src/worker/attempts/attempt-context.js";
 import type { HandlerContext } from "../../src/worker/attempts/handler.js";
-import { NOT_ASKED_ANY_MORE } from "../../src/worker/attempts/mesh-request.js";
+import { NOT_ASKED_ANY_MORE } from "../../src/worker/attempts/mesh-requests.js";
 import { StopOrder } from "../../src/worker/attempts/stop-order.js";
 
 describe("the context of a handler", () => {

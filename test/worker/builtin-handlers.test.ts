@@ -1,7 +1,11 @@
 import { describe, expect, test } from "vitest";
 
 import { BUILTIN_TYPES } from "../../src/worker/attempts/builtin-handlers.js";
-import { AttemptAborted, NonRetryableError, RetryAfterError } from "../../src/worker/attempts/handler.js";
+import {
+  AttemptAborted,
+  NonRetryableError,
+  RetryAfterError,
+} from "../../src/worker/attempts/handler.js";
 import { silentLog } from "./support.js";
 
 async function runBuiltin(

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { AttemptContext } from "../../src/worker/attempts/attempt-context.js";
-import { type MeshAnswer, NOT_ASKED_ANY_MORE } from "../../src/worker/attempts/mesh-request.js";
+import { type MeshAnswer, NOT_ASKED_ANY_MORE } from "../../src/worker/attempts/mesh-requests.js";
 import { StopOrder } from "../../src/worker/attempts/stop-order.js";
 import { loadUserTypes } from "../../src/worker/attempts/user-module.js";
 

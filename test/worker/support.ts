@@ -1,11 +1,13 @@
 // A bench for the executor: handlers given inline, reports collected.
 import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
 import type { TaskAssignment } from "../../src/worker/attempts/attempt.js";
-import { Executor } from "../../src/worker/attempts/executor.js";
-import type { ExecutorOptions } from "../../src/worker/attempts/executor-options.js";
+import { Executor, type ExecutorOptions } from "../../src/worker/attempts/executor.js";
 import type { TaskHandler, TaskLog } from "../../src/worker/attempts/handler.js";
 import { NOWHERE } from "../../src/worker/attempts/handler-place.js";
-import { createHandlerRegistry, type HandlerRegistry } from "../../src/worker/attempts/handler-registry.js";
+import {
+  createHandlerRegistry,
+  type HandlerRegistry,
+} from "../../src/worker/attempts/handler-registry.js";
 import { ThreadPool, type ThreadPoolOptions } from "../../src/worker/threads/thread-pool.js";
 
 const nothing = (): void => undefined;

@@ -1,7 +1,12 @@
 // Values that can be completed: what is always the same, and what the gateway knows now.
 import { gatewayOf } from "../context.js";
 import { exitLineOf } from "../exit.js";
-import { type GatewayClient, type JsonObject, objectsOf, textOf } from "../connect/gateway-client.js";
+import {
+  type GatewayClient,
+  type JsonObject,
+  objectsOf,
+  textOf,
+} from "../connect/gateway-client.js";
 import { cut } from "../terminal/output.js";
 
 export interface Candidate {

@@ -1,7 +1,7 @@
 // Translates a BullMQ job scheduler, or a BullMQ 5 repeatable job, into a schedule.
 import { createHash } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
-import { isName } from "../../contract/input/name-rule.js";
+import { isName } from "../../contract/input/identifiers.js";
 import { cronToStore, nextOccurrence } from "../../queue/schedules/cron.js";
 import { type JsonObject, objectOf, textOf } from "../connect/gateway-client.js";
 import {

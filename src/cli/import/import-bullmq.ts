@@ -1,5 +1,5 @@
 // Runs `taskmesh import bullmq` and reports what was imported and what stays in BullMQ.
-import { BUILTIN_TYPE_NAMES, isName, NAME_RULE } from "../../contract/input/name-rule.js";
+import { BUILTIN_TYPE_NAMES, isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { createClient } from "../../platform/redis/client.js";
 import { describeEndpoint } from "../../platform/redis/endpoint.js";
 import { inspectRedis } from "../../platform/redis/inspection.js";

@@ -6,21 +6,24 @@ import type { ChannelCredentials } from "@grpc/grpc-js";
 import { fileURLToPath } from "node:url";
 import { isAddressList } from "../../platform/config/environment.js";
 import type { Config } from "../../platform/config/schema.js";
-import { keyPrefix } from "../../platform/redis/key-prefix.js";
-import { endpointOf, type RedisEndpoint } from "../../platform/redis/endpoint.js";
+import { keyPrefix, endpointOf, type RedisEndpoint } from "../../platform/redis/endpoint.js";
 import { isPretty, type Logger } from "../../platform/telemetry/logger.js";
-import { childArguments } from "./child-arguments.js";
-import type { ProcessRequest } from "./child-message.js";
+import { childArguments, type ProcessRequest } from "./child-message.js";
 import { ExitError } from "../exit.js";
 import { NodeProcesses } from "./node-processes.js";
-import { channelOf, fetchOf } from "../connect/own-certificate.js";
-import { gatewayUrl, type NodePlace, nodeAddress, nodePlaces, portSettings } from "../connect/places.js";
-import { gatewayNotReady, nodeNotReady } from "./readiness.js";
+import { channelOf, fetchOf } from "../connect/credentials.js";
+import {
+  gatewayUrl,
+  type NodePlace,
+  nodeAddress,
+  nodePlaces,
+  portSettings,
+} from "../connect/places.js";
+import { gatewayNotReady, nodeNotReady, progressLine, startInGroups } from "./readiness.js";
 import { pingRedis, requireRedis } from "./redis/redis-ping.js";
 import { redisPort } from "./redis/redis-port.js";
 import { ensureRedisServer } from "./redis/redis-server.js";
-import { progressLine, startInGroups } from "./start-in-groups.js";
-import { stopBounds } from "./stop-bounds.js";
+import { stopBounds } from "./shutdown.js";
 import { type ChildSpec, SupervisedChild } from "./supervised-child.js";
 
 const REDIS_PING_MS = 3_000;

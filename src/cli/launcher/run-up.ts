@@ -1,21 +1,27 @@
 // What `taskmesh up` does: the whole mesh on this machine until it is told to stop.
 import path from "node:path";
-import { describeHolder, type Lock, tryLock } from "../../bootstrap/process-lock.mjs";
+import { setTimeout as sleep } from "node:timers/promises";
+import {
+  describeHolder,
+  type Lock,
+  tryLock,
+  isAlive,
+  startTimeOf,
+} from "../../bootstrap/process-lock.mjs";
 import type { Override } from "../../platform/config/environment.js";
 import type { Config } from "../../platform/config/schema.js";
 import { placeOf, type RedisEndpoint } from "../../platform/redis/endpoint.js";
-import { logField } from "../../platform/telemetry/fields.js";
-import { createLogger } from "../../platform/telemetry/logger.js";
+import { logField, createLogger } from "../../platform/telemetry/logger.js";
+import { gatewayUrl, metricsPort, nodeAddress, nodePlaces } from "../connect/places.js";
 import { type CommonOptions, serverConfigOf } from "../context.js";
 import { ExitError, exitCode } from "../exit.js";
-import { awaitLeftBehind } from "./left-behind.js";
+import { paint, pairs, print, printError } from "../terminal/output.js";
+import { Progress, withProgress } from "../terminal/progress.js";
 import { MeshLauncher } from "./mesh-launcher.js";
 import { ModuleWatch } from "./module-watch.js";
-import { paint, pairs, print, printError } from "../terminal/output.js";
-import { gatewayUrl, metricsPort, nodeAddress, nodePlaces } from "../connect/places.js";
 import { checkPorts, type PortClaim } from "./ports.js";
-import { stopSignal } from "./stop-signal.js";
-import { Progress, withProgress } from "../terminal/progress.js";
+import { processesOfMesh, processLine } from "./processes.js";
+import { stopSignal } from "./shutdown.js";
 
 /** More are shown as a range. */
 const NODES_SHOWN = 5;
@@ -178,4 +184,38 @@ function nodesLine(nodes: readonly string[]): string {
   const [first = "", ...others] = nodes;
   if (nodes.length <= NODES_SHOWN) return nodes.join("   ");
   return `${nodes.length}: ${first} to ${others.at(-1) ?? first}`;
+}
+
+// What a killed `up` leaves behind ends by itself in a moment; until then it holds ports and folders that
+// the next one is about to take.
+
+const WAIT_MS = 10_000;
+const POLL_MS = 50;
+
+/**
+ * Waits for nodes and gateways of the mesh that ran in this data folder before. To be called by the one
+ * `up` that has the folder: whatever belongs to it then is left over.
+ * @param say told what is waited for
+ * @throws ExitError where one does not end
+ */
+export async function awaitLeftBehind(
+  dataDir: string,
+  say: (line: string) => void,
+  waitMs = WAIT_MS,
+): Promise<void> {
+  const endsAtMs = performance.now() + waitMs;
+  for (const left of processesOfMesh(dataDir)) {
+    const { pid } = left;
+    const startedAt = startTimeOf(pid);
+    if (startedAt === undefined) continue;
+    say(`waiting for ${processLine(left)} from the previous run to exit`);
+    while (isAlive({ pid, startedAt })) {
+      if (performance.now() > endsAtMs) {
+        throw new ExitError(
+          `${processLine(left)} from the previous run in ${dataDir} has not exited; stop it with "kill -9 ${pid}"`,
+        );
+      }
+      await sleep(POLL_MS);
+    }
+  }
 }

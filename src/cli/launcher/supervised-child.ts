@@ -2,8 +2,7 @@
 // when it dies, and stopped within a bound.
 import { type ChildProcess, spawn } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
-import { logField } from "../../platform/telemetry/fields.js";
-import type { Logger } from "../../platform/telemetry/logger.js";
+import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import { type ParentMessage, parseChildMessage, type ProcessRequest } from "./child-message.js";
 import { ExitError } from "../exit.js";
 import { holdLifeline } from "../../platform/lifeline/lifeline.js";

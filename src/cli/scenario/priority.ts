@@ -1,9 +1,8 @@
 // Scenario: a backlog of normal tasks, then high ones. The high ones overtake all that wait, and within
 // one priority they start in the order in which they were submitted.
 import { ExitError } from "../exit.js";
-import { firstFence, type ObservedTask } from "./observed-task.js";
+import { firstFence, type ObservedTask, type NewTask } from "./scenario-client.js";
 import type { Outcome, PromiseCheck, Scenario, Stage } from "./scenario.js";
-import type { NewTask } from "./scenario-client.js";
 import { auditCheck, completedOnceCheck, tasksEnded, tasksUntil } from "./task-watch.js";
 
 const NODES = 3;

@@ -1,7 +1,7 @@
 // Scenario: every node is stopped gently and started again, one after the other, under steady
 // submissions. None is refused, and what a client notices is a wait while the leadership goes on.
 import { setTimeout as sleep } from "node:timers/promises";
-import { nodesAtWork } from "./nodes-at-work.js";
+import { nodesAtWork } from "./scenario-mesh.js";
 import type { Outcome, Scenario, Stage } from "./scenario.js";
 import { median, perSecond } from "./statistics.js";
 import { SteadySubmitter } from "./steady-submitter.js";

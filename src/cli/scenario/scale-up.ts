@@ -1,7 +1,7 @@
 // Scenario: three nodes join two that have more to do than they can. Throughput rises, and nobody's task
 // runs twice for it.
 import { ExitError } from "../exit.js";
-import { hasEnded, type ObservedTask } from "./observed-task.js";
+import { hasEnded, type ObservedTask } from "./scenario-client.js";
 import type { Outcome, PromiseCheck, Scenario, Stage } from "./scenario.js";
 import { perSecond } from "./statistics.js";
 import { auditCheck, completedOnceCheck, tasksEnded, tasksUntil } from "./task-watch.js";

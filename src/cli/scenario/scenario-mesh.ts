@@ -9,16 +9,16 @@ import type { Config } from "../../platform/config/schema.js";
 import { placeOf } from "../../platform/redis/endpoint.js";
 import { createLogger } from "../../platform/telemetry/logger.js";
 import { certificateFiles } from "../../security/tls/certificate-files.js";
-import { ExitError } from "../exit.js";
+import { channelOf, fetchOf } from "../connect/credentials.js";
 import { type GatewayClient, gatewayClient } from "../connect/gateway-client.js";
 import type { CalledNode } from "../connect/grpc-call.js";
-import { MeshLauncher } from "../launcher/mesh-launcher.js";
-import { channelOf, fetchOf } from "../connect/own-certificate.js";
 import { nodeAddress, gatewayUrl, type NodePlace, nodePlaces } from "../connect/places.js";
+import { ExitError } from "../exit.js";
+import { MeshLauncher } from "../launcher/mesh-launcher.js";
 import { freePortRun } from "../launcher/ports.js";
-import { nodesAtWork } from "./nodes-at-work.js";
 import { ScenarioClient } from "./scenario-client.js";
 import type { Addresses } from "./steps.js";
+import { until, type UntilOptions } from "./until.js";
 
 const LOG_FILE = "mesh.log";
 /** Both are made in the folder of the config. */
@@ -209,5 +209,23 @@ function plainEnvironment(): NodeJS.ProcessEnv {
       ([name]) =>
         name === "TASKMESH_REDIS_SERVER" || !(name.startsWith("TASKMESH_") || name === "REDIS_URL"),
     ),
+  );
+}
+
+// A node is ready before it takes work: it has yet to be given a lease.
+
+/** Resolves when so many nodes take work. @throws ExitError when the time is up */
+export async function nodesAtWork(
+  client: ScenarioClient,
+  count: number,
+  options: UntilOptions,
+): Promise<void> {
+  await until(
+    "every node accepts tasks",
+    async () => {
+      const workers = await client.workers();
+      return workers.filter(({ state }) => state === "active").length === count || undefined;
+    },
+    options,
   );
 }

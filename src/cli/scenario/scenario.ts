@@ -1,6 +1,5 @@
 // What a scenario is: the mesh that it needs, the story that it plays, and what comes out of it.
-import type { Narration } from "./narration.js";
-import type { Steps } from "./steps.js";
+import type { Narration, Steps } from "./steps.js";
 import type { MeshShape, ScenarioMesh } from "./scenario-mesh.js";
 
 /** Sizes that a user may choose; a scenario reads those that it offers. */

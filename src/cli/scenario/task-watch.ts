@@ -1,6 +1,6 @@
 // Watches the tasks of a scenario until they are where they are to be, and judges what became of them.
 import type { PromiseCheck, Stage } from "./scenario.js";
-import { completedOnce, hasEnded, type ObservedTask } from "./observed-task.js";
+import { completedOnce, hasEnded, type ObservedTask } from "./scenario-client.js";
 import { until } from "./until.js";
 
 const ENDED_TIMEOUT_MS = 120_000;

@@ -2,7 +2,7 @@
 // one keeps them until its lease expires.
 import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../exit.js";
-import type { ObservedTask } from "./observed-task.js";
+import type { ObservedTask } from "./scenario-client.js";
 import type { Outcome, Scenario, Stage } from "./scenario.js";
 import { median } from "./statistics.js";
 import { auditCheck, completedOnceCheck, tasksEnded, tasksUntil } from "./task-watch.js";

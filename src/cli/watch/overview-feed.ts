@@ -1,8 +1,7 @@
 // Follows `GET /overview` of a gateway for as long as it is wanted, and says when what it knows is old.
 import { setTimeout as sleep } from "node:timers/promises";
-import { eventsOf } from "../connect/event-source.js";
+import { eventsOf, type GatewayClient } from "../connect/gateway-client.js";
 import { reasonLineOf } from "../exit.js";
-import type { GatewayClient } from "../connect/gateway-client.js";
 import {
   type MeshFrame,
   type MeshHappening,

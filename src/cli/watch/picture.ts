@@ -1,8 +1,7 @@
 // The mesh as it fills a terminal: nodes and logs, queues, and what happened. Pure.
 import { paint, status, visibleLength, wrapped } from "../terminal/output.js";
-import { table, withPictures } from "../terminal/table.js";
-import { sparkline } from "../terminal/bars.js";
-import { clockTime, spanText } from "../terminal/when.js";
+import { table, withPictures, clockTime, spanText } from "../terminal/table.js";
+import { sparkline } from "../terminal/progress.js";
 import { LEGEND, meshLines } from "./mesh-lines.js";
 import type { MeshFrame, MeshHappening } from "./mesh-sight.js";
 import type { Outage } from "./overview-feed.js";

@@ -4,7 +4,6 @@
 import { type Signal, useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useLayoutEffect, useRef } from "preact/hooks";
-import { useHeldWhilePressed } from "./pressed.js";
 import { slotsOf } from "./row-slots.js";
 
 export interface Column<Row> {
@@ -255,4 +254,30 @@ function tracksOf<Row>(columns: readonly Column<Row>[]): Record<string, string> 
 
 function cellClass<Row>({ align, isExtra }: Column<Row>): string {
   return `cell${align === "end" ? " end" : ""}${isExtra === true ? " extra" : ""}`;
+}
+
+// What is clicked stays what it was until the button is up again, however fast it changes.
+
+export interface Held<Value> {
+  /** The newest value, or while the pointer is down that which it went down on. */
+  readonly value: Value;
+  /** For `onPointerDown`. */
+  readonly hold: () => void;
+}
+
+function useHeldWhilePressed<Value>(newest: Value): Held<Value> {
+  const held = useSignal<{ readonly value: Value } | null>(null);
+  const hold = (): void => {
+    held.value = { value: newest };
+    const done = new AbortController();
+    const release = (): void => {
+      done.abort();
+      // After the click that follows.
+      setTimeout(() => (held.value = null));
+    };
+    for (const type of ["pointerup", "pointercancel", "blur"]) {
+      addEventListener(type, release, { signal: done.signal });
+    }
+  };
+  return { value: held.value === null ? newest : held.value.value, hold };
 }

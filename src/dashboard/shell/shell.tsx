@@ -1,20 +1,131 @@
 // The frame of the page: top line, navigation, the view that the address names, and what belongs to all views.
-import { useErrorBoundary } from "preact/hooks";
+import { signal } from "@preact/signals";
+import type { FunctionComponent } from "preact";
+import { useEffect, useRef, useErrorBoundary } from "preact/hooks";
 import { Dialogs, tellProblem } from "../pieces/confirm.js";
 import { Empty } from "../pieces/empty.js";
+import { useTypedText } from "../pieces/typed-text.js";
 import { reasonOf } from "../state/calls.js";
 import type { Moment } from "../state/frame.js";
-import { type KeyBinding, useKeys } from "../state/keys.js";
-import { currentRoute, goTo, hrefOf } from "../state/route.js";
+import { activeKeys, type KeyBinding, useKeys } from "../state/keys.js";
+import { currentRoute, goTo, setParams, hrefOf } from "../state/route.js";
 import { loggedInAs, logOut } from "../state/session.js";
 import { shownMoment } from "../state/store.js";
 import { nextTheme, theme } from "../state/theme.js";
+import { DeadLetters } from "../views/dead-letters/dead-letters.js";
+import { HealthView } from "../views/health/health.js";
+import { MeshView } from "../views/mesh/mesh.js";
+import { Queues } from "../views/queues/queues.js";
+import { Schedules } from "../views/schedules/schedules.js";
+import { Tasks } from "../views/tasks/tasks.js";
+import { Workers } from "../views/workers/workers.js";
 import { ChaosBar } from "./chaos-bar.js";
-import { KeyList, openKeyList } from "./key-list.js";
-import { focusSearch, Search } from "./search.js";
 import { Timeline } from "./timeline.js";
 import { TopLine } from "./top-line.js";
-import { VIEWS } from "./views.js";
+
+// The views of the page, in the order of its navigation. A new one is a line here and a file in views/.
+
+export interface ViewProps {
+  readonly moment: Moment;
+}
+
+export interface View {
+  /** In the address: `#/workers`. */
+  readonly name: string;
+  readonly title: string;
+  /** The key after `g` that goes there. */
+  readonly key: string;
+  readonly draw: FunctionComponent<ViewProps>;
+}
+
+const VIEWS: readonly View[] = [
+  { name: "mesh", title: "Mesh", key: "m", draw: MeshView },
+  { name: "tasks", title: "Tasks", key: "t", draw: Tasks },
+  { name: "queues", title: "Queues", key: "q", draw: Queues },
+  { name: "schedules", title: "Schedules", key: "s", draw: Schedules },
+  { name: "workers", title: "Workers", key: "w", draw: Workers },
+  { name: "dead-letters", title: "Dead letters", key: "d", draw: DeadLetters },
+  { name: "health", title: "Health", key: "h", draw: HealthView },
+];
+
+// The field that `/` goes to: it looks for tasks, from whichever view.
+
+const FIELD = "search";
+
+function focusSearch(): void {
+  const field = document.getElementById(FIELD);
+  if (field instanceof HTMLInputElement) field.select();
+}
+
+function Search() {
+  const { view, id, params } = currentRoute();
+  const isInList = view === "tasks" && id === null;
+  const field = useTypedText(isInList ? (params["q"] ?? "") : "");
+  const search = (event: SubmitEvent): void => {
+    event.preventDefault();
+    const input = (event.currentTarget as HTMLFormElement).elements.namedItem(FIELD);
+    const text = input instanceof HTMLInputElement ? input.value.trim() : "";
+    const q = text === "" ? null : text;
+    // In the list it is one more filter.
+    if (isInList) setParams({ q });
+    else goTo("tasks", null, { q });
+  };
+  return (
+    <form role="search" onSubmit={search}>
+      <input
+        id={FIELD}
+        type="search"
+        aria-label="Search tasks"
+        placeholder="Search tasks: /"
+        maxLength={200}
+        ref={field}
+      />
+    </form>
+  );
+}
+
+// What `?` shows: every key that works where the page is.
+
+const isOpen = signal(false);
+
+const IN_TABLES = [
+  { keys: "↑ ↓", does: "move in a table" },
+  { keys: "Enter", does: "open the row" },
+  { keys: "x", does: "select the row" },
+] as const;
+
+function openKeyList(): void {
+  isOpen.value = true;
+}
+
+function KeyList() {
+  return isOpen.value ? <KeyDialog /> : null;
+}
+
+function KeyDialog() {
+  const dialog = useRef<HTMLDialogElement>(null);
+  useEffect(() => dialog.current?.showModal(), []);
+  return (
+    <dialog ref={dialog} aria-labelledby="keys" onClose={() => (isOpen.value = false)}>
+      <h2 id="keys">Keyboard shortcuts</h2>
+      <dl class="keys">
+        {[...activeKeys(), ...IN_TABLES].map(({ keys, does }) => (
+          <div key={keys + does}>
+            <dt>
+              {keys.split(" ").map((key) => (
+                <kbd key={key}>{key}</kbd>
+              ))}
+            </dt>
+            <dd>{does}</dd>
+          </div>
+        ))}
+      </dl>
+      <form method="dialog" class="actions">
+        <button>Close</button>
+      </form>
+    </dialog>
+  );
+}
 
 const KEYS: readonly KeyBinding[] = [
   ...VIEWS.map(({ name, title, key }) => ({

@@ -1,8 +1,8 @@
 // The one store of the page. What the stream brings goes into the history at once and is shown with the next
 // frame of the screen, however much came; views are functions of the moment that `shownMoment` gives them.
 import { computed, signal } from "@preact/signals";
-import { openFeed } from "./feed.js";
-import type { Frame, Moment } from "./frame.js";
+import { REFUSED } from "./calls.js";
+import type { Frame, Moment, Happening } from "./frame.js";
 import { History, type Recording } from "./history.js";
 import { lookAt, lookedAtMs } from "./playback.js";
 
@@ -108,3 +108,42 @@ export const freshness = computed<Freshness>(() => {
     silentForMs: silentForMs > OLD_AFTER_MS ? silentForMs : null,
   };
 });
+
+// The stream of the mesh's state, taken up again where it broke off. A browser does that by itself after a
+// broken connection, with Last-Event-ID, and gives up for good after an answer that is no stream (a gateway
+// that restarts behind a proxy): then it is opened anew with the id of what came last.
+
+const REOPEN_MS = 2_000;
+
+export interface FeedListener {
+  /** `chars` is the length of the frame's JSON. */
+  readonly onFrame: (frame: Frame, chars: number) => void;
+  readonly onHappening: (happening: Happening) => void;
+  readonly onConnected: (isConnected: boolean) => void;
+}
+
+/** Listens until the page is closed. */
+function openFeed(url: string, listener: FeedListener): void {
+  let lastId = "";
+  const open = (): void => {
+    const since = lastId === "" ? "" : `?since=${encodeURIComponent(lastId)}`;
+    const source = new EventSource(url + since);
+    source.addEventListener("open", () => listener.onConnected(true));
+    source.addEventListener("frame", (event: MessageEvent<string>) => {
+      lastId = event.lastEventId;
+      listener.onFrame(JSON.parse(event.data) as Frame, event.data.length);
+    });
+    source.addEventListener("happening", (event: MessageEvent<string>) => {
+      lastId = event.lastEventId;
+      listener.onHappening(JSON.parse(event.data) as Happening);
+    });
+    source.addEventListener("error", () => {
+      listener.onConnected(false);
+      if (source.readyState !== EventSource.CLOSED) return;
+      // It may be that the session has ended, of which no stream tells.
+      dispatchEvent(new Event(REFUSED));
+      setTimeout(open, REOPEN_MS);
+    });
+  };
+  open();
+}

@@ -2,7 +2,7 @@
 // memory of its text, so the items are counted first and then parsed one at a time.
 import type { Config } from "../../platform/config/schema.js";
 import { endOfString } from "../../contract/input/json-tokens.js";
-import { parseJson } from "./json-body.js";
+import { parseJson } from "./request-body.js";
 import { HttpProblem, invalidFields } from "./problem.js";
 
 /** More than the punctuation of all the fields of a task other than `data`. */

@@ -1,9 +1,13 @@
 // What a gateway measures of its HTTP calls. Routes are told by their pattern, so that their number is
 // bounded whatever clients ask for.
 import type { FastifyInstance } from "fastify";
-import { addCertificateMetric } from "../../platform/telemetry/certificate-metric.js";
-import { doubling, Metrics } from "../../platform/telemetry/metrics.js";
-import { processMetricsText, watchProcess } from "../../platform/telemetry/process-metrics.js";
+import {
+  addCertificateMetric,
+  doubling,
+  Metrics,
+  processMetricsText,
+  watchProcess,
+} from "../../platform/telemetry/metrics.js";
 
 /** Stands for paths that are no route. */
 const NO_ROUTE = "other";

@@ -1,9 +1,9 @@
 // Checks a value from outside against a schema; what is wrong comes out as one problem naming fields.
+import type { FastifyRequest } from "fastify";
 import { z } from "zod";
 import { illFormedIn, WELL_FORMED_RULE } from "../../contract/input/text-rule.js";
-import { fieldMessage } from "./field-message.js";
 import { MAX_LISTED_ERRORS, MAX_VALIDATED_ENTRIES } from "../fixed-bounds.js";
-import { type FieldError, invalidFields } from "./problem.js";
+import { type FieldError, invalidFields, HttpProblem } from "./problem.js";
 
 /** A response field that a request may repeat, so that a GET response can be sent back with PUT. */
 export const ignoredField: z.ZodOptional<z.ZodUnknown> = z
@@ -66,4 +66,121 @@ function fieldErrors(issue: z.core.$ZodIssue): readonly FieldError[] {
 function onePerField(errors: readonly FieldError[]): readonly FieldError[] {
   const byField = new Map(errors.map((error) => [error.field, error]));
   return [...byField.values()].slice(0, MAX_LISTED_ERRORS);
+}
+
+// Says in plain words what a value from outside must be, where its schema has no words of its own.
+
+const NOUNS: Readonly<Record<string, string>> = {
+  string: "a string",
+  number: "a number",
+  int: "a whole number",
+  boolean: "true or false",
+  array: "an array",
+  object: "a JSON object",
+};
+
+/** The message of an issue, to stand behind the name of its field; undefined: the schema's own. */
+export function fieldMessage(issue: z.core.$ZodRawIssue): string | undefined {
+  switch (issue.code) {
+    case "invalid_type": {
+      const noun = NOUNS[issue.expected] ?? issue.expected;
+      return issue.input === undefined ? `is missing: expected ${noun}` : `must be ${noun}`;
+    }
+    case "too_small":
+      return bound(issue.origin, Number(issue.minimum), "at least");
+    case "too_big":
+      return bound(issue.origin, Number(issue.maximum), "at most");
+    case "invalid_value":
+      return `must be one of ${issue.values.map(String).join(", ")}`;
+    case "unrecognized_keys":
+      return `is unknown: ${knownKeys(issue.inst)}`;
+    default:
+      return undefined;
+  }
+}
+
+function bound(origin: string, limit: number, side: "at least" | "at most"): string {
+  switch (origin) {
+    case "string":
+      return side === "at least" && limit === 1
+        ? "must not be empty"
+        : `must have ${side} ${limit} characters`;
+    case "array":
+      return side === "at least" && limit === 1
+        ? "must not be empty"
+        : `must have ${side} ${limit} items`;
+    default:
+      return `must be ${side} ${limit}`;
+  }
+}
+
+/** What an object takes instead of a key that it does not know. */
+function knownKeys(schema: unknown): string {
+  const keys = isObjectSchema(schema) ? Object.keys(schema.shape) : [];
+  return keys.length === 0 ? "no fields are accepted here" : `valid names are ${keys.join(", ")}`;
+}
+
+function isObjectSchema(schema: unknown): schema is { readonly shape: object } {
+  return typeof schema === "object" && schema !== null && "shape" in schema;
+}
+
+// For calls that take nothing: what is given all the same is refused by its name, as a mistyped field
+// is elsewhere, and not passed over.
+
+const nothing = z.strictObject({});
+
+/** Of a call without a query string. @throws HttpProblem 422 */
+export function takesNoQuery(request: FastifyRequest, _reply: unknown, done: () => void): void {
+  // Of nearly all: not worth a schema.
+  const isEmpty = Object.keys(request.query ?? {}).length === 0;
+  if (!isEmpty) validated(nothing, request.query);
+  done();
+}
+
+/** `takesNoQuery` for submissions, on which callers often try `wait`. @throws HttpProblem 422 */
+export function rejectSubmissionQuery(
+  request: FastifyRequest,
+  reply: unknown,
+  done: () => void,
+): void {
+  if (Object.hasOwn(request.query ?? {}, "wait")) {
+    const detail =
+      "wait: nothing was submitted; submit without it, then call GET /tasks/{id}?wait=10s";
+    throw new HttpProblem(422, "invalid_field", detail, { field: "wait" });
+  }
+  takesNoQuery(request, reply, done);
+}
+
+/** Of a call with neither a query string nor a body. @throws HttpProblem 422 */
+export function takesNothing(request: FastifyRequest, reply: unknown, done: () => void): void {
+  validated(nothing, request.body ?? {});
+  takesNoQuery(request, reply, done);
+}
+
+// Refuses a query that is no percent-encoded UTF-8: the parser would take `%ff` for these three
+// characters, and so for another text than was sent.
+
+/** For every request. @throws HttpProblem 422 naming the field */
+export function requireQueryText(request: FastifyRequest, _reply: unknown, done: () => void): void {
+  const { url = "" } = request.raw;
+  const start = url.indexOf("?");
+  if (start >= 0 && !isDecodable(url)) {
+    const broken = url
+      .slice(start + 1)
+      .split("&")
+      .find((pair) => !isDecodable(pair));
+    const name = broken?.split("=")[0] ?? "";
+    const field = isDecodable(name) ? decodeURIComponent(name) : name;
+    throw invalidFields([{ field, message: "must be percent-encoded UTF-8" }]);
+  }
+  done();
+}
+
+function isDecodable(text: string): boolean {
+  try {
+    decodeURIComponent(text);
+    return true;
+  } catch {
+    return false;
+  }
 }

@@ -1,21 +1,19 @@
 // The mesh summed up: follows every node, asks the leader, and tells frames and happenings in one order. Goes on
 // all the time, so that the last ten minutes are there when somebody looks.
-import { ClientPool, type ClientPoolOptions } from "../../rpc/transport/client-pool.js";
+import type { NodeStanding } from "../../gen/mesh/v1/node_watch.js";
+import { MAX_PEERS } from "../../rpc/calls/fixed-bounds.js";
 import { wireActiveRule } from "../../rpc/links/link-rule-codec.js";
 import type { LinkTable } from "../../rpc/links/link-table.js";
+import { ClientPool, type ClientPoolOptions } from "../../rpc/transport/client-pool.js";
 import type { Mesh, Registry } from "../mesh.js";
-import { MAX_PEERS } from "../../rpc/calls/fixed-bounds.js";
 import type { ProcessControl } from "../process-control.js";
 import { buildFrame, type FollowedNode, leadershipOf } from "./build-frame.js";
 import { differences, type Finding } from "./differences.js";
 import type { FrameContent, HappeningContent, Rates } from "./frame.js";
-import { newsOf, shapeOf } from "./frame-news.js";
 import { type HeardHappening, NodeFollower } from "./node-follower.js";
 import { findingTelling } from "./sentences.js";
 import { Survey, type Surveyed } from "./survey.js";
-import { TaskRates } from "./task-rates.js";
-import { Timeline } from "./timeline.js";
-import { Unsettled } from "./unsettled.js";
+import { Timeline, Unsettled } from "./timeline.js";
 
 /** Time between two frames, at least. */
 const FRAMES_APART_MS = 250;
@@ -177,4 +175,85 @@ function happeningOf(
     finding.kind === "frozen" || finding.kind === "killed" || finding.kind === "thawed";
   const atMs = (isHeld ? heldChangesAtMs.get(finding.id) : undefined) ?? frameAtMs;
   return { atMs, nodeId, term, ...findingTelling(finding) };
+}
+
+// What makes one frame worth telling after another, and worth remembering.
+
+/** They change by themselves as time goes by. */
+const TIMES: ReadonlySet<string> = new Set([
+  "atMs",
+  "silentForMs",
+  "heardLeaderMsAgo",
+  "leaseLeftMs",
+  "clockAheadMs",
+  "rttMs",
+  "healsInMs",
+]);
+
+/** Differs where there is anything new but times. */
+function newsOf(frame: FrameContent): string {
+  return JSON.stringify(frame, (key, value: unknown) => (TIMES.has(key) ? undefined : value));
+}
+
+/** Differs where the picture does: roles, states and links, and not figures alone. */
+function shapeOf({ term, leaderId, nodes, links, health, redis }: FrameContent): string {
+  const drawn = nodes.map(({ id, role, state }) => `${id} ${role} ${state}`);
+  const ways = links.map(({ from, to, state, impaired }) => {
+    return `${from} ${to} ${state} ${impaired === null ? "whole" : "impaired"}`;
+  });
+  return [term, leaderId, health.status, redis.connected, ...drawn, ...ways].join("\n");
+}
+
+// Tasks and entries a second, as differences of what the leader has counted.
+
+/** What a rate is taken over, at least: less would jump. */
+const WINDOW_MS = 1_000;
+const NONE: Rates = {
+  submittedPerSecond: 0,
+  startedPerSecond: 0,
+  completedPerSecond: 0,
+  failedPerSecond: 0,
+  entriesPerSecond: 0,
+};
+
+interface Sample {
+  readonly atMs: number;
+  /** Process that counted. */
+  readonly process: number;
+  readonly counted: readonly [number, number, number, number, number];
+}
+
+export class TaskRates {
+  #base: Sample | undefined;
+  #rates = NONE;
+
+  /**
+   * The rates with what the leader has counted by now; those before where there is none.
+   * @param process that of the node: another one has counted from another beginning
+   * @param atMs monotonic
+   */
+  after(standing: NodeStanding | undefined, process: number, atMs: number): Rates {
+    if (standing === undefined) return this.#rates;
+    const { totals, log } = standing;
+    const { submitted = 0, started = 0, completed = 0, failed = 0 } = totals ?? {};
+    const counted = [submitted, started, completed, failed, log?.commit ?? 0] as const;
+    const base = this.#base;
+    if (base?.process !== process) {
+      this.#base = { atMs, process, counted };
+      return this.#rates;
+    }
+    const passedMs = atMs - base.atMs;
+    if (passedMs < WINDOW_MS) return this.#rates;
+    this.#base = { atMs, process, counted };
+    const perSecond = (at: 0 | 1 | 2 | 3 | 4): number =>
+      Math.round(((counted[at] - base.counted[at]) * 10_000) / passedMs) / 10;
+    this.#rates = {
+      submittedPerSecond: perSecond(0),
+      startedPerSecond: perSecond(1),
+      completedPerSecond: perSecond(2),
+      failedPerSecond: perSecond(3),
+      entriesPerSecond: perSecond(4),
+    };
+    return this.#rates;
+  }
 }

@@ -9,7 +9,7 @@ import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
 import { AnsweredCalls } from "../answered-calls.js";
 import { linkPairFrom, linkRuleFrom, processActionFrom } from "../chaos-schema.js";
 import { MeshRefusal, unavailable } from "../../rpc/calls/mesh-refusal.js";
-import { takesNoQuery, takesNothing } from "../http/no-input.js";
+import { takesNoQuery, takesNothing } from "../http/validated.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
 import { NOT_SUPERVISED, ProcessRefusal, type ProcessRefusalReason } from "../process-control.js";
 import { requireBody } from "../http/request-body.js";

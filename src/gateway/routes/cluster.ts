@@ -3,10 +3,9 @@ import type { FastifyInstance } from "fastify";
 import { z } from "zod";
 import { clientSignal } from "../http/client-gone.js";
 import { clusterView, verifyView } from "../cluster-json.js";
-import { takesNoQuery, takesNothing } from "../http/no-input.js";
+import { takesNoQuery, takesNothing, validated } from "../http/validated.js";
 import { operationOf } from "../operation.js";
 import type { RouteContext } from "../route-context.js";
-import { validated } from "../http/validated.js";
 
 /** The body of POST /cluster/transfer. */
 export const transferBody = z.strictObject({ to: z.string().min(1).max(256).optional() });

@@ -2,7 +2,7 @@
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { z } from "zod";
 import { clientSignal } from "../http/client-gone.js";
-import { EventWriter } from "../http/event-writer.js";
+import { EventWriter } from "../http/event-stream.js";
 import { OVERVIEW_ID } from "../overview/timeline.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
 import type { RouteContext } from "../route-context.js";

@@ -1,6 +1,6 @@
 // /queues: what is set for named queues, and how many tasks they have.
 import type { FastifyInstance } from "fastify";
-import { takesNoQuery, takesNothing } from "../http/no-input.js";
+import { takesNoQuery, takesNothing } from "../http/validated.js";
 import { operationOf } from "../operation.js";
 import { namedPageFrom } from "../query-schema.js";
 import { limitsFrom, queueView } from "../queue-schema.js";

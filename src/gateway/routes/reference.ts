@@ -2,7 +2,7 @@
 import type { FastifyInstance } from "fastify";
 import { ADDRESS } from "../openapi/page/curl-text.js";
 import { PAGE_HEADERS, pageText } from "../openapi/page/frame.js";
-import { takesNothing } from "../http/no-input.js";
+import { takesNothing } from "../http/validated.js";
 import { sendJson } from "../route-context.js";
 import { pathPrefix, publicAddress, VARY_BY_ADDRESS } from "../http/public-address.js";
 

@@ -1,7 +1,7 @@
 // /schedules: tasks that are submitted at the times of a cron expression.
 import type { FastifyInstance } from "fastify";
 import { present } from "../../rpc/calls/answers.js";
-import { takesNoQuery, takesNothing } from "../http/no-input.js";
+import { takesNoQuery, takesNothing } from "../http/validated.js";
 import { operationOf } from "../operation.js";
 import { namedPageFrom } from "../query-schema.js";
 import { requireBody } from "../http/request-body.js";

@@ -5,11 +5,10 @@ import type { Reach, Right } from "../../security/access/grants.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
 import { nameOf, type Principal, reachBy } from "../../security/access/principal.js";
 import { callerOf, knowCaller } from "../call-gate.js";
-import { takesNoQuery, takesNothing } from "../http/no-input.js";
+import { takesNoQuery, takesNothing, validated } from "../http/validated.js";
 import { HttpProblem } from "../http/problem.js";
 import { requireBody } from "../http/request-body.js";
 import { pageOf, type SessionCookie } from "../session-cookie.js";
-import { validated } from "../http/validated.js";
 
 /** Longer than any token. */
 const MAX_TOKEN_LENGTH = 8_192;

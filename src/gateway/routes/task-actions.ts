@@ -4,13 +4,12 @@ import { z } from "zod";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import { operationOf } from "../operation.js";
-import { takesNoQuery } from "../http/no-input.js";
+import { takesNoQuery, validated } from "../http/validated.js";
 import { invalidFields } from "../http/problem.js";
 import { pageQuery } from "../query-schema.js";
 import { requireBody } from "../http/request-body.js";
 import type { RouteContext } from "../route-context.js";
 import { filterBody, filterOf } from "../task-query.js";
-import { validated } from "../http/validated.js";
 
 const actionByName = {
   retry: TaskAction.RETRY,

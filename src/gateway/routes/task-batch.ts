@@ -2,7 +2,7 @@
 import type { FastifyInstance } from "fastify";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { type BatchBody, type BatchItem, batchItems } from "../http/batch-body.js";
-import { rejectSubmissionQuery } from "../http/no-input.js";
+import { rejectSubmissionQuery } from "../http/validated.js";
 import type { CallerMesh } from "../mesh.js";
 import { HttpProblem, problemBody } from "../http/problem.js";
 import { requireBody, takeBodies } from "../http/request-body.js";

@@ -3,7 +3,7 @@ import type { FastifyInstance } from "fastify";
 import { clientSignal } from "../http/client-gone.js";
 import { HttpProblem } from "../http/problem.js";
 import { logJson, pageEnd, taskJson } from "../task-json.js";
-import { rejectSubmissionQuery, takesNothing } from "../http/no-input.js";
+import { rejectSubmissionQuery, takesNothing } from "../http/validated.js";
 import { operationOf } from "../operation.js";
 import { isEnd } from "../../rpc/calls/task-words.js";
 import { getRequestFrom, logsRequestFrom } from "../query-schema.js";

@@ -1,7 +1,7 @@
 // /workers: the nodes that run tasks.
 import type { FastifyInstance } from "fastify";
 import { logTimeView, workerView } from "../cluster-json.js";
-import { takesNothing } from "../http/no-input.js";
+import { takesNothing } from "../http/validated.js";
 import { operationOf } from "../operation.js";
 import type { RouteContext } from "../route-context.js";
 

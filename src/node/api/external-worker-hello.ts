@@ -5,8 +5,9 @@ import {
   isWorkerSession,
   SESSION_RULE,
   WORKER_NAME_RULE,
-} from "../../contract/input/external-worker-id.js";
-import { isName, NAME_RULE } from "../../contract/input/name-rule.js";
+  isName,
+  NAME_RULE,
+} from "../../contract/input/identifiers.js";
 import { LEASE_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 import { requireThat } from "../../contract/errors.js";

@@ -7,7 +7,7 @@ import {
   PresenceServiceService,
   type Testimony,
 } from "../../gen/mesh/v1/presence_service.js";
-import { isExternalWorker } from "../../contract/input/external-worker-id.js";
+import { isExternalWorker } from "../../contract/input/identifiers.js";
 import { QueueError, requireThat } from "../../contract/errors.js";
 import { boundedRequests } from "./server/bounded-service.js";
 import { requireCertifiedName } from "./server/call-gate.js";

@@ -12,7 +12,7 @@ import {
   type WorkerServiceServer,
   WorkerServiceService,
 } from "../../gen/mesh/v1/worker_service.js";
-import { isExternalWorker } from "../../contract/input/external-worker-id.js";
+import { isExternalWorker } from "../../contract/input/identifiers.js";
 import { QueueError } from "../../contract/errors.js";
 import { boundedRequests } from "./server/bounded-service.js";
 import { requireCertifiedName } from "./server/call-gate.js";

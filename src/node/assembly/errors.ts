@@ -10,7 +10,7 @@ import {
   StorageFailure,
 } from "../../raft/index.js";
 import { LogRolledBack } from "../leader/rolled-back-log.js";
-import { CertificateError } from "../../security/tls/errors.js";
+import { CertificateError } from "../../security/tls/certificate-files.js";
 import { UserModuleError } from "../../worker/attempts/errors.js";
 
 /** What its user can mend: thrown by startNode, and by the process of a node that cannot go on. */

@@ -8,10 +8,13 @@ import { BindFailed, PortTaken } from "../../rpc/transport/errors.js";
 import { joinHostPort } from "../../contract/input/host-port.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
 import { releaseInMs } from "../../queue/leader/worker-trouble.js";
-import { addCertificateMetric } from "../../platform/telemetry/certificate-metric.js";
-import type { Metrics } from "../../platform/telemetry/metrics.js";
+import {
+  addCertificateMetric,
+  type Metrics,
+  processMetricsText,
+  watchProcess,
+} from "../../platform/telemetry/metrics.js";
 import { type MetricsServer, serveMetrics } from "../../platform/telemetry/metrics-server.js";
-import { processMetricsText, watchProcess } from "../../platform/telemetry/process-metrics.js";
 import { secureContextOptions } from "../../security/tls/certificate-files.js";
 import { addNodeMetrics, type NodeMetricsParts } from "../metrics/node-metrics.js";
 import { addRaftMetrics, lagBehind } from "../metrics/raft-metrics.js";

@@ -1,30 +1,34 @@
 // The wiring of what a node answers to those who call it: clients, the leader, other nodes, and people
 // who look at the mesh.
-import type { CallGateOptions } from "../api/server/call-gate.js";
-import { LinkControl } from "../../rpc/links/link-control.js";
 import type { ProbeRequest, ProbeResponse } from "../../gen/mesh/v1/liveness_service.js";
-import type { NodeStatistics } from "./node-statistics.js";
-import { logIndex } from "../../raft/index.js";
+import type { QueueMachine } from "../../queue/state/queue-machine.js";
+import { readFrames, redisContent } from "../../queue/state/snapshot-format.js";
+import { logIndex, SnapshotContent } from "../../raft/index.js";
+import { LinkControl } from "../../rpc/links/link-control.js";
+import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
+import { type HealthServiceName, HealthService } from "../api/health-service.js";
+import type { CallGateOptions } from "../api/server/call-gate.js";
+import type { Leadership } from "../api/task-backend.js";
 import { Audit } from "../leader/audit.js";
 import { LeaderOperations } from "../leader/leader-operations.js";
 import { LeaderQueues } from "../leader/leader-queues.js";
 import { LeaderSchedules } from "../leader/leader-schedules.js";
+import { LogAudit, type LogAuditParts } from "../leader/log-audit.js";
+import { TaskWhy } from "../leader/why/task-why.js";
 import type { MembershipKeeper } from "../membership/membership-keeper.js";
 import { ClusterView } from "../reads/cluster-view.js";
+import type { SelfWatch } from "../reads/self/self-watch.js";
 import { TaskEvents } from "../reads/task-events.js";
 import type { TaskFeed } from "../reads/task-feed.js";
 import { NodeTaskReads } from "../reads/task-reads.js";
-import { TaskWhy } from "../leader/why/task-why.js";
-import type { SelfWatch } from "../reads/self/self-watch.js";
 import { WorkerView } from "../reads/worker-view.js";
 import type { ExternalWorkers } from "../relay/external-workers.js";
-import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
-import { createLogAudit } from "./log-auditor.js";
+import { committedLog } from "./committed-log.js";
 import type { Consensus } from "./node-consensus.js";
-import { NodeHealth } from "./node-health.js";
 import type { NodeParts } from "./node-parts.js";
 import { createPresenceService } from "./node-presence.js";
 import { type NodeServer, serveNode } from "./node-server.js";
+import type { NodeStatistics } from "./node-statistics.js";
 
 /** Where a node is on its way from its start to its end. */
 export interface NodeStage {
@@ -235,4 +239,76 @@ function answerProbe(
   const obeys = isMeant && revocation !== undefined && revocation.term >= raft.softState.term;
   const reports = obeys ? [...agent.revoked(revocation.index)] : [];
   return { reached: true, revoked: obeys, startedAtMs, reports };
+}
+
+// What grpc.health.v1.Health says of each service of a node, and when it changes.
+
+/** What decides how the services of a node are. */
+export interface NodeCondition {
+  /** Its log is open, it takes part in Raft, and its calls are answered. */
+  readonly isUp: boolean;
+  readonly isStopping: boolean;
+  /** It is to leave: it still answers, and clients should go to others. */
+  readonly isDraining: boolean;
+  readonly leadership: Leadership["kind"];
+  readonly mayImpairLinks: boolean;
+}
+
+/** Whether a service does now what it is there for. */
+export function servingOf(condition: NodeCondition): Readonly<Record<HealthServiceName, boolean>> {
+  const { leadership } = condition;
+  const answers = condition.isUp && !condition.isStopping;
+  const hasLeader = answers && leadership !== "unknown";
+  const takesClients = hasLeader && !condition.isDraining;
+  return {
+    "": takesClients,
+    "mesh.v1.TaskService": takesClients,
+    "mesh.v1.ScheduleService": takesClients,
+    "mesh.v1.QueueService": takesClients,
+    "mesh.v1.ExternalWorkerService": takesClients,
+    // Shows a mesh without a leader, too: that is when people look.
+    "mesh.v1.ClusterService": answers,
+    "mesh.v1.ChaosService": answers && condition.mayImpairLinks,
+    "mesh.v1.MembershipService": hasLeader,
+    // Workers are tied to the leader alone.
+    "mesh.v1.WorkerService": answers && leadership === "self",
+    "mesh.v1.LivenessService": answers,
+    "mesh.v1.PresenceService": answers,
+    "raft.v1.RaftService": answers,
+    "grpc.health.v1.Health": answers,
+    "grpc.reflection.v1.ServerReflection": answers,
+    "grpc.reflection.v1alpha.ServerReflection": answers,
+  };
+}
+
+class NodeHealth {
+  readonly #condition: () => NodeCondition;
+  readonly service = new HealthService();
+
+  constructor(condition: () => NodeCondition) {
+    this.#condition = condition;
+  }
+
+  /** Something of the condition may have changed: watchers hear of what is different. */
+  review(): void {
+    for (const [name, serving] of Object.entries(servingOf(this.#condition()))) {
+      this.service.setServing(name as HealthServiceName, serving);
+    }
+  }
+}
+
+// The audit of Redis against this node's own snapshot and log.
+
+/** @param machine that has applied the log which is held against Redis */
+function createLogAudit({ redis, storage }: NodeParts, machine: QueueMachine): LogAudit {
+  const snapshot: LogAuditParts["snapshot"] = (signal) => {
+    const meta = storage.snapshot();
+    if (meta === undefined) return undefined;
+    const frames = readFrames(new SnapshotContent(storage, meta, signal));
+    return { index: meta.index, content: redisContent(frames) };
+  };
+  return new LogAudit({
+    ...{ log: committedLog(storage, machine), snapshot, reader: redis.reader },
+    logTimeMs: () => machine.lastAtMs,
+  });
 }

@@ -2,11 +2,8 @@
 // it is known.
 import { REDIS_PEER } from "../../rpc/links/link-rule.js";
 import { wireRule } from "../../rpc/links/link-rule-codec.js";
-import type { Chronicle } from "../reads/self/chronicle.js";
-import { memberChanges } from "../reads/self/member-changes.js";
-import { ownStanding } from "../reads/self/own-standing.js";
-import { SelfWatch } from "../reads/self/self-watch.js";
-import { TotalsOfTasks } from "../reads/self/task-totals.js";
+import { type Chronicle, memberChanges } from "../reads/self/chronicle.js";
+import { ownStanding, SelfWatch, TotalsOfTasks } from "../reads/self/self-watch.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { Consensus } from "./node-consensus.js";
 import type { NodeParts } from "./node-parts.js";

@@ -1,38 +1,36 @@
 // The wiring of a node's log and what stands on it: Raft with its links, the state machine, the members,
 // and while it leads the queue's leader and what asks after silent nodes.
-import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import type { ChannelCredentials } from "@grpc/grpc-js";
-import type { Caller } from "../../rpc/transport/caller-identity.js";
-import type { ClientPool } from "../../rpc/transport/client-pool.js";
-import { probe } from "../api/liveness-service.js";
-import { problemFrom } from "../../rpc/transport/status.js";
-import { MeshMismatch } from "../../platform/discovery/errors.js";
 import { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { Introduction } from "../../gen/raft/v1/raft.js";
+import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
+import { MeshMismatch } from "../../platform/discovery/errors.js";
 import { QueueLeader } from "../../queue/leader/leader.js";
-import { logIndex, nodeId, type RaftNode } from "../../raft/index.js";
-import { endProcess } from "./errors.js";
-import { leaderSettings } from "../leader/leader-settings.js";
+import { QueueMachine } from "../../queue/state/queue-machine.js";
+import { logIndex, nodeId, RaftNode } from "../../raft/index.js";
+import type { Caller } from "../../rpc/transport/caller-identity.js";
+import type { ClientPool } from "../../rpc/transport/client-pool.js";
+import { problemFrom } from "../../rpc/transport/status.js";
+import type { StallWatch } from "../../worker/agent/stall-watch.js";
+import { probe } from "../api/liveness-service.js";
 import { LeaderSessions } from "../leader/leader-sessions.js";
+import { leaderSettings } from "../leader/leader-settings.js";
 import { LeadershipTracker } from "../leader/leadership-tracker.js";
-import { SettingsMirror } from "../leader/settings-mirror.js";
 import { wary } from "../leader/rolled-back-log.js";
+import { SettingsMirror } from "../leader/settings-mirror.js";
 import { VersionKeeper } from "../leader/version-keeper.js";
 import { WorkerProbes } from "../leader/worker-probes.js";
 import { Incarnations } from "../membership/incarnations.js";
 import { MembershipKeeper } from "../membership/membership-keeper.js";
-import { committedLog } from "./committed-log.js";
-import { createLogTime, type NodeLogTime } from "./node-log-time.js";
-import type { OwnAccount } from "./own-account.js";
-import type { NodeParts } from "./node-parts.js";
-import { createRaft } from "./node-raft.js";
-import { NodeAddresses } from "./node-addresses.js";
-import { members, voters } from "./raft-members.js";
+import { QueueSnapshots, RedisRestore } from "../snapshots/queue-snapshots.js";
 import { PeerLinks } from "../transport/peer-links.js";
-import { QueueMachine } from "../../queue/state/queue-machine.js";
-import { QueueSnapshots } from "../snapshots/queue-snapshots.js";
-import { RedisRestore } from "../snapshots/redis-restore.js";
-import type { StallWatch } from "../../worker/agent/stall-watch.js";
+import { committedLog } from "./committed-log.js";
+import { endProcess } from "./errors.js";
+import { NodeAddresses } from "./node-addresses.js";
+import { createLogTime, type NodeLogTime } from "./node-log-time.js";
+import type { NodeParts } from "./node-parts.js";
+import type { OwnAccount } from "./own-account.js";
+import { members, voters } from "./raft-members.js";
 
 /** Others elect a leader after one election timeout: a leader that stood still doubts long before. */
 const DOUBTS_PER_ELECTION_TIMEOUT = 2;
@@ -281,4 +279,38 @@ function openLeader(
 
 function electionMs({ config }: NodeParts): number {
   return config.raft.electionTicks * config.raft.tickMs;
+}
+
+// The wiring of a node's Raft: its disk, its links, and the timing and bounds of the configuration.
+
+function createRaft(
+  parts: NodeParts,
+  machine: QueueMachine,
+  links: PeerLinks,
+  onHappenings: OwnAccount["raftDid"],
+): RaftNode {
+  const { config, id, storage, logger, spans } = parts;
+  const { raft } = config;
+  return new RaftNode({
+    id: nodeId(id),
+    log: storage,
+    transport: links,
+    stateMachine: machine,
+    tickMs: raft.tickMs,
+    electionTicks: raft.electionTicks,
+    heartbeatTicks: raft.heartbeatTicks,
+    maxEntriesBytes: raft.maxAppendBytes,
+    maxInflightMessages: raft.maxInflightAppends,
+    maxUncommittedBytes: raft.maxUncommittedBytes,
+    random: Math.random,
+    onHappenings,
+    snapshots: {
+      everyEntries: raft.snapshotEveryEntries,
+      everyBytes: raft.snapshotEveryBytes,
+      keepEntries: raft.keepEntries,
+    },
+    ...(spans && { onPersisted: (index) => spans.persisted(index) }),
+    onSnapshotFailed: (error) => logger.warn({ err: error }, "snapshot failed; will retry"),
+    onFatal: endProcess,
+  });
 }

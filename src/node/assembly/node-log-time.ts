@@ -1,6 +1,5 @@
 // A node's log clock, tied to its log, to the clocks of the other voters, and to who leads.
-import { LogClock, type ClockEvent } from "../../queue/log-time/log-clock.js";
-import { duration } from "../../queue/log-time/log-time-words.js";
+import { LogClock, type ClockEvent, duration } from "../../queue/log-time/log-clock.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import type { Member } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";

@@ -1,7 +1,7 @@
 // What a node is made of, once it belongs to a mesh.
 import type { ProcessAccess } from "../../security/access/process-access.js";
 import type { Config } from "../../platform/config/schema.js";
-import type { NodeRecord } from "../../platform/discovery/node-record.js";
+import type { NodeRecord } from "../../platform/discovery/records.js";
 import type { RegistryWriter } from "../../platform/discovery/registry-writer.js";
 import type { Registry } from "../../platform/discovery/registry.js";
 import { isWildcard, joinHostPort } from "../../contract/input/host-port.js";

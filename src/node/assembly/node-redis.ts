@@ -3,22 +3,24 @@
 import type { Redis } from "ioredis";
 import type { Config } from "../../platform/config/schema.js";
 import type { RedisConnectorClass } from "../../rpc/links/redis-connector.js";
-import { AppliedIndexWatch } from "../../queue/redis/applied-watch.js";
-import type { QueueOwner } from "../../queue/redis/applied-value.js";
-import { whyUnusable, RedisApplier } from "../../queue/redis/applier.js";
+import { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
+import type { QueueOwner } from "../../queue/redis/apply/applied-value.js";
+import { whyUnusable, RedisApplier } from "../../queue/redis/apply/applier.js";
 import { type AuditFinding, RedisAudit } from "../../queue/redis/audit.js";
 import type { RedisDumpOptions } from "../../queue/redis/dump.js";
 import { EventReader } from "../../queue/redis/event-reader.js";
 import { EventTail } from "../../queue/redis/event-tail.js";
 import { RedisKeys } from "../../queue/redis/keys.js";
 import { LogReader } from "../../queue/redis/log-reader.js";
-import { LogWriter } from "../../queue/redis/log-writer.js";
-import { ProgressWriter } from "../../queue/redis/progress-writer.js";
+import {
+  LogWriter,
+  ProgressWriter,
+  SettingsWriter,
+} from "../../queue/redis/apply/background-writes.js";
 import { OperationReader } from "../../queue/redis/operation-reader.js";
 import { QueueReader } from "../../queue/redis/queue-reader.js";
 import { TaskReader } from "../../queue/redis/reader.js";
 import { RedisRestorer } from "../../queue/redis/restorer.js";
-import { SettingsWriter } from "../../queue/redis/settings-writer.js";
 import { deniedAccess, deniedChannel } from "../../platform/redis/access.js";
 import { warningOf } from "../../platform/redis/inspection.js";
 import {

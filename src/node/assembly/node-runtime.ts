@@ -11,13 +11,18 @@ import { createSelfWatch } from "./node-chronicle.js";
 import { type Consensus, createConsensus, createKeeper, createProbes } from "./node-consensus.js";
 import { endProcess } from "./errors.js";
 import { exportMetrics } from "./metrics-export.js";
-import type { NodeDrain } from "./node-drain.js";
+import {
+  type NodeDrain,
+  createAgent,
+  createDrain,
+  createLeaderLink,
+  createStallWatch,
+} from "./node-worker.js";
 import type { NodeParts } from "./node-parts.js";
 import { startCrashDetection } from "./node-presence.js";
 import type { NodeServer } from "./node-server.js";
 import { createStatistics } from "./node-statistics.js";
 import { createExternalWorkers } from "./node-relay.js";
-import { createAgent, createDrain, createLeaderLink, createStallWatch } from "./node-worker.js";
 import { openAccount } from "./own-account.js";
 import { heirOf } from "./own-name.js";
 

@@ -1,7 +1,7 @@
 // The gRPC server of a node: every service that it offers to clients, peers and workers.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { CallGateOptions } from "../api/server/call-gate.js";
-import type { CallListener } from "../api/server/call-counting.js";
+import { type CallListener, createGrpcServer, type GrpcServer } from "../api/server/server.js";
 import {
   type Caller,
   type CallingNode,
@@ -22,7 +22,6 @@ import { createRaftService } from "../api/raft-service.js";
 import { createQueueService } from "../api/queue-service.js";
 import { createReflectionServices } from "../api/reflection-service.js";
 import { createScheduleService } from "../api/schedule-service.js";
-import { createGrpcServer, type GrpcServer } from "../api/server/server.js";
 import { SubmissionForwarder } from "../api/forwarding/submission-forwarder.js";
 import type {
   ClusterReads,

@@ -1,23 +1,24 @@
 // The wiring of what a node works: its handlers, the agent that runs them while it holds the lease, the
 // stream to the leader, and the end of all that when the node is to leave.
-import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
-import type { Logger } from "../../platform/telemetry/logger.js";
-import type { TaskAssignment } from "../../worker/attempts/attempt.js";
-import { Executor } from "../../worker/attempts/executor.js";
-import { NOWHERE } from "../../worker/attempts/handler-place.js";
+import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
-import { storedLine, writeFailure, writeLine } from "./attempt-log.js";
-import { HandlerCalls, type MeshAccess } from "../../worker/agent/handler-calls.js";
-import { LeaderLink } from "../relay/leader-link.js";
-import type { Consensus } from "./node-consensus.js";
-import type { OwnAccount } from "./own-account.js";
-import { NodeDrain } from "./node-drain.js";
-import { createThreads, hostHello } from "./node-handlers.js";
-import type { NodeParts } from "./node-parts.js";
-import type { QueueMachine } from "../../queue/state/queue-machine.js";
+import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
+import { type Logger, logField } from "../../platform/telemetry/logger.js";
+import type { DrainTable } from "../../queue/state/drain-table.js";
 import { SPOKEN_VERSION } from "../../queue/state/mesh-version.js";
+import type { QueueMachine } from "../../queue/state/queue-machine.js";
+import { HandlerCalls, type MeshAccess } from "../../worker/agent/handler-calls.js";
 import { StallWatch } from "../../worker/agent/stall-watch.js";
 import { WorkerAgent } from "../../worker/agent/worker-agent.js";
+import type { TaskAssignment } from "../../worker/attempts/attempt.js";
+import { Executor, type FailedResult } from "../../worker/attempts/executor.js";
+import { NOWHERE } from "../../worker/attempts/handler-place.js";
+import type { LogLine } from "../../worker/attempts/log-line.js";
+import { LeaderLink } from "../relay/leader-link.js";
+import type { Consensus } from "./node-consensus.js";
+import { createThreads, hostHello } from "./node-handlers.js";
+import type { NodeParts } from "./node-parts.js";
+import type { OwnAccount } from "./own-account.js";
 
 export function createAgent(
   parts: NodeParts,
@@ -158,4 +159,79 @@ export function createStallWatch({ config, logger }: NodeParts, announce: () => 
       announce();
     },
   });
+}
+
+// What attempts leave in the log of their node, and in that of their task.
+
+/**
+ * One line for each attempt that did not succeed: whoever reads the log alone is to find it. That of which
+ * node it is the logger says by itself.
+ */
+export function writeFailure(
+  logger: Logger,
+  { taskId, type, attempt }: TaskAssignment,
+  result: FailedResult,
+): void {
+  const fields = {
+    [logField.taskId]: taskId,
+    [logField.taskType]: type,
+    [logField.attempt]: attempt,
+  };
+  if (result.kind === "given-back") {
+    logger.warn(fields, `an attempt was handed back: ${result.reason}`);
+    return;
+  }
+  const { name = "", message = "", stack = "" } = result.failure.error ?? {};
+  const error = { type: name, message, stack };
+  logger.warn({ ...fields, [logField.error]: error }, `an attempt failed: ${name}: ${message}`);
+}
+
+/** A handler's line in the log of its task. */
+function storedLine({ attempt }: TaskAssignment, line: LogLine): TaskLogLine {
+  const { atMs, level, message, fieldsJson: fields } = line;
+  return { atMs, attempt, level, message, fields };
+}
+
+/** A handler's line in the log of the node. */
+function writeLine(logger: Logger, { taskId, type, attempt }: TaskAssignment, line: LogLine): void {
+  if (!logger.isLevelEnabled(line.level)) return;
+  const fields = line.fieldsJson === "" ? {} : { fields: JSON.parse(line.fieldsJson) as unknown };
+  logger[line.level]({ taskId, taskType: type, attempt, ...fields }, line.message);
+}
+
+// What a node does when the log says that it is to leave: it takes no more work, finishes or hands
+// back what it runs, and lets others lead. It stays a member that learns until its process ends.
+
+export interface NodeDrainOptions {
+  readonly nodeId: string;
+  /** Of this process: the decision on an earlier one is not about this. */
+  readonly startedAtMs: number;
+  readonly drains: Pick<DrainTable, "holds">;
+  /** Tells the leader and the registry. */
+  readonly announce: () => void;
+  /** Rather follows than leads. */
+  readonly yieldLeadership: () => void;
+  /** Finishes or hands back what runs. */
+  readonly endWork: () => Promise<void>;
+  readonly logger: Logger;
+}
+
+export class NodeDrain {
+  readonly #options: NodeDrainOptions;
+  #begun = false;
+
+  constructor(options: NodeDrainOptions) {
+    this.#options = options;
+  }
+
+  /** The log went on, or the state was restored. */
+  check(): void {
+    const { nodeId, startedAtMs, drains, logger } = this.#options;
+    if (this.#begun || !drains.holds(nodeId, startedAtMs)) return;
+    this.#begun = true;
+    logger.info("this node is drained: it accepts no new tasks");
+    this.#options.yieldLeadership();
+    this.#options.announce();
+    void this.#options.endWork().then(() => logger.info("no running tasks remain on this node"));
+  }
 }

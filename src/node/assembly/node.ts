@@ -18,8 +18,12 @@ import { isHalfRefounded, openRaftStorage, type RaftStorage, remainsOf } from ".
 import type { Logger } from "../../platform/telemetry/logger.js";
 import { openTracing } from "../../platform/tracing/open-tracing.js";
 import type { Tracing } from "../../platform/tracing/tracing.js";
-import { keyPrefix } from "../../platform/redis/key-prefix.js";
-import { describeEndpoint, endpointOf, type RedisEndpoint } from "../../platform/redis/endpoint.js";
+import {
+  keyPrefix,
+  describeEndpoint,
+  endpointOf,
+  type RedisEndpoint,
+} from "../../platform/redis/endpoint.js";
 import { inspectRedis } from "../../platform/redis/inspection.js";
 import { NodeKeys } from "../../security/encryption/node-keys.js";
 import { Seals } from "../../security/encryption/seals.js";

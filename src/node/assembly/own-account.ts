@@ -1,7 +1,6 @@
 // Notes from the first moment on what a node's Raft and its lease do: before there is anything else of the node.
 import type { Happening, RaftNode } from "../../raft/index.js";
-import { Chronicle } from "../reads/self/chronicle.js";
-import { noteRaft } from "../reads/self/raft-happenings.js";
+import { Chronicle, noteRaft } from "../reads/self/chronicle.js";
 import type { NodeParts } from "./node-parts.js";
 import { voters } from "./raft-members.js";
 

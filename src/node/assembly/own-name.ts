@@ -3,7 +3,7 @@
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { whoAnswers } from "../api/sighting.js";
-import type { NodeRecord } from "../../platform/discovery/node-record.js";
+import type { NodeRecord } from "../../platform/discovery/records.js";
 import { NodeFailure } from "./errors.js";
 
 export interface OwnName {

@@ -2,7 +2,7 @@
 import type { VerifyResponse } from "../../gen/mesh/v1/cluster_service.js";
 import type { AssignmentTable, RunningTask } from "../../queue/state/assignment-table.js";
 import { QueueError } from "../../contract/errors.js";
-import type { AppliedIndexWatch } from "../../queue/redis/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import { CountingLost } from "../../queue/redis/errors.js";
 import type { AuditFinding, RedisAudit, StoredRun } from "../../queue/redis/audit.js";
 import { SnapshotReplaced } from "../../raft/index.js";

@@ -1,19 +1,27 @@
 // Many tasks at a time: run again, cancelled or dropped. The leader resolves what is asked for into ids by
 // reading Redis, so that the command in the log names each task, and Redis decides over each as it applies
 // it: one that has moved on meanwhile is left alone.
+import { requireThat } from "../../contract/errors.js";
+import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import type { Command } from "../../gen/mesh/v1/command.js";
+import type { Operation } from "../../gen/mesh/v1/operation.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import {
   type ChangeTasksRequest,
   type ChangeTasksResponse,
   TaskAction,
+  TaskFilter,
 } from "../../gen/mesh/v1/task_selection.js";
-import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
-import { requireThat } from "../../contract/errors.js";
+import type {
+  DeadLetterSelection,
+  DropDeadLettersRequest,
+  RetryDeadLettersRequest,
+} from "../../gen/mesh/v1/task_service.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import type { RaftNode } from "../../raft/index.js";
-import { type ChangeableTasks, changeableBy } from "../reads/task-action.js";
-import { taskFilterOf } from "../reads/task-filter.js";
+import { requireSelection } from "../api/dead-letter-calls.js";
+import type { DeadLetters, TakenDeadLetters } from "../api/task-backend.js";
+import { type ChangeableTasks, changeableBy, taskFilterOf } from "../reads/task-filter.js";
 import { refusal } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 import type { TaskChanges } from "./task-changes.js";
@@ -76,4 +84,48 @@ function commandOf(
   if (action === TaskAction.DROP) return { $case: "drop", value: { taskIds } };
   const onlyDead = !statuses.includes(TaskStatus.CANCELLED);
   return { $case: "retry", value: { taskIds, onlyDead } };
+}
+
+// Dead tasks as a whole: run them again, or drop them.
+
+const EVERY_TASK = TaskFilter.decode(new Uint8Array());
+
+export class LeaderDeadLetters implements DeadLetters {
+  readonly #changes: BulkChanges;
+  constructor(changes: BulkChanges) {
+    this.#changes = changes;
+  }
+
+  /**
+   * Runs those chosen again; answers once Redis shows it.
+   * @throws QueueError as BulkChanges does
+   */
+  retry({ selection, operation }: RetryDeadLettersRequest): Promise<TakenDeadLetters> {
+    return this.#take(TaskAction.RETRY, selection, operation);
+  }
+
+  /**
+   * Removes those chosen for good; answers once Redis shows it.
+   * @throws QueueError as BulkChanges does
+   */
+  drop({ selection, operation }: DropDeadLettersRequest): Promise<TakenDeadLetters> {
+    return this.#take(TaskAction.DROP, selection, operation);
+  }
+
+  async #take(
+    action: TaskAction,
+    selection: DeadLetterSelection | undefined,
+    operation: Operation | undefined,
+  ): Promise<TakenDeadLetters> {
+    const { ids, type, queue, limit } = requireSelection(selection);
+    const filter = {
+      ...EVERY_TASK,
+      ids,
+      statuses: [TaskStatus.DEAD],
+      types: type === "" ? [] : [type],
+      queues: queue === "" ? [] : [queue],
+    };
+    const taken = await this.#changes.change({ action, filter, limit, cursor: "", operation });
+    return { ids: taken.ids, more: taken.nextCursor !== "" };
+  }
 }

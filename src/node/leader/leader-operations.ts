@@ -1,6 +1,5 @@
 // What clients ask of the leader: submissions, cancellations, retries, and power over the mesh.
-import type { LeaderAdmissions } from "../api/membership-service.js";
-import type { LeaderClusterOperations, LeaderTaskOperations } from "../api/task-backend.js";
+import { QueueError } from "../../contract/errors.js";
 import {
   type DrainWorkerRequest,
   type ListWorkersResponse,
@@ -14,17 +13,15 @@ import {
 } from "../../gen/mesh/v1/cluster_service.js";
 import type { JoinMeshRequest, JoinMeshResponse } from "../../gen/mesh/v1/membership_service.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
-import type { WhyTaskRequest, WhyTaskResponse } from "../../gen/mesh/v1/task_why.js";
 import type {
   CancelTaskRequest,
   RetryTaskRequest,
   SubmitTaskResult,
   SubmitTasksRequest,
 } from "../../gen/mesh/v1/task_service.js";
-import { QueueError } from "../../contract/errors.js";
-import type { LogTimeState } from "../../queue/log-time/log-clock.js";
-import { logTimeReasons } from "../../queue/log-time/log-time-words.js";
-import type { AppliedIndexWatch } from "../../queue/redis/applied-watch.js";
+import type { WhyTaskRequest, WhyTaskResponse } from "../../gen/mesh/v1/task_why.js";
+import { type LogTimeState, logTimeReasons } from "../../queue/log-time/log-clock.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import type { OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import {
@@ -34,15 +31,15 @@ import {
   type RaftNode,
   TransferFailed,
 } from "../../raft/index.js";
-import type { Audit } from "./audit.js";
-import { BulkChanges } from "./bulk-changes.js";
-import { LeaderDeadLetters } from "./dead-letters.js";
-import type { LeadershipTracker } from "./leadership-tracker.js";
+import type { LeaderAdmissions } from "../api/membership-service.js";
+import type { LeaderClusterOperations, LeaderTaskOperations } from "../api/task-backend.js";
 import type { MembershipKeeper } from "../membership/membership-keeper.js";
-import type { TaskWhy } from "./why/task-why.js";
-import { TaskChanges } from "./task-changes.js";
-import { transferRefusal } from "./transfer-refusal.js";
 import type { WorkerView } from "../reads/worker-view.js";
+import type { Audit } from "./audit.js";
+import { BulkChanges, LeaderDeadLetters } from "./bulk-changes.js";
+import type { LeadershipTracker } from "./leadership-tracker.js";
+import { TaskChanges } from "./task-changes.js";
+import type { TaskWhy } from "./why/task-why.js";
 
 const RETRY_AFTER_MS = 1_000;
 
@@ -228,4 +225,37 @@ function logTimeMessage(state: LogTimeState | undefined): LogTime | undefined {
   if (state === undefined) return undefined;
   const { nowMs, aheadMs, refusedJumps } = state;
   return { nowMs, aheadMs, refusedJumps, reasons: logTimeReasons(state) };
+}
+
+// Why leadership was not handed over, in words for whoever asked for it.
+
+/**
+ * @param reason that of the Raft core
+ * @param to who was to lead; empty: any other voter
+ */
+function transferRefusal(reason: string, to: string): QueueError {
+  switch (reason) {
+    case "not-leader":
+      return new QueueError("not_leader", "this node is not the leader");
+    case "already-transferring":
+      return new QueueError(
+        "no_leader",
+        "a leadership transfer is already in progress: try again",
+        {
+          retryAfterMs: RETRY_AFTER_MS,
+        },
+      );
+    case "already-leader":
+      return invalid(`${to} is already the leader: choose another voter`);
+    case "not-a-voter":
+      return invalid(`${JSON.stringify(to)} is not a voter: choose one listed by GetCluster`);
+    case "no-other-voter":
+      return invalid("there is no other voter that could lead");
+    default:
+      return invalid(`cannot transfer leadership: ${reason}`);
+  }
+}
+
+function invalid(message: string): QueueError {
+  return new QueueError("invalid_field", `to: ${message}`, { field: "to" });
 }

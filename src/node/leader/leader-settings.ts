@@ -1,7 +1,7 @@
 // What the configuration means for a leader.
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import type { Config } from "../../platform/config/schema.js";
-import type { BalancerSettings } from "../../queue/balancing/create-policy.js";
+import type { BalancerSettings } from "../../queue/balancing/policies.js";
 import { BackoffType } from "../../gen/mesh/v1/task.js";
 import type { LeaderSettings } from "../../queue/leader/leader.js";
 

@@ -7,7 +7,7 @@ import type { CommittedLog } from "../../queue/leader/redis-sync.js";
 import type { AuditFinding } from "../../queue/redis/audit.js";
 import type { DumpPiece } from "../../queue/redis/dump.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
-import { decodeRunState } from "../../queue/redis/run-state.js";
+import { decodeRunState } from "../../queue/redis/records/run-state.js";
 import type { CommittedEntry } from "../../queue/state/committed-entry.js";
 import { IDEMPOTENCY_WINDOW_MS } from "../../queue/state/definition-rules.js";
 import { logIndex, SnapshotReplaced } from "../../raft/index.js";

@@ -2,7 +2,7 @@
 // One that lacks some was elected on older copies of data folders, and would write over what was
 // acknowledged since. It has to end at once: its log would soon be as long, with other entries.
 import type { Applier } from "../../queue/leader/redis-sync.js";
-import type { RedisPosition } from "../../queue/redis/applied-value.js";
+import type { RedisPosition } from "../../queue/redis/apply/applied-value.js";
 
 /** Thrown where Redis reflects an entry that the log of its leader does not have. */
 export class LogRolledBack extends Error {

@@ -1,6 +1,6 @@
 // Keeps what people have set in Redis, too, beside the tasks, while this node leads: schedules, queues,
 // drained nodes. The log does not need it: it is for the day on which all disks are lost and Redis is not.
-import type { Settings } from "../../queue/redis/settings-writer.js";
+import type { Settings } from "../../queue/redis/apply/background-writes.js";
 
 /** Between two writes, so that a schedule that fires every second does not write all of them each time. */
 const MIN_INTERVAL_MS = 1_000;

@@ -3,7 +3,7 @@
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { CancelTaskRequest, RetryTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { QueueError } from "../../contract/errors.js";
-import type { AppliedIndexWatch } from "../../queue/redis/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import type { OperationAnswer, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import type { KnownOperation } from "../../queue/state/operation-table.js";

@@ -4,7 +4,7 @@
 // Nothing here takes a node for lost. Its tasks are released once it has said that it gave them up, or,
 // as ever, once its lease has surely run out.
 import type { ProbeRequest, ProbeResponse } from "../../gen/mesh/v1/liveness_service.js";
-import { isExternalWorker } from "../../contract/input/external-worker-id.js";
+import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import type {
   AttachedWorker,

@@ -2,8 +2,12 @@
 // while it led: so that the sum over all nodes is right whoever leads, and has led.
 import type { TaskDepth } from "../../queue/statistics/task-series.js";
 import type { TaskDepths, TaskStatistics } from "../../queue/statistics/task-statistics.js";
-import type { Durations } from "../../queue/statistics/durations.js";
-import { OUTCOMES, type Outcome, type TaskTally } from "../../queue/statistics/task-tally.js";
+import {
+  type Durations,
+  OUTCOMES,
+  type Outcome,
+  type TaskTally,
+} from "../../queue/statistics/task-tally.js";
 import type { BucketedSeries, Metrics, Sample } from "../../platform/telemetry/metrics.js";
 
 /** Doublings of a millisecond that have a bucket: 1 ms, 4 ms, 16 ms, …, 70 min. */

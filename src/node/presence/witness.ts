@@ -2,7 +2,13 @@
 import type { PresenceWitness } from "../api/presence-service.js";
 import type { HoldRequest, Testimony } from "../../gen/mesh/v1/presence_service.js";
 import { QueueError, requireThat } from "../../contract/errors.js";
-import { EXPOSURE_MS, HEALTHY_MS, TESTIMONY_MS, VOUCH_MS, WITNESSES } from "../../worker/presence/timing.js";
+import {
+  EXPOSURE_MS,
+  HEALTHY_MS,
+  TESTIMONY_MS,
+  VOUCH_MS,
+  WITNESSES,
+} from "../../worker/presence/timing.js";
 
 const MAX_WORKERS = 20_000;
 const MAX_STREAMS_PER_WORKER = 64;

@@ -3,9 +3,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
-import type { AppliedIndexWatch } from "../../queue/redis/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
-import { isEnd } from "../../queue/task/task-end.js";
+import { isEnd } from "../../queue/task/attempt-ending.js";
 import type { TaskFeed } from "./task-feed.js";
 
 /** Waits before a Redis that does not answer is asked again: the first one, which doubles, and the longest. */

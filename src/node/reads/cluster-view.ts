@@ -1,17 +1,23 @@
 // The mesh as this node sees it: Raft, links, Redis, and how many tasks there are.
-import type { ClusterReads } from "../api/task-backend.js";
-import { type ClusterMember, type GetClusterRequest, type GetClusterResponse, type Link, type TaskCounts, type WatchClusterResponse, WorkerState } from "../../gen/mesh/v1/cluster_service.js";
+import {
+  type ClusterMember,
+  type GetClusterRequest,
+  type GetClusterResponse,
+  type Link,
+  type TaskCounts,
+  WatchClusterResponse,
+  WorkerState,
+} from "../../gen/mesh/v1/cluster_service.js";
 import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh/v1/statistics.js";
+import type { RedisConnectionState } from "../../platform/redis/connection.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
-import type { AppliedIndexWatch } from "../../queue/redis/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import { isUnserved } from "../../queue/redis/errors.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
-import type { RedisConnectionState } from "../../platform/redis/connection.js";
-import type { Member, RaftNode, RaftStatus } from "../../raft/index.js";
-import { ClusterWatch } from "./cluster-watch.js";
-import { isReachable } from "./member-reach.js";
-import type { PeerLinks } from "../transport/peer-links.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
+import type { Member, RaftNode, RaftStatus } from "../../raft/index.js";
+import type { ClusterReads } from "../api/task-backend.js";
+import type { PeerLinks } from "../transport/peer-links.js";
 import type { WorkerView } from "./worker-view.js";
 
 export interface ClusterViewOptions {
@@ -167,4 +173,85 @@ export class ClusterView implements ClusterReads {
       droppedMessages: link.droppedMessages,
     }));
   }
+}
+
+// Tells those who watch how the mesh changes: who leads, which members there are and what becomes of
+// them, whether Redis follows. Each is told the newest state, never a backlog of older ones.
+
+/** While somebody watches: how often is looked for what no event tells, such as a node's silence. */
+const LOOK_MS = 200;
+
+class ClusterWatch {
+  readonly #state: () => WatchClusterResponse;
+  readonly #wake = new Set<() => void>();
+  #timer: NodeJS.Timeout | undefined;
+  #closed = false;
+
+  /** @param state what there is to tell now */
+  constructor(state: () => WatchClusterResponse) {
+    this.#state = state;
+  }
+
+  /** Something may have changed. */
+  look(): void {
+    for (const wake of this.#wake) wake();
+  }
+
+  /** The state now, and each one that differs from the last; ends when `signal` is aborted. */
+  async *watch(signal: AbortSignal): AsyncIterable<WatchClusterResponse> {
+    let told: Uint8Array = new Uint8Array();
+    while (!signal.aborted && !this.#closed) {
+      const state = this.#state();
+      const encoded = WatchClusterResponse.encode(state).finish();
+      const isNews = Buffer.compare(encoded, told) !== 0;
+      told = encoded;
+      if (isNews) yield state;
+      else await this.#changed(signal);
+    }
+  }
+
+  /** Whoever watches is told no more. */
+  close(): void {
+    this.#closed = true;
+    this.look();
+  }
+
+  #changed(signal: AbortSignal): Promise<void> {
+    return new Promise((resolve) => {
+      const wake = (): void => {
+        this.#wake.delete(wake);
+        signal.removeEventListener("abort", wake);
+        if (this.#wake.size === 0) {
+          clearInterval(this.#timer);
+          this.#timer = undefined;
+        }
+        resolve();
+      };
+      this.#wake.add(wake);
+      signal.addEventListener("abort", wake, { once: true });
+      this.#timer ??= setInterval(() => this.look(), LOOK_MS);
+    });
+  }
+}
+
+// Whether a member can be reached, as one node can tell. Pure: what is known comes in.
+
+export interface MemberSigns {
+  readonly isSelf: boolean;
+  /**
+   * Of a leader: the member has answered since the last look whether a majority does. Each look begins anew, so
+   * that no answer yet says nothing. Undefined where this node does not lead.
+   */
+  readonly recentActive: boolean | undefined;
+  /** The connection to it stands; to a frozen process it does, too. */
+  readonly isConnected: boolean;
+  /** As the leader's worker, where it is attached: undefined where nothing is known of it. */
+  readonly worker: { readonly connected: boolean; readonly silent: boolean } | undefined;
+}
+
+/** A member is called unreachable only where a sign says so, not for want of a sign. */
+export function isReachable({ isSelf, recentActive, isConnected, worker }: MemberSigns): boolean {
+  if (isSelf || recentActive === true) return true;
+  const isLost = worker !== undefined && (!worker.connected || worker.silent);
+  return isConnected && !isLost;
 }

@@ -1,22 +1,26 @@
 // Serves watches of tasks on this node: each pulls the stream of events from where it stands, from
 // memory while it keeps up and from Redis while it does not, so that no watcher can fill a buffer.
-import { isAborted } from "../../rpc/transport/is-aborted.js";
-import type { WatchTasksRequest, WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { QueueError } from "../../contract/errors.js";
+import { type WatchTasksRequest, WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
 import { isUnserved } from "../../queue/redis/errors.js";
-import { EventsGone, type EventReader } from "../../queue/redis/event-reader.js";
+import {
+  EventsGone,
+  type EventReader,
+  MAX_RECORDS_PER_READ,
+  MIN_RECORDS_PER_READ,
+} from "../../queue/redis/event-reader.js";
+import type { EventTail } from "../../queue/redis/event-tail.js";
 import {
   isBefore,
   type EventPosition,
   type EventRecord,
   type TaskChange,
-} from "../../queue/redis/event-record.js";
-import type { EventTail } from "../../queue/redis/event-tail.js";
+} from "../../queue/redis/records/event-record.js";
 import { NoLeader } from "../../raft/index.js";
-import { batchMessage, progressMessage } from "./event-messages.js";
-import { EventPages } from "./event-pages.js";
-import { requireQueueName } from "./queue-name.js";
-import { TurnBudget } from "./turn-budget.js";
+import { isAborted } from "../../rpc/transport/is-aborted.js";
+import { oncePerObject } from "../api/once-per-object.js";
+import { requireQueueName } from "./task-filter.js";
 
 /** Watches served at a time. */
 const MAX_WATCHES = 1_000;
@@ -177,4 +181,83 @@ function filterOf({ ids, type, queue }: WatchTasksRequest): (change: TaskChange)
     (wanted.size === 0 || wanted.has(change.id)) &&
     (type === "" || change.type === type) &&
     (queue === "" || change.queue === queue);
+}
+
+// The messages that tell the changes of tasks in batches. However many watch, that of a whole record is
+// made once.
+
+const NO_CHANGE = WatchTasksResponse.decode(new Uint8Array());
+
+const wholeRecord = oncePerObject(({ next, changes }: EventRecord) => message(next, [...changes]));
+
+/** Tells `changes` of the record. */
+function batchMessage(record: EventRecord, changes: TaskChange[]): WatchTasksResponse {
+  const isWhole = changes.length === record.changes.length;
+  return isWhole ? wholeRecord(record) : message(record.next, changes);
+}
+
+/** Tells where the watch stands, and no change. */
+function progressMessage(next: EventPosition): WatchTasksResponse {
+  return message(next, []);
+}
+
+function message(next: EventPosition, changes: TaskChange[]): WatchTasksResponse {
+  return { ...NO_CHANGE, ...next, changes };
+}
+
+// Reads the stream of events on for one watch that is behind what the node keeps in memory: in pages
+// of some number of changes, so that a thousand such watches take little memory.
+
+const CHANGES_PER_PAGE = 256;
+
+class EventPages {
+  readonly #reader: Pick<EventReader, "read">;
+  #records = MIN_RECORDS_PER_READ;
+
+  constructor(reader: Pick<EventReader, "read">) {
+    this.#reader = reader;
+  }
+
+  /**
+   * The records from a place on, as `EventReader.read`.
+   * @throws EventsGone, RedisUnavailable
+   */
+  async from(place: EventPosition): Promise<readonly EventRecord[]> {
+    const page = await this.#reader.read(place, this.#records);
+    const changes = page.reduce((sum, record) => sum + record.changes.length, 0);
+    // Records hold from one change to a hundred: the next ones are taken to be as large as these.
+    const fitting = Math.floor((CHANGES_PER_PAGE * page.length) / Math.max(1, changes));
+    this.#records = Math.min(MAX_RECORDS_PER_READ, Math.max(MIN_RECORDS_PER_READ, fitting));
+    return page;
+  }
+}
+
+// Shares out the turns of the event loop among those who have much to do, so that between them what
+// comes from the network is read: Raft's messages above all.
+
+class TurnBudget {
+  readonly #perTurn: number;
+  #left: number;
+  #renewed: Promise<void> | undefined;
+
+  /** @param perTurn work of one turn, in units of whoever takes of it */
+  constructor(perTurn: number) {
+    this.#perTurn = perTurn;
+    this.#left = perTurn;
+  }
+
+  /** Resolves in the first turn that has something left; the work may be more than that. */
+  async take(work: number): Promise<void> {
+    while (this.#left <= 0) await this.#renewal();
+    this.#left -= work;
+    void this.#renewal();
+  }
+
+  #renewal(): Promise<void> {
+    this.#renewed ??= nextTurn().then(() => {
+      this.#left = this.#perTurn;
+      this.#renewed = undefined;
+    });
+    return this.#renewed;
+  }
 }

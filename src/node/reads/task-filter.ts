@@ -1,14 +1,18 @@
 // Checks which tasks a call asks for, and says it as the reader of Redis takes it.
-import { TaskStatus } from "../../gen/mesh/v1/task.js";
-import { TaskFilter as AskedFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
-import type { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
+import { requireThat } from "../../contract/errors.js";
+import { timestampMs } from "../../contract/input/date-time.js";
+import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
-import { requireThat } from "../../contract/errors.js";
-import type { Order } from "../../queue/redis/sequence-index.js";
-import type { TaskFilter } from "../../queue/redis/task-filter.js";
-import { requireQueueName } from "./queue-name.js";
-import { timestampMs } from "../../contract/input/date-time.js";
+import { TaskStatus } from "../../gen/mesh/v1/task.js";
+import {
+  TaskFilter as AskedFilter,
+  TaskOrder,
+  TaskAction,
+} from "../../gen/mesh/v1/task_selection.js";
+import type { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
+import type { Order } from "../../queue/redis/search/sequence-index.js";
+import type { TaskFilter } from "../../queue/redis/search/task-filter.js";
 
 const NO_FILTER = AskedFilter.decode(new Uint8Array());
 
@@ -85,4 +89,52 @@ function requireKnownStatus(status: TaskStatus): void {
   // What a later version may know, the decoder passes on as it is.
   const isKnown = status !== TaskStatus.UNRECOGNIZED && Object.values(TaskStatus).includes(status);
   requireThat(isKnown, "status", `${status} is not a valid mesh.v1.TaskStatus`);
+}
+
+// Which of the tasks that a filter matches can be run again, cancelled or dropped: whoever counts them and
+// whoever changes them means the same ones.
+
+const { SCHEDULED, PENDING, RUNNING, DEAD, CANCELLED } = TaskStatus;
+
+export type ChangeableTasks = TaskFilter & { readonly statuses: readonly TaskStatus[] };
+
+/** @throws QueueError "invalid_field" */
+export function changeableBy(action: TaskAction, filter: TaskFilter): ChangeableTasks {
+  const able = statusesOf(action);
+  const { statuses = [], ids = [] } = filter;
+  if (statuses.length === 0) {
+    // Somebody did not want the cancelled ones to run: they are not run again unless they are named.
+    const isNamed = ids.length > 0 || action !== TaskAction.RETRY;
+    return { ...filter, statuses: isNamed ? able : [DEAD] };
+  }
+  const both = able.filter((status) => statuses.includes(status));
+  const names = able.map((status) => TaskStatus[status].toLowerCase()).join(", ");
+  requireThat(both.length > 0, "status", `matches no status that this action applies to: ${names}`);
+  return { ...filter, statuses: both };
+}
+
+function statusesOf(action: TaskAction): readonly TaskStatus[] {
+  switch (action) {
+    case TaskAction.RETRY:
+      return [DEAD, CANCELLED];
+    case TaskAction.CANCEL:
+      return [SCHEDULED, PENDING, RUNNING];
+    case TaskAction.DROP:
+      return [DEAD];
+    case TaskAction.UNSPECIFIED:
+    case TaskAction.UNRECOGNIZED:
+      break;
+  }
+  requireThat(false, "action", "must be one of mesh.v1.TaskAction: retry, cancel or drop");
+  return [];
+}
+
+// Checks the name of a queue in a request: one that no queue can have is refused.
+
+/**
+ * @param queue empty: every queue
+ * @throws QueueError "invalid_field"
+ */
+export function requireQueueName(queue: string): void {
+  requireThat(queue === "" || isName(queue), "queue", NAME_RULE);
 }

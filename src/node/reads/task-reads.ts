@@ -18,7 +18,7 @@ import type {
 } from "../../gen/mesh/v1/task_service.js";
 import type { ListTaskLogsRequest, ListTaskLogsResponse } from "../../gen/mesh/v1/task_log.js";
 import { QueueError } from "../../contract/errors.js";
-import type { AppliedIndexWatch } from "../../queue/redis/applied-watch.js";
+import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import { InvalidCursor, isUnserved, RedisBehind, RedisRefused } from "../../queue/redis/errors.js";
 import type { LogReader } from "../../queue/redis/log-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
@@ -29,8 +29,7 @@ import { NoLeader, type RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import { AwaitedEnd } from "./awaited-end.js";
 import type { TaskEvents } from "./task-events.js";
-import { changeableBy } from "./task-action.js";
-import { listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
+import { changeableBy, listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
 import type { TaskFeed } from "./task-feed.js";
 
 const DEFAULT_PAGE = 50;

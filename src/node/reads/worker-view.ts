@@ -6,7 +6,7 @@ import {
   WorkerReachability,
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
-import { isExternalWorker } from "../../contract/input/external-worker-id.js";
+import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
 import type { AttachedWorker, Reachability } from "../../queue/leader/worker-directory.js";
 import { releaseInMs } from "../../queue/leader/worker-trouble.js";

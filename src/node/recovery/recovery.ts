@@ -14,8 +14,10 @@ import {
   type Remains,
   remainsOf,
 } from "../../raft/index.js";
+import { ClientPool } from "../../rpc/transport/client-pool.js";
+import { whoAnswers } from "../api/sighting.js";
 import { type BackupManifest, readManifest, unpackBackup } from "./backup-file.js";
-import { disksIn, objectionOf } from "./disks.js";
+import { disksIn, objectionOf, NewFolder } from "./disks.js";
 import { RecoveryRefused, refusalFrom } from "./errors.js";
 import {
   connectRedis,
@@ -24,8 +26,6 @@ import {
   type RedisPlace,
 } from "./redis-evidence.js";
 import { snapshotFromRedis } from "./redis-snapshot.js";
-import { NewFolder } from "./new-folder.js";
-import { lookFor, type MemberSighting } from "./sightings.js";
 
 export interface SurvivorPlan {
   readonly folder: string;
@@ -243,5 +243,60 @@ async function askRedis(
   } catch (error) {
     const redisError = error instanceof Error ? error.message : String(error);
     return { redis: undefined, redisError };
+  }
+}
+
+// Whether other members of a mesh are alive, before one of them is made a mesh of its own: two meshes that
+// both take themselves for the one would each acknowledge what the other does not know.
+
+interface MemberAddress {
+  readonly id: string;
+  readonly address: string;
+}
+
+export interface MemberSighting extends MemberAddress {
+  /** As a clause: "answers as …", or "does not answer". */
+  readonly told: string;
+  /** Also where something is there that does not say who it is: it may be the member, and stand still. */
+  readonly isAlive: boolean;
+}
+
+/**
+ * Calls each of them where the configuration has it.
+ * @param credentials default: no TLS
+ * @param meshId a node of another mesh at the address is none of them
+ */
+async function lookFor(
+  members: readonly MemberAddress[],
+  meshId: string,
+  credentials?: ChannelCredentials,
+): Promise<readonly MemberSighting[]> {
+  const clients = new ClientPool({ maxPeers: members.length, credentials });
+  try {
+    return await Promise.all(members.map((member) => look(clients, member, meshId)));
+  } finally {
+    clients.close();
+  }
+}
+
+async function look(
+  clients: ClientPool,
+  { id, address }: MemberAddress,
+  meshId: string,
+): Promise<MemberSighting> {
+  const seen = await whoAnswers(clients, address);
+  switch (seen.kind) {
+    case "nobody":
+      return { id, address, told: "does not answer", isAlive: false };
+    case "silent":
+      return {
+        ...{ id, address, isAlive: true },
+        told: `has an unidentified process at its address (${seen.reason})`,
+      };
+    case "node":
+      return {
+        ...{ id, address, isAlive: seen.meshId === meshId && seen.nodeId === id },
+        told: `is running as ${seen.nodeId} of mesh ${seen.meshId}`,
+      };
   }
 }

@@ -2,10 +2,10 @@
 // with the entries that a survivor lacks.
 import type { Redis } from "ioredis";
 import { Registry } from "../../platform/discovery/registry.js";
-import { readAppliedEntry } from "../../queue/redis/applier.js";
+import { readAppliedEntry } from "../../queue/redis/apply/applier.js";
 import { callRedis } from "../../queue/redis/errors.js";
 import { RedisKeys } from "../../queue/redis/keys.js";
-import { taskSequence } from "../../queue/state/task-sequence.js";
+import { taskSequence } from "../../queue/state/committed-entry.js";
 import { createClient } from "../../platform/redis/client.js";
 import { connectToShard } from "../../platform/redis/cluster.js";
 import type { RedisEndpoint } from "../../platform/redis/endpoint.js";

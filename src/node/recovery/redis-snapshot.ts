@@ -7,8 +7,8 @@ import { RunningRecord } from "../../gen/mesh/v1/snapshot.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { RedisDump, type StoredTask } from "../../queue/redis/dump.js";
 import type { RedisKeys } from "../../queue/redis/keys.js";
-import { decodeRunState, definitionOf } from "../../queue/redis/run-state.js";
-import { readSettings } from "../../queue/redis/settings-writer.js";
+import { decodeRunState, definitionOf } from "../../queue/redis/records/run-state.js";
+import { readSettings } from "../../queue/redis/apply/background-writes.js";
 import {
   encodeFrame,
   SNAPSHOT_FORMAT,

@@ -4,11 +4,7 @@
 // worker like any other; the lease is between those two alone, as the worker counts from when it asked, however
 // long the answer lies here.
 import { QueueError } from "../../contract/errors.js";
-import type {
-  FromWorker,
-  WorkerConnection,
-  WorkerRelay,
-} from "../api/external-worker-service.js";
+import type { FromWorker, WorkerConnection, WorkerRelay } from "../api/external-worker-service.js";
 import {
   type AttemptEnding,
   AttemptEndingCause,
@@ -21,12 +17,10 @@ import type {
   QueueChange,
   RunningTask,
 } from "../../queue/state/assignment-table.js";
-import { ReportOutbox } from "../../worker/agent/report-outbox.js";
-import { unopenedReport } from "../../worker/agent/unopened-report.js";
+import { ReportOutbox, unopenedReport } from "../../worker/agent/outboxes.js";
 import type { LeaderLink, LinkChannel, LinkedAgent } from "./leader-link.js";
 import { Deliveries, type DeliveriesOptions } from "./deliveries.js";
-import { LineGate } from "./line-gate.js";
-import { boundedPercent, boundedReport } from "./worker-words.js";
+import { LineGate, boundedPercent, boundedReport } from "./worker-words.js";
 
 export type EndingChange = Extract<QueueChange, { readonly running: RunningTask | undefined }>;
 

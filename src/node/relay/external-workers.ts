@@ -6,7 +6,7 @@ import type {
   WorkerWelcome,
 } from "../../gen/mesh/v1/external_worker_service.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
-import { externalWorkerId } from "../../contract/input/external-worker-id.js";
+import { externalWorkerId } from "../../contract/input/identifiers.js";
 import { QueueError } from "../../contract/errors.js";
 import type { AppliedEntry, QueueMachine } from "../../queue/state/queue-machine.js";
 import { ExternalWorker, type ExternalWorkerOptions } from "./external-worker.js";

@@ -12,8 +12,8 @@ import {
 import { type Caller, introducedTo } from "../../rpc/transport/caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import type { Leadership } from "../api/task-backend.js";
-import { reportMessages } from "../../worker/agent/report-messages.js";
-import type { LeaderChannel } from "../../worker/agent/worker-agent-options.js";
+import { reportMessages } from "../../worker/agent/outboxes.js";
+import type { LeaderChannel } from "../../worker/agent/worker-agent.js";
 
 const RECONNECT_MS = 100;
 

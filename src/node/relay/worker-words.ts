@@ -1,10 +1,15 @@
 // What an external worker says of its attempts, held to the bounds that a node's own worker keeps by itself: it
 // may be any program, and others read what it has said.
-import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
-import type { TaskFailure, TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
-import { type LogLevel, MAX_LINE_LENGTH } from "../../worker/attempts/log-line.js";
+import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
+import type { TaskFailure, TaskReport, TaskLog } from "../../gen/mesh/v1/worker_service.js";
+import {
+  type LogLevel,
+  MAX_LINE_LENGTH,
+  LineAllowance,
+  LINES_PER_SECOND,
+} from "../../worker/attempts/log-line.js";
 import {
   cutText,
   DEFAULT_MAX_RESULT_BYTES,
@@ -58,7 +63,7 @@ function boundedFailure({ error, retryAfterMs, ...rest }: TaskFailure): TaskFail
 }
 
 /** @param attempt what the log says of it */
-export function boundedLine(line: TaskLogLine, attempt: number, nowMs: number): TaskLogLine {
+function boundedLine(line: TaskLogLine, attempt: number, nowMs: number): TaskLogLine {
   const message = cutText(line.message, MAX_LINE_LENGTH);
   const { fields } = line;
   const fits =
@@ -77,4 +82,35 @@ export function boundedLine(line: TaskLogLine, attempt: number, nowMs: number): 
 /** Undefined for what is no number. */
 export function boundedPercent(percent: number): number | undefined {
   return Number.isNaN(percent) ? undefined : Math.min(100, Math.max(0, percent));
+}
+
+// What the tasks of an external worker write down, at the pace that a node holds its own tasks to.
+
+export class LineGate {
+  /** By task; bounded by the worker's slots, as the log ends each. */
+  readonly #allowances = new Map<string, LineAllowance>();
+
+  /** The lines that may go on, cut to their bounds; how many were left out stands in one of its own. */
+  pass({ taskId, fence, lines }: TaskLog, attempt: number): TaskLog {
+    const allowance = this.#allowances.get(taskId) ?? new LineAllowance();
+    this.#allowances.set(taskId, allowance);
+    const nowMs = Date.now();
+    const passed: TaskLogLine[] = [];
+    for (const line of lines) {
+      if (!allowance.take(nowMs)) continue;
+      const heldBack = allowance.takeHeldBack();
+      if (heldBack > 0) passed.push(leftOut(heldBack, attempt, nowMs));
+      passed.push(boundedLine(line, attempt, nowMs));
+    }
+    return { taskId, fence, lines: passed };
+  }
+
+  ended(taskId: string): void {
+    this.#allowances.delete(taskId);
+  }
+}
+
+function leftOut(count: number, attempt: number, atMs: number): TaskLogLine {
+  const message = `${count} lines dropped: a task may write ${LINES_PER_SECOND} per second`;
+  return { atMs, attempt, level: "warn", message, fields: "" };
 }

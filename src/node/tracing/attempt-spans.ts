@@ -5,9 +5,12 @@ import type { Finish, Release } from "../../gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskError } from "../../gen/mesh/v1/task.js";
 import type { QueueChange, RunningTask } from "../../queue/state/assignment-table.js";
 import { isSealed } from "../../security/encryption/sealed-text.js";
-import { messagingAttributes, spanAttribute } from "../../platform/tracing/span-names.js";
+import {
+  messagingAttributes,
+  spanAttribute,
+  type Tracing,
+} from "../../platform/tracing/tracing.js";
 import { attemptContext } from "../../platform/tracing/trace-context.js";
-import type { Tracing } from "../../platform/tracing/tracing.js";
 import type { TracedTask, TracedTasks } from "./traced-tasks.js";
 import { contextOf } from "../../platform/tracing/propagation.js";
 

@@ -12,9 +12,8 @@ import type {
 } from "../../gen/mesh/v1/task_service.js";
 import { QueueError } from "../../contract/errors.js";
 import { beginSend, endSend, failSend, failSpan } from "../../platform/tracing/send-spans.js";
-import { rpcAttributes, spanAttribute } from "../../platform/tracing/span-names.js";
+import { rpcAttributes, spanAttribute, type Tracing } from "../../platform/tracing/tracing.js";
 import type { TraceCarrier } from "../../platform/tracing/trace-context.js";
-import type { Tracing } from "../../platform/tracing/tracing.js";
 import { carrierOf, contextOf } from "../../platform/tracing/propagation.js";
 
 const SERVICE = "mesh.v1.TaskService";

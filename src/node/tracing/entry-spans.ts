@@ -4,8 +4,7 @@
 import type { Attributes, Context, Span } from "@opentelemetry/api";
 import type { Command, CommandBatch } from "../../gen/mesh/v1/command.js";
 import { failSpan } from "../../platform/tracing/send-spans.js";
-import { spanAttribute } from "../../platform/tracing/span-names.js";
-import type { Tracing } from "../../platform/tracing/tracing.js";
+import { spanAttribute, type Tracing } from "../../platform/tracing/tracing.js";
 import type { TracedTask, TracedTasks } from "./traced-tasks.js";
 import { contextOf } from "../../platform/tracing/propagation.js";
 

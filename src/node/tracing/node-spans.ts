@@ -3,8 +3,7 @@
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Applier } from "../../queue/leader/redis-sync.js";
 import type { AppliedEntry } from "../../queue/state/queue-machine.js";
-import { logField } from "../../platform/telemetry/fields.js";
-import type { Logger } from "../../platform/telemetry/logger.js";
+import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import { sendScheduled } from "../../platform/tracing/send-spans.js";
 import { attemptContext, isSampled } from "../../platform/tracing/trace-context.js";
 import type { Tracing } from "../../platform/tracing/tracing.js";

@@ -2,7 +2,7 @@
 // once a second, and its stamp comes back with what the peer sends next, so that the way is known.
 import type { ClockReading } from "../../gen/raft/v1/raft.js";
 import type { Clocks } from "../../queue/log-time/clocks.js";
-import type { ClockSample } from "../../queue/log-time/peer-clocks.js";
+import type { ClockSample } from "../../queue/log-time/real-time.js";
 
 /** How often a peer is asked for its clock. */
 const ASK_EVERY_MS = 1_000;

@@ -3,7 +3,13 @@
 import { type ChannelCredentials, type ClientDuplexStream, credentials } from "@grpc/grpc-js";
 import { type Caller, introducedTo, successorIn } from "../../rpc/transport/caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
-import { type ClockReading, type ExchangeRequest, type ExchangeResponse, type Introduction, RaftServiceClient } from "../../gen/raft/v1/raft.js";
+import {
+  type ClockReading,
+  type ExchangeRequest,
+  type ExchangeResponse,
+  type Introduction,
+  RaftServiceClient,
+} from "../../gen/raft/v1/raft.js";
 import type { Message } from "../../raft/index.js";
 import { EXPECTED_NODE } from "../../security/tls/grpc-credentials.js";
 import { encodeExchange } from "./raft-codec.js";

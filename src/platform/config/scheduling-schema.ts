@@ -1,8 +1,10 @@
-// The sections `queue`, `queues` and `balancer`: when tasks run, and on which node.
+// The configuration sections for queues, retries and limits.
 import { z } from "zod";
-import { NAME, NAME_RULE } from "../../contract/input/name-rule.js";
+import { NAME, NAME_RULE } from "../../contract/input/identifiers.js";
 import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
 import { milliseconds } from "./value-types.js";
+
+// The sections `queue`, `queues` and `balancer`: when tasks run, and on which node.
 
 const MAX_QUEUES = 1_000;
 
@@ -86,3 +88,120 @@ export const balancer = z
   })
   .prefault({})
   .describe("Load balancing across nodes. The leader's values are used.");
+
+// Retries in the configuration: of attempts that failed, and of tasks that lost their node.
+
+const backoff = z
+  .strictObject({
+    type: z
+      .enum(["exponential", "fixed"])
+      .default("exponential")
+      .describe("Retry backoff strategy."),
+    delayMs: milliseconds(0, 86_400_000).default(1_000).describe("Delay before the first retry."),
+    maxMs: milliseconds(0, 86_400_000)
+      .default(60_000)
+      .describe("Maximum retry delay, excluding jitter."),
+    jitter: z
+      .number()
+      .min(0)
+      .max(1)
+      .default(0.2)
+      .describe("Maximum random jitter, as a fraction of the delay."),
+  })
+  .prefault({});
+
+const lossDelay = z
+  .strictObject({
+    delayMs: milliseconds(0, 86_400_000)
+      .default(1_000)
+      .describe(
+        "Retry delay after a task loses its node a second time; it doubles with each " +
+          "further loss. The first loss is retried immediately.",
+      ),
+    maxDelayMs: milliseconds(0, 86_400_000)
+      .default(60_000)
+      .describe("Maximum retry delay after a node loss."),
+  })
+  .prefault({});
+
+export const retries = z
+  .strictObject({
+    maxAttempts: z
+      .int()
+      .min(1)
+      .max(1_000)
+      .default(3)
+      .describe("Default maximum attempts per task, including the first."),
+    backoff,
+    maxLosses: z
+      .int()
+      .min(1)
+      .max(1_000)
+      .default(5)
+      .describe(
+        "Mark a task dead after this many nodes exit or disappear while running it, since " +
+          "it may be crashing them.",
+      ),
+    maxLapses: z
+      .int()
+      .min(1)
+      .max(1_000)
+      .default(50)
+      .describe(
+        "Mark a task dead after this many lease expirations on nodes that stayed alive, " +
+          "since it may be blocking them.",
+      ),
+    lossDelay,
+  })
+  .prefault({});
+
+// Section `limits` of the configuration.
+
+export const limits = z
+  .strictObject({
+    bodyBytes: z
+      .int()
+      .min(1_024)
+      .max(67_108_864)
+      .default(1_048_576)
+      .describe("Maximum request body size; larger requests return 413."),
+    batchBodyBytes: z
+      .int()
+      .min(1_024)
+      .max(268_435_456)
+      .default(33_554_432)
+      .describe("Maximum body size for POST /tasks/batch."),
+    bodiesBytes: z
+      .int()
+      .min(1_048_576)
+      .max(4_294_967_296)
+      .default(67_108_864)
+      .describe(
+        "Maximum total bytes of request bodies that a gateway buffers. Further requests " +
+          "wait, and return 503 after 10 s. One eighth is reserved for bodies of up to 16 " +
+          "KiB. Each body uses several times its size in memory. Responses in flight have a " +
+          "separate limit of the same size.",
+      ),
+    batchItems: z
+      .int()
+      .min(1)
+      .max(10_000)
+      .default(10_000)
+      .describe("Maximum items per batch; larger batches return 422."),
+    waitMs: milliseconds(0, 600_000).default(60_000).describe("Maximum `wait` for a read."),
+    eventClients: z
+      .int()
+      .min(0)
+      .max(10_000)
+      .default(256)
+      .describe("Maximum concurrent GET /events clients per gateway; further requests return 503."),
+    unappliedBytes: z
+      .int()
+      .min(1_048_576)
+      .max(4_294_967_296)
+      .default(134_217_728)
+      .describe(
+        "Maximum committed data not yet written to Redis; above it, submissions return 503.",
+      ),
+  })
+  .prefault({});

@@ -2,14 +2,18 @@
 // docs/cluster.config.schema.json is generated from it.
 import { z } from "zod";
 import { isWildcard } from "../../contract/input/host-port.js";
-import { encryption, unsealableBodies } from "./encryption-schema.js";
+import {
+  encryption,
+  unsealableBodies,
+  access,
+  missingTokens,
+  unprovenMesh,
+  exposureOf,
+  tls,
+} from "./security-schema.js";
 import { gateway } from "./gateway-schema.js";
-import { limits } from "./limits-schema.js";
+import { limits, retries, balancer, queue, queues } from "./scheduling-schema.js";
 import { redis } from "./redis-schema.js";
-import { retries } from "./retries-schema.js";
-import { balancer, queue, queues } from "./scheduling-schema.js";
-import { access, missingTokens, unprovenMesh } from "./access-schema.js";
-import { exposureOf, tls } from "./tls-schema.js";
 import { heapMb, host, milliseconds, name, port } from "./value-types.js";
 import { worker } from "./worker-schema.js";
 

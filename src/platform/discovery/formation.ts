@@ -2,7 +2,7 @@
 // The decision is one script in Redis (scripts/form.lua); here is the waiting around it.
 import { ulid } from "ulid";
 import type { Logger } from "../telemetry/logger.js";
-import { decodeFormation, type Formation, type FormationMember } from "./formation-record.js";
+import { decodeFormation, type Formation, type FormationMember } from "./records.js";
 import type { FormReply, RegistryScripts } from "./registry-scripts.js";
 import type { RegistryView } from "./registry-watch.js";
 

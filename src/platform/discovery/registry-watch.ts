@@ -2,10 +2,15 @@
 // besides, kept as it was while Redis is away.
 import type { RedisConnection } from "../redis/connection.js";
 import type { Logger } from "../telemetry/logger.js";
-import { decodeFormation, type Formation } from "./formation-record.js";
+import {
+  decodeFormation,
+  type Formation,
+  decodeNodeRecord,
+  encodeNodeRecord,
+  type NodeRecord,
+  decodeNotification,
+} from "./records.js";
 import type { RegistryKeys } from "./keys.js";
-import { decodeNodeRecord, encodeNodeRecord, type NodeRecord } from "./node-record.js";
-import { decodeNotification } from "./notification.js";
 import type { RegistryContent, RegistryScripts } from "./registry-scripts.js";
 import { SingleFlight } from "./single-flight.js";
 

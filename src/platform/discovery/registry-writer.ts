@@ -4,8 +4,14 @@ import { errorReplyOf } from "../redis/error-reply.js";
 import type { RedisConnection } from "../redis/connection.js";
 import type { Logger } from "../telemetry/logger.js";
 import { MeshMismatch, NodeReplaced } from "./errors.js";
-import { decodeFormation, encodeFormation, type FormationMember } from "./formation-record.js";
-import { decodeNodeRecord, encodeNodeRecord, type NodeRecord } from "./node-record.js";
+import {
+  decodeFormation,
+  encodeFormation,
+  type FormationMember,
+  decodeNodeRecord,
+  encodeNodeRecord,
+  type NodeRecord,
+} from "./records.js";
 import type { HeartbeatReply, RegistryScripts } from "./registry-scripts.js";
 import { SingleFlight } from "./single-flight.js";
 

@@ -1,15 +1,15 @@
 // A process's way into the registry of one mesh: its connections, the watch, and on a node the
 // writer and the formation. What a composition root holds.
+import { setTimeout as sleep } from "node:timers/promises";
+import { RedisConnection, type RedisConnectionOptions } from "../redis/connection.js";
+import { keyPrefix } from "../redis/endpoint.js";
 import type { Logger } from "../telemetry/logger.js";
-import { ActiveWorkers } from "./active-workers.js";
+import { NameTaken } from "./errors.js";
 import { type FormationOutcome, joinFormation } from "./formation.js";
 import { RegistryKeys } from "./keys.js";
-import type { NodeRecord } from "./node-record.js";
-import { RedisConnection, type RedisConnectionOptions } from "../redis/connection.js";
-import { keyPrefix } from "../redis/key-prefix.js";
+import type { NodeRecord } from "./records.js";
 import { RegistryScripts } from "./registry-scripts.js";
-import { RegistryWatch } from "./registry-watch.js";
-import { startTurn } from "./start-turn.js";
+import { RegistryWatch, type RegistryView } from "./registry-watch.js";
 import { type OwnMesh, RegistryWriter } from "./registry-writer.js";
 
 /** As the configuration has it by default. */
@@ -161,4 +161,101 @@ export class Registry {
       });
     });
   }
+}
+
+// The living nodes of the default mesh under the name by which people look for them: `SMEMBERS workers:active`.
+// Nothing reads it but they.
+
+const KEY = "workers:active";
+
+export interface ActiveWorkersOptions {
+  readonly redis: RedisConnection;
+  readonly registry: RegistryView;
+  /** The node of this process. Of all that live the first by name writes. */
+  readonly nodeId: string;
+  /** The key expires so long after the last node has gone. */
+  readonly ttlMs: number;
+}
+
+class ActiveWorkers {
+  readonly #options: ActiveWorkersOptions;
+  readonly #unwatch: () => void;
+  readonly #timer: NodeJS.Timeout;
+
+  constructor(options: ActiveWorkersOptions) {
+    this.#options = options;
+    const write = (): void => this.#write();
+    this.#unwatch = options.registry.onChange(write);
+    this.#timer = setInterval(write, options.ttlMs / 2);
+  }
+
+  stop(): void {
+    this.#unwatch();
+    clearInterval(this.#timer);
+  }
+
+  #write(): void {
+    const { redis, registry, nodeId, ttlMs } = this.#options;
+    const ids = registry.records().map(({ id }) => id);
+    if (ids[0] !== nodeId || !redis.state.connected) return;
+    const all = redis.client.multi().del(KEY).sadd(KEY, ids).pexpire(KEY, ttlMs).exec();
+    // The user of Redis may be kept to the keys of the mesh: then there is no such set.
+    all.catch(() => undefined);
+  }
+}
+
+// One start at a time under a node's name. Two processes that start as one node at the same moment would each
+// find that nobody answers as it yet, and both would take part.
+
+const RETRY_MS = 250;
+/** Of its life a turn is extended this often. */
+const RENEWALS = 5;
+
+export interface StartTurnOptions {
+  readonly scripts: Pick<RegistryScripts, "turn">;
+  readonly nodeId: string;
+  /** Tells this process from others that start elsewhere, and is the same when it is started again. */
+  readonly starter: string;
+  readonly ttlMs: number;
+  /** A node without a log can do nothing before Redis answers; one that has a log starts without it. */
+  readonly needsRedis: boolean;
+  readonly logger: Logger;
+}
+
+/**
+ * Resolves once no other process starts under this name, with what gives the turn back: to be called when
+ * this process answers as the node, or has ended.
+ * @throws NameTaken where the other one goes on starting, as one does that waits for others to found a mesh
+ */
+export async function startTurn(
+  options: StartTurnOptions,
+  signal: AbortSignal,
+): Promise<() => Promise<void>> {
+  const { scripts, nodeId, starter, ttlMs, needsRedis, logger } = options;
+  let first: { readonly holder: string; readonly atMs: number } | undefined;
+  let said = "";
+  for (;;) {
+    signal.throwIfAborted();
+    const holder = await scripts.turn(nodeId, starter, ttlMs).catch(() => undefined);
+    if (holder === starter || (holder === undefined && !needsRedis)) break;
+    if (holder !== first?.holder) first = undefined;
+    if (holder !== undefined) first ??= { holder, atMs: performance.now() };
+    // What nobody extends has ended by then.
+    if (first !== undefined && performance.now() - first.atMs > ttlMs + RETRY_MS) {
+      throw new NameTaken(nodeId, first.holder);
+    }
+    const text =
+      holder === undefined
+        ? "waiting for Redis, to find the other nodes"
+        : `waiting for another process that is starting as ${nodeId} (${holder})`;
+    if (text !== said) logger.info(text);
+    said = text;
+    await sleep(RETRY_MS, undefined, { signal }).catch(() => undefined);
+  }
+  const extend = (): unknown => scripts.turn(nodeId, starter, ttlMs).catch(() => undefined);
+  const timer = setInterval(extend, ttlMs / RENEWALS);
+  return async () => {
+    clearInterval(timer);
+    await scripts.turn(nodeId, starter, 0).catch(() => undefined);
+  };
 }

@@ -1,7 +1,7 @@
 // Where Redis is: one server by its URL, or the primary of a group that sentinels watch.
+import { type HostPort, joinHostPort, parseHostPort } from "../../contract/input/host-port.js";
 import { maskPassword } from "../config/explain.js";
 import type { Config } from "../config/schema.js";
-import { type HostPort, joinHostPort, parseHostPort } from "../../contract/input/host-port.js";
 
 export interface Credentials {
   /** They do not override those of a URL. */
@@ -71,4 +71,11 @@ function hostPort(sentinel: string | HostPort): HostPort {
   const parsed = parseHostPort(sentinel);
   if (parsed === undefined) throw new Error(`${sentinel} got past the check of the configuration`);
   return parsed;
+}
+
+// What the names of a mesh's keys in Redis have in common: the one place for it.
+
+/** What every key and channel of a mesh starts with. The hash tag puts all into one slot of a Redis Cluster. */
+export function keyPrefix(mesh: string): string {
+  return `{tm:${mesh}}:`;
 }

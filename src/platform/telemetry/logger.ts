@@ -5,8 +5,6 @@ import { setLogger } from "@grpc/grpc-js";
 import { type DestinationStream, destination, type Logger, pino, stdTimeFunctions } from "pino";
 import { PinoPretty } from "pino-pretty";
 import type { Config } from "../config/schema.js";
-import type { LogField } from "./fields.js";
-import { limitRepeats } from "./repeat-limit.js";
 
 export type { Logger } from "pino";
 
@@ -54,4 +52,91 @@ export function captureGrpcLog(logger: Logger): void {
   // Someone who debugs gRPC wants its raw output.
   if (process.env["GRPC_VERBOSITY"] || process.env["GRPC_NODE_VERBOSITY"]) return;
   setLogger({ error: (...parts: unknown[]) => logger.warn(`gRPC: ${format(...parts)}`) });
+}
+
+// Names of the fields of log lines: the one place for them, so that every process writes the same
+// thing under the same name and a log search can rely on it.
+
+/** Field names of log lines. */
+export const logField = {
+  /** Part of the house that speaks: "up", "node", "gateway", "raft", "redis". */
+  component: "component",
+  mesh: "mesh",
+  nodeId: "nodeId",
+  peerId: "peerId",
+  address: "address",
+  port: "port",
+  term: "term",
+  leaderId: "leaderId",
+  logIndex: "logIndex",
+  commitIndex: "commitIndex",
+  appliedIndex: "appliedIndex",
+  taskId: "taskId",
+  taskType: "taskType",
+  queue: "queue",
+  fence: "fence",
+  attempt: "attempt",
+  durationMs: "durationMs",
+  /** As OpenTelemetry names them in logs that are no OTLP. */
+  traceId: "trace_id",
+  spanId: "span_id",
+  requestId: "requestId",
+  route: "route",
+  statusCode: "statusCode",
+  childPid: "childPid",
+  exitCode: "exitCode",
+  signal: "signal",
+  retryInMs: "retryInMs",
+  /** Number of identical lines that this one replaces. */
+  repeated: "repeated",
+  error: "err",
+} as const;
+
+export type LogField = (typeof logField)[keyof typeof logField];
+
+// Rate-limits identical log lines, so that a retry loop cannot bury everything else.
+
+const WINDOW_MS = 10_000;
+const COPIES_PER_WINDOW = 5;
+/** Bounds the memory of a window. Further distinct lines are written without being counted. */
+const MAX_TRACKED_CHARS = 1_000_000;
+
+const TIME_FIELD = /"time":"[^"]*"/;
+const TASK_FIELD = `"${logField.taskId}":`;
+
+/**
+ * Wraps a stream of pino's JSON lines. Lines are identical if only their time differs. When a window
+ * closes, the last dropped copy is written with the number of dropped copies.
+ */
+function limitRepeats(stream: DestinationStream): DestinationStream {
+  const seen = new Map<string, { readonly copies: number; readonly last: string }>();
+  let trackedChars = 0;
+
+  function closeWindow(): void {
+    for (const { copies, last } of seen.values()) {
+      const dropped = copies - COPIES_PER_WINDOW;
+      if (dropped > 0) stream.write(last.replace(/\}\n$/, `,"${logField.repeated}":${dropped}}\n`));
+    }
+    seen.clear();
+    trackedChars = 0;
+  }
+
+  function countCopies(line: string): number {
+    const key = line.replace(TIME_FIELD, "");
+    const copies = (seen.get(key)?.copies ?? 0) + 1;
+    if (copies === 1) {
+      if (trackedChars + key.length > MAX_TRACKED_CHARS) return copies;
+      if (seen.size === 0) setTimeout(closeWindow, WINDOW_MS).unref();
+      trackedChars += key.length;
+    }
+    seen.set(key, { copies, last: line });
+    return copies;
+  }
+
+  return {
+    write(line: string): void {
+      // Lines about a task include its handler's output, which must stay complete.
+      if (line.includes(TASK_FIELD) || countCopies(line) <= COPIES_PER_WINDOW) stream.write(line);
+    },
+  };
 }

@@ -1,10 +1,9 @@
 // Puts the user's handlers into the trace of their task, wherever they run: spans that they start nest below
 // the attempt's, and calls that they make through instrumented clients carry it on.
 import { context, type Span, SpanStatusCode, trace } from "@opentelemetry/api";
-import { spanAttribute } from "./span-names.js";
+import { spanAttribute, type TracingSubject } from "./tracing.js";
 import { attemptContext, formatTraceparent } from "./trace-context.js";
 import { registerSdk } from "./sdk.js";
-import type { TracingSubject } from "./tracing.js";
 import { contextOf } from "./propagation.js";
 
 /** What is to be known of an attempt. */

@@ -3,9 +3,8 @@
 import { ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode } from "@opentelemetry/api";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
-import { messagingAttributes, spanAttribute } from "./span-names.js";
+import { messagingAttributes, spanAttribute, type Tracing } from "./tracing.js";
 import { formatTraceparent } from "./trace-context.js";
-import type { Tracing } from "./tracing.js";
 import { carrierOf, contextOf } from "./propagation.js";
 
 /** What tells that a caller has given up: an AbortSignal, or what costs less. */

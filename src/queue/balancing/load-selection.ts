@@ -1,9 +1,8 @@
 // Nodes in the order of their load, the least first, in a heap: a choice among n nodes costs log n, and
 // nothing is sorted.
-import type { FairShare } from "../controls/fair-share.js";
+import type { FairShare } from "../controls/queue-gates.js";
 import { HeadHeap } from "../pending/head-heap.js";
-import type { Candidate } from "./candidate.js";
-import type { Opening, Selection } from "./policy.js";
+import type { Candidate, Opening, Selection } from "./policy.js";
 
 /** How a node stands among others where tasks of one need are given out. */
 interface Standing {

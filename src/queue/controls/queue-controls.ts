@@ -1,5 +1,8 @@
 // What clients set for queues, as the leader takes it: checked, its defaults resolved, and put into
 // the log.
+import { QueueError, requireThat } from "../../contract/errors.js";
+import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
+import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
 import type { Command, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import {
@@ -7,14 +10,12 @@ import {
   type QueueLimits,
   type RateLimit,
 } from "../../gen/mesh/v1/queue.js";
-import { QueueError, requireThat } from "../../contract/errors.js";
-import { isName, NAME_RULE } from "../../contract/input/name-rule.js";
-import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
 import {
   DEFAULT_WEIGHT,
   MAX_CONFIGURED_QUEUES,
   NO_LIMITS,
   type QueueTable,
+  isEqualLimits,
 } from "../state/queue-table.js";
 
 /** Starts that the rate let through in this time may begin together: the log is written in batches. */
@@ -110,7 +111,7 @@ function full(): QueueError {
  * With every default in place.
  * @throws QueueError "invalid_field"
  */
-export function resolvedLimits(limits: QueueLimits = NO_LIMITS): QueueLimits {
+function resolvedLimits(limits: QueueLimits = NO_LIMITS): QueueLimits {
   const { concurrency, rate } = limits;
   const weight = limits.weight === 0 ? DEFAULT_WEIGHT : limits.weight;
   const isBounded = concurrency <= MAX.concurrency;
@@ -125,4 +126,32 @@ function resolvedRate({ count, perMs, burst }: RateLimit): RateLimit {
   requireThat(burst <= MAX.rateCount, "rate.burst", `must be 1 to ${MAX.rateCount}`);
   const ownBurst = Math.min(MAX.rateCount, Math.max(1, Math.floor((count * BURST_MS) / perMs)));
   return { count, perMs, burst: burst === 0 ? ownBurst : burst };
+}
+
+// Limits of queues that the configuration gives. Each is put into the log once, when it has changed there: what
+// people set at run time holds until then, whoever leads.
+
+/** The configuration says nothing of the queue any more. */
+const NOTHING: QueueLimits = { ...NO_LIMITS, weight: 0 };
+
+/** What has to be put into the log, so that it follows the configuration. */
+export function configuredChanges(
+  table: Pick<QueueTable, "get" | "all">,
+  configuration: ReadonlyMap<string, QueueLimits>,
+): readonly ConfigureQueueCommand[] {
+  const changes: ConfigureQueueCommand[] = [];
+  for (const [name, given] of configuration) {
+    const limits = resolvedLimits(given);
+    const before = table.get(name)?.configured;
+    if (before !== undefined && isEqualLimits(before, limits)) continue;
+    changes.push({ name, paused: undefined, limits, configured: limits });
+  }
+  for (const { name, limits = NO_LIMITS, configured } of table.all()) {
+    if (configured === undefined || configuration.has(name)) continue;
+    // What people have set since stays.
+    const isOwn = isEqualLimits(limits, configured);
+    const left = isOwn ? NO_LIMITS : undefined;
+    changes.push({ name, paused: undefined, limits: left, configured: NOTHING });
+  }
+  return changes;
 }

@@ -1,6 +1,7 @@
 // Which queues may start a task now, as the leader foresees it: with every command and assignment
 // that it has proposed counted in, whether committed yet or not. One for each leader's term.
 import type { ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
+import { waitUntilMs } from "../log-time/clocks.js";
 import type { RunningTask } from "../state/assignment-table.js";
 import { QueueTable } from "../state/queue-table.js";
 
@@ -85,5 +86,69 @@ export class QueueGates implements QueueGate {
     const running = this.running(queue) + change;
     if (running === 0) this.#running.delete(queue);
     else this.#running.set(queue, running);
+  }
+}
+
+// Whose turn it is among queues that all have work: stride scheduling (Waldspurger 1995). A queue of
+// weight 3 starts three tasks for each one of a queue of weight 1, however many either has waiting.
+
+/** Queues whose last turns are remembered; one that is forgotten comes in as if it were new. */
+const MAX_REMEMBERED = 8_192;
+
+export class FairShare {
+  /** Virtual time of a queue's next turn, those served longest ago first. */
+  readonly #passes = new Map<string, number>();
+  /** Virtual time of the last turn; never goes back. */
+  #nowPass = 0;
+
+  /**
+   * The queue with the lowest is next. One that had nothing to run meanwhile has saved up nothing.
+   */
+  passOf(queue: string): number {
+    return Math.max(this.#passes.get(queue) ?? 0, this.#nowPass);
+  }
+
+  /** The queue had a turn: its next one comes 1 / weight later in virtual time. */
+  served(queue: string, weight: number): void {
+    const pass = this.passOf(queue);
+    this.#nowPass = pass;
+    this.#passes.delete(queue);
+    this.#passes.set(queue, pass + 1 / weight);
+    if (this.#passes.size <= MAX_REMEMBERED) return;
+    const [oldest] = this.#passes.keys();
+    if (oldest !== undefined) this.#passes.delete(oldest);
+  }
+}
+
+// One timer for the next moment at which a queue that its rate holds up may start a task.
+
+export class QueueAlarm {
+  readonly #ring: () => void;
+  #timer: NodeJS.Timeout | undefined;
+  #setForMs = Infinity;
+
+  /** @param ring called when the time has come, or earlier: whoever hears it looks at the clock */
+  constructor(ring: () => void) {
+    this.#ring = ring;
+  }
+
+  /** @param atMs milliseconds since the epoch; Infinity for never */
+  set(atMs: number, nowMs: number): void {
+    if (atMs === this.#setForMs) return;
+    this.stop();
+    if (atMs === Infinity) return;
+    this.#setForMs = atMs;
+    this.#timer = setTimeout(
+      () => {
+        this.#setForMs = Infinity;
+        this.#ring();
+      },
+      waitUntilMs(atMs, nowMs),
+    );
+  }
+
+  stop(): void {
+    clearTimeout(this.#timer);
+    this.#setForMs = Infinity;
   }
 }

@@ -2,7 +2,7 @@
 // while there are any: running tasks also while Redis is away, the others as soon as Redis can tell.
 import type { StoredDeadlines } from "../redis/reader.js";
 import type { RunningTask } from "../state/assignment-table.js";
-import { waitUntilMs } from "../log-time/wait-until.js";
+import { waitUntilMs } from "../log-time/clocks.js";
 
 /** Tasks of one entry: about a millisecond of Redis's time. */
 const MAX_OVERDUE_PER_ENTRY = 500;

@@ -6,7 +6,7 @@ import { Deadlines } from "./deadlines.js";
 import type { EntryProposer, ProposedTasks } from "./entry-proposer.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import { UniqueDecisions } from "./unique-decisions.js";
-import type { ApplyOutcome } from "../redis/apply-outcome.js";
+import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
 
 /** Wait before Redis is asked again when the next scheduled task may run. */

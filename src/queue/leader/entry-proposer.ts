@@ -1,9 +1,15 @@
 // The leader's end of the log for one term: it gathers submissions, reports and losses into log
 // entries, and hands pending tasks to free slots as it writes them.
-import { type Command, type Finish, type OperateCommand, type Release, CommandBatch } from "../../gen/mesh/v1/command.js";
+import {
+  type Command,
+  type Finish,
+  type OperateCommand,
+  type Release,
+  CommandBatch,
+} from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../balancing/policy.js";
-import { QueueAlarm } from "../controls/queue-alarm.js";
+import { QueueAlarm } from "../controls/queue-gates.js";
 import { noLongerLeading, QueueError } from "../../contract/errors.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { Fire } from "../schedules/schedule-clock.js";

@@ -7,7 +7,7 @@ import type { QueueGates } from "../controls/queue-gates.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import { dependsOnOthers } from "../state/definition-rules.js";
 import type { OperationTable } from "../state/operation-table.js";
-import { taskSequence } from "../state/task-sequence.js";
+import { taskSequence } from "../state/committed-entry.js";
 import type { AssignmentTable, QueueChange, RunningTask } from "../state/assignment-table.js";
 import { isOverdue, pendingFromDefinition, pendingFromRelease } from "../task/pending-task.js";
 import type { Outgoing } from "./outgoing-commands.js";

@@ -1,6 +1,6 @@
 // Brings pending tasks and free slots together. It decides and occupies; proposing is the caller's.
 import type { AssignCommand, Assignment } from "../../gen/mesh/v1/command.js";
-import { QueueOpenings } from "../balancing/queue-openings.js";
+import { QueueOpenings } from "../balancing/openings.js";
 import type { BalancerPolicy, Opening } from "../balancing/policy.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { PendingTask } from "../task/pending-task.js";

@@ -3,7 +3,7 @@
 import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import { Problem } from "../../gen/mesh/v1/task_service.js";
-import { isOperationId, OPERATION_ID_RULE } from "../../contract/input/operation-id-rule.js";
+import { isOperationId, OPERATION_ID_RULE } from "../../contract/input/identifiers.js";
 import { expired, QueueError, type QueueErrorCode, requireThat } from "../../contract/errors.js";
 import {
   type KnownOperation,

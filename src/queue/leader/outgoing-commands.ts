@@ -1,10 +1,9 @@
 // Commands that wait for the next log entry: proposals that arrive while a write is under way join
 // the next batch (group commit).
+import { QueueError } from "../../contract/errors.js";
 import type { Command, Finish, OperateCommand, Release } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Fire } from "../schedules/schedule-clock.js";
-import { wait, type Waiter, type Waiting } from "./waiter.js";
-import { WaitingSubmissions } from "./waiting-submissions.js";
 
 /** Bounds of one entry: it must fit a few times into one append message. */
 const MAX_SUBMITS = 2_000;
@@ -211,4 +210,96 @@ function takeWithin<T>(queue: T[], maxCount: number, textOf: (one: T) => number)
     taken += 1;
   }
   return queue.splice(0, taken);
+}
+
+// Submitted tasks that wait for a log entry, in the order in which they came. Those of one call may be spread
+// over several entries.
+
+/** What one entry takes along. */
+export interface TakenSubmissions {
+  readonly tasks: readonly TaskDefinition[];
+  /** Of the calls whose last task is among these. */
+  readonly waiting: readonly Waiting[];
+}
+
+class WaitingSubmissions {
+  #calls: Waiter<readonly TaskDefinition[]>[] = [];
+  /** Tasks of the oldest call that are in entries already. */
+  #taken = 0;
+  #count = 0;
+
+  /** Tasks, not calls. */
+  get count(): number {
+    return this.#count;
+  }
+
+  /** Resolves with the index of the entry that holds the last of them: all are committed with it. */
+  add(tasks: readonly TaskDefinition[]): Promise<number> {
+    this.#count += tasks.length;
+    return wait(this.#calls, tasks);
+  }
+
+  /**
+   * Takes the oldest tasks: at most `most`, and of at most so much text, but for a first one that is longer.
+   *
+   * @param textOf length of what the client chose
+   */
+  take(most: number, mostText: number, textOf: (task: TaskDefinition) => number): TakenSubmissions {
+    const tasks: TaskDefinition[] = [];
+    const waiting: Waiting[] = [];
+    let text = 0;
+    for (const { value, waiting: caller } of this.#calls) {
+      while (this.#taken < value.length && tasks.length < most) {
+        const task = value[this.#taken] as TaskDefinition;
+        text += textOf(task);
+        if (text > mostText && tasks.length > 0) break;
+        tasks.push(task);
+        this.#taken += 1;
+      }
+      if (this.#taken < value.length) break;
+      waiting.push(caller);
+      this.#taken = 0;
+    }
+    this.#calls.splice(0, waiting.length);
+    this.#count -= tasks.length;
+    return { tasks, waiting };
+  }
+
+  /** Refuses what waits; of a call that is in entries in part nobody knows what becomes. */
+  rejectAll(error: unknown): void {
+    const calls = this.#calls;
+    const isInPart = this.#taken > 0;
+    this.#calls = [];
+    this.#taken = 0;
+    this.#count = 0;
+    for (const [at, { waiting }] of calls.entries()) {
+      waiting.reject(at === 0 && isInPart ? inPart(error) : error);
+    }
+  }
+}
+
+function inPart(cause: unknown): QueueError {
+  return new QueueError("outcome_unknown", "leadership was lost when some of the tasks were sent", {
+    cause,
+  });
+}
+
+// Who waits for the entry that takes his command along.
+
+/** Someone waits to learn under which index a command was committed. */
+export interface Waiting {
+  readonly resolve: (index: number) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+export interface Waiter<T> {
+  readonly value: T;
+  readonly waiting: Waiting;
+}
+
+/** Resolves with the index under which the value was committed. */
+export function wait<T>(queue: Waiter<T>[], value: T): Promise<number> {
+  return new Promise((resolve, reject) => {
+    queue.push({ value, waiting: { resolve, reject } });
+  });
 }

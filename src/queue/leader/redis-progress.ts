@@ -2,9 +2,9 @@
 // reflects by now, and reads the backlog. It also knows how far Redis may be trusted.
 import type { DefinitionCache } from "../state/definition-cache.js";
 import type { PendingSet } from "../pending/pending-set.js";
-import type { ApplyOutcome } from "../redis/apply-outcome.js";
+import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import { RedisUnavailable } from "../redis/errors.js";
-import { taskSequence } from "../state/task-sequence.js";
+import { taskSequence } from "../state/committed-entry.js";
 import { pendingFromRedis } from "../task/pending-task.js";
 import type { Backlog } from "./backlog.js";
 import type { CountedLog } from "./counted-log.js";

@@ -4,8 +4,7 @@ import type { AssignmentTable } from "../state/assignment-table.js";
 import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "../state/mesh-version.js";
 import type { LeaderLogger, LeaderSettings } from "./leader-parts.js";
 import type { EntryProposer } from "./entry-proposer.js";
-import type { AttemptLines } from "../redis/log-writer.js";
-import type { AttemptProgress } from "../redis/progress-writer.js";
+import type { AttemptLines, AttemptProgress } from "../redis/apply/background-writes.js";
 import type { CommittedLog } from "./redis-sync.js";
 import {
   type Ending,

@@ -22,8 +22,7 @@ import {
   type Proposed,
 } from "./known-tasks.js";
 import type { KnownTypes } from "./known-types.js";
-import { LikeTasks } from "./like-tasks.js";
-import { SubmissionAnswers, type SubmissionAnswersParts } from "./submission-answers.js";
+import { LikeTasks, SubmissionAnswers, type SubmissionAnswersParts } from "./submission-answers.js";
 import { undecided, type UniqueDecisions } from "./unique-decisions.js";
 
 export interface SubmissionParts extends KnownTasksParts, SubmissionAnswersParts {

@@ -1,7 +1,7 @@
 // What becomes of submissions that depend on other tasks: whether one with a unique key is a task of
 // its own is known once Redis has applied it.
 import { QueueError } from "../../contract/errors.js";
-import type { ApplyOutcome } from "../redis/apply-outcome.js";
+import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 
 /** How long Redis may take to apply what is committed. */
 const DECIDE_MS = 2_000;

@@ -1,10 +1,15 @@
 // The nodes that take work, as the leader knows them: what they can run, how many slots are free,
 // and when a silent one may be taken for lost. One directory per leader's term.
-import { isExternalWorker } from "../../contract/input/external-worker-id.js";
+import { isExternalWorker } from "../../contract/input/identifiers.js";
 import { DrainTable } from "../state/drain-table.js";
-import { type Candidate, fits, takesQueue } from "../balancing/candidate.js";
-import type { QueuedNeed } from "../balancing/queue-openings.js";
-import type { BalancerPolicy, Opening } from "../balancing/policy.js";
+import {
+  type Candidate,
+  fits,
+  takesQueue,
+  type BalancerPolicy,
+  type Opening,
+} from "../balancing/policy.js";
+import type { QueuedNeed } from "../balancing/openings.js";
 import { NodePace, ServiceTimes } from "../balancing/service-times.js";
 import type { TaskReport, WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import type { NodeStanding } from "../why/node-reasons.js";

@@ -10,7 +10,7 @@
 // dropped and skipped from then on, so that the cursor can pass them. It rewinds when a worker returns.
 import { Fifo } from "./fifo.js";
 import type { PendingTask } from "../task/pending-task.js";
-import { taskSequence } from "../state/task-sequence.js";
+import { taskSequence } from "../state/committed-entry.js";
 import { type Line, WaitingLines } from "./waiting-lines.js";
 
 /** How far a read of Redis reached. */

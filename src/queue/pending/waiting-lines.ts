@@ -1,7 +1,7 @@
 // All lines of waiting tasks by the priority that they have by now: it rises as their first task
 // waits, so that the lowest is never starved. Work is done per line, never per task.
 import type { Fifo } from "./fifo.js";
-import { FairShare } from "../controls/fair-share.js";
+import { FairShare } from "../controls/queue-gates.js";
 import { MAX_PRIORITY } from "../task/define-task.js";
 
 /** Risen priorities are looked at again this often within the time that a rise takes. */

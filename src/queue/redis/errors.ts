@@ -1,7 +1,7 @@
 // What can go wrong with Redis, as typed errors, and the one place that tells them apart.
 import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
 import { STATE_LAYOUT } from "../state/snapshot-format.js";
-import type { ApplyOutcome } from "./apply-outcome.js";
+import type { ApplyOutcome } from "./apply/apply-outcome.js";
 
 /**
  * Redis did not answer in time, is not connected, or answered that it cannot serve at the moment

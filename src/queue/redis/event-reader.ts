@@ -1,7 +1,7 @@
 // Reads the stream of events in pages, and tells where it is no longer whole.
 import type { Redis } from "ioredis";
 import type { TaskStatus } from "../../gen/mesh/v1/task.js";
-import { parseApplied } from "./applied-value.js";
+import { parseApplied } from "./apply/applied-value.js";
 import {
   decodeEventRecord,
   followsOn,
@@ -11,7 +11,7 @@ import {
   type EventPosition,
   type EventRecord,
   type TaskChange,
-} from "./event-record.js";
+} from "./records/event-record.js";
 import type { RedisKeys } from "./keys.js";
 import type { TaskReading } from "./task-store.js";
 import { openedMessage } from "../../security/encryption/opened.js";

@@ -2,7 +2,12 @@
 // however many watch, Redis is asked once.
 import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import type { RedisConnection } from "../../platform/redis/connection.js";
-import { followsOn, isBefore, type EventPosition, type EventRecord } from "./event-record.js";
+import {
+  followsOn,
+  isBefore,
+  type EventPosition,
+  type EventRecord,
+} from "./records/event-record.js";
 import { toRecord } from "./event-reader.js";
 import type { RedisKeys } from "./keys.js";
 

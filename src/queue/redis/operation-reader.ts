@@ -10,10 +10,10 @@ import {
   asText,
   readPacked,
   readPackedSequence,
-} from "./packed-reader.js";
+} from "./records/message-pack.js";
 import { NO_SEALS } from "../../security/encryption/seals.js";
-import { decodeRunState } from "./run-state.js";
-import { storedStatus } from "./stored-enums.js";
+import { decodeRunState } from "./records/run-state.js";
+import { storedStatus } from "./records/stored-enums.js";
 import { type TaskReading, TaskStore } from "./task-store.js";
 
 /** What a call did to the tasks that it names. */

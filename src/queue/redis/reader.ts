@@ -3,8 +3,8 @@ import type { Redis } from "ioredis";
 import type { TaskCounts } from "../../gen/mesh/v1/cluster_service.js";
 import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
-import { isEnd } from "../task/task-end.js";
-import { readAppliedEntry } from "./applier.js";
+import { isEnd } from "../task/attempt-ending.js";
+import { readAppliedEntry } from "./apply/applier.js";
 import type { StoredPendingTask } from "../task/pending-task.js";
 import { laneName, parseLaneName, type RedisKeys } from "./keys.js";
 import {
@@ -15,16 +15,24 @@ import {
   type Reclaimable,
   type RedisMemory,
 } from "./memory.js";
-import { asNumber, asText, readPackedSequence } from "./packed-reader.js";
+import { asNumber, asText, readPackedSequence } from "./records/message-pack.js";
 import { runPipeline } from "./pipeline.js";
-import { decodeRunState, type RunState } from "./run-state.js";
+import { decodeRunState, type RunState } from "./records/run-state.js";
 import { RedisScript } from "./script.js";
-import { type IdPage, listIds, listTasks, type ListQuery, type TaskPage } from "./task-list.js";
-import { type CountQuery, countTasks, type TaskCount } from "./task-count.js";
-import { type GroupPage, type GroupQuery, groupDeadLetters } from "./dead-letter-groups.js";
-import { TaskSearch } from "./task-search.js";
+import {
+  type IdPage,
+  listIds,
+  listTasks,
+  type ListQuery,
+  type TaskPage,
+  type CountQuery,
+  countTasks,
+  type TaskCount,
+} from "./search/task-list.js";
+import { type GroupPage, type GroupQuery, groupDeadLetters } from "./search/dead-letter-groups.js";
+import { TaskSearch } from "./search/task-search.js";
 import { type TaskReading, TaskStore } from "./task-store.js";
-import { pendingTask } from "./task-view.js";
+import { pendingTask } from "./records/task-view.js";
 import { callRedis, RedisBehind } from "./errors.js";
 
 /** Most tasks of one `pendingHead`. */

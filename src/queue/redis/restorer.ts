@@ -2,7 +2,7 @@
 // the log is applied from there on. The scripts restore-*.lua do it, some tasks at a time.
 import { randomUUID } from "node:crypto";
 import type { Redis } from "ioredis";
-import { ownerArgument, type QueueOwner } from "./applied-value.js";
+import { ownerArgument, type QueueOwner } from "./apply/applied-value.js";
 import type { DumpPiece } from "./dump.js";
 import { callRedis, RestoreInterrupted } from "./errors.js";
 import type { RedisKeys } from "./keys.js";

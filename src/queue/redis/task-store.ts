@@ -4,8 +4,8 @@ import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { openedTask } from "../../security/encryption/opened.js";
 import type { Seals } from "../../security/encryption/seals.js";
 import type { RedisKeys } from "./keys.js";
-import { decodeRunState, definitionOf, type RunState } from "./run-state.js";
-import { taskView } from "./task-view.js";
+import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
+import { taskView } from "./records/task-view.js";
 import { callRedis } from "./errors.js";
 import { runPipeline } from "./pipeline.js";
 

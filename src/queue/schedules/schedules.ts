@@ -14,7 +14,7 @@ import {
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { QueueError, requireThat } from "../../contract/errors.js";
-import { isName, NAME_RULE } from "../../contract/input/name-rule.js";
+import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
 import { cronToStore, nextOccurrence, TIME_ZONE_RULE } from "./cron.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";

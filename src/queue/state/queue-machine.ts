@@ -16,15 +16,16 @@ import {
   type StateMachine,
   type StateSnapshot,
 } from "../../raft/index.js";
-import { DecodedEntries } from "./decoded-entries.js";
-import { encodedSubmissions } from "./encoded-submissions.js";
-import { type ProposedEntry, ProposedEntries } from "./proposed-entries.js";
-import { type Step, stepsOf } from "./operation-steps.js";
+import {
+  DecodedEntries,
+  encodedSubmissions,
+  type ProposedEntry,
+  ProposedEntries,
+} from "./entry-cache.js";
+import { type Step, stepsOf, pendingAnswer } from "./operation-steps.js";
 import { OperationTable } from "./operation-table.js";
-import { pendingAnswer } from "./operation-answers.js";
 import { replicatedTables } from "./replicated-tables.js";
-import { tableFrames } from "./snapshot-format.js";
-import { readTables } from "./snapshot-tables.js";
+import { tableFrames, readTables } from "./snapshot-format.js";
 import { TypeTable } from "./type-table.js";
 import { WorkerStatistics } from "./worker-stats.js";
 

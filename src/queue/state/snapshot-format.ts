@@ -1,12 +1,13 @@
 // The bytes of a snapshot of the queue: frames behind their lengths, read and written as a stream.
+import { MeteredReader } from "../../contract/input/metered-reader.js";
 import {
   SnapshotFrame,
   type SnapshotHeader,
   type SnapshotKey,
   type SnapshotTask,
 } from "../../gen/mesh/v1/snapshot.js";
-import { MeteredReader } from "../../contract/input/metered-reader.js";
 import { VersionTooNew } from "./mesh-version.js";
+import type { ReplicatedTable } from "./replicated-tables.js";
 
 /** Counted up with a change that older versions could not read. */
 export const SNAPSHOT_FORMAT = 1;
@@ -157,4 +158,49 @@ async function* bodies(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer
     gathered = bytes.length;
   }
   if (gathered > 0) throw new SnapshotUnreadable("it ends within a frame");
+}
+
+// The replicated tables of a snapshot, read as a whole before any of them changes: one that is refused leaves
+// the state as it was.
+
+export interface SnapshotTables {
+  readonly header: SnapshotHeader;
+  /** Puts the content in the place of everything that the tables hold. */
+  readonly restore: () => void;
+}
+
+/**
+ * Reads up to the tasks, which are for Redis.
+ * @throws SnapshotUnreadable, VersionTooNew, and what `content` throws
+ */
+export async function readTables(
+  content: AsyncIterable<Uint8Array>,
+  tables: readonly ReplicatedTable[],
+): Promise<SnapshotTables> {
+  const records = new Map<string, Uint8Array[]>(tables.map(({ name }) => [name, []]));
+  let header: SnapshotHeader | undefined;
+  for await (const { $case, value } of readFrames(content)) {
+    if ($case === "header") {
+      header = value;
+    } else if ($case === "table") {
+      const known = records.get(value.name);
+      if (known === undefined) {
+        throw new VersionTooNew(`the table ${value.name} of the snapshot`, undefined);
+      }
+      for (const record of value.records) known.push(record);
+    } else if (header !== undefined) {
+      const restores = tables.map((table) => readTable(table, records.get(table.name) ?? []));
+      return { header, restore: () => restores.forEach((restore) => restore()) };
+    }
+  }
+  throw new SnapshotUnreadable(header === undefined ? "it is empty" : "it ends within its tables");
+}
+
+function readTable({ name, read }: ReplicatedTable, records: readonly Uint8Array[]): () => void {
+  try {
+    return read(records);
+  } catch (cause) {
+    if (cause instanceof VersionTooNew) throw cause;
+    throw new SnapshotUnreadable(`its table ${name} cannot be read`, { cause });
+  }
 }

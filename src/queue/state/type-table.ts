@@ -1,6 +1,6 @@
 // The task types that workers have declared. Replicated, so that a type outlives its workers and the leader.
 import type { CommandBatch, DeclaredType } from "../../gen/mesh/v1/command.js";
-import { BUILTIN_TYPE_NAMES } from "../../contract/input/name-rule.js";
+import { BUILTIN_TYPE_NAMES } from "../../contract/input/identifiers.js";
 
 /** Eviction is part of applying the log, so changing this limit needs a new mesh version. */
 export const MAX_REMEMBERED_TYPES = 4_096;

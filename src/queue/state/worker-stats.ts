@@ -1,5 +1,5 @@
 // How many attempts each worker has ended, counted from the log: the same on every node, whoever leads.
-import { isExternalWorker } from "../../contract/input/external-worker-id.js";
+import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { QueueChange } from "./assignment-table.js";
 
 /** External workers that are remembered: each process of theirs has an id of its own. */

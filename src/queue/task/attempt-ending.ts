@@ -1,10 +1,15 @@
 // From what a worker reports to the command that ends the attempt: completed, tried again later,
 // dead, or handed back.
 import type { Finish, Release } from "../../gen/mesh/v1/command.js";
-import { AttemptOutcome, type TaskError } from "../../gen/mesh/v1/task.js";
+import {
+  AttemptOutcome,
+  type TaskError,
+  type Backoff,
+  BackoffType,
+  TaskStatus,
+} from "../../gen/mesh/v1/task.js";
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import type { RunningTask } from "../state/assignment-table.js";
-import { lossDelayMs, retryDelayMs } from "./retry-policy.js";
 
 /** A worker that was started again disclaims what ran in it before with this reason. */
 export const RESTARTED = "restarted";
@@ -152,4 +157,51 @@ function release(
 ): Extract<Ending, { kind: "release" }> {
   const { taskId } = running.assignment;
   return { kind: "release", release: { taskId, fence: running.fence, reason, cause, runAtMs } };
+}
+
+// When an attempt that failed, or whose node was lost, is followed by another. What is random is
+// drawn here, before the command is proposed, so that applying it is deterministic.
+
+/** Past this exponent every doubling exceeds the largest bound that a task can ask for. */
+const MAX_DOUBLINGS = 40;
+
+/**
+ * Wait before the attempt after `attempt`, in milliseconds. Exponential: delay × 2^(attempt − 1); fixed:
+ * delay. Up to the share `jitter` of it is added at random, so that tasks that failed together do not
+ * come back together. Never longer than maxMs: where that bounds it the wait is drawn from below the
+ * bound, from as wide a span, though never shorter than the delay that was asked for.
+ *
+ * @param random in [0, 1)
+ */
+export function retryDelayMs(backoff: Backoff, attempt: number, random: () => number): number {
+  const { type, delayMs, maxMs, jitter } = backoff;
+  const factor = type === BackoffType.FIXED ? 1 : 2 ** Math.min(attempt - 1, MAX_DOUBLINGS);
+  const longest = Math.min(delayMs * factor * (1 + jitter), maxMs);
+  const shortest = Math.max(Math.min(delayMs, maxMs), longest / (1 + jitter));
+  return Math.round(shortest + (longest - shortest) * random());
+}
+
+/**
+ * Wait before a task goes on that lost its node, in milliseconds. None after the first loss:
+ * takeover is quick. From the second one on delayMs × 2^(losses − 2), at most maxDelayMs, so that a
+ * mesh that is short of something can recover. Nothing random: the tasks of a lost node come back
+ * together either way.
+ *
+ * @param losses from 1 on, this one included
+ */
+function lossDelayMs(
+  losses: number,
+  { delayMs, maxDelayMs }: { readonly delayMs: number; readonly maxDelayMs: number },
+): number {
+  if (losses < 2) return 0;
+  return Math.min(delayMs * 2 ** Math.min(losses - 2, MAX_DOUBLINGS), maxDelayMs);
+}
+
+// Which states are the end of a task.
+
+/** Whether a task in this state has reached its end. */
+export function isEnd(status: TaskStatus): boolean {
+  return (
+    status === TaskStatus.COMPLETED || status === TaskStatus.DEAD || status === TaskStatus.CANCELLED
+  );
 }

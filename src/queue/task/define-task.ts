@@ -9,9 +9,8 @@ import {
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { requireThat } from "../../contract/errors.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
-import { DEFAULT_QUEUE, isName, NAME_RULE } from "../../contract/input/name-rule.js";
+import { DEFAULT_QUEUE, isName, NAME_RULE, isUlid } from "../../contract/input/identifiers.js";
 import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
-import { isUlid } from "../../contract/input/ulid-rule.js";
 import { SUBMISSION_LIMITS as LIMITS } from "../../contract/input/request-limits.js";
 import { timestampMs } from "../../contract/input/date-time.js";
 import { boundedTracestate } from "../../contract/input/tracestate.js";

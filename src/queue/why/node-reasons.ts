@@ -1,8 +1,8 @@
 // Why no node takes a task: none has its type, none has its labels, or those
 // that have cannot start it now, or are full.
 import type { ConsideredNode, Reason } from "../../gen/mesh/v1/task_why.js";
-import { type Candidate, takesQueue } from "../balancing/candidate.js";
-import type { QueuedNeed } from "../balancing/queue-openings.js";
+import { type Candidate, takesQueue } from "../balancing/policy.js";
+import type { QueuedNeed } from "../balancing/openings.js";
 import { listed, loadText, reason } from "./reason.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 

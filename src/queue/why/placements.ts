@@ -1,8 +1,7 @@
 // Why tasks were given to the nodes that run them: what the leader saw when it made an entry with
 // assignments. In memory, of one leader's term, the newest; one small record for each such entry.
 import type { AssignCommand } from "../../gen/mesh/v1/command.js";
-import type { CandidateHello } from "../balancing/candidate.js";
-import type { Opening, PolicyName } from "../balancing/policy.js";
+import type { CandidateHello, Opening, PolicyName } from "../balancing/policy.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 
 /** Entries that are remembered. */

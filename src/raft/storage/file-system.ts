@@ -1,9 +1,9 @@
 // The few things that the log asks of a file system, so that tests can let each of them fail.
 import { existsSync, readSync, writeSync } from "node:fs";
 import { type FileHandle, mkdir, open, readdir, rename, unlink, utimes } from "node:fs/promises";
+import { createRequire } from "node:module";
 import path from "node:path";
 import { errorCode } from "./errors.js";
-import { type KernelLock, tryKernelLock } from "./kernel-lock.js";
 
 /**
  * "create" empties what is there; "edit" needs the file to exist; "keep" creates what is missing and
@@ -194,5 +194,39 @@ export async function removeIfPresent(files: FileSystem, file: string): Promise<
     await files.remove(file);
   } catch (error) {
     if (errorCode(error) !== "ENOENT") throw error;
+  }
+}
+
+// A lock on an open file that the kernel keeps: it is seen from every process and container of the
+// machine, and gone with the process that held it. From fs-native-extensions (fcntl's open file
+// description locks on Linux, flock on macOS, LockFileEx on Windows), where it runs.
+
+/** "unsupported": the platform or the file system has no such lock. */
+export type KernelLock = "taken" | "held" | "unsupported";
+
+type TryLock = (fd: number) => boolean;
+
+let native: TryLock | "none" | undefined;
+
+/** Asks for the file, without waiting. Held until the file is closed. */
+function tryKernelLock(fd: number): KernelLock {
+  native ??= load();
+  if (native === "none") return "unsupported";
+  try {
+    return native(fd) ? "taken" : "held";
+  } catch (error) {
+    // ENOLCK, ENOTSUP, ENOSYS and the like: the file system cannot.
+    if (errorCode(error) === undefined) throw error;
+    return "unsupported";
+  }
+}
+
+function load(): TryLock | "none" {
+  try {
+    const require = createRequire(import.meta.url);
+    return (require("fs-native-extensions") as { readonly tryLock: TryLock }).tryLock;
+  } catch {
+    // No binary for this platform, such as Linux with musl.
+    return "none";
   }
 }

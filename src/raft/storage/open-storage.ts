@@ -1,15 +1,15 @@
 // Opens a data folder: takes its lock, repairs what a crash left unfinished, and checks all the rest.
+import path from "node:path";
 import { invariant } from "../core/errors.js";
 import { errorCode, StateLost, StorageFailure } from "./errors.js";
-import { type FileSystem, nodeFileSystem } from "./file-system.js";
+import { type FileSystem, nodeFileSystem, type OpenFile } from "./file-system.js";
 import { type FolderLock, lockFolder } from "./folder-lock.js";
-import { lockedFiles } from "./locked-files.js";
 import { type Foundation, openLog } from "./foundation.js";
 import { readIdentity } from "./identity.js";
 import { isLogUnused } from "./log-recovery.js";
+import { sequenceOf } from "./segment.js";
 import { SnapshotStore } from "./snapshot-store.js";
 import { RaftStorage } from "./storage.js";
-import { type SyncListener, timedFiles } from "./timed-files.js";
 
 export interface RaftStorageOptions {
   /** Created where it does not exist. */
@@ -67,4 +67,85 @@ async function checkWithoutIdentity(
   if (snapshots.meta !== undefined || !(await isLogUnused(files, dir))) {
     throw new StateLost(dir, "a log exists, but the identity file is missing");
   }
+}
+
+// The file system for whoever holds the data folder's lock: before each change, and behind each sync,
+// it is looked whether the folder is still held.
+
+/** All but reading rejects with DataFolderLost once the folder is lost. */
+function lockedFiles(files: FileSystem, lock: FolderLock): FileSystem {
+  const held = async <Result>(change: () => Promise<Result>): Promise<Result> => {
+    const doubt = lock.check();
+    if (doubt !== undefined) await doubt;
+    return change();
+  };
+  const lockedFile = (file: OpenFile): OpenFile => ({
+    sizeBytes: file.sizeBytes,
+    write: (bytes, position) => held(() => file.write(bytes, position)),
+    sync: async () => {
+      await held(() => file.sync());
+      // Nothing is acknowledged of which it is not sure that it was written in time.
+      const doubt = lock.checkTime();
+      if (doubt !== undefined) await doubt;
+    },
+    truncate: (sizeBytes) => held(() => file.truncate(sizeBytes)),
+    read: (into, position) => file.read(into, position),
+    readSync: (into, position) => file.readSync(into, position),
+    tryLock: () => file.tryLock(),
+    close: () => file.close(),
+  });
+  return {
+    open: async (file, mode) => {
+      const open = (): Promise<OpenFile> => files.open(file, mode);
+      return lockedFile(await (mode === "create" || mode === "keep" ? held(open) : open()));
+    },
+    rename: (from, to) => held(() => files.rename(from, to)),
+    remove: (file) => held(() => files.remove(file)),
+    createFolder: (dir) => held(() => files.createFolder(dir)),
+    syncFolder: (dir) => held(() => files.syncFolder(dir)),
+    list: (dir) => files.list(dir),
+    exists: (file) => files.exists(file),
+    touch: (file) => held(() => files.touch(file)),
+    changedAtMs: (file) => files.changedAtMs(file),
+  };
+}
+
+// The file system with each sync of the log timed: how long the disk takes is what an acknowledgement waits
+// for.
+
+/** @param sizeBytes written since the sync before */
+export type SyncListener = (durationMs: number, sizeBytes: number) => void;
+
+/** `files`, with `onSync` told of every sync of a segment that succeeded. */
+function timedFiles(files: FileSystem, onSync: SyncListener): FileSystem {
+  return {
+    ...files,
+    open: async (file, mode) => {
+      const opened = await files.open(file, mode);
+      return sequenceOf(path.basename(file)) === undefined ? opened : timedFile(opened, onSync);
+    },
+  };
+}
+
+function timedFile(file: OpenFile, onSync: SyncListener): OpenFile {
+  let writtenBytes = 0;
+  return {
+    sizeBytes: file.sizeBytes,
+    write: (bytes, position) => {
+      writtenBytes += bytes.byteLength;
+      return file.write(bytes, position);
+    },
+    sync: async () => {
+      const sizeBytes = writtenBytes;
+      writtenBytes = 0;
+      const startedAtMs = performance.now();
+      await file.sync();
+      onSync(performance.now() - startedAtMs, sizeBytes);
+    },
+    truncate: (sizeBytes) => file.truncate(sizeBytes),
+    read: (into, position) => file.read(into, position),
+    readSync: (into, position) => file.readSync(into, position),
+    tryLock: () => file.tryLock(),
+    close: () => file.close(),
+  };
 }

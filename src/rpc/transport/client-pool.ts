@@ -5,8 +5,10 @@ import {
   connectivityState,
   credentials,
   type Interceptor,
+  InterceptingCall,
+  Metadata,
+  status,
 } from "@grpc/grpc-js";
-
 import { ChaosServiceClient } from "../../gen/mesh/v1/chaos_service.js";
 import { ClusterServiceClient } from "../../gen/mesh/v1/cluster_service.js";
 import { LivenessServiceClient } from "../../gen/mesh/v1/liveness_service.js";
@@ -15,10 +17,9 @@ import { PresenceServiceClient } from "../../gen/mesh/v1/presence_service.js";
 import { QueueServiceClient } from "../../gen/mesh/v1/queue_service.js";
 import { ScheduleServiceClient } from "../../gen/mesh/v1/schedule_service.js";
 import { TaskServiceClient } from "../../gen/mesh/v1/task_service.js";
-import { type Caller, introducing } from "./caller-identity.js";
 import { callingFor } from "../../node/api/server/caller-reach.js";
+import { type Caller, introducing } from "./caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "./channel-options.js";
-import { takingAnswersAtOnce } from "./prompt-answers.js";
 
 /** Only leaders are called, so past leaders are all that is kept beyond one. */
 export const MAX_POOLED_PEERS = 8;
@@ -169,3 +170,25 @@ export async function isConnected(
     if (!changed) return false;
   }
 }
+
+// A unary call is over for its caller as soon as the answer is there. The status that follows comes in a packet of
+// its own, some turns of the node's event loop later, and says nothing new: a node answers only what it has done.
+
+/** For the channels of who waits for answers. */
+const takingAnswersAtOnce: Interceptor = (options, nextCall) => {
+  const call = nextCall(options);
+  if (options.method_definition.responseStream) return new InterceptingCall(call);
+  return new InterceptingCall(call, {
+    start: (metadata, listener, next) => {
+      next(metadata, {
+        // Null stands for an answer that did not come.
+        onReceiveMessage: (message: unknown, goOn) => {
+          goOn(message);
+          if (message === null) return;
+          // The one that is sent comes second, and is let go.
+          listener.onReceiveStatus({ code: status.OK, details: "OK", metadata: new Metadata() });
+        },
+      });
+    },
+  });
+};

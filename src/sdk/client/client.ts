@@ -3,8 +3,13 @@ import { newOperation } from "../../rpc/transport/operation-id.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { type Task as WireTask, TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
-import { checkValue } from "../../contract/task-types/check-value.js";
-import type { DataOf, ResultOf, SubmitOptions, TaskTypes } from "../../contract/task-types/index.js";
+import { checkValue } from "../../contract/task-types/standard-schema.js";
+import type {
+  DataOf,
+  ResultOf,
+  SubmitOptions,
+  TaskTypes,
+} from "../../contract/task-types/index.js";
 import { endOf } from "./awaited-end.js";
 import { invalidField, RefusedError, TaskFailedError, TaskmeshError } from "./errors.js";
 import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-bounds.js";

@@ -44,7 +44,7 @@ export async function securedBy({ tls, token, insecure }: Proofs): Promise<Secur
   const send = async (): Promise<Fetch> => {
     const plain = certificates === undefined ? fetch : await fetchBy(certificates);
     if (shown === undefined) return plain;
-    const { withTokenHeader } = await import("../../security/access/token-header.js");
+    const { withTokenHeader } = await import("../../security/access/token-credentials.js");
     return withTokenHeader(plain, () => Promise.resolve(shown.current()), insecure);
   };
   return {
@@ -81,7 +81,8 @@ async function certificatesIn(tls: CertificatePlace): Promise<CertificateWatch> 
     holdTo(files, tls, "tls.");
     requireEach(files, tls, "ca", "certificate", "key");
   }
-  const { watchApplicationCertificate } = await import("../../security/tls/application-certificate.js");
+  const { watchApplicationCertificate } =
+    await import("../../security/tls/application-certificate.js");
   try {
     return watchApplicationCertificate(tls);
   } catch (error) {
@@ -104,7 +105,7 @@ async function tokenIn(place: TokenPlace): Promise<ShownToken> {
   holdTo(rules, place, "token.");
   requireEach(rules, place, "file");
   const { readToken } = await import("../../security/access/token-file.js");
-  const { WatchedFile } = await import("../../security/access/watched-file.js");
+  const { WatchedFile } = await import("../../security/access/secret-files.js");
   try {
     const watched = new WatchedFile({ file: place.file, read: readToken });
     return { current: () => watched.current, close: () => watched.close() };

@@ -5,7 +5,7 @@ import { BackoffType, OnDependencyFailure } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
 import type { TraceCarrier } from "../../platform/tracing/trace-context.js";
-import { checkValue } from "../../contract/task-types/check-value.js";
+import { checkValue } from "../../contract/task-types/standard-schema.js";
 import type { Backoff, SubmitOptions, TaskType } from "../../contract/task-types/index.js";
 import { invalidField } from "./errors.js";
 import {

@@ -5,7 +5,7 @@ import type { TaskHandler } from "../../worker/attempts/handler.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { AttemptNumber } from "../../worker/protocol/messages.js";
 import type { SharedCell } from "../../worker/protocol/shared-cell.js";
-import { OpenQuestions } from "../../worker/attempts/open-questions.js";
+import { OpenQuestions } from "../../worker/attempts/mesh-requests.js";
 import { runHandler } from "../../worker/attempts/run-handler.js";
 import { StopOrder } from "../../worker/attempts/stop-order.js";
 import type { LeaseCell } from "./lease-cell.js";

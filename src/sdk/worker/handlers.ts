@@ -1,6 +1,10 @@
 // The handlers of an application, with the types and schemas that it has declared for its tasks.
-import { checkValue } from "../../contract/task-types/check-value.js";
-import type { HandledDataOf, ReturnedOf, TaskTypes } from "../../contract/task-types/define-tasks.js";
+import { checkValue } from "../../contract/task-types/standard-schema.js";
+import type {
+  HandledDataOf,
+  ReturnedOf,
+  TaskTypes,
+} from "../../contract/task-types/define-tasks.js";
 import {
   type HandledTask,
   type HandlerContext,

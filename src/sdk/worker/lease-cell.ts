@@ -1,6 +1,6 @@
 // Until when the worker's tasks are its own, where every thread of the process reads it at once: a thread that
 // was blocked, or frozen with the process, has yet to read the messages that took them away.
-import { machineMs } from "../../worker/protocol/machine-clock.js";
+import { machineMs } from "../../worker/protocol/shared-cell.js";
 
 export class LeaseCell {
   readonly buffer: SharedArrayBuffer;

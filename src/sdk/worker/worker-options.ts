@@ -1,5 +1,5 @@
 // What an application says of its worker, with the defaults, and checked in one place.
-import { isWorkerName, WORKER_NAME_RULE } from "../../contract/input/external-worker-id.js";
+import { isWorkerName, WORKER_NAME_RULE } from "../../contract/input/identifiers.js";
 import type { MeshPlace } from "../client/mesh-place.js";
 import type { Proofs } from "../client/secured.js";
 import { parseHostPort } from "../../contract/input/host-port.js";

@@ -3,7 +3,7 @@
 import { closeSync, mkdirSync, openSync, renameSync, statSync } from "node:fs";
 import path from "node:path";
 import { type Logger, pino, stdTimeFunctions } from "pino";
-import { AccessError } from "./errors.js";
+import { AccessError } from "./secret-files.js";
 import type { Right } from "./grants.js";
 
 /** What waits for a slow disk; past it lines are lost, and that is told. */

@@ -1,6 +1,6 @@
 // What a caller was granted: roles, each for all queues or for some. A call takes a right; what of the mesh its
 // caller reaches by that right follows from here alone.
-import { isName, NAME_RULE } from "../../contract/input/name-rule.js";
+import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 
 /**

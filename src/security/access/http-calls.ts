@@ -61,5 +61,7 @@ export function httpRight(method: string, pattern: string): Right {
   const call = `${method === "HEAD" ? "GET" : method} ${pattern}`;
   const right = HTTP_RIGHTS[call];
   if (right !== undefined) return right;
-  throw new Error(`${call} has no row in src/security/access/http-calls.ts: say there what it takes`);
+  throw new Error(
+    `${call} has no row in src/security/access/http-calls.ts: say there what it takes`,
+  );
 }

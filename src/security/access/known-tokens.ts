@@ -4,8 +4,8 @@ import { isSessionOf, isTokenOf, parseSession, sessionFor, tokenIdOf } from "./a
 import type { GrantedPrincipal, Principal } from "./principal.js";
 import type { SignedTokens } from "./signed-tokens.js";
 import { type KeptToken, readTokenFile } from "./token-file.js";
-import { type FileLog, WatchedFile } from "./watched-file.js";
-import { WrongTokens } from "./wrong-tokens.js";
+import { type FileLog, WatchedFile } from "./secret-files.js";
+import { WrongTokens } from "./rate-limits.js";
 
 /** A signature takes a tenth of a millisecond to be checked, and a page sends many calls with the same one. */
 const MAX_PROVEN = 10_000;

@@ -4,12 +4,12 @@ import type { Config } from "../../platform/config/schema.js";
 import type { CertificateWatch } from "../tls/certificate-watch.js";
 import { nodeChannel } from "../tls/grpc-credentials.js";
 import { AuditLog } from "./audit-log.js";
-import { CallRates } from "./call-rates.js";
+import { CallRates } from "./rate-limits.js";
 import { KnownTokens } from "./known-tokens.js";
 import { withToken } from "./token-credentials.js";
 import type { SignedTokens } from "./signed-tokens.js";
 import { readToken } from "./token-file.js";
-import { type FileLog, WatchedFile } from "./watched-file.js";
+import { type FileLog, WatchedFile } from "./secret-files.js";
 
 /** What a process shows, and asks of its callers. */
 export interface AccessOptions {

@@ -1,13 +1,18 @@
 // Tokens of an identity provider (JWT, RFC 7519): who shows one is known by the keys of whoever signed it, and a claim
 // says what he may do.
-import { createLocalJWKSet, errors, type JWTPayload, jwtVerify } from "jose";
+import {
+  createLocalJWKSet,
+  errors,
+  type JWTPayload,
+  jwtVerify,
+  createRemoteJWKSet,
+  type JWTVerifyGetKey,
+} from "jose";
 import type { Config } from "../../platform/config/schema.js";
-import { AccessError } from "./errors.js";
-import { FetchedKeys } from "./fetched-keys.js";
 import { type Grant, grantsFault, parseGrant } from "./grants.js";
 import type { Principal } from "./principal.js";
+import { AccessError, type FileLog, WatchedFile } from "./secret-files.js";
 import { readSmallFile } from "./token-file.js";
-import { type FileLog, WatchedFile } from "./watched-file.js";
 
 /** Signed with a key that nobody else has: one that both sides know could sign for anybody. */
 const ALGORITHMS = [
@@ -208,4 +213,74 @@ function holds(judged: Judged | undefined, nowMs: number): boolean {
 
 function stranger(why: string): Principal {
   return { kind: "stranger", reason: `the JWT ${why}` };
+}
+
+// Caches an identity provider's JSON Web Key Set. jose's own cache follows the wall clock and stops serving keys
+// when a refresh fails, so only its download is used here.
+
+/** Keys are trusted for this long after the last successful download. */
+const MAX_AGE_MS = 3_600_000;
+/** Minimum time between downloads that tokens trigger, so that callers cannot flood the provider. */
+const COOLDOWN_MS = { afterSuccess: 30_000, afterFailure: 5_000 } as const;
+
+class FetchedKeys {
+  readonly #remote: ReturnType<typeof createRemoteJWKSet>;
+  readonly #log: FileLog | undefined;
+  #keys: JWTVerifyGetKey | undefined;
+  /** Both times are on the monotonic clock. */
+  #expiresAtMs = 0;
+  #cooldownEndsAtMs = 0;
+  #download: Promise<void> | undefined;
+  #isFailing = false;
+
+  constructor(url: string, log: FileLog | undefined) {
+    this.#remote = createRemoteJWKSet(new URL(url));
+    this.#log = log;
+  }
+
+  /** Finds the key of a token. Waits for the provider only if the key is not cached. */
+  readonly find: JWTVerifyGetKey = async (header, token) => {
+    try {
+      const cached = this.#unexpired();
+      if (cached !== undefined) return await cached(header, token);
+    } catch (error) {
+      if (!(error instanceof errors.JWKSNoMatchingKey)) throw error;
+    }
+    await (performance.now() >= this.#cooldownEndsAtMs ? this.refresh() : this.#download);
+    const keys = this.#unexpired();
+    if (keys === undefined) throw new Error("the identity provider's keys are unavailable");
+    return keys(header, token);
+  };
+
+  /** Downloads the keys, or joins a download in flight. A failure is logged and leaves the cache unchanged. */
+  refresh(): Promise<void> {
+    this.#download ??= this.#fetch().finally(() => {
+      const { afterFailure, afterSuccess } = COOLDOWN_MS;
+      this.#cooldownEndsAtMs = performance.now() + (this.#isFailing ? afterFailure : afterSuccess);
+      this.#download = undefined;
+    });
+    return this.#download;
+  }
+
+  #unexpired(): JWTVerifyGetKey | undefined {
+    return performance.now() < this.#expiresAtMs ? this.#keys : undefined;
+  }
+
+  async #fetch(): Promise<void> {
+    try {
+      await this.#remote.reload();
+      this.#keys = createLocalJWKSet(this.#remote.jwks() ?? { keys: [] });
+      this.#expiresAtMs = performance.now() + MAX_AGE_MS;
+      if (this.#isFailing) this.#log?.info("access.jwt.keysUrl is available again");
+      this.#isFailing = false;
+    } catch (error) {
+      if (this.#isFailing) return;
+      this.#isFailing = true;
+      const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error;
+      const minutes = Math.ceil((this.#expiresAtMs - performance.now()) / 60_000);
+      const effect =
+        minutes > 0 ? `the cached keys expire in ${minutes} min` : "new JWTs are rejected";
+      this.#log?.warn(`cannot fetch access.jwt.keysUrl (${String(cause)}); ${effect}`);
+    }
+  }
 }

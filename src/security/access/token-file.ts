@@ -2,10 +2,9 @@
 import { readFileSync } from "node:fs";
 import { z } from "zod";
 import { parseDateTime } from "../../contract/input/date-time.js";
-import { isName, NAME_RULE } from "../../contract/input/name-rule.js";
-import { AccessError } from "./errors.js";
+import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
+import { AccessError, codeOf, isMissing, replaceFile } from "./secret-files.js";
 import { grantsFault, ROLES } from "./grants.js";
-import { codeOf, isMissing, replaceFile } from "./replaced-file.js";
 
 /** Each has about 400 bytes. */
 const MAX_TOKENS = 10_000;

@@ -1,8 +1,7 @@
 // The file of keys by which tasks are sealed: the first one seals, and all of them open. `taskmesh keys` writes it.
 import { randomBytes } from "node:crypto";
 import { z } from "zod";
-import { AccessError } from "../access/errors.js";
-import { isMissing, replaceFile } from "../access/replaced-file.js";
+import { AccessError, isMissing, replaceFile } from "../access/secret-files.js";
 import { optionalTimestamp, readSmallFile } from "../access/token-file.js";
 import type { SealingKey } from "./sealed-text.js";
 

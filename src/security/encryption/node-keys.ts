@@ -1,5 +1,5 @@
 // The keys of this node, as its file has them now, and what is told of those that it lacks.
-import { type FileLog, WatchedFile } from "../access/watched-file.js";
+import { type FileLog, WatchedFile } from "../access/secret-files.js";
 import { readKeyFile, sealingKeyOf } from "./key-file.js";
 import type { SealingKey } from "./sealed-text.js";
 import type { KeyRing } from "./seals.js";

@@ -4,8 +4,14 @@
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { Task, TaskDefinition, TaskError } from "../../gen/mesh/v1/task.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
-import { FIELD, givenPlace, metadataField, taskPlace } from "./places.js";
-import { isSealed, type Place } from "./sealed-text.js";
+import {
+  FIELD,
+  givenPlace,
+  metadataField,
+  taskPlace,
+  isSealed,
+  type Place,
+} from "./sealed-text.js";
 import { CannotOpen, type Seals } from "./seals.js";
 
 type Given = Pick<TaskDefinition, "id" | "schedule" | "data" | "metadata">;

@@ -10,7 +10,7 @@ import type {
 } from "../../gen/mesh/v1/command.js";
 import type { Schedule } from "../../gen/mesh/v1/schedule.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { FIELD, givenPlace, metadataField, taskPlace } from "./places.js";
+import { FIELD, givenPlace, metadataField, taskPlace } from "./sealed-text.js";
 import type { Seals } from "./seals.js";
 
 export function sealedBatch({ atMs, commands }: CommandBatch, seals: Seals): CommandBatch {

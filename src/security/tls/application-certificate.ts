@@ -1,8 +1,7 @@
 // The certificate of an application, which knows of its mesh what the certificate says.
 import path from "node:path";
-import { type CertificateFiles, readKeyPair } from "./certificate-files.js";
+import { type CertificateFiles, readKeyPair, CertificateError } from "./certificate-files.js";
 import { CertificateWatch } from "./certificate-watch.js";
-import { CertificateError } from "./errors.js";
 import { identityOf } from "./identity.js";
 
 /** The folder that `taskmesh certs` has made, of which the client's certificate is taken; or each file by itself. */

@@ -4,7 +4,6 @@ import { createHash, createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import type { Config } from "../../platform/config/schema.js";
-import { CertificateError } from "./errors.js";
 
 /** In PEM. */
 export interface KeyPairFiles {
@@ -165,5 +164,17 @@ function isKeyOf(key: Buffer, file: string, certificate: X509Certificate): boole
     return certificate.checkPrivateKey(createPrivateKey(key));
   } catch {
     throw new CertificateError(`${file} contains no unencrypted PEM private key`);
+  }
+}
+
+// What can be wrong with the files of a certificate.
+
+/** Thrown where certificates cannot be used; the message names the file and what to do. */
+export class CertificateError extends Error {
+  override readonly name = "CertificateError";
+
+  /** What a command prints before it exits. */
+  get exitLine(): string {
+    return this.message;
   }
 }

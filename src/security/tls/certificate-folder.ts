@@ -9,8 +9,7 @@ import {
   type IssuedCertificate,
 } from "./authority.js";
 import { type Validity, validityOf } from "./certificate-age.js";
-import { certificatesIn } from "./certificate-files.js";
-import { CertificateError } from "./errors.js";
+import { certificatesIn, CertificateError } from "./certificate-files.js";
 import { type CertifiedIdentity, identityOf, namesIn } from "./identity.js";
 
 const CA_FILE = "ca.crt";

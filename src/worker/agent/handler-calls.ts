@@ -1,12 +1,8 @@
 // What handlers ask of the mesh while they run, for those of a node and of an external worker alike. It is tried
 // again for them as long as that makes sense: their attempt would fail for an election otherwise.
+import { createHash } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
-import { isOfTheMoment } from "../../rpc/transport/call-outcome.js";
-import { problemFrom } from "../../rpc/transport/status.js";
-import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
-import { statusName } from "../../rpc/calls/task-words.js";
-import { RefusedError, invalidField } from "../../sdk/client/errors.js";
-import { submissionOf } from "../../sdk/client/submission.js";
+import type { SubmitOptions } from "../../contract/task-types/index.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type {
   GetTaskRequest,
@@ -14,8 +10,13 @@ import type {
   SubmitTaskRequest,
   SubmitTaskResponse,
 } from "../../gen/mesh/v1/task_service.js";
-import type { SubmitOptions } from "../../contract/task-types/index.js";
 import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-context.js";
+import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
+import { statusName } from "../../rpc/calls/task-words.js";
+import { isOfTheMoment } from "../../rpc/transport/call-outcome.js";
+import { problemFrom } from "../../rpc/transport/status.js";
+import { RefusedError, invalidField } from "../../sdk/client/errors.js";
+import { submissionOf } from "../../sdk/client/submission.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
 import {
   type ChildRequest,
@@ -23,8 +24,7 @@ import {
   type MeshRequest,
   NOT_ASKED_ANY_MORE,
   type StoredResult,
-} from "../attempts/mesh-request.js";
-import { childId } from "./child-id.js";
+} from "../attempts/mesh-requests.js";
 
 /** For how long new tries are begun. */
 const RETRY_FOR_MS = 30_000;
@@ -137,4 +137,22 @@ function problemIn(error: unknown): Problem {
 
 function refused({ code, message, field, retryAfterMs }: Problem): MeshAnswer {
   return { kind: "refused", code, message, field, retryAfterMs };
+}
+
+// Ids of tasks that handlers submit: they follow from the parent's, so that an attempt that runs again, on
+// whichever node, submits the same tasks.
+
+/** Of a ULID: the characters of its time, and those behind them. */
+const TIME_LENGTH = 10;
+const REST_LENGTH = 16;
+/** Crockford's base 32, as ULIDs have it. */
+const DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
+
+/** @param child tells the task from others of its type that the parent submits */
+function childId(parentId: string, type: string, child: string): string {
+  const digest = createHash("sha256")
+    .update(JSON.stringify([parentId, type, child]))
+    .digest();
+  const rest = [...digest.subarray(0, REST_LENGTH)].map((byte) => DIGITS[byte % DIGITS.length]);
+  return parentId.slice(0, TIME_LENGTH) + rest.join("");
 }

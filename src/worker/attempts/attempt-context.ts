@@ -1,8 +1,7 @@
 // What a handler is given beside its task: the one place where what it says is held to its bounds,
 // whichever thread it runs in.
 import { type HandlerContext, RetryAfterError } from "./handler.js";
-import type { MeshAnswer, MeshRequest } from "./mesh-request.js";
-import { MeshRequests } from "./mesh-requests.js";
+import { type MeshAnswer, type MeshRequest, MeshRequests } from "./mesh-requests.js";
 import {
   LineAllowance,
   LINES_PER_SECOND,

@@ -5,7 +5,7 @@ import type { AbortReason } from "./handler.js";
 import type { RegisteredType } from "./handler-registry.js";
 import type { LogLine } from "./log-line.js";
 import { startTimeout } from "./long-timeout.js";
-import { type MeshAnswer, type MeshRequest, NOT_ASKED_ANY_MORE } from "./mesh-request.js";
+import { type MeshAnswer, type MeshRequest, NOT_ASKED_ANY_MORE } from "./mesh-requests.js";
 import { type AttemptResult, timeoutFailure } from "./outcome.js";
 import { own } from "./own-builtins.js";
 import { StopOrder } from "./stop-order.js";

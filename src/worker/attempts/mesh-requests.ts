@@ -1,10 +1,60 @@
-// What a handler can ask of the mesh by its context, in whichever thread it runs: arguments are made plain data
-// here, and answers are errors or values again.
+// What a running handler asks of the mesh, and what it is told: plain data, as it may cross threads and processes.
 import type { ChildOptions } from "../../contract/task-types/index.js";
 import { type AwaitedResult, type ChildTask, MeshRequestError } from "./handler.js";
-import type { MeshAnswer, MeshRequest } from "./mesh-request.js";
 import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "./outcome.js";
 import type { StopOrder } from "./stop-order.js";
+
+export type MeshRequest = ChildRequest | ResultsRequest;
+
+export interface ChildRequest {
+  readonly kind: "submit";
+  readonly type: string;
+  readonly dataJson: string;
+  /** `ChildOptions` without `key`; dates are text. */
+  readonly optionsJson: string;
+  /** Tells the task from others of its type that the handler submits, in every attempt alike. */
+  readonly child: string;
+}
+
+/** Of the tasks that the handler's task has waited for. */
+export interface ResultsRequest {
+  readonly kind: "results";
+}
+
+export interface StoredResult extends Omit<AwaitedResult, "result"> {
+  /** JSON text; empty: none. */
+  readonly resultJson: string;
+}
+
+/** Each request has one. */
+export type MeshAnswer =
+  | {
+      readonly kind: "submitted";
+      readonly id: string;
+    }
+  | { readonly kind: "results"; readonly results: readonly StoredResult[] }
+  | {
+      readonly kind: "refused";
+      /** As over HTTP: docs/reference/http-api.md. */
+      readonly code: string;
+      readonly message: string;
+      /** Empty: none is at fault. */
+      readonly field: string;
+      /** 0: not known. */
+      readonly retryAfterMs: number;
+    };
+
+/** Whoever asked is to stop: nothing is done for it any more. */
+export const NOT_ASKED_ANY_MORE: MeshAnswer = {
+  kind: "refused",
+  code: "superseded",
+  message: "the attempt is over",
+  field: "",
+  retryAfterMs: 0,
+};
+
+// What a handler can ask of the mesh by its context, in whichever thread it runs: arguments are made plain data
+// here, and answers are errors or values again.
 
 /** Handlers may change JSON for themselves. */
 const parse: (text: string) => unknown = JSON.parse;
@@ -98,5 +148,38 @@ async function settled(request: Promise<unknown>): Promise<void> {
     await request;
   } catch {
     // Told to whoever made it.
+  }
+}
+
+// Requests of handlers that have gone to another thread or process and wait for their answers.
+
+/** Names a request among those of one side. */
+export type QuestionNumber = number;
+
+type Waiting = Pick<Map<QuestionNumber, (answer: MeshAnswer) => void>, "get" | "set" | "delete">;
+
+export class OpenQuestions {
+  readonly #waiting: Waiting;
+  #last: QuestionNumber = 0;
+
+  /** @param waiting an empty map, of a realm that no handler can change where that matters */
+  constructor(waiting: Waiting = new Map()) {
+    this.#waiting = waiting;
+  }
+
+  /** @param send hands the request over, under this number */
+  ask(send: (question: QuestionNumber) => void): Promise<MeshAnswer> {
+    this.#last += 1;
+    const question = this.#last;
+    return new Promise((resolve) => {
+      this.#waiting.set(question, resolve);
+      send(question);
+    });
+  }
+
+  answered(question: QuestionNumber, answer: MeshAnswer): void {
+    const resolve = this.#waiting.get(question);
+    this.#waiting.delete(question);
+    resolve?.(answer);
   }
 }

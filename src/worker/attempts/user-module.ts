@@ -2,14 +2,13 @@
 // `{ handler, thread: true }` in place of the function. In JavaScript or TypeScript.
 import { access } from "node:fs/promises";
 import { resolve } from "node:path";
-import { pathToFileURL } from "node:url";
-
+import { pathToFileURL, fileURLToPath } from "node:url";
 import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
 import { loadTypescriptFor } from "../typescript/load-typescript.js";
+import { syntaxFaultIn } from "../typescript/strip.js";
 import { UserModuleError, type UserModuleErrorCode } from "./errors.js";
-import { placeOfFault } from "./fault-place.js";
 import type { TaskHandler, TaskType } from "./handler.js";
-import { describeThrown } from "./outcome.js";
+import { describeThrown, failureOf } from "./outcome.js";
 
 /** Longest name of a task type. */
 export const MAX_TYPE_NAME_LENGTH = 128;
@@ -147,4 +146,35 @@ function typeOf(type: string, value: unknown, file: string): TaskType {
     );
   }
   return { handler: handler as TaskHandler, thread };
+}
+
+// Where in the user's files an error lies that was thrown while they were loaded.
+
+/** Of code that does not parse: the first line of the stack names the place. */
+const UNPARSED = /^(file:\/\/\S+|\/.+|[A-Za-z]:\\.+):(\d+)\n/;
+const FRAME = /^\s+at (?:.* \()?(file:\/\/[^\s)]+|\/[^)]+|[A-Za-z]:\\[^)]+):(\d+):\d+\)?$/gm;
+
+/**
+ * As ` (path:line)`; empty where no file outside packages is at fault.
+ * @param module absolute path of the one that was loaded
+ */
+async function placeOfFault(thrown: unknown, module: string): Promise<string> {
+  const { name, stack } = failureOf(thrown).error;
+  const place = placeIn(stack);
+  if (place !== "" || name !== "SyntaxError") return place;
+  return placeIn(failureOf(await syntaxFaultIn(module)).error.stack);
+}
+
+function placeIn(stack: string): string {
+  const places = [UNPARSED.exec(stack), ...stack.matchAll(FRAME)];
+  const place = places.find((found) => found !== null && !found[0].includes("node_modules"));
+  if (place === undefined || place === null) return "";
+  const [, file = "", line = ""] = place;
+  return ` (${pathOf(file)}:${line})`;
+}
+
+function pathOf(file: string): string {
+  if (!file.startsWith("file:")) return file;
+  const [url = file] = file.split("?");
+  return fileURLToPath(url);
 }

@@ -1,18 +1,17 @@
 // Runs the user's handlers for a node, apart from it: whatever they do, the node's own thread goes on.
+import { runInNewContext } from "node:vm";
 import type { AttemptListener } from "../attempts/attempt-context.js";
 import type { AbortReason, TaskHandler } from "../attempts/handler.js";
+import { startTimeout } from "../attempts/long-timeout.js";
+import { OpenQuestions } from "../attempts/mesh-requests.js";
 import { type AttemptResult, failureOf } from "../attempts/outcome.js";
 import { own } from "../attempts/own-builtins.js";
-import { BatchSender } from "../protocol/batch-sender.js";
-import type { AttemptNumber, FromHost, ToHost } from "../protocol/messages.js";
-import { OpenQuestions } from "../attempts/open-questions.js";
-import type { SharedCell } from "../protocol/shared-cell.js";
 import { type AroundHandler, runHandler } from "../attempts/run-handler.js";
 import { StopOrder } from "../attempts/stop-order.js";
+import { BatchSender } from "../protocol/batch-sender.js";
+import type { AttemptNumber, FromHost, ToHost } from "../protocol/messages.js";
+import { type SharedCell, machineMs } from "../protocol/shared-cell.js";
 import { Attribution } from "./attribution.js";
-import type { HostChannel } from "./channel.js";
-import { HostLease } from "./host-lease.js";
-import { OwnMap } from "./own-map.js";
 
 /** Handlers are started for so long before the event loop turns: what was to stop may be among them. */
 const START_SLICE_MS = 10;
@@ -217,3 +216,59 @@ export class HandlerHost {
     this.#options.exit();
   }
 }
+
+// A host's end of the way to its node, whatever carries it.
+
+export interface HostChannel {
+  send(batch: readonly FromHost[]): void;
+  onBatch(listener: (batch: readonly ToHost[]) => void): void;
+  /** Hands what has arrived to the listener without a turn of the event loop, where the carrier can. */
+  readNow(): void;
+}
+
+// How long a host may take its attempts for its own without hearing from its node: while that stands
+// still, or is gone, they are given to others.
+
+/** Turns of the event loop in which a newer grant may arrive that has been waiting to be read. */
+const TURNS_TO_READ = 2;
+
+class HostLease {
+  readonly #readNow: () => void;
+  readonly #onLost: () => void;
+  #untilMs = Number.NEGATIVE_INFINITY;
+  #stopTimer: (() => void) | undefined;
+
+  /**
+   * @param readNow takes what has arrived: a host that was blocked has not read its newest grants
+   * @param onLost nothing in the host is its own any more
+   */
+  constructor(readNow: () => void, onLost: () => void) {
+    this.#readNow = readNow;
+    this.#onLost = onLost;
+  }
+
+  get isHeld(): boolean {
+    return machineMs() < this.#untilMs;
+  }
+
+  granted(untilMs: number): void {
+    this.#untilMs = untilMs;
+    this.#stopTimer?.();
+    this.#stopTimer = undefined;
+    const leftMs = untilMs - machineMs();
+    if (leftMs === Number.POSITIVE_INFINITY) return;
+    this.#stopTimer = startTimeout(Math.max(0, Math.ceil(leftMs)), () => this.#expire(0));
+  }
+
+  #expire(turns: number): void {
+    this.#readNow();
+    if (this.isHeld) return;
+    if (turns < TURNS_TO_READ) own.setImmediate(() => this.#expire(turns + 1));
+    else this.#onLost();
+  }
+}
+
+// The Map of a realm of its own, which no handler reaches: what they do to `Map.prototype` changes nothing of the
+// books that their host keeps, nor of how it goes through them.
+
+export const OwnMap = runInNewContext("Map") as MapConstructor;

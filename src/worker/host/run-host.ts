@@ -5,16 +5,14 @@ import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import { UserModuleError } from "../attempts/errors.js";
 import type { TaskType } from "../attempts/handler.js";
-import { describeThrown } from "../attempts/outcome.js";
+import { LineAllowance, LINES_PER_SECOND, MAX_LINE_LENGTH } from "../attempts/log-line.js";
+import { describeThrown, cutText, MAX_READ_LENGTH } from "../attempts/outcome.js";
 import { keepBuiltins } from "../attempts/own-builtins.js";
+import { isOwnProcess } from "../attempts/own-process.js";
+import { loadUserTypes } from "../attempts/user-module.js";
 import type { HostedType, HostSetting } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
-import { loadUserTypes } from "../attempts/user-module.js";
-import type { HostChannel } from "./channel.js";
-import { HandlerHost } from "./handler-host.js";
-import { OutputCapture } from "./output-capture.js";
-import { OwnMap } from "./own-map.js";
-import { watchForTheEnd } from "./watch-for-the-end.js";
+import { type HostChannel, HandlerHost, OwnMap } from "./handler-host.js";
 
 /** How much nicer a host is than the node's own thread, which holds leases and votes. */
 const NICER = 5;
@@ -70,3 +68,91 @@ function refusalOf(error: unknown) {
   const message = `failed to load: ${describeThrown(error)}`;
   return { kind: "refused", code: "failed_to_load", message, type: undefined } as const;
 }
+
+// Notes what ends this host before it does: what was said is not to be lost, nor whose fault the end is.
+
+type Exit = (code?: number | string | null) => never;
+
+/** Call it before the user's module is loaded. */
+function watchForTheEnd(host: HandlerHost, exit: Exit): void {
+  const fallen = (error: unknown, origin: NodeJS.UncaughtExceptionOrigin): never => {
+    const how =
+      origin === "unhandledRejection"
+        ? "caused an unhandled promise rejection"
+        : "threw an uncaught exception";
+    host.fall(how, { error });
+    return exit(1);
+  };
+  process.on("uncaughtException", fallen);
+  const removeAllListeners = process.removeAllListeners.bind(process);
+  process.removeAllListeners = (...events) => {
+    removeAllListeners(...events);
+    if (!process.listeners("uncaughtException").includes(fallen)) {
+      process.on("uncaughtException", fallen);
+    }
+    return process;
+  };
+  process.exit = (code) => {
+    host.fall(`called process.exit(${code === undefined || code === null ? "" : code})`);
+    return exit(code);
+  };
+  process.abort = () => {
+    host.fall("called process.abort()");
+    return exit(1);
+  };
+  const kill = process.kill.bind(process);
+  process.kill = (pid, signal) => {
+    if (signal === 0 || !isOwnProcess(pid)) return kill(pid, signal);
+    host.fall(`called process.kill(${pid}${signal === undefined ? "" : `, ${signal}`})`);
+    return exit(1);
+  };
+}
+
+// What the user's code prints, `console.log` and all, line by line and within bounds: unread it would
+// pile up, and a flood of it would keep the node busy.
+
+type StreamName = "stdout" | "stderr";
+
+class OutputCapture {
+  readonly #tell: (stream: StreamName, text: string) => void;
+  readonly #allowance = new LineAllowance();
+  /** What is no whole line yet. */
+  readonly #rest = { stdout: "", stderr: "" };
+
+  /** Takes the place of this thread's or process's output; `tell` is called for each line. */
+  constructor(tell: (stream: StreamName, text: string) => void) {
+    this.#tell = tell;
+    for (const name of ["stdout", "stderr"] as const) {
+      process[name].write = (
+        chunk: string | Uint8Array,
+        encoding?: BufferEncoding | Callback,
+        callback?: Callback,
+      ) => {
+        this.#take(name, typeof chunk === "string" ? chunk : Buffer.from(chunk).toString());
+        const done = typeof encoding === "function" ? encoding : callback;
+        if (done !== undefined) process.nextTick(done);
+        return true;
+      };
+    }
+  }
+
+  #take(stream: StreamName, chunk: string): void {
+    const lines = (this.#rest[stream] + cutText(chunk, MAX_READ_LENGTH)).split("\n");
+    const rest = lines.pop() ?? "";
+    // A line that never ends is told in pieces.
+    if (rest.length > MAX_LINE_LENGTH) lines.push(rest);
+    this.#rest[stream] = rest.length > MAX_LINE_LENGTH ? "" : rest;
+    for (const line of lines) this.#line(stream, line);
+  }
+
+  #line(stream: StreamName, text: string): void {
+    if (text === "" || !this.#allowance.take(Date.now())) return;
+    const heldBack = this.#allowance.takeHeldBack();
+    if (heldBack > 0) {
+      this.#tell(stream, `${heldBack} lines dropped: the limit is ${LINES_PER_SECOND} per second`);
+    }
+    this.#tell(stream, text.slice(0, MAX_LINE_LENGTH));
+  }
+}
+
+type Callback = (error?: Error | null) => void;

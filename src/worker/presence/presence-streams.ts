@@ -6,14 +6,20 @@ import {
   status,
   type StatusObject,
 } from "@grpc/grpc-js";
-import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import {
   type HoldRequest,
   type HoldResponse,
   PresenceServiceClient,
 } from "../../gen/mesh/v1/presence_service.js";
-import { Cover } from "./cover.js";
-import { PING_EVERY_MS, VOUCH_MS, WITNESSES } from "./timing.js";
+import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
+import {
+  PING_EVERY_MS,
+  VOUCH_MS,
+  WITNESSES,
+  COVER_MS,
+  EXPOSURE_MS,
+  RECONNECT_MS,
+} from "./timing.js";
 
 const FIRST_RETRY_MS = 25;
 const MAX_RETRY_MS = 1_000;
@@ -178,4 +184,47 @@ export function grpcDialer(
       },
     };
   };
+}
+
+// The worker's half of crash detection: it must abort before the leader can mistake it for dead.
+
+/**
+ * A worker is *exposed* while a witness may report one of its streams as closed, and *covered* while
+ * another would report it as present. All times are from one monotonic clock.
+ */
+class Cover {
+  /** When the cover of each slot ends or ended. */
+  readonly #untilMs = new Map<number, number>();
+  #exposedSinceMs = -Infinity;
+  #exposedUntilMs = -Infinity;
+
+  /** A witness vouched in response to the ping that was sent at `sentAtMs`. */
+  vouched(slot: number, sentAtMs: number): void {
+    this.#untilMs.set(slot, sentAtMs + COVER_MS);
+  }
+
+  /** @param isAbrupt the stream had been established, and did not end with status OK */
+  ended(slot: number, isAbrupt: boolean, nowMs: number): void {
+    this.#untilMs.set(slot, Math.min(nowMs, this.#untilMs.get(slot) ?? -Infinity));
+    if (!isAbrupt) return;
+    if (!this.isExposed(nowMs)) this.#exposedSinceMs = nowMs;
+    this.#exposedUntilMs = nowMs + EXPOSURE_MS;
+  }
+
+  isExposed(nowMs: number): boolean {
+    return nowMs < this.#exposedUntilMs;
+  }
+
+  /** The worker has lost its cover, and can still save its tasks by reconnecting. */
+  isReconnecting(nowMs: number): boolean {
+    return this.isExposed(nowMs) && this.#uncoveredForMs(nowMs) >= 0 && !this.mustAbort(nowMs);
+  }
+
+  mustAbort(nowMs: number): boolean {
+    return this.isExposed(nowMs) && this.#uncoveredForMs(nowMs) >= RECONNECT_MS;
+  }
+
+  #uncoveredForMs(nowMs: number): number {
+    return nowMs - Math.max(this.#exposedSinceMs, ...this.#untilMs.values());
+  }
 }

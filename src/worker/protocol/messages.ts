@@ -15,13 +15,18 @@
 //   node → host  stop                     it is to end once nothing runs in it
 import type { TaskError } from "../../gen/mesh/v1/task.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { UserModuleErrorCode } from "../attempts/errors.js";
+import type { AttemptListener } from "../attempts/attempt-context.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
+import type { UserModuleErrorCode } from "../attempts/errors.js";
 import type { AbortReason } from "../attempts/handler.js";
 import type { LogLine } from "../attempts/log-line.js";
-import type { MeshAnswer, MeshRequest } from "../attempts/mesh-request.js";
+import {
+  type MeshAnswer,
+  type MeshRequest,
+  type QuestionNumber,
+  NOT_ASKED_ANY_MORE,
+} from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
-import type { QuestionNumber } from "../attempts/open-questions.js";
 
 /** Names one attempt among those of a host's life, in the order of assignment, from 1; 0 names none. */
 export type AttemptNumber = number;
@@ -100,4 +105,33 @@ export interface HostSetting {
   readonly cell: SharedArrayBuffer | undefined;
   /** Whose spans the handlers' are; undefined where the node does not trace. */
   readonly tracing: TracingSubject | undefined;
+}
+
+// What a handler in another thread or process says while it runs, handed to whoever listens to its attempt.
+
+type HeardWords = Extract<FromHost, { readonly kind: "progress" | "line" | "ask" }>;
+
+/**
+ * @param listener undefined where the attempt is over
+ * @param outbox to whoever runs the handler
+ */
+export function hearWords(
+  words: HeardWords,
+  listener: AttemptListener | undefined,
+  outbox: { add(answer: Extract<ToHost, { readonly kind: "answer" }>): void },
+): void {
+  switch (words.kind) {
+    case "progress":
+      listener?.progress(words.percent);
+      break;
+    case "line":
+      listener?.line(words.line);
+      break;
+    case "ask": {
+      const { question, request } = words;
+      const asked = listener?.ask(request) ?? Promise.resolve(NOT_ASKED_ANY_MORE);
+      void asked.then((answer) => outbox.add({ kind: "answer", question, answer }));
+      break;
+    }
+  }
 }

@@ -8,15 +8,25 @@ import { UserModuleError } from "../attempts/errors.js";
 import { startTimeout } from "../attempts/long-timeout.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import { BatchSender } from "../protocol/batch-sender.js";
-import { hearWords } from "../protocol/heard-words.js";
-import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";
+import {
+  hearWords,
+  type AttemptNumber,
+  type FromHost,
+  type HostedType,
+  type ToHost,
+} from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 import type { StopOrder } from "../attempts/stop-order.js";
 import { StuckWatch } from "../protocol/stuck-watch.js";
 import { LOAD_MS } from "../attempts/user-module.js";
 import type { HostCarrier, HostEnd, OpenCarrier } from "./carrier.js";
-import { type Author, EndedAttempts } from "./ended-attempts.js";
-import { type HostEvidence, type HostVerdict, verdictOf } from "./host-verdict.js";
+import {
+  type Author,
+  EndedAttempts,
+  type HostEvidence,
+  type HostVerdict,
+  verdictOf,
+} from "./host-verdict.js";
 
 /** The host gives the module LOAD_MS to load; a module that lets nothing else run keeps it from saying so. */
 const START_MS = LOAD_MS + 2_000;

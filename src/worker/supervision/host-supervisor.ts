@@ -3,20 +3,17 @@
 import type { BlockingType } from "../../gen/mesh/v1/blocking_type.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { TaskAssignment } from "../attempts/attempt.js";
 import type { AttemptListener } from "../attempts/attempt-context.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
 import type { HandlerPlace } from "../attempts/handler-place.js";
 import type { AttemptResult } from "../attempts/outcome.js";
-import { machineMs } from "../protocol/machine-clock.js";
-import type { HostedType } from "../protocol/messages.js";
 import type { StopOrder } from "../attempts/stop-order.js";
+import type { HostedType } from "../protocol/messages.js";
+import { machineMs } from "../protocol/shared-cell.js";
 import { NOT_STARTED } from "../protocol/stuck-watch.js";
-import { BlockingTypes } from "./blocking-types.js";
-import { EarlierHosts } from "./earlier-hosts.js";
-import type { Author } from "./ended-attempts.js";
+import { processCarrier, threadCarrier } from "./carrier.js";
 import { HostLife, type HostLifeListener, type HostLifeOptions } from "./host-life.js";
-import { processCarrier } from "./process-carrier.js";
-import { threadCarrier } from "./thread-carrier.js";
+import type { Author } from "./host-verdict.js";
 
 /** Wait before it is started again after its second end in a row; doubles with each further one. */
 const FIRST_WAIT_MS = 500;
@@ -277,4 +274,86 @@ function namesOf(types: readonly HostedType[]): string {
     .map(({ name, thread }) => JSON.stringify([name, thread]))
     .sort()
     .join();
+}
+
+// Which types let nothing else run in the thread that they share, how often and how long.
+
+/** A type is warned of no more often than this. */
+const WARN_EVERY_MS = 60_000;
+
+class BlockingTypes {
+  /** Bounded by the types of the user's module. */
+  readonly #types = new Map<string, { count: number; longestMs: number; warnedAtMs: number }>();
+
+  /** @returns whether it is to be warned of: a type that often blocks is not told of each time */
+  note(type: string, forMs: number, nowMs: number): boolean {
+    const known = this.#types.get(type) ?? {
+      count: 0,
+      longestMs: 0,
+      warnedAtMs: Number.NEGATIVE_INFINITY,
+    };
+    this.#types.set(type, known);
+    known.count += 1;
+    known.longestMs = Math.max(known.longestMs, forMs);
+    if (nowMs - known.warnedAtMs < WARN_EVERY_MS) return false;
+    known.warnedAtMs = nowMs;
+    return true;
+  }
+
+  list(): BlockingType[] {
+    return [...this.#types].map(([type, { count, longestMs }]) => ({ type, count, longestMs }));
+  }
+}
+
+// The hosts of a node that newer code has taken the place of: each goes on until what runs in it has ended.
+
+/** Hosts of earlier code at a time, each with a heap of its own. */
+const MAX_EARLIER_HOSTS = 4;
+
+class EarlierHosts {
+  readonly #running = new Map<HostLife, number>();
+  readonly #earlier = new Set<HostLife>();
+  readonly #onEnded = new Set<() => void>();
+
+  /** An attempt has begun in the host, or has ended there. */
+  occupied(life: HostLife, change: 1 | -1): void {
+    const running = (this.#running.get(life) ?? 0) + change;
+    if (running === 0) this.#running.delete(life);
+    else this.#running.set(life, running);
+    if (running === 0 && this.#earlier.has(life)) void this.#end(life);
+  }
+
+  /** It takes no more attempts. */
+  add(life: HostLife): void {
+    this.#earlier.add(life);
+    if (!this.#running.has(life)) void this.#end(life);
+  }
+
+  /**
+   * Resolves when there is room for another one.
+   * @param wait called where that takes until one has ended
+   */
+  async room(wait: (count: number) => void): Promise<void> {
+    if (this.#earlier.size >= MAX_EARLIER_HOSTS) wait(this.#earlier.size);
+    while (this.#earlier.size >= MAX_EARLIER_HOSTS) {
+      await new Promise<void>((resolve) => this.#onEnded.add(resolve));
+    }
+  }
+
+  /** The node's lease goes on, or has ended. */
+  granted(untilMs: number): void {
+    for (const life of this.#earlier) life.granted(untilMs);
+  }
+
+  /** Ends them, whose handlers were all told to stop. */
+  async close(): Promise<void> {
+    await Promise.all(Array.from(this.#earlier, (life) => this.#end(life)));
+  }
+
+  async #end(life: HostLife): Promise<void> {
+    await life.stop();
+    this.#earlier.delete(life);
+    for (const ended of this.#onEnded) ended();
+    this.#onEnded.clear();
+  }
 }

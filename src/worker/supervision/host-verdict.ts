@@ -2,11 +2,11 @@
 // ended it fails, with a reason that names its remedy; the others run again elsewhere and are not
 // charged. Where nobody can tell, each counts as one that may have been it.
 import type { TaskError } from "../../gen/mesh/v1/task.js";
+import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
 import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
 import type { AttemptNumber } from "../protocol/messages.js";
 import type { HostEnd } from "./carrier.js";
-import type { Author, EndedAttempts } from "./ended-attempts.js";
 
 /** Types that a reason names. */
 const MAX_NAMED_TYPES = 5;
@@ -161,4 +161,24 @@ function typesOf(
 /** 1,000 rather than 1000. */
 function grouped(value: number): string {
   return Math.round(value).toLocaleString("en-US");
+}
+
+// The last attempts that ended in a host, by name: what they left behind, such as a timer, may still end it.
+
+const MAX_REMEMBERED = 1_000;
+
+/** Whose code it was. */
+export type Author = Pick<TaskAssignment, "type" | "taskId">;
+
+export class EndedAttempts {
+  readonly #byNumber = new OldestFirstMap<AttemptNumber, Author>();
+
+  get(number: AttemptNumber): Author | undefined {
+    return this.#byNumber.get(number);
+  }
+
+  add(number: AttemptNumber, { type, taskId }: Author): void {
+    this.#byNumber.set(number, { type, taskId });
+    if (this.#byNumber.size > MAX_REMEMBERED) this.#byNumber.takeOldest();
+  }
 }

@@ -4,7 +4,7 @@ import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
 import type { AbortReason } from "../attempts/handler.js";
 import type { LogLine } from "../attempts/log-line.js";
-import type { MeshAnswer, MeshRequest } from "../attempts/mesh-request.js";
+import type { MeshAnswer, MeshRequest } from "../attempts/mesh-requests.js";
 
 /** One attempt, as a thread is given it; it answers with an `AttemptResult`. */
 export interface ThreadJob {

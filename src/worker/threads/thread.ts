@@ -8,7 +8,7 @@ import type { TaskAssignment } from "../attempts/attempt.js";
 import { BUILTIN_TYPES } from "../attempts/builtin-handlers.js";
 import type { TaskType } from "../attempts/handler.js";
 import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
-import { OpenQuestions } from "../attempts/open-questions.js";
+import { OpenQuestions } from "../attempts/mesh-requests.js";
 import { keepBuiltins, own } from "../attempts/own-builtins.js";
 import { refuseOwnSignals } from "../attempts/own-process.js";
 import { runHandler, type RunHandlerOptions } from "../attempts/run-handler.js";

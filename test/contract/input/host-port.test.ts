@@ -1,7 +1,12 @@
 // host:port with names, IPv4 and IPv6 addresses: what is joined is parsed again, and what cannot be told
 // apart is refused.
 import { describe, expect, it } from "vitest";
-import { isHost, isWildcard, joinHostPort, parseHostPort } from "../../../src/contract/input/host-port.js";
+import {
+  isHost,
+  isWildcard,
+  joinHostPort,
+  parseHostPort,
+} from "../../../src/contract/input/host-port.js";
 
 describe("host:port", () => {
   it.each([

@@ -1,6 +1,11 @@
 // Which text is taken, and how the bytes of a header are read.
 import { describe, expect, it } from "vitest";
-import { headerText, illFormedIn, isPlain, mayBeGarbled } from "../../../src/contract/input/text-rule.js";
+import {
+  headerText,
+  illFormedIn,
+  isPlain,
+  mayBeGarbled,
+} from "../../../src/contract/input/text-rule.js";
 
 describe("a name or a key", () => {
   it.each(["é", "日本 語", "😀", "a\u00a0b"])("may be any text: %s", (text) => {

@@ -1,6 +1,6 @@
 import { isValid, ulid } from "ulid";
 import { expect, test } from "vitest";
-import { isUlid } from "../../../src/contract/input/ulid-rule.js";
+import { isUlid } from "../../../src/contract/input/identifiers.js";
 
 test.each([
   ulid(),

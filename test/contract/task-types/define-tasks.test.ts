@@ -1,6 +1,6 @@
 import { describe, expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
-import { checkValue } from "../../../src/contract/task-types/check-value.js";
+import { checkValue } from "../../../src/contract/task-types/standard-schema.js";
 import {
   type DataOf,
   defineTasks,

@@ -3,8 +3,8 @@ import {
   MalformedPacked,
   type Packed,
   readPackedSequence,
-} from "../../../src/queue/redis/packed-reader.js";
-import { PackedWriter } from "../../../src/queue/redis/packed-writer.js";
+  PackedWriter,
+} from "../../../src/queue/redis/records/message-pack.js";
 import { base64, oddNumber, oddText, spoiledBytes } from "../odd-values.js";
 import { type FuzzTarget, mayRefuse, Nonsense, type OpenTarget } from "../target.js";
 

@@ -1,6 +1,6 @@
 // What a node does when the log says that it is to leave.
 import { describe, expect, test } from "vitest";
-import { NodeDrain } from "../../../src/node/assembly/node-drain.js";
+import { NodeDrain } from "../../../src/node/assembly/node-worker.js";
 import { DrainTable } from "../../../src/queue/state/drain-table.js";
 import { createLogger } from "../../../src/platform/telemetry/logger.js";
 

@@ -7,7 +7,7 @@ import {
   HealthCheckResponse_ServingStatus as ServingStatus,
   HealthClient,
 } from "../../../src/gen/grpc/health/v1/health.js";
-import { type NodeCondition, servingOf } from "../../../src/node/assembly/node-health.js";
+import { type NodeCondition, servingOf } from "../../../src/node/assembly/node-calls.js";
 import { meshStories } from "../../support/mesh-stories.js";
 import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";

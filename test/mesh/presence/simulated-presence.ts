@@ -3,7 +3,10 @@
 import type { InquiryResult } from "../../../src/node/api/presence-service.js";
 import type { HoldRequest } from "../../../src/gen/mesh/v1/presence_service.js";
 import { CrashDetector } from "../../../src/node/presence/crash-detector.js";
-import { type DialWitness, PresenceStreams } from "../../../src/worker/presence/presence-streams.js";
+import {
+  type DialWitness,
+  PresenceStreams,
+} from "../../../src/worker/presence/presence-streams.js";
 import { HEALTHY_MS, WITNESS_CONTACT_MS } from "../../../src/worker/presence/timing.js";
 import { Witness } from "../../../src/node/presence/witness.js";
 import type { AttachedWorker } from "../../../src/queue/leader/worker-directory.js";

@@ -1,6 +1,6 @@
 // Which signs make a member unreachable in the eyes of a node.
 import { expect, test } from "vitest";
-import { isReachable, type MemberSigns } from "../../../src/node/reads/member-reach.js";
+import { isReachable, type MemberSigns } from "../../../src/node/reads/cluster-view.js";
 
 const well: MemberSigns = {
   isSelf: false,

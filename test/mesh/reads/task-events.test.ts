@@ -11,7 +11,7 @@ import {
   isBefore,
   type EventPosition,
   type EventRecord,
-} from "../../../src/queue/redis/event-record.js";
+} from "../../../src/queue/redis/records/event-record.js";
 
 const CHANGES_PER_RECORD = 100;
 const EVERYTHING = { ...WatchTasksRequest.decode(new Uint8Array()), fromIndex: 1, batched: true };

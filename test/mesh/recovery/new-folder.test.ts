@@ -11,8 +11,7 @@ import {
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { disksIn } from "../../../src/node/recovery/disks.js";
-import { NewFolder } from "../../../src/node/recovery/new-folder.js";
+import { disksIn, NewFolder } from "../../../src/node/recovery/disks.js";
 
 let nodes: string;
 let folder: string;

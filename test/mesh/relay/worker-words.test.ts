@@ -1,7 +1,6 @@
 // An external worker may say anything: what others read of it is what a node's own worker could have said.
 import { expect, test } from "vitest";
-import { LineGate } from "../../../src/node/relay/line-gate.js";
-import { boundedPercent, boundedReport } from "../../../src/node/relay/worker-words.js";
+import { LineGate, boundedPercent, boundedReport } from "../../../src/node/relay/worker-words.js";
 import { taskReport } from "../../support/queue-fixtures.js";
 
 const NOW_MS = Date.now();

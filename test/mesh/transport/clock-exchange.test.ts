@@ -2,7 +2,7 @@
 import { beforeEach, expect, test } from "vitest";
 import type { ClockReading } from "../../../src/gen/raft/v1/raft.js";
 import { ClockExchange } from "../../../src/node/transport/clock-exchange.js";
-import type { ClockSample } from "../../../src/queue/log-time/peer-clocks.js";
+import type { ClockSample } from "../../../src/queue/log-time/real-time.js";
 import { FakeClocks } from "../../support/fake-clocks.js";
 
 let mine: FakeClocks;

@@ -5,7 +5,7 @@ import { Task, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { HandlerCalls, type MeshAccess } from "../../../src/worker/agent/handler-calls.js";
 import { QueueError } from "../../../src/contract/errors.js";
-import type { ChildRequest } from "../../../src/worker/attempts/mesh-request.js";
+import type { ChildRequest } from "../../../src/worker/attempts/mesh-requests.js";
 import { assignmentOf } from "../../worker/support.js";
 
 const NO_TASK = Task.decode(new Uint8Array());

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../../src/rpc/transport/fixed-bounds.js";
 import { AttachRequest, type TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
-import { reportMessages } from "../../../src/worker/agent/report-messages.js";
+import { reportMessages } from "../../../src/worker/agent/outboxes.js";
 import { taskReport } from "../../support/queue-fixtures.js";
 
 const sizeOf = (reports: readonly TaskReport[]): number =>

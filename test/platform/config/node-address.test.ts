@@ -1,6 +1,11 @@
 // Where nodes listen and where they are reached, by the configuration.
 import { describe, expect, it } from "vitest";
-import { advertisedPort, gatewayUrl, nodeAddress, nodePlaces } from "../../../src/cli/connect/places.js";
+import {
+  advertisedPort,
+  gatewayUrl,
+  nodeAddress,
+  nodePlaces,
+} from "../../../src/cli/connect/places.js";
 import { loadConfig } from "../../../src/platform/config/load.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
 import { advertisedAddress } from "../../../src/node/assembly/node-parts.js";

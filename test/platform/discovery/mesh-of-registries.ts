@@ -1,7 +1,7 @@
 // Registries as a mesh's processes hold them, on quick timings, closed together at a test's end.
 import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, beforeEach } from "vitest";
-import type { NodeRecord } from "../../../src/platform/discovery/node-record.js";
+import type { NodeRecord } from "../../../src/platform/discovery/records.js";
 import { Registry, type RegistryOptions } from "../../../src/platform/discovery/registry.js";
 import type { OwnMesh, RegistryWriter } from "../../../src/platform/discovery/registry-writer.js";
 import { RedisServer } from "../../support/redis-server.js";

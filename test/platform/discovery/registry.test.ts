@@ -1,7 +1,7 @@
 // The registry against a real Redis: records come, change and go, and outlive Redis's troubles.
 import { describe, expect, it } from "vitest";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
-import { decodeNodeRecord, encodeNodeRecord } from "../../../src/platform/discovery/node-record.js";
+import { decodeNodeRecord, encodeNodeRecord } from "../../../src/platform/discovery/records.js";
 import type { RegistryChange } from "../../../src/platform/discovery/registry-watch.js";
 import { recordOf, registriesOnRedis } from "./mesh-of-registries.js";
 import { until } from "./until.js";

@@ -6,7 +6,11 @@ import { createServer, type TLSSocket } from "node:tls";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { LinkTable } from "../../../src/rpc/links/link-table.js";
 import { redisConnector } from "../../../src/rpc/links/redis-connector.js";
-import { type ClientOptions, createClient, setAddress } from "../../../src/platform/redis/client.js";
+import {
+  type ClientOptions,
+  createClient,
+  setAddress,
+} from "../../../src/platform/redis/client.js";
 import type { RedisEndpoint } from "../../../src/platform/redis/endpoint.js";
 import type { CertificateFiles } from "../../../src/security/tls/certificate-files.js";
 import { TestCertificates } from "../../support/certificates.js";

@@ -4,7 +4,7 @@ import { afterEach, expect, it } from "vitest";
 import { requireRedis } from "../../../src/cli/launcher/redis/redis-ping.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
 import { NodeRedis } from "../../../src/node/assembly/node-redis.js";
-import { keyPrefix } from "../../../src/platform/redis/key-prefix.js";
+import { keyPrefix } from "../../../src/platform/redis/endpoint.js";
 import { RedisServer } from "../../support/redis-server.js";
 import { waitFor } from "../../support/wait-for.js";
 

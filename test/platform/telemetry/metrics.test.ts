@@ -1,7 +1,10 @@
 // Metrics as they are written for Prometheus, and the small server that hands them out.
 import { afterEach, describe, expect, test } from "vitest";
 import { doubling, Metrics } from "../../../src/platform/telemetry/metrics.js";
-import { type MetricsServer, serveMetrics } from "../../../src/platform/telemetry/metrics-server.js";
+import {
+  type MetricsServer,
+  serveMetrics,
+} from "../../../src/platform/telemetry/metrics-server.js";
 import { parseMetrics } from "../../support/prometheus-text.js";
 
 describe("metrics", () => {

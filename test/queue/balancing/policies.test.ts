@@ -2,14 +2,18 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { configSchema } from "../../../src/platform/config/schema.js";
-import { seededRandom } from "../../../src/rpc/links/random.js";
-import { createPolicy } from "../../../src/queue/balancing/create-policy.js";
-import { POLICY_NAMES } from "../../../src/queue/balancing/policy.js";
+import { seededRandom } from "../../../src/rpc/links/link-table.js";
+import { createPolicy } from "../../../src/queue/balancing/policies.js";
+import {
+  POLICY_NAMES,
+  type Candidate,
+  fits,
+  takesQueue,
+} from "../../../src/queue/balancing/policy.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
 import { matchTasks } from "../../../src/queue/leader/matching.js";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
-import { type Candidate, fits, takesQueue } from "../../../src/queue/balancing/candidate.js";
-import type { QueuedNeed } from "../../../src/queue/balancing/queue-openings.js";
+import type { QueuedNeed } from "../../../src/queue/balancing/openings.js";
 import { NOW_MS, pendingTask, taskReport, workerHello } from "../../support/queue-fixtures.js";
 
 const TYPES = ["process", "mail"];

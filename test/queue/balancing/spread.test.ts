@@ -1,7 +1,7 @@
 // How each policy spreads ten thousand tasks over five nodes, as a table: what docs/reference/benchmarks.md shows.
 import { describe, expect, test } from "vitest";
-import { seededRandom } from "../../../src/rpc/links/random.js";
-import { createPolicy } from "../../../src/queue/balancing/create-policy.js";
+import { seededRandom } from "../../../src/rpc/links/link-table.js";
+import { createPolicy } from "../../../src/queue/balancing/policies.js";
 import type { PolicyName } from "../../../src/queue/balancing/policy.js";
 import { simulateSpread, type SimulatedNode } from "../../support/simulated-spread.js";
 

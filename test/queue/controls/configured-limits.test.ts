@@ -1,7 +1,7 @@
 // Limits that the configuration gives, beside those that people set at run time.
 import { expect, test } from "vitest";
 import type { QueueLimits } from "../../../src/gen/mesh/v1/queue.js";
-import { configuredChanges } from "../../../src/queue/controls/configured-limits.js";
+import { configuredChanges } from "../../../src/queue/controls/queue-controls.js";
 import { NO_LIMITS, QueueTable } from "../../../src/queue/state/queue-table.js";
 import { NOW_MS } from "../../support/queue-fixtures.js";
 

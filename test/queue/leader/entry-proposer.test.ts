@@ -4,7 +4,7 @@ import type { CommandBatch, Release } from "../../../src/gen/mesh/v1/command.js"
 import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
 import { stepsOf } from "../../../src/queue/state/operation-steps.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
-import { LeastLoadedPolicy } from "../../../src/queue/balancing/least-loaded.js";
+import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import { EndOfTurn } from "../../../src/queue/leader/end-of-turn.js";
 import { EntryProposer } from "../../../src/queue/leader/entry-proposer.js";

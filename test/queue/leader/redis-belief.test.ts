@@ -1,7 +1,7 @@
 // When the leader takes back its belief in Redis, and how often it restores it.
 import { describe, expect, test } from "vitest";
-import { RedisBelief } from "../../../src/queue/leader/redis-belief.js";
-import type { ApplyOutcome } from "../../../src/queue/redis/apply-outcome.js";
+import { RedisBelief } from "../../../src/queue/leader/redis-sync.js";
+import type { ApplyOutcome } from "../../../src/queue/redis/apply/apply-outcome.js";
 import { ForeignQueue, LaterLayout, RedisRefused } from "../../../src/queue/redis/errors.js";
 import { emptyOutcome } from "../redis/applied-log.js";
 

@@ -1,7 +1,7 @@
 // Which task goes where and when: order, spread over the nodes, leases, due times.
 import fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { LeastLoadedPolicy } from "../../../src/queue/balancing/least-loaded.js";
+import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { Fifo } from "../../../src/queue/pending/fifo.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
 import { PromotionClock } from "../../../src/queue/leader/promotion-clock.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { TypeRecorder } from "../../../src/queue/leader/type-recorder.js";
+import { TypeRecorder } from "../../../src/queue/leader/known-types.js";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
 import { TYPES_SINCE } from "../../../src/queue/state/mesh-version.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";

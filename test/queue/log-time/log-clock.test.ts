@@ -6,8 +6,8 @@ import {
   FASTEST,
   LogClock,
   SLOWEST,
+  logTimeReasons,
 } from "../../../src/queue/log-time/log-clock.js";
-import { logTimeReasons } from "../../../src/queue/log-time/log-time-words.js";
 import { FakeClocks } from "../../support/fake-clocks.js";
 
 const NOW_MS = Date.parse("2027-01-01T00:00:00Z");

@@ -1,6 +1,6 @@
 // What is made of the clocks of other nodes.
 import { describe, expect, test } from "vitest";
-import { middleOfMajority, PeerClocks } from "../../../src/queue/log-time/peer-clocks.js";
+import { middleOfMajority, PeerClocks } from "../../../src/queue/log-time/real-time.js";
 
 describe("a peer's clock", () => {
   test("is known by the time at which its reading was on its way back for half of the round trip", () => {

@@ -4,7 +4,7 @@ import { describe, expect, it } from "vitest";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { IDEMPOTENCY_WINDOW_MS } from "../../../src/queue/state/definition-rules.js";
 import { AppliedIndexMismatch } from "../../../src/queue/redis/errors.js";
-import { MAX_TASKS_PER_ENTRY, taskSequence } from "../../../src/queue/state/task-sequence.js";
+import { MAX_TASKS_PER_ENTRY, taskSequence } from "../../../src/queue/state/committed-entry.js";
 import {
   AppliedLog,
   assign,

@@ -1,6 +1,6 @@
 // Redis stopped, frozen, restarted and flushed: calls fail fast, and all heals by itself.
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { AppliedIndexWatch } from "../../../src/queue/redis/applied-watch.js";
+import { AppliedIndexWatch } from "../../../src/queue/redis/apply/applied-watch.js";
 import { RedisConnection } from "../../../src/platform/redis/connection.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
 import { RedisServer } from "../../support/redis-server.js";

@@ -2,10 +2,10 @@
 import type { Redis } from "ioredis";
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import { RedisApplier } from "../../../src/queue/redis/applier.js";
+import { RedisApplier } from "../../../src/queue/redis/apply/applier.js";
 import { RedisConnection } from "../../../src/platform/redis/connection.js";
 import { EventReader, EventsGone } from "../../../src/queue/redis/event-reader.js";
-import type { EventPosition, TaskChange } from "../../../src/queue/redis/event-record.js";
+import type { EventPosition, TaskChange } from "../../../src/queue/redis/records/event-record.js";
 import { EventTail } from "../../../src/queue/redis/event-tail.js";
 import {
   type AppliedLog,

@@ -3,9 +3,8 @@
 import fc from "fast-check";
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { NOT_WHOLE, parseApplied } from "../../../src/queue/redis/applied-value.js";
-import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
-import { auditCounts } from "../../../src/queue/redis/count-audit.js";
+import { NOT_WHOLE, parseApplied } from "../../../src/queue/redis/apply/applied-value.js";
+import { type AuditFinding, RedisAudit, auditCounts } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import {
   AppliedIndexMismatch,
@@ -15,7 +14,7 @@ import {
   RedisRefused,
   toRedisError,
 } from "../../../src/queue/redis/errors.js";
-import { RedisApplier, whyUnusable } from "../../../src/queue/redis/applier.js";
+import { RedisApplier, whyUnusable } from "../../../src/queue/redis/apply/applier.js";
 import { STATE_LAYOUT } from "../../../src/queue/state/snapshot-format.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
 import { AppliedLog, assign, completed, definition, entry, finish, submit } from "./applied-log.js";

@@ -1,7 +1,7 @@
 // Progress of running tasks is kept beside what the log decides, and only where the fence is theirs.
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
-import { ProgressWriter } from "../../../src/queue/redis/progress-writer.js";
+import { ProgressWriter } from "../../../src/queue/redis/apply/background-writes.js";
 import { waitFor } from "../../support/wait-for.js";
 import { type AppliedLog, assign, dead, drop, finish, retry, submit } from "./applied-log.js";
 import { taskOf, withFreshRedis } from "./fresh-redis.js";

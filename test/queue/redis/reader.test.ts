@@ -3,9 +3,8 @@ import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import { TaskStatus, type TaskDefinition } from "../../../src/gen/mesh/v1/task.js";
 import { InvalidCursor, RedisBehind } from "../../../src/queue/redis/errors.js";
-import { encodeCursor } from "../../../src/queue/redis/list-cursor.js";
+import { encodeCursor, type ListQuery } from "../../../src/queue/redis/search/task-list.js";
 import { MAX_HEAD_TASKS } from "../../../src/queue/redis/reader.js";
-import type { ListQuery } from "../../../src/queue/redis/task-list.js";
 import {
   AppliedLog,
   assign,

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import { NOT_WHOLE } from "../../../src/queue/redis/applied-value.js";
+import { NOT_WHOLE } from "../../../src/queue/redis/apply/applied-value.js";
 import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { AppliedIndexMismatch, RestoreInterrupted } from "../../../src/queue/redis/errors.js";

@@ -1,8 +1,7 @@
 // Scripts as they are loaded: put together of pieces, within what Lua takes.
 import type { Redis } from "ioredis";
 import { expect, it } from "vitest";
-import { inlineConstants } from "../../../src/queue/redis/lua-constants.js";
-import { RedisScript } from "../../../src/queue/redis/script.js";
+import { inlineConstants, RedisScript } from "../../../src/queue/redis/script.js";
 import { withFreshRedis } from "./fresh-redis.js";
 
 /** Lua takes 200 local variables in a scope: so many must be left for what is added next. */

@@ -4,7 +4,7 @@ import { describe, expect, it } from "vitest";
 import type { TaskLogLine } from "../../../src/gen/mesh/v1/task_log.js";
 import { InvalidCursor } from "../../../src/queue/redis/errors.js";
 import { type LogPage, LogReader } from "../../../src/queue/redis/log-reader.js";
-import { LogWriter } from "../../../src/queue/redis/log-writer.js";
+import { LogWriter } from "../../../src/queue/redis/apply/background-writes.js";
 import { waitFor } from "../../support/wait-for.js";
 import { type AppliedLog, assign, dead, drop, finish, submit } from "./applied-log.js";
 import { withFreshRedis } from "./fresh-redis.js";

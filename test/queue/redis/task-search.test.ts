@@ -1,7 +1,7 @@
 // What tasks are found by, counted and grouped by.
 import { beforeEach, describe, expect, it } from "vitest";
 import { type TaskDefinition, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import type { TaskFilter } from "../../../src/queue/redis/task-filter.js";
+import type { TaskFilter } from "../../../src/queue/redis/search/task-filter.js";
 import {
   type AppliedLog,
   assign,

@@ -2,7 +2,7 @@
 import type { Redis } from "ioredis";
 import { beforeEach, describe, expect, it } from "vitest";
 import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import { taskSequence } from "../../../src/queue/state/task-sequence.js";
+import { taskSequence } from "../../../src/queue/state/committed-entry.js";
 import {
   type AppliedLog,
   assign,

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { DecodedEntries } from "../../../src/queue/state/decoded-entries.js";
+import { DecodedEntries } from "../../../src/queue/state/entry-cache.js";
 
 const entry = (index: number) => ({ index, term: 1, batch: undefined });
 const KIB = 1024;

@@ -10,8 +10,8 @@ import {
   endingOfLoss,
   LEASE_LOST,
   RESTARTED,
+  retryDelayMs,
 } from "../../../src/queue/task/attempt-ending.js";
-import { retryDelayMs } from "../../../src/queue/task/retry-policy.js";
 import { defineTask } from "../../../src/queue/task/define-task.js";
 import {
   BACKOFF,

@@ -1,7 +1,7 @@
 // Why a task does not run: each cause is told, with what it is about, and none that does not hold.
 import { describe, expect, test } from "vitest";
 import { AttemptOutcome, Task, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
-import { LeastLoadedPolicy } from "../../../src/queue/balancing/least-loaded.js";
+import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import type { SyncState } from "../../../src/queue/leader/redis-sync.js";
 import { HoldUps, type Standing } from "../../../src/queue/why/hold-ups.js";

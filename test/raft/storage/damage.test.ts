@@ -14,7 +14,7 @@ import {
   StorageClosed,
   StorageFailure,
 } from "../../../src/raft/index.js";
-import { ownHolder } from "../../../src/raft/storage/lock-holder.js";
+import { ownHolder } from "../../../src/raft/storage/folder-lock.js";
 import {
   allEntries,
   chunksOf,

@@ -13,7 +13,7 @@ import {
   openRaftStorage,
 } from "../../../src/raft/index.js";
 import { nodeFileSystem } from "../../../src/raft/storage/index.js";
-import { ownHolder } from "../../../src/raft/storage/lock-holder.js";
+import { ownHolder } from "../../../src/raft/storage/folder-lock.js";
 import { buildCli, packageRoot } from "../../cli/built-cli.js";
 import { contents, entries, newFolder, openNew, withStorage, write } from "./support.js";
 

@@ -1,6 +1,12 @@
 // The client against a mesh of three real nodes, some of which go away.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { type Client, connect, defineTasks, task, type Task } from "../../../src/sdk/client/index.js";
+import {
+  type Client,
+  connect,
+  defineTasks,
+  task,
+  type Task,
+} from "../../../src/sdk/client/index.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
 const tasks = defineTasks({

@@ -9,7 +9,7 @@ import {
   type WorkRequest,
   type WorkResponse,
 } from "../../../src/gen/mesh/v1/external_worker_service.js";
-import type { LeaderChannel } from "../../../src/worker/agent/worker-agent-options.js";
+import type { LeaderChannel } from "../../../src/worker/agent/worker-agent.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const LEASE_MS = 200;

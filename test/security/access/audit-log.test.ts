@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { AuditLog } from "../../../src/security/access/audit-log.js";
-import { CallRates } from "../../../src/security/access/call-rates.js";
+import { CallRates } from "../../../src/security/access/rate-limits.js";
 import { waitFor } from "../../support/wait-for.js";
 
 let folder: string;

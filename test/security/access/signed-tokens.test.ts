@@ -9,7 +9,7 @@ import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from "jose";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { KnownTokens } from "../../../src/security/access/known-tokens.js";
 import { SignedTokens } from "../../../src/security/access/signed-tokens.js";
-import type { FileLog } from "../../../src/security/access/watched-file.js";
+import type { FileLog } from "../../../src/security/access/secret-files.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
 import { TestTokens } from "../../support/tokens.js";
 import { waitFor } from "../../support/wait-for.js";

@@ -3,8 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { AccessError } from "../../../src/security/access/errors.js";
-import { WatchedFile } from "../../../src/security/access/watched-file.js";
+import { AccessError, WatchedFile } from "../../../src/security/access/secret-files.js";
 
 let folder: string;
 let file: string;

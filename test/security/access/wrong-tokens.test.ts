@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { KnownTokens } from "../../../src/security/access/known-tokens.js";
-import { networkOf, WRONG_AT_ONCE, WrongTokens } from "../../../src/security/access/wrong-tokens.js";
+import { networkOf, WRONG_AT_ONCE, WrongTokens } from "../../../src/security/access/rate-limits.js";
 import { TestTokens } from "../../support/tokens.js";
 
 const ATTACKER = "10.0.0.7";

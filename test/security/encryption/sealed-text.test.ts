@@ -1,7 +1,12 @@
 // A sealed text opens with its key in its place, and nowhere else.
 import { randomBytes } from "node:crypto";
 import { describe, expect, test } from "vitest";
-import { isSealed, NotGenuine, openText, sealText } from "../../../src/security/encryption/sealed-text.js";
+import {
+  isSealed,
+  NotGenuine,
+  openText,
+  sealText,
+} from "../../../src/security/encryption/sealed-text.js";
 
 const key = { id: "a1", secret: randomBytes(32) };
 const place = { owner: "task 1", field: "data" };

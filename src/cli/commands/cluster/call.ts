@@ -2,7 +2,7 @@
 import type { Command } from "commander";
 import { baseCommand, type CommonOptions, configOf, duration } from "../../context.js";
 import { print, printJson } from "../../terminal/output.js";
-import { channelOf } from "../../connect/own-certificate.js";
+import { channelOf } from "../../connect/credentials.js";
 import { nodeAddress } from "../../connect/places.js";
 import { withProgress } from "../../terminal/progress.js";
 
@@ -33,14 +33,14 @@ export function callCommand(): Command {
 }
 
 async function list({ json = false }: CallOptions): Promise<void> {
-  const { grpcMethods, signatureOf } = await import("../../connect/grpc-methods.js");
+  const { grpcMethods, signatureOf } = await import("../../connect/grpc-call.js");
   const methods = grpcMethods();
   if (json) printJson([...methods.keys()]);
   else for (const [name, method] of methods) print(signatureOf(name, method));
 }
 
 async function call(name: string, text: string, options: CallOptions): Promise<void> {
-  const { methodNamed, requestFrom } = await import("../../connect/grpc-methods.js");
+  const { methodNamed, requestFrom } = await import("../../connect/grpc-call.js");
   const { callOnce, callForStream } = await import("../../connect/grpc-call.js");
   const method = methodNamed(name);
   const request = requestFrom(method, text);

@@ -1,7 +1,13 @@
 // `taskmesh chaos`: links between nodes, gateway and Redis, cut and slowed on purpose, and processes of nodes
 // frozen and killed.
 import { Command } from "commander";
-import { askGateway, clientCommand, type ClientOptions, duration, gatewayOf } from "../../context.js";
+import {
+  askGateway,
+  clientCommand,
+  type ClientOptions,
+  duration,
+  gatewayOf,
+} from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { type JsonObject, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { paint, print, printError, printJson } from "../../terminal/output.js";

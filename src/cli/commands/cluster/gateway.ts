@@ -1,10 +1,10 @@
 // `taskmesh gateway`: the HTTP edge of the mesh, in this process.
 import type { Command } from "commander";
-import { logField } from "../../../platform/telemetry/fields.js";
+import { logField } from "../../../platform/telemetry/logger.js";
 import { baseCommand, type CommonOptions, serverConfigOf, integer } from "../../context.js";
 import { host } from "../../launcher/hosted.js";
 import { processControl } from "../../launcher/process-requests.js";
-import { stopBounds } from "../../launcher/stop-bounds.js";
+import { stopBounds } from "../../launcher/shutdown.js";
 
 interface GatewayOptions extends CommonOptions {
   readonly port?: number;
@@ -20,7 +20,8 @@ export function gatewayCommand(): Command {
         port === undefined ? [] : [{ variable: "--port", path: ["gateway", "port"], value: port }];
       const { config } = serverConfigOf(options, flags);
       // Loaded here: the client commands need none of it.
-      const { captureGrpcLog, createLogger } = await import("../../../platform/telemetry/logger.js");
+      const { captureGrpcLog, createLogger } =
+        await import("../../../platform/telemetry/logger.js");
       const { startGateway } = await import("../../../gateway/gateway.js");
       const logger = createLogger({
         log: config.log,

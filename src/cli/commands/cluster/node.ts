@@ -2,12 +2,12 @@
 import type { Command } from "commander";
 import type { Override } from "../../../platform/config/environment.js";
 import type { RunningNode } from "../../../node/assembly/node.js";
-import { logField } from "../../../platform/telemetry/fields.js";
+import { logField } from "../../../platform/telemetry/logger.js";
 import { baseCommand, type CommonOptions, serverConfigOf, integer } from "../../context.js";
 import type { ChildMessage, ParentMessage } from "../../launcher/child-message.js";
 import { ExitError, exitCode, reasonLineOf } from "../../exit.js";
 import { host } from "../../launcher/hosted.js";
-import { stopBounds } from "../../launcher/stop-bounds.js";
+import { stopBounds } from "../../launcher/shutdown.js";
 
 interface NodeOptions extends CommonOptions {
   readonly id?: string;
@@ -31,7 +31,8 @@ export function nodeCommand(): Command {
       if (id === undefined) throw new ExitError(NO_ID, exitCode.usage);
       const fields = { [logField.component]: "node", [logField.nodeId]: id };
       // Loaded here: the client commands need none of it.
-      const { captureGrpcLog, createLogger } = await import("../../../platform/telemetry/logger.js");
+      const { captureGrpcLog, createLogger } =
+        await import("../../../platform/telemetry/logger.js");
       const { startNode } = await import("../../../node/assembly/node.js");
       const logger = createLogger({ log: config.log, fields });
       captureGrpcLog(logger);

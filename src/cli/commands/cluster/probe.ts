@@ -5,7 +5,7 @@ import type { Config } from "../../../platform/config/schema.js";
 import { baseCommand, type CommonOptions, configOf } from "../../context.js";
 import { ExitError } from "../../exit.js";
 import { gatewayClient } from "../../connect/gateway-client.js";
-import { channelOf, fetchOf } from "../../connect/own-certificate.js";
+import { channelOf, fetchOf } from "../../connect/credentials.js";
 import { gatewayUrl, nodeAddress } from "../../connect/places.js";
 import { withProgress } from "../../terminal/progress.js";
 
@@ -67,7 +67,7 @@ async function partHere(config: Config): Promise<Part> {
 
 /** @throws ExitError where it does not answer, or not with SERVING */
 async function probeNode(config: Config, service: string): Promise<void> {
-  const { methodNamed } = await import("../../connect/grpc-methods.js");
+  const { methodNamed } = await import("../../connect/grpc-call.js");
   const { callOnce } = await import("../../connect/grpc-call.js");
   const address = nodeAddress(config, config.nodes.grpcPort);
   const method = methodNamed("grpc.health.v1.Health/Check");

@@ -1,16 +1,15 @@
 // `taskmesh recover`: makes a mesh of one node again where a majority of the disks is lost.
 import path from "node:path";
 import type { Command } from "commander";
-import type { Config } from "../../../platform/config/schema.js";
+import { joinHostPort } from "../../../contract/input/host-port.js";
 import type { SurvivorPlan } from "../../../node/recovery/recovery.js";
 import type { RedisPlace } from "../../../node/recovery/redis-evidence.js";
+import type { Config } from "../../../platform/config/schema.js";
+import { channelOf } from "../../connect/credentials.js";
+import { advertisedPort, nodePlaces } from "../../connect/places.js";
 import { baseCommand, type CommonOptions, serverConfigOf } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { print, printJson } from "../../terminal/output.js";
-import { joinHostPort } from "../../../contract/input/host-port.js";
-import { advertisedPort, nodePlaces } from "../../connect/places.js";
-import { channelOf } from "../../connect/own-certificate.js";
-import { planLines } from "./recovery-lines.js";
 import { withProgress } from "../../terminal/progress.js";
 
 interface RecoverOptions extends CommonOptions {
@@ -182,5 +181,52 @@ function nextSteps(config: Config, plan: SurvivorPlan, meshId: string): string[]
       : [`Disks of the old mesh cannot join it: move ${old.join(" and ")} away if still present.`]),
     `Start it: taskmesh up, or taskmesh node --id ${plan.nodeId}; nodes with empty ` +
       "data directories will join it.",
+  ];
+}
+
+// What a recovery would keep and lose, in words.
+
+/**
+ * The plan, for whoever has to decide.
+ * @param mesh what the new mesh will be called
+ */
+function planLines(plan: SurvivorPlan, mesh: string): string[] {
+  const { nodeId, folder, meshId, meshName = mesh, remains } = plan;
+  const { commit, lastIndex, lastTerm } = remains;
+  const names = plan.others.filter(({ isVoter }) => isVoter).map(({ id }) => id);
+  return [
+    `${nodeId} in ${folder}: mesh ${meshId}, log up to entry ${lastIndex} of term ${lastTerm}`,
+    ...(meshName === mesh ? [] : [`  renamed: from ${meshName} to ${mesh}, as configured`]),
+    `  kept: entries up to ${commit}, which ${nodeId} knows are committed`,
+    ...(lastIndex > commit
+      ? [
+          `  kept: entries ${commit + 1} to ${lastIndex}, which may be uncommitted and will now be committed`,
+        ]
+      : []),
+    names.length === 0
+      ? "  lost: nothing, it had no other voters"
+      : `  lost: anything that ${names.join(" and ")} committed without it; its disk cannot show how much`,
+    ...redisLines(plan).map((line) => `  ${line}`),
+    ...plan.others.map(
+      ({ id, address, told, isVoter }) =>
+        `  ${isVoter ? "voter" : "learner"} ${id} at ${address} ${told}`,
+    ),
+  ];
+}
+
+function redisLines({ redis, redisError, remains }: SurvivorPlan): string[] {
+  if (redis === undefined)
+    return [`Redis could not be checked for newer data: ${redisError ?? ""}`];
+  const { index, tasksPast } = redis;
+  if (index <= remains.lastIndex) {
+    return [`Redis is at entry ${index}, which is in the log: no data loss detected`];
+  }
+  const more = tasksPast.count - tasksPast.ids.length;
+  const ids = `${tasksPast.ids.join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
+  return [
+    `Redis is at entry ${index}: at least ${index - remains.lastIndex} committed entries are missing here`,
+    tasksPast.count === 0
+      ? "no retained task was submitted in those entries"
+      : `tasks submitted in those entries will be lost: ${ids}`,
   ];
 }

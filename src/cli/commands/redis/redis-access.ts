@@ -2,7 +2,7 @@
 import path from "node:path";
 import type { Redis } from "ioredis";
 import type { Config } from "../../../platform/config/schema.js";
-import { whyUnusable } from "../../../queue/redis/applier.js";
+import { whyUnusable } from "../../../queue/redis/apply/applier.js";
 import { RedisKeys } from "../../../queue/redis/keys.js";
 import { createClient } from "../../../platform/redis/client.js";
 import { connectToShard } from "../../../platform/redis/cluster.js";

@@ -1,14 +1,13 @@
 // `taskmesh redis`: explains the keys of the mesh, and decodes the record of a task. It only reads.
 import { Command } from "commander";
 import type { Redis } from "ioredis";
-import { registryKeyKinds } from "../../../platform/discovery/key-guide.js";
-import { type KeyKind, queueKeyKinds } from "../../../queue/redis/key-guide.js";
+import { registryKeyKinds } from "../../../platform/discovery/keys.js";
+import { type KeyKind, queueKeyKinds } from "../../../queue/redis/keys.js";
 import { baseCommand } from "../../context.js";
 import { ExitError } from "../../exit.js";
 import { paint, pairs, print, printJson } from "../../terminal/output.js";
 import type { OpenRedis, RedisOptions } from "./redis-access.js";
-import { readRecord } from "./redis-record.js";
-import { recordLines } from "./redis-record-view.js";
+import { readRecord, recordLines } from "./redis-record.js";
 
 /** The command `redis`; its options follow the name of what is to be done. */
 export function redisCommand(): Command {

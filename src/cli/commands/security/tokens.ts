@@ -65,7 +65,7 @@ function fileCommand(name: string, description: string): Command {
 }
 
 async function add(name: string, options: TokensOptions): Promise<void> {
-  const { isName, NAME_RULE } = await import("../../../contract/input/name-rule.js");
+  const { isName, NAME_RULE } = await import("../../../contract/input/identifiers.js");
   if (!isName(name)) throw new ExitError(`${name}: a name ${NAME_RULE}`, exitCode.usage);
   const grants = await grantsOf(options.role);
   const { newToken } = await import("../../../security/access/access-token.js");

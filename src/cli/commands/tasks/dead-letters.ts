@@ -1,7 +1,5 @@
 // `taskmesh dead-letters`: what has failed for good, looked at, run again or dropped.
 import { Argument, type Command } from "commander";
-import { askGateway, clientCommand, type ClientOptions, gatewayOf, integer } from "../../context.js";
-import { exitCode, ExitError } from "../../exit.js";
 import {
   type GatewayClient,
   type JsonObject,
@@ -10,11 +8,17 @@ import {
   searchOf,
   textOf,
 } from "../../connect/gateway-client.js";
-import { listGroups } from "./dead-letter-groups.js";
+import {
+  askGateway,
+  clientCommand,
+  type ClientOptions,
+  gatewayOf,
+  integer,
+} from "../../context.js";
+import { exitCode, ExitError } from "../../exit.js";
 import { cut, print, printJson, printMore } from "../../terminal/output.js";
-import { type Column, table } from "../../terminal/table.js";
 import { withProgress } from "../../terminal/progress.js";
-import { relativeTime } from "../../terminal/when.js";
+import { type Column, table, relativeTime } from "../../terminal/table.js";
 
 /** What one call takes, and the default of the gateway. */
 const MAX_TAKEN = 1_000;
@@ -148,4 +152,69 @@ function tell(
   }
   print(`${ids.length} ${done}`);
   if (isMore) print("more tasks match: run the command again, or use --all");
+}
+
+// `taskmesh dead-letters groups`: what tasks died of, the most frequent first.
+
+const GROUP_COLUMNS: readonly (string | Column)[] = [
+  "COUNT",
+  { title: "TYPE", min: 6 },
+  { title: "LAST DIED", narrow: { title: "LAST", cell: relativeTime } },
+  "GROUP",
+  { title: "ERROR", min: 10 },
+];
+
+interface GroupOptions extends ClientOptions {
+  readonly type?: string;
+  readonly queue?: string;
+  readonly limit?: number;
+  readonly cursor?: string;
+}
+
+/** Lists all groups of the tasks that match. */
+async function listGroups({ type, queue, ...options }: GroupOptions): Promise<void> {
+  if (options.limit !== undefined || options.cursor !== undefined) {
+    throw new ExitError("groups is not paginated: omit --limit and --cursor", exitCode.usage);
+  }
+  const gateway = gatewayOf(options);
+  const byId = new Map<string, JsonObject>();
+  let cursor: string | undefined;
+  let searched = 0;
+  const standing = () => ({ text: `${searched.toLocaleString("en")} dead letters searched` });
+  await withProgress(standing, async () => {
+    do {
+      const answer = await gateway.call(`/dead-letters/groups${searchOf({ type, queue, cursor })}`);
+      for (const group of objectsOf(answer["groups"])) add(byId, group);
+      searched += Number(answer["searched"] ?? 0);
+      cursor = textOf(answer["nextCursor"]) || undefined;
+    } while (cursor !== undefined);
+  });
+  const groups = [...byId.values()].sort((a, b) => Number(b["count"]) - Number(a["count"]));
+  if (options.json === true) printJson({ groups });
+  else if (groups.length === 0) print("no dead letters");
+  else for (const line of table(GROUP_COLUMNS, groups.map(groupRow))) print(line);
+}
+
+/** A later answer is of tasks that were submitted earlier. */
+function add(byId: Map<string, JsonObject>, group: JsonObject): void {
+  const id = textOf(group["id"]);
+  const known = byId.get(id);
+  if (known === undefined) {
+    byId.set(id, group);
+    return;
+  }
+  const [firstDiedAt = ""] = [known, group].map((one) => textOf(one["firstDiedAt"])).sort();
+  const lastDiedAt = [known, group].map((one) => textOf(one["lastDiedAt"])).sort()[1] ?? "";
+  const count = Number(known["count"]) + Number(group["count"]);
+  byId.set(id, { ...known, count, firstDiedAt, lastDiedAt });
+}
+
+function groupRow(group: JsonObject): string[] {
+  return [
+    textOf(group["count"]),
+    textOf(group["type"]),
+    textOf(group["lastDiedAt"]),
+    textOf(group["id"]),
+    cut(textOf(objectOf(group["error"])["message"]), ERROR_LENGTH),
+  ];
 }

@@ -3,9 +3,14 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { type Command, Option } from "commander";
 import { clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import { eventsOf } from "../../connect/event-source.js";
+import {
+  eventsOf,
+  type JsonObject,
+  objectOf,
+  objectsOf,
+  textOf,
+} from "../../connect/gateway-client.js";
 import { exitLineOf } from "../../exit.js";
-import { type JsonObject, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { paint, print, printError, status } from "../../terminal/output.js";
 
 const RETRY_MS = 1_000;

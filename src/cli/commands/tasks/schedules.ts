@@ -9,10 +9,15 @@ import {
   warn,
 } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
-import { type JsonObject, objectOf, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
+import {
+  type JsonObject,
+  objectOf,
+  objectsOf,
+  searchOf,
+  textOf,
+} from "../../connect/gateway-client.js";
 import { pairs, print, printJson, printMore } from "../../terminal/output.js";
-import { type Column, table } from "../../terminal/table.js";
-import { relativeTime } from "../../terminal/when.js";
+import { type Column, table, relativeTime } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
 
 interface ListOptions extends ClientOptions {

@@ -1,8 +1,7 @@
 // How a task looks on a terminal.
 import { type JsonObject, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { cut, pairs, status } from "../../terminal/output.js";
-import { type Column, table } from "../../terminal/table.js";
-import { relativeTime, timeOfDay } from "../../terminal/when.js";
+import { type Column, table, relativeTime, timeOfDay } from "../../terminal/table.js";
 
 const CELL_LENGTH = 40;
 

@@ -1,9 +1,25 @@
-// `taskmesh task`: one task with all that is known of it.
+// Commands for a single task.
 import type { Command } from "commander";
-import { askGateway, clientCommand, type ClientOptions, duration, gatewayOf } from "../../context.js";
-import { searchOf } from "../../connect/gateway-client.js";
-import { print, printJson } from "../../terminal/output.js";
+import {
+  searchOf,
+  type CallOptions,
+  textOf,
+  type JsonObject,
+  objectsOf,
+  objectOf,
+} from "../../connect/gateway-client.js";
+import {
+  askGateway,
+  clientCommand,
+  type ClientOptions,
+  duration,
+  gatewayOf,
+  integer,
+} from "../../context.js";
+import { print, printJson, status, paint, printMore } from "../../terminal/output.js";
 import { taskDetails } from "./task-view.js";
+
+// `taskmesh task`: one task with all that is known of it.
 
 interface TaskOptions extends ClientOptions {
   readonly wait?: number;
@@ -28,4 +44,127 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
   const task = await askGateway(gatewayOf(options), path, { waitMs: options.wait ?? 0 });
   if (options.json === true) printJson(task);
   else for (const line of taskDetails(task)) print(line);
+}
+
+// `taskmesh cancel`: takes a task back.
+
+/** The command `cancel`. */
+export function cancelCommand(): Command {
+  return clientCommand(
+    "cancel",
+    "cancel a task: a pending task never runs, and a running task is signaled to stop",
+  )
+    .argument("<id>", "task ID")
+    .action((id: string, options: ClientOptions) => changeTask(id, "DELETE", "", options));
+}
+
+// `taskmesh retry`: runs one task again; `taskmesh dead-letters retry` runs many.
+
+/** The command `retry`. */
+export function retryCommand(): Command {
+  return clientCommand("retry", "retry a dead or cancelled task, resetting its attempt count")
+    .argument("<id>", "task ID")
+    .action((id: string, options: ClientOptions) => changeTask(id, "POST", "/retry", options));
+}
+
+// What `cancel` and `retry` have in common: one call for one task, and what has become of it in a line.
+
+/**
+ * Makes the call and shows the task.
+ *
+ * @param below path below that of the task, with its slash; empty for the task itself
+ */
+async function changeTask(
+  id: string,
+  method: CallOptions["method"] & string,
+  below: string,
+  options: ClientOptions,
+): Promise<void> {
+  const path = `/tasks/${encodeURIComponent(id)}${below}`;
+  const task = await askGateway(gatewayOf(options), path, { method });
+  if (options.json === true) printJson(task);
+  else print(`${textOf(task["id"])} is ${status(textOf(task["status"]))}`);
+}
+
+// `taskmesh logs`: what the handlers of a task have written down.
+
+interface LogsOptions extends ClientOptions {
+  readonly attempt?: number;
+  readonly limit?: number;
+  readonly cursor?: string;
+}
+
+/** The command `logs`. */
+export function logsCommand(): Command {
+  return clientCommand("logs", "show a task's handler logs, oldest first")
+    .argument("<id>", "task ID")
+    .option("--attempt <number>", "show only this attempt", integer("--attempt", 1, 1_000))
+    .option("--limit <count>", "lines to show", integer("--limit", 1, 1_000))
+    .option("--cursor <cursor>", "continue from a previous page")
+    .action((id: string, options: LogsOptions) => showLogs(id, options));
+}
+
+async function showLogs(id: string, options: LogsOptions): Promise<void> {
+  const { attempt, limit, cursor } = options;
+  const path = `/tasks/${encodeURIComponent(id)}/logs${searchOf({ attempt, limit, cursor })}`;
+  const answer = await askGateway(gatewayOf(options), path);
+  if (options.json === true) {
+    printJson(answer);
+    return;
+  }
+  for (const line of objectsOf(answer["lines"])) print(lineText(line));
+  printMore(textOf(answer["nextCursor"]));
+}
+
+function lineText(line: JsonObject): string {
+  const level = textOf(line["level"]);
+  const said = level === "error" || level === "warn" ? paint("red", level) : level;
+  const fields = line["fields"] === null ? "" : ` ${paint("dim", JSON.stringify(line["fields"]))}`;
+  const head = `${paint("dim", textOf(line["at"]))} #${textOf(line["attempt"])} ${said}`;
+  return `${head} ${textOf(line["message"])}${fields}`;
+}
+
+// `taskmesh why`: what holds a task up, why its attempts ran where they ran, and how they ended.
+
+/** The command `why`. */
+export function whyCommand(): Command {
+  return clientCommand("why", "explain why a task is waiting, where it ran and how it finished")
+    .argument("<id>", "task ID")
+    .action((id: string, options: ClientOptions) => why(id, options));
+}
+
+async function why(id: string, options: ClientOptions): Promise<void> {
+  const answer = await askGateway(gatewayOf(options), `/tasks/${encodeURIComponent(id)}/why`);
+  if (options.json === true) printJson(answer);
+  else for (const line of whyLines(answer)) print(line);
+}
+
+function whyLines(answer: JsonObject): string[] {
+  return [
+    `${textOf(answer["id"])} is ${status(textOf(answer["status"]))}`,
+    ...objectsOf(answer["reasons"]).map(reasonLine),
+    ...objectsOf(answer["attempts"]).flatMap(attemptLines),
+  ];
+}
+
+function attemptLines(attempt: JsonObject): string[] {
+  const where = entryText(textOf(attempt["fence"]), textOf(attempt["term"]));
+  const ended = attempt["ended"];
+  return [
+    "",
+    `attempt ${textOf(attempt["attempt"])} on ${textOf(attempt["workerId"])} ${paint("dim", where)}`,
+    reasonLine(objectOf(attempt["placed"])),
+    ...(ended === null ? [] : [reasonLine(objectOf(ended))]),
+  ];
+}
+
+function reasonLine(reason: JsonObject): string {
+  const where = entryText(textOf(reason["index"]), textOf(reason["term"]));
+  const line = `  ${paint("yellow", textOf(reason["code"]))}: ${textOf(reason["message"])}`;
+  return where === "" ? line : `${line} ${paint("dim", where)}`;
+}
+
+function entryText(index: string, term: string): string {
+  if (index === "") return "";
+  return term === "" ? `(entry ${index})` : `(entry ${index} of term ${term})`;
 }

@@ -1,13 +1,17 @@
 // `taskmesh tasks`: tasks that match a filter, listed, or run again, cancelled or dropped together.
 import { Argument, type Command } from "commander";
-import { changeTasks } from "./change-tasks.js";
-import { clientCommand, type ClientOptions, gatewayOf, integer } from "../../context.js";
+import {
+  type JsonObject,
+  objectsOf,
+  searchOf,
+  textOf,
+  type GatewayClient,
+} from "../../connect/gateway-client.js";
+import { clientCommand, type ClientOptions, gatewayOf, integer, dateTime } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
-import { type JsonObject, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
 import { print, printJson, printMore } from "../../terminal/output.js";
-import { filterOf, type TaskFilterOptions, withTaskFilter } from "./task-filter-options.js";
-import { taskTable } from "./task-view.js";
 import { withProgress } from "../../terminal/progress.js";
+import { taskTable } from "./task-view.js";
 
 const DEFAULT_LIMIT = 50;
 const ACTIONS = ["list", "retry", "cancel", "drop"] as const;
@@ -76,4 +80,99 @@ async function listTasks(options: TasksOptions): Promise<void> {
   }
   for (const line of taskTable(tasks)) print(line);
   printMore(cursor ?? "");
+}
+
+// Runs many tasks again, cancels or drops them: first how many they are, then step by step.
+
+const DONE = { retry: "retried", cancel: "cancelled", drop: "dropped" } as const;
+
+/** As POST /tasks/actions takes it. */
+export interface TaskChange {
+  readonly action: keyof typeof DONE;
+  readonly ids: readonly string[] | undefined;
+  readonly filter: Readonly<Record<string, string>>;
+  readonly cursor: string | undefined;
+}
+
+/** @param isMeant false: it is only said how many tasks would be changed */
+async function changeTasks(
+  change: TaskChange,
+  isMeant: boolean,
+  options: ClientOptions,
+): Promise<void> {
+  const count = await countOf(gatewayOf(options), change, isMeant);
+  const done = DONE[change.action];
+  if (options.json === true) printJson({ count, [done]: isMeant });
+  else if (isMeant) print(`${count} ${done}`);
+  else print(`${count} would be ${done}: add --yes to confirm`);
+}
+
+async function countOf(
+  gateway: GatewayClient,
+  change: TaskChange,
+  isMeant: boolean,
+): Promise<number> {
+  let [count, cursor] = [0, change.cursor];
+  const done = isMeant ? DONE[change.action] : "counted";
+  const standing = () => ({ text: `${count.toLocaleString("en")} tasks ${done}` });
+  return withProgress(standing, async () => {
+    do {
+      const body = { ...change, cursor, dryRun: !isMeant };
+      const answer = await step(gateway, body, count);
+      count += Number(answer["count"]);
+      cursor = textOf(answer["nextCursor"]) || undefined;
+    } while (cursor !== undefined);
+    return count;
+  });
+}
+
+async function step(
+  gateway: GatewayClient,
+  body: TaskChange & { readonly dryRun: boolean },
+  count: number,
+): Promise<JsonObject> {
+  try {
+    return await gateway.call("/tasks/actions", { method: "POST", body });
+  } catch (error) {
+    if (!(error instanceof ExitError) || body.dryRun || body.cursor === undefined) throw error;
+    const place = `${count} ${DONE[body.action]} so far; continue with --cursor ${body.cursor}`;
+    throw new ExitError(`${error.message}\n${place}`);
+  }
+}
+
+// Which tasks a command means: the options are those of GET /tasks.
+
+export interface TaskFilterOptions {
+  readonly status?: string;
+  readonly type?: string;
+  readonly queue?: string;
+  readonly worker?: string;
+  readonly from?: string;
+  readonly to?: string;
+  readonly search?: string;
+  readonly error?: string;
+  readonly group?: string;
+}
+
+/** Adds them to a command. */
+function withTaskFilter(command: Command): Command {
+  return command
+    .option("--status <list>", "scheduled, pending, running, completed, dead, cancelled")
+    .option("--type <list>", "filter by task types (comma-separated)")
+    .option("--queue <list>", "filter by queues (comma-separated)")
+    .option("--worker <list>", "filter by the node of the latest attempt (comma-separated)")
+    .option("--from <date>", "submitted at this time or later", dateTime("--from"))
+    .option("--to <date>", "submitted before this time", dateTime("--to"))
+    .option("--search <text>", "match an ID or key, or search data, errors and keys for this text")
+    .option("--error <text>", "filter by error text")
+    .option("--group <group>", "filter by dead-letter group (see taskmesh dead-letters groups)");
+}
+
+/** Names and values as the gateway takes them. */
+function filterOf({ search, ...options }: TaskFilterOptions): Record<string, string> {
+  const { status, type, queue, worker, from, to, error, group } = options;
+  const all = { status, type, queue, worker, from, to, error, group, q: search };
+  return Object.fromEntries(
+    Object.entries(all).filter((entry): entry is [string, string] => entry[1] !== undefined),
+  );
 }

@@ -1,5 +1,6 @@
 // Installs a Redis server with the package managers that the machine has. Without root, it goes into
 // the user's cache directory. No service is started or enabled: taskmesh needs only the program.
+import { spawn } from "node:child_process";
 import {
   mkdirSync,
   mkdtempSync,
@@ -12,7 +13,6 @@ import {
 import { homedir } from "node:os";
 import path from "node:path";
 import type { Environment } from "../../../platform/config/environment.js";
-import { runCommand } from "./run-command.js";
 
 const PROBE_TIMEOUT_MS = 30_000;
 const INSTALL_TIMEOUT_MS = 300_000;
@@ -186,4 +186,41 @@ async function createCondaEnvironment(run: Run, tool: string, prefix: string): P
   const channel = ["--override-channels", "-c", "conda-forge"];
   await run(tool, "create", "-y", "-p", environment, ...channel, "redis-server>=6.2");
   return path.join(environment, "bin", "redis-server");
+}
+
+// Runs an external program with a time limit and captures its output.
+
+export interface CommandResult {
+  readonly ok: boolean;
+  readonly output: string;
+}
+
+export interface CommandOptions {
+  readonly timeoutMs: number;
+  readonly env: NodeJS.ProcessEnv;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Never rejects. On timeout or abort it sends SIGTERM and resolves without waiting for the exit. */
+function runCommand(
+  command: string,
+  args: readonly string[],
+  { timeoutMs, env, signal }: CommandOptions,
+): Promise<CommandResult> {
+  return new Promise((resolve) => {
+    const child = spawn(command, args, { stdio: ["ignore", "pipe", "pipe"], env, signal });
+    const chunks: Buffer[] = [];
+    child.stdout.on("data", (chunk: Buffer) => chunks.push(chunk));
+    child.stderr.on("data", (chunk: Buffer) => chunks.push(chunk));
+    const timer = setTimeout(() => {
+      child.kill();
+      end(false, `\ntimed out after ${timeoutMs / 1_000} s`);
+    }, timeoutMs);
+    const end = (ok: boolean, more = ""): void => {
+      clearTimeout(timer);
+      resolve({ ok, output: Buffer.concat(chunks).toString("utf8") + more });
+    };
+    child.on("error", (error) => end(false, error.message));
+    child.on("close", (code) => end(code === 0));
+  });
 }

@@ -4,7 +4,6 @@ import { StateMark } from "../../pieces/state-mark.js";
 import type { Frame, Moment } from "../../state/frame.js";
 import { Checks } from "./checks.js";
 import "./health.css";
-import { remedyOf } from "./remedies.js";
 
 const VERDICTS: Readonly<Record<Frame["health"]["status"], string>> = {
   healthy: "Healthy",
@@ -49,4 +48,79 @@ function Reason({ code, message }: Frame["health"]["reasons"][number]) {
       )}
     </li>
   );
+}
+
+// What each finding about the mesh's health means, and what to do about it. The codes are those of the
+// gateway's health check.
+
+export interface Remedy {
+  readonly means: string;
+  readonly remedy: string;
+  /** For a terminal beside the mesh. */
+  readonly command?: string;
+}
+
+const REMEDIES: Readonly<Record<string, Remedy>> = {
+  "no-node": {
+    means: "Tasks cannot be submitted, and the state of running tasks is unknown.",
+    remedy: "Check that the nodes are running and that this gateway can reach their ports.",
+    command: "npx taskmesh status",
+  },
+  "no-leader": {
+    means:
+      "Tasks cannot be submitted until a majority of the voters elects a leader, which takes about a second.",
+    remedy: "If this persists, restore a majority: start stopped nodes and repair broken links.",
+    command: "npx taskmesh status",
+  },
+  "redis-unreachable": {
+    means: "Tasks are accepted and run from the log. Task lists are unavailable.",
+    remedy: "Start Redis, or fix the reported error. It catches up automatically.",
+    command: "npx taskmesh config show",
+  },
+  "redis-behind": {
+    means: "Task lists are stale until Redis has applied the rest of the log.",
+    remedy:
+      "Redis catches up automatically after a restart. If it rejects writes, check its memory, permissions and read-only mode.",
+    command: "npx taskmesh redis",
+  },
+  contradiction: {
+    means: "Two records of the same task disagree. This is a bug.",
+    remedy: "Compare the log with Redis and include the output in a bug report.",
+    command: "npx taskmesh verify",
+  },
+  "node-unreachable": {
+    means:
+      "If it crashed, its tasks restart elsewhere. If it is frozen or cut off, it keeps them until its lease expires. Other work continues while a majority of the voters is available.",
+    remedy: "Restart it or repair its links. A permanently lost node is replaced automatically.",
+    command: "npx taskmesh node --id ID --port PORT",
+  },
+  "gateway-redis-unreachable": {
+    means: "This gateway cannot discover new nodes. It continues to use the known ones.",
+    remedy: "Compare this gateway’s redis.url with that of the nodes, and check the network.",
+    command: "npx taskmesh config show",
+  },
+  clock: {
+    means: "Delays, retries and schedules follow the majority of the clocks. No data is lost.",
+    remedy: "Correct that node’s clock and keep it synchronized, for example with NTP.",
+    command: "timedatectl status",
+  },
+  handlers: {
+    means:
+      "This worker cannot start some task types. They run on other workers, or wait if there are none.",
+    remedy:
+      "A handler is blocking or crashing. Check the worker’s log, and restart it if it does not recover.",
+  },
+  "no-worker": {
+    means: "Tasks are accepted, but no worker is available to run them.",
+    remedy: "Start a node that is not drained.",
+    command: "npx taskmesh node --id n4 --port 50054",
+  },
+  "workers-unknown": {
+    means: "The worker list is unavailable. This is normal during an election.",
+    remedy: "If this persists, check the leader’s log.",
+  },
+};
+
+function remedyOf(code: string): Remedy | undefined {
+  return REMEDIES[code];
 }

@@ -2,11 +2,9 @@
 // that text keeps its size on every screen. Nodes and links are links of the page: Enter opens them.
 import { Figure, formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import type { Frame, Moment, NodeFrame } from "../../state/frame.js";
+import type { Frame, Moment, NodeFrame, Happening } from "../../state/frame.js";
 import { hrefOf } from "../../state/route.js";
-import { arrowsOf } from "./arrows.js";
 import { type Link, linksOf, type Place, placesOf, shownNodes, troubleOf } from "./places.js";
-import { Travelling } from "./travelling.js";
 
 /** Delays of links that are well are shown up to so many nodes. */
 const MAX_LABELLED = 6;
@@ -212,3 +210,75 @@ function RingNode({ node, frame, place, isChosen }: RingNodeProps) {
 
 const leaseOf = ({ leaseLeftMs }: NodeFrame): string =>
   leaseLeftMs === null || leaseLeftMs <= 0 ? "no lease · " : "";
+
+// Who said something to whom in the happening that was stepped to.
+
+export interface Arrow {
+  readonly from: string;
+  readonly to: string;
+  /** A vote that was not given. */
+  readonly isRefused: boolean;
+}
+
+/** How long a happening stays drawn while time is played. */
+const DRAWN_MS = 400;
+
+/** Of the happening at the moment that is looked at; none live, where the links themselves tell. */
+function arrowsOf({ frame, happenings, nowMs, isPast }: Moment): readonly Arrow[] {
+  const happening = happenings.at(-1);
+  if (!isPast || happening === undefined || happening.atMs < nowMs - DRAWN_MS) return [];
+  return spoken(
+    happening,
+    frame.nodes.filter(({ role }) => role !== "learner").map(({ id }) => id),
+  );
+}
+
+function spoken({ kind, nodeId, facts }: Happening, voters: readonly string[]): readonly Arrow[] {
+  if (nodeId === null) return [];
+  const toAll = (): readonly Arrow[] =>
+    voters.filter((id) => id !== nodeId).map((to) => ({ from: nodeId, to, isRefused: false }));
+  switch (kind) {
+    case "pre-vote":
+    case "campaign":
+    case "leader":
+      return toAll();
+    case "vote":
+      return [
+        { from: nodeId, to: String(facts["candidate"]), isRefused: facts["isGiven"] !== true },
+      ];
+    case "transfer":
+      return [{ from: nodeId, to: String(facts["to"]), isRefused: false }];
+    default:
+      return [];
+  }
+}
+
+// Entries on their way from the leader: a dot for each that arrived at a follower, and a flow where there are
+// too many to be told apart.
+
+/** Per second; above, dots would say no more than a flow. */
+const MAX_TOLD_APART = 12;
+
+export interface TravellingProps {
+  readonly moment: Moment;
+  readonly places: ReadonlyMap<string, Place>;
+}
+
+function Travelling({ moment, places }: TravellingProps) {
+  const { leaderId, nodes, rates } = moment.frame;
+  const from = places.get(leaderId ?? "");
+  if (from === undefined || rates.entriesPerSecond === 0) return null;
+  const isFlow = rates.entriesPerSecond > MAX_TOLD_APART;
+  return nodes.map(({ id, state, log }) => {
+    const to = places.get(id);
+    if (to === undefined || id === leaderId || state !== "active") return null;
+    // With a new key, the dot sets out again.
+    return (
+      <span
+        key={isFlow ? id : `${id} ${log.last}`}
+        class={isFlow ? "entry flowing" : "entry"}
+        style={{ "--x": from.x, "--y": from.y, "--dx": to.x - from.x, "--dy": to.y - from.y }}
+      />
+    );
+  });
+}

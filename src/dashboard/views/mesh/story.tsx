@@ -1,11 +1,10 @@
 // What happened, in sentences, the newest first; each leads to its moment and to what explains it.
 import { formatClock } from "../../pieces/age.js";
 import { Empty } from "../../pieces/empty.js";
-import type { Moment } from "../../state/frame.js";
+import type { Moment, Happening } from "../../state/frame.js";
 import { lookAt } from "../../state/playback.js";
 import { currentRoute, hrefOf } from "../../state/route.js";
 import { hasPage, LEARN } from "./concept.js";
-import { folded } from "./folded.js";
 
 /** Older ones are reached by stepping back. */
 const MAX_SHOWN = 60;
@@ -63,4 +62,36 @@ export function Explained({ concept, section = null }: ExplainedProps) {
       </a>
     </>
   );
+}
+
+// What happens again and again is told once: a node that is cut off asks for votes every few seconds.
+
+export interface Told {
+  readonly happening: Happening;
+  /** How often it happened since something else did. */
+  readonly times: number;
+}
+
+/** These come in rounds; anything else ends a round. */
+const REPEATED: ReadonlySet<string> = new Set(["pre-vote", "vote", "lease-lost", "lease-gained"]);
+
+/** The newest first, at most `max` of them. */
+function folded(happenings: readonly Happening[], max: number): readonly Told[] {
+  const told: Told[] = [];
+  let round = new Map<string, number>();
+  for (let at = happenings.length - 1; at >= 0 && told.length < max; at -= 1) {
+    const happening = happenings[at];
+    if (happening === undefined) break;
+    if (!REPEATED.has(happening.kind)) round = new Map();
+    const words = happening.text.replace(/\d+ ms/, "");
+    const place = round.get(words);
+    const before = place === undefined ? undefined : told[place];
+    if (place !== undefined && before !== undefined) {
+      told[place] = { ...before, times: before.times + 1 };
+    } else {
+      round.set(words, told.length);
+      told.push({ happening, times: 1 });
+    }
+  }
+  return told;
 }

@@ -1,13 +1,15 @@
 // Queues and types of task: how each does now, its last hour, and what is set for it.
+import { formatSpan } from "../../pieces/age.js";
 import { Empty } from "../../pieces/empty.js";
+import { Figure } from "../../pieces/figure.js";
+import { type Column, Table } from "../../pieces/table.js";
 import type { Moment } from "../../state/frame.js";
-import { currentRoute, hrefOf } from "../../state/route.js";
+import { currentRoute, hrefOf, goTo } from "../../state/route.js";
 import { Charts } from "./charts.js";
 import { QueueControls } from "./queue-controls.js";
-import { useQueues } from "./queue.js";
 import { QueueTable } from "./queue-table.js";
-import type { Scope } from "./statistics.js";
-import { TypeTable } from "./type-table.js";
+import { useQueues } from "./queue.js";
+import { type Scope, newest, type Series, useRecent, type Values } from "./statistics.js";
 import "./queues.css";
 
 const RANGE_MINUTES = [1, 5, 15, 60] as const;
@@ -71,4 +73,58 @@ function ChosenQueue({ name, moment }: { readonly name: string; readonly moment:
     return <Empty>There is no queue “{name}”. Submitting a task to it creates it.</Empty>;
   }
   return <QueueControls key={name} queue={queue} moment={moment} />;
+}
+
+// The types of task that were submitted or run within the last hour, and how each does now.
+
+interface Row {
+  readonly type: string;
+  readonly series: Series;
+}
+
+const COLUMNS: readonly Column<Row>[] = [
+  { title: "Type", width: "minmax(8ch, 1fr)", cell: ({ type }) => type },
+  number("Running", ({ running }) => running),
+  { ...number("Submitted/s", ({ submittedPerSecond }) => submittedPerSecond), isExtra: true },
+  number("Completed/s", ({ completedPerSecond }) => completedPerSecond),
+  { ...number("Failed/s", ({ failedPerSecond }) => failedPerSecond), isExtra: true },
+  { ...span("Wait p50", ({ waitingMs }) => waitingMs.p50), isExtra: true },
+  { ...span("Run p50", ({ runningMs }) => runningMs.p50), isExtra: true },
+  span("Run p99", ({ runningMs }) => runningMs.p99),
+];
+
+function number(title: string, valuesOf: (series: Series) => Values): Column<Row> {
+  return {
+    title,
+    width: "12ch",
+    align: "end",
+    cell: ({ series }) => <Figure value={newest(valuesOf(series))} />,
+  };
+}
+
+function span(title: string, valuesOf: (series: Series) => Values): Column<Row> {
+  return {
+    title,
+    width: "11ch",
+    align: "end",
+    cell: ({ series }) => {
+      const ms = newest(valuesOf(series));
+      return <span class="figure">{ms === null ? "–" : formatSpan(ms)}</span>;
+    },
+  };
+}
+
+function TypeTable() {
+  const { types } = useRecent();
+  const rows = Object.entries(types).map(([type, series]) => ({ type, series }));
+  return (
+    <Table
+      label="Types"
+      columns={COLUMNS}
+      rows={rows.sort((a, b) => a.type.localeCompare(b.type))}
+      keyOf={({ type }) => type}
+      onOpen={({ type }) => goTo("queues", type, { by: "type" })}
+      empty={<Empty>No task was submitted or run within the last hour.</Empty>}
+    />
+  );
 }

@@ -1,14 +1,15 @@
 // What narrows the list down. Everything that is chosen stands in the address, the text in the search field of
 // the navigation as well.
 import { useSignal } from "@preact/signals";
+import { formatNumber } from "../../pieces/figure.js";
+import { StateMark } from "../../pieces/state-mark.js";
+import { useTypedText } from "../../pieces/typed-text.js";
 import { useAnswer } from "../../state/answers.js";
 import type { Frame } from "../../state/frame.js";
-import { setParams } from "../../state/route.js";
-import { StateMark } from "../../pieces/state-mark.js";
-import { formatNumber } from "../../pieces/figure.js";
-import { useTypedText } from "../../pieces/typed-text.js";
-import { chosenFilter, chosenOrder } from "./filter.js";
-import { TimeFilter } from "./time-filter.js";
+import { setParams, currentRoute } from "../../state/route.js";
+import { endMs } from "../../state/store.js";
+import type { TaskFilter } from "../../state/task.js";
+import type { Order } from "./task-search.js";
 import { useTypes } from "./types.js";
 
 const STATES = ["scheduled", "pending", "running", "completed", "dead", "cancelled"] as const;
@@ -142,4 +143,107 @@ function TextFound() {
 
 function choose(name: string, value: string): void {
   setParams({ [name]: value.trim() === "" ? null : value.trim() });
+}
+
+// The filters of the list as they stand in the address, which are those of `GET /tasks`.
+
+const NAMES = ["status", "type", "queue", "worker", "from", "to", "q", "error", "group"] as const;
+
+/** What the address narrows the list down to. */
+export function chosenFilter(): TaskFilter {
+  const { params } = currentRoute();
+  return Object.fromEntries(
+    NAMES.flatMap((name) => {
+      const value = params[name]?.trim() ?? "";
+      return value === "" ? [] : [[name, value]];
+    }),
+  );
+}
+
+/** Parameters that lift every filter. */
+export const NO_FILTER: Readonly<Record<string, null>> = Object.fromEntries(
+  NAMES.map((name) => [name, null]),
+);
+
+export const isFiltered = (filter: TaskFilter): boolean => Object.keys(filter).length > 0;
+
+export function chosenOrder(): Order {
+  return currentRoute().params["order"] === "oldest" ? "oldest" : "newest";
+}
+
+// When a task was submitted: of late, or between two times.
+
+const SPANS = [
+  { title: "last 5 minutes", ms: 300_000 },
+  { title: "last hour", ms: 3_600_000 },
+  { title: "last day", ms: 86_400_000 },
+] as const;
+
+function TimeFilter() {
+  const { from, to } = chosenFilter();
+  const isSet = from !== undefined || to !== undefined;
+  const choose = (value: string): void => {
+    const ms = Number(value);
+    const since = value === "" ? null : new Date(endMs.peek() - ms).toISOString();
+    setParams({ from: since, to: null });
+  };
+  return (
+    <>
+      <label>
+        Submitted
+        <select
+          value={isSet ? "between" : ""}
+          onChange={({ currentTarget }) => choose(currentTarget.value)}
+        >
+          <option value="">at any time</option>
+          {SPANS.map(({ title, ms }) => (
+            <option key={ms} value={ms}>
+              {title}
+            </option>
+          ))}
+          {isSet ? <option value="between">between</option> : null}
+        </select>
+      </label>
+      {isSet ? (
+        <>
+          <Time name="from" title="from" value={from} />
+          <Time name="to" title="to" value={to} />
+        </>
+      ) : null}
+    </>
+  );
+}
+
+interface TimeProps {
+  readonly name: "from" | "to";
+  readonly title: string;
+  /** ISO 8601, as in the address. */
+  readonly value: string | undefined;
+}
+
+function Time({ name, title, value }: TimeProps) {
+  const field = useTypedText(localTime(value));
+  const change = (local: string): void => {
+    const atMs = Date.parse(local);
+    setParams({ [name]: Number.isNaN(atMs) ? null : new Date(atMs).toISOString() });
+  };
+  return (
+    <label>
+      {title}
+      <input
+        type="datetime-local"
+        step={1}
+        ref={field}
+        onChange={({ currentTarget }) => change(currentTarget.value)}
+      />
+    </label>
+  );
+}
+
+/** As the field of the browser takes it: in the reader's time zone, without naming that. */
+function localTime(iso: string | undefined): string {
+  const atMs = Date.parse(iso ?? "");
+  if (Number.isNaN(atMs)) return "";
+  const zoneMs = new Date(atMs).getTimezoneOffset() * 60_000;
+  return new Date(atMs - zoneMs).toISOString().slice(0, 19);
 }

@@ -1,8 +1,12 @@
 // One task: why it stands where it does, its story, and everything that is known of it.
+import { useSignal } from "@preact/signals";
+import { formatClock, formatSpan } from "../../pieces/age.js";
 import { changeMany } from "../../pieces/change-many.js";
 import { doAndTell } from "../../pieces/confirm.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { Empty } from "../../pieces/empty.js";
+import { Fact, Facts } from "../../pieces/facts.js";
+import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useAnswer } from "../../state/answers.js";
 import { call } from "../../state/calls.js";
@@ -12,12 +16,8 @@ import { canDo } from "../../state/session.js";
 import type { Task } from "../../state/task.js";
 import { Attempts } from "./attempts.js";
 import { Dependencies } from "./dependencies.js";
-import { JsonText } from "./json-text.js";
 import { Part } from "./part.js";
-import { Settings } from "./settings.js";
-import { storyOf } from "./story.js";
-import { Story } from "./story-line.js";
-import { TaskLog } from "./task-log.js";
+import { storyOf, Story } from "./story.js";
 import { sentence, type Why } from "./why.js";
 
 export interface OneTaskProps {
@@ -111,4 +111,130 @@ function NoTask({ id, problem, isPast }: NoTaskProps) {
       )}
     </section>
   );
+}
+
+// A JSON value to be read, and to be copied whole.
+
+/** Shown at first: data may have a million characters. */
+const FIRST_CHARS = 4_000;
+
+function JsonText({ value }: { readonly value: unknown }) {
+  const isWhole = useSignal(false);
+  const text = JSON.stringify(value, null, 2);
+  const isCut = text.length > FIRST_CHARS && !isWhole.value;
+  return (
+    <>
+      {/* A region that scrolls is reached by keyboard. */}
+      <pre class="json" tabIndex={0}>
+        {isCut ? text.slice(0, FIRST_CHARS) : text}
+      </pre>
+      {isCut ? (
+        <button type="button" onClick={() => (isWhole.value = true)}>
+          Show all {formatNumber(text.length)} characters
+        </button>
+      ) : null}
+    </>
+  );
+}
+
+// What the handlers of a task wrote with `ctx.log`, the oldest line first.
+
+interface Line {
+  readonly at: string;
+  readonly attempt: number;
+  readonly level: "debug" | "info" | "warn" | "error";
+  readonly message: string;
+  readonly fields: Readonly<Record<string, unknown>> | null;
+}
+
+/** @param path of the call; its answer holds all lines that are kept */
+function TaskLog({ path }: { readonly path: string }) {
+  const lines = useAnswer<{ readonly lines: readonly Line[] }>(path).data?.lines ?? [];
+  if (lines.length === 0) return null;
+  return (
+    <Part title="Log">
+      <ol class="log" tabIndex={0}>
+        {lines.map(({ at, attempt, level, message, fields }, place) => (
+          <li key={place} data-level={level}>
+            <time dateTime={at}>{formatClock(Date.parse(at))}</time>
+            <span class="aside">
+              {attempt}/{level}
+            </span>
+            <span>
+              {message}
+              {fields === null ? null : <span class="aside"> {JSON.stringify(fields)}</span>}
+            </span>
+          </li>
+        ))}
+      </ol>
+    </Part>
+  );
+}
+
+// How a task was submitted.
+
+export interface SettingsProps {
+  readonly task: Task;
+  readonly traceId: string | null;
+}
+
+function Settings({ task, traceId }: SettingsProps) {
+  const { queue, priority, maxAttempts, backoff, timeoutMs, requires, schedule, parent } = task;
+  return (
+    <Part title="Submitted with">
+      <Facts>
+        <Fact name="Queue">
+          <a href={hrefOf("queues", queue)}>{queue}</a>
+        </Fact>
+        <Fact name="Priority">{priority} of 9</Fact>
+        <Fact name="Attempts">
+          at most {maxAttempts}
+          {backoff === null ? null : `, ${backoffText(backoff)}`}
+        </Fact>
+        {timeoutMs === null ? null : <Fact name="Timeout">{formatSpan(timeoutMs)} an attempt</Fact>}
+        <Time name="Not before" at={task.status === "scheduled" ? task.runAt : null} />
+        <Time name="Deadline" at={task.deadlineAt} />
+        {requires.length === 0 ? null : <Fact name="Required labels">{requires.join(", ")}</Fact>}
+        <Key name="Idempotency key" text={task.idempotencyKey} />
+        <Key name="Unique key" text={task.uniqueKey} />
+        {schedule === null ? null : (
+          <Fact name="Schedule">
+            <a href={hrefOf("schedules", schedule)}>{schedule}</a>
+          </Fact>
+        )}
+        {parent === null ? null : (
+          <Fact name="Submitted by">
+            <a href={hrefOf("tasks", parent)}>{parent}</a>
+          </Fact>
+        )}
+        {Object.entries(task.metadata).map(([name, text]) => (
+          <Key key={name} name={name} text={text} />
+        ))}
+        <Key name="Trace" text={traceId} />
+      </Facts>
+    </Part>
+  );
+}
+
+function Time({ name, at }: { readonly name: string; readonly at: string | null }) {
+  if (at === null) return null;
+  return (
+    <Fact name={name}>
+      <time dateTime={at}>{new Date(at).toLocaleString()}</time>
+    </Fact>
+  );
+}
+
+function Key({ name, text }: { readonly name: string; readonly text: string | null }) {
+  if (text === null) return null;
+  return (
+    <Fact name={name}>
+      <Copyable text={text} />
+    </Fact>
+  );
+}
+
+function backoffText({ type, delayMs, maxMs }: NonNullable<Task["backoff"]>): string {
+  if (type === "fixed") return `${formatSpan(delayMs)} apart`;
+  return `first ${formatSpan(delayMs)} apart, doubling up to ${formatSpan(maxMs)}`;
 }

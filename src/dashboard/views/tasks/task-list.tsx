@@ -1,20 +1,23 @@
 // The tasks that the filters find, to look at one or to change many.
 import { useSignal } from "@preact/signals";
-import { useEffect } from "preact/hooks";
-import { formatClock } from "../../pieces/age.js";
+import { useEffect, useMemo } from "preact/hooks";
+import { formatClock, Age, formatSpan } from "../../pieces/age.js";
+import { Copyable } from "../../pieces/copyable.js";
 import { curl, Empty } from "../../pieces/empty.js";
 import { formatNumber } from "../../pieces/figure.js";
-import { Table } from "../../pieces/table.js";
+import { StateMark } from "../../pieces/state-mark.js";
+import { Table, type Column } from "../../pieces/table.js";
+import { keepAnswer, useAnswer } from "../../state/answers.js";
+import { call } from "../../state/calls.js";
 import type { Moment } from "../../state/frame.js";
 import { useKeys } from "../../state/keys.js";
 import { goTo, hrefOf, setParams } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import { chosenFilter, chosenOrder, isFiltered, NO_FILTER } from "./filter.js";
-import { Filters } from "./filters.js";
+import { newestFrame } from "../../state/store.js";
+import type { Task, TaskFilter } from "../../state/task.js";
+import { chosenFilter, chosenOrder, isFiltered, NO_FILTER, Filters } from "./filters.js";
 import { type Selection, SelectionBar } from "./selection-bar.js";
-import { columnsAt } from "./task-columns.js";
-import type { SearchState } from "./task-search.js";
-import { useSearch } from "./use-search.js";
+import { type SearchState, NOTHING_YET, type Order, type Page, TaskSearch } from "./task-search.js";
 
 const KEYS = [{ keys: "n", does: "submit a task", run: () => goTo("tasks", "new") }];
 
@@ -103,4 +106,115 @@ function NoTasks({ found: { isSearching, problem } }: { readonly found: SearchSt
       No tasks yet. Submitted tasks appear here, newest first:
     </Empty>
   );
+}
+
+// What a row of the list tells of a task.
+
+/** Of data and errors: more than fits on any screen. */
+const MAX_TEXT = 240;
+
+const COLUMNS: readonly Column<Task>[] = [
+  { title: "State", width: "11ch", cell: ({ status }) => <StateMark state={status} /> },
+  {
+    title: "Type",
+    width: "minmax(7ch, 1fr)",
+    cell: ({ type }) => <span title={type}>{type}</span>,
+  },
+  { title: "Error or data", width: "minmax(8ch, 3fr)", cell: says },
+  { title: "Queue", width: "minmax(6ch, 10ch)", isExtra: true, cell: ({ queue }) => queue },
+  { title: "Node", width: "6ch", isExtra: true, cell: ({ workerId }) => workerId },
+  {
+    title: "Attempts",
+    width: "8ch",
+    align: "end",
+    isExtra: true,
+    cell: ({ attempts, maxAttempts }) => (
+      <span class="figure">
+        {attempts} of {maxAttempts}
+      </span>
+    ),
+  },
+  { title: "ID", width: "23ch", isExtra: true, cell: ({ id }) => <Copyable text={id} /> },
+];
+
+/** @param nowMs of the moment that is shown */
+function columnsAt(nowMs: number): readonly Column<Task>[] {
+  return [
+    ...COLUMNS,
+    {
+      title: "Duration",
+      width: "7ch",
+      align: "end",
+      isExtra: true,
+      cell: (task) => <span class="figure">{ranFor(task, nowMs)}</span>,
+    },
+    {
+      title: "Age",
+      width: "7ch",
+      align: "end",
+      cell: ({ createdAt }) => <Age atMs={Date.parse(createdAt)} nowMs={nowMs} />,
+    },
+  ];
+}
+
+function says({ status, error, data }: Task) {
+  if (error === null || status === "completed") {
+    return <span class="data-text">{JSON.stringify(data).slice(0, MAX_TEXT)}</span>;
+  }
+  // "Error" alone tells nothing.
+  const name = error.name === "Error" ? "" : `${error.name}: `;
+  return <span class="error-text">{`${name}${error.message}`.slice(0, MAX_TEXT)}</span>;
+}
+
+function ranFor({ status, startedAt, finishedAt }: Task, nowMs: number): string {
+  if (startedAt === null) return "";
+  const startMs = Date.parse(startedAt);
+  if (status === "running") return formatSpan(Math.max(0, nowMs - startMs));
+  return finishedAt === null ? "" : formatSpan(Date.parse(finishedAt) - startMs);
+}
+
+// The tasks that a filter finds, for a view: asked of the gateway, and kept for stepping back in time.
+
+/** Of each look at the list. */
+const KEPT_ROWS = 50;
+
+export interface Search {
+  /** Tells one search from another. */
+  readonly key: string;
+  readonly search: TaskSearch;
+  /** Now, or at the moment in the past that is looked at. */
+  readonly found: SearchState;
+}
+
+function useSearch(filter: TaskFilter, order: Order, isPast: boolean): Search {
+  const key = pathOf({ ...filter, order });
+  const search = useMemo(() => {
+    const ask = ({ limit, ...from }: { limit: number }, signal: AbortSignal): Promise<Page> =>
+      call("GET", pathOf({ ...filter, order, ...from, limit: String(limit) }), undefined, signal);
+    return new TaskSearch(ask, order);
+  }, [key, isPast]);
+  useEffect(() => {
+    if (isPast) return undefined;
+    const unsubscribe = newestFrame.subscribe(() => search.changed());
+    return () => {
+      unsubscribe();
+      search.end();
+    };
+  }, [search]);
+  const { rows } = search.state.value;
+  useEffect(() => {
+    if (!isPast) keepAnswer(key, rows.slice(0, KEPT_ROWS));
+  }, [rows]);
+  const before = useAnswer<readonly Task[]>(isPast ? key : null).data;
+  return { key, search, found: isPast ? foundBefore(before) : search.state.value };
+}
+
+function foundBefore(rows: readonly Task[] | undefined): SearchState {
+  const problem =
+    rows === undefined ? "The dashboard had not loaded these tasks at that time." : null;
+  return { ...NOTHING_YET, rows: rows ?? [], isSearching: false, problem };
+}
+
+function pathOf(query: Readonly<Record<string, string>>): string {
+  return `tasks?${new URLSearchParams(query).toString()}`;
 }

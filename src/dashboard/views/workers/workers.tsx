@@ -7,14 +7,49 @@ import { Empty } from "../../pieces/empty.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { type Column, Table } from "../../pieces/table.js";
+import { useAnswer } from "../../state/answers.js";
 import { call } from "../../state/calls.js";
 import type { Moment, NodeFrame } from "../../state/frame.js";
 import { currentRoute, goTo } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import { ExternalWorkers } from "./external-workers.js";
 import { Troubles } from "./troubles.js";
-import { COMPLETED, FAILED, RUNNING } from "./work-columns.js";
 import { Worker } from "./worker.js";
+
+// What a worker runs and has done: columns of the nodes and of workers in processes of their own alike.
+
+export interface Worked {
+  readonly running: number;
+  readonly concurrency: number;
+  readonly completed: number;
+  readonly failed: number;
+}
+
+const RUNNING: Column<Worked> = {
+  title: "Running",
+  width: "8ch",
+  align: "end",
+  cell: ({ running, concurrency }) => (
+    <>
+      <Figure value={running} /> / <Figure value={concurrency} />
+    </>
+  ),
+};
+
+const COMPLETED: Column<Worked> = {
+  title: "Completed",
+  width: "11ch",
+  align: "end",
+  isExtra: true,
+  cell: ({ completed }) => <Figure value={completed} />,
+};
+
+const FAILED: Column<Worked> = {
+  title: "Failed",
+  width: "8ch",
+  align: "end",
+  isExtra: true,
+  cell: ({ failed }) => <Figure value={failed} />,
+};
 
 const COLUMNS: readonly Column<NodeFrame>[] = [
   { title: "Node", width: "minmax(5ch, 12ch)", cell: ({ id }) => <Copyable text={id} /> },
@@ -94,4 +129,60 @@ async function drain({ id, running }: NodeFrame): Promise<void> {
     action: `Drain ${id}`,
   });
   if (isSure) await doAndTell(call("POST", `workers/${id}/drain`), () => `${id} is draining.`);
+}
+
+// Workers in processes of their own, which are no nodes: by whom they are attached, and what they run.
+
+/** Of `GET /workers`. */
+interface ExternalWorker extends Worked {
+  readonly id: string;
+  readonly role: string;
+  readonly state: string;
+  readonly attachedBy: string | null;
+  readonly heldTypes: readonly string[];
+  readonly types: readonly string[];
+}
+
+const EXTERNAL_COLUMNS: readonly Column<ExternalWorker>[] = [
+  { title: "Worker", width: "minmax(12ch, 30ch)", cell: ({ id }) => <Copyable text={id} /> },
+  { title: "Node", width: "8ch", isExtra: true, cell: ({ attachedBy }) => attachedBy },
+  {
+    title: "State",
+    width: "10ch",
+    cell: ({ state, heldTypes }) =>
+      state === "active" && heldTypes.length > 0 ? (
+        <StateMark state="failed">stuck</StateMark>
+      ) : (
+        <StateMark state={state} />
+      ),
+  },
+  RUNNING,
+  COMPLETED,
+  FAILED,
+  {
+    title: "Task types",
+    width: "minmax(10ch, 1fr)",
+    isExtra: true,
+    cell: ({ types }) => types.join(", "),
+  },
+];
+
+/** Nothing where there are none. */
+function ExternalWorkers() {
+  const { data } = useAnswer<{ readonly workers: readonly ExternalWorker[] }>("workers");
+  const workers = (data?.workers ?? []).filter(({ role }) => role === "external");
+  if (workers.length === 0) return null;
+  return (
+    <section aria-labelledby="external-workers">
+      <h2 id="external-workers">External workers</h2>
+      <Table
+        label="External workers"
+        columns={EXTERNAL_COLUMNS}
+        rows={workers}
+        keyOf={({ id }) => id}
+        onOpen={({ id }) => goTo("tasks", null, { worker: id })}
+        empty={null}
+      />
+    </section>
+  );
 }

@@ -3,10 +3,22 @@
 import { Metadata } from "@grpc/grpc-js";
 
 import { QueueError } from "../../../contract/errors.js";
-import { type CallFailure, isOfTheMoment, type RepeatEffect } from "../../../rpc/transport/call-outcome.js";
+import {
+  type CallFailure,
+  isOfTheMoment,
+  type RepeatEffect,
+} from "../../../rpc/transport/call-outcome.js";
 import type { ClientPool } from "../../../rpc/transport/client-pool.js";
-import { findLeader, hasMoved, leadershipChange, noLeader } from "./leader-locator.js";
-import { deadlineOf, hopsOf, type LeaderOperation, LeaderTries } from "./leader-try.js";
+import {
+  findLeader,
+  hasMoved,
+  leadershipChange,
+  noLeader,
+  deadlineOf,
+  hopsOf,
+  type LeaderOperation,
+  LeaderTries,
+} from "./leader-try.js";
 import {
   DEFAULT_LEADER_WAIT_MS,
   FORWARDED_LEADER_WAIT_MS,

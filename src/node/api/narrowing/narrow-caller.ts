@@ -5,8 +5,7 @@ import { HIDDEN_PAYLOAD, type Reach } from "../../../security/access/grants.js";
 import type { Operation } from "../../../gen/mesh/v1/operation.js";
 import type { Task } from "../../../gen/mesh/v1/task.js";
 import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
-import { DEFAULT_QUEUE } from "../../../contract/input/name-rule.js";
-import { isOperationId } from "../../../contract/input/operation-id-rule.js";
+import { DEFAULT_QUEUE, isOperationId } from "../../../contract/input/identifiers.js";
 import { QueueError } from "../../../contract/errors.js";
 import type { CallerReach } from "../server/caller-reach.js";
 

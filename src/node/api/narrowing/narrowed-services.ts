@@ -3,7 +3,10 @@ import {
   type ClusterServiceServer,
   ClusterServiceService,
 } from "../../../gen/mesh/v1/cluster_service.js";
-import { type QueueServiceServer, QueueServiceService } from "../../../gen/mesh/v1/queue_service.js";
+import {
+  type QueueServiceServer,
+  QueueServiceService,
+} from "../../../gen/mesh/v1/queue_service.js";
 import {
   type ScheduleServiceServer,
   ScheduleServiceService,

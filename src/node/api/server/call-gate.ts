@@ -1,15 +1,25 @@
 // The gate of a node that asks who calls: before any handler sees a call it is established who sent it, by its
 // token or by the certificate of the connection, and whether that may call the method. What is served later is
 // behind it, too.
+import { X509Certificate } from "node:crypto";
+import type { ServerHttp2Session } from "node:http2";
 import {
   type Metadata,
   ServerInterceptingCall,
   type ServerInterceptor,
   status,
 } from "@grpc/grpc-js";
+import { QueueError } from "../../../contract/errors.js";
+import { claimedSender, isOfMesh } from "../../../rpc/transport/caller-identity.js";
+import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
 import { type AuditLog, isAudited } from "../../../security/access/audit-log.js";
-import type { CallRates } from "../../../security/access/call-rates.js";
-import { bearerIn, callerBy, mayNameCallers, parseCaller } from "../../../security/access/callers.js";
+import {
+  bearerIn,
+  callerBy,
+  mayNameCallers,
+  parseCaller,
+} from "../../../security/access/callers.js";
+import { callerAt } from "../../../security/access/connection.js";
 import type { Reach } from "../../../security/access/grants.js";
 import { GRPC_RIGHTS } from "../../../security/access/grpc-calls.js";
 import type { KnownTokens } from "../../../security/access/known-tokens.js";
@@ -21,13 +31,11 @@ import {
   type Principal,
   reachBy,
   refusalOf,
+  principalOf,
 } from "../../../security/access/principal.js";
+import type { CallRates } from "../../../security/access/rate-limits.js";
 import { StandingCalls } from "../../../security/access/standing-calls.js";
-import { QueueError } from "../../../contract/errors.js";
-import { claimedSender, isOfMesh } from "../../../rpc/transport/caller-identity.js";
 import { CALLER_KEY, markReach } from "./caller-reach.js";
-import { certifiedSenders, type InterceptedCall, sessionOf } from "./call-sender.js";
-import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
 
 /** Set here and never taken from outside: the node whose certificate the caller has. */
 const CERTIFIED_NODE_KEY = "taskmesh-certified-node";
@@ -208,4 +216,44 @@ function targetOf(message: unknown): string {
   if (typeof message !== "object" || message === null) return "";
   const fields = ["id", "name", "to"].map((key): unknown => Reflect.get(message, key));
   return fields.find((value): value is string => typeof value === "string" && value !== "") ?? "";
+}
+
+// Whom the connection of a call stands for, by its certificate.
+
+export type InterceptedCall = Parameters<ServerInterceptor>[1];
+
+/** @param mesh that is called */
+function certifiedSenders(mesh: string): (call: InterceptedCall) => Principal {
+  // A certificate takes 70 µs to be read, and is the same for all calls of a connection.
+  const known = new WeakMap<object, Principal>();
+  return (call) => {
+    const session = sessionOf(call);
+    if (session === undefined) return principalIn(call.getAuthContext(), mesh);
+    let principal = known.get(session);
+    if (principal === undefined) {
+      principal = callerAt(session.socket, mesh);
+      known.set(session, principal);
+    }
+    return principal;
+  };
+}
+
+/** The HTTP/2 session of a call; grpc-js keeps it to itself, under the interceptors that came before. */
+function sessionOf(call: object): ServerHttp2Session | undefined {
+  let inner: unknown = call;
+  while (isObject(inner) && "nextCall" in inner) inner = inner.nextCall;
+  if (!isObject(inner) || !("stream" in inner) || !isObject(inner.stream)) return undefined;
+  const session: unknown = Reflect.get(inner.stream, "session");
+  return isObject(session) ? (session as ServerHttp2Session) : undefined;
+}
+
+const isObject = (value: unknown): value is object => typeof value === "object" && value !== null;
+
+/** As grpc-js tells it, which is nothing of certificates that do not count. */
+function principalIn(
+  { sslPeerCertificate }: ReturnType<InterceptedCall["getAuthContext"]>,
+  mesh: string,
+): Principal {
+  const shown = sslPeerCertificate && new X509Certificate(sslPeerCertificate.raw);
+  return principalOf(shown, mesh);
 }

@@ -1,14 +1,22 @@
 // A node's gRPC server: binds, bounds and stops; what it serves is given to it.
-import { Server, ServerCredentials, type ServerOptions } from "@grpc/grpc-js";
-
+import {
+  Server,
+  ServerCredentials,
+  type ServerOptions,
+  ServerInterceptingCall,
+  type ServerInterceptor,
+  status,
+} from "@grpc/grpc-js";
 import { joinHostPort } from "../../../contract/input/host-port.js";
+import { BindFailed, PortTaken } from "../../../rpc/transport/errors.js";
+import {
+  DEFAULT_SHUTDOWN_GRACE_MS,
+  MAX_MESSAGE_BYTES,
+} from "../../../rpc/transport/fixed-bounds.js";
 import type { CertificateWatch } from "../../../security/tls/certificate-watch.js";
 import { NodeServerCredentials } from "../../../security/tls/grpc-credentials.js";
-import { type CallListener, countingCalls } from "./call-counting.js";
 import { type CallGateOptions, gateOfCalls } from "./call-gate.js";
-import { BindFailed, PortTaken } from "../../../rpc/transport/errors.js";
 import { readable, type ServedService } from "./readable-requests.js";
-import { DEFAULT_SHUTDOWN_GRACE_MS, MAX_MESSAGE_BYTES } from "../../../rpc/transport/fixed-bounds.js";
 
 export interface GrpcServerOptions {
   readonly host: string;
@@ -112,4 +120,32 @@ function shutDown(server: Server, graceMs: number): Promise<void> {
       resolve();
     });
   });
+}
+
+// Counts the gRPC calls of a server by how they ended, whoever ends them. Only methods that are served are
+// seen here, which bounds their number.
+
+/**
+ * @param path /package.Service/Method
+ * @param code name of the status, such as "OK"
+ */
+export type CallListener = (path: string, code: string) => void;
+
+/** Tells `ended` of each call once: as it was answered, or CANCELLED where its caller was gone before. */
+function countingCalls(ended: CallListener): ServerInterceptor {
+  return ({ path }, call) => {
+    let isOver = false;
+    const over = (code: status): void => {
+      if (!isOver) ended(path, status[code]);
+      isOver = true;
+    };
+    return new ServerInterceptingCall(call, {
+      // Comes after every end of a call, too.
+      start: (next) => next({ onCancel: () => over(status.CANCELLED) }),
+      sendStatus: (answer, next) => {
+        over(answer.code);
+        next(answer);
+      },
+    });
+  };
 }

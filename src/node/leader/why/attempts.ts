@@ -17,7 +17,7 @@ import {
 } from "../../../queue/task/attempt-ending.js";
 import type { Considered, Placement } from "../../../queue/why/placements.js";
 import { listed, reason } from "../../../queue/why/reason.js";
-import { fits, takesQueue } from "../../../queue/balancing/candidate.js";
+import { fits, takesQueue } from "../../../queue/balancing/policy.js";
 
 export interface AttemptSources {
   /** Undefined where this leader did not make the entry, or has forgotten it. */

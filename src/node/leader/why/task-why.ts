@@ -5,23 +5,26 @@ import type {
   AcceptedWhy,
   WhyTaskRequest,
   WhyTaskResponse,
+  AttemptWhy,
+  Reason,
 } from "../../../gen/mesh/v1/task_why.js";
+import { isSampled, parseTraceparent } from "../../../platform/tracing/trace-context.js";
 import type { QueueLeader } from "../../../queue/leader/leader.js";
-import type { AppliedIndexWatch } from "../../../queue/redis/applied-watch.js";
+import { ownerReasons } from "../../../queue/leader/worker-trouble.js";
+import type { AppliedIndexWatch } from "../../../queue/redis/apply/applied-watch.js";
 import { isUnserved } from "../../../queue/redis/errors.js";
 import type { EventReader } from "../../../queue/redis/event-reader.js";
 import type { QueueReader } from "../../../queue/redis/queue-reader.js";
 import type { TaskReader } from "../../../queue/redis/reader.js";
-import { definitionOf } from "../../../queue/redis/run-state.js";
-import { submissionIndex } from "../../../queue/state/task-sequence.js";
-import { isEnd } from "../../../queue/task/task-end.js";
-import { ownerReasons } from "../../../queue/leader/worker-trouble.js";
-import type { RaftNode } from "../../../raft/index.js";
+import { definitionOf } from "../../../queue/redis/records/run-state.js";
+import { submissionIndex } from "../../../queue/state/committed-entry.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
-import { isSampled, parseTraceparent } from "../../../platform/tracing/trace-context.js";
+import { isEnd } from "../../../queue/task/attempt-ending.js";
+import { reason } from "../../../queue/why/reason.js";
+import type { RaftNode } from "../../../raft/index.js";
+import { deathReason, type DeathReason } from "../../api/death-reason.js";
 import type { NodeTaskReads } from "../../reads/task-reads.js";
 import { attemptsWhy } from "./attempts.js";
-import { stateReasons } from "./state.js";
 
 /** Redis is given so long to show what is committed; then it is told that it is behind. */
 const IN_STEP_MS = 500;
@@ -159,4 +162,48 @@ function withEnd(task: Task, index: number): Task {
     record.outcome === AttemptOutcome.COMPLETED ? { ...record, endedIndex: index } : record,
   );
   return { ...task, history };
+}
+
+// Why a task that runs or has ended is in that state.
+
+const DEATHS: Readonly<Record<DeathReason, string>> = {
+  deadline_exceeded: "its deadline passed before it completed",
+  node_lost: "too many nodes were lost while running it",
+  attempts_exhausted: "its last attempt failed",
+  timed_out: "its last attempt ran for longer than timeoutMs",
+  not_retryable: "its handler reported a non-retryable error",
+};
+
+/** @param end entry of the log that ended it, where that is known */
+export function stateReasons(
+  task: Task,
+  attempts: readonly AttemptWhy[],
+  end: { readonly index: number; readonly term: number },
+): Reason[] {
+  const { status, workerId, finishedAtMs: atMs, error } = task;
+  switch (status) {
+    case TaskStatus.RUNNING: {
+      const { fence: index = 0, term = 0 } = attempts.at(-1) ?? {};
+      const message = `attempt ${task.attempts} is running on ${workerId}`;
+      return [reason("running", message, { atMs: task.startedAtMs, index, term })];
+    }
+    case TaskStatus.COMPLETED:
+      return [
+        reason("completed", `attempt ${task.attempts} completed on ${workerId}`, { atMs, ...end }),
+      ];
+    case TaskStatus.DEAD: {
+      const code = deathReason(task);
+      return [reason(code, `${DEATHS[code]}: ${error?.message ?? ""}`, { atMs, ...end })];
+    }
+    case TaskStatus.CANCELLED:
+      return error?.name === "DependencyFailed"
+        ? [reason("dependency_failed", error.message, { atMs, ...end })]
+        : [reason("cancelled", "a client cancelled it", { atMs, ...end })];
+    case TaskStatus.UNSPECIFIED:
+    case TaskStatus.SCHEDULED:
+    case TaskStatus.PENDING:
+    case TaskStatus.FAILED:
+    case TaskStatus.UNRECOGNIZED:
+      return [];
+  }
 }

@@ -1,7 +1,8 @@
 // What this node did of late that its log does not show: elections, its lease, its links. Bounded; what is
 // told again and again, as by a node that is cut off, is kept now and then.
-import type { NodeHappening } from "../../../gen/mesh/v1/node_watch.js";
+import { type NodeHappening, VoteRefusal, MemberChange } from "../../../gen/mesh/v1/node_watch.js";
 import type { Clocks } from "../../../queue/log-time/clocks.js";
+import type { Happening, Membership } from "../../../raft/index.js";
 
 export type HappeningKind = NonNullable<NodeHappening["kind"]>;
 
@@ -66,4 +67,105 @@ export class Chronicle {
     if (Math.abs(aheadMs - this.#wallAheadMs) > CLOCK_SET_MS) this.#wallAheadMs = aheadMs;
     return this.#clocks.monotonicMs() + this.#wallAheadMs;
   }
+}
+
+// What Raft did, as the chronicle keeps it.
+
+const REFUSALS = {
+  "hears-leader": VoteRefusal.HEARS_LEADER,
+  "log-behind": VoteRefusal.LOG_BEHIND,
+  voted: VoteRefusal.VOTED,
+  "known-term": VoteRefusal.KNOWN_TERM,
+} as const;
+
+/** What is known of this node beside the happening itself. */
+export interface RaftSurroundings {
+  /** Milliseconds since a leader was heard from; undefined where none was. */
+  readonly silentMs: (ticks: number | undefined) => number | undefined;
+  readonly voters: () => number;
+}
+
+/** Notes one happening of this node's Raft. */
+export function noteRaft(
+  chronicle: Chronicle,
+  happening: Happening,
+  around: RaftSurroundings,
+): void {
+  const { term } = happening;
+  switch (happening.kind) {
+    case "pre-vote": {
+      const { leaderGone, silentTicks } = happening;
+      const value = { silentMs: around.silentMs(silentTicks), leaderGone };
+      chronicle.note(term, { $case: "preVote", value }, `pre-vote ${term}`);
+      return;
+    }
+    case "campaign": {
+      const { isTakeover: takeover, supporters } = happening;
+      chronicle.note(term, { $case: "campaign", value: { takeover, supporters: [...supporters] } });
+      return;
+    }
+    case "vote": {
+      const { candidate, onTrial, refusal } = happening;
+      const told = refusal === undefined ? VoteRefusal.UNSPECIFIED : REFUSALS[refusal];
+      const value = { candidate, onTrial, refusal: told };
+      const repeats = `vote ${term} ${candidate} ${String(onTrial)} ${refusal ?? ""}`;
+      chronicle.note(term, { $case: "vote", value }, repeats);
+      return;
+    }
+    case "elected": {
+      const value = { votes: [...happening.votes], voters: around.voters() };
+      chronicle.note(term, { $case: "elected", value });
+      return;
+    }
+    case "stepped-down": {
+      const value = { newerTerm: happening.newerTerm ?? 0 };
+      chronicle.note(term, { $case: "steppedDown", value });
+      return;
+    }
+    case "transfer":
+      chronicle.note(term, { $case: "transfer", value: { to: happening.to } });
+      return;
+    case "snapshot": {
+      const { index, received } = happening;
+      chronicle.note(term, { $case: "snapshotHeld", value: { index, received } });
+    }
+  }
+}
+
+// What differs between two configurations, member by member.
+
+export interface ChangedMember {
+  readonly id: string;
+  readonly change: MemberChange;
+}
+
+type Standing = "voter" | "learner";
+
+/** While a configuration is joint, those who vote in either of its halves count as voters. */
+export function memberChanges(before: Membership, now: Membership): readonly ChangedMember[] {
+  const [old, current] = [standings(before), standings(now)];
+  const ids = new Set([...old.keys(), ...current.keys()]);
+  return [...ids].flatMap((id) => {
+    const change = changeOf(old.get(id), current.get(id));
+    return change === undefined ? [] : [{ id, change }];
+  });
+}
+
+function standings({ voters, outgoing, learners }: Membership): ReadonlyMap<string, Standing> {
+  const all = new Map<string, Standing>();
+  for (const { id } of learners) all.set(id, "learner");
+  for (const { id } of [...outgoing, ...voters]) all.set(id, "voter");
+  return all;
+}
+
+function changeOf(
+  before: Standing | undefined,
+  now: Standing | undefined,
+): MemberChange | undefined {
+  if (before === now) return undefined;
+  if (now === undefined) return MemberChange.REMOVED;
+  if (before === undefined) {
+    return now === "voter" ? MemberChange.ADDED_VOTER : MemberChange.ADDED_LEARNER;
+  }
+  return now === "voter" ? MemberChange.PROMOTED : MemberChange.DEMOTED;
 }

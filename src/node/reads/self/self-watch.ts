@@ -5,9 +5,16 @@ import {
   NodeStanding,
   type WatchNodeRequest,
   type WatchNodeResponse,
+  type NodeLink,
+  RaftRole,
+  type TaskTotals,
 } from "../../../gen/mesh/v1/node_watch.js";
+import type { QueueChange } from "../../../queue/state/assignment-table.js";
+import type { QueueMachine } from "../../../queue/state/queue-machine.js";
+import type { RaftNode, RaftStatus, Role } from "../../../raft/index.js";
+import { wireActiveRule } from "../../../rpc/links/link-rule-codec.js";
+import type { PeerLinks } from "../../transport/peer-links.js";
 import type { Chronicle } from "./chronicle.js";
-import { withoutTimes } from "./own-standing.js";
 
 /** How often is looked for news. */
 const LOOK_MS = 250;
@@ -57,5 +64,113 @@ export class SelfWatch {
   /** Whoever watches is told no more. */
   close(): void {
     this.#closing.abort();
+  }
+}
+
+// How this node stands now, by its own account: Raft, log, lease, work and links.
+
+type ActiveRule = Parameters<typeof wireActiveRule>[0];
+
+export interface OwnStandingParts {
+  /** What does not change while the process runs. */
+  readonly self: Pick<NodeStanding, "id" | "address" | "concurrency" | "pid"> & {
+    readonly labels: readonly string[];
+  };
+  readonly raft: Pick<RaftNode, "status" | "snapshotIndex">;
+  /** Oldest entry of the log. */
+  readonly firstIndex: () => number;
+  readonly silentMs: (ticks: number | undefined) => number | undefined;
+  readonly leaseLeftMs: () => number | undefined;
+  readonly machine: Pick<QueueMachine, "table" | "statistics">;
+  readonly stalls: () => number;
+  readonly links: Pick<PeerLinks, "status">;
+  readonly roundTripMs: (peer: string) => number | undefined;
+  /** Of the links of this node. */
+  readonly rules: () => readonly ActiveRule[];
+  readonly totals: () => TaskTotals;
+}
+
+const ROLES: Readonly<Record<Role, RaftRole>> = {
+  follower: RaftRole.FOLLOWER,
+  "pre-candidate": RaftRole.PRE_CANDIDATE,
+  candidate: RaftRole.CANDIDATE,
+  leader: RaftRole.LEADER,
+};
+
+export function ownStanding(parts: OwnStandingParts): NodeStanding {
+  const { self, raft, machine } = parts;
+  const status = raft.status();
+  const leaseLeftMs = parts.leaseLeftMs();
+  const silentMs = parts.silentMs(status.silentTicks);
+  return {
+    ...self,
+    labels: [...self.labels],
+    role: roleOf(status),
+    term: status.term,
+    votedFor: status.vote ?? "",
+    leaderId: status.leader ?? "",
+    heardLeaderMsAgo: silentMs,
+    leaseLeftMs: leaseLeftMs === undefined ? undefined : Math.ceil(leaseLeftMs),
+    log: {
+      first: parts.firstIndex(),
+      last: status.lastIndex,
+      durable: status.persistedIndex,
+      commit: status.commit,
+      applied: status.applied,
+      snapshot: raft.snapshotIndex,
+    },
+    running: machine.table.countOfNode(self.id),
+    ...machine.statistics.of(self.id),
+    stalls: parts.stalls(),
+    links: linksOf(parts),
+    rules: parts.rules().map(wireActiveRule),
+    totals: parts.totals(),
+  };
+}
+
+/** The standing without what changes by itself as time goes by: differs only where there is news. */
+function withoutTimes(standing: NodeStanding): NodeStanding {
+  return {
+    ...standing,
+    heardLeaderMsAgo: undefined,
+    leaseLeftMs: standing.leaseLeftMs === undefined ? undefined : 1,
+    links: standing.links.map((link) => ({ ...link, roundTripMs: undefined })),
+    rules: standing.rules.map((rule) => ({ ...rule, healsInMs: 0 })),
+  };
+}
+
+function roleOf({ id, role, membership }: RaftStatus): RaftRole {
+  const isLearner = membership.learners.some((member) => member.id === id);
+  return isLearner && role === "follower" ? RaftRole.LEARNER : ROLES[role];
+}
+
+function linksOf({ links, roundTripMs }: OwnStandingParts): NodeLink[] {
+  return links.status().map(({ to, connected }) => ({
+    to,
+    connected,
+    roundTripMs: connected ? roundTripMs(to) : undefined,
+  }));
+}
+
+// How many tasks went through the log since this process began to apply it: for rates, which are differences.
+
+export class TotalsOfTasks {
+  readonly #totals = { submitted: 0, started: 0, completed: 0, failed: 0 };
+
+  /** Counts what an entry did. */
+  count(changes: readonly QueueChange[]): void {
+    const totals = this.#totals;
+    for (const change of changes) {
+      if (change.kind === "submitted") totals.submitted += 1;
+      else if (change.kind === "assigned") totals.started += 1;
+      else if (change.kind === "finished") {
+        if (change.finish.outcome?.$case === "completed") totals.completed += 1;
+        else totals.failed += 1;
+      }
+    }
+  }
+
+  now(): TaskTotals {
+    return { ...this.#totals };
   }
 }

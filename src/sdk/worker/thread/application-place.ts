@@ -5,8 +5,7 @@ import type { AttemptListener } from "../../../worker/attempts/attempt-context.j
 import type { HandlerPlace } from "../../../worker/attempts/handler-place.js";
 import type { AttemptResult } from "../../../worker/attempts/outcome.js";
 import { BatchSender } from "../../../worker/protocol/batch-sender.js";
-import { hearWords } from "../../../worker/protocol/heard-words.js";
-import type { AttemptNumber } from "../../../worker/protocol/messages.js";
+import { hearWords, type AttemptNumber } from "../../../worker/protocol/messages.js";
 import type { SharedCell } from "../../../worker/protocol/shared-cell.js";
 import type { StopOrder } from "../../../worker/attempts/stop-order.js";
 import { NOT_STARTED, StuckWatch } from "../../../worker/protocol/stuck-watch.js";

@@ -20,8 +20,8 @@ import {
   type WorkRequest,
   type WorkResponse,
 } from "../../../gen/mesh/v1/external_worker_service.js";
-import { reportMessages } from "../../../worker/agent/report-messages.js";
-import type { LeaderChannel } from "../../../worker/agent/worker-agent-options.js";
+import { reportMessages } from "../../../worker/agent/outboxes.js";
+import type { LeaderChannel } from "../../../worker/agent/worker-agent.js";
 
 /** How long a node may take to answer before any has said how long a lease is. */
 const FIRST_PATIENCE_MS = 1_000;

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { AttemptOutcome, Task, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import { attemptsWhy, type AttemptSources } from "../../../../src/node/leader/why/attempts.js";
-import { stateReasons } from "../../../../src/node/leader/why/state.js";
+import { stateReasons } from "../../../../src/node/leader/why/task-why.js";
 import {
   DISCONNECTED,
   LEASE_HAD_RUN_OUT,

@@ -1,0 +1,140 @@
+// Commands that maintain a running cluster.
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Command } from "commander";
+import {
+  type GatewayClient,
+  type JsonObject,
+  objectsOf,
+  textOf,
+  objectOf,
+} from "../../connect/gateway-client.js";
+import {
+  askGateway,
+  clientCommand,
+  type ClientOptions,
+  duration,
+  gatewayOf,
+} from "../../context.js";
+import { ExitError } from "../../exit.js";
+import { print, printJson, paint } from "../../terminal/output.js";
+import { withProgress } from "../../terminal/progress.js";
+import { workerTable } from "./status.js";
+
+// `taskmesh drain`: takes a node out of work for good, and says when its process can be ended.
+
+const POLL_MS = 500;
+
+interface DrainOptions extends ClientOptions {
+  readonly wait?: number;
+}
+
+/** The command `drain`. */
+export function drainCommand(): Command {
+  return clientCommand("drain", "drain a node: it finishes its running tasks and gives up its vote")
+    .argument("<node>", "node ID, such as n2")
+    .option(
+      "--wait <time>",
+      "wait up to this long for the drain to finish: 90s, 10m",
+      duration("--wait"),
+    )
+    .action((id: string, options: DrainOptions) => drain(id, options));
+}
+
+async function drain(id: string, options: DrainOptions): Promise<void> {
+  const gateway = gatewayOf(options);
+  const path = `/workers/${encodeURIComponent(id)}/drain`;
+  let worker = await askGateway(gateway, path, { method: "POST" });
+  if (options.wait !== undefined) worker = await whenDrained(gateway, worker, options.wait);
+  if (options.json === true) {
+    printJson(worker);
+    return;
+  }
+  for (const line of workerTable([worker])) print(line);
+  if (worker["state"] === "drained") print(`${id} is drained and can be stopped`);
+}
+
+async function whenDrained(
+  gateway: GatewayClient,
+  first: JsonObject,
+  waitMs: number,
+): Promise<JsonObject> {
+  const id = textOf(first["id"]);
+  const deadline = performance.now() + waitMs;
+  let worker: JsonObject = first;
+  const standing = () => ({
+    text: `${id} is ${textOf(worker["state"])}, ${textOf(worker["running"])} tasks running`,
+  });
+  return withProgress(standing, async () => {
+    while (worker["state"] !== "drained") {
+      if (performance.now() > deadline) {
+        throw new ExitError(
+          `${id} is still ${textOf(worker["state"])} after ${waitMs / 1_000} s, with ` +
+            `${textOf(worker["running"])} tasks running; the drain continues, check it with ` +
+            '"taskmesh workers"',
+        );
+      }
+      await sleep(POLL_MS);
+      const answer = await gateway.call("/workers");
+      const found = objectsOf(answer["workers"]).find((one) => one["id"] === id);
+      // Its process has ended meanwhile, and it is no member any more.
+      if (found === undefined) return { ...worker, state: "drained" };
+      worker = found;
+    }
+    return worker;
+  });
+}
+
+// `taskmesh transfer`: hands leadership over.
+
+/** The command `transfer`. */
+export function transferCommand(): Command {
+  return clientCommand("transfer", "transfer leadership to another voter")
+    .argument("[node]", "voter ID, such as n2 (default: the most up-to-date voter)")
+    .action((to: string | undefined, options: ClientOptions) => transfer(to, options));
+}
+
+async function transfer(to: string | undefined, options: ClientOptions): Promise<void> {
+  const answer = await askGateway(gatewayOf(options), "/cluster/transfer", {
+    method: "POST",
+    ...(to === undefined ? {} : { body: { to } }),
+  });
+  if (options.json === true) {
+    printJson(answer);
+    return;
+  }
+  const { id, term } = objectOf(answer["leader"]);
+  print(`${textOf(id)} is the leader in term ${textOf(term)}`);
+}
+
+// `taskmesh verify`: holds Redis, the assignment table and the log against one another.
+
+/** How long an audit may take, in milliseconds. */
+const VERIFY_MS = 600_000;
+
+/** The command `verify`. */
+export function verifyCommand(): Command {
+  return clientCommand(
+    "verify",
+    "check that Redis, the assignment table and the log are consistent",
+  ).action((options: ClientOptions) => verify(options));
+}
+
+async function verify(options: ClientOptions): Promise<void> {
+  const found = await withProgress("reading every task", () =>
+    gatewayOf(options).call("/cluster/verify", { method: "POST", waitMs: VERIFY_MS }),
+  );
+  const count = Number(textOf(found["contradictionCount"]));
+  if (options.json === true) printJson(found);
+  else {
+    const { tasks, assignments, tookMs } = found;
+    print(
+      `${textOf(tasks)} tasks and ${textOf(assignments)} assignments checked in ` +
+        `${textOf(tookMs)} ms, up to entry ${textOf(found["redisIndex"])}`,
+    );
+    for (const { taskId, text } of objectsOf(found["contradictions"])) {
+      print(`${paint("red", textOf(taskId) || "log")} ${textOf(text)}`);
+    }
+    if (count === 0) print(paint("green", "no inconsistencies"));
+  }
+  if (count > 0) throw new ExitError(`${count} inconsistencies`);
+}

@@ -1,0 +1,152 @@
+// A task as a story: accepted, given to a node, failed, given to another, done; and how long it waited between.
+import { formatSpan, formatClock } from "../../pieces/age.js";
+import { formatNumber } from "../../pieces/figure.js";
+import { StateMark } from "../../pieces/state-mark.js";
+import type { EndedAttempt, Task } from "../../state/task.js";
+import { sentence, type AttemptWhy, type Reason, type Why } from "./why.js";
+
+export interface Chapter {
+  /** As `StateMark` takes it; null for what is no state. */
+  readonly state: string | null;
+  readonly title: string;
+  /** When it began, ms since 1970. */
+  readonly atMs: number;
+  /** "waited 1.2 s" before it; null where it followed at once. */
+  readonly before: string | null;
+  readonly lines: readonly string[];
+}
+
+const STATE_OF_OUTCOME: Readonly<Record<string, string>> = {
+  completed: "completed",
+  failed: "failed",
+  timed_out: "failed",
+  lost: "lost",
+  lapsed: "lost",
+};
+
+/** Shorter waits are no part of a story. */
+const MIN_WAIT_MS = 1;
+const MAX_LINE = 160;
+
+/** @param why undefined until it is known */
+export function storyOf(task: Task, why: Why | undefined, nowMs: number): readonly Chapter[] {
+  const chapters = [accepted(task, why)];
+  let freeSinceMs = Date.parse(task.createdAt);
+  for (const ended of task.history) {
+    const known = why?.attempts.find(({ fence }) => fence === ended.fence);
+    const startMs = Date.parse(ended.startedAt ?? ended.finishedAt ?? task.createdAt);
+    chapters.push(attempt(ended, known, { startMs, waitedMs: startMs - freeSinceMs }));
+    freeSinceMs = Date.parse(ended.finishedAt ?? task.createdAt);
+  }
+  return [...chapters, lastOf(task, why, { freeSinceMs, nowMs })];
+}
+
+function accepted({ createdAt }: Task, why: Why | undefined): Chapter {
+  const entry = why?.accepted ?? null;
+  return {
+    state: null,
+    title: "Accepted",
+    atMs: Date.parse(createdAt),
+    before: null,
+    lines: entry === null ? [] : [entryText(entry), "stored on a majority of the nodes"],
+  };
+}
+
+function attempt(
+  { attempt: number, workerId, fence, outcome, startedAt, finishedAt, error }: EndedAttempt,
+  why: AttemptWhy | undefined,
+  { startMs, waitedMs }: { readonly startMs: number; readonly waitedMs: number },
+): Chapter {
+  const ranMs = Date.parse(finishedAt ?? "") - Date.parse(startedAt ?? "");
+  const words = outcome.replaceAll("_", " ");
+  const after = Number.isNaN(ranMs) ? "" : ` after ${formatSpan(ranMs)}`;
+  return {
+    state: STATE_OF_OUTCOME[outcome] ?? "cancelled",
+    title: `Attempt ${number} on ${workerId ?? "a node"}`,
+    atMs: startMs,
+    before: waitText(waitedMs),
+    lines: [fenceText(fence, why?.term), `${words}${after}`, ...firstLine(error)],
+  };
+}
+
+/** How it ended, or what it does now. */
+function lastOf(
+  task: Task,
+  why: Why | undefined,
+  { freeSinceMs, nowMs }: { readonly freeSinceMs: number; readonly nowMs: number },
+): Chapter {
+  const { status, startedAt, finishedAt } = task;
+  const reason = why?.reasons[0];
+  if (status === "running") {
+    const startMs = Date.parse(startedAt ?? task.createdAt);
+    const term = why?.attempts.find(({ fence }) => fence === task.fence)?.term;
+    const progress = task.progress === null ? [] : [`${formatNumber(task.progress)}% done`];
+    return {
+      state: status,
+      title: `Attempt ${task.attempts} on ${task.workerId ?? "a node"}`,
+      atMs: startMs,
+      before: waitText(startMs - freeSinceMs),
+      lines: [
+        fenceText(task.fence, term),
+        `running for ${formatSpan(nowMs - startMs)}`,
+        ...progress,
+      ],
+    };
+  }
+  if (finishedAt === null) {
+    const lines = reason === undefined ? [] : [sentence(reason).slice(0, MAX_LINE)];
+    const title = `Waiting for ${formatSpan(nowMs - freeSinceMs)}`;
+    return { state: status, title, atMs: freeSinceMs, before: null, lines };
+  }
+  const endMs = Date.parse(finishedAt);
+  const title = { completed: "Done", dead: "Dead", cancelled: "Cancelled" }[status as string];
+  return {
+    state: status,
+    title: title ?? status,
+    atMs: endMs,
+    before: waitText(endMs - freeSinceMs),
+    lines: [...entryOf(reason), `${formatSpan(endMs - Date.parse(task.createdAt))} in total`],
+  };
+}
+
+function entryOf(reason: Reason | undefined): readonly string[] {
+  const { index, term = null } = reason ?? {};
+  return index === undefined ? [] : [entryText({ index, term })];
+}
+
+function entryText({ index, term }: { readonly index: number; readonly term: number | null }) {
+  return `${term === null ? "" : `term ${term}, `}index ${formatNumber(index)}`;
+}
+
+function fenceText(fence: number | null, term: number | null | undefined): string {
+  const inTerm = term === null || term === undefined ? "" : `, term ${term}`;
+  return fence === null ? "no fence yet" : `fence ${formatNumber(fence)}${inTerm}`;
+}
+
+function waitText(ms: number): string | null {
+  return ms < MIN_WAIT_MS ? null : `waited ${formatSpan(ms)}`;
+}
+
+function firstLine(error: string | null): readonly string[] {
+  const [line = ""] = error?.split("\n", 1) ?? [];
+  return line === "" ? [] : [line.slice(0, MAX_LINE)];
+}
+
+// The story of a task, drawn from left to right; where the screen is narrow from top to bottom.
+
+export function Story({ chapters }: { readonly chapters: readonly Chapter[] }) {
+  return (
+    <ol class="tale" aria-label="Task history">
+      {chapters.map(({ state, title, atMs, before, lines }, at) => (
+        <li key={at}>
+          <p class="before">{before}</p>
+          <h2>{state === null ? title : <StateMark state={state}>{title}</StateMark>}</h2>
+          <time dateTime={new Date(atMs).toISOString()}>{formatClock(atMs)}</time>
+          {lines.map((line) => (
+            <p key={line}>{line}</p>
+          ))}
+        </li>
+      ))}
+    </ol>
+  );
+}

@@ -1,0 +1,217 @@
+// The security sections of the configuration.
+import { z } from "zod";
+import { isLoopback } from "../../contract/input/host-port.js";
+import { milliseconds } from "./value-types.js";
+
+// Section `tls` of the configuration, and the rule that nothing listens beyond this machine without it
+// unless somebody has said so.
+
+const file = (name: string) => z.string().min(1).default(name);
+
+export const tls = z
+  .strictObject({
+    folder: z
+      .string()
+      .min(1)
+      .optional()
+      .describe(
+        "Certificate directory created by `taskmesh certs init`. If set, mesh connections " +
+          "use mutual TLS. Default: no TLS.",
+      ),
+    ca: file("ca.crt").describe("File in `folder` containing one or more trusted CAs."),
+    certificate: file("{name}.crt").describe(
+      "Certificate file in `folder`; {name} expands to node-<id>, gateway or client.",
+    ),
+    key: file("{name}.key").describe("Private key file in `folder`."),
+    insecure: z
+      .boolean()
+      .default(false)
+      .describe(
+        "Allow listening on non-loopback addresses without TLS. Traffic can be intercepted " +
+          "and, without tokens, anyone who can connect has full access.",
+      ),
+  })
+  .prefault({});
+
+interface Listening {
+  readonly tls: z.infer<typeof tls>;
+  readonly nodes: { readonly host: string };
+  readonly gateway: { readonly host: string; readonly certificate?: string | undefined };
+  readonly metrics: { readonly host: string; readonly enabled: boolean };
+}
+
+/** What is wrong with `tls.insecure` where something would listen beyond this machine without TLS. */
+export function exposureOf(config: Listening): string | undefined {
+  if (config.tls.folder !== undefined || config.tls.insecure) return undefined;
+  const { nodes, gateway, metrics } = config;
+  const hosts = {
+    "nodes.host": nodes.host,
+    "gateway.host": gateway.certificate === undefined ? gateway.host : "localhost",
+    "metrics.host": metrics.enabled ? metrics.host : "localhost",
+  };
+  const exposed = Object.entries(hosts).filter(([, host]) => !isLoopback(host));
+  if (exposed.length === 0) return undefined;
+  const where = exposed.map(([setting, host]) => `${setting} ${host}`).join(", ");
+  return (
+    `${where} would be exposed to the network without TLS: set tls.folder (create it ` +
+    'with "taskmesh certs init"), or enable this setting'
+  );
+}
+
+// Section `access` of the configuration: who may call, besides whoever has a certificate.
+
+const HOUR_MS = 3_600_000;
+
+const jwt = z
+  .strictObject({
+    keysFile: z
+      .string()
+      .min(1)
+      .optional()
+      .describe("File containing the identity provider's JSON Web Key Set."),
+    keysUrl: z
+      .url({ protocol: /^https?$/ })
+      .optional()
+      .describe("URL of the key set, such as https://id.example/.well-known/jwks.json."),
+    issuer: z.string().min(1).describe("Required issuer (`iss` claim)."),
+    audience: z.string().min(1).describe("Required audience (`aud` claim)."),
+    rolesClaim: z
+      .string()
+      .min(1)
+      .default("roles")
+      .describe(
+        "Claim that lists the roles: a name such as https://shop.example/roles, or a path such as realm_access.roles.",
+      ),
+    roles: z
+      .array(
+        z.string().regex(/^.+=(submit|read|operate|admin)(:[\w.,-]+)?$/, 'must be "name=role"'),
+      )
+      .max(1_000)
+      .default([])
+      .describe(
+        "Maps claim values to roles, as in ops=admin and shop=submit:mail. Default: the " +
+          "values are used as roles.",
+      ),
+  })
+  .refine(({ keysFile, keysUrl }) => (keysFile === undefined) !== (keysUrl === undefined), {
+    path: ["keysUrl"],
+    error: "or keysFile must be set, but not both",
+  })
+  .describe("Accept JWTs from an identity provider in addition to the tokens in `tokensFile`.");
+
+export const access = z
+  .strictObject({
+    tokensFile: z
+      .string()
+      .min(1)
+      .optional()
+      .describe(
+        "Token file created by `taskmesh tokens add`. If set, every call requires a token " +
+          "with a suitable role. Default: no token authentication.",
+      ),
+    meshTokenFile: z
+      .string()
+      .min(1)
+      .optional()
+      .describe(
+        "File containing a token with the mesh role, which nodes and gateways use to " +
+          "authenticate to each other without TLS.",
+      ),
+    jwt: jwt.optional(),
+    sessionMs: milliseconds(60_000, 30 * 24 * HOUR_MS)
+      .default(12 * HOUR_MS)
+      .describe("Lifetime of a dashboard login session."),
+    hidePayloads: z
+      .boolean()
+      .default(false)
+      .describe(
+        "Show task data, results and logs only to callers with the operate role for the " +
+          "task's queue.",
+      ),
+    callsPerSecond: z
+      .number()
+      .min(0.1)
+      .max(1_000_000)
+      .optional()
+      .describe(
+        "Maximum calls per second per token at each gateway or node; excess calls return " +
+          "429. Default: no limit.",
+      ),
+    auditFolder: z
+      .string()
+      .min(1)
+      .optional()
+      .describe(
+        "Directory in which each node and gateway writes its audit log as JSON lines. " +
+          "Default: no audit log.",
+      ),
+    auditFileBytes: z
+      .int()
+      .min(10_000)
+      .max(10_000_000_000)
+      .default(50_000_000)
+      .describe("Size at which an audit log file is rotated."),
+    auditFiles: z
+      .int()
+      .min(1)
+      .max(1_000)
+      .default(5)
+      .describe("Number of audit log files to keep per process."),
+  })
+  .prefault({});
+
+/** What is wrong with `access.tokensFile` where an identity provider would be the only way in. */
+export function missingTokens({ access: { jwt: signed, tokensFile } }: Access): string | undefined {
+  if (signed === undefined || tokensFile !== undefined) return undefined;
+  return (
+    "is required with access.jwt, to provide a fallback token if the identity provider " +
+    "is unavailable"
+  );
+}
+
+interface Access {
+  readonly access: z.infer<typeof access>;
+  readonly tls: { readonly folder?: string | undefined };
+}
+
+/** What is wrong with `access.meshTokenFile` where the processes of the mesh could not prove themselves. */
+export function unprovenMesh({
+  access: { tokensFile, meshTokenFile },
+  tls,
+}: Access): string | undefined {
+  const isProven = tls.folder !== undefined || meshTokenFile !== undefined;
+  if (tokensFile === undefined || isProven) return undefined;
+  return (
+    "is required with access.tokensFile unless TLS is enabled (tls.folder): create one " +
+    'with "taskmesh tokens add mesh --role mesh --to <file>"'
+  );
+}
+
+// Section `encryption` of the configuration: what nodes keep of tasks, unreadable to whoever has the disk.
+
+/** Encrypted, a third is added, and what a task is given must go from node to node in one message of 64 MiB. */
+const MAX_BODY_BYTES = 41_943_040;
+
+export const encryption = z
+  .strictObject({
+    keysFile: z
+      .string()
+      .min(1)
+      .optional()
+      .describe(
+        "Key file created by `taskmesh keys new`. If set, task data, results, errors, " +
+          "metadata and handler logs are encrypted at rest. Every node needs the file. " +
+          "Default: no encryption.",
+      ),
+  })
+  .prefault({});
+
+/** What is wrong with `limits.bodyBytes` where the data of a task could not be handed on once it is encrypted. */
+export function unsealableBodies(config: {
+  readonly encryption: z.infer<typeof encryption>;
+  readonly limits: { readonly bodyBytes: number };
+}): string | undefined {
+  const { encryption: own, limits } = config;
+  if (own.keysFile === undefined || limits.bodyBytes <= MAX_BODY_BYTES) return undefined;
+  return `must be at most ${MAX_BODY_BYTES} when encryption is enabled (encryption.keysFile)`;
+}

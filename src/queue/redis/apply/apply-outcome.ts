@@ -1,0 +1,125 @@
+// What applying an entry tells the leader beyond "done": the facts that only the state knows.
+import { TaskStatus } from "../../../gen/mesh/v1/task.js";
+import type { StoredPendingTask } from "../../task/pending-task.js";
+import {
+  asArray,
+  asBytes,
+  asNumber,
+  asText,
+  readPacked,
+  type Packed,
+} from "../records/message-pack.js";
+import { decodeRunState } from "../records/run-state.js";
+import { storedStatus } from "../records/stored-enums.js";
+import { pendingTask } from "../records/task-view.js";
+
+/** A submitted task that was not created; `existingId` stands for it. */
+export interface DuplicateTask {
+  readonly id: string;
+  readonly existingId: string;
+}
+
+/** `status` is the one that the task had before; UNSPECIFIED when there is no such task. */
+export type CancelResult =
+  | { readonly id: string; readonly result: "cancelled"; readonly status: TaskStatus }
+  | { readonly id: string; readonly result: "not-found"; readonly status: TaskStatus }
+  | { readonly id: string; readonly result: "ended"; readonly status: TaskStatus };
+
+/** `status` is the one that the task had before; UNSPECIFIED when there is no such task. */
+export type RetryResult =
+  | { readonly id: string; readonly result: "pending"; readonly task: StoredPendingTask }
+  | { readonly id: string; readonly result: "not-found"; readonly status: TaskStatus }
+  | { readonly id: string; readonly result: "not-retryable"; readonly status: TaskStatus };
+
+/** An assignment of a task that was not assignable: the proposer's picture was wrong. */
+export interface Contradiction {
+  readonly id: string;
+  readonly reason: "not-found" | "not-due" | "running" | "ended";
+}
+
+/** One per entry that has something to tell, in log order. */
+export interface ApplyOutcome {
+  readonly index: number;
+  readonly duplicates: readonly DuplicateTask[];
+  /** Ids of finishes and releases whose fence was not that of the running attempt. */
+  readonly stale: readonly string[];
+  readonly cancelled: readonly CancelResult[];
+  readonly retried: readonly RetryResult[];
+  /** The earliest first. */
+  readonly promoted: readonly StoredPendingTask[];
+  readonly contradictions: readonly Contradiction[];
+  /** Tasks that have ended and that others wait for: a Settle should follow. */
+  readonly settling: readonly string[];
+}
+
+// Reads what the apply script tells; scripts/outcome.lua names the same fields.
+
+/** @throws MalformedPacked when no script of ours wrote it. */
+export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
+  if (bytes.length === 0) return [];
+  return asArray(readPacked(bytes)).map((packed) => {
+    const fields = asArray(packed);
+    return {
+      index: asNumber(fields[0]),
+      duplicates: asArray(fields[1]).map((item) => {
+        const [id, existingId] = asArray(item);
+        return { id: asText(id), existingId: asText(existingId) };
+      }),
+      stale: asArray(fields[2]).map(asText),
+      cancelled: asArray(fields[3]).map(cancelResult),
+      retried: asArray(fields[4]).map(retryResult),
+      promoted: asArray(fields[5]).map((item) =>
+        pendingTask(decodeRunState(asBytes(asArray(item)[1]))),
+      ),
+      contradictions: asArray(fields[6]).map(contradiction),
+      settling: asArray(fields[7]).map(asText),
+    };
+  });
+}
+
+function cancelResult(packed: Packed): CancelResult {
+  const [idField, statusField] = asArray(packed);
+  const id = asText(idField);
+  const status = statusOf(statusField);
+  switch (status) {
+    case TaskStatus.UNSPECIFIED:
+      return { id, result: "not-found", status };
+    case TaskStatus.SCHEDULED:
+    case TaskStatus.PENDING:
+    case TaskStatus.RUNNING:
+      return { id, result: "cancelled", status };
+    default:
+      return { id, result: "ended", status };
+  }
+}
+
+function retryResult(packed: Packed): RetryResult {
+  const [idField, statusField, stateField] = asArray(packed);
+  const id = asText(idField);
+  const status = statusOf(statusField);
+  const state = asBytes(stateField);
+  if (state.length > 0) {
+    return { id, result: "pending", task: pendingTask(decodeRunState(state)) };
+  }
+  const result = status === TaskStatus.UNSPECIFIED ? "not-found" : "not-retryable";
+  return { id, result, status };
+}
+
+function contradiction(packed: Packed): Contradiction {
+  const [idField, statusField] = asArray(packed);
+  const id = asText(idField);
+  switch (statusOf(statusField)) {
+    case TaskStatus.UNSPECIFIED:
+      return { id, reason: "not-found" };
+    case TaskStatus.SCHEDULED:
+      return { id, reason: "not-due" };
+    case TaskStatus.RUNNING:
+      return { id, reason: "running" };
+    default:
+      return { id, reason: "ended" };
+  }
+}
+
+function statusOf(field: Packed | undefined): TaskStatus {
+  return storedStatus(asNumber(field));
+}

@@ -1,0 +1,219 @@
+// The run state of a task as the scripts store it: one packed string. scripts/state.lua has the same
+// layout; only scripts write it. Snapshots hold it as it is stored: a change of the layout counts up
+// STATE_LAYOUT of state/snapshot-format.ts.
+import {
+  type AttemptRecord,
+  TaskDefinition,
+  TaskError,
+  type TaskStatus,
+  OnDependencyFailure,
+} from "../../../gen/mesh/v1/task.js";
+import { deadlineAtMs } from "../../state/definition-rules.js";
+import { parseLaneName } from "../keys.js";
+import {
+  asArray,
+  asNumber,
+  asText,
+  readPacked,
+  type Packed,
+  PackedWriter,
+} from "./message-pack.js";
+import { storedOutcome, storedStatus } from "./stored-enums.js";
+
+/** Where the time of the end stands. */
+export const FINISHED_AT = 25;
+/** Where the strings begin, behind the numbers. */
+export const STRINGS_AT = 41;
+/** Stands for a result in a key of its own, and for the stack of an error in the history; no text is this. */
+export const ELSEWHERE = "\u0001";
+/** Stands for the stack of an attempt that is also that of the next one that has a stack. */
+const SAME_AS_NEXT = "\u0001";
+
+export interface RunState {
+  readonly status: TaskStatus;
+  readonly queue: string;
+  readonly priority: number;
+  readonly sequence: number;
+  readonly attempts: number;
+  /** How often a node was lost under it in a way that it may have caused. */
+  readonly losses: number;
+  /** How often its node lived on and had let its lease run out. */
+  readonly lapses: number;
+  readonly runAtMs: number;
+  /** 0 for never. */
+  readonly startedAtMs: number;
+  /** 0 for never. */
+  readonly finishedAtMs: number;
+  readonly workerId: string;
+  readonly fence: number;
+  /** TaskDefinition in protobuf; without its data when that is in a key of its own. */
+  readonly definition: Buffer;
+  /** JSON text; undefined for none, "elsewhere" when it is in a key of its own. */
+  readonly result:
+    { readonly kind: "none" | "elsewhere" } | { readonly kind: "inline"; text: string };
+  /** Why it is not completed, with the stack of the last attempt that failed. */
+  readonly error: TaskError | undefined;
+  /** Ended attempts but a completed one, oldest first. */
+  readonly history: readonly AttemptRecord[];
+  /** Entry that last changed the task, or what is known of it. */
+  readonly changedIndex: number;
+  readonly options: TaskOptions;
+}
+
+/** Reads a stored state. @throws when no script of ours wrote it. */
+export function decodeRunState(bytes: Buffer): RunState {
+  const fields = new FieldReader(bytes, STRINGS_AT);
+  const sequence = Number(fields.text16());
+  const { queue, priority } = parseLaneName(fields.text32());
+  const workerId = fields.text16();
+  const definition = fields.bytes32();
+  const error = fields.bytes16();
+  const result = resultOf(fields.text32());
+  const history = historyOf(fields.bytes32());
+  const changedIndex = fields.double();
+  const options = decodeOptions(fields.bytes32());
+  const lapses = fields.number32();
+  return {
+    status: storedStatus(bytes.readUInt8(0)),
+    attempts: bytes.readUInt32BE(1),
+    losses: bytes.readUInt32BE(5),
+    lapses,
+    runAtMs: bytes.readDoubleBE(9),
+    startedAtMs: bytes.readDoubleBE(17),
+    finishedAtMs: bytes.readDoubleBE(FINISHED_AT),
+    fence: bytes.readDoubleBE(33),
+    sequence,
+    queue,
+    priority,
+    workerId,
+    definition,
+    error: errorOf(error, history),
+    result,
+    history,
+    changedIndex,
+    options,
+  };
+}
+
+/** Reads strings that stand one after the other, each behind its length. */
+class FieldReader {
+  readonly #bytes: Buffer;
+  #at: number;
+
+  constructor(bytes: Buffer, at: number) {
+    this.#bytes = bytes;
+    this.#at = at;
+  }
+
+  text16(): string {
+    return this.bytes16().toString("utf8");
+  }
+
+  text32(): string {
+    return this.bytes32().toString("utf8");
+  }
+
+  bytes16(): Buffer {
+    return this.#take(this.#at + 2, this.#bytes.readUInt16BE(this.#at));
+  }
+
+  bytes32(): Buffer {
+    return this.#take(this.#at + 4, this.#bytes.readUInt32BE(this.#at));
+  }
+
+  double(): number {
+    const value = this.#bytes.readDoubleBE(this.#at);
+    this.#at += 8;
+    return value;
+  }
+
+  number32(): number {
+    this.#at += 4;
+    return this.#bytes.readUInt32BE(this.#at - 4);
+  }
+
+  #take(start: number, length: number): Buffer {
+    this.#at = start + length;
+    return this.#bytes.subarray(start, this.#at);
+  }
+}
+
+/** The definition in a state; its data is empty when that is in a key of its own. */
+export function definitionOf(state: RunState): TaskDefinition {
+  return TaskDefinition.decode(state.definition);
+}
+
+function resultOf(stored: string): RunState["result"] {
+  if (stored === "") return { kind: "none" };
+  return stored === ELSEWHERE ? { kind: "elsewhere" } : { kind: "inline", text: stored };
+}
+
+function errorOf(stored: Buffer, history: readonly AttemptRecord[]): TaskError | undefined {
+  if (stored.length === 0) return undefined;
+  const error = TaskError.decode(stored);
+  if (error.stack !== ELSEWHERE) return error;
+  return { ...error, stack: history.findLast(({ stack }) => stack !== "")?.stack ?? "" };
+}
+
+function historyOf(stored: Buffer): AttemptRecord[] {
+  if (stored.length === 0) return [];
+  const history = asArray(readPacked(stored)).map(attemptOf);
+  let next = "";
+  for (const attempt of history.toReversed()) {
+    if (attempt.stack === SAME_AS_NEXT) attempt.stack = next;
+    else if (attempt.stack !== "") next = attempt.stack;
+  }
+  return history;
+}
+
+function attemptOf(packed: Packed): AttemptRecord {
+  const fields = asArray(packed);
+  return {
+    attempt: asNumber(fields[0]),
+    workerId: asText(fields[1]),
+    fence: asNumber(fields[2]),
+    startedAtMs: asNumber(fields[3]),
+    finishedAtMs: asNumber(fields[4]),
+    outcome: storedOutcome(asNumber(fields[5])),
+    error: asText(fields[6]),
+    // Attempts that were stored before the field existed have none.
+    endedIndex: asNumber(fields[7] ?? 0),
+    stack: fields[8] === undefined ? "" : asText(fields[8]),
+  };
+}
+
+// What only some tasks have, as it is stored in a run state: a deadline, a unique key, tasks that it
+// waits for. scripts/options.lua has the same layout.
+
+export interface TaskOptions {
+  /** Milliseconds since the epoch; 0 for none, also where a retry lifted it. */
+  readonly deadlineAtMs: number;
+  /** Tasks whose end is waited for. */
+  readonly waitsFor: readonly string[];
+}
+
+const NONE: TaskOptions = { deadlineAtMs: 0, waitsFor: [] };
+const NOTHING = new Uint8Array(0);
+
+/** The options of a new task; empty for a plain one. */
+export function encodeOptions(task: TaskDefinition): Uint8Array {
+  const { deadlineMs, uniqueKey, after, onDependencyFailure } = task;
+  if (deadlineMs === 0 && uniqueKey === "" && after.length === 0) return NOTHING;
+  const cancels = onDependencyFailure === OnDependencyFailure.RUN ? 0 : 1;
+  const writer = new PackedWriter(256 + after.length * 32)
+    .array(5)
+    .number(deadlineAtMs(task))
+    .text(uniqueKey)
+    .number(cancels)
+    .number(0)
+    .array(after.length);
+  for (const id of after) writer.text(id);
+  return writer.finish();
+}
+
+/** @throws MalformedPacked when no script of ours wrote it. */
+function decodeOptions(bytes: Buffer): TaskOptions {
+  if (bytes.length === 0) return NONE;
+  const fields = asArray(readPacked(bytes));
+  return { deadlineAtMs: asNumber(fields[0]), waitsFor: asArray(fields[4]).map(asText) };
+}

@@ -1,0 +1,80 @@
+// Dead tasks by what they died of.
+import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
+import { openedError } from "../../../security/encryption/opened.js";
+import type { Seals } from "../../../security/encryption/seals.js";
+import { commonText, errorGroupOf, type TaskFilter } from "./task-filter.js";
+import { cursorOf, decodeCursor } from "./task-list.js";
+import { StateHead } from "../records/state-head.js";
+import type { TaskSearch } from "./task-search.js";
+
+/** Groups of one answer: whoever wants more goes on where it ended. */
+const MAX_GROUPS = 1_000;
+
+export interface DeadLetterGroup {
+  readonly id: string;
+  readonly type: string;
+  /** Of the task that was submitted last. */
+  readonly error: TaskError;
+  readonly lastTaskId: string;
+  count: number;
+  /** Milliseconds since the epoch. */
+  firstDiedAtMs: number;
+  lastDiedAtMs: number;
+}
+
+export interface GroupQuery extends TaskFilter {
+  /** `nextCursor` of the answer before, of the same query. */
+  readonly cursor?: string | undefined;
+  /** No further tasks are looked through after so long. */
+  readonly patienceMs: number;
+}
+
+export interface GroupPage {
+  /** The largest first. */
+  readonly groups: readonly DeadLetterGroup[];
+  /** Undefined once all dead tasks are in a group. */
+  readonly nextCursor: string | undefined;
+  /** Tasks that were looked through. */
+  readonly searched: number;
+}
+
+/** @throws InvalidCursor, RedisUnavailable */
+export async function groupDeadLetters(
+  search: TaskSearch,
+  seals: Seals,
+  { cursor, ...query }: GroupQuery,
+): Promise<GroupPage> {
+  const after = cursor === undefined ? undefined : decodeCursor(cursor);
+  const groups = new Map<string, DeadLetterGroup>();
+  const dead = { ...query, statuses: [TaskStatus.DEAD], after };
+  const { next, searched } = await search.run(dead, (id, state) => {
+    const head = new StateHead(state);
+    add(groups, id, head, openedError(id, TaskError.decode(head.error), seals));
+    return groups.size < MAX_GROUPS;
+  });
+  return {
+    groups: [...groups.values()].sort((a, b) => b.count - a.count),
+    nextCursor: cursorOf(next),
+    searched,
+  };
+}
+
+function add(
+  groups: Map<string, DeadLetterGroup>,
+  taskId: string,
+  { type, finishedAtMs }: StateHead,
+  error: TaskError,
+): void {
+  const text = commonText(type, error);
+  const group = groups.get(text);
+  if (group !== undefined) {
+    group.count += 1;
+    group.firstDiedAtMs = Math.min(group.firstDiedAtMs, finishedAtMs);
+    group.lastDiedAtMs = Math.max(group.lastDiedAtMs, finishedAtMs);
+    return;
+  }
+  groups.set(text, {
+    ...{ id: errorGroupOf(type, error), type, error: { ...error, stack: "" } },
+    ...{ lastTaskId: taskId, count: 1, firstDiedAtMs: finishedAtMs, lastDiedAtMs: finishedAtMs },
+  });
+}

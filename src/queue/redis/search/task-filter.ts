@@ -1,0 +1,207 @@
+// Which tasks are asked for, and whether one is among them, told from its state as Redis has it: of a
+// million that are looked through, few are worth decoding.
+import { createHash } from "node:crypto";
+import { TaskError, type TaskStatus } from "../../../gen/mesh/v1/task.js";
+import { openedError, seenDefinition } from "../../../security/encryption/opened.js";
+import { SEAL } from "../../../security/encryption/sealed-text.js";
+import type { Seals } from "../../../security/encryption/seals.js";
+import { StateHead } from "../records/state-head.js";
+
+/** Tasks that match all of the fields that are set; of a list one of its values, if it has any. */
+export interface TaskFilter {
+  readonly statuses?: readonly TaskStatus[] | undefined;
+  readonly types?: readonly string[] | undefined;
+  readonly queues?: readonly string[] | undefined;
+  /** Nodes of the running or last attempt. */
+  readonly workerIds?: readonly string[] | undefined;
+  /** Submitted at this time or later, milliseconds since the epoch. */
+  readonly fromMs?: number | undefined;
+  /** Submitted before this time. */
+  readonly toMs?: number | undefined;
+  /** A task's id or key; where it is none, text in data, metadata, error or a key. */
+  readonly text?: string | undefined;
+  /** In the name or message of the error. */
+  readonly error?: string | undefined;
+  /** The dead ones of a group, see error-group.ts. */
+  readonly errorGroup?: string | undefined;
+  readonly ids?: readonly string[] | undefined;
+}
+
+/** Every field, which the compiler holds complete. */
+const FIELDS = Object.keys({
+  statuses: true,
+  types: true,
+  queues: true,
+  workerIds: true,
+  fromMs: true,
+  toMs: true,
+  text: true,
+  error: true,
+  errorGroup: true,
+  ids: true,
+} satisfies Record<keyof TaskFilter, true>) as readonly (keyof TaskFilter)[];
+
+/** Whether a filter leaves tasks out by anything else than these fields. */
+export function narrowsByMore(filter: TaskFilter, fields: ReadonlySet<keyof TaskFilter>): boolean {
+  return FIELDS.some((field) => !fields.has(field) && isSet(filter[field]));
+}
+
+/** "by-data": where the data, which is in a key of its own, has the text, and only there. */
+export type Match = "yes" | "no" | "by-data";
+
+export class TaskMatcher {
+  readonly #filter: TaskFilter;
+  readonly #statuses: ReadonlySet<TaskStatus> | undefined;
+  readonly #types: ReadonlySet<string> | undefined;
+  readonly #queues: ReadonlySet<string> | undefined;
+  readonly #workerIds: ReadonlySet<string> | undefined;
+  readonly #error: TextPattern | undefined;
+  readonly #text: TextPattern | undefined;
+  readonly #seals: Seals;
+
+  constructor(filter: TaskFilter, seals: Seals) {
+    this.#filter = filter;
+    this.#seals = seals;
+    this.#statuses = setOf(filter.statuses);
+    this.#types = setOf(filter.types);
+    this.#queues = setOf(filter.queues);
+    this.#workerIds = setOf(filter.workerIds);
+    this.#error = patternOf(filter.error);
+    this.#text = patternOf(filter.text);
+  }
+
+  /** @param bytes state of a task as it is stored */
+  match(bytes: Buffer): Match {
+    const head = new StateHead(bytes);
+    if (!this.#isAmong(head) || !this.#hasError(head)) return "no";
+    const text = this.#text;
+    if (text === undefined) return "yes";
+    // Most have it nowhere: only what has it, or is sealed, is worth a look where.
+    if (mayHave(bytes, text) && this.#isInTask(text, head)) return "yes";
+    return head.hasData ? "no" : "by-data";
+  }
+
+  /** Whether data that is in a key of its own has the text. @param bytes state of its task */
+  matchData(bytes: Buffer, data: string): boolean {
+    const { definition } = new StateHead(bytes);
+    const seen = seenDefinition({ ...definition, data }, this.#seals);
+    return this.#text?.isIn(seen.data) === true;
+  }
+
+  #isAmong(head: StateHead): boolean {
+    if (this.#statuses?.has(head.status) === false) return false;
+    if (this.#queues?.has(head.queue) === false) return false;
+    if (this.#workerIds?.has(head.workerId) === false) return false;
+    if (this.#types?.has(head.type) === false) return false;
+    const { fromMs, toMs } = this.#filter;
+    if (fromMs === undefined && toMs === undefined) return true;
+    const { createdAtMs } = head;
+    return createdAtMs >= (fromMs ?? 0) && createdAtMs < (toMs ?? Infinity);
+  }
+
+  #hasError(head: StateHead): boolean {
+    const { errorGroup = "" } = this.#filter;
+    if (this.#error === undefined && errorGroup === "") return true;
+    if (this.#error !== undefined && !this.#isInError(this.#error, head)) return false;
+    return errorGroup === "" || errorGroupOf(head.type, this.#errorOf(head)) === errorGroup;
+  }
+
+  #isInTask(text: TextPattern, head: StateHead): boolean {
+    const { data, idempotencyKey, uniqueKey, metadata } = seenDefinition(
+      head.definition,
+      this.#seals,
+    );
+    return (
+      [data, idempotencyKey, uniqueKey, ...Object.values(metadata)].some((field) =>
+        text.isIn(field),
+      ) || this.#isInError(text, head)
+    );
+  }
+
+  #isInError(pattern: TextPattern, head: StateHead): boolean {
+    if (head.error.length === 0 || !mayHave(head.error, pattern)) return false;
+    const { name, message } = this.#errorOf(head);
+    return pattern.isIn(name) || pattern.isIn(message);
+  }
+
+  #errorOf({ definition, error }: StateHead): TaskError {
+    return openedError(definition.id, TaskError.decode(error), this.#seals);
+  }
+}
+
+const SEALED = Buffer.from(`${SEAL}1.`);
+
+function mayHave(bytes: Buffer, text: TextPattern): boolean {
+  return text.isInBytes(bytes) || bytes.includes(SEALED);
+}
+
+function isSet(value: TaskFilter[keyof TaskFilter]): boolean {
+  return typeof value === "number" || (value !== undefined && value.length > 0);
+}
+
+function setOf<T>(values: readonly T[] | undefined): ReadonlySet<T> | undefined {
+  return values === undefined || values.length === 0 ? undefined : new Set(values);
+}
+
+function patternOf(text: string | undefined): TextPattern | undefined {
+  return text === undefined || text === "" ? undefined : new TextPattern(text);
+}
+
+// A text that is looked for, in strings and in the bytes that Redis holds, where nothing is decoded for it.
+
+const SPECIAL = /[\\^$.*+?()[\]{}|/-]/;
+const LETTER = /[A-Za-z]/;
+
+/** Finds a text; letters from A to Z match in either case, all others as they are. */
+class TextPattern {
+  readonly #inText: RegExp;
+  readonly #inBytes: RegExp;
+
+  constructor(text: string) {
+    // Data is JSON text, where a quotation mark or a line break stands escaped.
+    const forms = [...new Set([text, JSON.stringify(text).slice(1, -1)])];
+    this.#inText = alternativesOf(forms);
+    this.#inBytes = alternativesOf(forms.map((form) => Buffer.from(form).toString("latin1")));
+  }
+
+  isIn(text: string): boolean {
+    return this.#inText.test(text);
+  }
+
+  /** Whether it is somewhere in UTF-8. */
+  isInBytes(bytes: Buffer): boolean {
+    return this.#inBytes.test(bytes.toString("latin1"));
+  }
+}
+
+function alternativesOf(forms: readonly string[]): RegExp {
+  return new RegExp(forms.map((form) => Array.from(form, unitOf).join("")).join("|"));
+}
+
+function unitOf(character: string): string {
+  if (LETTER.test(character)) return `[${character.toLowerCase()}${character.toUpperCase()}]`;
+  return SPECIAL.test(character) ? `\\${character}` : character;
+}
+
+// What errors have in common: of a thousand dead tasks one wants to know the three reasons.
+
+/** Characters of a message that are looked at. */
+const MESSAGE_LENGTH = 1_000;
+const ID_LENGTH = 16;
+const WORD = /[\p{L}\p{Nd}_-]+/gu;
+/** Numbers, ids, times, addresses: what differs from task to task. */
+const DIGIT = /\p{Nd}/u;
+
+/** Id of the group of dead tasks that an error belongs to: the same for the same type and kind of error. */
+export function errorGroupOf(type: string, error: TaskError): string {
+  const text = commonText(type, error);
+  return createHash("sha256").update(text).digest("hex").slice(0, ID_LENGTH);
+}
+
+/** What the errors of a group have in common; another one for each group. */
+export function commonText(type: string, { name, message }: TaskError): string {
+  const common = message
+    .slice(0, MESSAGE_LENGTH)
+    .replace(WORD, (word) => (DIGIT.test(word) ? "#" : word));
+  return JSON.stringify([type, name, common]);
+}

@@ -1,0 +1,190 @@
+// Lists tasks page by page, filtered. A page costs the same with ten tasks as with a million.
+import type { Redis } from "ioredis";
+import { type Task, TaskStatus } from "../../../gen/mesh/v1/task.js";
+import { InvalidCursor } from "../errors.js";
+import type { RedisKeys } from "../keys.js";
+import { runPipeline } from "../pipeline.js";
+import { decodeRunState, type RunState } from "../records/run-state.js";
+import type { TaskStore } from "../task-store.js";
+import type { Order } from "./sequence-index.js";
+import { type TaskFilter, narrowsByMore } from "./task-filter.js";
+import { type SearchEnd, type TaskSearch, sourcesOf } from "./task-search.js";
+
+/** Most tasks of a page. */
+export const MAX_PAGE_TASKS = 1_000;
+/** Data and results in one page: a page of large tasks is shorter. At least one task is in it. */
+const MAX_PAGE_TEXT = 8 * 1024 * 1024;
+/** Tasks whose data is read in one step. */
+const READ_STEP = 50;
+/** How long a page is looked for whose tasks are few among many. */
+const PATIENCE_MS = 50;
+
+export interface ListQuery extends TaskFilter {
+  /** From 1 to MAX_PAGE_TASKS. */
+  readonly limit: number;
+  /** By submission; newest first where it is not given. */
+  readonly order?: Order | undefined;
+  /** `nextCursor` of the page before, of the same query. */
+  readonly cursor?: string | undefined;
+  /** No further tasks are looked through after so long; default 50. */
+  readonly patienceMs?: number | undefined;
+}
+
+export interface TaskPage {
+  readonly tasks: readonly Task[];
+  /** Undefined at the end. With filters, a page may be short or empty and not be the last. */
+  readonly nextCursor: string | undefined;
+  /** Tasks that were looked through. */
+  readonly searched: number;
+}
+
+export interface IdPage {
+  readonly ids: readonly string[];
+  /** Undefined at the end. */
+  readonly nextCursor: string | undefined;
+}
+
+/**
+ * One page of tasks, with all that is known of them.
+ * @throws InvalidCursor, RedisUnavailable
+ */
+export async function listTasks(
+  search: TaskSearch,
+  store: TaskStore,
+  query: ListQuery,
+): Promise<TaskPage> {
+  const states = new Map<string, RunState>();
+  const end = await page(search, query, (id, state) => states.set(id, decodeRunState(state)).size);
+  return readPage(store, states, end);
+}
+
+/** Ids alone. @throws InvalidCursor, RedisUnavailable */
+export async function listIds(search: TaskSearch, query: ListQuery): Promise<IdPage> {
+  const ids: string[] = [];
+  const { next } = await page(search, query, (id) => ids.push(id));
+  return { ids, nextCursor: cursorOf(next) };
+}
+
+/** @param take is given each task of the page, and says how many it has */
+function page(
+  search: TaskSearch,
+  { cursor, limit, patienceMs = PATIENCE_MS, ...query }: ListQuery,
+  take: (id: string, state: Buffer) => number,
+): Promise<SearchEnd> {
+  const most = Math.max(1, Math.min(limit, MAX_PAGE_TASKS));
+  const after = cursor === undefined ? undefined : decodeCursor(cursor);
+  return search.run({ ...query, after, patienceMs }, (id, state) => take(id, state) < most);
+}
+
+async function readPage(
+  store: TaskStore,
+  states: ReadonlyMap<string, RunState>,
+  { next, searched }: SearchEnd,
+): Promise<TaskPage> {
+  const tasks: Task[] = [];
+  const entries = [...states];
+  let text = 0;
+  for (let start = 0; start < entries.length; start += READ_STEP) {
+    const some = new Map(entries.slice(start, start + READ_STEP));
+    for (const task of await store.tasks(some, "without-stacks")) {
+      text += task.data.length + (task.result?.length ?? 0);
+      const last = tasks.at(-1);
+      if (last !== undefined && text > MAX_PAGE_TEXT) {
+        const sequence = states.get(last.id)?.sequence ?? 0;
+        return { tasks, nextCursor: encodeCursor(sequence), searched };
+      }
+      tasks.push(task);
+    }
+  }
+  return { tasks, nextCursor: cursorOf(next), searched };
+}
+
+// The place in a listing, as opaque text for clients: the sequence behind which the next page starts.
+
+const VERSION = "1";
+
+/** The cursor of the page that begins behind a sequence. */
+export function encodeCursor(sequence: number): string {
+  return Buffer.from(`${VERSION}:${sequence}`).toString("base64url");
+}
+
+/** Undefined where nothing comes behind it. */
+export function cursorOf(next: number | undefined): string | undefined {
+  return next === undefined ? undefined : encodeCursor(next);
+}
+
+/** @throws InvalidCursor */
+export function decodeCursor(cursor: string): number {
+  const match = /^1:([0-9]{1,16})$/.exec(Buffer.from(cursor, "base64url").toString("latin1"));
+  const sequence = Number(match?.[1]);
+  // Decoding forgives what encoding would not write; only the one spelling counts.
+  if (!Number.isSafeInteger(sequence) || encodeCursor(sequence) !== cursor)
+    throw new InvalidCursor();
+  return sequence;
+}
+
+// How many tasks match a filter: told by the sizes of sets where those hold what is asked for and nothing
+// else, and counted one by one where they do not.
+
+export interface CountQuery extends TaskFilter {
+  readonly statuses: readonly TaskStatus[];
+  /** `nextCursor` of the count before, of the same query, which this one adds to. */
+  readonly cursor?: string | undefined;
+  /** No further tasks are looked through after so long. */
+  readonly patienceMs: number;
+}
+
+export interface TaskCount {
+  readonly count: number;
+  /** Undefined once all are counted. */
+  readonly nextCursor: string | undefined;
+  /** Tasks that were looked through. */
+  readonly searched: number;
+}
+
+const BY_STATUS: ReadonlySet<keyof TaskFilter> = new Set(["statuses"]);
+const BY_QUEUE: ReadonlySet<keyof TaskFilter> = new Set(["statuses", "queues"]);
+
+interface Reading {
+  readonly redis: Redis;
+  readonly keys: RedisKeys;
+  readonly search: TaskSearch;
+}
+
+/** @throws InvalidCursor, RedisUnavailable */
+export async function countTasks(
+  reading: Reading,
+  { cursor, ...query }: CountQuery,
+): Promise<TaskCount> {
+  const after = cursor === undefined ? undefined : decodeCursor(cursor);
+  const bySize = query.statuses.filter((status) => isWholeSet(status, query));
+  const others = query.statuses.filter((status) => !bySize.includes(status));
+  let count = after === undefined ? await sizeOf(reading, bySize, query.queues) : 0;
+  if (others.length === 0) return { count, nextCursor: undefined, searched: 0 };
+  const oneByOne = { ...query, statuses: others, after };
+  const { next, searched } = await reading.search.run(oneByOne, () => {
+    count += 1;
+    return true;
+  });
+  return { count, nextCursor: cursorOf(next), searched };
+}
+
+async function sizeOf(
+  { redis, keys }: Reading,
+  statuses: readonly TaskStatus[],
+  queues: readonly string[] | undefined,
+): Promise<number> {
+  if (statuses.length === 0) return 0;
+  const sources = await sourcesOf(redis, keys, { statuses, queues });
+  const sizes = await runPipeline(redis, (pipeline) => {
+    for (const key of sources) pipeline.zcard(key);
+  });
+  return (sizes as number[]).reduce((sum, size) => sum + size, 0);
+}
+
+/** Whether the sets of a status hold no task that the rest of the filter leaves out. */
+function isWholeSet(status: TaskStatus, filter: TaskFilter): boolean {
+  // Pending tasks have sets for each queue, others do not.
+  const sets = status === TaskStatus.PENDING ? BY_QUEUE : BY_STATUS;
+  return !narrowsByMore(filter, sets);
+}

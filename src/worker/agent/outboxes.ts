@@ -1,0 +1,238 @@
+// Reports, progress and log lines that a worker has yet to deliver to the leader.
+import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
+import type { TaskReport, TaskProgress, TaskLog } from "../../gen/mesh/v1/worker_service.js";
+import { PassingMap } from "../../platform/collections/passing-map.js";
+import type { QueueChange, RunningTask } from "../../queue/state/assignment-table.js";
+import { MAX_ATTACH_MESSAGE_BYTES } from "../../rpc/transport/fixed-bounds.js";
+import type { CannotOpen } from "../../security/encryption/seals.js";
+import { failure } from "../attempts/outcome.js";
+
+// Reports that the log does not show yet. The log is their acknowledgement: until it ends the
+// attempt, a report is sent again to whoever leads.
+
+export class ReportOutbox {
+  readonly #send: (reports: readonly TaskReport[]) => void;
+  readonly #reports = new PassingMap<string, TaskReport>();
+  /** Of this turn, not sent yet; a replayed log ends many of them in the same turn. */
+  #fresh: TaskReport[] = [];
+  #onEmpty: (() => void) | undefined;
+
+  /** @param send hands reports to the leader, where one is attached; else they are sent again later */
+  constructor(send: (reports: readonly TaskReport[]) => void) {
+    this.#send = send;
+  }
+
+  /** Reports that the log does not show yet. */
+  get size(): number {
+    return this.#reports.size;
+  }
+
+  /** What the log does not show yet, sent or not. */
+  all(): readonly TaskReport[] {
+    return [...this.#reports.values()];
+  }
+
+  /** Whether a report on the task waits for the log to show it. */
+  has(taskId: string): boolean {
+    return this.#reports.has(taskId);
+  }
+
+  /** Drops reports on attempts that are no longer there, as after a snapshot was restored. */
+  keepOnly(isCurrent: (taskId: string, fence: number) => boolean): void {
+    for (const { taskId, fence } of this.#reports.values()) {
+      if (isCurrent(taskId, fence)) continue;
+      this.#reports.delete(taskId);
+    }
+    if (this.#reports.size === 0) this.#onEmpty?.();
+  }
+
+  /** Reports of one turn of the event loop travel together. */
+  add(report: TaskReport): void {
+    this.#reports.set(report.taskId, report);
+    this.#fresh.push(report);
+    if (this.#fresh.length === 1) setImmediate(() => this.#sendFresh());
+  }
+
+  #sendFresh(): void {
+    const fresh = this.#fresh.filter((report) => this.#reports.get(report.taskId) === report);
+    this.#fresh = [];
+    if (fresh.length > 0) this.#send(fresh);
+  }
+
+  /** A leader was found: it may know none of them. */
+  resend(): void {
+    if (this.#reports.size > 0) this.#send([...this.#reports.values()]);
+  }
+
+  /** The log has ended these attempts, by our reports or otherwise. */
+  acknowledge(change: QueueChange): void {
+    const running = "running" in change ? change.running : undefined;
+    if (running === undefined || change.kind === "assigned") return;
+    const { taskId } = running.assignment;
+    if (this.#reports.get(taskId)?.fence === running.fence) {
+      this.#reports.delete(taskId);
+    }
+    if (this.#reports.size === 0) this.#onEmpty?.();
+  }
+
+  /** Resolves when every report is acknowledged, or after `timeoutMs`. */
+  async settled(timeoutMs: number): Promise<void> {
+    if (this.#reports.size === 0) return;
+    await new Promise<void>((resolve) => {
+      const timer = setTimeout(resolve, timeoutMs);
+      this.#onEmpty = () => {
+        clearTimeout(timer);
+        resolve();
+      };
+    });
+  }
+}
+
+// Reports in messages that the leader takes: results have up to a megabyte each, and a worker that finds
+// a leader again may have many of them to tell.
+
+/** Room for what a report has besides its texts, and for the message around it. */
+const OVERHEAD_BYTES = 256;
+/** Of one UTF-16 unit in UTF-8, at most. */
+const BYTES_PER_UNIT = 3;
+
+/** The reports in their order, in as many parts as it takes for each to fit one message. */
+export function* reportMessages(
+  reports: readonly TaskReport[],
+  maxBytes = MAX_ATTACH_MESSAGE_BYTES,
+): Generator<readonly TaskReport[]> {
+  let part: TaskReport[] = [];
+  let bytes = OVERHEAD_BYTES;
+  for (const report of reports) {
+    const more = OVERHEAD_BYTES + BYTES_PER_UNIT * lengthOf(report);
+    if (part.length > 0 && bytes + more > maxBytes) {
+      yield part;
+      part = [];
+      bytes = OVERHEAD_BYTES;
+    }
+    part.push(report);
+    bytes += more;
+  }
+  if (part.length > 0) yield part;
+}
+
+function lengthOf({ taskId, outcome }: TaskReport): number {
+  switch (outcome?.$case) {
+    case undefined:
+      return taskId.length;
+    case "result":
+    case "handedBack":
+    case "lost":
+      return taskId.length + outcome.value.length;
+    case "failure": {
+      const { name = "", message = "", stack = "" } = outcome.value.error ?? {};
+      return taskId.length + name.length + message.length + stack.length;
+    }
+  }
+}
+
+// How an attempt ends that cannot begin, as this node cannot open what the handler is to be given. It is a failure
+// like others: tried again after a while, by a node that may have the key, and dead one day, which can be retried.
+
+export function unopenedReport(
+  { assignment: { taskId }, fence, assignedAtMs }: RunningTask,
+  { name, message }: CannotOpen,
+): TaskReport {
+  const times = { startedAtMs: assignedAtMs, finishedAtMs: assignedAtMs };
+  return {
+    taskId,
+    fence,
+    ...times,
+    outcome: { $case: "failure", value: failure(name, message, true) },
+  };
+}
+
+// The newest progress of the tasks that run here, on its way to the leader. It is worth what it is in
+// this moment: what finds no leader is let go.
+
+/** What is reported within this time travels together. */
+const PROGRESS_BATCH_MS = 100;
+
+export class ProgressOutbox {
+  readonly #send: (progress: readonly TaskProgress[]) => void;
+  /** By task: bounded by the slots, as only running tasks report. */
+  readonly #newest = new Map<string, TaskProgress>();
+  #timer: NodeJS.Timeout | undefined;
+
+  /** @param send hands it to the leader, where one is attached */
+  constructor(send: (progress: readonly TaskProgress[]) => void) {
+    this.#send = send;
+  }
+
+  /** Keeps the newest progress of a task until the next batch. */
+  add(progress: TaskProgress): void {
+    this.#newest.set(progress.taskId, progress);
+    this.#timer ??= setTimeout(() => this.flush(), PROGRESS_BATCH_MS);
+  }
+
+  /** Sends what waits, before the report that ends its attempt. */
+  flush(): void {
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+    if (this.#newest.size === 0) return;
+    const newest = [...this.#newest.values()];
+    this.#newest.clear();
+    this.#send(newest);
+  }
+
+  /** Drops what waits. */
+  stop(): void {
+    clearTimeout(this.#timer);
+    this.#newest.clear();
+  }
+}
+
+// What handlers have written down, on its way to the leader: many lines to a message. What no leader
+// takes stays for the next one, up to a bound; lines past it are let go.
+
+/** What is written within this time travels together. */
+const LOG_BATCH_MS = 250;
+/** Most that waits, and so most of one message, in characters. */
+const MAX_WAITING_LENGTH = 524_288;
+/** Lines count for more than their text. */
+const LINE_OVERHEAD = 64;
+
+export class LogOutbox {
+  readonly #send: (logs: readonly TaskLog[]) => boolean;
+  /** By task and fence. */
+  readonly #logs = new Map<string, TaskLog>();
+  #waitingLength = 0;
+  #timer: NodeJS.Timeout | undefined;
+
+  /** @param send hands lines to the leader; false where none is attached */
+  constructor(send: (logs: readonly TaskLog[]) => boolean) {
+    this.#send = send;
+  }
+
+  /** Keeps a line until the next batch; past the bound of what waits, lines are dropped. */
+  add(taskId: string, fence: number, line: TaskLogLine): void {
+    const length = line.message.length + line.fields.length + LINE_OVERHEAD;
+    if (this.#waitingLength + length > MAX_WAITING_LENGTH) return;
+    this.#waitingLength += length;
+    const key = `${taskId} ${fence}`;
+    const log = this.#logs.get(key) ?? { taskId, fence, lines: [] };
+    log.lines.push(line);
+    this.#logs.set(key, log);
+    this.#timer ??= setTimeout(() => this.flush(), LOG_BATCH_MS);
+  }
+
+  /** Sends what waits, before the report that ends its attempt. */
+  flush(): void {
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+    if (this.#logs.size === 0 || !this.#send([...this.#logs.values()])) return;
+    this.#logs.clear();
+    this.#waitingLength = 0;
+  }
+
+  /** Drops what waits. */
+  stop(): void {
+    clearTimeout(this.#timer);
+    this.#logs.clear();
+  }
+}
