@@ -1,46 +1,98 @@
-// The import directions of the house. src/rooms.json says them, room by room from the ground up, and is
-// the one place to change them; test/house/rooms.test.ts holds it to the tree.
-/** @typedef {{ room: string, duty: string, imports: string[] }} Room */
+// The import directions of the codebase, checked by `npm run imports`.
 
-/** @type {Room[]} */
-const rooms = require("./src/rooms.json");
-
-/** The files of a room: where a layer has rooms of its own, those that lie beside them, else all below. */
-const filesOf = (/** @type {string} */ room) => {
-  const hasRooms = rooms.some((other) => other.room.startsWith(`${room}/`));
-  return hasRooms ? `^src/${room}/[^/]+$` : `^src/${room}/`;
+/**
+ * The subfolders of each folder, from the top layer down. A subfolder may import only from rows
+ * below its own. Every subfolder must be listed.
+ * @type {Record<string, string[][]>}
+ */
+const LAYERS = {
+  src: [
+    ["cli"],
+    ["bootstrap"],
+    ["node", "gateway", "dashboard"],
+    ["queue", "sdk"],
+    ["worker"],
+    ["rpc"],
+    ["security"],
+    ["platform"],
+    ["contract", "raft"],
+    ["gen"],
+  ],
+  "src/node": [
+    ["assembly"],
+    ["leader", "recovery", "metrics", "tracing", "relay", "presence", "snapshots"],
+    ["reads", "membership"],
+    ["transport"],
+    ["api"],
+  ],
+  "src/queue": [
+    ["leader"],
+    ["why"],
+    ["balancing"],
+    ["pending"],
+    ["redis", "controls", "schedules", "statistics"],
+    ["task"],
+    ["state", "log-time"],
+  ],
+  "src/worker": [
+    ["agent", "presence", "supervision", "host", "threads"],
+    ["protocol"],
+    ["attempts"],
+    ["typescript"],
+  ],
+  "src/dashboard": [["shell"], ["views"], ["pieces"], ["state"]],
+  "src/raft": [["storage"], ["core"]],
 };
+
+const layerRules = Object.entries(LAYERS).flatMap(([parent, rows]) => [
+  ...rows.flatMap((row, depth) =>
+    row.map((folder) => ({
+      name: `layer-of-${parent}/${folder}`,
+      from: { path: `^${parent}/${folder}/` },
+      to: {
+        path: `^${parent}/`,
+        pathNot: `^${parent}/(${[folder, ...rows.slice(depth + 1).flat()].join("|")})/`,
+      },
+    })),
+  ),
+  {
+    name: `unlisted-folder-in-${parent}`,
+    from: { path: `^${parent}/[^/]+/`, pathNot: `^${parent}/(${rows.flat().join("|")})/` },
+    to: {},
+  },
+]);
 
 /** @type {import('dependency-cruiser').IConfiguration} */
 module.exports = {
   forbidden: [
+    ...layerRules,
+    { name: "no-cycles", from: {}, to: { circular: true } },
     {
-      name: "no-cycles",
-      comment: "A cycle, of types alone too, means that two files share a duty that neither names.",
-      severity: "error",
-      from: {},
-      to: { circular: true },
+      name: "gateway-only-translates",
+      from: { path: "^src/gateway/" },
+      to: { path: "^src/(queue|raft|worker|sdk)/" },
     },
-    ...rooms.map(({ room, duty, imports }) => ({
-      name: `imports-of-${room.replace("/", "-")}`,
-      comment: `${duty} What it may import is listed in src/rooms.json.`,
-      severity: "error",
-      from: { path: filesOf(room) },
-      to: { path: "^src/", pathNot: [room, ...imports].map(filesOf) },
-    })),
+    {
+      name: "only-the-server-runs-raft",
+      from: { path: "^src/", pathNot: "^src/(raft|queue|node)/" },
+      to: { path: "^src/raft/" },
+    },
+    {
+      name: "raft-knows-no-tasks",
+      from: { path: "^src/raft/" },
+      to: { path: "^src/gen/" },
+    },
     {
       name: "raft-core-is-pure",
       comment:
-        "The core does no I/O and reads no clock: no package and no module of Node.js either.",
-      severity: "error",
+        "The core does no I/O and reads no clock, so it imports no package or Node.js module.",
       from: { path: "^src/raft/core/" },
       to: { pathNot: "^src/raft/core/" },
     },
-  ],
+  ].map((rule) => ({ ...rule, severity: "error" })),
   options: {
     tsConfig: { fileName: "tsconfig.json" },
     tsPreCompilationDeps: true,
-    // How things look is no part of a room.
     exclude: { path: "\\.css$" },
     doNotFollow: { path: "node_modules|src/gen" },
     enhancedResolveOptions: { extensions: [".ts", ".tsx", ".js", ".mjs"] },
