@@ -1,4 +1,4 @@
-// Names of the Redis keys of one mesh. scripts/keys.lua makes the same names for the scripts.
+// Names of the Redis keys of one mesh. scripts/lib/keys.lua makes the same names for the scripts.
 import { keyPrefix } from "../../platform/redis/endpoint.js";
 
 /** Key builder of one mesh; all keys share the hash tag `{tm:<mesh>}`, hence one cluster slot. */

@@ -1,4 +1,4 @@
-// Reads what the calls of clients did, as operate.lua keeps it until their expiry.
+// Reads what the calls of clients did, as client-commands.lua keeps it until their expiry.
 import type { Redis } from "ioredis";
 import type { Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { callRedis } from "./errors.js";

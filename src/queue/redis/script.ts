@@ -1,6 +1,6 @@
-// Loads the Lua scripts and runs them by digest. A script may include pieces, one level deep, with a line
-// `--- @include "piece.lua"`, or with `--- @enclose "piece.lua"` in a block of their own: Lua takes 200 local
-// variables in a scope, and those of an enclosed piece end with it.
+// Loads the Lua scripts and runs them by digest. `--- @include "name.lua"` inserts a file from scripts/lib/,
+// once per script; that file includes its own dependencies. `--- @enclose` inserts it in a block of its own,
+// because Lua allows only 200 local variables in a scope.
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import type { Redis } from "ioredis";
@@ -15,10 +15,7 @@ export class RedisScript {
 
   /** @param file name of a file in scripts/ */
   constructor(file: string) {
-    const whole = readScript(file).replace(INCLUDE, (_line, how: string, piece: string) =>
-      how === "enclose" ? `do\n${readPiece(piece)}end\n` : readPiece(piece),
-    );
-    this.#source = inlineConstants(whole);
+    this.#source = inlineConstants(readScript(file, new Set()));
     this.#digest = createHash("sha1").update(this.#source).digest("hex");
   }
 
@@ -40,14 +37,14 @@ export class RedisScript {
   }
 }
 
-function readScript(file: string): string {
-  return readFileSync(new URL(`./scripts/${file}`, import.meta.url), "utf8");
-}
-
-function readPiece(file: string): string {
-  const source = readScript(file);
-  if (source.search(INCLUDE) >= 0) throw new Error(`${file} is included and includes in turn`);
-  return source;
+function readScript(file: string, included: Set<string>): string {
+  const source = readFileSync(new URL(`./scripts/${file}`, import.meta.url), "utf8");
+  return source.replace(INCLUDE, (_line, how: string, name: string) => {
+    if (included.has(name)) return "";
+    included.add(name);
+    const text = readScript(`lib/${name}`, included);
+    return how === "enclose" ? `do\n${text}end\n` : text;
+  });
 }
 
 // Writes the constants of a Lua script in place of their names. Redis runs a script from its first line for

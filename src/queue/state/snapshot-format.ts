@@ -14,7 +14,7 @@ export const SNAPSHOT_FORMAT = 1;
 
 /**
  * Layout of a task's state, which a snapshot holds as Redis stores it (redis/run-state.ts,
- * redis/scripts/state.lua). To be counted up with each change of it, there and in redis/scripts/applied.lua.
+ * redis/scripts/lib/state.lua). To be counted up with each change of it, there and in redis/scripts/lib/applied.lua.
  */
 export const STATE_LAYOUT = 4;
 /** The oldest one that is still read as it is. */

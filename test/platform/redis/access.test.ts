@@ -57,7 +57,9 @@ const away = (reason: string) => ({
 describe("the commands that are tried", () => {
   it("are all that the scripts call", () => {
     const files = SCRIPT_FOLDERS.flatMap((folder) =>
-      readdirSync(folder).map((file) => join(folder, file)),
+      readdirSync(folder, { recursive: true, encoding: "utf8" })
+        .filter((file) => file.endsWith(".lua"))
+        .map((file) => join(folder, file)),
     );
     const called = new Set<string>();
     for (const file of files) {

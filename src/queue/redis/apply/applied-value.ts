@@ -1,4 +1,4 @@
-// What Redis says of how far it reflects the log: scripts/applied.lua writes the same value.
+// What Redis says of how far it reflects the log: scripts/lib/applied.lua writes the same value.
 
 /**
  * In place of an applied index: what Redis holds is of no entry, as a snapshot was not loaded to its

@@ -52,7 +52,7 @@ export interface ApplyOutcome {
   readonly settling: readonly string[];
 }
 
-// Reads what the apply script tells; scripts/outcome.lua names the same fields.
+// Reads what the apply script tells; scripts/lib/outcome.lua names the same fields.
 
 /** @throws MalformedPacked when no script of ours wrote it. */
 export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {

@@ -1,5 +1,5 @@
 // The stream of events as the apply script writes it: one record for up to 128 changes of one log
-// entry. scripts/events.lua has the same layout; only that script writes it.
+// entry. scripts/lib/events.lua has the same layout; only that script writes it.
 import type { EndedAttempt, WatchTasksResponse } from "../../../gen/mesh/v1/task_service.js";
 import { parseLaneName } from "../keys.js";
 import { asArray, asNumber, asText, readPacked } from "./message-pack.js";

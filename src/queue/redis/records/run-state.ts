@@ -1,4 +1,4 @@
-// The run state of a task as the scripts store it: one packed string. scripts/state.lua has the same
+// The run state of a task as the scripts store it: one packed string. scripts/lib/state.lua has the same
 // layout; only scripts write it. Snapshots hold it as it is stored: a change of the layout counts up
 // STATE_LAYOUT of state/snapshot-format.ts.
 import {
@@ -183,7 +183,7 @@ function attemptOf(packed: Packed): AttemptRecord {
 }
 
 // What only some tasks have, as it is stored in a run state: a deadline, a unique key, tasks that it
-// waits for. scripts/options.lua has the same layout.
+// waits for. scripts/lib/options.lua has the same layout.
 
 export interface TaskOptions {
   /** Milliseconds since the epoch; 0 for none, also where a retry lifted it. */

@@ -10,21 +10,11 @@
 --          "APPLIEDMISMATCH -1" while a snapshot is being loaded, and where a script died half done;
 --          error "FOREIGNMESH <identity>" where this is the queue of another mesh;
 --          error "LATERLAYOUT <layout>" where a later release has written it
---- @include "keys.lua"
 --- @include "applied.lua"
---- @include "state.lua"
---- @include "attempt-history.lua"
---- @include "ended-attempts.lua"
 --- @include "events.lua"
 --- @include "dump-record.lua"
 open_dump()
---- @include "before-images.lua"
---- @include "working-set.lua"
---- @include "options.lua"
---- @include "counts.lua"
---- @include "set-arguments.lua"
 --- @include "flush.lua"
---- @include "outcome.lua"
 --- @include "dependencies.lua"
 --- @include "kept-keys.lua"
 
@@ -33,10 +23,7 @@ local entries = ARGV[4] ~= "" and cmsgpack.unpack(ARGV[4]) or {}
 -- By kind of command; command-encoder.ts writes the same numbers. The stride is the number of values of
 -- one item; the first of them is the task's id. A command without one names no tasks.
 local transitions, strides = {}, {}
---- @enclose "submit.lua"
---- @enclose "assign.lua"
---- @enclose "finish.lua"
---- @enclose "release.lua"
+--- @enclose "run-commands.lua"
 -- Redis makes all functions anew for each call, and most calls have no other commands than these.
 local has_others = false
 for _, entry in ipairs(entries) do
@@ -44,14 +31,8 @@ for _, entry in ipairs(entries) do
 end
 if has_others then
 --- @include "removal.lua"
---- @enclose "cancel.lua"
---- @enclose "retry.lua"
---- @enclose "promote.lua"
---- @enclose "drop.lua"
---- @enclose "expire.lua"
---- @enclose "overdue.lua"
---- @enclose "settle.lua"
---- @enclose "operate.lua"
+--- @enclose "client-commands.lua"
+--- @enclose "upkeep-commands.lua"
 end
 
 local refused = position.open(ARGV[6])

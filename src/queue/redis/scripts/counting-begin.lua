@@ -4,7 +4,6 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner   ARGV[2] lease in ms
 -- Returns  "OK"; error "COUNTINGLOST …" while a snapshot is being loaded, or has to be, and "LATERLAYOUT <layout>"
---- @include "keys.lua"
 --- @include "applied.lua"
 local refused = position.open("-")
 if refused then return refused end

@@ -7,8 +7,6 @@
 --          error "COUNTINGLOST …" where the count is not there as this step knows it: Redis was emptied,
 --          lost writes, is being restored, or another audit counts
 --- @include "allow-oom.lua"
---- @include "keys.lua"
---- @include "state.lua"
 --- @include "counts.lua"
 local held = redis.call("HMGET", COUNTING, "owner", "step", "lease_ms", "after", "queue")
 local owner, step, lease_ms, after, queue = unpack(held)

@@ -5,8 +5,7 @@
 -- ARGV[1]  owner   ARGV[2] lease in ms   ARGV[3] tasks that one entry may submit
 -- ARGV[4]  most bytes that are kept for it
 -- Returns  what is applied, "<index> <term>"; "" while another dump, or a restore, is under way or due,
---          and while too many tasks are to be settled, see settle.lua; error "LATERLAYOUT <layout>"
---- @include "keys.lua"
+--          and while too many tasks are to be settled, see upkeep-commands.lua; error "LATERLAYOUT <layout>"
 --- @include "applied.lua"
 local MAX_SETTLING = 1000
 if redis.call("EXISTS", RESTORING, DUMP) > 0 then return "" end

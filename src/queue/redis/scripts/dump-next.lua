@@ -6,8 +6,6 @@
 --          error "DUMPLOST …" where the dump is not there as this step knows it: Redis was emptied,
 --          lost writes, or ended the dump since it grew too large or its owner was silent
 --- @include "allow-oom.lua"
---- @include "keys.lua"
---- @include "state.lua"
 --- @include "dump-record.lua"
 local FIELDS = {
   "owner", "step", "index", "max_sequence", "lease_ms", "stage", "lane", "after", "cursor", "images",
@@ -27,8 +25,96 @@ local function put(value)
   size = size + #value
 end
 
---- @include "dump-keys.lua"
---- @include "dump-tasks.lua"
+-- Reads the idempotency keys of a dump: those that have not changed since its index, then the images
+-- of the others. The locals are those of dump-next.lua.
+-- Keys as they are now, unless they have changed since: then they are among the kept ones.
+local function read_keys()
+  local found = redis.call("ZSCAN", IDEMPOTENT_UNTIL, d.cursor, "COUNT", limit)
+  for i = 1, #found[2], 2 do
+    local key = found[2][i]
+    local value = redis.call("HEXISTS", DUMP_KEYS, key) == 0 and redis.call("GET", IDEMPOTENT .. key)
+    if value then put(key) put(value) end
+  end
+  d.cursor = found[1]
+  if d.cursor == "0" then stage = STAGE.KEPT_KEYS end
+end
+
+local function read_kept_keys()
+  if d.cursor == "0" and redis.call("HLEN", DUMP_KEYS) ~= tonumber(d.keys) then return false end
+  local found = redis.call("HSCAN", DUMP_KEYS, d.cursor, "COUNT", limit)
+  for i = 1, #found[2], 2 do
+    if found[2][i + 1] ~= "" then put(found[2][i]) put(found[2][i + 1]) end
+  end
+  d.cursor = found[1]
+  if d.cursor == "0" then
+    redis.call("UNLINK", DUMP_KEYS)
+    stage = STAGE.PENDING
+  end
+  return true
+end
+
+-- Reads the tasks of a dump: those that have not changed since its index, set by set, then
+-- the images of the others. The locals are those of dump-next.lua.
+-- The next tasks of a set that have not changed since; true when it is read to its end.
+local function read_set(key)
+  local ids = redis.call("ZRANGEBYSCORE", key, "(" .. d.after, d.max_sequence, "LIMIT", 0, room)
+  if #ids == 0 then return true end
+  local keys = {}
+  for i, id in ipairs(ids) do keys[i] = STATE .. id end
+  local states = redis.call("MGET", unpack(keys))
+  for i, id in ipairs(ids) do
+    local state = unpack_state(states[i])
+    if state[CHANGED] <= index then
+      put(id) put(states[i]) put(redis.call("GET", DATA .. id) or "")
+    end
+    d.after, room = state[SEQUENCE], room - 1
+    if size >= max_bytes then return false end
+  end
+  return room > 0
+end
+
+local function next_lane()
+  local from = d.lane == "" and "-" or "(" .. d.lane
+  return redis.call("ZRANGEBYLEX", LANES, from, "+", "LIMIT", 0, 1)[1]
+end
+
+local function read_lanes()
+  while room > 0 and size < max_bytes do
+    if d.lane == "" or read_set(PENDING_IN .. d.lane) then
+      local lane = next_lane()
+      if not lane then
+        stage, d.after = STAGE.RUNNING, "-1"
+        return
+      end
+      d.lane, d.after, room = lane, "-1", room - 1
+    end
+  end
+end
+
+-- A state with its result, behind the byte that says that it is elsewhere. Where the task was removed since,
+-- the log says so behind the dump.
+local function with_result(id, stored)
+  local state = unpack_state(stored)
+  if state[RESULT] ~= ELSEWHERE then return stored end
+  state[RESULT] = ELSEWHERE .. (redis.call("GET", RESULT_OF .. id) or "")
+  return pack_state(state)
+end
+
+local function read_images()
+  local pairs_now = redis.call("LRANGE", DUMP_IMAGES, 0, 2 * limit - 1)
+  local taken = 0
+  while taken < #pairs_now and size < max_bytes do
+    local id = pairs_now[taken + 1]
+    put(id) put(with_result(id, pairs_now[taken + 2]))
+    put(redis.call("HGET", DUMP_DATA, id) or redis.call("GET", DATA .. id) or "")
+    taken = taken + 2
+  end
+  redis.call("LTRIM", DUMP_IMAGES, taken, -1)
+  read = read + taken / 2
+  if taken < #pairs_now or #pairs_now == 2 * limit then return true end
+  stage = STAGE.END
+  return read == tonumber(d.images)
+end
 
 local kind = stage <= STAGE.KEPT_KEYS and "keys" or "tasks"
 reply[1] = kind

@@ -4,8 +4,6 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV     id, fence of its newest attempt, count, that many lines, and so on
 -- Returns  how many were added
---- @include "keys.lua"
---- @include "applied.lua"
 --- @include "ahead.lua"
 local MAX_LINES, MAX_BYTES = 1000, 65536
 local added, at = 0, 1

@@ -4,9 +4,7 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV     id, fence, percent, and so on
 -- Returns  how many were kept
---- @include "keys.lua"
 --- @include "state.lua"
---- @include "applied.lua"
 --- @include "ahead.lua"
 local kept = 0
 for i = 1, #ARGV, 3 do

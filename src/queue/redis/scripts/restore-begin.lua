@@ -8,7 +8,6 @@
 --          of a later term restores; error "FOREIGNMESH <identity>" where this is another mesh's queue;
 --          error "LATERLAYOUT <layout>" where a later release has written it
 --- @include "allow-oom.lua"
---- @include "keys.lua"
 --- @include "applied.lua"
 local refused = position.open(ARGV[5])
 if refused then return refused end

@@ -4,7 +4,6 @@
 -- ARGV[1]  token   ARGV[2] step   ARGV[3] index of the snapshot   ARGV[4] its term
 -- ARGV[5]  identity of the mesh, "-" for none
 --- @include "allow-oom.lua"
---- @include "keys.lua"
 --- @include "applied.lua"
 --- @include "restoring.lua"
 local interrupted = take_step()

@@ -2,7 +2,6 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  token   ARGV[2] step   ARGV[3…] key, until when it holds and the task in MessagePack, …
 --- @include "allow-oom.lua"
---- @include "keys.lua"
 --- @include "restoring.lua"
 local interrupted = take_step()
 if interrupted then return interrupted end

@@ -3,15 +3,6 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  token   ARGV[2] step   ARGV[3…] id, state, data or "", and so on
 --- @include "allow-oom.lua"
---- @include "keys.lua"
---- @include "state.lua"
---- @include "dump-record.lua"
---- @include "before-images.lua"
---- @include "working-set.lua"
---- @include "options.lua"
---- @include "counts.lua"
---- @include "set-arguments.lua"
---- @include "flush.lua"
 --- @include "removal.lua"
 --- @include "restoring.lua"
 local interrupted = take_step()

@@ -3,7 +3,6 @@
 -- ARGV[1]  status   ARGV[2] last id of the previous page, or ""   ARGV[3] page size   ARGV[4] budget
 -- Returns  {tasks measured, their bytes, id to continue from or "",
 --           finish time of the first task that exceeds the budget or ""}
---- @include "keys.lua"
 --- @include "state.lua"
 local TASK_OVERHEAD_BYTES = 400 -- allowance for a task's key and its entries in three sorted sets
 local MAX_LOG_BYTES = 65536 -- as in log.lua

@@ -5,8 +5,26 @@
 --   previous  index of the last entry before this one that changed a task: who has seen that one
 --             misses nothing between
 --   last      whether these are the last changes of the entry
--- Field "a", where changes of the record ended attempts: see ended-attempts.lua.
+-- Field "a", where changes of the record ended attempts: see events.lua.
 -- Its id: <log index>-<place of its first change in the entry>. The same log gives the same records.
+--- @include "attempt-history.lua"
+
+-- How attempts ended that did not complete their tasks, for the stream of events: {outcome, error,
+-- {change, attempt, …}, outcome, …}, change being its place in the record. Many are lost together, for one reason.
+
+-- Adds one to the list.
+local function with_end(list, change, attempt, outcome, message)
+  local MAX_ERROR_BYTES = 200
+  local n, text = #list, cut(message, MAX_ERROR_BYTES)
+  if list[n - 2] ~= outcome or list[n - 1] ~= text then
+    list[n + 1], list[n + 2], list[n + 3], n = outcome, text, {}, n + 3
+  end
+  local same = list[n]
+  same[#same + 1] = change
+  same[#same + 1] = attempt
+  return list
+end
+
 local previous_event -- set by apply.lua
 local note, append_events
 do

@@ -1,5 +1,6 @@
 -- How many tasks of each queue are scheduled or have ended. Those that are pending or running are
 -- not counted here: their lanes, and the table of assignments, have a size.
+--- @include "state.lua"
 local HAS_COUNT = { [SCHEDULED] = true, [COMPLETED] = true, [DEAD] = true, [CANCELLED] = true }
 
 local function queue_of(lane)

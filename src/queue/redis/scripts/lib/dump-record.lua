@@ -1,5 +1,6 @@
 -- The record of the dump under way, as a batch of entries finds it and leaves it; dump-begin.lua makes
 -- it, dump-next.lua moves it on, stage by stage.
+--- @include "state.lua"
 local STAGE = {
   KEYS = 1, KEPT_KEYS = 2, -- idempotency keys; those that changed meanwhile
   PENDING = 3, RUNNING = 4, SCHEDULED = 5,

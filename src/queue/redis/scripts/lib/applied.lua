@@ -5,6 +5,7 @@
 -- may not call, a key of another type, a defect. So its first write says that nothing here is to be
 -- believed, "-1 0 <index before> <mesh>", and its last one what is: where it dies between the two, whoever
 -- leads next finds that, and restores Redis first.
+--- @include "keys.lua"
 local NOT_WHOLE = "-1"
 local STATE_LAYOUT = 4 -- that of snapshot-format.ts
 local position = { index = "0", term = "0", last = "-", mesh = "-" }

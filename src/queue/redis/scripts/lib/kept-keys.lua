@@ -1,5 +1,6 @@
 -- Keys that stand for what was done, until their window ends: idempotency keys for the task that was submitted
 -- with them, and operations for what they changed.
+--- @include "working-set.lua"
 local function task_of_key(key, at_ms)
   local held = redis.call("GET", IDEMPOTENT .. key)
   if held then

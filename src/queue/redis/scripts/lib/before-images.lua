@@ -1,6 +1,7 @@
 -- While a dump is under way, keeps what it has yet to read as it was at the dump's index, the first
 -- time that a later entry changes it: the dump is then exact, though the mesh goes on. A dump reads
 -- stage by stage, and the sets of a stage by sequence: what it has passed needs no image.
+--- @include "dump-record.lua"
 local hold_image, keep_images, keep_data, keep_key_image
 if dump then
   local held = {} -- id -> state as stored, of tasks that need an image if they change

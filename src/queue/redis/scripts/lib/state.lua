@@ -1,5 +1,6 @@
 -- The run state of a task: one packed string holds all that changes. run-state.ts reads the same
 -- layout, and counts it. struct packs and unpacks it in half the time that a MessagePack array takes.
+--- @include "keys.lua"
 local LAYOUT = ">BI4I4ddddHc0I4c0Hc0I4c0Hc0I4c0I4c0dI4c0I4"
 local STATUS, ATTEMPTS, LOSSES = 1, 2, 3
 local RUN_AT, STARTED_AT, FINISHED_AT = 4, 5, 6
@@ -46,7 +47,7 @@ local STATUS_INDEX = {
   [CANCELLED] = PREFIX .. "cancelled",
 }
 
--- Ended tasks by the time of their end: what is kept of them is bounded, see expire.lua.
+-- Ended tasks by the time of their end: what is kept of them is bounded, see upkeep-commands.lua.
 local ENDED_INDEX = {
   [COMPLETED] = PREFIX .. "ended:completed",
   [DEAD] = PREFIX .. "ended:dead",

@@ -1,5 +1,6 @@
 -- The tasks that a batch touches: read with one MGET, changed in memory, written with one MSET.
 -- Transitions edit states only; which sets a task is in follows from its status, here alone.
+--- @include "before-images.lua"
 local tasks = {} -- id -> state, or false where no such task is known
 local stored_status = {} -- id -> status as Redis has it
 local changed, is_changed = {}, {} -- ids in the order of their first change

@@ -1,5 +1,7 @@
 -- What the end of a task means for those that wait for it. An end is noted in a set and told to the
 -- leader; Settle then goes through those that wait, a bounded number for each entry.
+--- @include "outcome.lua"
+--- @include "options.lua"
 local function failure_of(awaited)
   local message = "the task " .. awaited .. ", which it waited for, did not complete"
   local name = "DependencyFailed"

@@ -1,4 +1,5 @@
 -- The attempts of a task that have ended, as its record keeps them.
+--- @include "state.lua"
 
 -- The first bytes of a text, without half a character at their end.
 local function cut(text, max)

@@ -1,0 +1,116 @@
+-- The commands that every task goes through: Submit, Assign, Finish and Release.
+
+-- Submit: creates tasks, pending at once or scheduled. A known id, an idempotency key within its
+-- window, or a unique key of a task that has not ended leaves what is there alone and is reported with
+-- the id of the task that exists. What depends on other tasks is decided here alone: the leader hears
+-- that such a task is pending.
+-- command: kind, items (id, lane, sequence, run at, idempotency key, definition, data or "",
+--          options as in a state),
+--          until when idempotency keys given here hold
+local function submit(entry, command)
+  local at_ms, items, until_ms = entry[2], command[2], command[3]
+  for i = 1, #items, 8 do
+    local id, run_at, key, data = items[i], items[i + 3], items[i + 4], items[i + 6]
+    local options = items[i + 7]
+    local unique = options ~= "" and cmsgpack.unpack(options)[UNIQUE_KEY] or ""
+    local existing = tasks[id] and id or (key ~= "" and task_of_key(key, at_ms)) or holder_of(unique)
+    if existing then
+      report(entry, OUTCOME.DUPLICATES, { id, existing })
+    else
+      local status = run_at <= at_ms and PENDING or SCHEDULED
+      tasks[id] = {
+        status, 0, 0, run_at, 0, 0, 0, items[i + 2], items[i + 1], "", items[i + 5], "", "", "", 0,
+        options, 0,
+      }
+      if unique ~= "" then redis.call("SET", UNIQUE .. unique, id) end
+      if is_waiting(tasks[id]) then
+        begin_waiting(entry, id)
+      else
+        change(entry, id)
+        if unique ~= "" and status == PENDING then report(entry, OUTCOME.PROMOTED, id) end
+      end
+      if data ~= "" then redis.call("SET", DATA .. id, data) end
+      if key ~= "" then keep_key(key, id, at_ms, until_ms) end
+    end
+  end
+end
+
+transitions[1], strides[1] = submit, 8
+
+-- Assign: pending tasks, or scheduled ones that are due, run on a node; the index of the entry is
+-- their fence. A task in any other state is reported as a contradiction and left alone.
+-- command: kind, items (id, attempt), node id
+local function assign(entry, command)
+  local items, at_ms = command[2], entry[2]
+  for i = 1, #items, 2 do
+    local id, state = items[i], tasks[items[i]]
+    local status = state and state[STATUS] or 0
+    if status == PENDING or (status == SCHEDULED and state[RUN_AT] <= at_ms and not is_waiting(state)) then
+      state[STATUS], state[ATTEMPTS], state[WORKER] = RUNNING, items[i + 1], command[3]
+      state[FENCE], state[STARTED_AT], state[FINISHED_AT] = entry[1], at_ms, 0
+      change(entry, id)
+    else
+      report(entry, OUTCOME.CONTRADICTIONS, { id, status })
+    end
+  end
+end
+
+transitions[2], strides[2] = assign, 2
+
+-- Finish: ends running attempts. One whose fence is not that of the running attempt is stale: it
+-- changes nothing and is reported.
+-- command: kind, items (id, fence, started at, finished at, next status, value, detail)
+--   COMPLETED: value = result, detail = true when the result is large
+--   SCHEDULED or DEAD: value = TaskError, detail = {attempt outcome, message, run at, stack}
+local function finish(entry, command)
+  local items = command[2]
+  for i = 1, #items, 7 do
+    local id, state = items[i], tasks[items[i]]
+    if has_fence(state, items[i + 1]) then
+      local finished_at, status, value, detail = items[i + 3], items[i + 4], items[i + 5], items[i + 6]
+      state[STARTED_AT], state[STATUS] = items[i + 2], status
+      if status == COMPLETED then
+        state[FINISHED_AT], state[ERROR] = finished_at, ""
+        state[RESULT] = detail and ELSEWHERE or value
+        if detail then redis.call("SET", RESULT_OF .. id, value) end
+      else
+        record_attempt(state, finished_at, detail[1], detail[2], entry[1], detail[4])
+        state[ERROR] = value
+        if status == DEAD then
+          state[FINISHED_AT] = finished_at
+        else
+          state[RUN_AT] = detail[3]
+        end
+      end
+      change(entry, id)
+      if status ~= SCHEDULED then ended(entry, id, state) end
+    else
+      report(entry, OUTCOME.STALE, id)
+    end
+  end
+end
+
+transitions[3], strides[3] = finish, 7
+
+-- Release: takes running tasks away from their node; they are at their old place again, pending, or
+-- scheduled where they are to wait. The attempt does not count. One with another fence is stale:
+-- reported, nothing changed.
+-- command: kind, items (id, fence, attempt outcome, why, run at)
+local function release(entry, command)
+  local items = command[2]
+  for i = 1, #items, 5 do
+    local id, reason, run_at, state = items[i], items[i + 2], items[i + 4], tasks[items[i]]
+    if has_fence(state, items[i + 1]) then
+      record_attempt(state, entry[2], reason, items[i + 3], entry[1])
+      state[STATUS], state[ATTEMPTS] = PENDING, math.max(0, state[ATTEMPTS] - 1)
+      if run_at > entry[2] then state[STATUS], state[RUN_AT] = SCHEDULED, run_at end
+      if reason == ATTEMPT_LOST then state[LOSSES] = state[LOSSES] + 1 end
+      if reason == ATTEMPT_LAPSED then state[LAPSES] = state[LAPSES] + 1 end
+      change(entry, id)
+    else
+      report(entry, OUTCOME.STALE, id)
+    end
+  end
+end
+
+transitions[4], strides[4] = release, 5
