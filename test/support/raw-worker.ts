@@ -1,6 +1,6 @@
 // An external worker that says whatever a test has it say: the protocol without the library.
 import { type ClientDuplexStream, credentials, Metadata, type ServiceError } from "@grpc/grpc-js";
-import type { FromWorker, ToWorker } from "../../src/node/api/external-worker-service.js";
+import type { FromWorker, ToWorker } from "../../src/contract/worker-protocol.js";
 import {
   ExternalWorkerHello,
   ExternalWorkerServiceClient,

@@ -1,6 +1,12 @@
 // What an external worker may say of itself: it comes from a program of somebody else's.
 import type { ExternalWorkerHello } from "../../gen/mesh/v1/external_worker_service.js";
 import {
+  MAX_WORKER_SLOTS,
+  MAX_WORKER_TYPES,
+  MAX_HELD_ATTEMPTS,
+  MAX_WORKER_QUEUES,
+} from "../../contract/worker-protocol.js";
+import {
   isWorkerName,
   isWorkerSession,
   SESSION_RULE,
@@ -12,14 +18,6 @@ import { LEASE_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-li
 import { isPlain } from "../../contract/input/text-rule.js";
 import { requireThat } from "../../contract/errors.js";
 
-/** Tasks that an external worker may run at a time. */
-export const MAX_WORKER_SLOTS = 1_024;
-/** Types that it may handle. */
-export const MAX_WORKER_TYPES = 1_000;
-/** Attempts that it may say it holds: those that run, and those whose report is on its way. */
-export const MAX_HELD_ATTEMPTS = 4 * MAX_WORKER_SLOTS;
-/** Queues that it may name. */
-export const MAX_WORKER_QUEUES = 100;
 const MAX_TEXT_LENGTH = 256;
 
 /** @throws QueueError "invalid_field", which names the field and what it must be */

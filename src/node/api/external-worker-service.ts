@@ -2,6 +2,7 @@
 // between it and the leader.
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import type { Reach } from "../../security/access/grants.js";
+import type { ToWorker, FromWorker } from "../../contract/worker-protocol.js";
 import {
   type ExternalWorkerHello,
   type ExternalWorkerServiceServer,
@@ -17,9 +18,6 @@ import { checkWorkerHello } from "./external-worker-hello.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../rpc/transport/fixed-bounds.js";
 import type { ServedService } from "./server/readable-requests.js";
 import { TwoWayStream } from "./server/two-way-stream.js";
-
-export type ToWorker = NonNullable<WorkResponse["kind"]>;
-export type FromWorker = NonNullable<WorkRequest["kind"]>;
 
 /** The node's end of a worker's stream. */
 export interface WorkerConnection {

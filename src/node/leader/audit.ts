@@ -1,6 +1,7 @@
 // Holds Redis, the assignment table and the log against one another, and tells every contradiction.
 import type { VerifyResponse } from "../../gen/mesh/v1/cluster_service.js";
-import type { AssignmentTable, RunningTask } from "../../queue/state/assignment-table.js";
+import type { AssignmentTable } from "../../queue/state/assignment-table.js";
+import type { RunningTask } from "../../contract/worker-protocol.js";
 import { QueueError } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import { CountingLost } from "../../queue/redis/errors.js";

@@ -1,6 +1,6 @@
 // Tells those who wait for the end of a task as soon as the log says that it ended: by event, and
 // also while Redis is away.
-import type { QueueChange } from "../../queue/state/assignment-table.js";
+import type { QueueChange } from "../../contract/worker-protocol.js";
 import { QueueError } from "../../contract/errors.js";
 import type { AppliedEntry } from "../../queue/state/queue-machine.js";
 

@@ -3,7 +3,7 @@
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import type { RunningTask } from "../../queue/state/assignment-table.js";
+import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { DefinitionCache } from "../../queue/state/definition-cache.js";
 import { openedDefinition } from "../../security/encryption/opened.js";
 import { CannotOpen, NO_SEALS, type Seals } from "../../security/encryption/seals.js";

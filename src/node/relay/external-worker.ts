@@ -4,7 +4,8 @@
 // worker like any other; the lease is between those two alone, as the worker counts from when it asked, however
 // long the answer lies here.
 import { QueueError } from "../../contract/errors.js";
-import type { FromWorker, WorkerConnection, WorkerRelay } from "../api/external-worker-service.js";
+import type { WorkerConnection, WorkerRelay } from "../api/external-worker-service.js";
+import type { FromWorker, QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import {
   type AttemptEnding,
   AttemptEndingCause,
@@ -12,11 +13,7 @@ import {
   type WorkerWelcome,
 } from "../../gen/mesh/v1/external_worker_service.js";
 import type { LeaseGrant, TaskLog, WorkerHello } from "../../gen/mesh/v1/worker_service.js";
-import type {
-  AssignmentTable,
-  QueueChange,
-  RunningTask,
-} from "../../queue/state/assignment-table.js";
+import type { AssignmentTable } from "../../queue/state/assignment-table.js";
 import { ReportOutbox, unopenedReport } from "../../worker/agent/outboxes.js";
 import type { LeaderLink, LinkChannel, LinkedAgent } from "./leader-link.js";
 import { Deliveries, type DeliveriesOptions } from "./deliveries.js";

@@ -3,7 +3,7 @@
 import { type Link, type Span, SpanKind, SpanStatusCode, TraceFlags } from "@opentelemetry/api";
 import type { Finish, Release } from "../../gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskError } from "../../gen/mesh/v1/task.js";
-import type { QueueChange, RunningTask } from "../../queue/state/assignment-table.js";
+import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import { isSealed } from "../../security/encryption/sealed-text.js";
 import {
   messagingAttributes,

@@ -2,7 +2,7 @@
 // that it has proposed counted in, whether committed yet or not. One for each leader's term.
 import type { ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import { waitUntilMs } from "../log-time/clocks.js";
-import type { RunningTask } from "../state/assignment-table.js";
+import type { RunningTask } from "../../contract/worker-protocol.js";
 import { QueueTable } from "../state/queue-table.js";
 
 /** How a queue stands, for people. */

@@ -1,7 +1,7 @@
 // When the next deadline passes, and which tasks are dead then. It looks when one passes, and each ten seconds
 // while there are any: running tasks also while Redis is away, the others as soon as Redis can tell.
 import type { StoredDeadlines } from "../redis/reader.js";
-import type { RunningTask } from "../state/assignment-table.js";
+import type { RunningTask } from "../../contract/worker-protocol.js";
 import { waitUntilMs } from "../log-time/clocks.js";
 
 /** Tasks of one entry: about a millisecond of Redis's time. */

@@ -3,7 +3,7 @@
 import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
-import type { QueueChange } from "../state/assignment-table.js";
+import type { QueueChange } from "../../contract/worker-protocol.js";
 import { SPOKEN_VERSION } from "../state/mesh-version.js";
 import { Admission } from "./admission.js";
 import { Backlog } from "./backlog.js";

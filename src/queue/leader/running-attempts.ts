@@ -12,10 +12,10 @@ import {
   endingOfLoss,
   endingOfRevocation,
   type EndingRules,
-  LEASE_HAD_RUN_OUT,
   type Loss,
   PROCESS_EXITED,
 } from "../task/attempt-ending.js";
+import { LEASE_HAD_RUN_OUT } from "../../contract/worker-protocol.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 
 export interface RunningAttemptsParts {

@@ -1,40 +1,9 @@
 // Who runs what: the part of the queue's state that every node holds in memory. It changes only by
 // applying the log, so that it is the same on every node at the same index. Its size is bounded by
 // the slots of the mesh: a task is in it from Assign to Finish, Release or Cancel.
-import type { Assignment, CommandBatch, Finish, Release } from "../../gen/mesh/v1/command.js";
-import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+import type { CommandBatch } from "../../gen/mesh/v1/command.js";
+import type { RunningTask, QueueChange } from "../../contract/worker-protocol.js";
 import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "./mesh-version.js";
-
-/** A running task. `fence` is the index of the log entry that assigned it. */
-export interface RunningTask {
-  readonly nodeId: string;
-  readonly fence: number;
-  readonly assignedAtMs: number;
-  readonly assignment: Assignment;
-  /** No leader grants its owner a longer lease. Undefined if assigned before the mesh recorded it. */
-  readonly leaseMs?: number | undefined;
-}
-
-/** What applying one entry changed, in order: for waiters, executors, the leader and events. */
-export type QueueChange =
-  | { readonly kind: "submitted"; readonly task: TaskDefinition; readonly scheduled: boolean }
-  | { readonly kind: "assigned"; readonly running: RunningTask }
-  | { readonly kind: "finished"; readonly running: RunningTask; readonly finish: Finish }
-  | { readonly kind: "released"; readonly running: RunningTask; readonly release: Release }
-  | {
-      readonly kind: "cancelled";
-      readonly taskId: string;
-      readonly running: RunningTask | undefined;
-    }
-  | {
-      /** Its deadline has passed: it is dead. */
-      readonly kind: "overdue";
-      readonly taskId: string;
-      readonly running: RunningTask | undefined;
-    }
-  | { readonly kind: "retried"; readonly taskId: string }
-  /** Tasks that waited for others are ready or cancelled; Redis knows which. */
-  | { readonly kind: "settled" };
 
 export class AssignmentTable {
   readonly #byTask = new Map<string, RunningTask>();

@@ -1,7 +1,8 @@
 // The state machine behind the log: every committed entry passes through here, in order, on every
 // node, and whoever needs to know is told what it changed.
 import type { Command, CommandBatch, OperateCommand } from "../../gen/mesh/v1/command.js";
-import { AssignmentTable, type QueueChange } from "./assignment-table.js";
+import { AssignmentTable } from "./assignment-table.js";
+import type { QueueChange } from "../../contract/worker-protocol.js";
 import { QueueTable } from "./queue-table.js";
 import { DefinitionCache } from "./definition-cache.js";
 import { DrainTable } from "./drain-table.js";

@@ -10,7 +10,8 @@ import {
 import { DeclaredType } from "../../gen/mesh/v1/command.js";
 import { QueueRecord } from "../../gen/mesh/v1/queue.js";
 import { ScheduleState } from "../../gen/mesh/v1/schedule.js";
-import type { AssignmentTable, RunningTask } from "./assignment-table.js";
+import type { AssignmentTable } from "./assignment-table.js";
+import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { OperationTable } from "./operation-table.js";
 import type { QueueTable } from "./queue-table.js";
 import type { DrainTable } from "./drain-table.js";

@@ -1,6 +1,6 @@
 // How many attempts each worker has ended, counted from the log: the same on every node, whoever leads.
 import { isExternalWorker } from "../../contract/input/identifiers.js";
-import type { QueueChange } from "./assignment-table.js";
+import type { QueueChange } from "../../contract/worker-protocol.js";
 
 /** External workers that are remembered: each process of theirs has an id of its own. */
 const MAX_EXTERNAL = 1_000;

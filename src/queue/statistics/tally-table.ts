@@ -1,7 +1,7 @@
 // Counts what the log did to tasks, by queue and type. Both are names that clients choose: past a bound
 // they are `other`. A task costs a look-up and a few additions; whoever wants to know collects them.
 import { AttemptOutcome } from "../../gen/mesh/v1/task.js";
-import type { QueueChange } from "../state/assignment-table.js";
+import type { QueueChange } from "../../contract/worker-protocol.js";
 import { TaskTally } from "./task-tally.js";
 
 /** Stands for all names past a bound. */

@@ -6,7 +6,7 @@ import type {
   GetStatisticsResponse,
   TaskSeries,
 } from "../../gen/mesh/v1/statistics.js";
-import type { QueueChange } from "../state/assignment-table.js";
+import type { QueueChange } from "../../contract/worker-protocol.js";
 import { MAX_QUEUES, OTHER, type TaskLabels, TallyTable } from "./tally-table.js";
 import { Series, STEP_MS, STEPS, type TaskDepth } from "./task-series.js";
 import { TaskTally } from "./task-tally.js";

@@ -9,17 +9,13 @@ import {
   TaskStatus,
 } from "../../gen/mesh/v1/task.js";
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
-import type { RunningTask } from "../state/assignment-table.js";
+import {
+  type RunningTask,
+  RESTARTED,
+  STALLED,
+  LEASE_REVOKED,
+} from "../../contract/worker-protocol.js";
 
-/** A worker that was started again disclaims what ran in it before with this reason. */
-export const RESTARTED = "restarted";
-/** A worker whose event loop stood still for longer than its lease hands back what it ran with this. */
-export const STALLED = "the node stood still for longer than its lease";
-/** Why a worker hands back what it may own no more. */
-export const LEASE_LOST = "the lease was lost";
-export const LEASE_HAD_RUN_OUT = "the lease had run out";
-export const DISCONNECTED = "all connections to the mesh were closed";
-export const LEASE_REVOKED = "the leader did not hear of the node";
 /** Why the leader releases tasks before the lease has expired. */
 export const PROCESS_EXITED = "the worker's process exited or closed all its connections";
 

@@ -1,6 +1,6 @@
 // A task that waits for a slot, as the leader knows it: everything but its payload.
 import { AttemptOutcome, type Backoff, type TaskDefinition } from "../../gen/mesh/v1/task.js";
-import type { RunningTask } from "../state/assignment-table.js";
+import type { RunningTask } from "../../contract/worker-protocol.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
 
 /** A pending task as Redis tells of it. */

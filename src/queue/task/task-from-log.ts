@@ -1,7 +1,7 @@
 // A task as it is known from the log alone, before Redis shows it.
 import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
-import type { RunningTask } from "../state/assignment-table.js";
+import type { RunningTask } from "../../contract/worker-protocol.js";
 
 /** The task right after its submission, or while it runs. */
 export function taskFromLog(

@@ -1,6 +1,6 @@
 // Limits by type or by queue. To the leader each is a worker of its own, with its own slots: so it gives a process no
 // task that would have to wait there, and others can take it.
-import { MAX_WORKER_SLOTS } from "../../node/api/external-worker-hello.js";
+import { MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
 
 /** Each is a thread and a lease. */
 const MAX_LANES = 16;

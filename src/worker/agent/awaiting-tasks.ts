@@ -2,16 +2,14 @@
 // definition of the task, is still to come.
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import type { RunningTask } from "../../queue/state/assignment-table.js";
-import type { DefinitionCache } from "../../queue/state/definition-cache.js";
-import { LEASE_HAD_RUN_OUT } from "../../queue/task/attempt-ending.js";
+import { type RunningTask, LEASE_HAD_RUN_OUT } from "../../contract/worker-protocol.js";
 import type { EdgeLog } from "../../rpc/transport/edge-log.js";
 
 /** Wait before definitions are asked of Redis again. */
 const FETCH_RETRY_MS = 250;
 
 export interface AwaitingTasksOptions {
-  readonly definitions: Pick<DefinitionCache, "get">;
+  readonly definitions: { get(taskId: string): TaskDefinition | undefined };
   /** Definitions that are not in the log's recent part; throws while Redis is down. */
   readonly fetchDefinitions: (
     ids: readonly string[],

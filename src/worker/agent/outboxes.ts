@@ -2,7 +2,7 @@
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { TaskReport, TaskProgress, TaskLog } from "../../gen/mesh/v1/worker_service.js";
 import { PassingMap } from "../../platform/collections/passing-map.js";
-import type { QueueChange, RunningTask } from "../../queue/state/assignment-table.js";
+import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../rpc/transport/fixed-bounds.js";
 import type { CannotOpen } from "../../security/encryption/seals.js";
 import { failure } from "../attempts/outcome.js";

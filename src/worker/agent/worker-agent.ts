@@ -8,16 +8,15 @@ import type {
   TaskLog,
   TaskProgress,
 } from "../../gen/mesh/v1/worker_service.js";
-import type { RunningTask, AssignmentTable } from "../../queue/state/assignment-table.js";
-import type { DefinitionCache } from "../../queue/state/definition-cache.js";
-import type { AppliedEntry } from "../../queue/state/queue-machine.js";
 import {
+  type QueueChange,
+  type RunningTask,
   DISCONNECTED,
   LEASE_LOST,
   LEASE_REVOKED,
   RESTARTED,
   STALLED,
-} from "../../queue/task/attempt-ending.js";
+} from "../../contract/worker-protocol.js";
 import type { EdgeLog } from "../../rpc/transport/edge-log.js";
 import { openedDefinition } from "../../security/encryption/opened.js";
 import { CannotOpen, NO_SEALS, type Seals } from "../../security/encryption/seals.js";
@@ -165,7 +164,7 @@ export class WorkerAgent {
    * An entry was applied to the table: what it gives to this node is started once the lease allows
    * it, what it ends is acknowledged or stopped.
    */
-  entryApplied({ index, changes }: Pick<AppliedEntry, "index" | "changes">): void {
+  entryApplied({ index, changes }: { index: number; changes: readonly QueueChange[] }): void {
     this.#options.lookForStall?.();
     for (const change of changes) {
       switch (change.kind) {
@@ -305,8 +304,11 @@ export interface LeaderChannel {
 export interface WorkerAgentOptions {
   readonly nodeId: string;
   readonly leaseMs: number;
-  readonly table: Pick<AssignmentTable, "get" | "ofNode">;
-  readonly definitions: Pick<DefinitionCache, "get">;
+  readonly table: {
+    get(taskId: string): RunningTask | undefined;
+    ofNode(nodeId: string): Iterable<RunningTask>;
+  };
+  readonly definitions: { get(taskId: string): TaskDefinition | undefined };
   /** Newest entry that was on disk when this process started: what it assigned ran in an older one. */
   readonly bornAtIndex: number;
   readonly executor: (

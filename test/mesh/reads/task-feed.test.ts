@@ -1,6 +1,6 @@
 // Who waits for a task hears of its end from the log, and leaves nothing behind.
 import { describe, expect, test } from "vitest";
-import type { QueueChange } from "../../../src/queue/state/assignment-table.js";
+import type { QueueChange } from "../../../src/contract/worker-protocol.js";
 import { TaskFeed } from "../../../src/node/reads/task-feed.js";
 import { runningTask, stateOf } from "../../support/queue-fixtures.js";
 

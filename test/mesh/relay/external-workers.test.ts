@@ -1,6 +1,6 @@
 // What a node tells an external worker, with log, leader and stream in the test's hands.
 import { describe, expect, test } from "vitest";
-import type { FromWorker, ToWorker } from "../../../src/node/api/external-worker-service.js";
+import type { FromWorker, ToWorker } from "../../../src/contract/worker-protocol.js";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import { ExternalWorkerHello } from "../../../src/gen/mesh/v1/external_worker_service.js";
 import { ExternalWorkers } from "../../../src/node/relay/external-workers.js";

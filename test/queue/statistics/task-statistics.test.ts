@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import type { Finish } from "../../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
-import type { QueueChange } from "../../../src/queue/state/assignment-table.js";
+import type { QueueChange } from "../../../src/contract/worker-protocol.js";
 import { MAX_QUEUES, OTHER } from "../../../src/queue/statistics/tally-table.js";
 import { STEP_MS } from "../../../src/queue/statistics/task-series.js";
 import { TaskStatistics } from "../../../src/queue/statistics/task-statistics.js";

@@ -5,13 +5,8 @@ import { describe, expect, test } from "vitest";
 import { AttemptOutcome, BackoffType } from "../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { DefinitionCache } from "../../../src/queue/state/definition-cache.js";
-import {
-  endingOf,
-  endingOfLoss,
-  LEASE_LOST,
-  RESTARTED,
-  retryDelayMs,
-} from "../../../src/queue/task/attempt-ending.js";
+import { endingOf, endingOfLoss, retryDelayMs } from "../../../src/queue/task/attempt-ending.js";
+import { LEASE_LOST, RESTARTED } from "../../../src/contract/worker-protocol.js";
 import { defineTask } from "../../../src/queue/task/define-task.js";
 import {
   BACKOFF,

@@ -8,13 +8,13 @@ import {
 } from "../../../gen/mesh/v1/task.js";
 import type { AttemptWhy, ConsideredNode, Reason } from "../../../gen/mesh/v1/task_why.js";
 import type { DrainRecord } from "../../../queue/state/drain-table.js";
+import { PROCESS_EXITED } from "../../../queue/task/attempt-ending.js";
 import {
   DISCONNECTED,
   LEASE_HAD_RUN_OUT,
   LEASE_LOST,
-  PROCESS_EXITED,
   RESTARTED,
-} from "../../../queue/task/attempt-ending.js";
+} from "../../../contract/worker-protocol.js";
 import type { Considered, Placement } from "../../../queue/why/placements.js";
 import { listed, reason } from "../../../queue/why/reason.js";
 import { fits, takesQueue } from "../../../queue/balancing/policy.js";

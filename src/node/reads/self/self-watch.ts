@@ -9,7 +9,7 @@ import {
   RaftRole,
   type TaskTotals,
 } from "../../../gen/mesh/v1/node_watch.js";
-import type { QueueChange } from "../../../queue/state/assignment-table.js";
+import type { QueueChange } from "../../../contract/worker-protocol.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import type { RaftNode, RaftStatus, Role } from "../../../raft/index.js";
 import { wireActiveRule } from "../../../rpc/links/link-rule-codec.js";

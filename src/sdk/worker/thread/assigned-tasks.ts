@@ -9,7 +9,7 @@ import {
 } from "../../../gen/mesh/v1/external_worker_service.js";
 import { Assignment, Release } from "../../../gen/mesh/v1/command.js";
 import { TaskDefinition } from "../../../gen/mesh/v1/task.js";
-import type { QueueChange, RunningTask } from "../../../queue/state/assignment-table.js";
+import type { QueueChange, RunningTask } from "../../../contract/worker-protocol.js";
 
 interface AssignedTask {
   readonly running: RunningTask;

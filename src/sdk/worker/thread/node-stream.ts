@@ -9,7 +9,7 @@ import {
 } from "@grpc/grpc-js";
 import { NODE_CHANNEL_OPTIONS } from "../../../rpc/transport/channel-options.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-bounds.js";
-import type { FromWorker, ToWorker } from "../../../node/api/external-worker-service.js";
+import type { FromWorker, ToWorker } from "../../../contract/worker-protocol.js";
 import { problemOf } from "../../../rpc/transport/status.js";
 import { MAX_PEERS } from "../../../rpc/calls/fixed-bounds.js";
 import type { NodeDirectory } from "../../../rpc/calls/peers.js";

@@ -3,13 +3,13 @@ import { describe, expect, test } from "vitest";
 import { AttemptOutcome, Task, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import { attemptsWhy, type AttemptSources } from "../../../../src/node/leader/why/attempts.js";
 import { stateReasons } from "../../../../src/node/leader/why/task-why.js";
+import { PROCESS_EXITED } from "../../../../src/queue/task/attempt-ending.js";
 import {
   DISCONNECTED,
   LEASE_HAD_RUN_OUT,
   LEASE_LOST,
-  PROCESS_EXITED,
   RESTARTED,
-} from "../../../../src/queue/task/attempt-ending.js";
+} from "../../../../src/contract/worker-protocol.js";
 import { NOW_MS, workerHello } from "../../../support/queue-fixtures.js";
 
 const NOTHING: AttemptSources = {

@@ -1,0 +1,57 @@
+// What nodes and workers agree on: stream messages, limits, assignments and hand-back reasons.
+import type { Assignment, Finish, Release } from "../gen/mesh/v1/command.js";
+import type { WorkRequest, WorkResponse } from "../gen/mesh/v1/external_worker_service.js";
+import type { TaskDefinition } from "../gen/mesh/v1/task.js";
+
+export type ToWorker = NonNullable<WorkResponse["kind"]>;
+export type FromWorker = NonNullable<WorkRequest["kind"]>;
+
+/** Tasks that an external worker may run at a time. */
+export const MAX_WORKER_SLOTS = 1_024;
+/** Types that it may handle. */
+export const MAX_WORKER_TYPES = 1_000;
+/** Attempts that it may say it holds: those that run, and those whose report is on its way. */
+export const MAX_HELD_ATTEMPTS = 4 * MAX_WORKER_SLOTS;
+/** Queues that it may name. */
+export const MAX_WORKER_QUEUES = 100;
+
+/** A running task. `fence` is the index of the log entry that assigned it. */
+export interface RunningTask {
+  readonly nodeId: string;
+  readonly fence: number;
+  readonly assignedAtMs: number;
+  readonly assignment: Assignment;
+  /** No leader grants its owner a longer lease. Undefined if assigned before the mesh recorded it. */
+  readonly leaseMs?: number | undefined;
+}
+
+/** What applying one entry changed, in order: for waiters, executors, the leader and events. */
+export type QueueChange =
+  | { readonly kind: "submitted"; readonly task: TaskDefinition; readonly scheduled: boolean }
+  | { readonly kind: "assigned"; readonly running: RunningTask }
+  | { readonly kind: "finished"; readonly running: RunningTask; readonly finish: Finish }
+  | { readonly kind: "released"; readonly running: RunningTask; readonly release: Release }
+  | {
+      readonly kind: "cancelled";
+      readonly taskId: string;
+      readonly running: RunningTask | undefined;
+    }
+  | {
+      /** Its deadline has passed: it is dead. */
+      readonly kind: "overdue";
+      readonly taskId: string;
+      readonly running: RunningTask | undefined;
+    }
+  | { readonly kind: "retried"; readonly taskId: string }
+  /** Tasks that waited for others are ready or cancelled; Redis knows which. */
+  | { readonly kind: "settled" };
+
+/** A worker that was started again disclaims what ran in it before with this reason. */
+export const RESTARTED = "restarted";
+/** A worker whose event loop stood still for longer than its lease hands back what it ran with this. */
+export const STALLED = "the node stood still for longer than its lease";
+/** Why a worker hands back what it may own no more. */
+export const LEASE_LOST = "the lease was lost";
+export const LEASE_HAD_RUN_OUT = "the lease had run out";
+export const DISCONNECTED = "all connections to the mesh were closed";
+export const LEASE_REVOKED = "the leader did not hear of the node";
