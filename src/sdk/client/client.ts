@@ -10,7 +10,7 @@ import type {
   SubmitOptions,
   TaskTypes,
 } from "../../contract/task-types/index.js";
-import { endOf } from "./awaited-end.js";
+import { endOf, TaskHandle } from "./task-handle.js";
 import { invalidField, RefusedError, TaskFailedError, TaskmeshError } from "./errors.js";
 import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-bounds.js";
 import type { CallOptions, OpenCalls } from "./open-calls.js";
@@ -22,7 +22,6 @@ import { dataTextOf, submissionOf } from "./submission.js";
 import { type Task, taskFrom, valueOf } from "./task.js";
 import { TaskChanges, type WatchFilter } from "./task-changes.js";
 import { selectionOf, type TaskFilter } from "./task-filter.js";
-import { TaskHandle } from "./task-handle.js";
 
 type NameOf<Types extends TaskTypes> = keyof Types & string;
 

@@ -1,10 +1,11 @@
-// The calls of a client that are under way: each ends by its time, by the signal of its caller, or where
-// the client is closed; and there is a bound on how many there are.
+// A client's calls in flight. Each finishes by its timeout, its caller's signal or close().
+import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import { errorFrom, TaskmeshError, UnavailableError } from "./errors.js";
 import { LAST_TRY_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-bounds.js";
-import { OpenCall } from "./open-call.js";
 import { holdTo, type Rules } from "./option-rules.js";
-import { SharedSignals } from "./shared-signals.js";
+
+// The calls of a client that are under way: each ends by its time, by the signal of its caller, or where
+// the client is closed; and there is a bound on how many there are.
 
 /** Options for a single call. */
 export interface CallOptions {
@@ -119,4 +120,80 @@ export function retryTimeOf(timeoutMs: number): number {
 
 function timedOut(timeoutMs: number, late: string): UnavailableError {
   return new UnavailableError("timed_out", `no response within ${timeoutMs} ms: ${late}`);
+}
+
+// One call that is under way, and what ends it before its answer. It makes an AbortSignal only where one is
+// asked for: a submission needs none, and with a signal and a listener each took 16 µs here in place of 2.
+
+export class OpenCall {
+  #isAborted = false;
+  #reason: unknown;
+  #controller: AbortController | undefined;
+  readonly #retryForMs: number;
+  readonly #onAbort: (reason: unknown) => void;
+
+  /** @param onAbort is told the reason, once */
+  constructor(retryForMs: number, onAbort: (reason: unknown) => void) {
+    this.#retryForMs = retryForMs;
+    this.#onAbort = onAbort;
+  }
+
+  get aborted(): boolean {
+    return this.#isAborted;
+  }
+
+  get reason(): unknown {
+    return this.#reason;
+  }
+
+  /** What those are held to who answer the call. */
+  get limits(): CallLimits & { readonly signal: AbortSignal; readonly retryForMs: number } {
+    this.#controller ??= new AbortController();
+    if (this.#isAborted) this.#controller.abort(this.#reason);
+    return { signal: this.#controller.signal, retryForMs: this.#retryForMs };
+  }
+
+  abort(reason: unknown): void {
+    if (this.#isAborted) return;
+    this.#isAborted = true;
+    this.#reason = reason;
+    this.#controller?.abort(reason);
+    this.#onAbort(reason);
+  }
+}
+
+// Signals that many calls share, such as that of one request of an application: each has one listener here,
+// since thousands at one signal are slow to take away again, and Node.js warns of more than ten.
+
+interface Shared {
+  readonly calls: Set<OpenCall>;
+  readonly listener: () => void;
+}
+
+export class SharedSignals {
+  readonly #shared = new Map<AbortSignal, Shared>();
+
+  /** From now on `call` is aborted where `signal` is, with its reason. */
+  join(signal: AbortSignal, call: OpenCall): void {
+    const known = this.#shared.get(signal);
+    if (known !== undefined) {
+      known.calls.add(call);
+      return;
+    }
+    const calls = new Set([call]);
+    const listener = (): void => {
+      for (const one of calls) one.abort(signal.reason);
+    };
+    signal.addEventListener("abort", listener, { once: true });
+    this.#shared.set(signal, { calls, listener });
+  }
+
+  /** The call has ended. */
+  leave(signal: AbortSignal, call: OpenCall): void {
+    const shared = this.#shared.get(signal);
+    shared?.calls.delete(call);
+    if (shared === undefined || shared.calls.size > 0) return;
+    signal.removeEventListener("abort", shared.listener);
+    this.#shared.delete(signal);
+  }
 }

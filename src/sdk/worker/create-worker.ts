@@ -3,9 +3,14 @@
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
 import { checkedHandlers } from "./handlers.js";
-import { type Lane, lanesOf } from "./lanes.js";
+import {
+  type Lane,
+  lanesOf,
+  type ResolvedOptions,
+  resolveOptions,
+  type WorkerOptions,
+} from "./worker-options.js";
 import { MeshLink } from "./mesh-link.js";
-import { type ResolvedOptions, resolveOptions, type WorkerOptions } from "./worker-options.js";
 
 /** Wait before a thread that has failed is replaced. */
 const RESTART_MS = 1_000;

@@ -8,8 +8,7 @@ import type { SharedCell } from "../../worker/protocol/shared-cell.js";
 import { OpenQuestions } from "../../worker/attempts/mesh-requests.js";
 import { runHandler } from "../../worker/attempts/run-handler.js";
 import { StopOrder } from "../../worker/attempts/stop-order.js";
-import type { LeaseCell } from "./lease-cell.js";
-import type { FromApplication, ToApplication } from "./messages.js";
+import type { LeaseCell, FromApplication, ToApplication } from "./messages.js";
 
 type Assign = Extract<ToApplication, { kind: "assign" }>;
 

@@ -8,7 +8,7 @@ export {
   type SubmittedChild,
 } from "./fake-context.js";
 export type { Handler, HandlersOf, TaskOf } from "./handlers.js";
-export type { Concurrency } from "./lanes.js";
+export type { Concurrency } from "./worker-options.js";
 export type { MeshPlace } from "../client/mesh-place.js";
 export type { RegistryPlace } from "../client/registry-lookup.js";
 export type { SaidLine } from "./messages.js";

@@ -3,10 +3,13 @@ import { MessageChannel, type MessagePort, Worker as Thread } from "node:worker_
 import type { TaskHandler } from "../../worker/attempts/handler.js";
 import { SharedCell } from "../../worker/protocol/shared-cell.js";
 import { HandlerRunner } from "./handler-runner.js";
-import type { Lane } from "./lanes.js";
-import { LeaseCell } from "./lease-cell.js";
-import type { FromApplication, ThreadSetting, ToApplication } from "./messages.js";
-import type { ResolvedOptions } from "./worker-options.js";
+import type { Lane, ResolvedOptions } from "./worker-options.js";
+import {
+  LeaseCell,
+  type FromApplication,
+  type ThreadSetting,
+  type ToApplication,
+} from "./messages.js";
 
 /** Compiled, as threads load no TypeScript. */
 const THREAD_FILE = new URL("../../../dist/sdk/worker/thread/thread.js", import.meta.url);

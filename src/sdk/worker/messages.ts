@@ -1,8 +1,11 @@
-// What an application's own thread, where the handlers run, and the thread that speaks to the mesh say to
-// each other, in batches. The words about attempts are those between a node and its handler host.
+// What the application's thread and the connection thread share: messages, settings and the lease.
+import type { FromHost, ToHost } from "../../worker/protocol/messages.js";
+import { machineMs } from "../../worker/protocol/shared-cell.js";
 import type { MeshPlace } from "../client/mesh-place.js";
 import type { Proofs } from "../client/secured.js";
-import type { FromHost, ToHost } from "../../worker/protocol/messages.js";
+
+// What an application's own thread, where the handlers run, and the thread that speaks to the mesh say to
+// each other, in batches. The words about attempts are those between a node and its handler host.
 
 export type ToApplication =
   | Extract<ToHost, { readonly kind: "assign" | "cancel" | "answer" | "ping" }>
@@ -41,4 +44,26 @@ export interface ThreadSetting {
   readonly lease: SharedArrayBuffer;
   /** Memory of a `SharedCell`. */
   readonly cell: SharedArrayBuffer;
+}
+
+// Until when the worker's tasks are its own, where every thread of the process reads it at once: a thread that
+// was blocked, or frozen with the process, has yet to read the messages that took them away.
+
+export class LeaseCell {
+  readonly buffer: SharedArrayBuffer;
+  readonly #untilMs: BigInt64Array;
+
+  constructor(buffer = new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT)) {
+    this.buffer = buffer;
+    this.#untilMs = new BigInt64Array(buffer);
+  }
+
+  get isHeld(): boolean {
+    return machineMs() < Number(Atomics.load(this.#untilMs, 0));
+  }
+
+  /** @param leftMs how long the lease is still held; 0: no more */
+  set(leftMs: number): void {
+    Atomics.store(this.#untilMs, 0, BigInt(Math.floor(machineMs() + leftMs)));
+  }
 }

@@ -6,10 +6,9 @@ import type {
   ExternalWorkerHello,
   WorkerWelcome,
 } from "../../../gen/mesh/v1/external_worker_service.js";
-import { FoundNodes } from "../../client/found-nodes.js";
+import { MeshClient } from "../../../rpc/calls/mesh-client.js";
 import type { NodeDirectory } from "../../../rpc/calls/peers.js";
-import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
-import { HandlerCalls } from "../../../worker/agent/handler-calls.js";
+import { HandlerCalls, type MeshAccess } from "../../../worker/agent/handler-calls.js";
 import { StallWatch } from "../../../worker/agent/stall-watch.js";
 import { WorkerAgent, type LeaderChannel } from "../../../worker/agent/worker-agent.js";
 import type { TaskAssignment } from "../../../worker/attempts/attempt.js";
@@ -17,12 +16,12 @@ import { Executor, type FailedResult } from "../../../worker/attempts/executor.j
 import { NOWHERE } from "../../../worker/attempts/handler-place.js";
 import type { HandlerRegistry } from "../../../worker/attempts/handler-registry.js";
 import type { LogLine } from "../../../worker/attempts/log-line.js";
+import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
 import { NOT_STARTED } from "../../../worker/protocol/stuck-watch.js";
-import { LeaseCell } from "../lease-cell.js";
-import type { SaidLine, ThreadSetting, ToApplication } from "../messages.js";
+import { FoundNodes } from "../../client/found-nodes.js";
+import { LeaseCell, type SaidLine, type ThreadSetting, type ToApplication } from "../messages.js";
 import type { ApplicationPlace } from "./application-place.js";
 import { AssignedTasks } from "./assigned-tasks.js";
-import { ChildSubmissions } from "./child-submissions.js";
 import { NodeStream, type ReachedMesh } from "./node-stream.js";
 
 /** How long the last stream is given to end well. */
@@ -306,4 +305,36 @@ function reasonOf(directory: NodeDirectory): string {
   return (
     (directory instanceof FoundNodes ? directory.failure : undefined) ?? "none has responded yet"
   );
+}
+
+// The way of an external worker's handlers into the mesh, beside its own stream: submissions go to whoever leads.
+
+/** How long one call looks for a leader: whoever calls tries again. */
+const RETRY_FOR_MS = 5_000;
+
+class ChildSubmissions implements MeshAccess {
+  readonly #mesh: ReachedMesh;
+  #client: MeshClient | undefined;
+
+  constructor(mesh: ReachedMesh) {
+    this.#mesh = mesh;
+  }
+
+  get: MeshAccess["get"] = (request, signal) => this.#open().get(request, signal);
+
+  submit: MeshAccess["submit"] = (request, signal) => this.#open().submit(request, signal);
+
+  /** Closes the connections. */
+  stop(): void {
+    this.#client?.stop();
+  }
+
+  /** Most workers submit nothing, and need no connections for it. */
+  #open(): MeshClient {
+    if (this.#client === undefined) {
+      this.#client = new MeshClient({ ...this.#mesh, retryForMs: RETRY_FOR_MS });
+      this.#client.start();
+    }
+    return this.#client;
+  }
 }
