@@ -6,7 +6,7 @@ import {
   type Worker,
   WorkerState,
 } from "../gen/mesh/v1/cluster_service.js";
-import { countsView, leaderView, redisView } from "./cluster-json.js";
+import { COUNTS, LEADER, REDIS } from "../contract/resources/cluster.js";
 
 export type HealthStatus = "healthy" | "degraded" | "unhealthy";
 
@@ -116,13 +116,13 @@ export function healthReport(input: HealthInput): HealthReport {
   const workers = leader?.workers;
   return {
     status,
-    leader: cluster === undefined ? null : leaderView(cluster),
+    leader: cluster === undefined ? null : LEADER.value(cluster),
     redis:
       cluster === undefined
         ? { connected: registryError === undefined, error: registryError ?? null }
-        : redisView(cluster),
+        : REDIS.value(cluster.redis),
     workers: workers === undefined ? null : { total: workers.length, active: countActive(workers) },
-    queues: countsView(cluster?.counts),
+    queues: COUNTS.value(cluster?.counts),
     reasons: findings.map(({ message }) => message),
   };
 }

@@ -1,7 +1,8 @@
 // What PUT /queues/{name} takes, and queues in the form that HTTP shows.
 import { z } from "zod";
 import { QUEUE_LIMITS as MAX } from "../contract/input/request-limits.js";
-import type { LimitQueueRequest, Queue } from "../gen/mesh/v1/queue_service.js";
+import { QUEUE } from "../contract/resources/queue.js";
+import type { LimitQueueRequest } from "../gen/mesh/v1/queue_service.js";
 import { ignoredField, repeatedName, requireSameName, validated } from "./http/validated.js";
 
 /** The body of PUT /queues/{name}. */
@@ -60,15 +61,4 @@ export function limitsFrom(
   };
 }
 
-/** A queue as clients see it: null where it has no bound, and for counts while Redis is away. */
-export function queueView({ controls, counts }: Queue): Record<string, unknown> {
-  const { concurrency = 0, rate, weight = 1 } = controls?.limits ?? {};
-  return {
-    name: controls?.name,
-    paused: controls?.paused,
-    concurrency: concurrency === 0 ? null : concurrency,
-    rate: rate ?? null,
-    weight,
-    counts: counts ?? null,
-  };
-}
+export const queueView = QUEUE.value;

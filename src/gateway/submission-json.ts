@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import { present } from "../rpc/calls/answers.js";
 import type { Task } from "../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../gen/mesh/v1/task_service.js";
-import { openTaskJson } from "./task-json.js";
+import { openTaskJson } from "../contract/resources/task.js";
 
 /**
  * JSON text of the submitted task with its `durability`, and with `differs` where an earlier task is the answer that

@@ -2,14 +2,14 @@
 // resolved here; the node checks once more and resolves the rest.
 import { z } from "zod";
 import { INSTANT_RULE, parseInstant } from "../contract/input/date-time.js";
+import { isUlid, isName } from "../contract/input/identifiers.js";
 import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../contract/input/request-limits.js";
-import { isUlid } from "../contract/input/identifiers.js";
-import type { Config } from "../platform/config/schema.js";
+import { isPlain } from "../contract/input/text-rule.js";
 import { BackoffType, OnDependencyFailure } from "../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../gen/mesh/v1/task_service.js";
-import { isPlainSubmission } from "./plain-submission.js";
-import { name, plainText } from "./query-schema.js";
+import type { Config } from "../platform/config/schema.js";
 import { validated } from "./http/validated.js";
+import { name, plainText } from "./query-schema.js";
 
 const milliseconds = z.int().min(0).max(MAX.attemptMs);
 
@@ -138,7 +138,7 @@ export interface SubmissionContext {
   readonly tracestate?: string | undefined;
 }
 
-const isPlain = (body: unknown): body is Submission => isPlainSubmission(body);
+const isCommon = (body: unknown): body is Submission => isPlainSubmission(body);
 
 /** How JSON.stringify begins half of a surrogate pair, which the data of a task must not have. */
 const HALF_CHARACTER = "\\ud";
@@ -148,7 +148,7 @@ const HALF_CHARACTER = "\\ud";
  * @throws HttpProblem 422 naming every field at fault
  */
 export function submissionFrom(body: unknown, context: SubmissionContext): SubmitTaskRequest {
-  if (isPlain(body)) {
+  if (isCommon(body)) {
     const request = requestOf(body, context);
     if (!request.data.includes(HALF_CHARACTER)) return request;
   }
@@ -199,4 +199,47 @@ function backoffOf(
     maxMs: asked.maxMs ?? Math.max(defaults.maxMs, delayMs),
     jitter: asked.jitter ?? defaults.jitter,
   };
+}
+
+// Recognises the submissions that most clients send, at a tenth of what the schema costs. It says nothing of
+// others: what it does not know, or what has a fault, is the schema's to judge.
+
+type Check = (value: unknown) => boolean;
+
+const text =
+  (maxLength: number): Check =>
+  (value) =>
+    typeof value === "string" && value !== "" && value.length <= maxLength && isPlain(value);
+
+const integer =
+  (min: number, max: number): Check =>
+  (value) =>
+    Number.isSafeInteger(value) && Number(value) >= min && Number(value) <= max;
+
+const isLevel = integer(0, MAX.priority);
+
+/** Each no wider than the schema's own rule. */
+const CHECKS: ReadonlyMap<string, Check> = new Map([
+  ["type", text(MAX.typeLength)],
+  ["data", () => true],
+  ["queue", (value) => typeof value === "string" && isName(value)],
+  [
+    "priority",
+    (value) =>
+      typeof value === "string" ? Object.hasOwn(PRIORITY_BY_WORD, value) : isLevel(value),
+  ],
+  ["maxAttempts", integer(1, MAX.attempts)],
+  ["timeoutMs", integer(0, MAX.attemptMs)],
+  ["delayMs", integer(0, MAX.aheadMs)],
+  ["idempotencyKey", text(MAX.keyLength)],
+  ["uniqueKey", text(MAX.keyLength)],
+]);
+
+/** True only for what the schema takes, and takes as it is; the strings in `data` are not looked at. */
+export function isPlainSubmission(body: unknown): boolean {
+  if (typeof body !== "object" || body === null || !Object.hasOwn(body, "type")) return false;
+  for (const [key, value] of Object.entries(body)) {
+    if (CHECKS.get(key)?.(value) !== true) return false;
+  }
+  return true;
 }

@@ -1,6 +1,6 @@
 // Which tasks a query string or a body asks for: by status, type, queue, node, time, text and error.
 import { z } from "zod";
-import { statusByName } from "../rpc/calls/task-words.js";
+import { statusByName } from "../contract/resources/task.js";
 import { TaskStatus } from "../gen/mesh/v1/task.js";
 import { type TaskFilter, TaskOrder } from "../gen/mesh/v1/task_selection.js";
 import type { ListTasksRequest } from "../gen/mesh/v1/task_service.js";

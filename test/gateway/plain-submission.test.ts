@@ -1,6 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { isPlainSubmission } from "../../src/gateway/plain-submission.js";
-import { submission } from "../../src/gateway/submission-schema.js";
+import { isPlainSubmission, submission } from "../../src/gateway/submission-schema.js";
 
 const TEXTS = [
   "",

@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { taskJson } from "../../src/gateway/task-json.js";
+import { taskJson } from "../../src/contract/resources/task.js";
 import { OnDependencyFailure, Task, TaskStatus } from "../../src/gen/mesh/v1/task.js";
 
 const TASK: Task = { ...Task.decode(new Uint8Array()), status: TaskStatus.PENDING, createdAtMs: 5 };

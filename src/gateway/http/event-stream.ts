@@ -5,8 +5,8 @@ import type { ServerResponse } from "node:http";
 import type { WatchClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
 import type { EndedAttempt, WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
 import type { WatchPosition, WatchStep } from "../../rpc/calls/task-watch.js";
-import { outcomeName, statusName } from "../../rpc/calls/task-words.js";
-import { clusterStateView } from "../cluster-json.js";
+import { outcomeName, statusName } from "../../contract/resources/task.js";
+import { CLUSTER_EVENT } from "../../contract/resources/cluster.js";
 import { EVENT_HEARTBEAT_MS } from "../fixed-bounds.js";
 import { SAFE_HEADERS } from "./safe-headers.js";
 
@@ -34,7 +34,7 @@ export function framesOf(step: WatchStep): string {
 
 /** The text of a state of the mesh. It has no id: who comes back is told the newest anyhow. */
 export function clusterFrame(state: WatchClusterResponse): string {
-  return `event: cluster\ndata: ${JSON.stringify(clusterStateView(state))}\n\n`;
+  return `event: cluster\ndata: ${JSON.stringify(CLUSTER_EVENT.value(state))}\n\n`;
 }
 
 function changeFrame(change: WatchTasksResponse): string {

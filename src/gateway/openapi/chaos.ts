@@ -1,7 +1,7 @@
 // The calls that break links and nodes on purpose.
 import { z } from "zod";
 import { linkBody, pairQuery, processBody } from "../chaos-schema.js";
-import { aNode, count } from "./answer-parts.js";
+import { aNode, count } from "../../contract/resources/schemas.js";
 import type { DescribedCalls } from "./described-call.js";
 import { byNodeId } from "./path-parts.js";
 

@@ -1,5 +1,6 @@
 // The calls about the mesh itself: its workers, its leader, its health.
 import { z } from "zod";
+import { COUNTS } from "../../contract/resources/cluster.js";
 import { transferBody } from "../routes/cluster.js";
 import {
   address,
@@ -10,8 +11,8 @@ import {
   leader,
   redisState,
   role,
-  taskCounts,
-} from "./answer-parts.js";
+  schemaOf,
+} from "../../contract/resources/schemas.js";
 import type { DescribedCalls } from "./described-call.js";
 import { byNodeId } from "./path-parts.js";
 
@@ -94,14 +95,7 @@ export const worker = z
     ],
   });
 
-const countsWithQueues = taskCounts
-  .extend({
-    queues: z
-      .array(z.object({ name: z.string(), pending: count, paused: z.boolean() }))
-      .meta({ examples: [[{ name: "default", pending: 0, paused: false }]] }),
-  })
-  .describe("Null while Redis is unavailable.")
-  .nullable();
+const countsWithQueues = schemaOf(COUNTS);
 
 const cluster = z.object({
   mesh: z.string().meta({ examples: ["taskmesh"] }),

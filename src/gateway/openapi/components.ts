@@ -6,7 +6,7 @@ import { worker } from "./cluster.js";
 import { problem } from "./problem-answer.js";
 import { queue } from "./queues.js";
 import { schedule } from "./schedules.js";
-import { deadLetter, reason, submittedTask, task } from "./task-answers.js";
+import { deadLetter, reason, submittedTask, task } from "../../contract/resources/schemas.js";
 
 export const COMPONENTS: Readonly<Record<string, z.ZodType>> = {
   Submission: submission,

@@ -2,9 +2,15 @@
 import { z } from "zod";
 import { deadLetterBody, deadLetterQuery } from "../dead-letter-schema.js";
 import { deadLettersQuery, groupsQuery } from "../task-query.js";
-import { anId, count, date, nextCursor, searched } from "./answer-parts.js";
+import {
+  anId,
+  count,
+  date,
+  nextCursor,
+  searched,
+  deadLetter,
+} from "../../contract/resources/schemas.js";
 import type { DescribedCalls } from "./described-call.js";
-import { deadLetter } from "./task-answers.js";
 
 const group = z
   .object({

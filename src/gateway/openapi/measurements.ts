@@ -1,7 +1,7 @@
 // The calls that tell what was measured.
 import { z } from "zod";
 import { statisticsQuery } from "../query-schema.js";
-import { address, aNode, count } from "./answer-parts.js";
+import { address, aNode, count } from "../../contract/resources/schemas.js";
 import type { DescribedCalls } from "./described-call.js";
 
 const points = z

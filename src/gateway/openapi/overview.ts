@@ -2,7 +2,7 @@
 import { z } from "zod";
 import type { Frame, Happening } from "../overview/frame.js";
 import { overviewQuery } from "../routes/overview.js";
-import { address, aNode, count, taskCounts } from "./answer-parts.js";
+import { address, aNode, count, taskCounts } from "../../contract/resources/schemas.js";
 import type { DescribedCall } from "./described-call.js";
 
 const node = z.object({

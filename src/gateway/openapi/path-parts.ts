@@ -1,7 +1,7 @@
 // What stands in the paths of calls.
 import { z } from "zod";
 import { name } from "../query-schema.js";
-import { aNode, anId } from "./answer-parts.js";
+import { aNode, anId } from "../../contract/resources/schemas.js";
 
 export const byTaskId = z.object({ id: anId });
 

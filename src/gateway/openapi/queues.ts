@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { namedPageQuery } from "../query-schema.js";
 import { queueLimits } from "../queue-schema.js";
-import { count, nextCursor, taskCounts } from "./answer-parts.js";
+import { count, nextCursor, taskCounts } from "../../contract/resources/schemas.js";
 import type { DescribedCalls } from "./described-call.js";
 import { byQueue } from "./path-parts.js";
 

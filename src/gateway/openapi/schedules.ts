@@ -2,75 +2,12 @@
 import { z } from "zod";
 import { namedPageQuery } from "../query-schema.js";
 import { schedule as scheduleBody } from "../schedule-schema.js";
-import { count, date, nextCursor } from "./answer-parts.js";
 import type { DescribedCalls } from "./described-call.js";
 import { bySchedule } from "./path-parts.js";
-import { backoffAnswer, payloadHidden } from "./task-answers.js";
+import { SCHEDULE } from "../../contract/resources/schedule.js";
+import { nextCursor, schemaOf } from "../../contract/resources/schemas.js";
 
-export const schedule = z
-  .object({
-    name: z.string(),
-    cron: z.string(),
-    timezone: z.string(),
-    task: z.object({
-      type: z.string(),
-      data: z.unknown(),
-      backoff: backoffAnswer.nullable(),
-      queue: z.string(),
-      priority: count,
-      maxAttempts: count,
-      timeoutMs: count.nullable(),
-      requires: z.array(z.string()),
-      deadlineMs: count.nullable(),
-      uniqueKey: z.string().nullable(),
-      metadata: z.record(z.string(), z.string()),
-      payloadHidden,
-    }),
-    paused: z.boolean(),
-    misfire: z.enum(["once", "skip"]),
-    nextAt: date.nullable(),
-    lastFiredAt: date.nullable(),
-    lastTaskId: z.string().nullable(),
-    fired: count.describe("Number of times the schedule has fired."),
-    revision: count,
-    createdAt: date,
-    updatedAt: date,
-    warnings: z
-      .array(z.string())
-      .describe("Present if the expression or time zone may not mean what was intended.")
-      .optional(),
-  })
-  .meta({
-    examples: [
-      {
-        name: "nightly",
-        cron: "30 2 * * *",
-        timezone: "Europe/Berlin",
-        task: {
-          type: "process",
-          data: "report",
-          backoff: { type: "exponential", delayMs: 1_000, maxMs: 60_000, jitter: 0.2 },
-          queue: "default",
-          priority: 5,
-          maxAttempts: 3,
-          timeoutMs: null,
-          requires: [],
-          deadlineMs: null,
-          uniqueKey: null,
-          metadata: {},
-        },
-        paused: false,
-        misfire: "once",
-        nextAt: "2030-01-31T01:30:00.000Z",
-        lastFiredAt: null,
-        lastTaskId: null,
-        fired: 0,
-        revision: 1,
-        createdAt: "2030-01-30T12:00:00.000Z",
-        updatedAt: "2030-01-30T12:00:00.000Z",
-      },
-    ],
-  });
+export const schedule = schemaOf(SCHEDULE);
 
 export const scheduleCalls: DescribedCalls = {
   title: "Schedules",

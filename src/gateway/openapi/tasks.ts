@@ -4,11 +4,19 @@ import { getQuery, logsQuery } from "../query-schema.js";
 import { taskActionBody } from "../routes/task-actions.js";
 import { submission } from "../submission-schema.js";
 import { listQuery } from "../task-query.js";
-import { anId, count, nextCursor, searched } from "./answer-parts.js";
+import {
+  anId,
+  count,
+  nextCursor,
+  searched,
+  logLines,
+  submittedTask,
+  task,
+  why,
+} from "../../contract/resources/schemas.js";
 import type { DescribedCalls } from "./described-call.js";
 import { byTaskId } from "./path-parts.js";
 import { problem } from "./problem-answer.js";
-import { logLines, submittedTask, task, why } from "./task-answers.js";
 
 export const taskCalls: DescribedCalls = {
   title: "Tasks",

@@ -2,7 +2,7 @@
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
 import { clientSignal } from "../http/client-gone.js";
-import { clusterView, verifyView } from "../cluster-json.js";
+import { clusterView, verifyView } from "../../contract/resources/cluster.js";
 import { takesNoQuery, takesNothing, validated } from "../http/validated.js";
 import { operationOf } from "../operation.js";
 import type { RouteContext } from "../route-context.js";

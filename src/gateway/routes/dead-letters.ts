@@ -1,6 +1,6 @@
 // /dead-letters: look at what has failed for good, run it again, drop it.
 import type { FastifyInstance } from "fastify";
-import { deadLetterJson, pageEnd } from "../task-json.js";
+import { deadLetterJson, pageEnd } from "../../contract/resources/task.js";
 import type { DeadLetterGroup } from "../../gen/mesh/v1/task_selection.js";
 import { selectionFrom } from "../dead-letter-schema.js";
 import { deadLettersRequestFrom, groupsRequestFrom } from "../task-query.js";

@@ -6,7 +6,7 @@ import { Metrics } from "../../platform/telemetry/metrics.js";
 import { MetricsTargets } from "../metrics-targets.js";
 import { statisticsRequestFrom } from "../query-schema.js";
 import type { RouteContext } from "../route-context.js";
-import { statisticsView } from "../statistics-json.js";
+import { statisticsView } from "../../contract/resources/statistics.js";
 
 /**
  * Adds `GET /metrics`, `GET /metrics/targets` for Prometheus' http_sd_configs, and `GET /statistics`.

@@ -6,7 +6,7 @@ import { operationOf } from "../operation.js";
 import { namedPageFrom } from "../query-schema.js";
 import { requireBody } from "../http/request-body.js";
 import { type RouteContext, sendJson } from "../route-context.js";
-import { scheduleJson } from "../schedule-json.js";
+import { scheduleJson } from "../../contract/resources/schedule.js";
 import { scheduleFrom } from "../schedule-schema.js";
 import { pathPrefix } from "../http/public-address.js";
 

@@ -2,10 +2,9 @@
 import type { FastifyInstance } from "fastify";
 import { clientSignal } from "../http/client-gone.js";
 import { HttpProblem } from "../http/problem.js";
-import { logJson, pageEnd, taskJson } from "../task-json.js";
+import { logJson, pageEnd, taskJson, isEnd } from "../../contract/resources/task.js";
 import { rejectSubmissionQuery, takesNothing } from "../http/validated.js";
 import { operationOf } from "../operation.js";
-import { isEnd } from "../../rpc/calls/task-words.js";
 import { getRequestFrom, logsRequestFrom } from "../query-schema.js";
 import { requireBody } from "../http/request-body.js";
 import { type RouteContext, sendJson, taskIdFrom } from "../route-context.js";
@@ -13,7 +12,7 @@ import { submissionContext } from "../submission-context.js";
 import { submissionFrom } from "../submission-schema.js";
 import { submittedJson } from "../submission-json.js";
 import { listRequestFrom } from "../task-query.js";
-import { whyView } from "../why-json.js";
+import { whyView } from "../../contract/resources/why.js";
 import { pathPrefix } from "../http/public-address.js";
 
 interface ById {

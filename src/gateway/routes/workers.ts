@@ -1,6 +1,6 @@
 // /workers: the nodes that run tasks.
 import type { FastifyInstance } from "fastify";
-import { logTimeView, workerView } from "../cluster-json.js";
+import { logTimeView, workerView } from "../../contract/resources/cluster.js";
 import { takesNothing } from "../http/validated.js";
 import { operationOf } from "../operation.js";
 import type { RouteContext } from "../route-context.js";

@@ -11,15 +11,20 @@ import type {
   TaskTypes,
 } from "../../contract/task-types/index.js";
 import { endOf, TaskHandle } from "./task-handle.js";
-import { invalidField, RefusedError, TaskFailedError, TaskmeshError } from "./errors.js";
+import {
+  invalidField,
+  RefusedError,
+  TaskFailedError,
+  TaskmeshError,
+} from "../../rpc/calls/client-errors.js";
 import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-bounds.js";
 import type { CallOptions, OpenCalls } from "./open-calls.js";
-import { isArray, isObject, requireText } from "./option-rules.js";
+import { isArray, isObject, requireText } from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
-import { dataTextOf, submissionOf } from "./submission.js";
-import { type Task, taskFrom, valueOf } from "./task.js";
+import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
+import { type Task, taskFrom, valueOf } from "../../contract/task-types/task.js";
 import { TaskChanges, type WatchFilter } from "./task-changes.js";
 import { selectionOf, type TaskFilter } from "./task-filter.js";
 

@@ -4,12 +4,12 @@ import { MeshClient } from "../../rpc/calls/mesh-client.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import { Client } from "./client.js";
-import { UnavailableError } from "./errors.js";
+import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_TIMEOUT_MS } from "./fixed-bounds.js";
 import { FoundNodes } from "./found-nodes.js";
 import { directoryOf, type MeshPlace } from "./mesh-place.js";
 import { type CallOptions, OpenCalls, retryTimeOf } from "./open-calls.js";
-import { holdTo, type Rule } from "./option-rules.js";
+import { holdTo, type Rule } from "../../rpc/calls/option-rules.js";
 import { PROOF_RULES, type Proofs, securedBy } from "./secured.js";
 
 export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &

@@ -1,7 +1,7 @@
 // The addresses of the nodes, as a gateway names them. Nothing else goes through it.
 import { z } from "zod";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
-import { invalidField } from "./errors.js";
+import { invalidField } from "../../rpc/calls/client-errors.js";
 import { LOOKUP_MS } from "./fixed-bounds.js";
 import type { FindNodes } from "./found-nodes.js";
 

@@ -8,11 +8,11 @@ export {
   TaskFailedError,
   TaskmeshError,
   UnavailableError,
-} from "./errors.js";
+} from "../../rpc/calls/client-errors.js";
 export type { CallOptions } from "./open-calls.js";
 export type { Queue, QueueCounts, QueueLimits, Queues } from "./queues.js";
 export type { Schedule, ScheduledTask, ScheduleOptions, Schedules } from "./schedules.js";
-export type { Attempt, Task, TaskStatus } from "./task.js";
+export type { Attempt, Task, TaskStatus } from "../../contract/task-types/task.js";
 export type { EndedAttempt, TaskChange, TaskChanges, WatchFilter } from "./task-changes.js";
 export type { TaskFilter } from "./task-filter.js";
 export type { TaskHandle } from "./task-handle.js";

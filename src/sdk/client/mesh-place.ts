@@ -3,7 +3,7 @@
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
-import { invalidField } from "./errors.js";
+import { invalidField } from "../../rpc/calls/client-errors.js";
 import { FoundNodes } from "./found-nodes.js";
 import type { RegistryPlace } from "./registry-lookup.js";
 

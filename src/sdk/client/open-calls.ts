@@ -1,8 +1,8 @@
 // A client's calls in flight. Each finishes by its timeout, its caller's signal or close().
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
-import { errorFrom, TaskmeshError, UnavailableError } from "./errors.js";
+import { errorFrom, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
 import { LAST_TRY_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-bounds.js";
-import { holdTo, type Rules } from "./option-rules.js";
+import { holdTo, type Rules } from "../../rpc/calls/option-rules.js";
 
 // The calls of a client that are under way: each ends by its time, by the signal of its caller, or where
 // the client is closed; and there is a bound on how many there are.

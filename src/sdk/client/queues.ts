@@ -6,7 +6,14 @@ import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { Queue as WireQueue } from "../../gen/mesh/v1/queue_service.js";
 import { PAGE_ITEMS } from "./fixed-bounds.js";
 import type { CallOptions, OpenCalls } from "./open-calls.js";
-import { hasEach, holdTo, requireText, type Rules, WHOLE, withoutNulls } from "./option-rules.js";
+import {
+  hasEach,
+  holdTo,
+  requireText,
+  type Rules,
+  WHOLE,
+  withoutNulls,
+} from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
 
 /** Queue settings. Omitted limits are unlimited, and the default weight is 1. */

@@ -5,10 +5,10 @@ import { redis as redisSection } from "../../platform/config/redis-schema.js";
 import { Registry } from "../../platform/discovery/registry.js";
 import { endpointOf, placeOf } from "../../platform/redis/endpoint.js";
 import { createLogger } from "../../platform/telemetry/logger.js";
-import { invalidField } from "./errors.js";
+import { invalidField } from "../../rpc/calls/client-errors.js";
 import { LOOKUP_MS } from "./fixed-bounds.js";
 import type { FindNodes } from "./found-nodes.js";
-import { requireText } from "./option-rules.js";
+import { requireText } from "../../rpc/calls/option-rules.js";
 
 const DEFAULT_MESH = "taskmesh";
 

@@ -17,11 +17,11 @@ import {
   TEXT,
   isObject,
   withoutNulls,
-} from "./option-rules.js";
+} from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
-import { dataTextOf, submissionOf } from "./submission.js";
-import { backoffFrom, dateOf, hiddenIn, textOf, valueOf } from "./task.js";
-import { invalidField } from "./errors.js";
+import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
+import { backoffFrom, dateOf, hiddenIn, textOf, valueOf } from "../../contract/task-types/task.js";
+import { invalidField } from "../../rpc/calls/client-errors.js";
 
 /** The type, data and options of the task that a schedule submits. */
 export type ScheduledTask<Types extends TaskTypes> = {

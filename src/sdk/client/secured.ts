@@ -3,8 +3,15 @@ import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { CertificatePlace } from "../../security/tls/application-certificate.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
-import { invalidField } from "./errors.js";
-import { FLAG, holdTo, isText, requireEach, type Rule, TEXT } from "./option-rules.js";
+import { invalidField } from "../../rpc/calls/client-errors.js";
+import {
+  FLAG,
+  holdTo,
+  isText,
+  requireEach,
+  type Rule,
+  TEXT,
+} from "../../rpc/calls/option-rules.js";
 
 /** A token, or a token file that is reloaded when it changes. */
 export type TokenPlace = string | { readonly file: string };

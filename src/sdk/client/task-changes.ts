@@ -1,11 +1,11 @@
 // Changes of tasks as they happen, each once and in order, whichever node goes away meanwhile.
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { positionAfter, type WatchRequest, type WatchStep } from "../../rpc/calls/task-watch.js";
-import { type AttemptOutcomeWord, outcomeName, statusName } from "../../rpc/calls/task-words.js";
+import { type AttemptOutcomeWord, outcomeName, statusName } from "../../contract/resources/task.js";
 import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
-import { errorFrom, invalidField, UnavailableError } from "./errors.js";
-import { holdTo, type Rules, TEXT, TEXTS } from "./option-rules.js";
-import { type TaskStatus, textOf } from "./task.js";
+import { errorFrom, invalidField, UnavailableError } from "../../rpc/calls/client-errors.js";
+import { holdTo, type Rules, TEXT, TEXTS } from "../../rpc/calls/option-rules.js";
+import { type TaskStatus, textOf } from "../../contract/task-types/task.js";
 
 /** Selects the changes to watch. Default: all. */
 export interface WatchFilter {

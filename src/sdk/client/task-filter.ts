@@ -1,5 +1,5 @@
 // Which tasks a listing is asked for: by state, type, queue, node, time and text.
-import { statusByName } from "../../rpc/calls/task-words.js";
+import { statusByName } from "../../contract/resources/task.js";
 import { type TaskFilter as WireFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
 import {
   holdTo,
@@ -9,7 +9,7 @@ import {
   type Rules,
   TEXT,
   withoutNulls,
-} from "./option-rules.js";
+} from "../../rpc/calls/option-rules.js";
 
 type OneOrMore<Value> = Value | readonly Value[];
 

@@ -3,7 +3,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
-import { isEnd } from "../../rpc/calls/task-words.js";
+import { isEnd } from "../../contract/resources/task.js";
 import { AWAIT_MS, POLL_MS } from "./fixed-bounds.js";
 import type { CallOptions, OpenCall } from "./open-calls.js";
 

@@ -12,11 +12,11 @@ import type {
 } from "../../gen/mesh/v1/task_service.js";
 import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-context.js";
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
-import { statusName } from "../../rpc/calls/task-words.js";
+import { statusName } from "../../contract/resources/task.js";
 import { isOfTheMoment } from "../../rpc/transport/call-outcome.js";
 import { problemFrom } from "../../rpc/transport/status.js";
-import { RefusedError, invalidField } from "../../sdk/client/errors.js";
-import { submissionOf } from "../../sdk/client/submission.js";
+import { RefusedError, invalidField } from "../../rpc/calls/client-errors.js";
+import { submissionOf } from "../../rpc/calls/submission.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
 import {
   type ChildRequest,

@@ -6,7 +6,7 @@ import { SubmitTasksRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { EntryKind, ExchangeRequest } from "../../../src/gen/raft/v1/raft.js";
 import { SUBMISSION_LIMITS } from "../../../src/contract/input/request-limits.js";
 import { MeteredReader, TooManyRecords } from "../../../src/contract/input/metered-reader.js";
-import { submissionOf } from "../../../src/sdk/client/submission.js";
+import { submissionOf } from "../../../src/rpc/calls/submission.js";
 
 /** As gRPC bounds it. */
 const MAX_WIRE_BYTES = 64 * 1_048_576;

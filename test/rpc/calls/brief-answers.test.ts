@@ -9,7 +9,7 @@ import { TASK_RULES } from "../../../src/node/api/narrowing/task-rules.js";
 import { batchSender } from "../../../src/rpc/calls/batch-sender.js";
 import type { MeshCaller } from "../../../src/rpc/calls/mesh-caller.js";
 import { SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
-import { submissionOf } from "../../../src/sdk/client/submission.js";
+import { submissionOf } from "../../../src/rpc/calls/submission.js";
 import { submittedJson } from "../../../src/gateway/submission-json.js";
 import { submissionFrom } from "../../../src/gateway/submission-schema.js";
 import {

@@ -3,7 +3,7 @@ import { ulid } from "ulid";
 import { expect, test } from "vitest";
 import { MeshRefusal } from "../../../src/rpc/calls/mesh-refusal.js";
 import { SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
-import { submissionOf } from "../../../src/sdk/client/submission.js";
+import { submissionOf } from "../../../src/rpc/calls/submission.js";
 import { Task } from "../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskResult } from "../../../src/gen/mesh/v1/task_service.js";
 

@@ -22,7 +22,7 @@ import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import { isEnd } from "../../../queue/task/attempt-ending.js";
 import { reason } from "../../../queue/why/reason.js";
 import type { RaftNode } from "../../../raft/index.js";
-import { deathReason, type DeathReason } from "../../api/death-reason.js";
+import { deathReason, type DeathReason } from "../../../contract/resources/task.js";
 import type { NodeTaskReads } from "../../reads/task-reads.js";
 import { attemptsWhy } from "./attempts.js";
 

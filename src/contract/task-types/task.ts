@@ -1,11 +1,11 @@
 // A task as a client sees it: field for field as over HTTP (docs/reference/http-api.md), with dates for its times.
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../resources/fields.js";
 import {
   type AttemptOutcomeWord,
   outcomeName,
   statusName,
   type TaskStatusWord,
-} from "../../rpc/calls/task-words.js";
+} from "../resources/task.js";
 import {
   type AttemptRecord,
   type Backoff as WireBackoff,

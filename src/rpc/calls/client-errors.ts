@@ -1,6 +1,6 @@
 // What the calls of a client end with where they do not end with an answer.
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
-import type { Task } from "./task.js";
+import type { Task } from "../../contract/task-types/task.js";
 
 /** What can be done about each kind of error, where what the mesh says of it leaves that open. */
 const REMEDIES = {

@@ -7,7 +7,7 @@ import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
 import type { TraceCarrier } from "../../platform/tracing/trace-context.js";
 import { checkValue } from "../../contract/task-types/standard-schema.js";
 import type { Backoff, SubmitOptions, TaskType } from "../../contract/task-types/index.js";
-import { invalidField } from "./errors.js";
+import { invalidField } from "./client-errors.js";
 import {
   DURATION,
   hasEach,

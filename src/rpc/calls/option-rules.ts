@@ -1,5 +1,5 @@
 // What the values of options must be so that they can be sent at all. Their bounds are the nodes' to judge.
-import { invalidField } from "./errors.js";
+import { invalidField } from "./client-errors.js";
 
 /** Whether a value holds, and what it must be: to stand behind its name. */
 export type Rule = readonly [holds: (value: unknown) => boolean, words: string];

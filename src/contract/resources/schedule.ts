@@ -1,0 +1,45 @@
+// The public fields of a schedule.
+import { MisfirePolicy, type Schedule, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
+import { scheduleWarnings } from "../input/cron-dialects.js";
+import {
+  count,
+  flag,
+  type JsonOf,
+  literal,
+  present,
+  table,
+  text,
+  textOrNull,
+  texts,
+  time,
+} from "./fields.js";
+import { TASK_TEMPLATE } from "./task.js";
+
+export const SCHEDULE = table<Schedule & ScheduleState, "schedule">()({
+  name: text.example("nightly"),
+  cron: text.example("30 2 * * *"),
+  timezone: text.example("Europe/Berlin"),
+  task: TASK_TEMPLATE.from(({ task }) => present(task)),
+  paused: flag,
+  misfire: literal("once", "skip").from(({ misfire }) =>
+    misfire === MisfirePolicy.SKIP ? "skip" : "once",
+  ),
+  nextAt: time
+    .nullable()
+    .example("2030-02-01T01:30:00.000Z")
+    .from((state) => state.nextAtMs),
+  lastFiredAt: time.nullable().from((state) => state.lastFiredAtMs),
+  lastTaskId: textOrNull,
+  fired: count.describe("Number of times the schedule has fired."),
+  revision: count.example(1),
+  createdAt: time.from((state) => state.createdAtMs),
+  updatedAt: time.from((state) => state.updatedAtMs),
+  warnings: texts
+    .describe("Present if the expression or time zone may not mean what was intended.")
+    .optional()
+    .from(({ cron, timezone }) => scheduleWarnings(cron, timezone)),
+}).via((state: ScheduleState) => ({ ...state, ...present(state.schedule) }));
+
+export type ScheduleJson = JsonOf<typeof SCHEDULE>;
+
+export const scheduleJson = SCHEDULE.json;

@@ -1,0 +1,325 @@
+// The public fields of a task, its attempts, its log and its dead-letter group.
+import {
+  AttemptOutcome,
+  type AttemptRecord,
+  type Backoff,
+  BackoffType,
+  OnDependencyFailure,
+  type Task,
+  type TaskDefinition,
+  type TaskError,
+  TaskStatus,
+} from "../../gen/mesh/v1/task.js";
+import type { ListTaskLogsResponse, TaskLogLine } from "../../gen/mesh/v1/task_log.js";
+import type { DeadLetterGroup } from "../../gen/mesh/v1/task_selection.js";
+import type { ListTasksResponse } from "../../gen/mesh/v1/task_service.js";
+import {
+  Codec,
+  count,
+  cursor,
+  enumeration,
+  type JsonOf,
+  list,
+  literal,
+  number,
+  payload,
+  table,
+  taskId,
+  text,
+  textMap,
+  textOrNull,
+  texts,
+  time,
+  type ValueOf,
+} from "./fields.js";
+
+/** The words for the states of a task that can be asked for. */
+export const statusByName = {
+  scheduled: TaskStatus.SCHEDULED,
+  pending: TaskStatus.PENDING,
+  running: TaskStatus.RUNNING,
+  completed: TaskStatus.COMPLETED,
+  failed: TaskStatus.FAILED,
+  dead: TaskStatus.DEAD,
+  cancelled: TaskStatus.CANCELLED,
+} as const;
+
+/** "unknown" is one that a later version of the nodes has. */
+export type TaskStatusWord = keyof typeof statusByName | "unknown";
+
+export type AttemptOutcomeWord = (typeof outcomeName)[AttemptOutcome];
+
+/** The word for a status, as clients see it. */
+export const statusName: Readonly<Record<TaskStatus, TaskStatusWord>> = {
+  [TaskStatus.UNSPECIFIED]: "pending",
+  [TaskStatus.SCHEDULED]: "scheduled",
+  [TaskStatus.PENDING]: "pending",
+  [TaskStatus.RUNNING]: "running",
+  [TaskStatus.COMPLETED]: "completed",
+  [TaskStatus.FAILED]: "failed",
+  [TaskStatus.DEAD]: "dead",
+  [TaskStatus.CANCELLED]: "cancelled",
+  [TaskStatus.UNRECOGNIZED]: "unknown",
+};
+
+const ENDS: readonly TaskStatus[] = [TaskStatus.COMPLETED, TaskStatus.DEAD, TaskStatus.CANCELLED];
+
+/** Whether a task with this status will not change unless somebody runs it again. */
+export function isEnd(status: TaskStatus): boolean {
+  return ENDS.includes(status);
+}
+
+/** The word for how an attempt ended, as clients see it. */
+export const outcomeName = {
+  [AttemptOutcome.UNSPECIFIED]: "unknown",
+  [AttemptOutcome.COMPLETED]: "completed",
+  [AttemptOutcome.FAILED]: "failed",
+  [AttemptOutcome.TIMED_OUT]: "timed_out",
+  [AttemptOutcome.LOST]: "lost",
+  [AttemptOutcome.HANDED_BACK]: "handed_back",
+  [AttemptOutcome.CANCELLED]: "cancelled",
+  [AttemptOutcome.LAPSED]: "lapsed",
+  [AttemptOutcome.UNRECOGNIZED]: "unknown",
+} as const;
+
+export const STATUS = enumeration(statusName, Object.keys(statusByName));
+
+const ERROR = table<TaskError, "stack">()({
+  name: text.example("Error"),
+  message: text.example("order 17 is gone"),
+});
+
+const BACKOFF = table<Backoff>()({
+  type: literal("exponential", "fixed").from(({ type }) =>
+    type === BackoffType.FIXED ? "fixed" : "exponential",
+  ),
+  delayMs: count.example(1_000),
+  maxMs: count.example(60_000),
+  jitter: number.example(0.2),
+});
+
+export const ATTEMPT = table<AttemptRecord, "endedIndex">()({
+  attempt: count.example(1),
+  workerId: textOrNull.example("n2"),
+  fence: count.example(42),
+  startedAt: time
+    .nullable(0)
+    .example(time.sample)
+    .from((attempt) => attempt.startedAtMs),
+  finishedAt: time
+    .nullable()
+    .example(time.sample)
+    .from((attempt) => attempt.finishedAtMs),
+  outcome: enumeration(outcomeName).example("completed"),
+  error: textOrNull,
+  stack: textOrNull.describe("Set for a failed attempt."),
+});
+
+const payloadHidden = literal(true)
+  .describe(
+    "Set if the caller may not read `data`, `result` and `metadata`, which then hold placeholders.",
+  )
+  .via<boolean>(() => true)
+  .optional(false);
+
+const timeOrNull = time.nullable().example(time.sample);
+
+export const TASK = table<Task, "unopened">()({
+  id: taskId,
+  type: text.example("process"),
+  data: payload.example("Hello World"),
+  queue: text.example("default"),
+  priority: count.describe("9 runs first.").example(5),
+  status: STATUS.describe(
+    "A task that failed and waits for its next attempt is `scheduled`.",
+  ).example("completed"),
+  attempts: count.example(1),
+  maxAttempts: count.example(3),
+  createdAt: time.from((task) => task.createdAtMs),
+  runAt: time.from((task) => task.runAtMs),
+  startedAt: timeOrNull.from((task) => task.startedAtMs),
+  finishedAt: timeOrNull.from((task) => task.finishedAtMs),
+  workerId: textOrNull.example("n2"),
+  fence: count.nullable(0).describe("Log index of the running or last assignment.").example(42),
+  result: payload.example({ output: "Processed: Hello World" }),
+  error: ERROR.nullable().example(null),
+  progress: number.nullable().describe("The latest progress reported by the handler, 0 to 100."),
+  history: list(ATTEMPT).describe("The last 20 finished attempts."),
+  backoff: BACKOFF.nullable(),
+  timeoutMs: count.nullable(0),
+  requires: texts,
+  idempotencyKey: textOrNull,
+  schedule: textOrNull.describe("The schedule that submitted the task."),
+  parent: textOrNull.describe("The task whose handler submitted this one."),
+  metadata: textMap.example({ order: "1042" }),
+  deadlineAt: time.nullable().from((task) => task.deadlineAtMs),
+  uniqueKey: textOrNull,
+  after: texts,
+  onDependencyFailure: literal("cancel", "run").nullable().from(dependencyPolicy),
+  waitsFor: texts
+    .describe("Unfinished tasks in `after`.")
+    .from((task) => (task.after.length === 0 ? task.after : task.waitsFor)),
+  payloadHidden,
+});
+
+type SetPerOccurrence =
+  "id" | "createdAtMs" | "runAtMs" | "schedule" | "traceparent" | "tracestate";
+type NotSchedulable = "idempotencyKey" | "after" | "onDependencyFailure" | "parent";
+
+/** The task that a schedule submits. */
+export const TASK_TEMPLATE = table<TaskDefinition, SetPerOccurrence | NotSchedulable>()({
+  type: text.example("process"),
+  data: payload.example("report"),
+  payloadHidden,
+  backoff: BACKOFF.nullable(),
+  queue: text.example("default"),
+  priority: count.example(5),
+  maxAttempts: count.example(3),
+  timeoutMs: count.nullable(0),
+  requires: texts,
+  deadlineMs: count.nullable(0),
+  uniqueKey: textOrNull,
+  metadata: textMap,
+});
+
+const logFields = new Codec(
+  { kind: "map", of: payload.shape },
+  {},
+  (json: string) => JSON.parse(json) as Readonly<Record<string, unknown>>,
+  payload.json,
+);
+
+const LOG_LINE = table<TaskLogLine>()({
+  at: time.from((line) => line.atMs),
+  attempt: count.example(1),
+  level: text.example("info"),
+  message: text.example("counted"),
+  fields: logFields.nullable("").example({ count: 25 }),
+});
+
+export const TASK_LOG = table<ListTaskLogsResponse>()({
+  lines: list(LOG_LINE),
+  nextCursor: cursor,
+});
+
+export const DEAD_LETTER_GROUP = table<DeadLetterGroup>()({
+  id: text.describe("Use as `group` in a query or filter.").example("5d0c2f4e9b1a7c38"),
+  type: text.example("process"),
+  count: count.example(12),
+  lastTaskId: taskId,
+  error: ERROR.from((group) => group.error ?? { name: "", message: "", stack: "" }),
+  firstDiedAt: time.from((group) => group.firstDiedAtMs),
+  lastDiedAt: time.from((group) => group.lastDiedAtMs),
+});
+
+export const DEATH_REASON = literal(
+  "attempts_exhausted",
+  "timed_out",
+  "not_retryable",
+  "node_lost",
+  "deadline_exceeded",
+);
+
+export type DeathReason = ValueOf<typeof DEATH_REASON>;
+export type TaskJson = JsonOf<typeof TASK>;
+export type AttemptJson = JsonOf<typeof ATTEMPT>;
+export type TaskLogJson = JsonOf<typeof TASK_LOG>;
+export type DeadLetterJson = TaskJson & { readonly reason: DeathReason };
+export type DeadLetterGroupJson = JsonOf<typeof DEAD_LETTER_GROUP>;
+
+function dependencyPolicy({ after, onDependencyFailure }: Task): "cancel" | "run" | undefined {
+  if (after.length === 0) return undefined;
+  return onDependencyFailure === OnDependencyFailure.RUN ? "run" : "cancel";
+}
+
+/** Why a dead task is dead, from its last error and its attempts. */
+export function deathReason({
+  error,
+  attempts,
+  maxAttempts,
+  history,
+}: Pick<Task, "error" | "attempts" | "maxAttempts" | "history">): DeathReason {
+  if (error?.name === "DeadlineExceeded") return "deadline_exceeded";
+  if (error?.name === "NodeLost") return "node_lost";
+  if (attempts < maxAttempts) return "not_retryable";
+  return history.at(-1)?.outcome === AttemptOutcome.TIMED_OUT ? "timed_out" : "attempts_exhausted";
+}
+
+export function taskJson(task: Task): string {
+  return isNew(task) ? `${openTaskJson(task)}}` : TASK.json(task);
+}
+
+export function deadLetterJson(task: Task): string {
+  return `${openTaskJson(task)},"reason":"${deathReason(task)}"}`;
+}
+
+export const logJson = TASK_LOG.json;
+
+/** The JSON members that follow a page of tasks. */
+export function pageEnd({ nextCursor, searched }: ListTasksResponse): string {
+  return `"nextCursor":${cursor.json(nextCursor)},"searched":${searched}`;
+}
+
+/** The tasks of a batch usually differ only in id, type and data, so the rest is written once. */
+let lastNew: { readonly task: Task; readonly tail: string } | undefined;
+
+/** A task as JSON text without the closing brace, so that the caller can append members. */
+export function openTaskJson(task: Task): string {
+  if (!isNew(task)) return TASK.json(task).slice(0, -1);
+  if (lastNew === undefined || !isAlike(lastNew.task, task)) {
+    const withoutData = { ...task, data: "" };
+    const tail = TASK.json(withoutData).slice(headJson(withoutData).length, -1);
+    lastNew = { task: withoutData, tail };
+  }
+  return headJson(task) + lastNew.tail;
+}
+
+function headJson({ id, type, data }: Task): string {
+  return `{"id":${text.json(id)},"type":${text.json(type)},"data":${payload.json(data)}`;
+}
+
+/** Together with `isAlike`, this must cover every field; test/gateway/task-json.test.ts checks it. */
+function isNew(task: Task): boolean {
+  return (
+    task.fence === 0 &&
+    task.startedAtMs === undefined &&
+    task.finishedAtMs === undefined &&
+    task.result === undefined &&
+    task.error === undefined &&
+    task.progress === undefined &&
+    task.payloadHidden !== true &&
+    task.workerId === "" &&
+    task.idempotencyKey === "" &&
+    task.uniqueKey === "" &&
+    task.history.length === 0 &&
+    task.requires.length === 0 &&
+    task.after.length === 0 &&
+    Object.keys(task.metadata).length === 0
+  );
+}
+
+function isAlike(one: Task, other: Task): boolean {
+  return (
+    one.createdAtMs === other.createdAtMs &&
+    one.runAtMs === other.runAtMs &&
+    one.deadlineAtMs === other.deadlineAtMs &&
+    one.status === other.status &&
+    one.attempts === other.attempts &&
+    one.maxAttempts === other.maxAttempts &&
+    one.priority === other.priority &&
+    one.timeoutMs === other.timeoutMs &&
+    one.queue === other.queue &&
+    one.schedule === other.schedule &&
+    one.parent === other.parent &&
+    isSameBackoff(one.backoff, other.backoff)
+  );
+}
+
+function isSameBackoff(one: Backoff | undefined, other: Backoff | undefined): boolean {
+  return (
+    one?.type === other?.type &&
+    one?.delayMs === other?.delayMs &&
+    one?.maxMs === other?.maxMs &&
+    one?.jitter === other?.jitter
+  );
+}
