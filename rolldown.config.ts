@@ -64,6 +64,8 @@ function placesKept(): Plugin {
 export default defineConfig({
   input: Object.fromEntries(ENTRIES.map((entry) => [entry, path.join(src, `${entry}.ts`)])),
   platform: "node",
+  // Its default entry is UMD, whose require calls a bundler cannot follow.
+  resolve: { alias: { "jsonc-parser": "jsonc-parser/lib/esm/main.js" } },
   external: APART,
   plugins: [placesKept()],
   // As they are in the source, for those who read a stack.

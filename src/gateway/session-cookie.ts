@@ -1,9 +1,10 @@
 // The session of somebody who has logged in to the pages of a gateway, in a cookie that no script can read.
+import { parseCookie, stringifySetCookie } from "cookie";
 import type { FastifyRequest } from "fastify";
 
 export class SessionCookie {
   readonly #name: string;
-  readonly #attributes: string;
+  readonly #isSecure: boolean;
 
   /**
    * @param mesh whose pages it is for, by its name: cookies do not tell the ports of a machine apart
@@ -12,21 +13,25 @@ export class SessionCookie {
   constructor(mesh: string, isSecure: boolean) {
     // The prefix has browsers refuse it from anybody but this very host, by TLS.
     this.#name = `${isSecure ? "__Host-" : ""}taskmesh-${mesh}`;
-    this.#attributes = `Path=/; HttpOnly; SameSite=Strict${isSecure ? "; Secure" : ""}`;
+    this.#isSecure = isSecure;
   }
 
   /** The session that came with a request. */
   of({ headers }: Pick<FastifyRequest, "headers">): string | undefined {
-    const { cookie = "" } = headers;
-    const begin = `${this.#name}=`;
-    const found = cookie.split(";").find((one) => one.trim().startsWith(begin));
-    return found?.trim().slice(begin.length) || undefined;
+    return parseCookie(headers.cookie ?? "")[this.#name] || undefined;
   }
 
   /** The header that sets it. @param lastingMs 0: removes it */
   header(session: string, lastingMs: number): string {
-    const seconds = Math.max(0, Math.floor(lastingMs / 1_000));
-    return `${this.#name}=${session}; ${this.#attributes}; Max-Age=${seconds}`;
+    return stringifySetCookie({
+      name: this.#name,
+      value: session,
+      maxAge: Math.max(0, Math.floor(lastingMs / 1_000)),
+      path: "/",
+      httpOnly: true,
+      sameSite: "strict",
+      secure: this.#isSecure,
+    });
   }
 }
 

@@ -1,7 +1,7 @@
 // Tables and pairs on a terminal of a given width, and as they are in a pipe.
 import { describe, expect, test } from "vitest";
 import { textOf } from "../../src/cli/connect/gateway-client.js";
-import { pairs } from "../../src/cli/terminal/output.js";
+import { clipped, cut, pairs } from "../../src/cli/terminal/output.js";
 import { type Column, table, relativeTime } from "../../src/cli/terminal/table.js";
 
 const columns: readonly (string | Column)[] = [
@@ -65,4 +65,32 @@ test("a value that is nested too deep to be written is said to be so", () => {
   const deep: unknown = JSON.parse(`${"[".repeat(50_000)}${"]".repeat(50_000)}`);
 
   expect(textOf(deep)).toBe("(nested too deep to be shown)");
+});
+
+describe("wide and combining characters", () => {
+  const head = [{ title: "TYPE", min: 6 }, "N"];
+  const types = [
+    ["メール送信", "1"],
+    ["cafe\u0301", "2"],
+  ];
+
+  test("are aligned by terminal column", () => {
+    expect(table(head, types, 80)).toEqual([
+      "TYPE        N",
+      "メール送信  1",
+      "cafe\u0301        2",
+    ]);
+    expect(
+      pairs([
+        ["名前", "a"],
+        ["id", "b"],
+      ]),
+    ).toEqual(["名前  a", "id    b"]);
+  });
+
+  test("are truncated by terminal column and never split", () => {
+    expect(table(head, types, 11)[1]).toBe("メール…  1");
+    expect(cut("👍🏽👍🏽👍🏽", 4)).toBe("👍🏽…");
+    expect(clipped("\u001b[31m送信\u001b[39mab", 3)).toBe("\u001b[31m送\u001b[39m");
+  });
 });

@@ -123,7 +123,7 @@ describe("a gateway with tokens", () => {
       return (await send({ ...asked, headers: { cookie: session, ...headers } })).statusCode;
     };
 
-    expect(cookie).toMatch(/; Path=\/; HttpOnly; SameSite=Strict; Max-Age=43\d{3}$/);
+    expect(cookie).toMatch(/; Max-Age=43\d{3}; Path=\/; HttpOnly; SameSite=Strict$/);
     expect((await send({ url: "/tasks", headers: { cookie: session } })).statusCode).toBe(200);
     expect(await submit(OWN)).toBe(201);
     expect(await submit({ ...OWN, "sec-fetch-site": "same-origin" })).toBe(201);

@@ -82,7 +82,8 @@ describe("packages", () => {
       (name) => !new RegExp(`(from|import\\(|import|require\\() ?"${name}(/[^"]*)?"`).test(text),
     );
 
-    expect(unused).toEqual([]);
+    // Pinned for Fastify: later versions depend on cookie 2, which requires Node.js 22.
+    expect(unused).toEqual(["light-my-request"]);
   });
 
   test("every one is known by the hash of its content", () => {

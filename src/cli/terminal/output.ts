@@ -1,4 +1,5 @@
 // What commands print: lines, aligned pairs, JSON, and colour where a person looks at a terminal.
+import { createRequire } from "node:module";
 import { styleText } from "node:util";
 
 type Style = Parameters<typeof styleText>[0];
@@ -80,11 +81,11 @@ export function pairs(
   rows: readonly (readonly [string, string])[],
   outerWidth = outputWidth(),
 ): string[] {
-  const width = Math.max(0, ...rows.map(([name]) => name.length));
+  const width = Math.max(0, ...rows.map(([name]) => visibleLength(name)));
   const room = outerWidth - width - GAP.length;
   return rows.flatMap(([name, value]) =>
     wrapped(value, room).map(
-      (line, at) => `${paint("dim", (at === 0 ? name : "").padEnd(width))}${GAP}${line}`,
+      (line, at) => `${paint("dim", padded(at === 0 ? name : "", width))}${GAP}${line}`,
     ),
   );
 }
@@ -111,17 +112,17 @@ export function clipped(line: string, columns: number): string {
   // Colour codes stay, whether what they colour does or not.
   const parts = line.split(COLOUR_CODE).map((part) => {
     if (part.startsWith(ESCAPE)) return part;
-    const shown = part.slice(0, left);
-    left -= shown.length;
+    const shown = prefixOf(part, left);
+    left -= visibleLength(part);
     return shown;
   });
   return parts.join("");
 }
 
-/** `text` on one line, cut to `length`, with an ellipsis where something was cut. */
+/** `text` on one line, cut to `length` columns, with an ellipsis where something was cut. */
 export function cut(text: string, length: number): string {
   const line = text.replaceAll(/\s+/g, " ");
-  return line.length <= length ? line : `${line.slice(0, length - 1)}…`;
+  return prefixOf(line, length) === line ? line : `${prefixOf(line, length - 1)}…`;
 }
 
 const STATUS_STYLE: Readonly<Record<string, Style>> = {
@@ -144,9 +145,38 @@ export function status(word: string, out: NodeJS.WriteStream = process.stdout): 
   return style === undefined ? word : paint(style, word, out);
 }
 
+/** ASCII and the CLI's own drawing characters, which are all one column wide. */
+const NARROW = /^[ -~·…■\u2500-\u259f\u2800-\u28ff]*$/;
+
+// Loading the Unicode tables takes tens of milliseconds, so it waits for text that needs them.
+// Node.js 21 to 22.11 cannot require an ES module and loads them up front.
+let unicodeWidth = process.features.require_module ? undefined : await import("string-width");
+let graphemes: Intl.Segmenter | undefined;
+
 /** Columns that a text takes on a terminal. */
 export function visibleLength(text: string): number {
-  return text.replaceAll(COLOUR_CODE, "").length;
+  const plain = text.replaceAll(COLOUR_CODE, "");
+  if (NARROW.test(plain)) return plain.length;
+  unicodeWidth ??= createRequire(import.meta.url)("string-width") as NonNullable<
+    typeof unicodeWidth
+  >;
+  return unicodeWidth.default(plain);
+}
+
+/** `text` followed by enough spaces to fill `columns`. */
+export function padded(text: string, columns: number): string {
+  return text + " ".repeat(Math.max(0, columns - visibleLength(text)));
+}
+
+/** The longest prefix of uncoloured text that fits in `columns` without splitting a character. */
+function prefixOf(text: string, columns: number): string {
+  if (NARROW.test(text)) return text.slice(0, Math.max(0, columns));
+  let used = 0;
+  for (const { segment, index } of (graphemes ??= new Intl.Segmenter()).segment(text)) {
+    used += visibleLength(segment);
+    if (used > columns) return text.slice(0, index);
+  }
+  return text;
 }
 
 /** Where a list goes on; an empty cursor: it is at its end. */

@@ -1,5 +1,5 @@
 // Tables for people: as wide as their content in a pipe, and no wider than the terminal on one.
-import { cut, outputWidth, paint, visibleLength } from "./output.js";
+import { cut, outputWidth, padded, paint, visibleLength } from "./output.js";
 
 /** In place of a cell. */
 type CellText = (cell: string) => string;
@@ -45,7 +45,7 @@ export function table(
   const widths = strips.map(widthOf);
   const line = (cells: readonly string[]): string =>
     cells
-      .map((cell, at) => cell + " ".repeat((widths[at] ?? 0) - visibleLength(cell)))
+      .map((cell, at) => padded(cell, widths[at] ?? 0))
       .join(GAP)
       .trimEnd();
   return [
@@ -66,10 +66,7 @@ export function withPictures(
 ): string[] {
   const width = Math.max(0, ...lines.map(visibleLength));
   const pictures = draw(Math.max(0, Math.min(room.most, room.columns - width - GAP.length)));
-  return lines.map((line, at) => {
-    const blank = " ".repeat(width - visibleLength(line));
-    return `${line}${blank}${GAP}${pictures[at] ?? ""}`.trimEnd();
-  });
+  return lines.map((line, at) => `${padded(line, width)}${GAP}${pictures[at] ?? ""}`.trimEnd());
 }
 
 function fitted(strips: readonly Strip[], width: number): readonly Strip[] {
@@ -110,7 +107,7 @@ function spareOf(strip: Strip): number {
 }
 
 function widthOf({ title, cells }: Strip): number {
-  return Math.max(title.length, ...cells.map(visibleLength));
+  return Math.max(visibleLength(title), ...cells.map(visibleLength));
 }
 
 function totalOf(strips: readonly Strip[]): number {

@@ -1,6 +1,7 @@
 // Reads JSON and remembers where each value stands, so that every fault of a config file can be
 // shown with its line and column. JSON.parse names no position for many faults, and takes doubled
 // keys in silence.
+import { type JSONPath, type JSONVisitor, printParseErrorCode, visit } from "jsonc-parser";
 import { WELL_FORMED_RULE } from "../../contract/input/text-rule.js";
 
 /** Place in a text; both count from 1. */
@@ -27,132 +28,87 @@ export class JsonSyntaxError extends Error {
 }
 
 const MAX_DEPTH = 32;
-const WHITESPACE = /[ \t\r\n]*/y;
-const NUMBER = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?/y;
-// JSON forbids raw control characters inside of a string.
-const STRING = /"(?:[^"\\\p{Cc}]|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4})*"/uy;
-const WORD = /[A-Za-z_]+/y;
-const WORDS: ReadonlyMap<string, unknown> = new Map<string, unknown>([
-  ["true", true],
-  ["false", false],
-  ["null", null],
-]);
+const KEY = 'a key in double quotes, or "}"';
 
-/** Parses `text`; throws JsonSyntaxError at the first fault. */
-export function parseJson(text: string): JsonSource {
-  return new JsonReader(text.startsWith("\uFEFF") ? text.slice(1) : text).read();
+/** An object or array whose closing bracket has not been read yet. */
+interface Container {
+  readonly closer: "}" | "]";
+  readonly keys: Set<string>;
 }
 
-class JsonReader {
-  readonly #text: string;
-  #offset = 0;
-  readonly #positions = new Map<string, Position>();
+/** Parses strict JSON with an optional byte order mark. Throws JsonSyntaxError at the first error. */
+export function parseJson(source: string): JsonSource {
+  const text = source.replace(/^\uFEFF/, "");
+  const positions = new Map<string, Position>();
+  const open: Container[] = [];
+  /** What the grammar allows next. The parser reports any unknown token only as "InvalidSymbol". */
+  let expected: string | undefined = "a value";
 
-  constructor(text: string) {
-    this.#text = text;
-  }
+  const fail = (line: number, column: number, message: string): never => {
+    throw new JsonSyntaxError({ line: line + 1, column: column + 1 }, message);
+  };
+  const record = (path: JSONPath, line: number, column: number, token?: unknown): void => {
+    if (path.length > MAX_DEPTH) fail(line, column, `nested deeper than ${MAX_DEPTH}`);
+    if (typeof token === "string" && !token.isWellFormed())
+      fail(line, column, `the string ${WELL_FORMED_RULE}`);
+    // A property keeps the position of its key.
+    const name = path.join(".");
+    if (!positions.has(name)) positions.set(name, { line: line + 1, column: column + 1 });
+  };
+  const expectItem = (): void => {
+    expected = open.at(-1)?.closer === "}" ? KEY : "a value";
+  };
+  const expectSeparator = (): void => {
+    const closer = open.at(-1)?.closer;
+    expected = closer && `"${closer}" or a comma`;
+  };
+  const begin =
+    (closer: Container["closer"]): Required<JSONVisitor>["onArrayBegin"] =>
+    (_offset, _length, line, column, path) => {
+      record(path(), line, column);
+      open.push({ closer, keys: new Set() });
+      expectItem();
+    };
+  const end = (): void => {
+    open.pop();
+    expectSeparator();
+  };
 
-  read(): JsonSource {
-    const value = this.#readValue([]);
-    this.#skipWhitespace();
-    if (this.#offset < this.#text.length) this.#fail("unexpected text after the closing brace");
-    return { value, positions: this.#positions };
-  }
+  const visitor: JSONVisitor = {
+    onObjectBegin: begin("}"),
+    onArrayBegin: begin("]"),
+    onObjectEnd: end,
+    onArrayEnd: end,
+    onObjectProperty(key, _offset, _length, line, column, path) {
+      const keys = open.at(-1)?.keys;
+      if (keys?.has(key) === true) fail(line, column, `duplicate key "${key}"`);
+      keys?.add(key);
+      record([...path(), key], line, column, key);
+      expected = `":" after the key "${key}"`;
+    },
+    onSeparator(separator) {
+      if (separator === ",") expectItem();
+      else expected = "a value";
+    },
+    onLiteralValue(value: unknown, _offset, _length, line, column, path) {
+      record(path(), line, column, value);
+      expectSeparator();
+    },
+    onError(code, offset, _length, line, column) {
+      fail(line, column, errorMessage(printParseErrorCode(code), expected, text.slice(offset)));
+    },
+  };
+  visit(text, visitor, { disallowComments: true });
+  return { value: JSON.parse(text), positions };
+}
 
-  #readValue(path: readonly string[]): unknown {
-    if (path.length > MAX_DEPTH) this.#fail(`nested deeper than ${MAX_DEPTH}`);
-    this.#skipWhitespace();
-    this.#positions.set(path.join("."), this.#positionAt(this.#offset));
-    switch (this.#text[this.#offset]) {
-      case "{":
-        return this.#readObject(path);
-      case "[":
-        return this.#readArray(path);
-      case '"':
-        return this.#readString();
-      default:
-        return this.#readNumberOrWord();
-    }
-  }
-
-  #readObject(path: readonly string[]): unknown {
-    const entries = new Map<string, unknown>();
-    this.#offset += 1;
-    if (this.#takes("}")) return {};
-    do {
-      this.#skipWhitespace();
-      const keyOffset = this.#offset;
-      if (this.#text[keyOffset] !== '"') this.#fail('expected a key in double quotes, or "}"');
-      const key = this.#readString();
-      if (entries.has(key)) this.#fail(`duplicate key "${key}"`, keyOffset);
-      this.#expect(":", `after the key "${key}"`);
-      entries.set(key, this.#readValue([...path, key]));
-      this.#positions.set([...path, key].join("."), this.#positionAt(keyOffset));
-    } while (this.#takes(","));
-    this.#expect("}", "or a comma");
-    return Object.fromEntries(entries);
-  }
-
-  #readArray(path: readonly string[]): unknown[] {
-    const items: unknown[] = [];
-    this.#offset += 1;
-    if (this.#takes("]")) return items;
-    do items.push(this.#readValue([...path, String(items.length)]));
-    while (this.#takes(","));
-    this.#expect("]", "or a comma");
-    return items;
-  }
-
-  #readString(): string {
-    const start = this.#offset;
-    const literal = this.#match(STRING);
-    if (literal === undefined) this.#fail("unterminated string or invalid escape");
-    const text = JSON.parse(literal) as string;
-    if (!text.isWellFormed()) this.#fail(`the string ${WELL_FORMED_RULE}`, start);
-    return text;
-  }
-
-  #readNumberOrWord(): unknown {
-    const start = this.#offset;
-    const number = this.#match(NUMBER);
-    if (number !== undefined) return Number(number);
-    const word = this.#match(WORD);
-    if (word !== undefined && WORDS.has(word)) return WORDS.get(word);
-    if (start >= this.#text.length) this.#fail("unexpected end of input", start);
-    return this.#fail(`expected a value, found ${word ?? this.#text[start] ?? "nothing"}`, start);
-  }
-
-  #takes(character: string): boolean {
-    this.#skipWhitespace();
-    if (this.#text[this.#offset] !== character) return false;
-    this.#offset += 1;
-    return true;
-  }
-
-  #expect(character: string, when: string): void {
-    if (this.#takes(character)) return;
-    if (this.#offset >= this.#text.length) this.#fail("unexpected end of input");
-    this.#fail(`expected "${character}" ${when}, found ${this.#text[this.#offset] ?? "nothing"}`);
-  }
-
-  #match(pattern: RegExp): string | undefined {
-    pattern.lastIndex = this.#offset;
-    const found = pattern.exec(this.#text)?.[0];
-    if (found !== undefined) this.#offset += found.length;
-    return found;
-  }
-
-  #skipWhitespace(): void {
-    this.#match(WHITESPACE);
-  }
-
-  #positionAt(offset: number): Position {
-    const before = this.#text.slice(0, offset);
-    const line = before.split("\n").length;
-    return { line, column: offset - before.lastIndexOf("\n") };
-  }
-
-  #fail(message: string, offset = this.#offset): never {
-    throw new JsonSyntaxError(this.#positionAt(offset), message);
-  }
+function errorMessage(code: string, expected: string | undefined, rest: string): string {
+  if (rest === "") return "unexpected end of input";
+  if (code === "InvalidCommentToken") return "JSON does not allow comments";
+  if (expected === undefined) return "unexpected text after the closing brace";
+  if (code === "UnexpectedEndOfNumber") return "incomplete number";
+  if (rest.startsWith('"') && !code.endsWith("Expected"))
+    return "unterminated string or invalid escape";
+  if (expected === KEY) return `expected ${KEY}`;
+  return `expected ${expected}, found ${/^[A-Za-z_]+/.exec(rest)?.[0] ?? rest.charAt(0)}`;
 }
