@@ -3,7 +3,7 @@
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { brotliCompressSync, gzipSync } from "node:zlib";
+import { brotliCompressSync, constants, gzipSync } from "node:zlib";
 import { Marked } from "marked";
 import { defineConfig, type Plugin } from "vite";
 
@@ -20,7 +20,10 @@ function compressed(): Plugin {
         if (!entry.isFile()) continue;
         const file = path.join(entry.parentPath, entry.name);
         const text = readFileSync(file);
-        writeFileSync(`${file}.br`, brotliCompressSync(text));
+        // The highest quality would add seconds to the first start for Swagger UI alone.
+        const quality = /^(swagger|reference)/.test(entry.name) ? 5 : constants.BROTLI_MAX_QUALITY;
+        const params = { [constants.BROTLI_PARAM_QUALITY]: quality };
+        writeFileSync(`${file}.br`, brotliCompressSync(text, { params }));
         writeFileSync(`${file}.gz`, gzipSync(text, { level: 9 }));
       }
     },
@@ -59,6 +62,9 @@ export default defineConfig({
   build: {
     outDir,
     emptyOutDir: true,
+    rolldownOptions: {
+      input: ["index.html", "reference.html"].map((page) => path.join(root, page)),
+    },
     // The first browsers with `light-dark()`: the page is drawn for both themes.
     target: ["chrome123", "firefox128", "safari17.5"],
     // The policy that the page is served under takes no address but its own, `data:` neither.

@@ -41,15 +41,20 @@ export class DashboardBrowser {
 
   /** Opens a view, such as "workers" or "tasks?status=dead", in a window of its own. */
   async open(view: string, options: BrowserContextOptions = {}): Promise<DashboardWindow> {
+    const window = await this.blank(options);
+    await window.goTo(view);
+    return window;
+  }
+
+  /** Opens a window without loading a page. */
+  async blank(options: BrowserContextOptions = {}): Promise<DashboardWindow> {
     const context = await this.#browser.newContext({
       viewport: { width: 1280, height: 800 },
       acceptDownloads: true,
       ...options,
     });
     context.setDefaultTimeout(PATIENCE_MS);
-    const window = new DashboardWindow(await context.newPage(), this.#address);
-    await window.goTo(view);
-    return window;
+    return new DashboardWindow(await context.newPage(), this.#address);
   }
 
   close(): Promise<void> {

@@ -1,10 +1,16 @@
 // What there is to call: /openapi.json for programs, /docs for people.
+import { readFile } from "node:fs/promises";
 import type { FastifyInstance } from "fastify";
-import { ADDRESS } from "../openapi/page/curl-text.js";
-import { PAGE_HEADERS, pageText } from "../openapi/page/frame.js";
+import { ERRORS } from "../openapi/error-codes.js";
+import { fieldList, html } from "../openapi/page/html.js";
 import { takesNothing } from "../http/validated.js";
 import { sendJson } from "../route-context.js";
 import { pathPrefix, publicAddress, VARY_BY_ADDRESS } from "../http/public-address.js";
+
+/** Built from src/dashboard/reference.html. The path is the same from src and from dist. */
+const HTTP_PAGE = new URL("../../../dist/dashboard/reference.html", import.meta.url);
+/** Swagger UI's style sheet embeds its icons as data URLs. */
+const HTTP_POLICY = "script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'";
 
 /** Adds `/openapi.json`, `/docs` and `/docs/grpc`. Each is loaded and made when it is first asked for. */
 export function referenceRoutes(app: FastifyInstance): void {
@@ -12,13 +18,9 @@ export function referenceRoutes(app: FastifyInstance): void {
     const { openApi } = await import("../openapi/document.js");
     return openApi();
   });
-  const http = once(async () => {
-    const { httpPage } = await import("../openapi/page/http-page.js");
-    return pageText(httpPage(await document()));
-  });
   const grpc = once(async () => {
-    const { grpcPage } = await import("../openapi/page/grpc-page.js");
-    return pageText(grpcPage());
+    const { grpcPage, STYLE_POLICY } = await import("../openapi/page/grpc-page.js");
+    return { text: grpcPage(), headers: pageHeaders(STYLE_POLICY) };
   });
 
   app.get("/openapi.json", { preHandler: takesNothing }, async (request, reply) => {
@@ -28,13 +30,28 @@ export function referenceRoutes(app: FastifyInstance): void {
   });
 
   app.get("/docs", { preHandler: takesNothing }, async (request, reply) => {
-    const text = (await http()).replaceAll(ADDRESS, publicAddress(request) ?? ADDRESS);
-    return reply.headers(PAGE_HEADERS).header("vary", VARY_BY_ADDRESS).send(text);
+    const errors = Object.entries(ERRORS).map(([name, { status, when }]) => ({
+      name,
+      type: html`${status}`,
+      description: when,
+    }));
+    const text = (await readFile(HTTP_PAGE, "utf8"))
+      .replace("{{address}}", publicAddress(request) ?? "localhost:5000")
+      .replace("{{errors}}", () => fieldList(errors).text);
+    return reply.headers(pageHeaders(HTTP_POLICY)).header("vary", VARY_BY_ADDRESS).send(text);
   });
 
-  app.get("/docs/grpc", { preHandler: takesNothing }, async (_request, reply) =>
-    reply.headers(PAGE_HEADERS).send(await grpc()),
-  );
+  app.get("/docs/grpc", { preHandler: takesNothing }, async (_request, reply) => {
+    const { text, headers } = await grpc();
+    return reply.headers(headers).send(text);
+  });
+}
+
+function pageHeaders(allowed: string): Record<string, string> {
+  return {
+    "content-type": "text/html; charset=utf-8",
+    "content-security-policy": `default-src 'none'; ${allowed}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'`,
+  };
 }
 
 function once<T>(make: () => T): () => T {

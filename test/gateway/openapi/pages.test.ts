@@ -1,8 +1,7 @@
-// The pages at /docs: whole, without script, and with nothing from elsewhere.
+// The reference pages as served. test/browser/reference.test.ts checks what Swagger UI renders.
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { loadProtoFiles } from "../../../src/rpc/transport/proto-files.js";
 import { FakeMesh } from "../fake-mesh.js";
-import { describedCalls } from "./description-check.js";
 
 let mesh: FakeMesh;
 beforeAll(async () => {
@@ -17,20 +16,13 @@ const found = (text: string, pattern: RegExp): string[] =>
   Array.from(text.matchAll(pattern), ([, value = ""]) => value);
 
 describe.each(["/docs", "/docs/grpc"])("the page %s", (path) => {
-  it("has no script and loads nothing", async () => {
-    const { body, headers } = await read(path);
-
-    expect(body).not.toMatch(/<script|<link|<img|\son\w+=|style=|@import|url\(/);
-    expect(headers["content-security-policy"]).toMatch(/^default-src 'none'; style-src 'sha256-/);
-  });
-
   it("leads only to places that are there", async () => {
     const { body } = await read(path);
     const ids = found(body, /\sid="([^"]+)"/g);
 
     expect(new Set(ids).size).toBe(ids.length);
     expect(found(body, /href="#([^"]+)"/g).filter((id) => !ids.includes(id))).toEqual([]);
-    const links = found(body, /href="([^#"][^"]*)"/g);
+    const links = found(body, /<a href="([^#"][^"]*)"/g);
     expect(links.map((link) => new URL(link, `http://mesh.test${path}`).pathname)).toEqual([
       "/docs",
       "/docs/grpc",
@@ -41,13 +33,6 @@ describe.each(["/docs", "/docs/grpc"])("the page %s", (path) => {
 });
 
 describe("the page of the HTTP calls", () => {
-  it("has every call", async () => {
-    const { body } = await read("/docs");
-    const ids = found(body, /<h3 id="([^"]+)"/g);
-
-    expect(ids).toEqual(expect.arrayContaining([...describedCalls.values()].map(({ id }) => id)));
-  });
-
   it("shows commands for the address under which it was opened", async () => {
     expect((await read("/docs")).body).toContain("curl -s mesh.test:8080/tasks");
   });
@@ -58,6 +43,13 @@ describe("the page of the HTTP calls", () => {
 });
 
 describe("the page of the gRPC services", () => {
+  it("has no script and loads nothing", async () => {
+    const { body, headers } = await read("/docs/grpc");
+
+    expect(body).not.toMatch(/<script|<link|<img|\son\w+=|style=|@import|url\(/);
+    expect(headers["content-security-policy"]).toMatch(/^default-src 'none'; style-src 'sha256-/);
+  });
+
   it("has every service and method, with the words of the .proto files", async () => {
     const { body } = await read("/docs/grpc");
     const services = [...loadProtoFiles().files].flatMap((file) => file.services);

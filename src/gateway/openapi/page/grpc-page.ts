@@ -1,4 +1,6 @@
 // The page of the gRPC services, made of the .proto files and the comments in them.
+import { createHash } from "node:crypto";
+import { readFileSync } from "node:fs";
 import {
   type DescEnum,
   type DescField,
@@ -8,9 +10,11 @@ import {
   ScalarType,
 } from "@bufbuild/protobuf";
 import { commentsOf, loadProtoFiles } from "../../../rpc/transport/proto-files.js";
-import type { Page } from "./frame.js";
-import { type Html, html, prose } from "./html.js";
-import { type Field, fieldList } from "./schema-fields.js";
+import { type Field, fieldList, Html, html, prose } from "./html.js";
+
+const STYLE = readFileSync(new URL("./page.css", import.meta.url), "utf8");
+/** Allows the page's inline style sheet and no other. */
+export const STYLE_POLICY = `style-src 'sha256-${createHash("sha256").update(STYLE).digest("base64")}'`;
 
 /** Those that clients call, in the order in which a reader needs them; nodes call the others. */
 const FOR_CLIENTS = [
@@ -30,7 +34,7 @@ type Type = DescMessage | DescEnum;
 const files = [...loadProtoFiles().files];
 const comments = new Map(files.flatMap((file) => [...commentsOf(file)]));
 
-export function grpcPage(): Page {
+export function grpcPage(): string {
   const services = files.flatMap((file) => file.services);
   const place = ({ typeName }: DescService): number => FOR_CLIENTS.indexOf(typeName);
   const forClients = services
@@ -38,34 +42,50 @@ export function grpcPage(): Page {
     .sort((a, b) => place(a) - place(b));
   const others = services.filter((service) => place(service) < 0);
   const types = typesBehind(forClients);
-  return {
-    title: "taskmesh: gRPC services",
-    path: "/docs/grpc",
-    places: [
-      ...forClients.map(({ typeName, name, methods }) => {
-        const below = methods.map((method) => ({ id: idOf(method), title: method.name }));
-        return { id: typeName, title: name, below };
-      }),
-      { id: "types", title: "Types" },
-      { id: "others", title: "Other services" },
-    ],
-    main: html` <h1>gRPC services</h1>
-      <p>
-        Every node provides these services and forwards calls to the leader when needed. Nodes
-        support server reflection, and <code>taskmesh call</code> can invoke any method.
-      </p>
-      <pre tabindex="0">${EXAMPLE}</pre>
-      ${forClients.map(serviceHtml)}
-      <section aria-labelledby="types">
-        <h2 id="types">Types</h2>
-        ${types.map(typeHtml)}
-      </section>
-      <section aria-labelledby="others">
-        <h2 id="others">Other services</h2>
-        <p>Internal node-to-node services and standard gRPC services.</p>
-        ${fieldList(others.map(otherService))}
-      </section>`,
-  };
+  const contents = forClients.map(({ typeName, name, methods }) => [
+    html`<a href="#${typeName}"><b>${name}</b></a>`,
+    methods.map((method) => html`<a href="#${idOf(method)}">${method.name}</a>`),
+  ]);
+  return html`<!doctype html>
+    <html lang="en">
+      <head>
+        <meta charset="utf-8" />
+        <meta name="viewport" content="width=device-width, initial-scale=1" />
+        <title>taskmesh: gRPC services</title>
+        ${new Html(`<style>${STYLE}</style>`)}
+      </head>
+      <body>
+        <nav aria-label="Pages">
+          <a href="../docs">HTTP</a>
+          <a href="../docs/grpc" aria-current="page">gRPC</a>
+          <a href="../openapi.json">OpenAPI</a>
+          <a href="../">Dashboard</a>
+        </nav>
+        <aside>
+          ${contents}
+          <a href="#types"><b>Types</b></a>
+          <a href="#others"><b>Other services</b></a>
+        </aside>
+        <main>
+          <h1>gRPC services</h1>
+          <p>
+            Every node provides these services and forwards calls to the leader when needed. Nodes
+            support server reflection, and <code>taskmesh call</code> can invoke any method.
+          </p>
+          <pre tabindex="0">${EXAMPLE}</pre>
+          ${forClients.map(serviceHtml)}
+          <section aria-labelledby="types">
+            <h2 id="types">Types</h2>
+            ${types.map(typeHtml)}
+          </section>
+          <section aria-labelledby="others">
+            <h2 id="others">Other services</h2>
+            <p>Internal node-to-node services and standard gRPC services.</p>
+            ${fieldList(others.map(otherService))}
+          </section>
+        </main>
+      </body>
+    </html>`.text;
 }
 
 function serviceHtml(service: DescService): Html {

@@ -29,7 +29,7 @@ export function prose(text: string | undefined): Html {
 }
 
 /** Words with code between backticks. */
-export function inline(text: string): readonly Part[] {
+function inline(text: string): readonly Part[] {
   return text.split("`").map((part, at) => (at % 2 === 0 ? part : html`<code>${part}</code>`));
 }
 
@@ -38,4 +38,20 @@ function textOf(part: Part): string {
   if (part instanceof Html) return part.text;
   if (typeof part === "object") return part.map(textOf).join("");
   return String(part).replace(/[&<>"']/g, (character) => ENTITIES[character] ?? "");
+}
+
+export interface Field {
+  readonly name: string;
+  readonly type: Html;
+  readonly description: string | undefined;
+}
+
+/** A definition list of fields, enum values or error codes. */
+export function fieldList(fields: readonly Field[]): Html {
+  const items = fields.map(
+    ({ name, type, description }) =>
+      html`<dt><code>${name}</code> <small>${type}</small></dt>
+        <dd>${prose(description)}</dd>`,
+  );
+  return html`<dl>${items}</dl>`;
 }
