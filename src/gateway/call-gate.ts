@@ -5,7 +5,7 @@ import { type AuditLog, isAudited } from "../security/access/audit-log.js";
 import type { CallRates } from "../security/access/rate-limits.js";
 import { bearerIn, callerBy } from "../security/access/callers.js";
 import { callerAt } from "../security/access/connection.js";
-import { httpRight } from "../security/access/http-calls.js";
+import { httpRight } from "../contract/operations.js";
 import type { KnownTokens } from "../security/access/known-tokens.js";
 import { ANYBODY, nameOf, type Principal, refusalOf } from "../security/access/principal.js";
 import { StandingCalls } from "../security/access/standing-calls.js";

@@ -29,25 +29,20 @@ import {
 } from "./http/problem.js";
 import { requireQueryText } from "./http/validated.js";
 import type { RouteContext } from "./route-context.js";
-import { chaosRoutes } from "./routes/chaos.js";
-import { clusterRoutes } from "./routes/cluster.js";
+import { controlNodeRoute } from "./routes/chaos.js";
 import { dashboardRoutes } from "./routes/dashboard.js";
-import { deadLetterRoutes } from "./routes/dead-letters.js";
 import { eventRoutes } from "./routes/events.js";
-import { healthRoutes } from "./routes/health.js";
 import { metricsRoutes } from "./routes/metrics.js";
 import { overviewRoutes } from "./routes/overview.js";
-import { queueRoutes } from "./routes/queues.js";
 import { referenceRoutes } from "./routes/reference.js";
-import { scheduleRoutes } from "./routes/schedules.js";
 import { sessionRoutes } from "./routes/session.js";
-import { taskActionRoutes } from "./routes/task-actions.js";
 import { taskBatchRoutes } from "./routes/task-batch.js";
-import { taskRoutes } from "./routes/tasks.js";
-import { workerRoutes } from "./routes/workers.js";
 import { addSafeHeaders } from "./http/safe-headers.js";
 import { SessionCookie } from "./session-cookie.js";
 import { pathPrefix } from "./http/public-address.js";
+import type { RoutedName } from "../contract/operations.js";
+import { addEndpoint } from "./routes/endpoint.js";
+import { ENDPOINTS } from "./routes/index.js";
 
 /** How often requests that have not come whole are looked at: of itself Node.js does so every 30 s. */
 const REQUEST_LOOK_MS = 1_000;
@@ -129,18 +124,13 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   const context = { ...options, meshOf: meshesOf(mesh) };
   dashboardRoutes(app, methods);
   sessionRoutes(app, { tokens: access?.tokens, cookie, lastingMs: config.access.sessionMs });
-  taskRoutes(app, context);
+  for (const name of Object.keys(ENDPOINTS) as RoutedName[]) {
+    addEndpoint(app, name, ENDPOINTS, context);
+  }
   taskBatchRoutes(app, context);
-  taskActionRoutes(app, context);
-  deadLetterRoutes(app, context);
-  scheduleRoutes(app, context);
-  queueRoutes(app, context);
   eventRoutes(app, context);
   overviewRoutes(app, context);
-  workerRoutes(app, context);
-  clusterRoutes(app, context);
-  chaosRoutes(app, context);
-  healthRoutes(app, context);
+  controlNodeRoute(app, context);
   metricsRoutes(app, context, metricsText);
   referenceRoutes(app);
   return app;

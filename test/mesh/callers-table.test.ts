@@ -3,7 +3,7 @@
 import { Metadata } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { GRPC_RIGHTS } from "../../src/security/access/grpc-calls.js";
-import { httpRight } from "../../src/security/access/http-calls.js";
+import { httpRight } from "../../src/contract/operations.js";
 import { grpcMethods } from "../../src/cli/connect/grpc-call.js";
 import { type Holder, readCertificates } from "../../src/security/tls/certificate-files.js";
 import { type Fetch, gatewayFetch } from "../../src/security/tls/gateway-fetch.js";

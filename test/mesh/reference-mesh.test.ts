@@ -62,7 +62,7 @@ test("every example is answered as the reference says", { timeout: 240_000 }, as
   const calls = Object.entries(document.paths)
     .flatMap(([path, methods]) =>
       Object.entries(methods).map(([method, { parameters = [], requestBody }]) => {
-        const name = parameters.find((one) => one.in === "path")?.schema.examples?.[0];
+        const name = parameters.find((one) => one.in === "path")?.example;
         const examples = requestBody?.content["application/json"]?.examples;
         const bodies = Object.values(examples ?? { none: { value: undefined } });
         return { call: `${method.toUpperCase()} ${path}`, path, name: String(name), bodies };

@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { connect } from "node:tls";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { GRPC_RIGHTS } from "../../src/security/access/grpc-calls.js";
-import { httpRight } from "../../src/security/access/http-calls.js";
+import { httpRight } from "../../src/contract/operations.js";
 import { createWorker } from "../../src/sdk/worker/index.js";
 import { connect as connectApplication } from "../../src/sdk/client/index.js";
 import { grpcMethods } from "../../src/cli/connect/grpc-call.js";

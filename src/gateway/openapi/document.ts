@@ -1,45 +1,17 @@
-// The OpenAPI document, made of what is written down of each call.
-import type { z } from "zod";
+// The OpenAPI document, assembled by @fastify/swagger from the operation table and the endpoints.
+import swagger from "@fastify/swagger";
+import fastify, { type FastifySchema } from "fastify";
+import { z } from "zod";
+import { OPERATIONS, type RoutedName } from "../../contract/operations.js";
 import { VERSION } from "../../platform/config/version.js";
-import { errorsOf } from "./call-errors.js";
-import { chaosCalls } from "./chaos.js";
-import { clusterCalls } from "./cluster.js";
-import { COMPONENTS } from "./components.js";
-import { deadLetterCalls } from "./dead-letters.js";
-import type { DescribedBody, DescribedCall, DescribedCalls } from "./described-call.js";
-import { type ErrorCode, ERRORS } from "./error-codes.js";
-import { eventCalls } from "./events.js";
+import { name } from "../query-schema.js";
+import { type Description, routeOf } from "../routes/endpoint.js";
+import { SECTIONS } from "../routes/index.js";
+import { submission } from "../submission-schema.js";
+import { type ErrorCode, ERRORS, errorsOf } from "./error-codes.js";
 import { exampleOf } from "./example.js";
 import { type JsonSchemas, jsonSchemas } from "./json-schemas.js";
-import { measurementCalls } from "./measurements.js";
-import type {
-  MediaType,
-  OpenApi,
-  Operation,
-  Parameter,
-  RequestBody,
-  Response,
-} from "./open-api.js";
-import { problem } from "./problem-answer.js";
-import { queueCalls } from "./queues.js";
-import { referenceCalls } from "./reference.js";
-import { scheduleCalls } from "./schedules.js";
-import { sessionCalls } from "./session.js";
-import { taskCalls } from "./tasks.js";
-
-/** In the order in which a reader needs them. */
-export const SECTIONS: readonly DescribedCalls[] = [
-  taskCalls,
-  deadLetterCalls,
-  queueCalls,
-  scheduleCalls,
-  eventCalls,
-  clusterCalls,
-  measurementCalls,
-  chaosCalls,
-  sessionCalls,
-  referenceCalls,
-];
+import * as responses from "./responses.js";
 
 const JSON_TYPE = "application/json";
 const PROBLEM_TYPE = "application/problem+json";
@@ -57,56 +29,130 @@ const BY_TOKEN = {
   description: "A token created by `taskmesh tokens add`, if authentication is enabled.",
 } as const;
 
-/** The document of all calls. */
-export function openApi(): OpenApi {
-  const calls = SECTIONS.flatMap((section) =>
-    Object.entries(section.calls).map(([name, call]) => ({ name, call, tag: section.title })),
-  );
+const KEY =
+  "Repeating the call with the same key returns the original response and has no further effect.";
+
+/** Schemas that get a name in generated clients. The others are inlined. */
+const COMPONENTS: Readonly<Record<string, z.ZodType>> = {
+  Submission: submission,
+  Task: responses.task,
+  SubmittedTask: responses.submittedTask,
+  DeadLetter: responses.deadLetter,
+  Reason: responses.reason,
+  Queue: responses.queue,
+  Schedule: responses.schedule,
+  Worker: responses.worker,
+  Problem: responses.problem,
+};
+
+/** Path parameters, by the prefix of the route. */
+const PARAMS: Readonly<Record<string, z.ZodObject>> = {
+  "/tasks/:id": z.object({ id: responses.anId }),
+  "/workers/:id": z.object({ id: responses.aNode }),
+  "/chaos/nodes/:id": z.object({ id: responses.aNode }),
+  "/queues/:name": z.object({ name: name.meta({ examples: ["mail"] }) }),
+  "/schedules/:name": z.object({ name: name.meta({ examples: ["nightly"] }) }),
+};
+
+/** An endpoint joined with its row in the operation table. */
+export interface DescribedCall extends Omit<Description, "response"> {
+  readonly id: RoutedName;
+  readonly tag: string;
+  readonly method: string;
+  readonly url: string;
+  /** `url` with parameters written as `{id}`. */
+  readonly path: string;
+  readonly changes: boolean;
+  readonly params: z.ZodObject | undefined;
+  readonly response: z.ZodType | undefined;
+}
+
+export const CALLS: readonly DescribedCall[] = SECTIONS.flatMap(({ title, endpoints }) =>
+  Object.entries<Description>(endpoints).map(([key, endpoint]) => {
+    const id = key as RoutedName;
+    const { method, url } = routeOf(id);
+    return {
+      ...endpoint,
+      id,
+      tag: title,
+      method,
+      url,
+      path: url.replace(/:(\w+)/g, "{$1}"),
+      changes: "changes" in OPERATIONS[id],
+      params: Object.entries(PARAMS).find(([prefix]) => url.startsWith(prefix))?.[1],
+      response: endpoint.response?.(responses),
+    };
+  }),
+);
+
+/**
+ * Builds the document on a Fastify instance that never listens. On the gateway's own instance, the
+ * plugin and every schema would have to load at start-up.
+ */
+export async function openApi(): Promise<object> {
+  const used = CALLS.flatMap((call) => [call.params, call.query, call.body?.schema, call.response]);
   const schemas = jsonSchemas(
     COMPONENTS,
-    calls.flatMap(({ call }) => schemasOf(call)),
+    used.filter((schema) => schema !== undefined),
   );
-  const paths: Record<string, Record<string, Operation>> = {};
-  for (const { name, call, tag } of calls) {
-    const [method = "", path = ""] = name.split(" ");
-    (paths[path] ??= {})[method.toLowerCase()] = operationOf(method, call, tag, schemas);
+  const app = fastify();
+  await app.register(swagger, {
+    convertConstToEnum: false,
+    openapi: {
+      openapi: "3.1.1",
+      info: { title: "taskmesh", version: VERSION, description: ABOUT },
+      servers: [{ url: "/" }],
+      tags: SECTIONS.map(({ title, description }) => ({ name: title, description })),
+      components: {
+        schemas: schemas.components as Record<string, object>,
+        securitySchemes: { token: BY_TOKEN },
+      },
+      // The empty alternative is for a mesh without tokens.
+      security: [{ token: [] }, {}],
+    },
+  });
+  for (const call of CALLS) {
+    const { method, url } = call;
+    // Passed as a transform, so that Fastify compiles no validators or serializers.
+    const config = { swaggerTransform: () => ({ url, schema: routeSchema(call, schemas) }) };
+    app.route({ method, url, config, handler: () => undefined });
   }
-  return {
-    openapi: "3.1.1",
-    info: { title: "taskmesh", version: VERSION, description: ABOUT },
-    servers: [{ url: "/" }],
-    tags: SECTIONS.map(({ title, description }) => ({ name: title, description })),
-    paths,
-    components: { schemas: schemas.components, securitySchemes: { token: BY_TOKEN } },
-    // Nothing does where the mesh has no tokens.
-    security: [{ token: [] }, {}],
-  };
+  await app.ready();
+  const document = app.swagger();
+  await app.close();
+  // The plugin marks every body as required, and drops the examples of a body that is a `$ref`.
+  const paths = document.paths as Record<string, Record<string, { requestBody?: object }>>;
+  for (const { method, path, body } of CALLS) {
+    const operation = paths[path]?.[method.toLowerCase()];
+    if (operation && body) operation.requestBody = requestBodyOf(body, schemas);
+  }
+  return document;
 }
 
-function schemasOf({ path, query, body, answer }: DescribedCall): z.ZodType[] {
-  return [path, query, body?.schema, answer].filter((one) => one !== undefined);
-}
-
-function operationOf(
-  method: string,
-  call: DescribedCall,
-  tag: string,
-  schemas: JsonSchemas,
-): Operation {
-  const { id, summary, description, body } = call;
-  const parameters = parametersOf(call, schemas);
+function routeSchema(call: DescribedCall, schemas: JsonSchemas): FastifySchema {
+  const { id, tag, summary, description = "", params, query, changes } = call;
+  const headers = Object.entries({ ...(changes && { "Idempotency-Key": KEY }), ...call.headers });
   return {
     operationId: id,
     tags: [tag],
     summary,
-    ...(description === undefined ? {} : { description }),
-    ...(parameters.length === 0 ? {} : { parameters }),
-    ...(body === undefined ? {} : { requestBody: requestBodyOf(body, schemas) }),
-    responses: { ...successesOf(call, schemas), ...problemsOf(errorsOf(method, call), schemas) },
+    description,
+    params: params && schemas.of(params),
+    querystring: query && schemas.of(query),
+    headers: {
+      type: "object",
+      properties: Object.fromEntries(
+        headers.map(([header, text]) => [header, { type: "string", description: text }]),
+      ),
+    },
+    response: {
+      ...successesOf(call, schemas),
+      ...problemsOf(errorsOf(call.method, call), schemas),
+    },
   };
 }
 
-function requestBodyOf(body: DescribedBody, schemas: JsonSchemas): RequestBody {
+function requestBodyOf(body: NonNullable<Description["body"]>, schemas: JsonSchemas): object {
   const examples = Object.entries(body.examples).map(
     ([title, value]) => [title, { value }] as const,
   );
@@ -114,40 +160,11 @@ function requestBodyOf(body: DescribedBody, schemas: JsonSchemas): RequestBody {
   return { required: body.optional !== true, content: { [JSON_TYPE]: content } };
 }
 
-const KEY =
-  "Repeating the call with the same key returns the original response and has no further effect.";
-
-function parametersOf(call: DescribedCall, schemas: JsonSchemas): Parameter[] {
-  const { path, query, changes, headers } = call;
-  const ofHeaders = Object.entries({ ...(changes && { "Idempotency-Key": KEY }), ...headers });
-  return [
-    ...fieldsOf("path", path, schemas),
-    ...fieldsOf("query", query, schemas),
-    ...ofHeaders.map(([name, description]): Parameter => {
-      return { name, in: "header", required: false, description, schema: { type: "string" } };
-    }),
-  ];
-}
-
-function fieldsOf(
-  where: "path" | "query",
-  fields: z.ZodObject | undefined,
-  schemas: JsonSchemas,
-): Parameter[] {
-  if (fields === undefined) return [];
-  const { properties = {}, required = [] } = schemas.of(fields);
-  return Object.entries(properties).map(([name, field]) => {
-    const { description, ...schema } = typeof field === "object" ? field : {};
-    const told = description === undefined ? {} : { description };
-    return { name, in: where, required: required.includes(name), ...told, schema };
-  });
-}
-
-function successesOf(call: DescribedCall, schemas: JsonSchemas): Record<string, Response> {
-  const { statuses = { 200: "Done." }, answer, text } = call;
-  const content: Record<string, MediaType> = {};
-  if (answer !== undefined) {
-    const schema = schemas.of(answer);
+function successesOf(call: DescribedCall, schemas: JsonSchemas): Record<string, object> {
+  const { statuses = { 200: "Done." }, response, text } = call;
+  const content: Record<string, object> = {};
+  if (response !== undefined) {
+    const schema = schemas.of(response);
     content[JSON_TYPE] = { schema, example: exampleOf(schema, schemas.components) };
   }
   if (text !== undefined) {
@@ -161,13 +178,13 @@ function successesOf(call: DescribedCall, schemas: JsonSchemas): Record<string, 
 }
 
 /** One response for each status: its codes are told in words and in the schema. */
-function problemsOf(codes: readonly ErrorCode[], schemas: JsonSchemas): Record<string, Response> {
+function problemsOf(codes: readonly ErrorCode[], schemas: JsonSchemas): Record<string, object> {
   const statuses = new Set(codes.map((code) => ERRORS[code].status));
   return Object.fromEntries(
     [...statuses].map((status) => {
       const some = codes.filter((code) => ERRORS[code].status === status);
       const schema = {
-        allOf: [schemas.of(problem), { properties: { code: { enum: some } } }],
+        allOf: [schemas.of(responses.problem), { properties: { code: { enum: some } } }],
       };
       const description = some.map((code) => `\`${code}\`: ${ERRORS[code].when}`).join("\n\n");
       return [status, { description, content: { [PROBLEM_TYPE]: { schema } } }];

@@ -1,9 +1,7 @@
 // GET /overview: the mesh at one moment, and what happened in it.
 import { z } from "zod";
 import type { Frame, Happening } from "../overview/frame.js";
-import { overviewQuery } from "../routes/overview.js";
 import { address, aNode, count, taskCounts } from "../../contract/resources/schemas.js";
-import type { DescribedCall } from "./described-call.js";
 
 const node = z.object({
   id: aNode,
@@ -137,17 +135,4 @@ const happening = z
     ],
   }) satisfies z.ZodType<Happening>;
 
-export const overviewCall: DescribedCall = {
-  id: "watchOverview",
-  summary: "Stream a live overview of the mesh",
-  description:
-    "Server-sent events: `frame` is a snapshot of the mesh, and `happening` describes what a " +
-    "node did and why. With `Accept: application/json`, returns the latest frame and the last " +
-    "ten minutes in one response.",
-  local: true,
-  query: overviewQuery,
-  headers: { "Last-Event-ID": "Resume after this event. Browsers send it automatically." },
-  answer: z.object({ frame, happenings: z.array(happening) }),
-  text: { mediaType: "text/event-stream" },
-  errors: ["not_ready", "overloaded"],
-};
+export const overview = z.object({ frame, happenings: z.array(happening) });

@@ -7,56 +7,136 @@ import { outerFieldOf } from "../../rpc/links/link-rule-codec.js";
 import { InvalidLinkRule } from "../../rpc/links/link-rule.js";
 import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
 import { AnsweredCalls } from "../answered-calls.js";
-import { linkPairFrom, linkRuleFrom, processActionFrom } from "../chaos-schema.js";
+import {
+  linkPairFrom,
+  linkRuleFrom,
+  processActionFrom,
+  linkBody,
+  pairQuery,
+  processBody,
+} from "../chaos-schema.js";
 import { MeshRefusal, unavailable } from "../../rpc/calls/mesh-refusal.js";
-import { takesNoQuery, takesNothing } from "../http/validated.js";
+import { takesNoQuery } from "../http/validated.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
 import { NOT_SUPERVISED, ProcessRefusal, type ProcessRefusalReason } from "../process-control.js";
 import { requireBody } from "../http/request-body.js";
 import type { RouteContext } from "../route-context.js";
+import { z } from "zod";
+import { routeOf, type Section } from "./endpoint.js";
 
 /** How long nodes are waited for that were frozen or killed. */
 const RELEASED_ANSWER_MS = 5_000;
 const RELEASED_RETRY_MS = 250;
 
-/** Adds `/chaos`: 403 where the configuration does not allow chaos. */
-export function chaosRoutes(app: FastifyInstance, { chaos, processes, mesh }: RouteContext): void {
-  const allowed = (): LinkControl => {
-    if (chaos === undefined) throw new HttpProblem(403, "chaos_disabled", CHAOS_DISABLED);
-    return chaos;
-  };
-  const calls = new AnsweredCalls();
-
-  app.get("/chaos/links", { preHandler: takesNothing }, () => allowed().list());
-
-  app.put("/chaos/links", { preHandler: takesNoQuery }, async (request) => {
-    const links = allowed();
-    requireBody(request.body, "a JSON object");
-    const { rule, both } = linkRuleFrom(request.body);
-    const set = (): Promise<LinkReach> => links.set(rule, both);
-    try {
-      return reached(
-        await set().catch(async (error: unknown) => {
-          if (!(error instanceof UnknownPeer)) throw error;
-          // A gateway that was just started learns of the members from their leader.
-          await mesh.cluster("short");
-          return set();
+export const chaosSection = {
+  title: "Chaos",
+  description:
+    "Fault injection: impair links, and freeze or kill nodes. Requires `chaos.enabled`. A " +
+    "peer is a node id, `gateway` (this gateway) or `redis`.",
+  endpoints: {
+    listLinks: {
+      summary: "List impaired links",
+      response: ({ links }) => links,
+      errors: ["chaos_disabled"],
+      handle: ({ context }) => requireChaos(context).list(),
+    },
+    setLink: {
+      summary: "Cut or slow a link",
+      description: "Replaces the link's current rule.",
+      body: {
+        schema: linkBody,
+        examples: {
+          "Cut, both ways, for 10 s": {
+            from: "n1",
+            to: "n2",
+            both: true,
+            cut: true,
+            forMs: 10_000,
+          },
+          "Slow and lossy": { from: "n1", to: "n2", delayMs: 200, jitterMs: 50, loss: 0.1 },
+        },
+      },
+      response: ({ reach }) => reach,
+      errors: ["chaos_disabled"],
+      handle: async ({ request, context }) => {
+        const links = requireChaos(context);
+        requireBody(request.body, "a JSON object");
+        const { rule, both } = linkRuleFrom(request.body);
+        const set = (): Promise<LinkReach> => links.set(rule, both);
+        try {
+          return reached(
+            await set().catch(async (error: unknown) => {
+              if (!(error instanceof UnknownPeer)) throw error;
+              // A gateway that was just started learns of the members from their leader.
+              await context.mesh.cluster("short");
+              return set();
+            }),
+          );
+        } catch (error) {
+          throw error instanceof InvalidLinkRule ? asProblem(error) : error;
+        }
+      },
+    },
+    healLinks: {
+      summary: "Heal one link, or all",
+      query: pairQuery.partial(),
+      response: ({ reach }) => reach,
+      errors: ["chaos_disabled"],
+      handle: async ({ request, context }) =>
+        reached(await requireChaos(context).heal(linkPairFrom(request.query))),
+    },
+    controlNode: {
+      summary: "Freeze, kill or restart a node",
+      description: "Available when `taskmesh up` runs the gateway and the nodes.",
+      headers: { "Idempotency-Key": "Repeating the call with the same key has no further effect." },
+      body: {
+        schema: processBody,
+        examples: {
+          "Freeze for 5 s": { action: "freeze", forMs: 5_000 },
+          "Resume it": { action: "resume" },
+        },
+      },
+      response: ({ aNode }) => z.object({ id: aNode, action: processBody.shape.action }),
+      errors: [
+        "chaos_disabled",
+        "not_supervised",
+        "not_running",
+        "not_found",
+        "not_ready",
+        "key_reused",
+      ],
+      handle: "manual",
+    },
+    healAll: {
+      summary: "Heal every link and every node",
+      response: ({ aNode, reach }) =>
+        reach.extend({
+          released: z.array(aNode).describe("Nodes that were frozen or killed."),
         }),
-      );
-    } catch (error) {
-      throw error instanceof InvalidLinkRule ? asProblem(error) : error;
-    }
-  });
+      errors: ["chaos_disabled", "not_ready"],
+      handle: async ({ context }) => {
+        const links = requireChaos(context);
+        const { processes } = context;
+        const releasing = processes && refusedAsProblem(processes.releaseAll(), "any node");
+        // First: a node that stands still could not be told of its links. They heal in any case.
+        const released = (await releasing?.catch(() => undefined)) ?? [];
+        const healed = reached(await healedWith(released, links));
+        await releasing;
+        return { ...healed, released };
+      },
+    },
+  },
+} satisfies Section;
 
-  app.delete("/chaos/links", async (request) => {
-    return reached(await allowed().heal(linkPairFrom(request.query)));
-  });
-
+/** Adds `controlNode`, which remembers its responses by idempotency key. */
+export function controlNodeRoute(app: FastifyInstance, context: RouteContext): void {
+  const { processes } = context;
+  const calls = new AnsweredCalls();
   app.post<{ Params: { id: string } }>(
-    "/chaos/nodes/:id",
+    routeOf("controlNode").url,
     { preHandler: takesNoQuery },
     async (request) => {
-      allowed();
+      requireChaos(context);
       if (processes === undefined) throw new HttpProblem(409, "not_supervised", NOT_SUPERVISED);
       requireBody(request.body, "a JSON object");
       const { action, forMs } = processActionFrom(request.body);
@@ -67,16 +147,11 @@ export function chaosRoutes(app: FastifyInstance, { chaos, processes, mesh }: Ro
       });
     },
   );
+}
 
-  app.delete("/chaos", { preHandler: takesNothing }, async () => {
-    const links = allowed();
-    const releasing = processes && refusedAsProblem(processes.releaseAll(), "any node");
-    // First: a node that stands still could not be told of its links. They heal in any case.
-    const released = (await releasing?.catch(() => undefined)) ?? [];
-    const healed = reached(await healedWith(released, links));
-    await releasing;
-    return { ...healed, released };
-  });
+function requireChaos({ chaos }: RouteContext): LinkControl {
+  if (chaos === undefined) throw new HttpProblem(403, "chaos_disabled", CHAOS_DISABLED);
+  return chaos;
 }
 
 /** Heals every link; nodes that went on a moment ago are waited for, as they still have their rules. */

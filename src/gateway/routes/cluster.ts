@@ -1,33 +1,116 @@
-// /cluster: Raft as the nodes see it, and leadership handed over.
-import type { FastifyInstance } from "fastify";
+// /workers, /cluster and /health. Health checks report a missing leader instead of waiting for one.
 import { z } from "zod";
 import { clientSignal } from "../http/client-gone.js";
-import { clusterView, verifyView } from "../../contract/resources/cluster.js";
-import { takesNoQuery, takesNothing, validated } from "../http/validated.js";
+import { clusterView, verifyView, logTimeView, workerView } from "../../contract/resources/cluster.js";
+import { validated } from "../http/validated.js";
 import { operationOf } from "../operation.js";
-import type { RouteContext } from "../route-context.js";
+import { healthReport } from "../health.js";
+import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
+import { HttpProblem } from "../http/problem.js";
+import { present } from "../../rpc/calls/answers.js";
+import type { Section } from "./endpoint.js";
 
-/** The body of POST /cluster/transfer. */
-export const transferBody = z.strictObject({ to: z.string().min(1).max(256).optional() });
+const RETRY_AFTER_MS = 1_000;
 
-/** Adds `/cluster`, the audit `POST /cluster/verify`, and the transfer of leadership. */
-export function clusterRoutes(app: FastifyInstance, { meshOf, stopping }: RouteContext): void {
-  app.get("/cluster", { preHandler: takesNothing }, async (request) =>
-    clusterView(await meshOf(request).cluster()),
-  );
+const transferBody = z.strictObject({ to: z.string().min(1).max(256).optional() });
 
-  app.post("/cluster/verify", { preHandler: takesNothing }, async (request, reply) => {
-    const { signal, done } = clientSignal(reply, stopping);
-    try {
-      return verifyView(await meshOf(request).verify(signal));
-    } finally {
-      done();
-    }
-  });
-
-  app.post("/cluster/transfer", { preHandler: takesNoQuery }, async (request) => {
-    const { to } = validated(transferBody, request.body ?? {});
-    const { leaderId, term } = await meshOf(request).transfer(to ?? "", operationOf(request));
-    return { leader: { id: leaderId, term } };
-  });
-}
+export const clusterSection = {
+  title: "Workers and cluster",
+  description: "Workers, Raft state and health.",
+  endpoints: {
+    listWorkers: {
+      summary: "List workers",
+      response: ({ workers }) => workers,
+      handle: async ({ rpc }) => {
+        const { workers, logTime } = await rpc({});
+        return { workers: workers.map(workerView), logTime: logTimeView(logTime) };
+      },
+    },
+    drainWorker: {
+      summary: "Drain a worker",
+      description: "The worker finishes its running tasks, accepts no new ones and stops voting.",
+      response: ({ worker }) => worker,
+      errors: ["not_found", "last_worker"],
+      handle: async ({ rpc, params }) => {
+        const { worker } = await rpc({ id: params.id });
+        return workerView(present(worker));
+      },
+    },
+    getCluster: {
+      summary: "Read a node's Raft state",
+      response: ({ cluster }) => cluster,
+      handle: async ({ mesh }) => clusterView(await mesh.cluster()),
+    },
+    transferLeadership: {
+      summary: "Transfer leadership",
+      body: {
+        schema: transferBody,
+        optional: true,
+        examples: { "To the most up-to-date follower": {}, "To a node": { to: "n3" } },
+      },
+      response: ({ aNode, count }) => z.object({ leader: z.object({ id: aNode, term: count }) }),
+      handle: async ({ mesh, request }) => {
+        const { to } = validated(transferBody, request.body ?? {});
+        const { leaderId, term } = await mesh.transfer(to ?? "", operationOf(request));
+        return { leader: { id: leaderId, term } };
+      },
+    },
+    verify: {
+      summary: "Verify Redis against the log",
+      description: "Reads every task without pausing the mesh.",
+      response: ({ verified }) => verified,
+      handle: async ({ rpc, reply, context: { stopping } }) => {
+        const { signal, done } = clientSignal(reply, stopping);
+        try {
+          return verifyView(await rpc({}, { signal }));
+        } finally {
+          done();
+        }
+      },
+    },
+    getHealth: {
+      summary: "Read the health of the mesh",
+      local: true,
+      statuses: {
+        200: "Healthy, or degraded but still processing tasks.",
+        503: "Tasks cannot be submitted.",
+      },
+      response: ({ health }) => health,
+      preHandler: [],
+      handle: async ({ mesh, reply, context: { directory, certificates, access } }) => {
+        const [cluster, leader] = await Promise.all([
+          orUndefined(mesh.cluster("short")),
+          orUndefined(mesh.workers("short")),
+        ]);
+        const report = healthReport({
+          cluster,
+          leader,
+          registryError: directory.redisError,
+          certificateTrouble: certificates?.trouble ?? access?.trouble,
+        });
+        if (report.status === "unhealthy") reply.code(503).header("retry-after", "1");
+        return report;
+      },
+    },
+    getLiveness: {
+      summary: "Liveness probe",
+      local: true,
+      response: () => z.object({ status: z.literal("live") }),
+      preHandler: [],
+      handle: () => ({ status: "live" }),
+    },
+    getReadiness: {
+      summary: "Readiness probe: a leader is known",
+      local: true,
+      response: () => z.object({ status: z.literal("ready") }),
+      errors: ["not_ready"],
+      preHandler: [],
+      handle: async ({ context: { mesh } }) => {
+        const cluster = await orUndefined(mesh.cluster("short"));
+        if (cluster !== undefined && cluster.leaderId !== "") return { status: "ready" };
+        const detail = cluster === undefined ? "no node is responding" : "the mesh has no leader";
+        throw new HttpProblem(503, "not_ready", detail, { retryAfterMs: RETRY_AFTER_MS });
+      },
+    },
+  },
+} satisfies Section;

@@ -6,8 +6,48 @@ import { clientSignal } from "../http/client-gone.js";
 import { positionAfter, type WatchPosition, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { clusterFrame, framesOf, EventWriter } from "../http/event-stream.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
-import { eventsRequestFrom } from "../query-schema.js";
+import { eventsRequestFrom, eventsQuery } from "../query-schema.js";
 import type { RouteContext } from "../route-context.js";
+import { routeOf, type Section } from "./endpoint.js";
+import { overviewQuery } from "./overview.js";
+
+const EXAMPLE = `id: 1042-3
+event: task
+data: {"id":"01JD3V7Z8Q4W2N6T5R9XKBMCFA","type":"process","queue":"default","status":"running","attempt":1,"workerId":"n2","at":"2030-01-31T12:00:00.004Z","index":1042}
+
+`;
+
+export const eventSection = {
+  title: "Events",
+  description: "Live task and cluster events.",
+  endpoints: {
+    watchEvents: {
+      summary: "Stream events",
+      description:
+        "Server-sent events, delivered once each in log order: `task` when a task changes, " +
+        "`cluster` when the leader, membership or Redis state changes, and `reset` if the " +
+        "requested events are no longer retained.",
+      query: eventsQuery,
+      headers: { "Last-Event-ID": "Resume after this event. Browsers send it automatically." },
+      text: { mediaType: "text/event-stream", example: EXAMPLE },
+      handle: "manual",
+    },
+    watchOverview: {
+      summary: "Stream a live overview of the mesh",
+      description:
+        "Server-sent events: `frame` is a snapshot of the mesh, and `happening` describes what a " +
+        "node did and why. With `Accept: application/json`, returns the latest frame and the last " +
+        "ten minutes in one response.",
+      local: true,
+      query: overviewQuery,
+      headers: { "Last-Event-ID": "Resume after this event. Browsers send it automatically." },
+      response: ({ overview }) => overview,
+      text: { mediaType: "text/event-stream" },
+      errors: ["not_ready", "overloaded"],
+      handle: "manual",
+    },
+  },
+} satisfies Section;
 
 /** Adds `GET /events`, a stream of server-sent events; 503 past the bound of clients. */
 export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
@@ -16,7 +56,7 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
   let clients = 0;
 
   // Its HEAD would never end.
-  app.get("/events", { exposeHeadRoute: false }, async (request, reply) => {
+  app.get(routeOf("watchEvents").url, { exposeHeadRoute: false }, async (request, reply) => {
     const { watch, only } = eventsRequestFrom(request.query);
     const from = lastSeen(request) ?? watch.from;
     if (clients >= maxClients) {

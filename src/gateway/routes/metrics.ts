@@ -4,20 +4,52 @@ import type { FastifyInstance } from "fastify";
 import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
 import { Metrics } from "../../platform/telemetry/metrics.js";
 import { MetricsTargets } from "../metrics-targets.js";
-import { statisticsRequestFrom } from "../query-schema.js";
+import { statisticsRequestFrom, statisticsQuery } from "../query-schema.js";
 import type { RouteContext } from "../route-context.js";
 import { statisticsView } from "../../contract/resources/statistics.js";
+import { z } from "zod";
+import { routeOf, type Section } from "./endpoint.js";
+
+export const measurementSection = {
+  title: "Measurements",
+  description: "Statistics for charts and metrics for Prometheus.",
+  endpoints: {
+    getStatistics: {
+      summary: "Read task statistics for the last hour",
+      query: statisticsQuery,
+      response: ({ statistics }) => statistics,
+      handle: async ({ rpc, request }) =>
+        statisticsView(await rpc(statisticsRequestFrom(request.query))),
+    },
+    getMetrics: {
+      summary: "Read the metrics of this gateway",
+      description: "Prometheus text format. Each node serves its own metrics on a separate port.",
+      local: true,
+      text: { mediaType: "text/plain" },
+      handle: "manual",
+    },
+    listMetricsTargets: {
+      summary: "List the nodes' scrape targets",
+      description: "For `http_sd_configs` of Prometheus.",
+      local: true,
+      errors: ["not_ready"],
+      response: ({ address, aNode }) =>
+        z.array(z.object({ targets: z.array(address), labels: z.object({ instance: aNode }) })),
+      handle: "manual",
+    },
+  },
+} satisfies Section;
 
 /**
- * Adds `GET /metrics`, `GET /metrics/targets` for Prometheus' http_sd_configs, and `GET /statistics`.
+ * Adds `GET /metrics` and `GET /metrics/targets` for Prometheus' http_sd_configs.
  * @param text puts the gateway's own metrics together
  */
 export function metricsRoutes(
   app: FastifyInstance,
-  { directory, mesh, meshOf, certificates }: RouteContext,
+  { directory, mesh, certificates }: RouteContext,
   text: () => Promise<string>,
 ): void {
-  app.get("/metrics", async (_request, reply) =>
+  app.get(routeOf("getMetrics").url, async (_request, reply) =>
     reply.header("content-type", Metrics.contentType).send(await text()),
   );
 
@@ -29,15 +61,11 @@ export function metricsRoutes(
     members: async () => (await orUndefined(mesh.cluster("short")))?.members,
   });
 
-  app.get("/metrics/targets", async () =>
+  app.get(routeOf("listMetricsTargets").url, async () =>
     Array.from(await targets.list(), ([id, address]) => ({
       targets: [address],
       // The id survives a restart; the port may not.
       labels: { instance: id, ...scheme },
     })),
-  );
-
-  app.get("/statistics", async (request) =>
-    statisticsView(await meshOf(request).statistics(statisticsRequestFrom(request.query))),
   );
 }

@@ -7,6 +7,7 @@ import { OVERVIEW_ID } from "../overview/timeline.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
 import type { RouteContext } from "../route-context.js";
 import { validated } from "../http/validated.js";
+import { routeOf } from "./endpoint.js";
 
 const ID_RULE = "must be the id of an event of GET /overview, such as lq3k2v1a-42";
 
@@ -26,7 +27,7 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
   let clients = 0;
 
   // Its HEAD would never end.
-  app.get("/overview", { exposeHeadRoute: false }, async (request, reply) => {
+  app.get(routeOf("watchOverview").url, { exposeHeadRoute: false }, async (request, reply) => {
     const { since } = validated(overviewQuery, request.query);
     const after = lastSeen(request) ?? since;
     const { timeline } = overview;

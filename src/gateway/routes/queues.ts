@@ -1,54 +1,79 @@
 // /queues: what is set for named queues, and how many tasks they have.
-import type { FastifyInstance } from "fastify";
-import { takesNoQuery, takesNothing } from "../http/validated.js";
-import { operationOf } from "../operation.js";
-import { namedPageFrom } from "../query-schema.js";
-import { limitsFrom, queueView } from "../queue-schema.js";
+import { namedPageFrom, namedPageQuery } from "../query-schema.js";
+import { limitsFrom, queueView, queueLimits } from "../queue-schema.js";
 import { requireBody } from "../http/request-body.js";
-import type { RouteContext } from "../route-context.js";
 import { invalidFields } from "../http/problem.js";
+import { z } from "zod";
+import { present } from "../../rpc/calls/answers.js";
+import type { Section } from "./endpoint.js";
 
-interface ByName {
-  readonly Params: { readonly name: string };
-}
-
-/** Adds `/queues`: what is set for named queues, and pausing them. */
-export function queueRoutes(app: FastifyInstance, { meshOf }: RouteContext): void {
-  app.get("/queues", async (request) => {
-    const { queues, nextAfter } = await meshOf(request).queues.list(namedPageFrom(request.query));
-    return { queues: queues.map(queueView), nextCursor: nextAfter === "" ? null : nextAfter };
-  });
-
-  app.get<ByName>("/queues/:name", { preHandler: takesNothing }, async (request) =>
-    queueView(await meshOf(request).queues.get(request.params.name)),
-  );
-
-  app.put<ByName>("/queues/:name", { preHandler: takesNoQuery }, async (request) => {
-    requireBody(request.body, "a JSON object");
-    const { paused, ...limits } = limitsFrom(request.params.name, request.body);
-    const { queues } = meshOf(request);
-    if (paused !== undefined && paused !== (await queues.get(limits.name)).controls?.paused) {
-      const message = `cannot be changed here: use POST /queues/${limits.name}/${paused ? "pause" : "resume"}`;
-      throw invalidFields([{ field: "paused", message }]);
-    }
-    return queueView(await queues.limit({ ...limits, operation: operationOf(request) }));
-  });
-
-  app.post<ByName>("/queues/:name/pause", { preHandler: takesNothing }, async (request) =>
-    queueView(
-      await meshOf(request).queues.pause({
-        name: request.params.name,
-        operation: operationOf(request),
-      }),
-    ),
-  );
-
-  app.post<ByName>("/queues/:name/resume", { preHandler: takesNothing }, async (request) =>
-    queueView(
-      await meshOf(request).queues.resume({
-        name: request.params.name,
-        operation: operationOf(request),
-      }),
-    ),
-  );
-}
+export const queueSection = {
+  title: "Queues",
+  description: "A queue is created when a task first uses it. Its settings apply across the mesh.",
+  endpoints: {
+    listQueues: {
+      summary: "List queues",
+      description: "Sorted by name.",
+      query: namedPageQuery,
+      response: ({ nextCursor, queue }) => z.object({ queues: z.array(queue), nextCursor }),
+      handle: async ({ rpc, request }) => {
+        const { queues, nextAfter } = await rpc(namedPageFrom(request.query));
+        return { queues: queues.map(queueView), nextCursor: nextAfter || null };
+      },
+    },
+    getQueue: {
+      summary: "Read a queue",
+      response: ({ queue }) => queue,
+      handle: async ({ rpc, params }) => {
+        const { queue } = await rpc({ name: params.name });
+        return queueView(present(queue));
+      },
+    },
+    limitQueue: {
+      summary: "Set queue limits",
+      description: "Omitted limits are removed.",
+      body: {
+        schema: queueLimits,
+        examples: {
+          "Three at a time, ten per second": {
+            concurrency: 3,
+            rate: { count: 10, perMs: 1_000 },
+            weight: 2,
+          },
+          "No limits": {},
+        },
+      },
+      response: ({ queue }) => queue,
+      handle: async ({ rpc, mesh, request, params: { name } }) => {
+        requireBody(request.body, "a JSON object");
+        const { paused, ...limits } = limitsFrom(name, request.body);
+        if (paused !== undefined) {
+          const { queue } = await mesh.call("getQueue", { name });
+          if (paused !== present(queue).controls?.paused) {
+            const message = `cannot be changed here: use POST /queues/${name}/${paused ? "pause" : "resume"}`;
+            throw invalidFields([{ field: "paused", message }]);
+          }
+        }
+        const { queue } = await rpc(limits);
+        return queueView(present(queue));
+      },
+    },
+    pauseQueue: {
+      summary: "Pause a queue",
+      description: "No new tasks start; running tasks continue.",
+      response: ({ queue }) => queue,
+      handle: async ({ rpc, params }) => {
+        const { queue } = await rpc({ name: params.name });
+        return queueView(present(queue));
+      },
+    },
+    resumeQueue: {
+      summary: "Resume a queue",
+      response: ({ queue }) => queue,
+      handle: async ({ rpc, params }) => {
+        const { queue } = await rpc({ name: params.name });
+        return queueView(present(queue));
+      },
+    },
+  },
+} satisfies Section;

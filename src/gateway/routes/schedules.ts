@@ -1,56 +1,76 @@
 // /schedules: tasks that are submitted at the times of a cron expression.
-import type { FastifyInstance } from "fastify";
 import { present } from "../../rpc/calls/answers.js";
-import { takesNoQuery, takesNothing } from "../http/validated.js";
-import { operationOf } from "../operation.js";
-import { namedPageFrom } from "../query-schema.js";
+import { namedPageFrom, namedPageQuery } from "../query-schema.js";
 import { requireBody } from "../http/request-body.js";
-import { type RouteContext, sendJson } from "../route-context.js";
+import { sendJson } from "../route-context.js";
 import { scheduleJson } from "../../contract/resources/schedule.js";
-import { scheduleFrom } from "../schedule-schema.js";
+import { scheduleFrom, schedule as scheduleBody } from "../schedule-schema.js";
 import { pathPrefix } from "../http/public-address.js";
+import { z } from "zod";
+import type { Section } from "./endpoint.js";
 
-interface ByName {
-  readonly Params: { readonly name: string };
-}
-
-/** Adds `/schedules`: tasks that are submitted at the times of a cron expression. */
-export function scheduleRoutes(app: FastifyInstance, { meshOf, config }: RouteContext): void {
-  app.get("/schedules", async (request, reply) => {
-    const { schedules, nextAfter } = await meshOf(request).schedules.list(
-      namedPageFrom(request.query),
-    );
-    const next = nextAfter === "" ? "null" : JSON.stringify(nextAfter);
-    const list = schedules.map(scheduleJson).join(",");
-    return sendJson(reply, `{"schedules":[${list}],"nextCursor":${next}}`);
-  });
-
-  app.get<ByName>("/schedules/:name", { preHandler: takesNothing }, async (request, reply) =>
-    sendJson(reply, scheduleJson(await meshOf(request).schedules.get(request.params.name))),
-  );
-
-  app.put<ByName>("/schedules/:name", { preHandler: takesNoQuery }, async (request, reply) => {
-    requireBody(request.body, "a JSON object");
-    const { name } = request.params;
-    const asked = scheduleFrom(name, request.body, config.retries.backoff);
-    const { schedule, created } = await meshOf(request).schedules.put({
-      ...asked,
-      operation: operationOf(request),
-    });
-    const body = scheduleJson(present(schedule));
-    reply.code(created ? 201 : 200).header("location", `${pathPrefix(request)}/schedules/${name}`);
-    return sendJson(reply, body);
-  });
-
-  app.delete<ByName>("/schedules/:name", { preHandler: takesNothing }, async (request, reply) =>
-    sendJson(
-      reply,
-      scheduleJson(
-        await meshOf(request).schedules.delete({
-          name: request.params.name,
-          operation: operationOf(request),
-        }),
-      ),
-    ),
-  );
-}
+export const scheduleSection = {
+  title: "Schedules",
+  description: "Submit a task exactly once each time a cron expression fires.",
+  endpoints: {
+    listSchedules: {
+      summary: "List schedules",
+      description: "Sorted by name.",
+      query: namedPageQuery,
+      response: ({ nextCursor, schedule }) =>
+        z.object({ schedules: z.array(schedule), nextCursor }),
+      handle: async ({ rpc, request, reply }) => {
+        const { schedules, nextAfter } = await rpc(namedPageFrom(request.query));
+        const next = nextAfter === "" ? "null" : JSON.stringify(nextAfter);
+        const list = schedules.map(scheduleJson).join(",");
+        return sendJson(reply, `{"schedules":[${list}],"nextCursor":${next}}`);
+      },
+    },
+    getSchedule: {
+      summary: "Read a schedule",
+      response: ({ schedule }) => schedule,
+      errors: ["not_found"],
+      handle: async ({ rpc, params, reply }) => {
+        const { schedule } = await rpc({ name: params.name });
+        return sendJson(reply, scheduleJson(present(schedule)));
+      },
+    },
+    putSchedule: {
+      summary: "Create or replace a schedule",
+      body: {
+        schema: scheduleBody,
+        examples: {
+          "A report each night": {
+            cron: "30 2 * * *",
+            timezone: "Europe/Berlin",
+            task: { type: "process", data: "report" },
+          },
+        },
+      },
+      statuses: { 201: "The schedule was created.", 200: "The schedule was replaced." },
+      response: ({ schedule }) => schedule,
+      errors: ["unknown_type", "not_upgraded"],
+      handle: async ({ rpc, request, reply, params: { name }, context: { config } }) => {
+        requireBody(request.body, "a JSON object");
+        const { schedule, created } = await rpc(
+          scheduleFrom(name, request.body, config.retries.backoff),
+        );
+        const body = scheduleJson(present(schedule));
+        reply
+          .code(created ? 201 : 200)
+          .header("location", `${pathPrefix(request)}/schedules/${name}`);
+        return sendJson(reply, body);
+      },
+    },
+    deleteSchedule: {
+      summary: "Delete a schedule",
+      description: "Returns the deleted schedule. Tasks that it already submitted are unaffected.",
+      response: ({ schedule }) => schedule,
+      errors: ["not_found"],
+      handle: async ({ rpc, params, reply }) => {
+        const { schedule } = await rpc({ name: params.name });
+        return sendJson(reply, scheduleJson(present(schedule)));
+      },
+    },
+  },
+} satisfies Section;

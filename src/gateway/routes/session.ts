@@ -9,6 +9,7 @@ import { takesNoQuery, takesNothing, validated } from "../http/validated.js";
 import { HttpProblem } from "../http/problem.js";
 import { requireBody } from "../http/request-body.js";
 import { pageOf, type SessionCookie } from "../session-cookie.js";
+import { routeOf, type Section } from "./endpoint.js";
 
 /** Longer than any token. */
 const MAX_TOKEN_LENGTH = 8_192;
@@ -17,9 +18,43 @@ const MAX_TOKEN_LENGTH = 8_192;
 const MAX_COOKIE_LENGTH = 3_800;
 
 /** The body of POST /session. */
-export const loginBody = z.strictObject({ token: z.string().min(1).max(MAX_TOKEN_LENGTH) });
+const loginBody = z.strictObject({ token: z.string().min(1).max(MAX_TOKEN_LENGTH) });
 
 const RIGHTS = ["read", "submit", "operate", "admin"] as const satisfies readonly Right[];
+
+export const sessionSection = {
+  title: "Access",
+  description:
+    "If authentication is enabled (`access.tokensFile`), send a token with each call: " +
+    "`Authorization: Bearer taskmesh_…`. The calls below are for dashboard login; programs do " +
+    "not need them.",
+  endpoints: {
+    getSession: {
+      summary: "Read the current session",
+      description: "Returns the caller's identity and permissions.",
+      local: true,
+      response: ({ session }) => session,
+      handle: "manual",
+    },
+    logIn: {
+      summary: "Log in to the dashboard",
+      description: "Sets a session cookie that is valid for `access.sessionMs`.",
+      local: true,
+      body: {
+        schema: loginBody,
+        examples: { "With a token": { token: `taskmesh_4f1c09aa37be_${"A".repeat(43)}` } },
+      },
+      response: ({ session }) => session,
+      handle: "manual",
+    },
+    logOut: {
+      summary: "Log out of the dashboard",
+      local: true,
+      response: ({ session }) => session,
+      handle: "manual",
+    },
+  },
+} satisfies Section;
 
 export interface SessionParts {
   /** Undefined where nobody has to log in. */
@@ -32,12 +67,12 @@ export interface SessionParts {
 export function sessionRoutes(app: FastifyInstance, parts: SessionParts): void {
   const { tokens, cookie, lastingMs } = parts;
 
-  app.get("/session", { preHandler: takesNothing }, (request, reply) => {
+  app.get(routeOf("getSession").url, { preHandler: takesNothing }, (request, reply) => {
     reply.header("cache-control", "no-store");
     return viewOf(callerOf(request), tokens !== undefined);
   });
 
-  app.post("/session", { preHandler: takesNoQuery }, async (request, reply) => {
+  app.post(routeOf("logIn").url, { preHandler: takesNoQuery }, async (request, reply) => {
     requireBody(request.body, "a JSON object");
     const { token } = validated(loginBody, request.body);
     if (pageOf(request) === "foreign") {
@@ -64,7 +99,7 @@ export function sessionRoutes(app: FastifyInstance, parts: SessionParts): void {
     return viewOf(begun.principal, true);
   });
 
-  app.delete("/session", { preHandler: takesNothing }, (request, reply) => {
+  app.delete(routeOf("logOut").url, { preHandler: takesNothing }, (request, reply) => {
     reply.header("set-cookie", cookie.header("", 0));
     if (tokens === undefined) return viewOf(callerOf(request), false);
     return { name: null, takesToken: true, may: [] };

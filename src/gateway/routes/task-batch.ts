@@ -11,6 +11,7 @@ import { submissionContext } from "../submission-context.js";
 import { submissionFrom, type SubmissionContext } from "../submission-schema.js";
 import { submittedJson } from "../submission-json.js";
 import { toProblem } from "../http/to-problem.js";
+import { routeOf } from "./endpoint.js";
 
 interface Refused {
   readonly kind: "error";
@@ -47,7 +48,7 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
       batchBodyBytes,
     );
     scope.post<{ Body: BatchBody }>(
-      "/tasks/batch",
+      routeOf("submitTasks").url,
       { bodyLimit: batchBodyBytes, preHandler: rejectSubmissionQuery },
       async (request, reply) => {
         requireBody(request.body, "a JSON array");

@@ -1,76 +1,234 @@
-// /tasks and /tasks/{id}: submit, look at, cancel, run again.
-import type { FastifyInstance } from "fastify";
+// /tasks: submit, inspect, cancel and retry tasks, singly or in bulk.
 import { clientSignal } from "../http/client-gone.js";
-import { HttpProblem } from "../http/problem.js";
-import { logJson, pageEnd, taskJson, isEnd } from "../../contract/resources/task.js";
-import { rejectSubmissionQuery, takesNothing } from "../http/validated.js";
-import { operationOf } from "../operation.js";
-import { getRequestFrom, logsRequestFrom } from "../query-schema.js";
+import { HttpProblem, invalidFields } from "../http/problem.js";
+import { logJson, pageEnd, taskJson } from "../../contract/resources/task.js";
+import { rejectSubmissionQuery, validated } from "../http/validated.js";
+import { isEnd } from "../../contract/resources/task.js";
+import {
+  getRequestFrom,
+  logsRequestFrom,
+  pageQuery,
+  getQuery,
+  logsQuery,
+} from "../query-schema.js";
 import { requireBody } from "../http/request-body.js";
-import { type RouteContext, sendJson, taskIdFrom } from "../route-context.js";
+import { sendJson, taskIdFrom } from "../route-context.js";
 import { submissionContext } from "../submission-context.js";
-import { submissionFrom } from "../submission-schema.js";
+import { submissionFrom, submission } from "../submission-schema.js";
 import { submittedJson } from "../submission-json.js";
-import { listRequestFrom } from "../task-query.js";
+import { listRequestFrom, filterBody, filterOf, listQuery } from "../task-query.js";
 import { whyView } from "../../contract/resources/why.js";
 import { pathPrefix } from "../http/public-address.js";
+import { z } from "zod";
+import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
+import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
+import { present } from "../../rpc/calls/answers.js";
+import type { Call, Section } from "./endpoint.js";
 
-interface ById {
-  readonly Params: { readonly id: string };
-}
+const actionByName = {
+  retry: TaskAction.RETRY,
+  cancel: TaskAction.CANCEL,
+  drop: TaskAction.DROP,
+} as const;
 
-/** Adds `/tasks`: submit, list, look at, cancel, retry, and why one stands where it does. */
-export function taskRoutes(app: FastifyInstance, context: RouteContext): void {
-  const { meshOf, config, stopping } = context;
+/** The body of POST /tasks/actions. Selectors reject null: ignoring one would change more tasks. */
+const taskActionBody = z.strictObject({
+  action: z.enum(Object.keys(actionByName) as [keyof typeof actionByName]),
+  ids: z.array(z.string().min(1).max(64)).min(1).max(SEARCH_LIMITS.ids).optional(),
+  filter: filterBody.optional(),
+  dryRun: z.boolean().describe("Count the matching tasks without changing them.").optional(),
+  limit: z.int().min(1).max(SEARCH_LIMITS.ids).optional(),
+  cursor: pageQuery.cursor.nullable(),
+});
 
-  app.post("/tasks", { preHandler: rejectSubmissionQuery }, async (request, reply) => {
-    requireBody(request.body, "a JSON object");
-    const item = submissionFrom(request.body, submissionContext(request, config));
-    const submitted = await meshOf(request).submit(item);
-    reply.code(submitted.created ? 201 : 200);
-    reply.header("location", `${pathPrefix(request)}/tasks/${submitted.task?.id ?? ""}`);
-    return sendJson(reply, submittedJson(submitted, item));
-  });
+export const taskSection = {
+  title: "Tasks",
+  description: "Submit, inspect and cancel tasks.",
+  endpoints: {
+    submitTask: {
+      summary: "Submit a task",
+      description: "Responds once the task is stored durably on a majority of the voters.",
+      body: {
+        schema: submission,
+        examples: {
+          "Minimal request": { type: "process", data: "Hello World" },
+          "High priority, delayed, with five attempts": {
+            type: "process",
+            data: { order: 17 },
+            priority: "high",
+            runAt: "2030-01-31T12:00:00+01:00",
+            maxAttempts: 5,
+            backoff: { type: "fixed", delayMs: 2_000 },
+          },
+          "Idempotent submission": { type: "process", idempotencyKey: "order-17" },
+        },
+      },
+      headers: {
+        "Idempotency-Key": "Same as `idempotencyKey` in the body, which takes precedence.",
+        traceparent: "W3C Trace Context to propagate to the task.",
+        tracestate:
+          "W3C vendor data that accompanies `traceparent`. Up to 512 characters are kept.",
+      },
+      statuses: {
+        201: "The task was created.",
+        200: "Duplicate submission; returns the existing task.",
+      },
+      response: ({ submittedTask }) => submittedTask,
+      errors: ["unknown_type", "gone", "outcome_unknown", "not_upgraded"],
+      preHandler: rejectSubmissionQuery,
+      handle: async ({ request, reply, mesh, context: { config } }) => {
+        requireBody(request.body, "a JSON object");
+        const item = submissionFrom(request.body, submissionContext(request, config));
+        const submitted = await mesh.submit(item);
+        reply.code(submitted.created ? 201 : 200);
+        reply.header("location", `${pathPrefix(request)}/tasks/${submitted.task?.id ?? ""}`);
+        return sendJson(reply, submittedJson(submitted, item));
+      },
+    },
+    submitTasks: {
+      summary: "Submit many tasks",
+      description:
+        "A JSON array, or one JSON object per line as `application/x-ndjson`. Each item is " +
+        "accepted or rejected independently. Results are in request order.",
+      body: {
+        schema: z.array(submission),
+        examples: {
+          "One accepted, one rejected": [
+            { type: "process", data: 1 },
+            { type: "process", priority: 99 },
+          ],
+        },
+      },
+      response: ({ submittedTask, problem }) =>
+        z.object({
+          results: z.array(
+            z.union([z.object({ task: submittedTask }), z.object({ error: problem })]),
+          ),
+        }),
+      errors: ["too_many_items", "outcome_unknown"],
+      handle: "manual",
+    },
+    listTasks: {
+      summary: "List tasks",
+      description:
+        "A page may be short or empty if few tasks match. Continue until `nextCursor` is null.",
+      query: listQuery,
+      response: ({ nextCursor, searched, task }) =>
+        z.object({ tasks: z.array(task), nextCursor, searched }),
+      errors: ["invalid_cursor"],
+      handle: async ({ rpc, request, reply }) => {
+        const page = await rpc(listRequestFrom(request.query));
+        return sendJson(
+          reply,
+          `{"tasks":[${page.tasks.map(taskJson).join(",")}],${pageEnd(page)}}`,
+        );
+      },
+    },
+    changeTasks: {
+      summary: "Retry, cancel or drop many tasks",
+      description:
+        "Select tasks by `ids`, `filter` or both. Each call handles up to 1,000; pass `nextCursor` to continue.",
+      body: {
+        schema: taskActionBody,
+        examples: {
+          "Count matching tasks": { action: "retry", filter: { error: "timeout" }, dryRun: true },
+          "Retry them": { action: "retry", filter: { error: "timeout" } },
+        },
+      },
+      response: ({ anId, count, nextCursor, searched }) =>
+        z.object({
+          count,
+          ids: z.array(anId).describe("Absent for a `dryRun`.").optional(),
+          nextCursor,
+          searched: searched.optional(),
+        }),
+      errors: ["invalid_cursor"],
+      handle: changeTasks,
+    },
+    getTask: {
+      summary: "Read a task, or wait for it to finish",
+      query: getQuery,
+      response: ({ task }) => task,
+      errors: ["not_found"],
+      handle: async ({ request, reply, params, mesh, context: { config, stopping } }) => {
+        const id = taskIdFrom(params.id);
+        const read = getRequestFrom(id, request.query, config.limits.waitMs);
+        const { signal, done } = clientSignal(reply, stopping);
+        try {
+          const task = await mesh.get(read.request, signal);
+          const goesOn = read.next !== undefined && !isEnd(task.status);
+          if (goesOn) reply.header("link", `<${pathPrefix(request)}${read.next}>; rel="next"`);
+          return await sendJson(reply, taskJson(task));
+        } catch (error) {
+          throw signal.aborted ? givenUp() : error;
+        } finally {
+          done();
+        }
+      },
+    },
+    whyTask: {
+      summary: "Explain a task's state",
+      description:
+        "Explains what blocks a waiting task, and the placement and outcome of each attempt.",
+      response: ({ why }) => why,
+      errors: ["not_found"],
+      handle: async ({ rpc, params }) => whyView(await rpc({ id: taskIdFrom(params.id) })),
+    },
+    listTaskLogs: {
+      summary: "Read a task's logs",
+      query: logsQuery,
+      response: ({ logLines }) => logLines,
+      errors: ["not_found", "invalid_cursor"],
+      handle: async ({ rpc, params, request, reply }) => {
+        const query = logsRequestFrom(taskIdFrom(params.id), request.query);
+        return sendJson(reply, logJson(await rpc(query)));
+      },
+    },
+    cancelTask: {
+      summary: "Cancel a task",
+      description: "A pending task never runs. A running task is signalled to abort.",
+      response: ({ task }) => task,
+      errors: ["not_found", "already_ended"],
+      handle: async ({ rpc, params, reply }) => {
+        const { task } = await rpc({ id: taskIdFrom(params.id) });
+        return sendJson(reply, taskJson(present(task)));
+      },
+    },
+    retryTask: {
+      summary: "Retry a dead or cancelled task",
+      description: "Resets the attempt count to 0.",
+      response: ({ task }) => task,
+      errors: ["not_found", "not_retryable"],
+      handle: async ({ rpc, params, reply }) => {
+        const { task } = await rpc({ id: taskIdFrom(params.id) });
+        return sendJson(reply, taskJson(present(task)));
+      },
+    },
+  },
+} satisfies Section;
 
-  app.get("/tasks", async (request, reply) => {
-    const page = await meshOf(request).bulk.list(listRequestFrom(request.query));
-    return sendJson(reply, `{"tasks":[${page.tasks.map(taskJson).join(",")}],${pageEnd(page)}}`);
-  });
-
-  app.get<ById>("/tasks/:id", async (request, reply) => {
-    const id = taskIdFrom(request.params.id);
-    const read = getRequestFrom(id, request.query, config.limits.waitMs);
-    const { signal, done } = clientSignal(reply, stopping);
-    try {
-      const task = await meshOf(request).get(read.request, signal);
-      const goesOn = read.next !== undefined && !isEnd(task.status);
-      if (goesOn) reply.header("link", `<${pathPrefix(request)}${read.next}>; rel="next"`);
-      return await sendJson(reply, taskJson(task));
-    } catch (error) {
-      throw signal.aborted ? givenUp() : error;
-    } finally {
-      done();
-    }
-  });
-
-  app.get<ById>("/tasks/:id/why", { preHandler: takesNothing }, async (request) =>
-    whyView(await meshOf(request).why(taskIdFrom(request.params.id))),
-  );
-
-  app.get<ById>("/tasks/:id/logs", async (request, reply) => {
-    const query = logsRequestFrom(taskIdFrom(request.params.id), request.query);
-    return sendJson(reply, logJson(await meshOf(request).logs(query)));
-  });
-
-  app.delete<ById>("/tasks/:id", { preHandler: takesNothing }, async (request, reply) => {
-    const task = await meshOf(request).cancel(taskIdFrom(request.params.id), operationOf(request));
-    return sendJson(reply, taskJson(task));
-  });
-
-  app.post<ById>("/tasks/:id/retry", { preHandler: takesNothing }, async (request, reply) => {
-    const task = await meshOf(request).retry(taskIdFrom(request.params.id), operationOf(request));
-    return sendJson(reply, taskJson(task));
-  });
+async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise<object> {
+  requireBody(request.body, "a JSON object");
+  const asked = validated(taskActionBody, request.body);
+  const { ids, limit = 0 } = asked;
+  const cursor = asked.cursor ?? "";
+  if (ids === undefined && asked.filter === undefined) {
+    const message = "is missing: send ids or a filter; {} matches every task";
+    throw invalidFields([{ field: "filter", message }]);
+  }
+  const action = actionByName[asked.action];
+  const filter = filterOf(asked.filter ?? {}, ids);
+  if (asked.dryRun === true) {
+    const { count, nextCursor, searched } = await mesh.call("countTasks", {
+      action,
+      filter,
+      cursor,
+    });
+    return { count, nextCursor: nextCursor || null, searched };
+  }
+  const changed = await rpc({ action, filter, limit, cursor });
+  const { nextCursor } = changed;
+  return { count: changed.ids.length, ids: changed.ids, nextCursor: nextCursor || null };
 }
 
 /** Heard by the client only where the gateway is the one that gives up. */

@@ -16,8 +16,8 @@ import type { EdgeLog } from "../../rpc/transport/edge-log.js";
 import { reachIn } from "./server/caller-reach.js";
 import { checkWorkerHello } from "./external-worker-hello.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../rpc/transport/fixed-bounds.js";
-import type { ServedService } from "./server/readable-requests.js";
 import { TwoWayStream } from "./server/two-way-stream.js";
+import type { ServedService } from "../../rpc/transport/caller-identity.js";
 
 /** The node's end of a worker's stream. */
 export interface WorkerConnection {

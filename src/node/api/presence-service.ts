@@ -15,11 +15,11 @@ import { reachIn } from "./server/caller-reach.js";
 import type { PeerClients } from "../../rpc/transport/client-pool.js";
 import type { EdgeLog } from "../../rpc/transport/edge-log.js";
 import { MAX_WORK_MESSAGE_BYTES } from "../../rpc/transport/fixed-bounds.js";
-import type { ServedService } from "./server/readable-requests.js";
 import { TwoWayStream } from "./server/two-way-stream.js";
 import { unaryHandler } from "./server/unary-call.js";
 import { callUnary } from "../../rpc/transport/unary-client.js";
 import { notItsOwn } from "./worker-succession.js";
+import type { ServedService } from "../../rpc/transport/caller-identity.js";
 
 const MAX_WORKER_ID_LENGTH = 128;
 const INQUIRY_TIMEOUT_MS = 1_000;

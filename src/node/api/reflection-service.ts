@@ -8,8 +8,8 @@ import {
 import { boundedRequests } from "./server/bounded-service.js";
 import type { EdgeLog } from "../../rpc/transport/edge-log.js";
 import { MAX_REFLECTION_REQUEST_BYTES } from "../../rpc/transport/fixed-bounds.js";
-import type { ServedService } from "./server/readable-requests.js";
 import { answeringHandler } from "./server/stream-call.js";
+import type { ServedService } from "../../rpc/transport/caller-identity.js";
 
 /** Both versions: on the wire they differ in their names alone. */
 export function createReflectionServices(log: EdgeLog): readonly ServedService[] {

@@ -1,4 +1,4 @@
-// What the gRPC edge needs of the node behind it. The composition root provides it.
+// The handler type of each operation, and the task and cluster handlers with the backends they need.
 import type {
   ChangeTasksRequest,
   ChangeTasksResponse,
@@ -7,18 +7,19 @@ import type {
   GroupDeadLettersRequest,
   GroupDeadLettersResponse,
 } from "../../gen/mesh/v1/task_selection.js";
-import type {
-  CancelTaskRequest,
-  DropDeadLettersRequest,
-  GetTaskRequest,
-  ListTasksRequest,
-  ListTasksResponse,
-  RetryDeadLettersRequest,
-  RetryTaskRequest,
-  SubmitTaskResult,
-  SubmitTasksRequest,
-  WatchTasksRequest,
-  WatchTasksResponse,
+import {
+  type CancelTaskRequest,
+  type DropDeadLettersRequest,
+  type GetTaskRequest,
+  type ListTasksRequest,
+  type ListTasksResponse,
+  type RetryDeadLettersRequest,
+  type RetryTaskRequest,
+  type SubmitTaskResult,
+  type SubmitTasksRequest,
+  type WatchTasksRequest,
+  type WatchTasksResponse,
+  DeadLetterSelection,
 } from "../../gen/mesh/v1/task_service.js";
 import type {
   DrainWorkerRequest,
@@ -33,24 +34,28 @@ import type {
 } from "../../gen/mesh/v1/cluster_service.js";
 import type { WatchNodeRequest, WatchNodeResponse } from "../../gen/mesh/v1/node_watch.js";
 import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh/v1/statistics.js";
-import type {
-  LimitQueueRequest,
-  ListQueuesRequest,
-  ListQueuesResponse,
-  PauseQueueRequest,
-  Queue,
-} from "../../gen/mesh/v1/queue_service.js";
-import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
-import type {
-  DeleteScheduleRequest,
-  ListSchedulesRequest,
-  ListSchedulesResponse,
-  PutScheduleRequest,
-  PutScheduleResponse,
-} from "../../gen/mesh/v1/schedule_service.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type { ListTaskLogsRequest, ListTaskLogsResponse } from "../../gen/mesh/v1/task_log.js";
 import type { WhyTaskRequest, WhyTaskResponse } from "../../gen/mesh/v1/task_why.js";
+import {
+  type RequestOf,
+  type ResponseOf,
+  type RpcName,
+  type ServiceName,
+  SERVICES,
+  type UnaryName,
+} from "../../contract/operations.js";
+import type { CallContext, UnaryMethod } from "./server/unary-call.js";
+import { requireThat } from "../../contract/errors.js";
+
+type Handler<Name extends RpcName> = Name extends UnaryName
+  ? (request: RequestOf<Name>, context: CallContext) => ResponseOf<Name> | Promise<ResponseOf<Name>>
+  : (request: RequestOf<Name>, signal: AbortSignal) => AsyncIterable<ResponseOf<Name>>;
+
+/** The logic of every RPC of a service. `serveOperations` adds scoping and forwarding. */
+export type Handlers<Service extends ServiceName> = {
+  readonly [Name in keyof (typeof SERVICES)[Service] & RpcName]: Handler<Name>;
+};
 
 /** Where the leader is, as this node knows it. */
 export type Leadership =
@@ -98,24 +103,6 @@ export interface TakenDeadLetters {
   readonly more: boolean;
 }
 
-/** What is set for named queues; done by the leader. */
-export interface LeaderQueueOperations {
-  list(request: ListQueuesRequest): Promise<ListQueuesResponse>;
-  get(name: string): Promise<Queue>;
-  /** Puts these limits in the place of those that were; undefined: none. */
-  limit(request: LimitQueueRequest): Promise<Queue>;
-  pause(request: PauseQueueRequest, paused: boolean): Promise<Queue>;
-}
-
-/** Tasks that are submitted at the times of a cron expression; done by the leader. */
-export interface LeaderScheduleOperations {
-  put(request: PutScheduleRequest): Promise<PutScheduleResponse>;
-  /** Throws QueueError "not_found", as does `delete`. */
-  get(name: string): Promise<ScheduleState>;
-  list(request: ListSchedulesRequest): Promise<ListSchedulesResponse>;
-  delete(request: DeleteScheduleRequest): Promise<ScheduleState>;
-}
-
 /** Done by any node. */
 export interface TaskReads {
   /** Throws QueueError "not_found". Ends early when `signal` is aborted. */
@@ -150,4 +137,78 @@ export interface LeaderClusterOperations {
   drain(request: DrainWorkerRequest): Promise<Worker>;
   /** Holds Redis, the assignment table and the log against one another. */
   verify(signal: AbortSignal): Promise<VerifyResponse>;
+}
+
+type SubmitOne = UnaryMethod<RequestOf<"submitTask">, ResponseOf<"submitTask">>;
+type SubmitMany = UnaryMethod<SubmitTasksRequest, ResponseOf<"submitTasks">>;
+
+/** Puts the submissions of clients into traces. */
+export interface TracedSubmissions {
+  one(submit: SubmitOne): SubmitOne;
+  many(submit: SubmitMany): SubmitMany;
+}
+
+interface Submissions {
+  readonly one: SubmitOne;
+  readonly many: UnaryMethod<SubmitTasksRequest, SubmitTaskResult[]>;
+}
+
+export function taskHandlers(
+  leader: LeaderTaskOperations,
+  reads: TaskReads,
+  submissions: Submissions,
+  traced?: TracedSubmissions,
+): Handlers<"tasks"> {
+  const one: SubmitOne = (request, context) => submissions.one(request, context);
+  const many: SubmitMany = async (request, context) => ({
+    results: await submissions.many(request, context),
+  });
+  return {
+    submitTask: traced?.one(one) ?? one,
+    submitTasks: traced?.many(many) ?? many,
+    getTask: async (request, { signal }) => ({ task: await reads.get(request, signal) }),
+    listTasks: (request) => reads.list(request),
+    listTaskLogs: (request) => reads.logs(request),
+    whyTask: (request, { signal }) => leader.why(request, signal),
+    cancelTask: async (request) => ({ task: await leader.cancel(request) }),
+    retryTask: async (request) => ({ task: await leader.retry(request) }),
+    countTasks: (request) => reads.count(request),
+    changeTasks: (request) => leader.bulk.change(request),
+    watchTasks: (request, signal) => reads.watch(request, signal),
+    groupDeadLetters: (request) => reads.deadLetterGroups(request),
+    retryDeadLetters: (request) => leader.deadLetters.retry(request),
+    dropDeadLetters: (request) => leader.deadLetters.drop(request),
+  };
+}
+
+export function clusterHandlers(
+  leader: LeaderClusterOperations,
+  reads: ClusterReads,
+  self: SelfReads,
+): Handlers<"cluster"> {
+  return {
+    getCluster: (request) => reads.cluster(request),
+    getStatistics: (request) => reads.statistics(request),
+    listWorkers: () => leader.workers(),
+    drainWorker: async (request) => ({ worker: await leader.drain(request) }),
+    transferLeadership: (request) => leader.transfer(request),
+    verify: (_, { signal }) => leader.verify(signal),
+    watchCluster: (_, signal) => reads.watchCluster(signal),
+    watchNode: (request, signal) => self.watch(request, signal),
+  };
+}
+
+/**
+ * What is selected: tasks by id, or by what they have in common.
+ * @throws QueueError "invalid_field" where it is neither or both
+ */
+export function requireSelection(asked: DeadLetterSelection | undefined): DeadLetterSelection {
+  const selection = asked ?? DeadLetterSelection.decode(new Uint8Array());
+  const { ids, type, queue, limit } = selection;
+  const hasFilter = type !== "" || queue !== "" || limit > 0;
+  const one = "cannot be combined with type, queue or limit";
+  requireThat(ids.length === 0 || !hasFilter, "ids", one);
+  const none = "or at least one of type, queue and limit is required";
+  requireThat(ids.length > 0 || hasFilter, "ids", none);
+  return selection;
 }

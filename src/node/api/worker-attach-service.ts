@@ -18,9 +18,9 @@ import { boundedRequests } from "./server/bounded-service.js";
 import { requireCertifiedName } from "./server/call-gate.js";
 import type { EdgeLog } from "../../rpc/transport/edge-log.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../rpc/transport/fixed-bounds.js";
-import type { ServedService } from "./server/readable-requests.js";
 import type { LeadershipView } from "./task-backend.js";
 import { TwoWayStream } from "./server/two-way-stream.js";
+import type { ServedService } from "../../rpc/transport/caller-identity.js";
 
 /** One attached worker, from its first hello to the end of its stream. */
 export interface WorkerSession {

@@ -11,8 +11,8 @@ import type { CallGateOptions } from "../api/server/call-gate.js";
 import type { Leadership } from "../api/task-backend.js";
 import { Audit } from "../leader/audit.js";
 import { LeaderOperations } from "../leader/leader-operations.js";
-import { LeaderQueues } from "../leader/leader-queues.js";
-import { LeaderSchedules } from "../leader/leader-schedules.js";
+import { queueHandlers } from "../leader/leader-queues.js";
+import { scheduleHandlers } from "../leader/leader-schedules.js";
 import { LogAudit, type LogAuditParts } from "../leader/log-audit.js";
 import { TaskWhy } from "../leader/why/task-why.js";
 import type { MembershipKeeper } from "../membership/membership-keeper.js";
@@ -165,8 +165,8 @@ export function serveCalls(
     clock: (peer, reading) => {
       if (!incarnations.isReplaced(peer)) logTime.exchange.received(peer.nodeId, reading);
     },
-    schedules: new LeaderSchedules(leadership, parts.seals),
-    queues: new LeaderQueues({ leadership, machine, reader: redis.queues }),
+    schedules: scheduleHandlers(leadership, parts.seals),
+    queues: queueHandlers({ leadership, machine, reader: redis.queues }),
     ...served,
     health: health.service,
     onCall: instruments && ((path, code) => instruments.called(path, code)),

@@ -9,34 +9,30 @@ import {
   type Receiver,
 } from "../../rpc/transport/caller-identity.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
-import { createChaosService } from "../api/chaos-service.js";
-import { createClusterService } from "../api/cluster-service.js";
+import { chaosHandlers } from "../api/chaos-service.js";
 import { Forwarder } from "../api/forwarding/forwarding.js";
 import type { HealthService } from "../api/health-service.js";
 import type { LinkControl } from "../../rpc/links/link-control.js";
 import { createLivenessService } from "../api/liveness-service.js";
-import { narrowedServices } from "../api/narrowing/narrowed-services.js";
 import { createMembershipService, type LeaderAdmissions } from "../api/membership-service.js";
 import type { PresenceService } from "../api/presence-service.js";
 import { createRaftService } from "../api/raft-service.js";
-import { createQueueService } from "../api/queue-service.js";
 import { createReflectionServices } from "../api/reflection-service.js";
-import { createScheduleService } from "../api/schedule-service.js";
 import { SubmissionForwarder } from "../api/forwarding/submission-forwarder.js";
-import type {
-  ClusterReads,
-  LeaderQueueOperations,
-  LeaderScheduleOperations,
-  SelfReads,
-  TaskReads,
+import {
+  type ClusterReads,
+  type SelfReads,
+  type TaskReads,
+  type TracedSubmissions,
+  clusterHandlers,
+  type Handlers,
+  taskHandlers,
 } from "../api/task-backend.js";
-import { createTaskService, type TracedSubmissions } from "../api/task-service.js";
 import {
   createExternalWorkerService,
   type ExternalWorkerBackend,
 } from "../api/external-worker-service.js";
 import { createWorkerAttachService } from "../api/worker-attach-service.js";
-import { ChaosServiceService } from "../../gen/mesh/v1/chaos_service.js";
 import {
   LivenessServiceService,
   type ProbeRequest,
@@ -56,6 +52,7 @@ import type { LeaderSessions } from "../leader/leader-sessions.js";
 import type { LeadershipTracker } from "../leader/leadership-tracker.js";
 import type { Incarnations } from "../membership/incarnations.js";
 import { receivedExchange } from "../transport/raft-codec.js";
+import { serveOperations } from "../api/operations.js";
 
 export interface NodeServerOptions {
   readonly host: string;
@@ -71,8 +68,8 @@ export interface NodeServerOptions {
   readonly raft: RaftNode;
   readonly leadership: LeadershipTracker;
   readonly operations: LeaderOperations;
-  readonly schedules: LeaderScheduleOperations;
-  readonly queues: LeaderQueueOperations;
+  readonly schedules: Handlers<"schedules">;
+  readonly queues: Handlers<"queues">;
   readonly admissions: LeaderAdmissions;
   /** A peer says where it is reached. */
   readonly introduced: (peer: Introduction) => void;
@@ -120,23 +117,13 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
   const clients = new ClientPool({ credentials: options.peerCredentials, caller });
   const forwarder = new Forwarder({ leadership, clients, now: options.now });
   const submissions = new SubmissionForwarder(operations, forwarder);
-  const tasks = createTaskService({
-    ...{ operations, reads, forwarder, submissions, traced, log },
-  });
-  const cluster = createClusterService({
-    ...{ operations, forwarder, log },
-    reads: options.cluster,
-    self: options.self,
-  });
-  const schedules = createScheduleService({ schedules: options.schedules, forwarder, log });
-  const queues = createQueueService({ queues: options.queues, forwarder, log });
+  const parts = { forwarder, reads, log };
   const services = [
-    // What is said of single queues is for those who reach them.
-    ...narrowedServices({ tasks, cluster, schedules, queues }, { reads, log }),
-    {
-      definition: ChaosServiceService,
-      implementation: createChaosService({ control: chaos, self: options.id, log }),
-    },
+    serveOperations("tasks", taskHandlers(operations, reads, submissions, traced), parts),
+    serveOperations("cluster", clusterHandlers(operations, options.cluster, options.self), parts),
+    serveOperations("schedules", options.schedules, parts),
+    serveOperations("queues", options.queues, parts),
+    serveOperations("chaos", chaosHandlers(chaos, options.id), parts),
     {
       definition: MembershipServiceService,
       implementation: createMembershipService({

@@ -1,7 +1,7 @@
 // What clients ask of named queues, where this node leads: what is set for them comes from the log,
 // how many tasks they have from Redis and the table of assignments.
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
-import type { LeaderQueueOperations } from "../api/task-backend.js";
+import type { Handlers } from "../api/task-backend.js";
 import type { QueueControls as Controls } from "../../gen/mesh/v1/queue.js";
 import type {
   LimitQueueRequest,
@@ -26,8 +26,19 @@ export interface MeshQueuesOptions {
   readonly reader: QueueReader;
 }
 
+export function queueHandlers(options: MeshQueuesOptions): Handlers<"queues"> {
+  const queues = new LeaderQueues(options);
+  return {
+    listQueues: (request) => queues.list(request),
+    getQueue: async ({ name }) => ({ queue: await queues.get(name) }),
+    limitQueue: async (request) => ({ queue: await queues.limit(request) }),
+    pauseQueue: async (request) => ({ queue: await queues.pause(request, true) }),
+    resumeQueue: async (request) => ({ queue: await queues.pause(request, false) }),
+  };
+}
+
 /** Every method rejects with QueueError "not_leader" on another node. */
-export class LeaderQueues implements LeaderQueueOperations {
+class LeaderQueues {
   readonly #options: MeshQueuesOptions;
   constructor(options: MeshQueuesOptions) {
     this.#options = options;

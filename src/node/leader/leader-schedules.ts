@@ -1,55 +1,28 @@
 // What clients ask of schedules, where this node leads.
-import type { LeaderScheduleOperations } from "../api/task-backend.js";
+import type { Handlers } from "../api/task-backend.js";
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
-import type {
-  DeleteScheduleRequest,
-  ListSchedulesRequest,
-  ListSchedulesResponse,
-  PutScheduleRequest,
-  PutScheduleResponse,
-} from "../../gen/mesh/v1/schedule_service.js";
 import { openedSchedule } from "../../security/encryption/opened.js";
 import type { Seals } from "../../security/encryption/seals.js";
 import type { Schedules } from "../../queue/schedules/schedules.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 
-/** Every method rejects with QueueError "not_leader" on another node. */
-export class LeaderSchedules implements LeaderScheduleOperations {
-  readonly #leadership: LeadershipTracker;
-  readonly #seals: Seals;
-
-  constructor(leadership: LeadershipTracker, seals: Seals) {
-    this.#leadership = leadership;
-    this.#seals = seals;
-  }
-
-  /**
-   * @throws QueueError "not_leader", "invalid_field", "unknown_type", "too_many_items",
-   *   "overloaded"
-   */
-  async put(request: PutScheduleRequest): Promise<PutScheduleResponse> {
-    const { schedule, ...answer } = await this.#own().put(request);
-    return { ...answer, schedule: schedule && openedSchedule(schedule, this.#seals) };
-  }
-
-  /** @throws QueueError "not_leader", "not_found" */
-  async get(name: string): Promise<ScheduleState> {
-    return Promise.resolve(openedSchedule(this.#own().get(name), this.#seals));
-  }
-
-  /** A page of schedules, by name. @throws QueueError "not_leader", "invalid_field" */
-  async list(request: ListSchedulesRequest): Promise<ListSchedulesResponse> {
-    const { schedules, nextAfter } = this.#own().list(request);
-    const opened = schedules.map((state) => openedSchedule(state, this.#seals));
-    return Promise.resolve({ schedules: opened, nextAfter });
-  }
-
-  /** @throws QueueError "not_leader", "not_found" */
-  async delete(request: DeleteScheduleRequest): Promise<ScheduleState> {
-    return openedSchedule(await this.#own().delete(request), this.#seals);
-  }
-
-  #own(): Schedules {
-    return this.#leadership.requireLeader().schedules;
-  }
+/** Every handler throws QueueError "not_leader" on another node. */
+export function scheduleHandlers(
+  leadership: LeadershipTracker,
+  seals: Seals,
+): Handlers<"schedules"> {
+  const schedules = (): Schedules => leadership.requireLeader().schedules;
+  const decrypted = (state: ScheduleState): ScheduleState => openedSchedule(state, seals);
+  return {
+    listSchedules: (request) => {
+      const page = schedules().list(request);
+      return { schedules: page.schedules.map(decrypted), nextAfter: page.nextAfter };
+    },
+    getSchedule: ({ name }) => ({ schedule: decrypted(schedules().get(name)) }),
+    putSchedule: async (request) => {
+      const { schedule, ...response } = await schedules().put(request);
+      return { ...response, schedule: schedule && decrypted(schedule) };
+    },
+    deleteSchedule: async (request) => ({ schedule: decrypted(await schedules().delete(request)) }),
+  };
 }

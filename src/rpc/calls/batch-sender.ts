@@ -4,6 +4,7 @@ import { OPERATION_LIFETIME_MS } from "../transport/operation-id.js";
 import { SUBMIT_TRY_MS } from "./fixed-bounds.js";
 import type { MeshCaller } from "./mesh-caller.js";
 import type { SendBatch } from "./submission-batcher.js";
+import { stubOf } from "../transport/unary-client.js";
 
 /** What it returns rejects with MeshRefusal where the whole call failed. */
 export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): SendBatch {
@@ -14,7 +15,7 @@ export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): Sen
     const { results } = await caller.inLogTime((logTimeOf) => {
       const expiresAtMs = logTimeOf(endsAtMs);
       return caller.call({
-        stub: (peer) => peer.tasks.submitTasks.bind(peer.tasks),
+        stub: stubOf("submitTasks"),
         request: (sentBefore) => ({
           items,
           resend: sentBefore || mayBeKnown,

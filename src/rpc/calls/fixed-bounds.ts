@@ -16,8 +16,6 @@ export const MAX_QUEUED_BYTES = 134_217_728;
 export const SUBMIT_TRY_MS = 1_500;
 /** Deadline of another call's try. */
 export const CALL_TRY_MS = 2_000;
-/** Deadline of an audit, which reads every task. */
-export const VERIFY_TRY_MS = 600_000;
 /** Longest deadline of a try that is made again. */
 export const MAX_TRY_MS = 10_000;
 /** How much longer than its `wait` a read's try may take. */
@@ -57,6 +55,3 @@ export const HEALTH_TRY_MS = 1_000;
 export const DEFAULT_RETRY_AFTER_MS = 1_000;
 /** Submissions whose log index is remembered, so that a read that follows sees them. */
 export const MAX_RECENT_SUBMISSIONS = 20_000;
-
-/** Of a change that is answered once Redis shows it, or another node leads: sent again, it is done once all the same. */
-export const CHANGE_TRY_MS = CALL_TRY_MS + WAIT_SLACK_MS;

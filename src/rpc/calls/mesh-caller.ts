@@ -8,7 +8,7 @@ import {
   isOfTheMoment,
   type RepeatEffect,
 } from "../transport/call-outcome.js";
-import { type PeerStub, tryPeer } from "../transport/unary-client.js";
+import { type PeerStub, stubOf, tryPeer } from "../transport/unary-client.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
 import type { LeaderTracker } from "./leader-tracker.js";
@@ -21,6 +21,13 @@ import {
 } from "./fixed-bounds.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 import type { Peers } from "./peers.js";
+import {
+  type RequestOf,
+  type ResponseOf,
+  type RpcRow,
+  RPCS,
+  type UnaryName,
+} from "../../contract/operations.js";
 
 /** What a caller allows one call, where that is not the same for all. */
 export interface CallLimits {
@@ -40,6 +47,9 @@ export interface MeshOperation<Request, Response> extends CallLimits {
   /** Deadline of the first try; doubled with each further one. Default: `CALL_TRY_MS`. */
   readonly tryMs?: number;
 }
+
+/** Limits for one call, and exceptions to its row in the contract. */
+export type CallOverrides = CallLimits & Pick<MeshOperation<unknown, unknown>, "target" | "tryMs">;
 
 /** A try failed in a way that another try may not. */
 class TryFailed extends Error {
@@ -70,24 +80,26 @@ export class MeshCaller {
   }
 
   /**
-   * A call that changes something. Its expiry is by this process's clock, and log time is made of it: how
-   * far that is away is learned from the first refusal that tells it, and the call is then sent anew. It
-   * was refused by its expiry alone, so that nothing of it was done.
+   * Calls an operation as its row in the contract specifies. The expiry of a change is given by this
+   * process's clock and converted to log time here.
    * @throws MeshRefusal as `call` does
    */
-  async change<Request extends { readonly operation?: Operation | undefined }, Response>(
-    operation: CallLimits & {
-      readonly stub: PeerStub<Request, Response>;
-      readonly request: Request;
-      readonly tryMs?: number;
-    },
-  ): Promise<Response> {
-    const { request, ...rest } = operation;
+  invoke<Name extends UnaryName>(
+    name: Name,
+    request: RequestOf<Name>,
+    overrides?: CallOverrides,
+  ): Promise<ResponseOf<Name>> {
+    const { runsOn, changes, tryMs = CALL_TRY_MS }: RpcRow = RPCS[name];
+    const target = runsOn === "any" ? "any" : "leader";
+    const options = { stub: stubOf(name), target, tryMs, ...overrides } as const;
+    if (changes !== true) return this.call({ ...options, request: () => request, repeat: "none" });
+    const { operation } = request as { readonly operation?: Operation };
     return this.inLogTime((logTimeOf) => {
-      const { operation: own } = request;
-      const stamped = own === undefined ? own : { ...own, expiresAtMs: logTimeOf(own.expiresAtMs) };
-      const dated = { ...request, operation: stamped };
-      return this.call({ ...rest, request: () => dated, repeat: "same" });
+      const dated = {
+        ...request,
+        operation: operation && { ...operation, expiresAtMs: logTimeOf(operation.expiresAtMs) },
+      };
+      return this.call({ ...options, request: () => dated, repeat: "same" });
     });
   }
 

@@ -6,10 +6,11 @@ import {
   type Interceptor,
   type Metadata,
   type StatusObject,
+  type ServiceDefinition,
+  type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 import { QueueError } from "../../contract/errors.js";
 import type { EdgeLog } from "./edge-log.js";
-import type { ServedService } from "../../node/api/server/readable-requests.js";
 import { isServiceError, problemFrom, statusOf } from "./status.js";
 
 const MESH_KEY = "taskmesh-mesh";
@@ -198,4 +199,23 @@ function decoded(value: string): string {
   } catch {
     return value;
   }
+}
+
+/** What a gateway says of its caller; believed of gateways alone. */
+export const CALLER_KEY = "taskmesh-caller";
+
+/** Of the calls of a gateway: each says whose it is. @param caller as `callerText` writes it */
+export function callingFor(caller: string): Interceptor {
+  return (options, nextCall) =>
+    new InterceptingCall(nextCall(options), {
+      start: (metadata, listener, next) => {
+        metadata.set(CALLER_KEY, caller);
+        next(metadata, listener);
+      },
+    });
+}
+
+export interface ServedService {
+  readonly definition: ServiceDefinition;
+  readonly implementation: UntypedServiceImplementation;
 }

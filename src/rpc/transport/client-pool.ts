@@ -17,8 +17,7 @@ import { PresenceServiceClient } from "../../gen/mesh/v1/presence_service.js";
 import { QueueServiceClient } from "../../gen/mesh/v1/queue_service.js";
 import { ScheduleServiceClient } from "../../gen/mesh/v1/schedule_service.js";
 import { TaskServiceClient } from "../../gen/mesh/v1/task_service.js";
-import { callingFor } from "../../node/api/server/caller-reach.js";
-import { type Caller, introducing } from "./caller-identity.js";
+import { callingFor, type Caller, introducing } from "./caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "./channel-options.js";
 
 /** Only leaders are called, so past leaders are all that is kept beyond one. */

@@ -3,6 +3,13 @@ import { type CallOptions, type ClientUnaryCall, Metadata, type ServiceError } f
 
 import { type CallOutcome, failureOf } from "./call-outcome.js";
 import { isConnected, type PeerClients } from "./client-pool.js";
+import {
+  type RequestOf,
+  type ResponseOf,
+  type ServiceName,
+  SERVICES,
+  type UnaryName,
+} from "../../contract/operations.js";
 
 /** A unary method of a generated client, bound to it. */
 export type UnaryStub<Request, Response> = (
@@ -14,6 +21,22 @@ export type UnaryStub<Request, Response> = (
 
 /** A unary method of one of a node's services. */
 export type PeerStub<Request, Response> = (peer: PeerClients) => UnaryStub<Request, Response>;
+
+const SERVICE_OF = Object.fromEntries(
+  Object.entries(SERVICES).flatMap(([service, methods]) =>
+    Object.keys(methods).map((name) => [name, service]),
+  ),
+) as Readonly<Record<UnaryName, ServiceName>>;
+
+/** The generated client method of an operation. */
+export function stubOf<Name extends UnaryName>(
+  name: Name,
+): PeerStub<RequestOf<Name>, ResponseOf<Name>> {
+  return (peer) => {
+    const client: object = peer[SERVICE_OF[name]];
+    return (Reflect.get(client, name) as UnaryStub<RequestOf<Name>, ResponseOf<Name>>).bind(client);
+  };
+}
 
 export type Answer<Response> =
   { readonly error: null; readonly response: Response } | { readonly error: ServiceError };

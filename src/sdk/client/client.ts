@@ -27,6 +27,7 @@ import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
 import { type Task, taskFrom, valueOf } from "../../contract/task-types/task.js";
 import { TaskChanges, type WatchFilter } from "./task-changes.js";
 import { selectionOf, type TaskFilter } from "./task-filter.js";
+import { present } from "../../rpc/calls/answers.js";
 
 type NameOf<Types extends TaskTypes> = keyof Types & string;
 
@@ -69,8 +70,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     this.#calls = calls;
     this.#stop = stop;
     this.#types = types;
-    this.schedules = new Schedules(mesh.schedules, calls, types);
-    this.queues = new Queues(mesh.queues, calls);
+    this.schedules = new Schedules(mesh, calls, types);
+    this.queues = new Queues(mesh, calls);
   }
 
   /**
@@ -154,18 +155,20 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   async cancel(id: string, call: CallOptions = {}): Promise<Task> {
     requireText("id", id);
     const operation = newOperation(Date.now());
-    return taskFrom(
-      await this.#calls.run(call, ({ limits }) => this.#mesh.cancel(id, operation, limits)),
+    const { task } = await this.#calls.run(call, ({ limits }) =>
+      this.#mesh.call("cancelTask", { id, operation }, limits),
     );
+    return taskFrom(present(task));
   }
 
   /** Runs a dead or cancelled task again. @throws RefusedError "not_retryable" */
   async retry(id: string, call: CallOptions = {}): Promise<Task> {
     requireText("id", id);
     const operation = newOperation(Date.now());
-    return taskFrom(
-      await this.#calls.run(call, ({ limits }) => this.#mesh.retry(id, operation, limits)),
+    const { task } = await this.#calls.run(call, ({ limits }) =>
+      this.#mesh.call("retryTask", { id, operation }, limits),
     );
+    return taskFrom(present(task));
   }
 
   /** Iterates over matching tasks, newest first by default. Pages are fetched on demand. */
@@ -176,7 +179,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     };
     return itemsOf(async (cursor) => {
       const page = await this.#calls.run(call, ({ limits }) =>
-        this.#mesh.bulk.list({ ...asked, cursor }, limits),
+        this.#mesh.call("listTasks", { ...asked, cursor }, limits),
       );
       return { items: page.tasks.map((task) => taskFrom(task)), next: page.nextCursor };
     });

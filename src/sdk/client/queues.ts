@@ -1,6 +1,6 @@
 // Named queues as a client sees them and sets them. A queue need not be created: it is there once it is named.
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
-import type { QueueCalls } from "../../rpc/calls/queue-calls.js";
+import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { Queue as WireQueue } from "../../gen/mesh/v1/queue_service.js";
@@ -15,6 +15,7 @@ import {
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
+import { present } from "../../rpc/calls/answers.js";
 
 /** Queue settings. Omitted limits are unlimited, and the default weight is 1. */
 export interface QueueLimits {
@@ -51,12 +52,12 @@ const LIMITS: Rules<QueueLimits> = {
 };
 
 export class Queues {
-  readonly #queues: QueueCalls;
+  readonly #mesh: MeshCalls;
   readonly #calls: OpenCalls;
 
   /** @internal */
-  constructor(queues: QueueCalls, calls: OpenCalls) {
-    this.#queues = queues;
+  constructor(mesh: MeshCalls, calls: OpenCalls) {
+    this.#mesh = mesh;
     this.#calls = calls;
   }
 
@@ -65,7 +66,7 @@ export class Queues {
     return itemsOf(async (after) => {
       const page = { limit: PAGE_ITEMS, after };
       const answer = await this.#calls.run(options, ({ limits }) =>
-        this.#queues.list(page, limits),
+        this.#mesh.call("listQueues", page, limits),
       );
       return { items: answer.queues.map(queueFrom), next: answer.nextAfter };
     });
@@ -73,8 +74,10 @@ export class Queues {
 
   async get(name: string, options: CallOptions = {}): Promise<Queue> {
     requireText("name", name);
-    const queue = await this.#calls.run(options, ({ limits }) => this.#queues.get(name, limits));
-    return queueFrom(queue);
+    const { queue } = await this.#calls.run(options, ({ limits }) =>
+      this.#mesh.call("getQueue", { name }, limits),
+    );
+    return queueFrom(present(queue));
   }
 
   /** Replaces all limits of the queue. */
@@ -86,32 +89,36 @@ export class Queues {
     const wireRate = rate && { ...rate, burst: rate.burst ?? 0 };
     const asked = { concurrency, rate: wireRate, weight };
     return this.#change(name, options, (operation, limits) =>
-      this.#queues.limit({ name, limits: asked, operation }, limits),
+      this.#mesh.call("limitQueue", { name, limits: asked, operation }, limits),
     );
   }
 
   /** Pauses the queue. No task starts after this resolves; running tasks continue. */
   async pause(name: string, options: CallOptions = {}): Promise<Queue> {
     return this.#change(name, options, (operation, limits) =>
-      this.#queues.pause({ name, operation }, limits),
+      this.#mesh.call("pauseQueue", { name, operation }, limits),
     );
   }
 
   /** Resumes a paused queue. */
   async resume(name: string, options: CallOptions = {}): Promise<Queue> {
     return this.#change(name, options, (operation, limits) =>
-      this.#queues.resume({ name, operation }, limits),
+      this.#mesh.call("resumeQueue", { name, operation }, limits),
     );
   }
 
   async #change(
     name: string,
     options: CallOptions,
-    change: (operation: Operation, limits: CallLimits) => Promise<WireQueue>,
+    change: (
+      operation: Operation,
+      limits: CallLimits,
+    ) => Promise<{ readonly queue?: WireQueue | undefined }>,
   ): Promise<Queue> {
     requireText("name", name);
     const operation = newOperation(Date.now());
-    return queueFrom(await this.#calls.run(options, ({ limits }) => change(operation, limits)));
+    const { queue } = await this.#calls.run(options, ({ limits }) => change(operation, limits));
+    return queueFrom(present(queue));
   }
 }
 

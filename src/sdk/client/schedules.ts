@@ -1,7 +1,7 @@
 // Tasks that the mesh submits by itself, at the times that a cron expression names.
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import { present } from "../../rpc/calls/answers.js";
-import type { ScheduleCalls } from "../../rpc/calls/schedule-calls.js";
+import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { MisfirePolicy, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { Backoff, DataOf, TaskOptions, TaskTypes } from "../../contract/task-types/index.js";
 import { PAGE_ITEMS } from "./fixed-bounds.js";
@@ -94,13 +94,13 @@ const RULES: Rules<ScheduleOptions<TaskTypes>> = {
 };
 
 export class Schedules<Types extends TaskTypes> {
-  readonly #schedules: ScheduleCalls;
+  readonly #mesh: MeshCalls;
   readonly #calls: OpenCalls;
   readonly #types: Types | undefined;
 
   /** @internal */
-  constructor(schedules: ScheduleCalls, calls: OpenCalls, types: Types | undefined) {
-    this.#schedules = schedules;
+  constructor(mesh: MeshCalls, calls: OpenCalls, types: Types | undefined) {
+    this.#mesh = mesh;
     this.#calls = calls;
     this.#types = types;
   }
@@ -134,7 +134,7 @@ export class Schedules<Types extends TaskTypes> {
       operation: newOperation(Date.now()),
     };
     const answer = await this.#calls.run(options, ({ limits }) =>
-      this.#schedules.put(request, limits),
+      this.#mesh.call("putSchedule", request, limits),
     );
     if (answer.warning !== undefined)
       process.emitWarning(`schedule ${name}: ${answer.warning}`, "TaskmeshWarning");
@@ -144,9 +144,10 @@ export class Schedules<Types extends TaskTypes> {
   /** @throws RefusedError "not_found" if the schedule does not exist */
   async get(name: string, options: CallOptions = {}): Promise<Schedule> {
     requireText("name", name);
-    return scheduleFrom(
-      await this.#calls.run(options, ({ limits }) => this.#schedules.get(name, limits)),
+    const { schedule } = await this.#calls.run(options, ({ limits }) =>
+      this.#mesh.call("getSchedule", { name }, limits),
     );
+    return scheduleFrom(present(schedule));
   }
 
   /** Lists all schedules, sorted by name. */
@@ -154,7 +155,7 @@ export class Schedules<Types extends TaskTypes> {
     return itemsOf(async (after) => {
       const page = { limit: PAGE_ITEMS, after };
       const answer = await this.#calls.run(options, ({ limits }) =>
-        this.#schedules.list(page, limits),
+        this.#mesh.call("listSchedules", page, limits),
       );
       return { items: answer.schedules.map(scheduleFrom), next: answer.nextAfter };
     });
@@ -168,9 +169,10 @@ export class Schedules<Types extends TaskTypes> {
   async delete(name: string, options: CallOptions = {}): Promise<Schedule> {
     requireText("name", name);
     const request = { name, operation: newOperation(Date.now()) };
-    return scheduleFrom(
-      await this.#calls.run(options, ({ limits }) => this.#schedules.delete(request, limits)),
+    const { schedule } = await this.#calls.run(options, ({ limits }) =>
+      this.#mesh.call("deleteSchedule", request, limits),
     );
+    return scheduleFrom(present(schedule));
   }
 }
 

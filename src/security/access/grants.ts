@@ -2,12 +2,9 @@
 // caller reaches by that right follows from here alone.
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
+import type { Right } from "../../contract/operations.js";
 
-/**
- * What a call takes. "public" is for probes and for pages without data; "find" for what every client has to know, which is
- * where the nodes are; "mesh" for what nodes say to one another, by which a mesh could be taken over.
- */
-export type Right = "public" | "find" | "read" | "submit" | "operate" | "admin" | "mesh";
+export type { Right };
 
 export const ROLES = ["submit", "read", "operate", "admin", "mesh"] as const;
 

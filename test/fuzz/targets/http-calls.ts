@@ -3,7 +3,7 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 import { openApi } from "../../../src/gateway/openapi/document.js";
-import type { Operation } from "../../../src/gateway/openapi/open-api.js";
+import type { OpenApi, Operation } from "../../../src/gateway/openapi/open-api.js";
 import { PROBLEM_CONTENT_TYPE } from "../../../src/gateway/http/problem.js";
 import type { Prng } from "../../simulation/prng.js";
 import { base64, oddText, spoiled, spoiledBytes, spoiledText } from "../odd-values.js";
@@ -32,7 +32,7 @@ export const httpCalls: FuzzTarget = {
     const { startMesh } = await import("../../support/start-mesh.js");
     const mesh = await startMesh({ nodes: 1 });
     const { port } = new URL(mesh.http.url);
-    const calls = Object.entries(openApi().paths).flatMap(([path, methods]) =>
+    const calls = Object.entries(((await openApi()) as OpenApi).paths).flatMap(([path, methods]) =>
       Object.entries(methods).map(([method, operation]) => ({ path, method, operation })),
     );
     const harmless = calls.filter(({ path }) => !DEADLY.test(path));
@@ -62,8 +62,7 @@ function callOf(prng: Prng, method: string, pattern: string, operation?: Operati
   const path = pattern.replace(/\{\w+\}/g, () => (prng.chance(0.5) ? ID : text()));
   const query = parameters
     .filter((one) => one.in === "query" && !PATIENT.includes(one.name) && prng.chance(0.3))
-    .map(({ name, schema }) => {
-      const [example = 10] = (schema as { readonly examples?: readonly unknown[] }).examples ?? [];
+    .map(({ name, example = 10 }) => {
       return `${name}=${prng.chance(0.5) ? encodeURIComponent(String(example)) : text()}`;
     });
   const headers: Record<string, string> = {};

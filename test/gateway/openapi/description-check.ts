@@ -1,15 +1,13 @@
 // Holds answers of a gateway to what is written down of the call: status, fields and codes.
-import { errorsOf } from "../../../src/gateway/openapi/call-errors.js";
-import type { DescribedCall } from "../../../src/gateway/openapi/described-call.js";
-import { SECTIONS } from "../../../src/gateway/openapi/document.js";
-import { ERRORS } from "../../../src/gateway/openapi/error-codes.js";
-import { problem } from "../../../src/gateway/openapi/problem-answer.js";
+import { errorsOf, ERRORS } from "../../../src/gateway/openapi/error-codes.js";
+import { type DescribedCall, CALLS } from "../../../src/gateway/openapi/document.js";
+import { problem } from "../../../src/gateway/openapi/responses.js";
 import { isDeepStrictEqual } from "node:util";
 import type { z } from "zod";
 
 /** By names such as `GET /tasks/{id}`. */
 export const describedCalls: ReadonlyMap<string, DescribedCall> = new Map(
-  SECTIONS.flatMap(({ calls }) => Object.entries(calls)),
+  CALLS.map((call) => [`${call.method} ${call.path}`, call]),
 );
 
 export interface SeenAnswer {
@@ -23,7 +21,7 @@ export interface SeenAnswer {
 /** What is not as it is described; undefined where all is. */
 export function differenceFrom({ call, status, mediaType, text }: SeenAnswer): string | undefined {
   const described = describedCalls.get(call);
-  if (described === undefined) return `${call} is not described: see src/gateway/openapi`;
+  if (described === undefined) return `${call} is not described: see src/gateway/routes`;
   if (mediaType === "application/problem+json") {
     const [method = ""] = call.split(" ");
     const body = JSON.parse(text) as { readonly code: string };
@@ -33,7 +31,7 @@ export function differenceFrom({ call, status, mediaType, text }: SeenAnswer): s
     if (!isKnown) return `${call} is not described to end with ${status} ${body.code}`;
     return unlike(problem, body, call);
   }
-  const { statuses = { 200: "" }, answer, text: other } = described;
+  const { statuses = { 200: "" }, response: answer, text: other } = described;
   if (!(status in statuses)) return `${call} is not described to answer ${status}`;
   if (mediaType === "application/json" && answer !== undefined) {
     return unlike(answer, JSON.parse(text), call);

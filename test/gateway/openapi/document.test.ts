@@ -85,6 +85,6 @@ function contentsOf({ paths }: OpenApi): readonly MediaType[] {
   ]);
 }
 
-it("makes the document the same each time", () => {
-  expect(openApi()).toEqual(openApi());
+it("makes the document the same each time", async () => {
+  expect(await openApi()).toEqual(await openApi());
 });

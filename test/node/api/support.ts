@@ -6,30 +6,27 @@ import { onTestFinished } from "vitest";
 
 import { NODE_CHANNEL_OPTIONS } from "../../../src/rpc/transport/channel-options.js";
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
-import { createClusterService } from "../../../src/node/api/cluster-service.js";
 import type { EdgeLog } from "../../../src/rpc/transport/edge-log.js";
 import { Forwarder, type ForwarderOptions } from "../../../src/node/api/forwarding/forwarding.js";
 import type { UnaryStub } from "../../../src/rpc/transport/unary-client.js";
 import { HealthService } from "../../../src/node/api/health-service.js";
 import { createReflectionServices } from "../../../src/node/api/reflection-service.js";
 import { createGrpcServer, type GrpcServer } from "../../../src/node/api/server/server.js";
-import type {
-  BulkTaskOperations,
-  ClusterReads,
-  SelfReads,
-  DeadLetters,
-  LeaderClusterOperations,
-  LeaderTaskOperations,
-  Leadership,
-  LeadershipView,
-  TaskReads,
+import {
+  type BulkTaskOperations,
+  type ClusterReads,
+  type SelfReads,
+  type DeadLetters,
+  type LeaderClusterOperations,
+  type LeaderTaskOperations,
+  type Leadership,
+  type LeadershipView,
+  type TaskReads,
+  clusterHandlers,
+  taskHandlers,
 } from "../../../src/node/api/task-backend.js";
 import { SubmissionForwarder } from "../../../src/node/api/forwarding/submission-forwarder.js";
-import { createTaskService } from "../../../src/node/api/task-service.js";
-import {
-  ClusterServiceClient,
-  ClusterServiceService,
-} from "../../../src/gen/mesh/v1/cluster_service.js";
+import { ClusterServiceClient } from "../../../src/gen/mesh/v1/cluster_service.js";
 import { GetStatisticsResponse } from "../../../src/gen/mesh/v1/statistics.js";
 import { OnDependencyFailure, Task, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import {
@@ -38,9 +35,9 @@ import {
   type SubmitTaskResult,
   type SubmitTasksRequest,
   TaskServiceClient,
-  TaskServiceService,
 } from "../../../src/gen/mesh/v1/task_service.js";
 import { QueueError } from "../../../src/contract/errors.js";
+import { serveOperations } from "../../../src/node/api/operations.js";
 
 /** Undone after the test that runs, the last first. */
 export const afterTest = (cleanup: () => Promise<void> | void): void => onTestFinished(cleanup);
@@ -189,25 +186,24 @@ export async function startNode(
     drain: ({ id }) => Promise.reject(new QueueError("not_found", `no worker ${id}`)),
     verify: () => Promise.reject(new Error("the fake audits nothing")),
   };
+  const parts = { forwarder, reads: queue, log };
   const health = new HealthService();
   const server = await createGrpcServer({
     host: "127.0.0.1",
     port: 0,
     services: [
-      {
-        definition: TaskServiceService,
-        implementation: createTaskService({
-          ...{ operations: queue, reads: queue, forwarder, log },
-          submissions: new SubmissionForwarder(queue, forwarder),
+      serveOperations(
+        "tasks",
+        taskHandlers(queue, queue, new SubmissionForwarder(queue, forwarder)),
+        parts,
+      ),
+      serveOperations(
+        "cluster",
+        clusterHandlers(workers, queue, {
+          watch: (known, signal) => queue.watchNode(known, signal),
         }),
-      },
-      {
-        definition: ClusterServiceService,
-        implementation: createClusterService({
-          ...{ operations: workers, reads: queue, forwarder, log },
-          self: { watch: (known, signal) => queue.watchNode(known, signal) },
-        }),
-      },
+        parts,
+      ),
       ...createReflectionServices(log),
     ],
     extend: [(grpc) => health.addToServer(grpc)],

@@ -121,7 +121,6 @@ const narrowed: Way = (leader) => async (request) => {
     Promise.reject(new Error("no task is looked for")),
   );
   const { submitTasks } = TASK_RULES;
-  if (submitTasks === "whole") throw new Error("submissions have a rule");
   const ask = (_method: string, asked: unknown): unknown => leader(asked as SubmitTasksRequest);
   return caller.shown(await submitTasks(request, caller, ask as never));
 };

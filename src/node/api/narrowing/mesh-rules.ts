@@ -1,17 +1,14 @@
 // mesh.v1.QueueService, ScheduleService and ClusterService for callers who reach some queues only.
-import { type ClusterServiceService, NodeRole } from "../../../gen/mesh/v1/cluster_service.js";
-import type { QueueServiceService } from "../../../gen/mesh/v1/queue_service.js";
+import { NodeRole } from "../../../gen/mesh/v1/cluster_service.js";
 import type { ScheduleState } from "../../../gen/mesh/v1/schedule.js";
-import type { ScheduleServiceService } from "../../../gen/mesh/v1/schedule_service.js";
 import { QueueError } from "../../../contract/errors.js";
-import type { NarrowCaller } from "./narrow-caller.js";
-import { type Ask, type Narrowing, Refused } from "./narrowed-service.js";
+import type { NarrowCaller, Ask, ScopeRules } from "./narrow-caller.js";
 
 const DEFAULT_LISTED = 100;
 /** Schedules that are looked through at a time. */
 const PAGE = 1_000;
 
-export const QUEUE_RULES: Narrowing<typeof QueueServiceService> = {
+export const MESH_RULES = {
   listQueues: async (request, caller, ask) => {
     const { after, limit } = request;
     if (caller.queues === undefined) return ask("listQueues", request);
@@ -23,27 +20,6 @@ export const QUEUE_RULES: Narrowing<typeof QueueServiceService> = {
       nextAfter: names.length > shown.length ? (shown.at(-1) ?? "") : "",
     };
   },
-  getQueue: async (request, caller, ask) => {
-    caller.requireQueue(request.name, "name");
-    return ask("getQueue", request);
-  },
-  limitQueue: async (request, caller, ask) => {
-    caller.requireQueue(request.name, "name");
-    return ask("limitQueue", request);
-  },
-  pauseQueue: async (request, caller, ask) => {
-    caller.requireQueue(request.name, "name");
-    return ask("pauseQueue", request);
-  },
-  resumeQueue: async (request, caller, ask) => {
-    caller.requireQueue(request.name, "name");
-    return ask("resumeQueue", request);
-  },
-};
-
-type Schedules = typeof ScheduleServiceService;
-
-export const SCHEDULE_RULES: Narrowing<Schedules> = {
   putSchedule: async (request, caller, ask) => {
     caller.requireQueue(request.task?.queue ?? "", "task.queue");
     const { name } = request;
@@ -78,10 +54,7 @@ export const SCHEDULE_RULES: Narrowing<Schedules> = {
     const nextAfter = own.length > limit ? (schedules.at(-1)?.schedule?.name ?? "") : "";
     return { schedules, nextAfter };
   },
-};
-
-/** How the mesh as a whole is, and how much it has to do, every reader may know. */
-export const CLUSTER_RULES: Narrowing<typeof ClusterServiceService> = {
+  // Every reader may see the totals of the mesh.
   getCluster: async (request, caller, ask) => {
     const answer = await ask("getCluster", request);
     const { counts } = answer;
@@ -89,9 +62,6 @@ export const CLUSTER_RULES: Narrowing<typeof ClusterServiceService> = {
     const queues = counts.queues.filter(({ name }) => caller.reaches(name));
     return { ...answer, counts: { ...counts, queues } };
   },
-  watchCluster: "whole",
-  watchNode: "whole",
-  verify: "whole",
   listWorkers: async (request, caller, ask) => {
     const answer = await ask("listWorkers", request);
     const workers = answer.workers
@@ -109,9 +79,7 @@ export const CLUSTER_RULES: Narrowing<typeof ClusterServiceService> = {
       types: [],
     };
   },
-  transferLeadership: "whole",
-  drainWorker: "whole",
-};
+} satisfies Partial<ScopeRules>;
 
 /** A worker that names no queue serves all. */
 function serves(queues: readonly string[], caller: NarrowCaller): boolean {
@@ -122,23 +90,16 @@ function isOwn({ schedule }: ScheduleState, caller: NarrowCaller): boolean {
   return caller.reaches(schedule?.task?.queue ?? "");
 }
 
-async function scheduleNamed(
-  name: string,
-  ask: Ask<Schedules>,
-): Promise<ScheduleState | undefined> {
+async function scheduleNamed(name: string, ask: Ask): Promise<ScheduleState | undefined> {
   try {
     return (await ask("getSchedule", { name })).schedule;
   } catch (error) {
-    if (error instanceof Refused && error.code === "not_found") return undefined;
+    if (error instanceof QueueError && error.code === "not_found") return undefined;
     throw error;
   }
 }
 
-async function requireSchedule(
-  name: string,
-  caller: NarrowCaller,
-  ask: Ask<Schedules>,
-): Promise<void> {
+async function requireSchedule(name: string, caller: NarrowCaller, ask: Ask): Promise<void> {
   const there = await scheduleNamed(name, ask);
   if (there !== undefined && !isOwn(there, caller)) throw noSchedule(name);
 }

@@ -8,9 +8,32 @@ import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
 import { DEFAULT_QUEUE, isOperationId } from "../../../contract/input/identifiers.js";
 import { QueueError } from "../../../contract/errors.js";
 import type { CallerReach } from "../server/caller-reach.js";
+import {
+  type NamesWith,
+  type RequestOf,
+  type ResponseOf,
+  RPCS,
+  type UnaryName,
+} from "../../../contract/operations.js";
 
 /** @throws QueueError "not_found", "redis_unavailable" */
 export type FindTask = (id: string) => Promise<Pick<Task, "queue">>;
+
+/** Calls a unary RPC of the same service without scoping. */
+export type Ask = <Name extends UnaryName>(
+  name: Name,
+  request: RequestOf<Name>,
+) => Promise<ResponseOf<Name>>;
+
+/**
+ * A rule for each operation whose scope is "custom". A unary rule runs in place of the handler. A
+ * stream rule returns the visible part of a message, if any.
+ */
+export type ScopeRules = {
+  readonly [Name in NamesWith<typeof RPCS, { scope: "custom" }>]: Name extends UnaryName
+    ? (request: RequestOf<Name>, caller: NarrowCaller, ask: Ask) => Promise<ResponseOf<Name>>
+    : (message: ResponseOf<Name>, caller: NarrowCaller) => ResponseOf<Name> | undefined;
+};
 
 const EVERY_TASK = TaskFilter.decode(new Uint8Array());
 

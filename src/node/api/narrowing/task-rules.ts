@@ -8,24 +8,20 @@ import type {
   SubmitTaskRequest,
   SubmitTaskResponse,
   SubmitTaskResult,
-  TaskServiceService,
 } from "../../../gen/mesh/v1/task_service.js";
 import { QueueError } from "../../../contract/errors.js";
-import { requireSelection } from "../dead-letter-calls.js";
+import { requireSelection } from "../task-backend.js";
 import { problemFrom } from "../../../rpc/transport/status.js";
+import type { Ask, ScopeRules, NarrowCaller } from "./narrow-caller.js";
 import { type AskedWithout, withoutHidden } from "./hidden-dependencies.js";
-import type { NarrowCaller } from "./narrow-caller.js";
-import { type Ask, type Narrowing, Refused } from "./narrowed-service.js";
 
-type Tasks = typeof TaskServiceService;
-
-export const TASK_RULES: Narrowing<Tasks> = {
+export const TASK_RULES = {
   submitTask: async (request, caller, ask) => {
     const { item, inHisWords } = await requireSubmission(request, caller);
     try {
       return ownAnswer(await ask("submitTask", item), request, caller);
     } catch (error) {
-      if (!(error instanceof Refused) || caller.queues === undefined) throw error;
+      if (!(error instanceof QueueError) || caller.queues === undefined) throw error;
       if (error.code === "gone") throw notThere(request);
       const message = inHisWords(error.message);
       throw message === error.message ? error : noDependency(message);
@@ -40,18 +36,16 @@ export const TASK_RULES: Narrowing<Tasks> = {
     const answers = results.map((result, at) => shownResult(result, asked[at], caller));
     return { results: held.map((one) => ("item" in one ? (answers.shift() ?? NO_RESULT) : one)) };
   },
-  getTask: afterLookingAt("getTask"),
   listTaskLogs: async (request, caller, ask) => {
     if (request.id !== "") await caller.requirePayload(request.id);
     return ask("listTaskLogs", request);
   },
-  whyTask: afterLookingAt("whyTask"),
-  cancelTask: afterLookingAt("cancelTask"),
   retryTask: async (request, caller, ask) => {
+    if (request.id !== "") await caller.requireTask(request.id);
     try {
-      return await afterLookingAt("retryTask")(request, caller, ask);
+      return await ask("retryTask", request);
     } catch (error) {
-      const isTaken = error instanceof Refused && error.field === "uniqueKey";
+      const isTaken = error instanceof QueueError && error.field === "uniqueKey";
       throw isTaken && caller.queues !== undefined ? keyTaken(request.id) : error;
     }
   },
@@ -59,21 +53,6 @@ export const TASK_RULES: Narrowing<Tasks> = {
     const filter = caller.filter(request.filter, request.queue);
     if (filter === undefined) return { tasks: [], nextCursor: "", searched: 0 };
     return ask("listTasks", { ...request, queue: "", filter });
-  },
-  countTasks: async (request, caller, ask) => {
-    const filter = caller.filter(request.filter);
-    if (filter === undefined) return { count: 0, nextCursor: "", searched: 0 };
-    return ask("countTasks", { ...request, filter });
-  },
-  groupDeadLetters: async (request, caller, ask) => {
-    const filter = caller.filter(request.filter);
-    if (filter === undefined) return { groups: [], nextCursor: "", searched: 0 };
-    return ask("groupDeadLetters", { ...request, filter });
-  },
-  changeTasks: async (request, caller, ask) => {
-    const filter = caller.filter(request.filter);
-    if (filter === undefined) return { ids: [], nextCursor: "" };
-    return ask("changeTasks", { ...request, filter });
   },
   retryDeadLetters: (request, caller, ask) => takeDead(TaskAction.RETRY, request, caller, ask),
   dropDeadLetters: (request, caller, ask) => takeDead(TaskAction.DROP, request, caller, ask),
@@ -83,24 +62,9 @@ export const TASK_RULES: Narrowing<Tasks> = {
     const changes = message.changes.filter(({ queue }) => caller.reaches(queue));
     return { ...message, changes };
   },
-};
+} satisfies Partial<ScopeRules>;
 
 const NO_RESULT: SubmitTaskResult = { outcome: undefined };
-
-/** A call about one task: of another queue there is none. */
-function afterLookingAt<Name extends "getTask" | "whyTask" | "cancelTask" | "retryTask">(
-  method: Name,
-) {
-  return async (
-    request: Parameters<Tasks[Name]["requestSerialize"]>[0],
-    caller: NarrowCaller,
-    ask: Ask<Tasks>,
-  ) => {
-    // One without an id is refused by the service.
-    if (request.id !== "") await caller.requireTask(request.id);
-    return ask(method, request as never);
-  };
-}
 
 /**
  * His submission as the mesh is asked for it. Its `parent` is what he says, and not looked for: that would tell him
@@ -197,7 +161,7 @@ async function takeDead(
   action: TaskAction,
   { selection, operation }: RetryDeadLettersRequest,
   caller: NarrowCaller,
-  ask: Ask<Tasks>,
+  ask: Ask,
 ): Promise<TakenDeadLetters> {
   const { ids, type, queue, limit }: DeadLetterSelection = requireSelection(selection);
   const filter = caller.filter(undefined, queue);

@@ -10,7 +10,7 @@ import {
   status,
 } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
-import { claimedSender, isOfMesh } from "../../../rpc/transport/caller-identity.js";
+import { CALLER_KEY, claimedSender, isOfMesh } from "../../../rpc/transport/caller-identity.js";
 import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
 import { type AuditLog, isAudited } from "../../../security/access/audit-log.js";
 import {
@@ -35,7 +35,7 @@ import {
 } from "../../../security/access/principal.js";
 import type { CallRates } from "../../../security/access/rate-limits.js";
 import { StandingCalls } from "../../../security/access/standing-calls.js";
-import { CALLER_KEY, markReach } from "./caller-reach.js";
+import { markReach } from "./caller-reach.js";
 
 /** Set here and never taken from outside: the node whose certificate the caller has. */
 const CERTIFIED_NODE_KEY = "taskmesh-certified-node";

@@ -1,24 +1,11 @@
 // Which queues the caller of a call reaches, in its metadata: the gate of a node writes it there, and who answers
-// goes by it. And whose call it is that a gateway hands on.
-import { InterceptingCall, type Interceptor, type Metadata } from "@grpc/grpc-js";
+// goes by it.
+import type { Metadata } from "@grpc/grpc-js";
 import type { Reach } from "../../../security/access/grants.js";
 
-/** What a gateway says of its caller; believed of gateways alone. */
-export const CALLER_KEY = "taskmesh-caller";
 /** Set by the gate and never taken from outside. */
 const QUEUES_KEY = "taskmesh-queues";
 const PAYLOADS_KEY = "taskmesh-payloads";
-
-/** Of the calls of a gateway: each says whose it is. @param caller as `callerText` writes it */
-export function callingFor(caller: string): Interceptor {
-  return (options, nextCall) =>
-    new InterceptingCall(nextCall(options), {
-      start: (metadata, listener, next) => {
-        metadata.set(CALLER_KEY, caller);
-        next(metadata, listener);
-      },
-    });
-}
 
 /** What the caller of a call is held to. */
 export interface CallerReach {

@@ -1,16 +1,12 @@
 // A request that cannot be decoded is the caller's fault and answered as such: gRPC by itself would
 // call it INTERNAL, as if the node had failed. Strings that are no UTF-8 are among them: protobuf's
 // decoder would take each of their bytes for the same U+FFFD.
-import type {
-  ServiceDefinition,
-  StatusObject,
-  UntypedHandleCall,
-  UntypedServiceImplementation,
-} from "@grpc/grpc-js";
+import type { StatusObject, UntypedHandleCall } from "@grpc/grpc-js";
 
 import { MeteredReader, TooManyRecords } from "../../../contract/input/metered-reader.js";
 import { QueueError } from "../../../contract/errors.js";
 import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
+import type { ServedService } from "../../../rpc/transport/caller-identity.js";
 
 /** Stands in the place of a request that could not be decoded. */
 class Unreadable {
@@ -20,11 +16,6 @@ class Unreadable {
     const message = `the request cannot be read: ${this.reason}`;
     return statusOf(problemFrom(new QueueError("invalid_field", message)));
   }
-}
-
-export interface ServedService {
-  readonly definition: ServiceDefinition;
-  readonly implementation: UntypedServiceImplementation;
 }
 
 /**

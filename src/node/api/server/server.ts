@@ -16,7 +16,8 @@ import {
 import type { CertificateWatch } from "../../../security/tls/certificate-watch.js";
 import { NodeServerCredentials } from "../../../security/tls/grpc-credentials.js";
 import { type CallGateOptions, gateOfCalls } from "./call-gate.js";
-import { readable, type ServedService } from "./readable-requests.js";
+import { readable } from "./readable-requests.js";
+import type { ServedService } from "../../../rpc/transport/caller-identity.js";
 
 export interface GrpcServerOptions {
   readonly host: string;

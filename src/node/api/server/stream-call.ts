@@ -16,13 +16,13 @@ import { contextOf } from "./unary-call.js";
 
 /** Serves what `source` yields; errors are mapped by `statusFrom`. */
 export function streamHandler<Request, Response>(
-  source: (request: Request, signal: AbortSignal) => AsyncIterable<Response>,
+  source: (request: Request, signal: AbortSignal, metadata: Metadata) => AsyncIterable<Response>,
   log: EdgeLog,
 ): handleServerStreamingCall<Request, Response> {
   return (call) => {
     const { signal } = contextOf(call);
     const stream = async (): Promise<void> => {
-      for await (const message of source(call.request, signal)) {
+      for await (const message of source(call.request, signal, call.metadata)) {
         if (signal.aborted) return;
         // Whoever does not read holds up its own watch, which takes no more from its source.
         await sent(call, message, signal);

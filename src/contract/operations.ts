@@ -1,0 +1,297 @@
+// The public API, one row per operation. Nodes, gateways and clients derive their services,
+// forwarding, access checks, routes and stubs from it. The SDK loads this file, so HTTP schemas and
+// descriptions are in src/gateway/routes, under the same names.
+import { ChaosServiceService } from "../gen/mesh/v1/chaos_service.js";
+import { ClusterServiceService } from "../gen/mesh/v1/cluster_service.js";
+import { QueueServiceService } from "../gen/mesh/v1/queue_service.js";
+import { ScheduleServiceService } from "../gen/mesh/v1/schedule_service.js";
+import { TaskServiceService } from "../gen/mesh/v1/task_service.js";
+
+/**
+ * The permission that a call requires. "public" covers probes and pages without data, "find" covers
+ * node discovery, and "mesh" covers calls between nodes, which could take over a mesh.
+ */
+export type Right = "public" | "find" | "read" | "submit" | "operate" | "admin" | "mesh";
+
+export const SERVICES = {
+  tasks: TaskServiceService,
+  queues: QueueServiceService,
+  schedules: ScheduleServiceService,
+  cluster: ClusterServiceService,
+  chaos: ChaosServiceService,
+} as const;
+
+export type ServiceName = keyof typeof SERVICES;
+type Methods = typeof TaskServiceService &
+  typeof QueueServiceService &
+  typeof ScheduleServiceService &
+  typeof ClusterServiceService &
+  typeof ChaosServiceService;
+export type RpcName = keyof Methods;
+export type RequestOf<Name extends RpcName> = ReturnType<Methods[Name]["requestDeserialize"]>;
+export type ResponseOf<Name extends RpcName> = ReturnType<Methods[Name]["responseDeserialize"]>;
+
+/** The keys of the rows of `Table` that match `Shape`. */
+export type NamesWith<Table, Shape> = {
+  [Name in keyof Table]: Table[Name] extends Shape ? Name : never;
+}[keyof Table];
+export type UnaryName = NamesWith<Methods, { responseStream: false }>;
+
+interface OperationRow {
+  /** Omitted if only gRPC offers the operation. */
+  readonly route?: `${"GET" | "POST" | "PUT" | "DELETE"} /${string}`;
+  readonly right: Right;
+  /** The request carries an `operation` id, so it takes effect once however often it is sent. */
+  readonly changes?: true;
+}
+
+export interface RpcRow extends OperationRow {
+  /**
+   * How the call is restricted for a caller who may access only some queues.
+   * - "queue": `name` must be one of those queues.
+   * - "task": `id` must be a task in one of them.
+   * - "filter": `filter` is reduced to them.
+   * - "custom": src/node/api/scoping has a rule for this call.
+   * - "none": the call reveals nothing about a queue, or its right cannot be scoped.
+   */
+  readonly scope: "queue" | "task" | "filter" | "custom" | "none";
+  /**
+   * - "any": every node responds.
+   * - "leader-preferred": every node responds, but clients try the leader first.
+   * - "leader": other nodes forward the call.
+   * - "leader-batched": the handler forwards it, combined with concurrent calls.
+   */
+  readonly runsOn: "any" | "leader-preferred" | "leader" | "leader-batched";
+  /** An empty `id` is rejected as missing instead of reported as not found. */
+  readonly requiresId?: true;
+  /** The deadline of a client's first try, if the default is too short. */
+  readonly tryMs?: number;
+}
+
+type IfField<Name extends RpcName, Field, Then, Else = never> = Field extends keyof RequestOf<Name>
+  ? Then
+  : Else;
+
+/** Rejects a row that does not fit its request message. */
+type CheckedRow<Name extends RpcName> = RpcRow & {
+  scope:
+    | "custom"
+    | "none"
+    | IfField<Name, "name", "queue">
+    | IfField<Name, "id", "task">
+    | IfField<Name, "filter", "filter">;
+  requiresId?: IfField<Name, "id", true>;
+} & IfField<Name, "operation", { changes: true; runsOn: "leader" }, { changes?: never }> &
+  (Name extends UnaryName ? unknown : { scope: "custom" | "none"; runsOn: "any" });
+
+/** For calls that wait for Redis to catch up, or for an election. */
+const SLOW_TRY_MS = 4_000;
+/** Verification reads every task. */
+const VERIFY_TRY_MS = 600_000;
+
+/** Operations that nodes serve, by RPC name. */
+export const RPCS = {
+  submitTask: { route: "POST /tasks", right: "submit", scope: "custom", runsOn: "leader-batched" },
+  submitTasks: {
+    route: "POST /tasks/batch",
+    right: "submit",
+    scope: "custom",
+    runsOn: "leader-batched",
+  },
+  getTask: {
+    route: "GET /tasks/:id",
+    right: "read",
+    scope: "task",
+    runsOn: "any",
+    requiresId: true,
+  },
+  listTasks: { route: "GET /tasks", right: "read", scope: "custom", runsOn: "any" },
+  listTaskLogs: {
+    route: "GET /tasks/:id/logs",
+    right: "read",
+    scope: "custom",
+    runsOn: "any",
+    requiresId: true,
+  },
+  whyTask: {
+    route: "GET /tasks/:id/why",
+    right: "read",
+    scope: "task",
+    runsOn: "leader",
+    requiresId: true,
+    tryMs: SLOW_TRY_MS,
+  },
+  cancelTask: {
+    route: "DELETE /tasks/:id",
+    right: "operate",
+    scope: "task",
+    runsOn: "leader",
+    changes: true,
+    requiresId: true,
+    tryMs: SLOW_TRY_MS,
+  },
+  retryTask: {
+    route: "POST /tasks/:id/retry",
+    right: "operate",
+    scope: "custom",
+    runsOn: "leader",
+    changes: true,
+    requiresId: true,
+    tryMs: SLOW_TRY_MS,
+  },
+  countTasks: { right: "read", scope: "filter", runsOn: "any" },
+  changeTasks: {
+    route: "POST /tasks/actions",
+    right: "operate",
+    scope: "filter",
+    runsOn: "leader",
+    changes: true,
+    tryMs: SLOW_TRY_MS,
+  },
+  watchTasks: { right: "read", scope: "custom", runsOn: "any" },
+
+  groupDeadLetters: {
+    route: "GET /dead-letters/groups",
+    right: "read",
+    scope: "filter",
+    runsOn: "any",
+  },
+  retryDeadLetters: {
+    route: "POST /dead-letters/retry",
+    right: "operate",
+    scope: "custom",
+    runsOn: "leader",
+    changes: true,
+    tryMs: SLOW_TRY_MS,
+  },
+  dropDeadLetters: {
+    route: "DELETE /dead-letters",
+    right: "operate",
+    scope: "custom",
+    runsOn: "leader",
+    changes: true,
+    tryMs: SLOW_TRY_MS,
+  },
+
+  listQueues: { route: "GET /queues", right: "read", scope: "custom", runsOn: "leader" },
+  getQueue: { route: "GET /queues/:name", right: "read", scope: "queue", runsOn: "leader" },
+  limitQueue: {
+    route: "PUT /queues/:name",
+    right: "operate",
+    scope: "queue",
+    runsOn: "leader",
+    changes: true,
+  },
+  pauseQueue: {
+    route: "POST /queues/:name/pause",
+    right: "operate",
+    scope: "queue",
+    runsOn: "leader",
+    changes: true,
+  },
+  resumeQueue: {
+    route: "POST /queues/:name/resume",
+    right: "operate",
+    scope: "queue",
+    runsOn: "leader",
+    changes: true,
+  },
+
+  listSchedules: { route: "GET /schedules", right: "read", scope: "custom", runsOn: "leader" },
+  getSchedule: { route: "GET /schedules/:name", right: "read", scope: "custom", runsOn: "leader" },
+  putSchedule: {
+    route: "PUT /schedules/:name",
+    right: "operate",
+    scope: "custom",
+    runsOn: "leader",
+    changes: true,
+  },
+  deleteSchedule: {
+    route: "DELETE /schedules/:name",
+    right: "operate",
+    scope: "custom",
+    runsOn: "leader",
+    changes: true,
+  },
+
+  getCluster: { route: "GET /cluster", right: "find", scope: "custom", runsOn: "leader-preferred" },
+  getStatistics: {
+    route: "GET /statistics",
+    right: "read",
+    scope: "custom",
+    runsOn: "leader-preferred",
+  },
+  listWorkers: { route: "GET /workers", right: "read", scope: "custom", runsOn: "leader" },
+  drainWorker: {
+    route: "POST /workers/:id/drain",
+    right: "admin",
+    scope: "none",
+    runsOn: "leader",
+    changes: true,
+    requiresId: true,
+  },
+  transferLeadership: {
+    route: "POST /cluster/transfer",
+    right: "admin",
+    scope: "none",
+    runsOn: "leader",
+    changes: true,
+    tryMs: SLOW_TRY_MS,
+  },
+  verify: {
+    route: "POST /cluster/verify",
+    right: "admin",
+    scope: "none",
+    runsOn: "leader",
+    tryMs: VERIFY_TRY_MS,
+  },
+  watchCluster: { right: "read", scope: "none", runsOn: "any" },
+  watchNode: { right: "read", scope: "none", runsOn: "any" },
+
+  listLinks: { route: "GET /chaos/links", right: "read", scope: "none", runsOn: "any" },
+  setLink: { route: "PUT /chaos/links", right: "admin", scope: "none", runsOn: "any" },
+  healLinks: { route: "DELETE /chaos/links", right: "admin", scope: "none", runsOn: "any" },
+} as const satisfies { [Name in RpcName]: CheckedRow<Name> };
+
+/** Every operation: the RPCs, and the routes that have no RPC of their own. */
+export const OPERATIONS = {
+  ...RPCS,
+  listDeadLetters: { route: "GET /dead-letters", right: "read" },
+  watchEvents: { route: "GET /events", right: "read" },
+  watchOverview: { route: "GET /overview", right: "read" },
+  getHealth: { route: "GET /health", right: "read" },
+  getLiveness: { route: "GET /health/live", right: "public" },
+  getReadiness: { route: "GET /health/ready", right: "public" },
+  getMetrics: { route: "GET /metrics", right: "read" },
+  listMetricsTargets: { route: "GET /metrics/targets", right: "read" },
+  controlNode: { route: "POST /chaos/nodes/:id", right: "admin" },
+  healAll: { route: "DELETE /chaos", right: "admin" },
+  getSession: { route: "GET /session", right: "public" },
+  logIn: { route: "POST /session", right: "public" },
+  logOut: { route: "DELETE /session", right: "public" },
+  listCalls: { route: "GET /", right: "public" },
+  getOpenApi: { route: "GET /openapi.json", right: "public" },
+  readDocs: { route: "GET /docs", right: "public" },
+  readGrpcDocs: { route: "GET /docs/grpc", right: "public" },
+} as const satisfies Record<string, OperationRow>;
+
+export type RoutedName = NamesWith<typeof OPERATIONS, { route: string }>;
+
+const HTTP_RIGHTS: ReadonlyMap<string | undefined, Right> = new Map([
+  ...Object.values<OperationRow>(OPERATIONS).map(
+    ({ route, right }): [string | undefined, Right] => [route, right],
+  ),
+  // Static files are not operations.
+  ["GET /assets/*", "public"],
+]);
+
+/**
+ * The right that a route requires. HEAD requires the same as GET.
+ * @throws Error if the route has no row, which prevents the gateway from starting
+ */
+export function httpRight(method: string, pattern: string): Right {
+  const route = `${method === "HEAD" ? "GET" : method} ${pattern}`;
+  const right = HTTP_RIGHTS.get(route);
+  if (right !== undefined) return right;
+  throw new Error(`${route} has no row in src/contract/operations.ts: add one with its right`);
+}

@@ -1,0 +1,142 @@
+// The schemas of responses. Only the OpenAPI document and tests load them: the gateway does not
+// validate what it sends.
+import { z } from "zod";
+import {
+  address,
+  anId,
+  aNode,
+  count,
+  date,
+  leader,
+  redisState,
+  role,
+  taskCounts,
+} from "../../contract/resources/schemas.js";
+import { backoffAnswer, payloadHidden } from "../../contract/resources/schemas.js";
+import { schemaOf } from "../../contract/resources/schemas.js";
+import { QUEUE } from "../../contract/resources/queue.js";
+import { SCHEDULE } from "../../contract/resources/schedule.js";
+import { CLUSTER, COUNTS, VERIFICATION, WORKERS } from "../../contract/resources/cluster.js";
+import { STATISTICS } from "../../contract/resources/statistics.js";
+
+export * from "../../contract/resources/schemas.js";
+export { overview } from "./overview.js";
+
+export const queue = schemaOf(QUEUE);
+export const schedule = schemaOf(SCHEDULE);
+export const workers = schemaOf(WORKERS);
+export const cluster = schemaOf(CLUSTER);
+export const verified = schemaOf(VERIFICATION);
+export const statistics = schemaOf(STATISTICS);
+
+export const health = z.object({
+  status: z.enum(["healthy", "degraded", "unhealthy"]),
+  leader,
+  redis: redisState,
+  workers: z.object({ total: count, active: count }).nullable(),
+  queues: schemaOf(COUNTS),
+  reasons: z.array(z.string()).meta({ description: "Why it is not healthy.", examples: [[]] }),
+});
+
+export const group = z
+  .object({
+    id: z.string().describe("Use as `group` in a query or filter."),
+    type: z.string(),
+    count,
+    error: z.object({ name: z.string(), message: z.string() }),
+    lastTaskId: z.string(),
+    firstDiedAt: date,
+    lastDiedAt: date,
+  })
+  .meta({
+    examples: [
+      {
+        id: "5d0c2f4e9b1a7c38",
+        type: "process",
+        count: 12,
+        error: { name: "Error", message: "order 17 is gone" },
+        lastTaskId: "01JD3V7Z8Q4W2N6T5R9XKBMCFA",
+        firstDiedAt: "2030-01-30T12:00:00.000Z",
+        lastDiedAt: "2030-01-31T12:00:00.000Z",
+      },
+    ],
+  });
+
+export const taken = {
+  ids: z.array(anId).describe("Dead tasks affected by the call."),
+  more: z.boolean().describe("More tasks match; repeat the call to process them."),
+};
+
+const unreachable = z.array(z.object({ id: aNode, reason: z.string() })).meta({ examples: [[]] });
+export const reach = z.object({
+  at: z.array(aNode).describe("Peers that applied the change."),
+  unreachable: unreachable.describe("Peers that could not be reached."),
+});
+
+export const links = z.object({
+  links: z.array(
+    z.object({
+      from: aNode,
+      to: aNode.meta({ examples: ["n2"] }),
+      cut: z.boolean(),
+      delayMs: count,
+      jitterMs: count,
+      loss: z.number(),
+      duplicate: z.number(),
+      bandwidthBytesPerSecond: count,
+      forMs: count,
+      healsInMs: count.describe("0 if the link does not heal automatically."),
+      at: z.array(aNode).describe("Peers that have the rule."),
+    }),
+  ),
+  unreachable,
+});
+
+export const session = z
+  .object({
+    name: z.string().describe("The token's name.").nullable(),
+    takesToken: z.boolean().describe("Whether calls require a token."),
+    may: z.array(
+      z.object({
+        right: z.enum(["read", "submit", "operate", "admin"]),
+        queues: z.array(z.string()).describe("Null means all queues.").nullable(),
+      }),
+    ),
+  })
+  .meta({
+    examples: [{ name: "ada", takesToken: true, may: [{ right: "read", queues: ["mail"] }] }],
+  });
+
+export const problem = z
+  .object({
+    type: z.string().describe("`urn:taskmesh:problem:` and the code."),
+    title: z.string(),
+    status: z.int(),
+    detail: z.string().describe("A human-readable description of the problem and its remedy."),
+    code: z.string().describe("Stable, machine-readable error code."),
+    field: z.string().describe("The first invalid field.").optional(),
+    errors: z
+      .array(z.object({ field: z.string(), message: z.string() }))
+      .describe("Up to 20 invalid fields.")
+      .optional(),
+    instance: z.string().describe("The requested path.").optional(),
+  })
+  .meta({
+    examples: [
+      {
+        type: "urn:taskmesh:problem:invalid_field",
+        title: "Unprocessable Entity",
+        status: 422,
+        detail: 'priority: must be "high", "normal", "low" or an integer from 0 to 9',
+        code: "invalid_field",
+        field: "priority",
+        errors: [
+          {
+            field: "priority",
+            message: 'must be "high", "normal", "low" or an integer from 0 to 9',
+          },
+        ],
+        instance: "/tasks",
+      },
+    ],
+  });

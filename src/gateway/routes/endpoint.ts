@@ -1,0 +1,113 @@
+// The HTTP side of an operation: its schemas, its documentation and its translation to an RPC.
+import type { FastifyInstance, FastifyReply, FastifyRequest, RouteOptions } from "fastify";
+import type { z } from "zod";
+import {
+  OPERATIONS,
+  type RequestOf,
+  type ResponseOf,
+  type RoutedName,
+  type UnaryName,
+} from "../../contract/operations.js";
+import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
+import { takesNoQuery, takesNothing } from "../http/validated.js";
+import type { CallerMesh } from "../mesh.js";
+import type { ErrorCode } from "../openapi/error-codes.js";
+import type * as responses from "../openapi/responses.js";
+import { operationOf } from "../operation.js";
+import type { RouteContext } from "../route-context.js";
+
+export interface Description {
+  readonly summary: string;
+  /** Markdown. */
+  readonly description?: string;
+  readonly query?: z.ZodObject;
+  readonly body?: {
+    readonly schema: z.ZodType;
+    readonly optional?: true;
+    /** By title. A test sends each one to a mesh. */
+    readonly examples: Readonly<Record<string, unknown>>;
+  };
+  /** The gateway responds even if the mesh does not. */
+  readonly local?: true;
+  /** Request headers specific to this call, with their descriptions. */
+  readonly headers?: Readonly<Record<string, string>>;
+  /** Success statuses, with their descriptions. Default: 200. */
+  readonly statuses?: Readonly<Record<number, string>>;
+  /** The JSON response. A function, so that response schemas are not built at start-up. */
+  readonly response?: (schemas: typeof responses) => z.ZodType;
+  /** A response in another media type. */
+  readonly text?: { readonly mediaType: string; readonly example?: string };
+  /** Error codes in addition to the common ones. */
+  readonly errors?: readonly ErrorCode[];
+}
+
+type ParamsOf<Route> = Route extends `${string}:${infer Rest}`
+  ? Rest extends `${infer Name}/${infer Tail}`
+    ? Name | ParamsOf<Tail>
+    : Rest
+  : never;
+
+type CallableName = Exclude<UnaryName, "submitTask" | "submitTasks">;
+
+export interface Call<Name extends RoutedName> {
+  readonly request: FastifyRequest;
+  readonly reply: FastifyReply;
+  readonly params: Readonly<Record<ParamsOf<(typeof OPERATIONS)[Name]["route"]>, string>>;
+  readonly context: RouteContext;
+  /** The mesh, with the caller's permissions. */
+  readonly mesh: CallerMesh;
+  /** Calls this operation's RPC on `mesh`. A change gets its identity from `Idempotency-Key`. */
+  readonly rpc: Name extends CallableName
+    ? (
+        request: Omit<RequestOf<Name>, "operation">,
+        limits?: CallLimits,
+      ) => Promise<ResponseOf<Name>>
+    : never;
+}
+
+export interface Endpoint<Name extends RoutedName> extends Description {
+  /** Replaces the default, which rejects a query or body that the endpoint does not declare. */
+  readonly preHandler?: RouteOptions["preHandler"];
+  /** "manual": the route has its own state or body parser, and `buildServer` adds it separately. */
+  readonly handle: "manual" | ((call: Call<Name>) => unknown);
+}
+
+export type Endpoints = { readonly [Name in RoutedName]: Endpoint<Name> };
+
+/** Endpoints on one subject: a tag in the OpenAPI document. */
+export interface Section {
+  readonly title: string;
+  readonly description: string;
+  readonly endpoints: Partial<Endpoints>;
+}
+
+export function routeOf(name: RoutedName): { readonly method: string; readonly url: string } {
+  const [method = "", url = ""] = OPERATIONS[name].route.split(" ");
+  return { method, url };
+}
+
+export function addEndpoint<Name extends RoutedName>(
+  app: FastifyInstance,
+  name: Name,
+  endpoints: Endpoints,
+  context: RouteContext,
+): void {
+  const { handle, query, body, preHandler }: Endpoint<Name> = endpoints[name];
+  if (handle === "manual") return;
+  const changes = "changes" in OPERATIONS[name];
+  const rejectUndeclared = body === undefined ? takesNothing : takesNoQuery;
+  app.route({
+    ...routeOf(name),
+    preHandler: preHandler ?? (query === undefined ? rejectUndeclared : []),
+    handler: (request, reply) => {
+      const mesh = context.meshOf(request);
+      const rpc = (message: object, limits?: CallLimits): Promise<unknown> =>
+        mesh.call(
+          name as CallableName,
+          changes ? { ...message, operation: operationOf(request) } : message,
+          limits,
+        );
+      return handle({ request, reply, params: request.params, context, mesh, rpc } as Call<Name>);
+    },
+  });
+}

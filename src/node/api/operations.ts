@@ -1,0 +1,176 @@
+// Builds the public gRPC services from the operation table. After the server's access check, a call
+// passes through queue scoping, the id check and forwarding, and then reaches its handler.
+import { randomUUID } from "node:crypto";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import type { MethodDefinition, ServiceDefinition, UntypedHandleCall } from "@grpc/grpc-js";
+import { QueueError } from "../../contract/errors.js";
+import {
+  type RpcName,
+  type RpcRow,
+  RPCS,
+  type ServiceName,
+  SERVICES,
+  type UnaryName,
+} from "../../contract/operations.js";
+import type { Operation } from "../../gen/mesh/v1/operation.js";
+import type { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
+import type { ServedService } from "../../rpc/transport/caller-identity.js";
+import type { EdgeLog } from "../../rpc/transport/edge-log.js";
+import { identified, newOperation } from "../../rpc/transport/operation-id.js";
+import { type PeerStub, stubOf } from "../../rpc/transport/unary-client.js";
+import type { Forwarder } from "./forwarding/forwarding.js";
+import { MESH_RULES } from "./narrowing/mesh-rules.js";
+import { type FindTask, NarrowCaller, type ScopeRules } from "./narrowing/narrow-caller.js";
+import { TASK_RULES } from "./narrowing/task-rules.js";
+import { serializedOnce } from "./once-per-object.js";
+import { reachIn } from "./server/caller-reach.js";
+import { streamHandler } from "./server/stream-call.js";
+import { type CallContext, unaryHandler } from "./server/unary-call.js";
+import type { Handlers, TaskReads } from "./task-backend.js";
+
+/** The request fields that a row can refer to. The table's type checks that the request has them. */
+interface Request {
+  readonly id: string;
+  readonly name: string;
+  readonly filter: TaskFilter | undefined;
+  readonly operation?: Operation | undefined;
+}
+
+// Handlers and rules are checked against their messages where they are defined.
+type Method = MethodDefinition<Request, unknown>;
+type Unary = (request: Request, context: CallContext) => unknown;
+type Stream = (request: Request, signal: AbortSignal) => AsyncIterable<unknown>;
+type Ask = (name: UnaryName, request: Request) => Promise<unknown>;
+type UnaryRule = (request: Request, caller: NarrowCaller, ask: Ask) => Promise<unknown>;
+type StreamRule = (message: unknown, caller: NarrowCaller) => unknown;
+
+const CUSTOM_RULES: Partial<Record<RpcName, unknown>> = {
+  ...TASK_RULES,
+  ...MESH_RULES,
+} satisfies ScopeRules;
+
+const DEFINITIONS: Readonly<Record<ServiceName, ServiceDefinition>> = {
+  ...SERVICES,
+  // Watchers share their messages, so each message is serialized once.
+  tasks: { ...SERVICES.tasks, watchTasks: serializedOnce(SERVICES.tasks.watchTasks) },
+};
+
+const NEVER_ABORTED = new AbortController().signal;
+
+export interface OperationParts {
+  readonly forwarder: Forwarder;
+  /** Finds the queue of a task, for scoping. */
+  readonly reads: Pick<TaskReads, "get">;
+  readonly log: EdgeLog;
+}
+
+export function serveOperations<Service extends ServiceName>(
+  service: Service,
+  handlers: Handlers<Service>,
+  { forwarder, reads, log }: OperationParts,
+): ServedService {
+  const definition: ServiceDefinition = DEFINITIONS[service];
+  const findTask: FindTask = (id) =>
+    reads.get({ id, waitMs: 0, linearizable: false, minIndex: 0 }, NEVER_ABORTED);
+  const unscoped = {} as Record<UnaryName, Unary>;
+
+  function serveUnary(name: UnaryName, method: Method, handler: Unary): UntypedHandleCall {
+    const { runsOn, requiresId }: RpcRow = RPCS[name];
+    const routed = runsOn === "leader" ? onLeader(name, method, handler, forwarder) : handler;
+    unscoped[name] = requiresId === true ? requiringId(routed) : routed;
+    const rule = scopeRule(name, method);
+    return unaryHandler((request: Request, context) => {
+      const reach = reachIn(context.metadata);
+      if (rule === undefined || reach === undefined)
+        return Promise.resolve(unscoped[name](request, context));
+      const caller = new NarrowCaller(reach, findTask);
+      const ask: Ask = async (other, scoped) =>
+        await unscoped[other](caller.asHisOwn(scoped) as Request, context);
+      return rule(request, caller, ask).then((response) => caller.shown(response));
+    }, log);
+  }
+
+  function serveStream(name: RpcName, handler: Stream): UntypedHandleCall {
+    const rule = CUSTOM_RULES[name] as StreamRule | undefined;
+    return streamHandler((request: Request, signal, metadata) => {
+      const messages = handler(request, signal);
+      const reach = reachIn(metadata);
+      if (rule === undefined || reach === undefined) return messages;
+      return scopedStream(messages, rule, new NarrowCaller(reach, findTask));
+    }, log);
+  }
+
+  const implementation: Record<string, UntypedHandleCall> = {};
+  for (const [name, method] of Object.entries<Method>(definition)) {
+    const handler: unknown = Reflect.get(handlers, name);
+    implementation[name] = method.responseStream
+      ? serveStream(name as RpcName, handler as Stream)
+      : serveUnary(name as UnaryName, method, handler as Unary);
+  }
+  return { definition, implementation };
+}
+
+function requiringId(handler: Unary): Unary {
+  return (request, context) => {
+    if (request.id === "") throw new QueueError("invalid_field", "id is required", { field: "id" });
+    return handler(request, context);
+  };
+}
+
+/** Runs the handler if this node leads, and forwards the call otherwise. */
+function onLeader(name: UnaryName, method: Method, handler: Unary, forwarder: Forwarder): Unary {
+  const { changes }: RpcRow = RPCS[name];
+  const stub: PeerStub<Request, unknown> = stubOf(name);
+  return (request, context) => {
+    const local = async (own: Request): Promise<unknown> => await handler(own, context);
+    if (changes !== true) return forwarder.run({ request, repeat: "none", local, stub }, context);
+    // A change needs an identity before it is forwarded, so that resending it is safe.
+    const run = (operation: Operation): Promise<unknown> =>
+      forwarder.run(
+        { request: identified(request, operation, method), repeat: "same", local, stub },
+        context,
+      );
+    if (request.operation !== undefined) return run(request.operation);
+    const id = randomUUID();
+    return forwarder.inLogTime((nowMs) => run(newOperation(nowMs, id)));
+  };
+}
+
+function scopeRule(name: UnaryName, method: Method): UnaryRule | undefined {
+  switch (RPCS[name].scope) {
+    case "none":
+      return undefined;
+    case "custom":
+      return CUSTOM_RULES[name] as UnaryRule;
+    case "queue":
+      return async (request, caller, ask) => {
+        caller.requireQueue(request.name, "name");
+        return ask(name, request);
+      };
+    case "task":
+      return async (request, caller, ask) => {
+        if (request.id !== "") await caller.requireTask(request.id);
+        return ask(name, request);
+      };
+    case "filter":
+      return async (request, caller, ask) => {
+        const filter = caller.filter(request.filter);
+        // None of the caller's queues match, so the response is the empty message.
+        if (filter === undefined) return method.responseDeserialize(Buffer.alloc(0));
+        return ask(name, { ...request, filter });
+      };
+  }
+}
+
+async function* scopedStream(
+  messages: AsyncIterable<unknown>,
+  rule: StreamRule,
+  caller: NarrowCaller,
+): AsyncIterable<unknown> {
+  for await (const message of messages) {
+    const visible = rule(message, caller);
+    // A long run of hidden messages must not block the event loop.
+    if (visible === undefined) await nextTurn();
+    else yield visible;
+  }
+}
