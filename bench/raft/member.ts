@@ -1,6 +1,6 @@
 // A process of the cluster: Raft over its own folder and gRPC links, with a state machine that only
 // counts. Arguments: id, data folder, all ids.
-import { createRaftService } from "../../src/node/api/raft-service.js";
+import { createRaftService } from "../../src/node/api/peers/raft-service.js";
 import { createGrpcServer } from "../../src/node/api/server/server.js";
 import { configSchema } from "../../src/platform/config/schema.js";
 import { RaftServiceService } from "../../src/gen/raft/v1/raft.js";

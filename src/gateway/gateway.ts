@@ -15,13 +15,13 @@ import { endpointOf } from "../platform/redis/endpoint.js";
 import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { openTracing } from "../platform/tracing/open-tracing.js";
 import type { Tracing } from "../platform/tracing/tracing.js";
-import { STOP_GRACE_MS } from "./fixed-bounds.js";
+import { STOP_GRACE_MS } from "./http/fixed-bounds.js";
 import { GatewayCertificates } from "./gateway-certificates.js";
 import { MeshClient } from "../rpc/calls/mesh-client.js";
 import { Overview } from "./overview/overview.js";
 import type { ProcessControl } from "./process-control.js";
 import { buildServer } from "./server.js";
-import type { SubmissionSpans } from "./submission-spans.js";
+import type { SubmissionSpans } from "./submissions/submission-spans.js";
 
 /** Used where the configuration names no Redis: its standard address. */
 const DEFAULT_REDIS_URL = "redis://127.0.0.1:6379";
@@ -127,7 +127,7 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
 
 /** Loads OpenTelemetry only where it is used. */
 async function openSpans(tracing: Tracing): Promise<SubmissionSpans> {
-  const module = await import("./submission-spans.js");
+  const module = await import("./submissions/submission-spans.js");
   return new module.SubmissionSpans(tracing);
 }
 

@@ -4,8 +4,8 @@ import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest }
 import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { type AnswerBudget, boundAnswers } from "./http/answer-budget.js";
 import { boundBodies } from "./http/body-budget.js";
-import { gateCalls } from "./call-gate.js";
-import { meshesOf } from "./caller-meshes.js";
+import { gateCalls } from "./http/call-gate.js";
+import { meshesOf } from "./mesh.js";
 import { answerClientError, toProblem } from "./http/to-problem.js";
 import type { GatewayCertificates } from "./gateway-certificates.js";
 import { measureRequests } from "./http/http-metrics.js";
@@ -18,7 +18,7 @@ import {
   LEAST_BODY_BYTES,
   REQUEST_TIMEOUT_MS,
   SLOW_BODY_BYTES,
-} from "./fixed-bounds.js";
+} from "./http/fixed-bounds.js";
 import type { BodyPace } from "./http/body-pool.js";
 import { MethodTable } from "./http/method-table.js";
 import {
@@ -28,7 +28,7 @@ import {
   retryAfterSeconds,
 } from "./http/problem.js";
 import { requireQueryText } from "./http/validated.js";
-import type { RouteContext } from "./route-context.js";
+import type { RouteContext } from "./routes/context.js";
 import { controlNodeRoute } from "./routes/chaos.js";
 import { dashboardRoutes } from "./routes/dashboard.js";
 import { eventRoutes } from "./routes/events.js";
@@ -38,7 +38,7 @@ import { referenceRoutes } from "./routes/reference.js";
 import { sessionRoutes } from "./routes/session.js";
 import { taskBatchRoutes } from "./routes/task-batch.js";
 import { addSafeHeaders } from "./http/safe-headers.js";
-import { SessionCookie } from "./session-cookie.js";
+import { SessionCookie } from "./http/session-cookie.js";
 import { pathPrefix } from "./http/public-address.js";
 import type { RoutedName } from "../contract/operations.js";
 import { addEndpoint } from "./routes/endpoint.js";

@@ -1,7 +1,7 @@
 // Calls that the gateway carries out by itself are done once for each key, whatever its clock shows.
 import type { FastifyRequest } from "fastify";
 import { afterEach, expect, test, vi } from "vitest";
-import { AnsweredCalls } from "../../src/gateway/answered-calls.js";
+import { AnsweredCalls } from "../../src/gateway/http/idempotency.js";
 
 const MINUTE_MS = 60_000;
 const request = {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { isPlainSubmission, submission } from "../../src/gateway/submission-schema.js";
+import { isPlainSubmission, submission } from "../../src/gateway/submissions/submission-schema.js";
 
 const TEXTS = [
   "",

@@ -1,7 +1,7 @@
 // The reference of the HTTP calls, held to a real mesh: what it shows is sent, and what comes back is as it says.
 import { randomUUID } from "node:crypto";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { OpenApi } from "../../src/gateway/openapi/open-api.js";
+import type { OpenApi } from "../gateway/openapi/open-api.js";
 import { differenceFrom, type SeenAnswer } from "../gateway/openapi/description-check.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";

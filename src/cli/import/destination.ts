@@ -1,7 +1,7 @@
 // The mesh's side of an import: stores tasks and schedules, or predicts the result for a dry run.
 import { isDeepStrictEqual } from "node:util";
 import type { Config } from "../../platform/config/schema.js";
-import { submission } from "../../gateway/submission-schema.js";
+import { submission } from "../../gateway/submissions/submission-schema.js";
 import { SCHEDULE_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import {
   type GatewayClient,

@@ -4,13 +4,12 @@ import fastify, { type FastifySchema } from "fastify";
 import { z } from "zod";
 import { OPERATIONS, type RoutedName } from "../../contract/operations.js";
 import { VERSION } from "../../platform/config/version.js";
-import { name } from "../query-schema.js";
+import { name } from "../schemas/query-schema.js";
 import { type Description, routeOf } from "../routes/endpoint.js";
 import { SECTIONS } from "../routes/index.js";
-import { submission } from "../submission-schema.js";
+import { submission } from "../submissions/submission-schema.js";
 import { type ErrorCode, ERRORS, errorsOf } from "./error-codes.js";
-import { exampleOf } from "./example.js";
-import { type JsonSchemas, jsonSchemas } from "./json-schemas.js";
+import { exampleOf, type JsonSchemas, jsonSchemas } from "./json-schemas.js";
 import * as responses from "./responses.js";
 
 const JSON_TYPE = "application/json";

@@ -1,5 +1,7 @@
-// JSON Schemas of the zod schemas that check requests and describe answers.
+// Converts zod schemas to JSON Schemas, and builds examples from them.
 import { z } from "zod";
+
+// JSON Schemas of the zod schemas that check requests and describe answers.
 
 export type JsonSchema = z.core.JSONSchema.BaseSchema;
 
@@ -46,7 +48,7 @@ export function jsonSchemas(
 }
 
 /** The component that a reference names; undefined for what is none. */
-export function referredName(schema: JsonSchema): string | undefined {
+function referredName(schema: JsonSchema): string | undefined {
   return schema.$ref?.startsWith(REFERENCE) === true
     ? schema.$ref.slice(REFERENCE.length)
     : undefined;
@@ -70,5 +72,41 @@ function tidy(schema: JsonSchema): void {
   // A field that is refused with a reason of its own is as good as unknown.
   for (const [key, field] of Object.entries(schema.properties ?? {})) {
     if (typeof field === "object" && field.not !== undefined) delete schema.properties?.[key];
+  }
+}
+
+// An example of what a schema describes: put together from the examples of its parts.
+
+/** @param components what references name */
+export function exampleOf(
+  schema: JsonSchema,
+  components: Readonly<Record<string, JsonSchema>>,
+): unknown {
+  const inner = (part: JsonSchema["items"]): unknown =>
+    typeof part === "object" && !Array.isArray(part) ? exampleOf(part, components) : null;
+  const [given] = schema.examples ?? [];
+  if (given !== undefined) return given;
+  const referred = components[referredName(schema) ?? ""];
+  if (referred !== undefined) return inner(referred);
+  const [first] = schema.anyOf ?? schema.enum ?? [];
+  if (schema.anyOf !== undefined) return inner(first as JsonSchema);
+  if (first !== undefined) return first;
+  if (schema.const !== undefined) return schema.const;
+  // More than one type is one that may be null.
+  if (Array.isArray(schema.type)) return null;
+  switch (schema.type) {
+    case "object": {
+      const { properties = {}, required = [] } = schema;
+      return Object.fromEntries(required.map((key) => [key, inner(properties[key])]));
+    }
+    case "array":
+      return [inner(schema.items)];
+    case "integer":
+    case "number":
+      return schema.minimum ?? 0;
+    case "boolean":
+      return false;
+    default:
+      return schema.format === "date-time" ? "2030-01-31T12:00:00.000Z" : "…";
   }
 }

@@ -2,18 +2,14 @@
 // validate what it sends.
 import { z } from "zod";
 import {
-  address,
   anId,
   aNode,
   count,
   date,
   leader,
   redisState,
-  role,
-  taskCounts,
+  schemaOf,
 } from "../../contract/resources/schemas.js";
-import { backoffAnswer, payloadHidden } from "../../contract/resources/schemas.js";
-import { schemaOf } from "../../contract/resources/schemas.js";
 import { QUEUE } from "../../contract/resources/queue.js";
 import { SCHEDULE } from "../../contract/resources/schedule.js";
 import { CLUSTER, COUNTS, VERIFICATION, WORKERS } from "../../contract/resources/cluster.js";

@@ -3,7 +3,7 @@
 import type { ActiveLinkRule } from "../../gen/mesh/v1/chaos_service.js";
 import { type Worker, WorkerState } from "../../gen/mesh/v1/cluster_service.js";
 import { type NodeStanding, RaftRole } from "../../gen/mesh/v1/node_watch.js";
-import { judge } from "../health.js";
+import { judge } from "./health.js";
 import type { HeldState } from "../process-control.js";
 import type {
   Frame,

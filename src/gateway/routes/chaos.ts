@@ -2,27 +2,109 @@
 // allows it.
 import { setTimeout as pause } from "node:timers/promises";
 import type { FastifyInstance } from "fastify";
-import { type LinkControl, type LinkReach, UnknownPeer } from "../../rpc/links/link-control.js";
-import { outerFieldOf } from "../../rpc/links/link-rule-codec.js";
-import { InvalidLinkRule } from "../../rpc/links/link-rule.js";
-import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
-import { AnsweredCalls } from "../answered-calls.js";
-import {
-  linkPairFrom,
-  linkRuleFrom,
-  processActionFrom,
-  linkBody,
-  pairQuery,
-  processBody,
-} from "../chaos-schema.js";
-import { MeshRefusal, unavailable } from "../../rpc/calls/mesh-refusal.js";
-import { takesNoQuery } from "../http/validated.js";
-import { HttpProblem, invalidFields } from "../http/problem.js";
-import { NOT_SUPERVISED, ProcessRefusal, type ProcessRefusalReason } from "../process-control.js";
-import { requireBody } from "../http/request-body.js";
-import type { RouteContext } from "../route-context.js";
 import { z } from "zod";
+import { MeshRefusal, unavailable } from "../../rpc/calls/mesh-refusal.js";
+import {
+  type LinkPair,
+  type LinkControl,
+  type LinkReach,
+  UnknownPeer,
+} from "../../rpc/links/link-control.js";
+import { outerFieldOf } from "../../rpc/links/link-rule-codec.js";
+import {
+  isHarmless,
+  type LinkRule,
+  MAX_BYTES_PER_SECOND,
+  MAX_DELAY_MS,
+  MAX_JITTER_MS,
+  MAX_RULE_MS,
+  PEER_NAME,
+  InvalidLinkRule,
+} from "../../rpc/links/link-rule.js";
+import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
+import { AnsweredCalls } from "../http/idempotency.js";
+import { invalidFields, HttpProblem } from "../http/problem.js";
+import { requireBody } from "../http/request-body.js";
+import { validated, takesNoQuery } from "../http/validated.js";
+import {
+  type ProcessAction,
+  NOT_SUPERVISED,
+  ProcessRefusal,
+  type ProcessRefusalReason,
+} from "../process-control.js";
+import type { RouteContext } from "./context.js";
 import { routeOf, type Section } from "./endpoint.js";
+
+// What the calls of /chaos/links take.
+
+const peer = z.string().regex(PEER_NAME, 'must be the id of a node, "gateway" or "redis"');
+const share = z.number().min(0).max(1).default(0);
+const upTo = (max: number) => z.int().min(0).max(max).default(0);
+
+/** The body of PUT /chaos/links. */
+const linkBody = z.strictObject({
+  from: peer,
+  to: peer,
+  both: z.boolean().default(false).describe("Apply the rule in both directions."),
+  cut: z.boolean().default(false).describe("Silently drop all traffic."),
+  delayMs: upTo(MAX_DELAY_MS).describe("Delay added to all traffic."),
+  jitterMs: upTo(MAX_JITTER_MS).describe("Maximum additional random delay."),
+  loss: share.describe("Fraction of Raft messages to drop; other traffic is delayed instead."),
+  duplicate: share.describe("Fraction of Raft messages to deliver twice."),
+  bandwidthBytesPerSecond: upTo(MAX_BYTES_PER_SECOND).describe("0 means unlimited."),
+  forMs: upTo(MAX_RULE_MS).describe("Time until the link heals automatically; 0 means never."),
+});
+
+/** The body of POST /chaos/nodes/{id}. */
+const processBody = z
+  .strictObject({
+    action: z.enum(["freeze", "resume", "kill", "restart"]),
+    forMs: upTo(MAX_RULE_MS).describe("Time until a `freeze` or `kill` is undone; 0 means never."),
+  })
+  .refine(({ action, forMs }) => forMs === 0 || action === "freeze" || action === "kill", {
+    path: ["forMs"],
+    error: "applies only to freeze and kill",
+  });
+
+/** @throws HttpProblem 422 naming every field at fault */
+function processActionFrom(body: unknown): {
+  readonly action: ProcessAction;
+  readonly forMs: number;
+} {
+  return validated(processBody, body);
+}
+
+const flag = z.enum(["true", "false"]).transform((text) => text === "true");
+
+/** The query of DELETE /chaos/links, where it is for one link. */
+const pairQuery = z.strictObject({ from: peer, to: peer, both: flag.default(false) });
+
+/** @throws HttpProblem 422 naming every field at fault */
+function linkRuleFrom(body: unknown): { readonly rule: LinkRule; readonly both: boolean } {
+  const { both, loss, duplicate, bandwidthBytesPerSecond, ...same } = validated(linkBody, body);
+  const rule = {
+    ...same,
+    lossRate: loss,
+    duplicateRate: duplicate,
+    bytesPerSecond: bandwidthBytesPerSecond,
+  };
+  if (isHarmless(rule)) {
+    const remedy =
+      "specify a fault: cut, delayMs, jitterMs, loss, duplicate or bandwidthBytesPerSecond; " +
+      "DELETE /chaos/links heals the link";
+    throw invalidFields([{ field: "cut", message: remedy }]);
+  }
+  return { rule, both };
+}
+
+/**
+ * The links that a query names; undefined for all.
+ * @throws HttpProblem 422 naming every field at fault
+ */
+function linkPairFrom(query: unknown): LinkPair | undefined {
+  const isEmpty = typeof query === "object" && query !== null && Object.keys(query).length === 0;
+  return isEmpty ? undefined : validated(pairQuery, query);
+}
 
 /** How long nodes are waited for that were frozen or killed. */
 const RELEASED_ANSWER_MS = 5_000;

@@ -1,10 +1,15 @@
 // /workers, /cluster and /health. Health checks report a missing leader instead of waiting for one.
 import { z } from "zod";
 import { clientSignal } from "../http/client-gone.js";
-import { clusterView, verifyView, logTimeView, workerView } from "../../contract/resources/cluster.js";
+import {
+  clusterView,
+  verifyView,
+  logTimeView,
+  workerView,
+} from "../../contract/resources/cluster.js";
 import { validated } from "../http/validated.js";
-import { operationOf } from "../operation.js";
-import { healthReport } from "../health.js";
+import { operationOf } from "../http/idempotency.js";
+import { healthReport } from "../overview/health.js";
 import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
 import { HttpProblem } from "../http/problem.js";
 import { present } from "../../rpc/calls/answers.js";

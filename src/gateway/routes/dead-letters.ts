@@ -1,16 +1,60 @@
 // /dead-letters: look at what has failed for good, run it again, drop it.
+import { z } from "zod";
+import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import { splitList } from "../../contract/input/text-rule.js";
 import { deadLetterJson, pageEnd } from "../../contract/resources/task.js";
 import type { DeadLetterGroup } from "../../gen/mesh/v1/task_selection.js";
-import { selectionFrom, deadLetterBody, deadLetterQuery } from "../dead-letter-schema.js";
+import type { DeadLetterSelection } from "../../gen/mesh/v1/task_service.js";
+import { validated } from "../http/validated.js";
+import { name, pageLimit, plainText } from "../schemas/query-schema.js";
 import {
   deadLettersRequestFrom,
   groupsRequestFrom,
   deadLettersQuery,
   groupsQuery,
-} from "../task-query.js";
-import { sendJson } from "../route-context.js";
-import { z } from "zod";
+} from "../schemas/task-query.js";
+import { sendJson } from "./context.js";
 import type { Section } from "./endpoint.js";
+
+// Which dead tasks are to be run again or dropped: by id, or the newest that match.
+
+const MAX_SELECTED = 1_000;
+
+const ids = z.array(z.string().min(1).max(64)).min(1).max(MAX_SELECTED);
+const filter = {
+  type: plainText(SUBMISSION_LIMITS.typeLength).optional(),
+  queue: name.optional(),
+};
+
+/** As a JSON object. */
+const deadLetterBody = z.strictObject({
+  ids: ids.describe("Task ids. Cannot be combined with other fields.").optional(),
+  ...filter,
+  limit: z.int().min(1).max(MAX_SELECTED).describe("Default 1,000, newest first.").optional(),
+});
+
+/** As a query string. */
+const deadLetterQuery = z.strictObject({
+  ids: z
+    .string()
+    .transform(splitList)
+    .pipe(ids)
+    .describe("Comma-separated task ids. Cannot be combined with other parameters.")
+    .optional(),
+  ...filter,
+  limit: pageLimit.describe("Default 1,000, newest first.").optional(),
+});
+
+/**
+ * @param query looked at where there is no body; undefined: the call takes none
+ * @throws HttpProblem 422 naming every field at fault
+ */
+function selectionFrom(body: unknown, query?: unknown): DeadLetterSelection {
+  const inQuery = query !== undefined && (body === undefined || body === null);
+  const asked = inQuery ? validated(deadLetterQuery, query) : validated(deadLetterBody, body ?? {});
+  const { ids: chosen = [], type = "", queue = "", limit = 0 } = asked;
+  return { ids: chosen, type, queue, limit };
+}
 
 export const deadLetterSection = {
   title: "Dead letters",

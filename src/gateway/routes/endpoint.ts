@@ -13,8 +13,8 @@ import { takesNoQuery, takesNothing } from "../http/validated.js";
 import type { CallerMesh } from "../mesh.js";
 import type { ErrorCode } from "../openapi/error-codes.js";
 import type * as responses from "../openapi/responses.js";
-import { operationOf } from "../operation.js";
-import type { RouteContext } from "../route-context.js";
+import { operationOf } from "../http/idempotency.js";
+import type { RouteContext } from "./context.js";
 
 export interface Description {
   readonly summary: string;

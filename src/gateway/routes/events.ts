@@ -6,8 +6,8 @@ import { clientSignal } from "../http/client-gone.js";
 import { positionAfter, type WatchPosition, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { clusterFrame, framesOf, EventWriter } from "../http/event-stream.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
-import { eventsRequestFrom, eventsQuery } from "../query-schema.js";
-import type { RouteContext } from "../route-context.js";
+import { eventsRequestFrom, eventsQuery } from "../schemas/query-schema.js";
+import type { RouteContext } from "./context.js";
 import { routeOf, type Section } from "./endpoint.js";
 import { overviewQuery } from "./overview.js";
 

@@ -3,9 +3,9 @@
 import type { FastifyInstance } from "fastify";
 import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
 import { Metrics } from "../../platform/telemetry/metrics.js";
-import { MetricsTargets } from "../metrics-targets.js";
-import { statisticsRequestFrom, statisticsQuery } from "../query-schema.js";
-import type { RouteContext } from "../route-context.js";
+import { MetricsTargets } from "./metrics-targets.js";
+import { statisticsRequestFrom, statisticsQuery } from "../schemas/query-schema.js";
+import type { RouteContext } from "./context.js";
 import { statisticsView } from "../../contract/resources/statistics.js";
 import { z } from "zod";
 import { routeOf, type Section } from "./endpoint.js";

@@ -5,7 +5,7 @@ import { clientSignal } from "../http/client-gone.js";
 import { EventWriter } from "../http/event-stream.js";
 import { OVERVIEW_ID } from "../overview/timeline.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
-import type { RouteContext } from "../route-context.js";
+import type { RouteContext } from "./context.js";
 import { validated } from "../http/validated.js";
 import { routeOf } from "./endpoint.js";
 

@@ -1,6 +1,6 @@
 // /queues: what is set for named queues, and how many tasks they have.
-import { namedPageFrom, namedPageQuery } from "../query-schema.js";
-import { limitsFrom, queueView, queueLimits } from "../queue-schema.js";
+import { namedPageFrom, namedPageQuery } from "../schemas/query-schema.js";
+import { limitsFrom, queueView, queueLimits } from "../schemas/queue-schema.js";
 import { requireBody } from "../http/request-body.js";
 import { invalidFields } from "../http/problem.js";
 import { z } from "zod";

@@ -4,7 +4,7 @@ import type { FastifyInstance } from "fastify";
 import { ERRORS } from "../openapi/error-codes.js";
 import { fieldList, html } from "../openapi/page/html.js";
 import { takesNothing } from "../http/validated.js";
-import { sendJson } from "../route-context.js";
+import { sendJson } from "./context.js";
 import { pathPrefix, publicAddress, VARY_BY_ADDRESS } from "../http/public-address.js";
 
 /** Built from src/dashboard/reference.html. The path is the same from src and from dist. */

@@ -1,10 +1,10 @@
 // /schedules: tasks that are submitted at the times of a cron expression.
 import { present } from "../../rpc/calls/answers.js";
-import { namedPageFrom, namedPageQuery } from "../query-schema.js";
+import { namedPageFrom, namedPageQuery } from "../schemas/query-schema.js";
 import { requireBody } from "../http/request-body.js";
-import { sendJson } from "../route-context.js";
+import { sendJson } from "./context.js";
 import { scheduleJson } from "../../contract/resources/schedule.js";
-import { scheduleFrom, schedule as scheduleBody } from "../schedule-schema.js";
+import { scheduleFrom, schedule as scheduleBody } from "../schemas/schedule-schema.js";
 import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";
 import type { Section } from "./endpoint.js";

@@ -4,11 +4,11 @@ import { z } from "zod";
 import type { Reach, Right } from "../../security/access/grants.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
 import { nameOf, type Principal, reachBy } from "../../security/access/principal.js";
-import { callerOf, knowCaller } from "../call-gate.js";
+import { callerOf, knowCaller } from "../http/call-gate.js";
 import { takesNoQuery, takesNothing, validated } from "../http/validated.js";
 import { HttpProblem } from "../http/problem.js";
 import { requireBody } from "../http/request-body.js";
-import { pageOf, type SessionCookie } from "../session-cookie.js";
+import { pageOf, type SessionCookie } from "../http/session-cookie.js";
 import { routeOf, type Section } from "./endpoint.js";
 
 /** Longer than any token. */

@@ -6,10 +6,10 @@ import { rejectSubmissionQuery } from "../http/validated.js";
 import type { CallerMesh } from "../mesh.js";
 import { HttpProblem, problemBody } from "../http/problem.js";
 import { requireBody, takeBodies } from "../http/request-body.js";
-import { isUnavailable, type RouteContext, sendJson } from "../route-context.js";
-import { submissionContext } from "../submission-context.js";
-import { submissionFrom, type SubmissionContext } from "../submission-schema.js";
-import { submittedJson } from "../submission-json.js";
+import { isUnavailable, type RouteContext, sendJson } from "./context.js";
+import { submissionContext } from "../submissions/submission-context.js";
+import { submissionFrom, type SubmissionContext } from "../submissions/submission-schema.js";
+import { submittedJson } from "../submissions/submission-json.js";
 import { toProblem } from "../http/to-problem.js";
 import { routeOf } from "./endpoint.js";
 

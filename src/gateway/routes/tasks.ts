@@ -1,22 +1,21 @@
 // /tasks: submit, inspect, cancel and retry tasks, singly or in bulk.
 import { clientSignal } from "../http/client-gone.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
-import { logJson, pageEnd, taskJson } from "../../contract/resources/task.js";
+import { logJson, pageEnd, taskJson, isEnd } from "../../contract/resources/task.js";
 import { rejectSubmissionQuery, validated } from "../http/validated.js";
-import { isEnd } from "../../contract/resources/task.js";
 import {
   getRequestFrom,
   logsRequestFrom,
   pageQuery,
   getQuery,
   logsQuery,
-} from "../query-schema.js";
+} from "../schemas/query-schema.js";
 import { requireBody } from "../http/request-body.js";
-import { sendJson, taskIdFrom } from "../route-context.js";
-import { submissionContext } from "../submission-context.js";
-import { submissionFrom, submission } from "../submission-schema.js";
-import { submittedJson } from "../submission-json.js";
-import { listRequestFrom, filterBody, filterOf, listQuery } from "../task-query.js";
+import { sendJson, taskIdFrom } from "./context.js";
+import { submissionContext } from "../submissions/submission-context.js";
+import { submissionFrom, submission } from "../submissions/submission-schema.js";
+import { submittedJson } from "../submissions/submission-json.js";
+import { listRequestFrom, filterBody, filterOf, listQuery } from "../schemas/task-query.js";
 import { whyView } from "../../contract/resources/why.js";
 import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";

@@ -4,7 +4,7 @@ import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
 import { QueueError } from "../../contract/errors.js";
 import type { LinkControl, LinkPair, LinkReach } from "../../rpc/links/link-control.js";
 import { invalidRule, ownRule, wireRule } from "../../rpc/links/link-rule-codec.js";
-import type { Handlers } from "./task-backend.js";
+import type { Handlers } from "./handlers.js";
 
 /** @param control undefined if chaos is disabled, in which case every call is rejected */
 export function chaosHandlers(control: LinkControl | undefined, self: string): Handlers<"chaos"> {

@@ -15,18 +15,18 @@ import {
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
 import type { ServedService } from "../../rpc/transport/caller-identity.js";
-import type { EdgeLog } from "../../rpc/transport/edge-log.js";
+import type { EdgeLog } from "../../rpc/transport/status.js";
 import { identified, newOperation } from "../../rpc/transport/operation-id.js";
 import { type PeerStub, stubOf } from "../../rpc/transport/unary-client.js";
 import type { Forwarder } from "./forwarding/forwarding.js";
-import { MESH_RULES } from "./narrowing/mesh-rules.js";
-import { type FindTask, NarrowCaller, type ScopeRules } from "./narrowing/narrow-caller.js";
-import { TASK_RULES } from "./narrowing/task-rules.js";
-import { serializedOnce } from "./once-per-object.js";
+import { MESH_RULES } from "./scoping/mesh-rules.js";
+import { type FindTask, NarrowCaller, type ScopeRules } from "./scoping/caller.js";
+import { TASK_RULES } from "./scoping/task-rules.js";
+import { serializedOnce } from "./server/once-per-object.js";
 import { reachIn } from "./server/caller-reach.js";
 import { streamHandler } from "./server/stream-call.js";
 import { type CallContext, unaryHandler } from "./server/unary-call.js";
-import type { Handlers, TaskReads } from "./task-backend.js";
+import type { Handlers, TaskReads } from "./handlers.js";
 
 /** The request fields that a row can refer to. The table's type checks that the request has them. */
 interface Request {

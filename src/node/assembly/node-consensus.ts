@@ -12,7 +12,7 @@ import type { Caller } from "../../rpc/transport/caller-identity.js";
 import type { ClientPool } from "../../rpc/transport/client-pool.js";
 import { problemFrom } from "../../rpc/transport/status.js";
 import type { StallWatch } from "../../worker/agent/stall-watch.js";
-import { probe } from "../api/liveness-service.js";
+import { probe } from "../api/peers/liveness-service.js";
 import { LeaderSessions } from "../leader/leader-sessions.js";
 import { leaderSettings } from "../leader/leader-settings.js";
 import { LeadershipTracker } from "../leader/leadership-tracker.js";

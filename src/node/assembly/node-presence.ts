@@ -1,7 +1,7 @@
 // Wires a node's three parts in crash detection: witness, worker and, while it leads, detector.
 import { introducing } from "../../rpc/transport/caller-identity.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
-import { inquire, PresenceService } from "../api/presence-service.js";
+import { inquire, PresenceService } from "../api/workers/presence-service.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
 import { CrashDetector } from "../presence/crash-detector.js";
 import { grpcDialer, PresenceStreams } from "../../worker/presence/presence-streams.js";

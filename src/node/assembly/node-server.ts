@@ -11,13 +11,13 @@ import {
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { chaosHandlers } from "../api/chaos-service.js";
 import { Forwarder } from "../api/forwarding/forwarding.js";
-import type { HealthService } from "../api/health-service.js";
+import type { HealthService } from "../api/server/health-service.js";
 import type { LinkControl } from "../../rpc/links/link-control.js";
-import { createLivenessService } from "../api/liveness-service.js";
-import { createMembershipService, type LeaderAdmissions } from "../api/membership-service.js";
-import type { PresenceService } from "../api/presence-service.js";
-import { createRaftService } from "../api/raft-service.js";
-import { createReflectionServices } from "../api/reflection-service.js";
+import { createLivenessService } from "../api/peers/liveness-service.js";
+import { createMembershipService, type LeaderAdmissions } from "../api/peers/membership-service.js";
+import type { PresenceService } from "../api/workers/presence-service.js";
+import { createRaftService } from "../api/peers/raft-service.js";
+import { createReflectionServices } from "../api/server/reflection-service.js";
 import { SubmissionForwarder } from "../api/forwarding/submission-forwarder.js";
 import {
   type ClusterReads,
@@ -27,12 +27,12 @@ import {
   clusterHandlers,
   type Handlers,
   taskHandlers,
-} from "../api/task-backend.js";
+} from "../api/handlers.js";
 import {
   createExternalWorkerService,
   type ExternalWorkerBackend,
-} from "../api/external-worker-service.js";
-import { createWorkerAttachService } from "../api/worker-attach-service.js";
+} from "../api/workers/external-worker-service.js";
+import { createWorkerAttachService } from "../api/workers/worker-attach-service.js";
 import {
   LivenessServiceService,
   type ProbeRequest,

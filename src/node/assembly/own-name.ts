@@ -2,7 +2,7 @@
 // was given its name, would vote beside it and be called in its place: it ends before anybody hears of it.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
-import { whoAnswers } from "../api/sighting.js";
+import { whoAnswers } from "../api/peers/sighting.js";
 import type { NodeRecord } from "../../platform/discovery/records.js";
 import { NodeFailure } from "./errors.js";
 

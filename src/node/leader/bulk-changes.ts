@@ -19,7 +19,7 @@ import type {
 } from "../../gen/mesh/v1/task_service.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import type { RaftNode } from "../../raft/index.js";
-import { requireSelection, type DeadLetters, type TakenDeadLetters } from "../api/task-backend.js";
+import { requireSelection, type DeadLetters, type TakenDeadLetters } from "../api/handlers.js";
 import { type ChangeableTasks, changeableBy, taskFilterOf } from "../reads/task-filter.js";
 import { refusal } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";

@@ -31,8 +31,8 @@ import {
   type RaftNode,
   TransferFailed,
 } from "../../raft/index.js";
-import type { LeaderAdmissions } from "../api/membership-service.js";
-import type { LeaderClusterOperations, LeaderTaskOperations } from "../api/task-backend.js";
+import type { LeaderAdmissions } from "../api/peers/membership-service.js";
+import type { LeaderClusterOperations, LeaderTaskOperations } from "../api/handlers.js";
 import type { MembershipKeeper } from "../membership/membership-keeper.js";
 import type { WorkerView } from "../reads/worker-view.js";
 import type { Audit } from "./audit.js";

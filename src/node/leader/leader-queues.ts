@@ -1,7 +1,7 @@
 // What clients ask of named queues, where this node leads: what is set for them comes from the log,
 // how many tasks they have from Redis and the table of assignments.
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
-import type { Handlers } from "../api/task-backend.js";
+import type { Handlers } from "../api/handlers.js";
 import type { QueueControls as Controls } from "../../gen/mesh/v1/queue.js";
 import type {
   LimitQueueRequest,

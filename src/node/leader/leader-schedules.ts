@@ -1,5 +1,5 @@
 // What clients ask of schedules, where this node leads.
-import type { Handlers } from "../api/task-backend.js";
+import type { Handlers } from "../api/handlers.js";
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import { openedSchedule } from "../../security/encryption/opened.js";
 import type { Seals } from "../../security/encryption/seals.js";

@@ -1,7 +1,7 @@
 // The leader's end of the workers' streams: sessions come and go, the leader of this term hears of
 // them, and every keepalive is answered with a lease.
-import { requireSuccessor } from "../api/worker-succession.js";
-import type { WorkerSession, WorkerSessions } from "../api/worker-attach-service.js";
+import { requireSuccessor } from "../api/workers/worker-succession.js";
+import type { WorkerSession, WorkerSessions } from "../api/workers/worker-attach-service.js";
 import type {
   TaskLog,
   TaskProgress,

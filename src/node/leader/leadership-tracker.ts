@@ -1,6 +1,6 @@
 // Opens the leader of the queue when this node is elected and has applied the first entry of its term, and
 // closes it when the term is over. One place knows who leads, for forwarding and for the worker.
-import type { Leadership, LeadershipView } from "../api/task-backend.js";
+import type { Leadership, LeadershipView } from "../api/handlers.js";
 import { QueueError } from "../../contract/errors.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
 import type { RaftNode, SoftState } from "../../raft/index.js";

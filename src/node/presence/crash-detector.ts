@@ -1,6 +1,6 @@
 // The leader's half of crash detection: it asks every member about workers that own tasks and are not
 // attached. Any doubt leaves the worker its lease.
-import type { InquiryResult } from "../api/presence-service.js";
+import type { InquiryResult } from "../api/workers/presence-service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { WorkerDirectory } from "../../queue/leader/worker-directory.js";
 import { IGNORE_WITNESS_MS, NODE_GRACE_MS, WORKER_GRACE_MS } from "../../worker/presence/timing.js";

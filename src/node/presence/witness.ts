@@ -1,5 +1,5 @@
 // What one node has seen of the presence streams of workers.
-import type { PresenceWitness } from "../api/presence-service.js";
+import type { PresenceWitness } from "../api/workers/presence-service.js";
 import type { HoldRequest, Testimony } from "../../gen/mesh/v1/presence_service.js";
 import { QueueError, requireThat } from "../../contract/errors.js";
 import {

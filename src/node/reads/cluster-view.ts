@@ -16,7 +16,7 @@ import { isUnserved } from "../../queue/redis/errors.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import type { Member, RaftNode, RaftStatus } from "../../raft/index.js";
-import type { ClusterReads } from "../api/task-backend.js";
+import type { ClusterReads } from "../api/handlers.js";
 import type { PeerLinks } from "../transport/peer-links.js";
 import type { WorkerView } from "./worker-view.js";
 

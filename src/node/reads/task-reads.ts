@@ -1,7 +1,7 @@
 // Reads of tasks on any node: from Redis, as fresh as asked for, and from the log where Redis is
 // away.
 import { setTimeout as sleep } from "node:timers/promises";
-import type { TaskReads } from "../api/task-backend.js";
+import type { TaskReads } from "../api/handlers.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type {
   CountTasksRequest,

@@ -15,7 +15,7 @@ import {
   remainsOf,
 } from "../../raft/index.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
-import { whoAnswers } from "../api/sighting.js";
+import { whoAnswers } from "../api/peers/sighting.js";
 import { type BackupManifest, readManifest, unpackBackup } from "./backup-file.js";
 import { disksIn, objectionOf, NewFolder } from "./disks.js";
 import { RecoveryRefused, refusalFrom } from "./errors.js";

@@ -4,7 +4,7 @@
 // worker like any other; the lease is between those two alone, as the worker counts from when it asked, however
 // long the answer lies here.
 import { QueueError } from "../../contract/errors.js";
-import type { WorkerConnection, WorkerRelay } from "../api/external-worker-service.js";
+import type { WorkerConnection, WorkerRelay } from "../api/workers/external-worker-service.js";
 import type { FromWorker, QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import {
   type AttemptEnding,

@@ -1,6 +1,9 @@
 // The external workers that are attached to this node, each by its newest stream.
-import type { ExternalWorkerBackend, WorkerConnection } from "../api/external-worker-service.js";
-import { notItsOwn, requireSuccessor } from "../api/worker-succession.js";
+import type {
+  ExternalWorkerBackend,
+  WorkerConnection,
+} from "../api/workers/external-worker-service.js";
+import { notItsOwn, requireSuccessor } from "../api/workers/worker-succession.js";
 import type {
   ExternalWorkerHello,
   WorkerWelcome,

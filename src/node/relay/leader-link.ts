@@ -11,7 +11,7 @@ import {
 } from "../../gen/mesh/v1/worker_service.js";
 import { type Caller, introducedTo } from "../../rpc/transport/caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
-import type { Leadership } from "../api/task-backend.js";
+import type { Leadership } from "../api/handlers.js";
 import { reportMessages } from "../../worker/agent/outboxes.js";
 import type { LeaderChannel } from "../../worker/agent/worker-agent.js";
 

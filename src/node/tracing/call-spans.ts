@@ -2,7 +2,7 @@
 // gateway makes them for HTTP. The context comes in the metadata, unless a task brings one of its own.
 import { ROOT_CONTEXT, type Span, SpanKind } from "@opentelemetry/api";
 import { isOfMesh } from "../../rpc/transport/caller-identity.js";
-import type { TracedSubmissions } from "../api/task-backend.js";
+import type { TracedSubmissions } from "../api/handlers.js";
 import type { CallContext, UnaryMethod } from "../api/server/unary-call.js";
 import type {
   SubmitTaskRequest,

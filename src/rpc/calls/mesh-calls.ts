@@ -21,10 +21,9 @@ import { CALL_TRY_MS, HEALTH_RETRY_MS, HEALTH_TRY_MS, WAIT_SLACK_MS } from "./fi
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
 import type { Peers } from "./peers.js";
 import { present } from "./answers.js";
-import { batchSender } from "./batch-sender.js";
+import { batchSender, SubmissionBatcher, type SubmissionTracing } from "./submission-batcher.js";
 import type { RecentSubmissions } from "./recent-submissions.js";
-import { SubmissionBatcher, type SubmissionTracing } from "./submission-batcher.js";
-import { eachBy, type SubmitAll, type SubmitOutcome } from "./submit-all.js";
+import { eachBy, type SubmitAll, type SubmitOutcome } from "./submission-outcome.js";
 import { type WatchRequest, type WatchStep, TaskWatch } from "./task-watch.js";
 import type { RequestOf, ResponseOf, UnaryName } from "../../contract/operations.js";
 

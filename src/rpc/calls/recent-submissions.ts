@@ -4,7 +4,7 @@
 import type { SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import type { Submit } from "../../platform/tracing/send-spans.js";
 import { MAX_RECENT_SUBMISSIONS } from "./fixed-bounds.js";
-import type { SubmitAll } from "./submit-all.js";
+import type { SubmitAll } from "./submission-outcome.js";
 
 export class RecentSubmissions {
   #newer = new Map<string, number>();

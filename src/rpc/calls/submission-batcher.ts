@@ -7,16 +7,19 @@ import type {
   SubmitTaskResult,
 } from "../../gen/mesh/v1/task_service.js";
 import type { GivenUp, Submit } from "../../platform/tracing/send-spans.js";
+import { OPERATION_LIFETIME_MS } from "../transport/operation-id.js";
+import { stubOf } from "../transport/unary-client.js";
 import {
   MAX_BATCH_BYTES,
   MAX_BATCH_ITEMS,
   MAX_BATCHES_IN_FLIGHT,
   MAX_QUEUED_BYTES,
   MAX_QUEUED_SUBMISSIONS,
+  SUBMIT_TRY_MS,
 } from "./fixed-bounds.js";
+import type { MeshCaller } from "./mesh-caller.js";
 import { unavailable } from "./mesh-refusal.js";
-import { outcomeOf } from "./submission-outcome.js";
-import type { SubmitOutcome } from "./submit-all.js";
+import { outcomeOf, type SubmitOutcome } from "./submission-outcome.js";
 
 /** Sends one batch; resolves with one result per item, in order. */
 export type SendBatch = (items: SubmitTaskRequest[]) => Promise<readonly SubmitTaskResult[]>;
@@ -158,4 +161,31 @@ function settle(batch: readonly Queued[], results: readonly SubmitTaskResult[]):
 
 function allFailed(items: readonly SubmitTaskRequest[], error: unknown): SubmitOutcome[] {
   return items.map(() => ({ $case: "failed", error }));
+}
+
+// Sends batches of submissions to the leader. Their ids are fixed, and so is when they expire by log time:
+// however often one is sent, each stays one task.
+
+/** What it returns rejects with MeshRefusal where the whole call failed. */
+export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): SendBatch {
+  return async (items) => {
+    const endsAtMs = Date.now() + OPERATION_LIFETIME_MS;
+    // An earlier attempt of a handler may have submitted the same.
+    const mayBeKnown = items.some(({ parent }) => parent !== "");
+    const { results } = await caller.inLogTime((logTimeOf) => {
+      const expiresAtMs = logTimeOf(endsAtMs);
+      return caller.call({
+        stub: stubOf("submitTasks"),
+        request: (sentBefore) => ({
+          items,
+          resend: sentBefore || mayBeKnown,
+          expiresAtMs,
+          brief: true,
+        }),
+        repeat: "same",
+        tryMs: SUBMIT_TRY_MS,
+      });
+    });
+    return results;
+  };
 }

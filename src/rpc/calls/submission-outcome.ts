@@ -5,8 +5,8 @@ import type {
   SubmitTaskResponse,
   SubmitTaskResult,
 } from "../../gen/mesh/v1/task_service.js";
+import type { Submit } from "../../platform/tracing/send-spans.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
-import type { SubmitOutcome } from "./submit-all.js";
 
 /** Never throws. @param at position of the item in the call */
 export function outcomeOf(
@@ -58,4 +58,25 @@ function likeTask(
 function senseless(what: string): SubmitOutcome {
   const message = `the node responded to a submission with ${what}: it may or may not have been accepted`;
   return { $case: "failed", error: unavailable("outcome_unknown", message) };
+}
+
+// Many submissions at once: one promise for all of them, and an outcome for each.
+
+export type SubmitOutcome =
+  | { readonly $case: "submitted"; readonly value: SubmitTaskResponse }
+  | { readonly $case: "failed"; readonly error: unknown };
+
+/** Never rejects; the outcomes are in the order of the items. */
+export type SubmitAll = (items: readonly SubmitTaskRequest[]) => Promise<readonly SubmitOutcome[]>;
+
+/** Each by itself, where something is done for each. */
+export function eachBy(submit: Submit): SubmitAll {
+  const one = async (item: SubmitTaskRequest): Promise<SubmitOutcome> => {
+    try {
+      return { $case: "submitted", value: await submit(item) };
+    } catch (error) {
+      return { $case: "failed", error };
+    }
+  };
+  return (items) => Promise.all(items.map(one));
 }

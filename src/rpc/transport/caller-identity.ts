@@ -10,8 +10,7 @@ import {
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
 import { QueueError } from "../../contract/errors.js";
-import type { EdgeLog } from "./edge-log.js";
-import { isServiceError, problemFrom, statusOf } from "./status.js";
+import { type EdgeLog, isServiceError, problemFrom, statusOf } from "./status.js";
 
 const MESH_KEY = "taskmesh-mesh";
 const MESH_ID_KEY = "taskmesh-mesh-id";

@@ -1,10 +1,8 @@
 // The one place where a refusal becomes a gRPC status, and a status a refusal again. A status carries
 // the Problem as binary metadata, so that nothing is lost between node, gateway and CLI.
 import { Metadata, type ServiceError, type StatusObject, status } from "@grpc/grpc-js";
-
-import { Problem } from "../../gen/mesh/v1/task_service.js";
 import { QueueError, type QueueErrorCode } from "../../contract/errors.js";
-import type { EdgeLog } from "./edge-log.js";
+import { Problem } from "../../gen/mesh/v1/task_service.js";
 
 /** Metadata key of the encoded Problem. */
 export const PROBLEM_METADATA_KEY = "mesh-problem-bin";
@@ -143,4 +141,12 @@ export function oldestIndexOf(error: unknown): number | undefined {
   const [text] = error.metadata.get(OLDEST_INDEX_METADATA_KEY);
   const index = Number(text ?? Number.NaN);
   return Number.isSafeInteger(index) ? index : undefined;
+}
+
+// What the gRPC edge asks of a log; a pino logger is one.
+
+export interface EdgeLog {
+  error(fields: object, message: string): void;
+  warn(fields: object, message: string): void;
+  debug(fields: object, message: string): void;
 }

@@ -3,7 +3,7 @@
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { type RunningTask, LEASE_HAD_RUN_OUT } from "../../contract/worker-protocol.js";
-import type { EdgeLog } from "../../rpc/transport/edge-log.js";
+import type { EdgeLog } from "../../rpc/transport/status.js";
 
 /** Wait before definitions are asked of Redis again. */
 const FETCH_RETRY_MS = 250;

@@ -17,7 +17,7 @@ import {
   RESTARTED,
   STALLED,
 } from "../../contract/worker-protocol.js";
-import type { EdgeLog } from "../../rpc/transport/edge-log.js";
+import type { EdgeLog } from "../../rpc/transport/status.js";
 import { openedDefinition } from "../../security/encryption/opened.js";
 import { CannotOpen, NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import type { Executor, TakenAway } from "../attempts/executor.js";

@@ -3,7 +3,7 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 import { openApi } from "../../../src/gateway/openapi/document.js";
-import type { OpenApi, Operation } from "../../../src/gateway/openapi/open-api.js";
+import type { OpenApi, Operation } from "../../gateway/openapi/open-api.js";
 import { PROBLEM_CONTENT_TYPE } from "../../../src/gateway/http/problem.js";
 import type { Prng } from "../../simulation/prng.js";
 import { base64, oddText, spoiled, spoiledBytes, spoiledText } from "../odd-values.js";

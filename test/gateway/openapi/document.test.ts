@@ -6,7 +6,7 @@ import addFormats from "ajv-formats";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { openApi } from "../../../src/gateway/openapi/document.js";
 import { ERRORS } from "../../../src/gateway/openapi/error-codes.js";
-import type { MediaType, OpenApi } from "../../../src/gateway/openapi/open-api.js";
+import type { MediaType, OpenApi } from "./open-api.js";
 import { FakeMesh } from "../fake-mesh.js";
 import { describedCalls } from "./description-check.js";
 

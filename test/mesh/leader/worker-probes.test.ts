@@ -1,6 +1,6 @@
 // A leader asks after nodes it does not hear of, and has those that live give back what they run.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { NOT_REACHED } from "../../../src/node/api/liveness-service.js";
+import { NOT_REACHED } from "../../../src/node/api/peers/liveness-service.js";
 import type { ProbeRequest, ProbeResponse } from "../../../src/gen/mesh/v1/liveness_service.js";
 import type { TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
 import { WorkerProbes } from "../../../src/node/leader/worker-probes.js";

@@ -1,7 +1,7 @@
 // What a node says of its services: by a table of conditions, and by a real client of real nodes.
 import { credentials } from "@grpc/grpc-js";
 import { afterEach, describe, expect, test } from "vitest";
-import { HEALTH_SERVICES } from "../../../src/node/api/health-service.js";
+import { HEALTH_SERVICES } from "../../../src/node/api/server/health-service.js";
 import {
   type HealthCheckResponse,
   HealthCheckResponse_ServingStatus as ServingStatus,

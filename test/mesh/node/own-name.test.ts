@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
-import { whoAnswers } from "../../../src/node/api/sighting.js";
+import { whoAnswers } from "../../../src/node/api/peers/sighting.js";
 import { Registry } from "../../../src/platform/discovery/registry.js";
 import { asNodeFailure, NodeFailure } from "../../../src/node/assembly/errors.js";
 import { heirOf, requireOwnName } from "../../../src/node/assembly/own-name.js";

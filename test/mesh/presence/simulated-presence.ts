@@ -1,6 +1,6 @@
 // The real streams, witnesses and crash detector over a simulated network, under fake timers. The worker
 // is never attached to the leader, so only its presence streams protect it.
-import type { InquiryResult } from "../../../src/node/api/presence-service.js";
+import type { InquiryResult } from "../../../src/node/api/workers/presence-service.js";
 import type { HoldRequest } from "../../../src/gen/mesh/v1/presence_service.js";
 import { CrashDetector } from "../../../src/node/presence/crash-detector.js";
 import {

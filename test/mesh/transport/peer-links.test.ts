@@ -2,7 +2,7 @@
 import dns from "node:dns";
 import { createServer, type Server as TcpServer } from "node:net";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { createRaftService } from "../../../src/node/api/raft-service.js";
+import { createRaftService } from "../../../src/node/api/peers/raft-service.js";
 import { createGrpcServer, type GrpcServer } from "../../../src/node/api/server/server.js";
 import { RaftServiceService } from "../../../src/gen/raft/v1/raft.js";
 import { LinkTable } from "../../../src/rpc/links/link-table.js";

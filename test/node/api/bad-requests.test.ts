@@ -2,7 +2,7 @@
 import { Client, credentials, type ServiceError, status } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
 
-import { createMembershipService } from "../../../src/node/api/membership-service.js";
+import { createMembershipService } from "../../../src/node/api/peers/membership-service.js";
 import { problemOf } from "../../../src/rpc/transport/status.js";
 import { JoinMeshRequest } from "../../../src/gen/mesh/v1/membership_service.js";
 import { TaskServiceService } from "../../../src/gen/mesh/v1/task_service.js";

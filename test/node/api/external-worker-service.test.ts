@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import {
   createExternalWorkerService,
   type WorkerConnection,
-} from "../../../src/node/api/external-worker-service.js";
+} from "../../../src/node/api/workers/external-worker-service.js";
 import { createGrpcServer } from "../../../src/node/api/server/server.js";
 import { RawWorker } from "../../support/raw-worker.js";
 import { waitFor } from "../../support/wait-for.js";

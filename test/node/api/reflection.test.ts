@@ -5,7 +5,7 @@ import { credentials, makeClientConstructor, type ServiceDefinition, status } fr
 import { loadFileDescriptorSetFromBuffer } from "@grpc/proto-loader";
 import { describe, expect, test } from "vitest";
 
-import { HEALTH_SERVICES } from "../../../src/node/api/health-service.js";
+import { HEALTH_SERVICES } from "../../../src/node/api/server/health-service.js";
 import { MAX_REFLECTION_REQUEST_BYTES } from "../../../src/rpc/transport/fixed-bounds.js";
 import { ServerReflectionClient as AlphaClient } from "../../../src/gen/grpc/reflection/v1alpha/reflection.js";
 import {

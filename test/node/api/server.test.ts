@@ -5,7 +5,7 @@ import { credentials } from "@grpc/grpc-js";
 import { describe, expect, test, vi } from "vitest";
 
 import { BindFailed, PortTaken } from "../../../src/rpc/transport/errors.js";
-import { HEALTH_SERVICES } from "../../../src/node/api/health-service.js";
+import { HEALTH_SERVICES } from "../../../src/node/api/server/health-service.js";
 import { createGrpcServer } from "../../../src/node/api/server/server.js";
 import {
   type HealthCheckResponse,

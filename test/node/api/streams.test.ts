@@ -2,14 +2,17 @@ import { type ClientDuplexStream, credentials, type ServiceError, status } from 
 import { describe, expect, test, vi } from "vitest";
 
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../../src/rpc/transport/fixed-bounds.js";
-import { createRaftService, type RaftServiceOptions } from "../../../src/node/api/raft-service.js";
+import {
+  createRaftService,
+  type RaftServiceOptions,
+} from "../../../src/node/api/peers/raft-service.js";
 import { createGrpcServer } from "../../../src/node/api/server/server.js";
 import { problemOf } from "../../../src/rpc/transport/status.js";
 import {
   createWorkerAttachService,
   type WorkerSession,
   type WorkerSessions,
-} from "../../../src/node/api/worker-attach-service.js";
+} from "../../../src/node/api/workers/worker-attach-service.js";
 import {
   type AttachRequest,
   type AttachResponse,

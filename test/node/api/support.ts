@@ -6,11 +6,11 @@ import { onTestFinished } from "vitest";
 
 import { NODE_CHANNEL_OPTIONS } from "../../../src/rpc/transport/channel-options.js";
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
-import type { EdgeLog } from "../../../src/rpc/transport/edge-log.js";
+import type { EdgeLog } from "../../../src/rpc/transport/status.js";
 import { Forwarder, type ForwarderOptions } from "../../../src/node/api/forwarding/forwarding.js";
 import type { UnaryStub } from "../../../src/rpc/transport/unary-client.js";
-import { HealthService } from "../../../src/node/api/health-service.js";
-import { createReflectionServices } from "../../../src/node/api/reflection-service.js";
+import { HealthService } from "../../../src/node/api/server/health-service.js";
+import { createReflectionServices } from "../../../src/node/api/server/reflection-service.js";
 import { createGrpcServer, type GrpcServer } from "../../../src/node/api/server/server.js";
 import {
   type BulkTaskOperations,
@@ -24,7 +24,7 @@ import {
   type TaskReads,
   clusterHandlers,
   taskHandlers,
-} from "../../../src/node/api/task-backend.js";
+} from "../../../src/node/api/handlers.js";
 import { SubmissionForwarder } from "../../../src/node/api/forwarding/submission-forwarder.js";
 import { ClusterServiceClient } from "../../../src/gen/mesh/v1/cluster_service.js";
 import { GetStatisticsResponse } from "../../../src/gen/mesh/v1/statistics.js";

@@ -4,14 +4,13 @@ import { Metadata } from "@grpc/grpc-js";
 import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
 import { ulid } from "ulid";
 import { describe, expect, test } from "vitest";
-import { NarrowCaller } from "../../../src/node/api/narrowing/narrow-caller.js";
-import { TASK_RULES } from "../../../src/node/api/narrowing/task-rules.js";
-import { batchSender } from "../../../src/rpc/calls/batch-sender.js";
+import { NarrowCaller } from "../../../src/node/api/scoping/caller.js";
+import { TASK_RULES } from "../../../src/node/api/scoping/task-rules.js";
+import { batchSender, SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
 import type { MeshCaller } from "../../../src/rpc/calls/mesh-caller.js";
-import { SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
 import { submissionOf } from "../../../src/rpc/calls/submission.js";
-import { submittedJson } from "../../../src/gateway/submission-json.js";
-import { submissionFrom } from "../../../src/gateway/submission-schema.js";
+import { submittedJson } from "../../../src/gateway/submissions/submission-json.js";
+import { submissionFrom } from "../../../src/gateway/submissions/submission-schema.js";
 import {
   type SubmitTaskRequest,
   SubmitTasksRequest,

@@ -29,7 +29,7 @@ import {
   STALE_LEADER_WAIT_MS,
 } from "../../../rpc/transport/fixed-bounds.js";
 import { queueErrorFrom } from "../../../rpc/transport/status.js";
-import type { LeadershipView } from "../task-backend.js";
+import type { LeadershipView } from "../handlers.js";
 import type { CallContext } from "../server/unary-call.js";
 
 const OVERLOADED_RETRY_AFTER_MS = 500;

@@ -15,7 +15,7 @@ import {
 import { DEFAULT_CALL_TIMEOUT_MS, MAX_FORWARD_HOPS } from "../../../rpc/transport/fixed-bounds.js";
 import { type Answer, callUnary, type PeerStub } from "../../../rpc/transport/unary-client.js";
 import type { CallContext } from "../server/unary-call.js";
-import type { LeadershipView, Leadership } from "../task-backend.js";
+import type { LeadershipView, Leadership } from "../handlers.js";
 
 /** How many nodes handed the call on before; absent on a client's call. */
 export const FORWARDED_METADATA_KEY = "taskmesh-forwarded";

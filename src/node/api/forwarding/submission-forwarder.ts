@@ -17,7 +17,7 @@ import { OPERATION_LIFETIME_MS } from "../../../rpc/transport/operation-id.js";
 import { queueErrorFrom } from "../../../rpc/transport/status.js";
 import { taskIds } from "../../../rpc/transport/task-ids.js";
 import type { CallContext } from "../server/unary-call.js";
-import type { LeaderTaskOperations } from "../task-backend.js";
+import type { LeaderTaskOperations } from "../handlers.js";
 import { detachedContext, type Forwarder } from "./forwarding.js";
 import { hopsOf } from "./leader-try.js";
 

@@ -1,12 +1,11 @@
 // A request that cannot be decoded is the caller's fault and answered as such: gRPC by itself would
 // call it INTERNAL, as if the node had failed. Strings that are no UTF-8 are among them: protobuf's
 // decoder would take each of their bytes for the same U+FFFD.
-import type { StatusObject, UntypedHandleCall } from "@grpc/grpc-js";
-
-import { MeteredReader, TooManyRecords } from "../../../contract/input/metered-reader.js";
+import type { StatusObject, UntypedHandleCall, ServiceDefinition } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
-import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
+import { MeteredReader, TooManyRecords } from "../../../contract/input/metered-reader.js";
 import type { ServedService } from "../../../rpc/transport/caller-identity.js";
+import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
 
 /** Stands in the place of a request that could not be decoded. */
 class Unreadable {
@@ -119,4 +118,32 @@ function guarded(handler: UntypedHandleCall): UntypedHandleCall {
     else answer(request.status());
   };
   return serve as UntypedHandleCall;
+}
+
+// Narrows the size of the messages of one service: the server's own bound is that of its largest.
+
+/**
+ * The definition with every request over `maxBytes` refused before it is decoded; the call then ends
+ * with INTERNAL, as gRPC does for whatever cannot be decoded.
+ */
+export function boundedRequests(
+  definition: ServiceDefinition,
+  maxBytes: number,
+): ServiceDefinition {
+  return Object.fromEntries(
+    Object.entries(definition).map(([name, method]) => [
+      name,
+      {
+        ...method,
+        requestDeserialize: (encoded: Buffer): unknown => {
+          if (encoded.length > maxBytes) {
+            throw new RangeError(
+              `the message is ${encoded.length} bytes; the maximum is ${maxBytes}`,
+            );
+          }
+          return method.requestDeserialize(encoded);
+        },
+      },
+    ]),
+  );
 }

@@ -9,9 +9,8 @@ import {
 } from "@grpc/grpc-js";
 
 import { QueueError } from "../../../contract/errors.js";
-import type { EdgeLog } from "../../../rpc/transport/edge-log.js";
+import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
 import { WATCH_STALL_MS } from "../../../rpc/transport/fixed-bounds.js";
-import { statusFrom } from "../../../rpc/transport/status.js";
 import { contextOf } from "./unary-call.js";
 
 /** Serves what `source` yields; errors are mapped by `statusFrom`. */

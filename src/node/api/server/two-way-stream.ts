@@ -1,7 +1,6 @@
 // A node's end of a stream on which both sides speak: it is over once, whoever ends it and however.
 import type { ServerDuplexStream } from "@grpc/grpc-js";
-import type { EdgeLog } from "../../../rpc/transport/edge-log.js";
-import { statusFrom } from "../../../rpc/transport/status.js";
+import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
 
 export interface StreamListener<Request> {
   /** What it throws ends the stream with its status. */

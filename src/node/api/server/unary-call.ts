@@ -2,8 +2,7 @@
 // an AbortSignal, what is thrown becomes a status, and a call is answered at most once.
 import type { handleUnaryCall, Metadata, ServerUnaryCall } from "@grpc/grpc-js";
 
-import type { EdgeLog } from "../../../rpc/transport/edge-log.js";
-import { statusFrom } from "../../../rpc/transport/status.js";
+import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
 
 /** One for all calls: a reason of its own would have its stack traced at the end of each. */
 const CALL_ENDED = new DOMException("the call has ended", "AbortError");

@@ -1,0 +1,118 @@
+// The Idempotency-Key header: the operation identity derived from it, and replay of local calls.
+import { createHash } from "node:crypto";
+import type { FastifyRequest } from "fastify";
+import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import { headerText, isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
+import type { Operation } from "../../gen/mesh/v1/operation.js";
+import { newOperation } from "../../rpc/transport/operation-id.js";
+import { callerOf } from "./call-gate.js";
+import { invalidFields, HttpProblem } from "./problem.js";
+
+// The identity of a call that changes something: derived from its Idempotency-Key, so that it is the same
+// one whichever gateway it comes to, or new.
+
+/** How long a call that is repeated with its key is recognised. */
+const KEY_WINDOW_MS = 10 * 60_000;
+
+/**
+ * Its expiry is by this process's clock: MeshCaller makes log time of it.
+ * @throws HttpProblem 422 for an Idempotency-Key that is none
+ */
+export function operationOf(request: FastifyRequest): Operation {
+  const key = idempotencyKeyOf(request);
+  if (key === undefined) return newOperation(Date.now());
+  const [path = ""] = request.url.split("?");
+  const caller = callerOf(request);
+  // A key is its caller's own: what came of his call is nothing for another one.
+  const whose = caller.kind === "granted" ? [caller.name] : [];
+  return {
+    id: digest(["key", key, request.method, path, ...whose]),
+    expiresAtMs: Date.now() + KEY_WINDOW_MS,
+    fingerprint: digest([request.query, request.body ?? null]),
+  };
+}
+
+function digest(value: unknown): string {
+  return createHash("sha256").update(JSON.stringify(value, inOrder)).digest("base64url");
+}
+
+/** The same fields in another order are the same body. */
+function inOrder(_key: string, value: unknown): unknown {
+  if (typeof value !== "object" || value === null || Array.isArray(value)) return value;
+  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
+}
+
+// The header Idempotency-Key, as the text that its client meant: two keys that differ stay two, and the
+// same key is the same one in a header and in a body.
+
+const HEADER = "Idempotency-Key";
+
+/** Undefined where the request has none. @throws HttpProblem 422 */
+export function idempotencyKeyOf(request: FastifyRequest): string | undefined {
+  const given = request.headers["idempotency-key"];
+  if (given === undefined) return undefined;
+  // `headers` has joined them: two keys would be one, "a, b".
+  const { rawHeaders } = request.raw;
+  const names = rawHeaders.filter((_text, at) => at % 2 === 0);
+  const count = names.filter((name) => name.toLowerCase() === HEADER.toLowerCase()).length;
+  if (typeof given !== "string" || count > 1) {
+    throw invalidKey("must be sent only once");
+  }
+  const key = headerText(given);
+  if (key === undefined) {
+    throw invalidKey("is not valid UTF-8: encode it as UTF-8, or set idempotencyKey in the body");
+  }
+  if (key === "" || key.length > SUBMISSION_LIMITS.keyLength) {
+    throw invalidKey(`must be one value of 1 to ${SUBMISSION_LIMITS.keyLength} characters`);
+  }
+  if (!isPlain(key)) throw invalidKey(PLAIN_RULE);
+  return key;
+}
+
+function invalidKey(message: string) {
+  return invalidFields([{ field: HEADER, message }]);
+}
+
+// Calls that this gateway carries out by itself, without the log: repeated with their Idempotency-Key they do
+// nothing more and get the first answer.
+
+/** Past it those that were answered first are forgotten. */
+const MAX_CALLS = 1_000;
+
+interface Answered {
+  readonly fingerprint: string;
+  /** By the monotonic clock. */
+  readonly expiresAtMs: number;
+  readonly answer: Promise<unknown>;
+}
+
+export class AnsweredCalls {
+  readonly #calls = new Map<string, Answered>();
+
+  /**
+   * Does it, or gives the answer that it had; what was refused is tried anew.
+   * @throws HttpProblem 422 for a key that is none, or that was used with another body
+   */
+  async once<T>(request: FastifyRequest, act: () => Promise<T>): Promise<T> {
+    if (idempotencyKeyOf(request) === undefined) return act();
+    const { id, fingerprint } = operationOf(request);
+    const known = this.#calls.get(id);
+    if (known !== undefined && known.expiresAtMs > performance.now()) {
+      if (known.fingerprint === fingerprint) return known.answer as Promise<T>;
+      const detail = "this Idempotency-Key was already used with a different body: use another key";
+      throw new HttpProblem(422, "key_reused", detail);
+    }
+    const answer = act();
+    const expiresAtMs = performance.now() + KEY_WINDOW_MS;
+    this.#calls.delete(id);
+    this.#calls.set(id, { fingerprint, expiresAtMs, answer });
+    const [oldest] = this.#calls.keys();
+    if (this.#calls.size > MAX_CALLS && oldest !== undefined) this.#calls.delete(oldest);
+    try {
+      return await answer;
+    } catch (error) {
+      if (this.#calls.get(id)?.answer === answer) this.#calls.delete(id);
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,136 @@
+// The health of the mesh, from what its nodes answer. A pure function of those answers.
+import {
+  type GetClusterResponse,
+  type ListWorkersResponse,
+  NodeRole,
+  type Worker,
+  WorkerState,
+} from "../../gen/mesh/v1/cluster_service.js";
+import { COUNTS, LEADER, REDIS } from "../../contract/resources/cluster.js";
+
+export type HealthStatus = "healthy" | "degraded" | "unhealthy";
+
+export interface HealthReport {
+  readonly status: HealthStatus;
+  readonly leader: Record<string, unknown> | null;
+  readonly redis: Record<string, unknown>;
+  readonly workers: { readonly total: number; readonly active: number } | null;
+  readonly queues: Record<string, unknown> | null;
+  /** Why it is not healthy; empty where it is. */
+  readonly reasons: readonly string[];
+}
+
+export interface HealthInput {
+  /** Undefined where no node answered. */
+  readonly cluster: GetClusterResponse | undefined;
+  /** Undefined where no leader answered. */
+  readonly leader: ListWorkersResponse | undefined;
+  /** Why the gateway itself does not reach Redis, for discovery; undefined where it does. */
+  readonly registryError: string | undefined;
+  /** What is wrong with the gateway's own certificate, or soon will be. */
+  readonly certificateTrouble?: string | undefined;
+}
+
+/** What is wrong, in words, and as a code that stays the same. */
+export interface HealthFinding {
+  readonly code:
+    | "no-node"
+    | "no-leader"
+    | "redis-unreachable"
+    | "redis-behind"
+    | "contradiction"
+    | "node-unreachable"
+    | "gateway-redis-unreachable"
+    | "clock"
+    | "handlers"
+    | "certificate"
+    | "no-worker"
+    | "workers-unknown";
+  readonly message: string;
+}
+
+export interface Judgement {
+  readonly status: HealthStatus;
+  /** The gravest first. */
+  readonly findings: readonly HealthFinding[];
+}
+
+/** Unhealthy: nothing can be submitted. Degraded: something is missing, and work goes on. */
+export function judge(input: HealthInput): Judgement {
+  const { cluster, leader, registryError, certificateTrouble } = input;
+  const fatal: HealthFinding[] = [];
+  const minor: HealthFinding[] = [];
+  const degraded = (code: HealthFinding["code"], message: string): void => {
+    minor.push({ code, message });
+  };
+  if (cluster === undefined) {
+    fatal.push({ code: "no-node", message: "no node of the mesh is responding" });
+  } else {
+    if (cluster.leaderId === "") {
+      fatal.push({ code: "no-leader", message: "the mesh has no leader" });
+    }
+    const { connected = false, error = "" } = cluster.redis ?? {};
+    if (!connected) {
+      degraded("redis-unreachable", withReason("the nodes cannot reach Redis", error));
+    } else if (error !== "") {
+      degraded(
+        "redis-behind",
+        error.includes("(OOM)") ? error : `Redis is behind the log: ${error}`,
+      );
+    }
+    for (const one of cluster.contradictions) {
+      degraded("contradiction", `the log is inconsistent: ${one}`);
+    }
+    for (const { id, reachable } of cluster.members) {
+      if (!reachable && id !== cluster.nodeId) {
+        degraded("node-unreachable", `node ${id} is not reachable`);
+      }
+    }
+  }
+  if (registryError !== undefined) {
+    const message = withReason("the gateway cannot reach Redis", registryError);
+    degraded("gateway-redis-unreachable", message);
+  }
+  const workers = leader?.workers;
+  for (const reason of leader?.logTime?.reasons ?? []) degraded("clock", reason);
+  for (const { id, role, handlerTrouble, certificateTrouble: trouble } of workers ?? []) {
+    const kind = role === NodeRole.EXTERNAL ? "worker" : "node";
+    if (handlerTrouble !== "") degraded("handlers", `${kind} ${id}: ${handlerTrouble}`);
+    if (trouble !== "") degraded("certificate", `node ${id}: ${trouble}`);
+  }
+  if (certificateTrouble !== undefined) {
+    degraded("certificate", `the gateway: ${certificateTrouble}`);
+  }
+  if (workers === undefined) {
+    if (fatal.length === 0)
+      degraded("workers-unknown", "the leader did not return its list of workers");
+  } else if (countActive(workers) === 0) degraded("no-worker", "no worker is accepting tasks");
+  const status = fatal.length > 0 ? "unhealthy" : minor.length > 0 ? "degraded" : "healthy";
+  return { status, findings: [...fatal, ...minor] };
+}
+
+/** The answer of `GET /health`. */
+export function healthReport(input: HealthInput): HealthReport {
+  const { cluster, leader, registryError } = input;
+  const { status, findings } = judge(input);
+  const workers = leader?.workers;
+  return {
+    status,
+    leader: cluster === undefined ? null : LEADER.value(cluster),
+    redis:
+      cluster === undefined
+        ? { connected: registryError === undefined, error: registryError ?? null }
+        : REDIS.value(cluster.redis),
+    workers: workers === undefined ? null : { total: workers.length, active: countActive(workers) },
+    queues: COUNTS.value(cluster?.counts),
+    reasons: findings.map(({ message }) => message),
+  };
+}
+
+function countActive(workers: readonly Worker[]): number {
+  return workers.filter(({ state }) => state === WorkerState.ACTIVE).length;
+}
+
+function withReason(what: string, reason: string): string {
+  return reason === "" ? what : `${what}: ${reason}`;
+}

@@ -1,0 +1,167 @@
+// What the query strings of the task calls take.
+import { z } from "zod";
+import { WORKER_ID, WORKER_ID_RULE, NAME, NAME_RULE } from "../../contract/input/identifiers.js";
+import { isPlain, PLAIN_RULE, splitList } from "../../contract/input/text-rule.js";
+import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import type { ListTaskLogsRequest } from "../../gen/mesh/v1/task_log.js";
+import type { GetStatisticsRequest } from "../../gen/mesh/v1/statistics.js";
+import type { GetTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { invalidFields } from "../http/problem.js";
+import type { WatchRequest } from "../../rpc/calls/task-watch.js";
+import { validated } from "../http/validated.js";
+import { DURATION_RULE, parseDurationMs } from "../../contract/input/duration.js";
+
+const HOUR_MS = 3_600_000;
+
+const CURSOR = "`nextCursor` from the previous page.";
+
+/** A whole number in a query string, from `min` to `max`. */
+function wholeNumber(min: number, max?: number): z.ZodType<number> {
+  const rule =
+    max === undefined ? "must be a whole number" : `must be a whole number from ${min} to ${max}`;
+  return z
+    .string(rule)
+    .regex(/^\d{1,15}$/, rule)
+    .transform(Number)
+    .refine((value) => value >= min && value <= (max ?? Number.MAX_SAFE_INTEGER), rule)
+    .meta({ type: "integer", minimum: min, ...(max === undefined ? {} : { maximum: max }) });
+}
+
+/** How many things a page of a listing has. */
+export const pageLimit = wholeNumber(1, 1_000).describe("Page size.");
+
+/** A type, a label or a key of 1 to `maxLength` characters. */
+export const plainText = (maxLength: number) =>
+  z.string().min(1).max(maxLength).refine(isPlain, PLAIN_RULE);
+
+/** The name of a queue or of a schedule. */
+export const name = z.string().regex(NAME, NAME_RULE);
+
+/** A node, or a worker in a process of its own. */
+export const workerId = z.string().regex(WORKER_ID, WORKER_ID_RULE);
+
+/** The place where a page goes on, and how long it may be. */
+export const pageQuery = {
+  limit: pageLimit.optional(),
+  cursor: z.string().min(1).max(1_024).describe(CURSOR).optional(),
+};
+
+/** Of things that are listed by their names. */
+export const namedPageQuery = z.strictObject({
+  limit: pageLimit.optional(),
+  cursor: name.describe(CURSOR).optional(),
+});
+
+export const statisticsQuery = z.strictObject({
+  window: z
+    .string()
+    .describe("Time range, such as `10m`. The default and maximum is `1h`.")
+    .optional(),
+  queue: name.describe("Filter by queue.").optional(),
+  type: plainText(SUBMISSION_LIMITS.typeLength).describe("Filter by type.").optional(),
+  current: z.enum(["true", "false"]).describe("End with the step that is in progress.").optional(),
+});
+
+export const logsQuery = z.strictObject({
+  ...pageQuery,
+  attempt: wholeNumber(1, 1_000).describe("Filter by attempt.").optional(),
+});
+
+export const getQuery = z.strictObject({
+  wait: z
+    .string()
+    .describe(
+      "Wait up to this long for the task to finish: `10s`, `500ms`, `2m`. Beyond " +
+        "`limits.waitMs`, the `Link` response header gives the URL that continues the wait.",
+    )
+    .optional(),
+  consistency: z
+    .enum(["eventual", "linearizable"])
+    .describe("`linearizable` includes every change acknowledged to any client before the call.")
+    .optional(),
+  minIndex: wholeNumber(0)
+    .describe("Return state at least as recent as this log index.")
+    .optional(),
+});
+
+export const eventsQuery = z.strictObject({
+  id: z.string().min(1).max(26_999).describe("Filter by comma-separated task ids.").optional(),
+  type: plainText(SUBMISSION_LIMITS.typeLength).optional(),
+  queue: name.optional(),
+  from: wholeNumber(0).describe("Start at this log index instead of now.").optional(),
+  only: z.enum(["task", "cluster"]).describe("Filter by event kind.").optional(),
+});
+
+export interface EventsRequest {
+  readonly watch: WatchRequest;
+  /** Events of one kind alone; undefined: of every kind. */
+  readonly only: "task" | "cluster" | undefined;
+}
+
+/** @throws HttpProblem 422 */
+export function eventsRequestFrom(query: unknown): EventsRequest {
+  const { id, type, queue, from, only } = validated(eventsQuery, query);
+  return {
+    watch: {
+      ids: id === undefined ? [] : splitList(id),
+      type: type ?? "",
+      queue: queue ?? "",
+      from: from === undefined ? undefined : { index: from, position: 0 },
+    },
+    only,
+  };
+}
+
+/** Which page of things that are listed by their names. @throws HttpProblem 422 */
+export function namedPageFrom(query: unknown): { readonly limit: number; readonly after: string } {
+  const { limit = 0, cursor = "" } = validated(namedPageQuery, query);
+  return { limit, after: cursor };
+}
+
+/** @throws HttpProblem 422 */
+export function logsRequestFrom(id: string, query: unknown): ListTaskLogsRequest {
+  const { attempt, limit, cursor } = validated(logsQuery, query);
+  return { id, attempt: attempt ?? 0, limit: limit ?? 0, cursor: cursor ?? "" };
+}
+
+/** @throws HttpProblem 422 */
+export function statisticsRequestFrom(query: unknown): GetStatisticsRequest {
+  const { window = "1h", queue = "", type = "", current } = validated(statisticsQuery, query);
+  return {
+    windowMs: checkedMs("window", window, HOUR_MS),
+    queue,
+    type,
+    current: current === undefined ? undefined : current === "true",
+  };
+}
+
+export interface AwaitedRead {
+  readonly request: GetTaskRequest;
+  /** The call that goes on waiting, where a read may not wait for as long as was asked for. */
+  readonly next: string | undefined;
+}
+
+/**
+ * @param maxWaitMs longest wait of one read
+ * @throws HttpProblem 422
+ */
+export function getRequestFrom(id: string, query: unknown, maxWaitMs: number): AwaitedRead {
+  const { wait, consistency, minIndex = 0 } = validated(getQuery, query);
+  const askedMs = wait === undefined ? 0 : checkedMs("wait", wait, SUBMISSION_LIMITS.attemptMs);
+  const waitMs = Math.min(askedMs, maxWaitMs);
+  const linearizable = consistency === "linearizable";
+  const more = linearizable ? "&consistency=linearizable" : "";
+  return {
+    request: { id, waitMs, linearizable, minIndex },
+    next: askedMs > waitMs ? `/tasks/${id}?wait=${askedMs - waitMs}ms${more}` : undefined,
+  };
+}
+
+function checkedMs(field: string, text: string, maxMs: number): number {
+  const ms = parseDurationMs(text, "s");
+  if (ms === undefined) {
+    throw invalidFields([{ field, message: DURATION_RULE }]);
+  }
+  if (ms > maxMs) throw invalidFields([{ field, message: `must be at most ${maxMs}ms` }]);
+  return ms;
+}

@@ -1,0 +1,119 @@
+// Which tasks a query string or a body asks for: by status, type, queue, node, time, text and error.
+import { z } from "zod";
+import { statusByName } from "../../contract/resources/task.js";
+import { TaskStatus } from "../../gen/mesh/v1/task.js";
+import { type TaskFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
+import type { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
+import { parseInstant } from "../../contract/input/date-time.js";
+import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import { fieldMessage, validated } from "../http/validated.js";
+import { name, pageQuery, plainText, workerId } from "./query-schema.js";
+import { splitList } from "../../contract/input/text-rule.js";
+
+/** The words for the states of a task. */
+export const status = z.enum(Object.keys(statusByName) as [keyof typeof statusByName]);
+const type = plainText(SUBMISSION_LIMITS.typeLength);
+const searchText = plainText(SEARCH_LIMITS.textLength);
+
+/** Several values: a list, or text with commas between them. Errors name the field, not a place in it. */
+function listOf<T>(value: z.ZodType<T>, split = splitList) {
+  const list = z.array(value).min(1).max(SEARCH_LIMITS.values);
+  return z
+    .unknown()
+    .transform((given, context) => {
+      const values = typeof given === "string" ? split(given) : given;
+      const parsed = list.safeParse(values, { error: fieldMessage });
+      if (parsed.success) return parsed.data;
+      for (const { message } of parsed.error.issues) context.addIssue({ code: "custom", message });
+      return z.NEVER;
+    })
+    .meta({ type: ["string", "array"], items: { type: "string" } });
+}
+
+/** A type may have commas in it: text is then one type as well. */
+const types = listOf(type, (text) => {
+  const isOne = !text.includes(",") || text.length > SUBMISSION_LIMITS.typeLength;
+  return isOne ? text.split(",") : [...new Set([text, ...text.split(","), ...splitList(text)])];
+});
+
+const date = z.string().transform((text, context) => {
+  // An unescaped "+" before the offset arrives as a space.
+  const parsed = parseInstant(text.replace(/(?<=:\d\d(?:\.\d+)?) (?=\d\d:?\d\d$)/, "+"));
+  if (parsed.kind === "time") return parsed.atMs;
+  context.addIssue({ code: "custom", message: parsed.reason });
+  return z.NEVER;
+});
+
+/** What every listing of tasks can be narrowed by. */
+const filterFields = {
+  type: types.describe("Filter by types.").optional(),
+  queue: listOf(name).describe("Filter by queues.").optional(),
+  worker: listOf(workerId)
+    .describe("Filter by the worker of the current or last attempt.")
+    .optional(),
+  from: date.describe("Submitted at this date or later.").optional(),
+  to: date.describe("Submitted before this date.").optional(),
+  q: searchText
+    .describe(
+      "Match an id or key exactly, or else search `data`, `metadata`, `error` and keys for this text.",
+    )
+    .optional(),
+  error: searchText.describe("Search `error` for this text.").optional(),
+  group: plainText(64).describe("Filter by dead letter group.").optional(),
+};
+
+/** Which tasks, as a JSON object. */
+export const filterBody = z.strictObject({
+  ...filterFields,
+  status: listOf(status).describe("Filter by states. `failed` is an alias of `dead`.").optional(),
+});
+
+const order = z.enum(["newest", "oldest"]).describe("Sort order, by submission time.").optional();
+/** The query of GET /dead-letters. */
+export const deadLettersQuery = z.strictObject({ ...filterFields, ...pageQuery, order });
+/** The query of GET /tasks. */
+export const listQuery = deadLettersQuery.extend({ status: filterBody.shape.status });
+/** The query of GET /dead-letters/groups. */
+export const groupsQuery = z.strictObject({ ...filterFields, cursor: pageQuery.cursor });
+
+/** @throws HttpProblem 422 */
+export function listRequestFrom(query: unknown): ListTasksRequest {
+  return listRequestOf(validated(listQuery, query));
+}
+
+/** @throws HttpProblem 422 */
+export function deadLettersRequestFrom(query: unknown): ListTasksRequest {
+  return listRequestOf({ ...validated(deadLettersQuery, query), status: ["dead"] });
+}
+
+/** Of dead tasks by type and error. @throws HttpProblem 422 */
+export function groupsRequestFrom(query: unknown) {
+  const { cursor = "", ...asked } = validated(groupsQuery, query);
+  return { filter: filterOf(asked), cursor };
+}
+
+function listRequestOf(asked: z.output<typeof listQuery>): ListTasksRequest {
+  const { limit = 0, cursor = "" } = asked;
+  const filter = filterOf(asked);
+  const order = asked.order === "oldest" ? TaskOrder.OLDEST : TaskOrder.NEWEST;
+  return { status: TaskStatus.UNSPECIFIED, type: "", queue: "", limit, cursor, filter, order };
+}
+
+/** @param ids of the tasks that are meant; none: any */
+export function filterOf(
+  asked: z.output<typeof filterBody>,
+  ids: readonly string[] = [],
+): TaskFilter {
+  return {
+    statuses: (asked.status ?? []).map((word) => statusByName[word]),
+    types: asked.type ?? [],
+    queues: asked.queue ?? [],
+    workerIds: asked.worker ?? [],
+    fromMs: asked.from,
+    toMs: asked.to,
+    text: asked.q ?? "",
+    error: asked.error ?? "",
+    errorGroup: asked.group ?? "",
+    ids: [...ids],
+  };
+}

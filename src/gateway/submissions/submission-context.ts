@@ -1,0 +1,25 @@
+// What the headers of a request add to its submission.
+import type { FastifyRequest } from "fastify";
+import { parseTraceparent } from "../../platform/tracing/trace-context.js";
+import type { RouteContext } from "../routes/context.js";
+import { idempotencyKeyOf } from "../http/idempotency.js";
+import type { SubmissionContext } from "./submission-schema.js";
+import { boundedTracestate } from "../../contract/input/tracestate.js";
+
+/** @throws HttpProblem 422 for an Idempotency-Key that is none */
+export function submissionContext(
+  request: FastifyRequest,
+  config: RouteContext["config"],
+): SubmissionContext {
+  return {
+    backoff: config.retries.backoff,
+    idempotencyKey: idempotencyKeyOf(request),
+    traceparent: traceparent(request),
+    tracestate: boundedTracestate(request.headers["tracestate"]?.toString()),
+  };
+}
+
+function traceparent(request: FastifyRequest): string | undefined {
+  const value = request.headers["traceparent"];
+  return typeof value === "string" && parseTraceparent(value) ? value : undefined;
+}

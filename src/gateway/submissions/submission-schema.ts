@@ -1,0 +1,245 @@
+// What POST /tasks takes, and its form on the wire. Every default that has to do with HTTP is
+// resolved here; the node checks once more and resolves the rest.
+import { z } from "zod";
+import { INSTANT_RULE, parseInstant } from "../../contract/input/date-time.js";
+import { isUlid, isName } from "../../contract/input/identifiers.js";
+import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../../contract/input/request-limits.js";
+import { isPlain } from "../../contract/input/text-rule.js";
+import { BackoffType, OnDependencyFailure } from "../../gen/mesh/v1/task.js";
+import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import type { Config } from "../../platform/config/schema.js";
+import { validated } from "../http/validated.js";
+import { name, plainText } from "../schemas/query-schema.js";
+
+const milliseconds = z.int().min(0).max(MAX.attemptMs);
+
+const PRIORITY_RULE = `must be "high", "normal", "low" or an integer from 0 to ${MAX.priority}`;
+const priority = z.union(
+  [
+    z.enum(["high", "normal", "low"]),
+    z.int(PRIORITY_RULE).min(0, PRIORITY_RULE).max(MAX.priority, PRIORITY_RULE),
+  ],
+  PRIORITY_RULE,
+);
+
+const ulid = z.string().refine(isUlid, "must be the id of a task");
+
+/** Milliseconds since the epoch, in whichever of its forms. */
+const runAt = z
+  .union([z.string(), z.number()], INSTANT_RULE)
+  .transform((value, context): number => {
+    const parsed = parseInstant(value);
+    if (parsed.kind === "time") return parsed.atMs;
+    context.addIssue({ code: "custom", message: parsed.reason });
+    return z.NEVER;
+  });
+
+const backoff = z.strictObject({
+  type: z.enum(["exponential", "fixed"]).nullish(),
+  delayMs: milliseconds.describe("Delay before the first retry.").nullish(),
+  maxMs: milliseconds.min(1).describe("Maximum delay, including jitter.").nullish(),
+  jitter: z.number().min(0).max(1).describe("Fraction of the delay to add at random.").nullish(),
+});
+
+const METADATA_RULE = `must have at most ${MAX.metadata} keys`;
+
+/** What every task has, those of a schedule included. */
+export const taskTemplate = z.strictObject({
+  type: plainText(MAX.typeLength).describe("A task type that a worker has declared."),
+  data: z.unknown().describe("Any JSON value, given to the handler. Default `null`.").optional(),
+  queue: name.describe('Default `"default"`.').nullish(),
+  priority: priority
+    .describe('9 runs first. `"high"` is 8, `"normal"` is 5 (the default) and `"low"` is 2.')
+    .nullish(),
+  maxAttempts: z
+    .int()
+    .min(1)
+    .max(MAX.attempts)
+    .describe("Defaults to the `retries.maxAttempts` setting (3).")
+    .nullish(),
+  backoff: backoff
+    .describe("Delay between attempts. Omitted fields use the configured defaults.")
+    .nullish(),
+  timeoutMs: milliseconds
+    .describe("Time limit per attempt. The default, 0, means no limit.")
+    .nullish(),
+  requires: z
+    .array(plainText(MAX.typeLength))
+    .max(MAX.labels)
+    .describe("Labels that a node must have.")
+    .nullish(),
+  deadlineMs: z
+    .int()
+    .min(1)
+    .max(MAX.aheadMs)
+    .describe("Time limit from submission to completion, including time spent waiting.")
+    .nullish(),
+  metadata: z
+    .record(name, plainText(MAX.metadataLength))
+    .refine((given) => Object.keys(given).length <= MAX.metadata, METADATA_RULE)
+    .describe("String key-value pairs stored with the task and searchable with `q`.")
+    .nullish(),
+  uniqueKey: plainText(MAX.keyLength)
+    .describe("If an unfinished task has this key, it is returned instead of creating a new one.")
+    .nullish(),
+});
+
+/** The body of POST /tasks, and each item of a batch. */
+export const submission = taskTemplate
+  .extend({
+    delayMs: z
+      .int()
+      .min(0)
+      .max(MAX.aheadMs)
+      .describe(
+        "Delay before the task may start, in milliseconds. Cannot be combined with `runAt`.",
+      )
+      .nullish(),
+    runAt: runAt
+      .describe("Earliest start time: an RFC 3339 date, or seconds or milliseconds since 1970.")
+      .nullish(),
+    idempotencyKey: plainText(MAX.keyLength)
+      .describe(
+        "Submitting the same key within 24 hours returns the original task. Overrides the header.",
+      )
+      .nullish(),
+    after: z
+      .array(ulid)
+      .max(MAX.dependencies)
+      .describe("Ids of tasks that must finish first.")
+      .nullish(),
+    onDependencyFailure: z
+      .enum(["cancel", "run"])
+      .describe("What to do if a task in `after` does not complete. Default `cancel`.")
+      .nullish(),
+  })
+  .refine((value) => typeof value.delayMs !== "number" || typeof value.runAt !== "number", {
+    path: ["runAt"],
+    error: "cannot be combined with delayMs",
+  })
+  .refine((value) => !value.onDependencyFailure || Array.isArray(value.after), {
+    path: ["onDependencyFailure"],
+    error: "can only be used with after",
+  });
+
+type Submission = z.infer<typeof submission>;
+
+const DEPENDENCY_FAILURES = {
+  unspecified: OnDependencyFailure.UNSPECIFIED,
+  cancel: OnDependencyFailure.CANCEL,
+  run: OnDependencyFailure.RUN,
+} as const;
+
+export interface SubmissionContext {
+  readonly backoff: Config["retries"]["backoff"];
+  /** The header Idempotency-Key, where there was one. */
+  readonly idempotencyKey: string | undefined;
+  readonly traceparent: string | undefined;
+  readonly tracestate?: string | undefined;
+}
+
+const isCommon = (body: unknown): body is Submission => isPlainSubmission(body);
+
+/** How JSON.stringify begins half of a surrogate pair, which the data of a task must not have. */
+const HALF_CHARACTER = "\\ud";
+
+/**
+ * One submission on the wire, without an id.
+ * @throws HttpProblem 422 naming every field at fault
+ */
+export function submissionFrom(body: unknown, context: SubmissionContext): SubmitTaskRequest {
+  if (isCommon(body)) {
+    const request = requestOf(body, context);
+    if (!request.data.includes(HALF_CHARACTER)) return request;
+  }
+  return requestOf(validated(submission, body), context);
+}
+
+/** The task of a schedule, or of one submission, on the wire. */
+export function requestOf(value: Submission, context: SubmissionContext): SubmitTaskRequest {
+  const { idempotencyKey: header } = context;
+  const key = value.idempotencyKey ?? header;
+  return {
+    type: value.type,
+    data: value.data === undefined ? "" : JSON.stringify(value.data),
+    queue: value.queue ?? "",
+    priority:
+      typeof value.priority === "string"
+        ? PRIORITY_BY_WORD[value.priority]
+        : (value.priority ?? undefined),
+    delayMs: value.delayMs ?? undefined,
+    runAtMs: value.runAt ?? undefined,
+    maxAttempts: value.maxAttempts ?? undefined,
+    backoff: value.backoff ? backoffOf(value.backoff, context.backoff) : undefined,
+    timeoutMs: value.timeoutMs ?? undefined,
+    requires: value.requires ?? [],
+    idempotencyKey: key ?? "",
+    id: "",
+    traceparent: context.traceparent ?? "",
+    tracestate: context.tracestate,
+    deadlineMs: value.deadlineMs ?? undefined,
+    uniqueKey: value.uniqueKey ?? "",
+    after: value.after ?? [],
+    onDependencyFailure: DEPENDENCY_FAILURES[value.onDependencyFailure ?? "unspecified"],
+    parent: "",
+    metadata: value.metadata ?? {},
+  };
+}
+
+function backoffOf(
+  asked: NonNullable<Submission["backoff"]>,
+  defaults: Config["retries"]["backoff"],
+): NonNullable<SubmitTaskRequest["backoff"]> {
+  const type = asked.type ?? defaults.type;
+  const delayMs = asked.delayMs ?? defaults.delayMs;
+  return {
+    type: type === "fixed" ? BackoffType.FIXED : BackoffType.EXPONENTIAL,
+    delayMs,
+    // A longer first wait than the default's bound moves the bound, not the wait.
+    maxMs: asked.maxMs ?? Math.max(defaults.maxMs, delayMs),
+    jitter: asked.jitter ?? defaults.jitter,
+  };
+}
+
+// Recognises the submissions that most clients send, at a tenth of what the schema costs. It says nothing of
+// others: what it does not know, or what has a fault, is the schema's to judge.
+
+type Check = (value: unknown) => boolean;
+
+const text =
+  (maxLength: number): Check =>
+  (value) =>
+    typeof value === "string" && value !== "" && value.length <= maxLength && isPlain(value);
+
+const integer =
+  (min: number, max: number): Check =>
+  (value) =>
+    Number.isSafeInteger(value) && Number(value) >= min && Number(value) <= max;
+
+const isLevel = integer(0, MAX.priority);
+
+/** Each no wider than the schema's own rule. */
+const CHECKS: ReadonlyMap<string, Check> = new Map([
+  ["type", text(MAX.typeLength)],
+  ["data", () => true],
+  ["queue", (value) => typeof value === "string" && isName(value)],
+  [
+    "priority",
+    (value) =>
+      typeof value === "string" ? Object.hasOwn(PRIORITY_BY_WORD, value) : isLevel(value),
+  ],
+  ["maxAttempts", integer(1, MAX.attempts)],
+  ["timeoutMs", integer(0, MAX.attemptMs)],
+  ["delayMs", integer(0, MAX.aheadMs)],
+  ["idempotencyKey", text(MAX.keyLength)],
+  ["uniqueKey", text(MAX.keyLength)],
+]);
+
+/** True only for what the schema takes, and takes as it is; the strings in `data` are not looked at. */
+export function isPlainSubmission(body: unknown): boolean {
+  if (typeof body !== "object" || body === null || !Object.hasOwn(body, "type")) return false;
+  for (const [key, value] of Object.entries(body)) {
+    if (CHECKS.get(key)?.(value) !== true) return false;
+  }
+  return true;
+}

@@ -1,0 +1,78 @@
+// Spans of what clients submit over HTTP: one for each task that is traced, and one in it for the call that
+// took it to the mesh, which others may have shared.
+import { type Span, SpanKind } from "@opentelemetry/api";
+import {
+  beginSend,
+  endSend,
+  failSend,
+  failSpan,
+  type Submit,
+} from "../../platform/tracing/send-spans.js";
+import { rpcAttributes, spanAttribute, type Tracing } from "../../platform/tracing/tracing.js";
+import { isSampled, type TraceCarrier } from "../../platform/tracing/trace-context.js";
+import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
+import type { SendBatch } from "../../rpc/calls/submission-batcher.js";
+import { contextOf } from "../../platform/tracing/propagation.js";
+
+const SUBMIT_TASKS = "mesh.v1.TaskService/SubmitTasks";
+
+export class SubmissionSpans {
+  readonly #tracing: Tracing;
+
+  constructor(tracing: Tracing) {
+    this.#tracing = tracing;
+  }
+
+  /** The same, with a span for each task that is traced. */
+  submitting(submit: Submit): Submit {
+    return (submission, signal) => {
+      const { item, span } = beginSend(this.#tracing, submission);
+      const send = (): ReturnType<Submit> => submit(item, signal);
+      return span === undefined ? send() : submitWithin(span, item, send);
+    };
+  }
+
+  /** The same, with a span of the call in the trace of each task that it carries. */
+  calling(send: SendBatch): SendBatch {
+    return async (items) => {
+      const spans: Span[] = [];
+      for (const item of items) {
+        if (isSampled(item.traceparent)) spans.push(this.#beginCall(item));
+      }
+      try {
+        const results = await send(items);
+        for (const span of spans) span.setAttribute(spanAttribute.rpcStatus, "OK").end();
+        return results;
+      } catch (error) {
+        for (const span of spans) failSpan(span, errorTypeOf(error));
+        throw error;
+      }
+    };
+  }
+
+  #beginCall(carrier: TraceCarrier): Span {
+    const context = contextOf(carrier, "local");
+    const options = { kind: SpanKind.CLIENT, attributes: rpcAttributes(SUBMIT_TASKS) };
+    return this.#tracing.tracer.startSpan(SUBMIT_TASKS, options, context);
+  }
+}
+
+async function submitWithin(
+  span: Span,
+  item: Parameters<Submit>[0],
+  send: () => ReturnType<Submit>,
+): ReturnType<Submit> {
+  try {
+    const response = await send();
+    endSend(span, response);
+    return response;
+  } catch (error) {
+    failSend(span, item, errorTypeOf(error));
+    throw error;
+  }
+}
+
+function errorTypeOf(error: unknown): string {
+  if (error instanceof MeshRefusal) return error.problem.code;
+  return error instanceof Error ? error.name : "unknown";
+}

@@ -1,0 +1,61 @@
+// mesh.v1.MembershipService: nodes without a log ask to become members; the leader decides.
+import type {
+  JoinMeshRequest,
+  JoinMeshResponse,
+  MembershipServiceServer,
+} from "../../../gen/mesh/v1/membership_service.js";
+import { QueueError, requireThat } from "../../../contract/errors.js";
+import { requireCertifiedName } from "../server/call-gate.js";
+import type { EdgeLog } from "../../../rpc/transport/status.js";
+import type { Forwarder } from "../forwarding/forwarding.js";
+import { hopsOf } from "../forwarding/leader-try.js";
+import { unaryHandler } from "../server/unary-call.js";
+
+const MAX_NAME_LENGTH = 256;
+
+/** Done by the leader; on another node this throws QueueError "not_leader". */
+export interface LeaderAdmissions {
+  /** Admitted once the node is a learner, else with what is waited for. */
+  join(request: JoinMeshRequest): Promise<JoinMeshResponse>;
+}
+
+export interface MembershipServiceOptions {
+  readonly meshId: string;
+  readonly admissions: LeaderAdmissions;
+  readonly forwarder: Forwarder;
+  readonly log: EdgeLog;
+}
+
+/** mesh.v1.MembershipService: lets a node of the same mesh in; done by the leader. */
+export function createMembershipService(
+  options: MembershipServiceOptions,
+): MembershipServiceServer {
+  const { admissions, forwarder, log } = options;
+  return {
+    joinMesh: unaryHandler((request, context) => {
+      assertOfMesh(request, options.meshId);
+      // The node that hands it on has looked.
+      if (hopsOf(context.metadata) === 0) requireCertifiedName(context.metadata, request.nodeId);
+      return forwarder.run(
+        {
+          request,
+          repeat: "same",
+          local: (own) => admissions.join(own),
+          stub: (peer) => peer.membership.joinMesh.bind(peer.membership),
+        },
+        context,
+      );
+    }, log),
+  };
+}
+
+function assertOfMesh({ nodeId, address, meshId, process }: JoinMeshRequest, own: string): void {
+  if (meshId !== own) {
+    throw new QueueError("invalid_field", `this node belongs to mesh ${own}`, { field: "mesh_id" });
+  }
+  const named = { node_id: nodeId, address, process };
+  for (const [field, value] of Object.entries(named)) {
+    const isBounded = value !== "" && value.length <= MAX_NAME_LENGTH;
+    requireThat(isBounded, field, `must have 1 to ${MAX_NAME_LENGTH} characters`);
+  }
+}

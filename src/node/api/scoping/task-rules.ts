@@ -1,0 +1,198 @@
+// mesh.v1.TaskService for callers who reach some queues only.
+import { QueueError } from "../../../contract/errors.js";
+import { TaskStatus } from "../../../gen/mesh/v1/task.js";
+import { TaskAction } from "../../../gen/mesh/v1/task_selection.js";
+import type {
+  DeadLetterSelection,
+  RetryDeadLettersRequest,
+  RetryDeadLettersResponse as TakenDeadLetters,
+  SubmitTaskRequest,
+  SubmitTaskResponse,
+  SubmitTaskResult,
+} from "../../../gen/mesh/v1/task_service.js";
+import { problemFrom } from "../../../rpc/transport/status.js";
+import { taskIds } from "../../../rpc/transport/task-ids.js";
+import { requireSelection } from "../handlers.js";
+import type { Ask, ScopeRules, NarrowCaller } from "./caller.js";
+
+export const TASK_RULES = {
+  submitTask: async (request, caller, ask) => {
+    const { item, inHisWords } = await requireSubmission(request, caller);
+    try {
+      return ownAnswer(await ask("submitTask", item), request, caller);
+    } catch (error) {
+      if (!(error instanceof QueueError) || caller.queues === undefined) throw error;
+      if (error.code === "gone") throw notThere(request);
+      const message = inHisWords(error.message);
+      throw message === error.message ? error : noDependency(message);
+    }
+  },
+  submitTasks: async (request, caller, ask) => {
+    const held = await Promise.all(request.items.map((item) => heldOrRefused(item, caller)));
+    const asked = held.filter((one) => "item" in one);
+    const items = asked.map(({ item }) => item);
+    // What he may know of a task is told by the whole of it.
+    const { results } = await ask("submitTasks", { ...request, items, brief: false });
+    const answers = results.map((result, at) => shownResult(result, asked[at], caller));
+    return { results: held.map((one) => ("item" in one ? (answers.shift() ?? NO_RESULT) : one)) };
+  },
+  listTaskLogs: async (request, caller, ask) => {
+    if (request.id !== "") await caller.requirePayload(request.id);
+    return ask("listTaskLogs", request);
+  },
+  retryTask: async (request, caller, ask) => {
+    if (request.id !== "") await caller.requireTask(request.id);
+    try {
+      return await ask("retryTask", request);
+    } catch (error) {
+      const isTaken = error instanceof QueueError && error.field === "uniqueKey";
+      throw isTaken && caller.queues !== undefined ? keyTaken(request.id) : error;
+    }
+  },
+  listTasks: async (request, caller, ask) => {
+    const filter = caller.filter(request.filter, request.queue);
+    if (filter === undefined) return { tasks: [], nextCursor: "", searched: 0 };
+    return ask("listTasks", { ...request, queue: "", filter });
+  },
+  retryDeadLetters: (request, caller, ask) => takeDead(TaskAction.RETRY, request, caller, ask),
+  dropDeadLetters: (request, caller, ask) => takeDead(TaskAction.DROP, request, caller, ask),
+  watchTasks: (message, caller) => {
+    if (message.queue !== "") return caller.reaches(message.queue) ? message : undefined;
+    // Several changes together, or none: then it tells how far the watch has come.
+    const changes = message.changes.filter(({ queue }) => caller.reaches(queue));
+    return { ...message, changes };
+  },
+} satisfies Partial<ScopeRules>;
+
+const NO_RESULT: SubmitTaskResult = { outcome: undefined };
+
+/**
+ * His submission as the mesh is asked for it. Its `parent` is what he says, and not looked for: that would tell him
+ * whether there is one.
+ * @throws QueueError "forbidden", "redis_unavailable"
+ */
+async function requireSubmission(
+  item: SubmitTaskRequest,
+  caller: NarrowCaller,
+): Promise<AskedWithout> {
+  caller.requireQueue(item.queue);
+  return withoutHidden(item, caller);
+}
+
+async function heldOrRefused(
+  item: SubmitTaskRequest,
+  caller: NarrowCaller,
+): Promise<AskedWithout | SubmitTaskResult> {
+  try {
+    return await requireSubmission(item, caller);
+  } catch (error) {
+    return refused(error);
+  }
+}
+
+function noDependency(message: string): QueueError {
+  return new QueueError("invalid_field", message, { field: "after" });
+}
+
+function refused(error: unknown): SubmitTaskResult {
+  return { outcome: { $case: "refused", value: problemFrom(error) } };
+}
+
+/**
+ * By its key, or its id, a submission may be a task that is there already: how that went is for those who may read.
+ * @throws QueueError "gone" where that is of another queue
+ */
+function ownAnswer(
+  answer: SubmitTaskResponse,
+  asked: SubmitTaskRequest,
+  caller: NarrowCaller,
+): SubmitTaskResponse {
+  const { task, created } = answer;
+  if (task === undefined) return answer;
+  if (caller.reaches(task.queue)) {
+    if (created) caller.hasGiven(task);
+    if (created || caller.opens(task.queue)) return answer;
+    return { ...answer, task: { ...task, error: undefined, history: [] } };
+  }
+  throw notThere(asked);
+}
+
+/** Without the id of the task that has the key: it may be of another queue. */
+function keyTaken(id: string): QueueError {
+  const message = `another unfinished task has the uniqueKey of ${id}: retry after it finishes`;
+  return new QueueError("not_retryable", message, { field: "uniqueKey" });
+}
+
+/**
+ * Keys are of the whole mesh, so that one which is taken in another queue has to be refused. He is told the same of it as of a
+ * task of his own that was removed, and no id: neither that there is one elsewhere, nor how it went.
+ */
+function notThere({ idempotencyKey, uniqueKey }: SubmitTaskRequest): QueueError {
+  const field = idempotencyKey !== "" ? "idempotencyKey" : uniqueKey !== "" ? "uniqueKey" : "id";
+  const message = `this ${field} was already used and its task was not found: submit with a different one`;
+  return new QueueError("gone", message, { field });
+}
+
+function shownResult(
+  result: SubmitTaskResult,
+  asked: AskedWithout | undefined,
+  caller: NarrowCaller,
+): SubmitTaskResult {
+  if (result.outcome === undefined || asked === undefined) return result;
+  const { item, inHisWords } = asked;
+  if (result.outcome.$case === "refused") {
+    const { value } = result.outcome;
+    if (value.code === "gone" && caller.queues !== undefined) return refused(notThere(item));
+    return {
+      outcome: { $case: "refused", value: { ...value, message: inHisWords(value.message) } },
+    };
+  }
+  if (result.outcome.$case === "like") return result;
+  try {
+    const value = ownAnswer(result.outcome.value, item, caller);
+    return { outcome: { $case: "submitted", value } };
+  } catch (error) {
+    return refused(error);
+  }
+}
+
+/** Dead tasks of several queues at a time can be changed by filter alone. */
+async function takeDead(
+  action: TaskAction,
+  { selection, operation }: RetryDeadLettersRequest,
+  caller: NarrowCaller,
+  ask: Ask,
+): Promise<TakenDeadLetters> {
+  const { ids, type, queue, limit }: DeadLetterSelection = requireSelection(selection);
+  const filter = caller.filter(undefined, queue);
+  if (filter === undefined) return { ids: [], more: false };
+  const types = type === "" ? [] : [type];
+  const dead = { ...filter, ids, types, statuses: [TaskStatus.DEAD] };
+  const taken = await ask("changeTasks", { action, filter: dead, limit, cursor: "", operation });
+  return { ids: taken.ids, more: taken.nextCursor !== "" };
+}
+
+// Tasks in `after` that the caller must not know of. The mesh looks at many other things before it misses a task, and so
+// it is asked with one in their place that there is none of: he is told what he would be told of an id that nobody has.
+
+const newId = taskIds();
+
+export interface AskedWithout {
+  readonly item: SubmitTaskRequest;
+  /** What the mesh says of that item, with the ids that the caller has named. */
+  readonly inHisWords: (message: string) => string;
+}
+
+/** @throws QueueError "redis_unavailable" */
+async function withoutHidden(item: SubmitTaskRequest, caller: NarrowCaller): Promise<AskedWithout> {
+  const hidden =
+    caller.queues === undefined
+      ? []
+      : await Promise.all(item.after.map((id) => caller.isHidden(id)));
+  const standIns = new Map(item.after.filter((_, at) => hidden[at]).map((id) => [id, newId()]));
+  return {
+    item: { ...item, after: item.after.map((id) => standIns.get(id) ?? id) },
+    inHisWords: (message) =>
+      [...standIns].reduce((text, [id, standIn]) => text.replaceAll(standIn, id), message),
+  };
+}

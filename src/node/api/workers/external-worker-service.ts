@@ -1,0 +1,200 @@
+// mesh.v1.ExternalWorkerService: each external worker's stream as one connection, for whoever relays
+// between it and the leader.
+import type { ServerDuplexStream } from "@grpc/grpc-js";
+import { QueueError, requireThat } from "../../../contract/errors.js";
+import {
+  isWorkerName,
+  isWorkerSession,
+  SESSION_RULE,
+  WORKER_NAME_RULE,
+  isName,
+  NAME_RULE,
+} from "../../../contract/input/identifiers.js";
+import { LEASE_LIMITS, SUBMISSION_LIMITS } from "../../../contract/input/request-limits.js";
+import { isPlain } from "../../../contract/input/text-rule.js";
+import {
+  type ToWorker,
+  type FromWorker,
+  MAX_WORKER_SLOTS,
+  MAX_WORKER_TYPES,
+  MAX_HELD_ATTEMPTS,
+  MAX_WORKER_QUEUES,
+} from "../../../contract/worker-protocol.js";
+import {
+  type ExternalWorkerHello,
+  type ExternalWorkerServiceServer,
+  ExternalWorkerServiceService,
+  type WorkRequest,
+  type WorkResponse,
+} from "../../../gen/mesh/v1/external_worker_service.js";
+import type { ServedService } from "../../../rpc/transport/caller-identity.js";
+import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-bounds.js";
+import type { EdgeLog } from "../../../rpc/transport/status.js";
+import type { Reach } from "../../../security/access/grants.js";
+import { reachIn } from "../server/caller-reach.js";
+import { boundedRequests } from "../server/readable-requests.js";
+import { TwoWayStream } from "../server/two-way-stream.js";
+
+/** The node's end of a worker's stream. */
+export interface WorkerConnection {
+  /** What was sent last is not written yet: all but a welcome is to wait until `written` of the relay. */
+  readonly isSending: boolean;
+  /** Whether its caller may serve the queue: of tasks in others it is told nothing. */
+  reaches(queue: string): boolean;
+  send(message: ToWorker): void;
+  /** Reads nothing more of the worker until `resume`. */
+  pause(): void;
+  resume(): void;
+  /** Ends the stream with the status of `reason`; `ended` of the relay follows. */
+  close(reason: QueueError): void;
+}
+
+/** What stands between one stream of a worker and the leader. */
+export interface WorkerRelay {
+  /** Whatever the worker says after its first hello. */
+  received(message: FromWorker): void;
+  /** The worker has been sent everything, and takes more. */
+  written(): void;
+  /** Called once; nothing can be sent any more. */
+  ended(): void;
+}
+
+export interface ExternalWorkerBackend {
+  /** @throws QueueError to refuse the worker */
+  connected(hello: ExternalWorkerHello, connection: WorkerConnection): WorkerRelay;
+}
+
+export interface ExternalWorkerServiceOptions {
+  readonly workers: ExternalWorkerBackend;
+  readonly log: EdgeLog;
+}
+
+export function createExternalWorkerService(options: ExternalWorkerServiceOptions): ServedService {
+  const implementation: ExternalWorkerServiceServer = {
+    work: (call) => new WorkStream(call, options).start(),
+  };
+  const definition = boundedRequests(ExternalWorkerServiceService, MAX_WORK_MESSAGE_BYTES);
+  return { definition, implementation };
+}
+
+class WorkStream implements WorkerConnection {
+  readonly #stream: TwoWayStream<WorkRequest, WorkResponse>;
+  readonly #workers: ExternalWorkerBackend;
+  /** Queues that the worker may serve. */
+  readonly #reach: Reach;
+  #relay: WorkerRelay | undefined;
+
+  constructor(
+    call: ServerDuplexStream<WorkRequest, WorkResponse>,
+    { workers, log }: ExternalWorkerServiceOptions,
+  ) {
+    this.#stream = new TwoWayStream(call, log);
+    this.#workers = workers;
+    this.#reach = reachIn(call.metadata)?.queues ?? "all";
+  }
+
+  start(): void {
+    this.#stream.listen("an external worker's", {
+      received: (request) => this.#receive(request),
+      written: () => this.#relay?.written(),
+      ended: () => this.#relay?.ended(),
+    });
+  }
+
+  get isSending(): boolean {
+    return this.#stream.isSending;
+  }
+
+  reaches(queue: string): boolean {
+    return this.#reach === "all" || this.#reach.has(queue);
+  }
+
+  send(message: ToWorker): void {
+    this.#stream.send({ kind: message });
+  }
+
+  pause(): void {
+    this.#stream.pause();
+  }
+
+  resume(): void {
+    this.#stream.resume();
+  }
+
+  close(reason: QueueError): void {
+    this.#stream.refuse(reason);
+  }
+
+  #receive({ kind }: WorkRequest): void {
+    // A kind of a later version: nothing that this one could do with it.
+    if (kind === undefined) return;
+    if (kind.$case === "hello") {
+      checkWorkerHello(kind.value);
+      kind.value.queues = this.#queuesFor(kind.value.queues);
+    }
+    if (this.#relay !== undefined) {
+      this.#relay.received(kind);
+      return;
+    }
+    if (kind.$case !== "hello") {
+      const message = "the first message of a stream must be a hello";
+      throw new QueueError("invalid_field", message, { field: "hello" });
+    }
+    const relay = this.#workers.connected(kind.value, this);
+    // It may have been closed meanwhile.
+    if (this.#stream.isOver) relay.ended();
+    else this.#relay = relay;
+  }
+
+  /** Those that it asks for; a worker that asks for all is given what it reaches. */
+  #queuesFor(asked: string[]): string[] {
+    const reached = this.#reach;
+    if (reached === "all") return asked;
+    const other = asked.find((queue) => !reached.has(queue));
+    if (other === undefined) return asked.length === 0 ? [...reached] : asked;
+    const message = `the worker may serve ${[...reached].join(", ")}, but not ${other}`;
+    throw new QueueError("forbidden", message, { field: "hello.queues" });
+  }
+}
+
+// What an external worker may say of itself: it comes from a program of somebody else's.
+
+const MAX_TEXT_LENGTH = 256;
+
+/** @throws QueueError "invalid_field", which names the field and what it must be */
+function checkWorkerHello(hello: ExternalWorkerHello): void {
+  const { name, session, attachment, slots, types, labels, queues, held, host, version, meshId } =
+    hello;
+  requireThat(isWorkerName(name), "hello.name", WORKER_NAME_RULE);
+  requireThat(isWorkerSession(session), "hello.session", SESSION_RULE);
+  requireThat(attachment >= 1, "hello.attachment", "must count the session's streams from 1");
+  const slotsRule = `must be 1 to ${MAX_WORKER_SLOTS}`;
+  requireThat(slots >= 1 && slots <= MAX_WORKER_SLOTS, "hello.slots", slotsRule);
+  const typesRule = `must name 1 to ${MAX_WORKER_TYPES} types`;
+  requireThat(types.length >= 1 && types.length <= MAX_WORKER_TYPES, "hello.types", typesRule);
+  const { typeLength, labels: maxLabels } = SUBMISSION_LIMITS;
+  const isShort = (text: string): boolean =>
+    text.length >= 1 && text.length <= typeLength && isPlain(text);
+  const textRule = `must have 1 to ${typeLength} characters each, none of them a control character`;
+  requireThat(types.every(isShort), "hello.types", textRule);
+  requireThat(labels.length <= maxLabels, "hello.labels", `must be at most ${maxLabels}`);
+  requireThat(labels.every(isShort), "hello.labels", textRule);
+  const queuesRule = `must name at most ${MAX_WORKER_QUEUES} queues`;
+  requireThat(queues.length <= MAX_WORKER_QUEUES, "hello.queues", queuesRule);
+  requireThat(queues.every(isName), "hello.queues", `${NAME_RULE} (each name)`);
+  const heldRule = `must name at most ${MAX_HELD_ATTEMPTS} attempts`;
+  requireThat(held.length <= MAX_HELD_ATTEMPTS, "hello.held", heldRule);
+  const isBounded = (text: string): boolean => text.length <= MAX_TEXT_LENGTH && isPlain(text);
+  const boundedRule = `must have at most ${MAX_TEXT_LENGTH} characters`;
+  requireThat(isBounded(host), "hello.host", boundedRule);
+  requireThat(isBounded(version), "hello.version", boundedRule);
+  requireThat(isBounded(meshId), "hello.mesh_id", boundedRule);
+  const { stuck = "", longLeaseMs = 0 } = hello;
+  requireThat(isBounded(stuck), "hello.stuck", boundedRule);
+  const { minMs, maxMs } = LEASE_LIMITS;
+  requireThat(
+    longLeaseMs === 0 || (longLeaseMs >= minMs && longLeaseMs <= maxMs),
+    "hello.long_lease_ms",
+    `must be ${minMs} to ${maxMs}, or 0 for the default`,
+  );
+}

@@ -1,0 +1,141 @@
+// mesh.v1.PresenceService: a node witnesses whether the connections of workers are open.
+import type { ServerDuplexStream } from "@grpc/grpc-js";
+import {
+  type HoldRequest,
+  type HoldResponse,
+  type PresenceServiceServer,
+  PresenceServiceService,
+  type Testimony,
+} from "../../../gen/mesh/v1/presence_service.js";
+import { isExternalWorker } from "../../../contract/input/identifiers.js";
+import { QueueError, requireThat } from "../../../contract/errors.js";
+import { boundedRequests } from "../server/readable-requests.js";
+import { requireCertifiedName } from "../server/call-gate.js";
+import { reachIn } from "../server/caller-reach.js";
+import type { PeerClients } from "../../../rpc/transport/client-pool.js";
+import type { EdgeLog } from "../../../rpc/transport/status.js";
+import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-bounds.js";
+import { TwoWayStream } from "../server/two-way-stream.js";
+import { unaryHandler } from "../server/unary-call.js";
+import { callUnary } from "../../../rpc/transport/unary-client.js";
+import { notItsOwn } from "./worker-succession.js";
+import type { ServedService } from "../../../rpc/transport/caller-identity.js";
+
+const MAX_WORKER_ID_LENGTH = 128;
+const INQUIRY_TIMEOUT_MS = 1_000;
+
+export interface PresenceWitness {
+  /** @throws QueueError to reject the stream */
+  pinged(ping: HoldRequest, stream: object): void;
+  /** The stream ended, and this node did not end it. */
+  closed(lastPing: HoldRequest, stream: object): void;
+  testify(workerId: string): Testimony | undefined;
+}
+
+export interface PresenceServiceOptions {
+  readonly witness: PresenceWitness;
+  readonly vouches: () => boolean;
+  /** A stream without a ping for this long is ended with status OK. */
+  readonly maxSilenceMs: number;
+  /** Queues of the tasks that the worker runs. */
+  readonly queuesOf: (workerId: string) => readonly string[];
+  readonly log: EdgeLog;
+}
+
+export class PresenceService {
+  readonly #options: PresenceServiceOptions;
+  readonly #dismissals = new Set<() => void>();
+  #isStopped = false;
+
+  constructor(options: PresenceServiceOptions) {
+    this.#options = options;
+  }
+
+  served(): ServedService {
+    const { witness, log } = this.#options;
+    const implementation: PresenceServiceServer = {
+      hold: (call) => this.#hold(call),
+      inquire: unaryHandler(({ workerIds }) => {
+        const testimonies = workerIds.flatMap((id) => witness.testify(id) ?? []);
+        return Promise.resolve({ testimonies });
+      }, log),
+    };
+    const definition = boundedRequests(PresenceServiceService, MAX_WORK_MESSAGE_BYTES);
+    return { definition, implementation };
+  }
+
+  /** Ends every stream with status OK, so that restarting a node exposes no worker. */
+  stop(): void {
+    this.#isStopped = true;
+    for (const dismiss of this.#dismissals) dismiss();
+  }
+
+  #hold(call: ServerDuplexStream<HoldRequest, HoldResponse>): void {
+    const { witness, vouches, maxSilenceMs, queuesOf, log } = this.#options;
+    const stream = new TwoWayStream(call, log);
+    const scope = reachIn(call.metadata)?.queues ?? "all";
+    let lastPing: HoldRequest | undefined;
+    const dismiss = (): void => {
+      lastPing = undefined;
+      stream.finish();
+    };
+    const silence = setTimeout(dismiss, maxSilenceMs);
+    this.#dismissals.add(dismiss);
+    // A half-close counts as a close, so it must not get the default status OK, which says that it does not.
+    call.on("end", () => {
+      stream.refuse(
+        new QueueError("invalid_field", "keep the presence stream open while the worker runs"),
+      );
+    });
+    stream.listen("a presence", {
+      received: (ping) => {
+        const { workerId, slot } = ping;
+        const isSame = workerId === (lastPing?.workerId ?? workerId);
+        const isSameSlot = slot === (lastPing?.slot ?? slot);
+        // A rejected ping ends the stream from this side, which is no evidence of a crash.
+        lastPing = undefined;
+        const isValid = isSame && workerId !== "" && workerId.length <= MAX_WORKER_ID_LENGTH;
+        requireThat(isValid, "worker_id", "must be the worker_id of the welcome");
+        requireThat(isSameSlot, "slot", "must be the same in every ping of a stream");
+        if (!isExternalWorker(workerId)) requireCertifiedName(call.metadata, workerId);
+        if (scope !== "all" && !queuesOf(workerId).every((queue) => scope.has(queue))) {
+          throw notItsOwn();
+        }
+        if (stream.isFull)
+          throw new QueueError("overloaded", "read each response before the next ping");
+        witness.pinged(ping, stream);
+        lastPing = ping;
+        silence.refresh();
+        stream.send({ vouches: vouches() });
+      },
+      ended: () => {
+        clearTimeout(silence);
+        this.#dismissals.delete(dismiss);
+        if (lastPing !== undefined) witness.closed(lastPing, stream);
+      },
+    });
+    if (this.#isStopped) dismiss();
+  }
+}
+
+export type InquiryResult =
+  | { readonly kind: "answered"; readonly testimonies: ReadonlyMap<string, Testimony> }
+  /** Its machine rejected the connection, so its process has no stream. */
+  | { readonly kind: "not-listening" }
+  | { readonly kind: "unreachable" };
+
+export async function inquire(
+  { presence }: PeerClients,
+  workerIds: string[],
+): Promise<InquiryResult> {
+  const bounds = { deadlineMs: Date.now() + INQUIRY_TIMEOUT_MS };
+  const answer = await callUnary(presence.inquire.bind(presence), { workerIds }, bounds);
+  if (answer.error !== null) {
+    // gRPC keeps only the text of the system error.
+    return {
+      kind: answer.error.message.includes("ECONNREFUSED") ? "not-listening" : "unreachable",
+    };
+  }
+  const testimonies = new Map(answer.response.testimonies.map((one) => [one.workerId, one]));
+  return { kind: "answered", testimonies };
+}
