@@ -4,12 +4,7 @@ import { parseInstant } from "../contract/input/date-time.js";
 import type { Override } from "../platform/config/environment.js";
 import { type LoadedConfig, loadConfig } from "../platform/config/load.js";
 import { ExitError, exitCode } from "./exit.js";
-import {
-  type CallOptions,
-  type GatewayClient,
-  gatewayClient,
-  type JsonObject,
-} from "./connect/gateway-client.js";
+import { type CallOptions, type GatewayClient, gatewayClient } from "./connect/gateway-client.js";
 import { printError } from "./terminal/output.js";
 import { fetchOf } from "./connect/credentials.js";
 import { gatewayUrl } from "./connect/places.js";
@@ -96,12 +91,14 @@ export function gatewayOf(options: ClientOptions): GatewayClient {
 }
 
 /** Calls a gateway. Where the answer takes long, as while there is no leader, a terminal shows what is waited for. */
-export function askGateway(
+export function askGateway<Body>(
   gateway: GatewayClient,
   path: string,
   call?: CallOptions,
-): Promise<JsonObject> {
-  return withProgress(`waiting for a response from ${gateway.url}`, () => gateway.call(path, call));
+): Promise<Body> {
+  return withProgress(`waiting for a response from ${gateway.url}`, () =>
+    gateway.call<Body>(path, call),
+  );
 }
 
 /** Parses an option that is a whole number from `min` to `max`. */

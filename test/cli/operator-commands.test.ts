@@ -1,5 +1,5 @@
 // `cancel`, `retry`, `dead-letters` and `transfer` as a shell sees them.
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { buildCli, cli, type Ended } from "./built-cli.js";
 import { type Asked, FakeGateway } from "./fake-gateway.js";
 
@@ -184,4 +184,15 @@ test("the commands keep to 80 columns where the terminal has no more", async () 
   const { stdout } = await cli(["dead-letters", "--url", gateway.url], { COLUMNS: "80" });
 
   for (const line of stdout.split("\n")) expect(line.length).toBeLessThanOrEqual(80);
+});
+
+test("taskmesh tasks aligns a Japanese type name", async () => {
+  const tasks = [{ ...letter, type: "メール送信" }, letter];
+  const own = await FakeGateway.start(() => [200, { tasks }]);
+  onTestFinished(() => own.close());
+
+  const { stdout } = await cli(["tasks", "--url", own.url]);
+
+  expect(stdout).toContain("01DEAD  メール送信  dead");
+  expect(stdout).toContain("01DEAD  mail        dead");
 });

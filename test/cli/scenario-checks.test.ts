@@ -1,11 +1,17 @@
 // The verdicts of scenarios: what breaks a promise is seen to break it.
 import { describe, expect, test } from "vitest";
+import type { AttemptOutcomeWord } from "../../src/contract/resources/task.js";
 import type { ObservedTask } from "../../src/cli/scenario/scenario-client.js";
 import { fifoCheck, overtakingCheck } from "../../src/cli/scenario/priority.js";
 import { median, perSecond, quantile } from "../../src/cli/scenario/statistics.js";
 import { completedOnceCheck } from "../../src/cli/scenario/task-watch.js";
 
-function task(id: string, fence: number, startedAt = 0, outcomes = ["completed"]): ObservedTask {
+function task(
+  id: string,
+  fence: number,
+  startedAt = 0,
+  outcomes: AttemptOutcomeWord[] = ["completed"],
+): ObservedTask {
   const common = { workerId: "n1", fence, startedAt, finishedAt: startedAt };
   const history = outcomes.map((outcome) => ({ ...common, outcome }));
   return { ...common, id, status: "completed", priority: 5, history };
@@ -21,7 +27,7 @@ describe("completed exactly once", () => {
   test.each([
     ["is missing", [task("a", 1)]],
     ["completed twice", [task("a", 1), task("b", 2, 0, ["completed", "completed"])]],
-    ["is dead", [task("a", 1), { ...task("b", 2, 0, ["failed"]), status: "dead" }]],
+    ["is dead", [task("a", 1), { ...task("b", 2, 0, ["failed"]), status: "dead" as const }]],
     ["was never acknowledged", [task("a", 1), task("b", 2), task("c", 3)]],
   ])("is broken where a task %s", (_what, tasks) => {
     expect(completedOnceCheck(["a", "b"], tasks).held).toBe(false);

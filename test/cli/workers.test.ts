@@ -1,12 +1,19 @@
 // The table of `taskmesh workers`.
 import { expect, test } from "vitest";
 import { workerTable } from "../../src/cli/commands/cluster/status.js";
+import { WORKER, type WorkerJson } from "../../src/contract/resources/cluster.js";
 
 test("a node that the leader has never heard shows neither slots nor a process", () => {
-  const silent = { id: "n1", address: "127.0.0.1:1", role: "follower", state: "lost", labels: [] };
+  const silent = {
+    id: "n1",
+    address: "127.0.0.1:1",
+    role: "follower",
+    state: "lost",
+    labels: [],
+  } as const;
   const unknown = { running: 0, concurrency: 0, completed: 7, failed: 0, pid: 0 };
 
-  const [, line] = workerTable([{ ...silent, ...unknown }]);
+  const [, line] = workerTable([{ ...(WORKER.sample as WorkerJson), ...silent, ...unknown }]);
 
   expect(line).toMatch(/lost +0\/\? +7 +0 +\?$/);
 });

@@ -1,6 +1,6 @@
 // The last ten minutes as the dashboard keeps them, and the mesh at any moment of them.
 import { describe, expect, test } from "vitest";
-import type { Frame, Happening } from "../../src/dashboard/state/frame.js";
+import type { Frame, Happening } from "../../src/contract/resources/overview.js";
 import { History } from "../../src/dashboard/state/history.js";
 
 const T = 1_800_000_000_000;

@@ -1,12 +1,9 @@
 // The dashboard's list of tasks while the mesh goes on: nothing is missed or shown twice, and what is looked at
 // stays in its place.
 import { afterEach, describe, expect, test } from "vitest";
-import type { Task, TaskStatus } from "../../src/dashboard/state/task.js";
-import {
-  type Page,
-  type PageQuery,
-  TaskSearch,
-} from "../../src/dashboard/views/tasks/task-search.js";
+import type { TaskPage } from "../../src/contract/resources/responses.js";
+import type { TaskJson, TaskStatusWord } from "../../src/contract/resources/task.js";
+import { type PageQuery, TaskSearch } from "../../src/dashboard/views/tasks/task-search.js";
 import { waitFor } from "../support/wait-for.js";
 
 /** Looked through in one answer, as the gateway stops after a while. */
@@ -14,29 +11,29 @@ const SEARCHED = 500;
 
 /** Tasks as `GET /tasks` pages them, the newest first; a cursor is the number of the last one that was seen. */
 class FakeTasks {
-  readonly #tasks: Task[] = [];
+  readonly #tasks: TaskJson[] = [];
 
   submit(count: number): void {
     for (let at = 0; at < count; at += 1) {
       const number = this.#tasks.length;
       const createdAt = new Date(1_800_000_000_000 + number).toISOString();
-      this.#tasks.push({ id: String(number), createdAt, status: "pending" } as Task);
+      this.#tasks.push({ id: String(number), createdAt, status: "pending" } as TaskJson);
     }
   }
 
-  become(id: string, status: TaskStatus): void {
+  become(id: string, status: TaskStatusWord): void {
     const at = Number(id);
-    this.#tasks[at] = { ...this.#tasks[at], status } as Task;
+    this.#tasks[at] = { ...this.#tasks[at], status } as TaskJson;
   }
 
-  search(status: TaskStatus | undefined): TaskSearch {
+  search(status: TaskStatusWord | undefined): TaskSearch {
     return new TaskSearch((query) => Promise.resolve(this.#page(query, status)), "newest");
   }
 
-  #page({ cursor, to, limit }: PageQuery, status: TaskStatus | undefined): Page {
+  #page({ cursor, to, limit }: PageQuery, status: TaskStatusWord | undefined): TaskPage {
     const before = cursor === undefined ? this.#tasks.length : Number(cursor);
     const older = this.#tasks.slice(0, before).toReversed();
-    const tasks: Task[] = [];
+    const tasks: TaskJson[] = [];
     let searched = 0;
     for (const task of older) {
       if (tasks.length === limit || searched === SEARCHED) {
@@ -128,7 +125,7 @@ describe("the list of tasks", () => {
 
   test("tells why there is nothing, and finds it once the mesh answers again", async () => {
     let isDown = true;
-    const tasks = [{ id: "1" } as Task];
+    const tasks = [{ id: "1" } as TaskJson];
     search = new TaskSearch(
       () =>
         isDown

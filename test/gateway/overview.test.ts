@@ -1,6 +1,6 @@
 // The overview's parts: happenings of several nodes in one order, what is remembered, and what a frame shows.
 import { describe, expect, test } from "vitest";
-import type { FrameContent, HappeningContent } from "../../src/gateway/overview/frame.js";
+import type { FrameContent, HappeningContent } from "../../src/contract/resources/overview.js";
 import { leadershipOf, logAsOf } from "../../src/gateway/overview/build-frame.js";
 import { differences } from "../../src/gateway/overview/differences.js";
 import { TaskRates } from "../../src/gateway/overview/overview.js";

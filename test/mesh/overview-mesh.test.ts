@@ -1,6 +1,6 @@
 // GET /overview tells the story of an election as it went: what each node did, in one order, in words.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type { Frame, Happening } from "../../src/gateway/overview/frame.js";
+import type { Frame, Happening } from "../../src/contract/resources/overview.js";
 import { EventClient } from "../support/event-client.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";

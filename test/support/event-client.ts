@@ -1,7 +1,7 @@
 // A client of GET /events or GET /overview that comes back with the id of its last event, as browsers do.
 import { setTimeout as pause } from "node:timers/promises";
 import { EventSourceParserStream } from "eventsource-parser/stream";
-import type { Frame, Happening } from "../../src/gateway/overview/frame.js";
+import type { Frame, Happening } from "../../src/contract/resources/overview.js";
 import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 
 export interface Told {

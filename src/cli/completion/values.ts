@@ -1,12 +1,11 @@
 // Values that can be completed: what is always the same, and what the gateway knows now.
+import type { WorkerJson, WorkersJson } from "../../contract/resources/cluster.js";
+import type { QueueJson } from "../../contract/resources/queue.js";
+import type { QueuePage, SchedulePage, TaskPage } from "../../contract/resources/responses.js";
+import type { ScheduleJson } from "../../contract/resources/schedule.js";
 import { gatewayOf } from "../context.js";
 import { exitLineOf } from "../exit.js";
-import {
-  type GatewayClient,
-  type JsonObject,
-  objectsOf,
-  textOf,
-} from "../connect/gateway-client.js";
+import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";
 import { cut } from "../terminal/output.js";
 
 export interface Candidate {
@@ -33,8 +32,8 @@ const fixed =
   () =>
     Promise.resolve(values.map((value) => ({ value })));
 
-const workers = async (gateway: Gateway): Promise<readonly JsonObject[]> =>
-  objectsOf((await gateway().call("/workers"))["workers"]);
+const workers = async (gateway: Gateway): Promise<readonly WorkerJson[]> =>
+  objectsOf((await gateway().call<WorkersJson>("/workers")).workers);
 
 /** What a gateway names; nothing where it is no name. */
 function toldName(value: unknown, ...about: readonly unknown[]): readonly Candidate[] {
@@ -53,7 +52,7 @@ const peers: Source = async (gateway) => [
 
 /** Each text of a list that every node has: its types, its labels. */
 const ofNodes =
-  (field: string): Source =>
+  (field: "types" | "labels"): Source =>
   async (gateway) => {
     const lists = (await workers(gateway)).map((worker) => worker[field]);
     const items = lists.flatMap((list): readonly unknown[] => (Array.isArray(list) ? list : []));
@@ -62,14 +61,14 @@ const ofNodes =
   };
 
 const named =
-  (resource: string): Source =>
+  (resource: "queues" | "schedules"): Source =>
   async (gateway) =>
-    objectsOf((await gateway().call(`/${resource}`))[resource]).flatMap(({ name }) =>
-      toldName(name),
-    );
+    objectsOf<QueueJson | ScheduleJson>(
+      (await gateway().call<Partial<QueuePage & SchedulePage>>(`/${resource}`))[resource],
+    ).flatMap(({ name }) => toldName(name));
 
 const tasks: Source = async (gateway) =>
-  objectsOf((await gateway().call(`/tasks?limit=${MAX_TASKS}`))["tasks"]).flatMap(
+  objectsOf((await gateway().call<TaskPage>(`/tasks?limit=${MAX_TASKS}`)).tasks).flatMap(
     ({ id, type, status }) => toldName(id, type, status),
   );
 

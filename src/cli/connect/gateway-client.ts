@@ -1,5 +1,6 @@
 // Talks HTTP to a gateway on behalf of the client commands, and turns every failure into one line.
 import { type EventSourceMessage, EventSourceParserStream } from "eventsource-parser/stream";
+import type { ProblemJson } from "../../contract/resources/responses.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { ExitError, exitLineOf } from "../exit.js";
 
@@ -22,8 +23,11 @@ export interface GatewayClient {
   readonly url: string;
   /** Sends to it, by TLS where it has that. */
   readonly fetch: Fetch;
-  /** The body of the answer. Throws ExitError for anything but an answer that is accepted. */
-  call(path: string, options?: CallOptions): Promise<JsonObject>;
+  /**
+   * Returns the response body. `Body` is its type in the contract and is not validated.
+   * @throws ExitError unless the status is accepted and the body is a JSON object
+   */
+  call<Body = unknown>(path: string, options?: CallOptions): Promise<Body>;
 }
 
 /**
@@ -45,14 +49,14 @@ function parseBase(url: string): string {
   return url.replace(/\/+$/, "");
 }
 
-async function call(gateway: Gateway, path: string, options: CallOptions): Promise<JsonObject> {
+async function call<Body>(gateway: Gateway, path: string, options: CallOptions): Promise<Body> {
   const { url: base } = gateway;
   const response = await send(gateway, path, options);
   const text = await response.text();
   const body = parseObject(text);
   if (response.ok || options.accept?.includes(response.status) === true) {
     if (body === undefined) throw new ExitError(`${base}${path} did not return JSON`);
-    return body;
+    return body as Body;
   }
   throw refusal(response, body);
 }
@@ -62,7 +66,7 @@ export async function gatewayProblem(response: Response): Promise<ExitError> {
   return refusal(response, parseObject(await response.text()));
 }
 
-function refusal(response: Response, body: JsonObject | undefined): ExitError {
+function refusal(response: Response, body: ProblemJson | undefined): ExitError {
   return new ExitError(`${problemLine(body) ?? response.statusText} (${response.status})`);
 }
 
@@ -118,9 +122,9 @@ function isObject(value: unknown): value is JsonObject {
 }
 
 // RFC 9457: title and detail are for people, code is ours and stable.
-function problemLine(body: JsonObject | undefined): string | undefined {
-  const parts = [textOf(body?.["title"]), textOf(body?.["detail"])].filter((part) => part !== "");
-  const code = textOf(body?.["code"]);
+function problemLine(body: ProblemJson | undefined): string | undefined {
+  const parts = [textOf(body?.title), textOf(body?.detail)].filter((part) => part !== "");
+  const code = textOf(body?.code);
   const words = parts.join(": ");
   if (words === "") return code === "" ? undefined : code;
   return code === "" ? words : `${words} [${code}]`;
@@ -147,8 +151,10 @@ function escaped(character: string): string {
 }
 
 /** The objects of a list; [] if it is none. */
-export function objectsOf(value: unknown): readonly JsonObject[] {
-  return Array.isArray(value) ? value.filter(isObject) : [];
+export function objectsOf<Item extends object>(
+  value: readonly Item[] | undefined,
+): readonly Item[] {
+  return Array.isArray(value) ? (value as readonly Item[]).filter(isObject) : [];
 }
 
 /** An object, or an empty one. */

@@ -1,5 +1,9 @@
 // The mesh's side of an import: stores tasks and schedules, or predicts the result for a dry run.
 import { isDeepStrictEqual } from "node:util";
+import type { WorkersJson } from "../../contract/resources/cluster.js";
+import type { BatchJson, BatchResult, ProblemJson } from "../../contract/resources/responses.js";
+import type { ScheduleJson } from "../../contract/resources/schedule.js";
+import type { TaskJson } from "../../contract/resources/task.js";
 import type { Config } from "../../platform/config/schema.js";
 import { submission } from "../../gateway/submissions/submission-schema.js";
 import { SCHEDULE_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
@@ -40,7 +44,10 @@ export function meshDestination(gateway: GatewayClient): Destination {
       const known = await checkSchedule(gateway, draft);
       if (known !== undefined) return known;
       const put = { method: "PUT", body: draft.body, accept: [413, 422] } as const;
-      const response = await gateway.call(`/schedules/${draft.name}`, put);
+      const response = await gateway.call<ScheduleJson | ProblemJson>(
+        `/schedules/${draft.name}`,
+        put,
+      );
       return "cron" in response ? stored(response) : rejected(response);
     },
   };
@@ -51,19 +58,20 @@ export async function dryRunDestination(
   gateway: GatewayClient,
   config: Config,
 ): Promise<Destination> {
-  const workers = objectsOf((await gateway.call("/workers"))["workers"]);
-  const handled = new Set(workers.flatMap(({ types }) => types));
+  const workers = objectsOf((await gateway.call<WorkersJson>("/workers")).workers);
+  const handled = new Set<unknown>(workers.flatMap(({ types }) => types));
   const predict = (task: JsonObject): Receipt => {
+    const { type, runAt } = task;
     const issue = submission.safeParse(task).error?.issues[0];
     if (issue !== undefined) return left(`${issue.path.join(".")}: ${issue.message}`);
-    if (Number(task["runAt"]) > Date.now() + SUBMISSION_LIMITS.aheadMs) {
+    if (Number(runAt) > Date.now() + SUBMISSION_LIMITS.aheadMs) {
       return left("runAt must be within ten years");
     }
     if (dataBytes(task) > config.limits.bodyBytes) {
       return left(`data exceeds limits.bodyBytes (${config.limits.bodyBytes})`);
     }
-    if (!config.tasks.acceptUnknownTypes && !handled.has(task["type"])) {
-      return left(`no worker handles type "${textOf(task["type"])}"; start one or pass --type`);
+    if (!config.tasks.acceptUnknownTypes && !handled.has(type)) {
+      return left(`no worker handles type "${textOf(type)}"; start one or pass --type`);
     }
     return { kind: "stored", createdAtMs: Date.now() };
   };
@@ -81,10 +89,12 @@ async function checkSchedule(
   if (dataBytes(body.task) > SCHEDULE_LIMITS.dataBytes) {
     return left(`data exceeds the limit for schedules (${SCHEDULE_LIMITS.dataBytes} bytes)`);
   }
-  const existing = await gateway.call(`/schedules/${name}`, { accept: [404] });
+  const existing = await gateway.call<ScheduleJson | ProblemJson>(`/schedules/${name}`, {
+    accept: [404],
+  });
   if (!("cron" in existing)) return undefined;
-  const task = objectOf(existing["task"]);
-  if (task["payloadHidden"] === true) return left(HIDDEN);
+  const { task } = existing;
+  if (task.payloadHidden === true) return left(HIDDEN);
   const fields = [
     ...differences(body, existing, ["cron", "timezone"]),
     ...differences(body.task, task, Object.keys(body.task)),
@@ -103,7 +113,7 @@ async function submit(
   if (tasks.length === 0) return [];
   const results = await postBatch(gateway, JSON.stringify(tasks));
   if (Array.isArray(results))
-    return tasks.map((task, at) => receiptOf(task, objectOf(results[at])));
+    return tasks.map((task, at) => receiptOf(task, results[at] ?? { error: {} }));
   if (tasks.length === 1) return [results];
   const half = Math.ceil(tasks.length / 2);
   const first = await submit(gateway, tasks.slice(0, half));
@@ -111,7 +121,7 @@ async function submit(
 }
 
 /** Returns the result of each item, or a rejection that a smaller batch may avoid. */
-async function postBatch(gateway: GatewayClient, body: string): Promise<unknown[] | Left> {
+async function postBatch(gateway: GatewayClient, body: string): Promise<BatchResult[] | Left> {
   try {
     const response = await gateway.fetch(`${gateway.url}/tasks/batch`, {
       method: "POST",
@@ -119,7 +129,7 @@ async function postBatch(gateway: GatewayClient, body: string): Promise<unknown[
       body,
       signal: AbortSignal.timeout(BATCH_TIMEOUT_MS),
     });
-    if (response.ok) return [...objectsOf(objectOf(await response.json())["results"])];
+    if (response.ok) return [...objectsOf(((await response.json()) as BatchJson).results)];
     const problem = await gatewayProblem(response);
     if (response.status !== 413 && response.status !== 422) throw problem;
     return left(`rejected: ${problem.exitLine}`);
@@ -135,16 +145,16 @@ async function postBatch(gateway: GatewayClient, body: string): Promise<unknown[
 }
 
 /** A known key returns the task of an earlier import, and the job may have changed since then. */
-function receiptOf(sent: JsonObject, result: JsonObject): Receipt {
-  if (!("task" in result)) return rejected(objectOf(result["error"]));
-  const task = objectOf(result["task"]);
-  if (task["payloadHidden"] === true) return left(HIDDEN);
+function receiptOf(sent: JsonObject, result: BatchResult): Receipt {
+  if (!("task" in result)) return rejected(result.error);
+  const { task } = result;
+  if (task.payloadHidden === true) return left(HIDDEN);
   const fields = differences(sent, task, ["type", "data", "queue"]);
   // Retries change the remaining fields once the task has started.
-  if (task["attempts"] === 0) {
+  if (task.attempts === 0) {
     fields.push(...differences(sent, task, ["priority", "maxAttempts"]));
-    const earlyMs = Number(sent["runAt"] ?? 0) - Date.parse(textOf(task["runAt"]));
-    const isDelayed = task["status"] === "scheduled";
+    const earlyMs = Number(sent["runAt"] ?? 0) - Date.parse(textOf(task.runAt));
+    const isDelayed = task.status === "scheduled";
     if (earlyMs > 0 || (earlyMs < 0 && isDelayed)) fields.push("runAt");
   }
   if (fields.length === 0) return stored(task);
@@ -163,11 +173,11 @@ function dataBytes({ data }: JsonObject): number {
   return Buffer.byteLength(JSON.stringify(data));
 }
 
-function stored({ createdAt }: JsonObject): Receipt {
+function stored({ createdAt }: TaskJson | ScheduleJson): Receipt {
   return { kind: "stored", createdAtMs: Date.parse(textOf(createdAt)) };
 }
 
-function rejected({ code, detail }: JsonObject): Left {
+function rejected({ code, detail }: ProblemJson): Left {
   if (code === "gone")
     return left("imported earlier, but the task has been removed and cannot be verified");
   return left(`rejected: ${textOf(detail)}`);

@@ -1,36 +1,30 @@
 // What scenarios ask of the mesh through its gateway, like any client.
-import { z } from "zod";
+import type {
+  ClusterJson,
+  VerificationJson,
+  WorkerJson,
+  WorkersJson,
+} from "../../contract/resources/cluster.js";
+import type { BatchJson, TaskPage } from "../../contract/resources/responses.js";
+import type { AttemptJson, TaskJson } from "../../contract/resources/task.js";
+import type { LinkReach } from "../../rpc/links/link-control.js";
 import type { GatewayClient } from "../connect/gateway-client.js";
 import { ExitError } from "../exit.js";
 
-// Tasks as the gateway shows them, as far as a scenario looks at them; times in milliseconds.
+type Times = Pick<TaskJson, "startedAt" | "finishedAt">;
+type InMs<Value> = Omit<Value, keyof Times> & Readonly<Record<keyof Times, number | undefined>>;
 
-const timeMs = z
-  .string()
-  .nullable()
-  .transform((text) => (text === null ? undefined : Date.parse(text)));
+/** A task with its start and finish times in milliseconds. */
+export interface ObservedTask extends InMs<
+  Pick<TaskJson, "id" | "status" | "priority" | "workerId" | "fence">
+> {
+  readonly history: readonly InMs<Pick<AttemptJson, "workerId" | "fence" | "outcome">>[];
+}
 
-const attempt = z.object({
-  workerId: z.string().nullable(),
-  fence: z.number(),
-  startedAt: timeMs,
-  finishedAt: timeMs,
-  outcome: z.string(),
-});
-
-/** The part of a task's JSON that scenarios read. */
-const observedTask = z.object({
-  id: z.string(),
-  status: z.string(),
-  priority: z.number(),
-  workerId: z.string().nullable(),
-  fence: z.number().nullable(),
-  startedAt: timeMs,
-  finishedAt: timeMs,
-  history: z.array(attempt),
-});
-
-export type ObservedTask = Readonly<z.infer<typeof observedTask>>;
+function inMs<Value extends Times>({ startedAt, finishedAt, ...rest }: Value): InMs<Value> {
+  const ms = (time: string | null) => (time === null ? undefined : Date.parse(time));
+  return { ...rest, startedAt: ms(startedAt), finishedAt: ms(finishedAt) };
+}
 
 const ENDED = ["completed", "dead", "cancelled"];
 
@@ -57,23 +51,6 @@ export const QUEUE = "scenario";
 const PAGE_TASKS = 1_000;
 const AUDIT_MS = 60_000;
 
-const submitted = z.object({ results: z.array(z.object({ task: z.object({ id: z.string() }) })) });
-const page = z.object({ tasks: z.array(observedTask), nextCursor: z.string().nullable() });
-const workers = z.object({
-  workers: z.array(z.object({ id: z.string(), role: z.string(), state: z.string() })),
-});
-const cluster = z.object({
-  leader: z.object({ id: z.string(), address: z.string(), term: z.number() }).nullable(),
-  members: z.array(z.object({ id: z.string(), voter: z.boolean() })),
-  commitIndex: z.number(),
-  redisAppliedIndex: z.number(),
-  redis: z.object({ connected: z.boolean() }),
-});
-const audit = z.object({ contradictionCount: z.number() });
-
-export type ClusterSight = Readonly<z.infer<typeof cluster>>;
-export type WorkerSight = Readonly<z.infer<typeof workers>["workers"][number]>;
-
 /** A task to submit. */
 export interface NewTask {
   readonly type: "sleep" | "process";
@@ -95,15 +72,18 @@ export class ScenarioClient {
   /** Ids of the tasks, in their order. */
   async submitAll(tasks: readonly NewTask[]): Promise<readonly string[]> {
     const body = tasks.map((task) => ({ ...task, queue: QUEUE }));
-    const answer = await this.#gateway.call("/tasks/batch", { method: "POST", body });
-    return submitted.parse(answer).results.map(({ task }) => task.id);
+    const answer = await this.#gateway.call<BatchJson>("/tasks/batch", { method: "POST", body });
+    return answer.results.map((result) => {
+      if ("task" in result) return result.task.id;
+      throw new ExitError(`a task was rejected: ${result.error.detail}`);
+    });
   }
 
   /** Id of the task. */
   async submit(task: NewTask): Promise<string> {
     const body = { ...task, queue: QUEUE };
-    const answer = await this.#gateway.call("/tasks", { method: "POST", body });
-    return z.object({ id: z.string() }).parse(answer).id;
+    const answer = await this.#gateway.call<TaskJson>("/tasks", { method: "POST", body });
+    return answer.id;
   }
 
   /** Every task of the scenario, newest first. */
@@ -113,26 +93,27 @@ export class ScenarioClient {
     while (cursor !== null) {
       const query = new URLSearchParams({ queue: QUEUE, limit: String(PAGE_TASKS) });
       if (cursor !== "") query.set("cursor", cursor);
-      const answer = page.parse(await this.#gateway.call(`/tasks?${query.toString()}`));
-      found.push(...answer.tasks);
+      const answer: TaskPage = await this.#gateway.call(`/tasks?${query.toString()}`);
+      found.push(
+        ...answer.tasks.map((task) => ({ ...inMs(task), history: task.history.map(inMs) })),
+      );
       cursor = answer.nextCursor;
     }
     return found;
   }
 
-  async workers(): Promise<readonly WorkerSight[]> {
-    return workers.parse(await this.#gateway.call("/workers")).workers;
+  async workers(): Promise<readonly WorkerJson[]> {
+    return (await this.#gateway.call<WorkersJson>("/workers")).workers;
   }
 
-  async cluster(): Promise<ClusterSight> {
-    return cluster.parse(await this.#gateway.call("/cluster"));
+  async cluster(): Promise<ClusterJson> {
+    return this.#gateway.call<ClusterJson>("/cluster");
   }
 
   /** Cuts the link between two peers, both ways, for a time. */
   async cut(from: string, to: string, forMs: number): Promise<void> {
     const body = { from, to, both: true, cut: true, forMs };
-    const answer = await this.#gateway.call("/chaos/links", { method: "PUT", body });
-    const { at } = z.object({ at: z.array(z.string()) }).parse(answer);
+    const { at } = await this.#gateway.call<LinkReach>("/chaos/links", { method: "PUT", body });
     if (at.length < 2) throw new ExitError(`the link from ${from} to ${to} is cut at only one end`);
   }
 
@@ -144,6 +125,7 @@ export class ScenarioClient {
   /** Contradictions between Redis, the assignment table and the log. */
   async contradictions(): Promise<number> {
     const options = { method: "POST", waitMs: AUDIT_MS } as const;
-    return audit.parse(await this.#gateway.call("/cluster/verify", options)).contradictionCount;
+    return (await this.#gateway.call<VerificationJson>("/cluster/verify", options))
+      .contradictionCount;
   }
 }

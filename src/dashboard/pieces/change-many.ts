@@ -1,9 +1,9 @@
 // Runs many tasks again, cancels or drops them: counts first, asks with the count, then goes on a thousand at a
 // time and tells how far it is.
 import { signal } from "@preact/signals";
+import type { ActionPage } from "../../contract/resources/responses.js";
 import { askAgain } from "../state/answers.js";
-import { call, reasonOf } from "../state/calls.js";
-import type { TaskFilter } from "../state/task.js";
+import { call, reasonOf, type TaskFilter } from "../state/calls.js";
 import { confirmed, type Question, tell, tellProblem } from "./confirm.js";
 import { formatNumber } from "./figure.js";
 
@@ -52,11 +52,6 @@ const WORDS: Readonly<Record<ManyAction, Words>> = {
 
 /** As many as one call of the gateway takes. */
 const IDS_PER_CALL = 1_000;
-
-interface Page {
-  readonly count: number;
-  readonly nextCursor: string | null;
-}
 
 export interface Progress {
   /** "Counting", "Retrying". */
@@ -126,7 +121,7 @@ async function walk(
       do {
         manyProgress.value = { doing, count, stop };
         const body = { ...asked, ...part, ...(cursor === null ? {} : { cursor }) };
-        const page: Page = await call<Page>("POST", "tasks/actions", body);
+        const page: ActionPage = await call<ActionPage>("POST", "tasks/actions", body);
         count += page.count;
         cursor = page.nextCursor;
       } while (cursor !== null && goOn());

@@ -1,7 +1,8 @@
 // What was broken on purpose and still is, over every view, with the one button that heals all of it.
+import type { Frame, FrameLink } from "../../contract/resources/overview.js";
+import type { Moment } from "../state/history.js";
 import { doAndTell } from "../pieces/confirm.js";
 import { call } from "../state/calls.js";
-import type { Frame, LinkFrame, Moment } from "../state/frame.js";
 import { canDo } from "../state/session.js";
 
 export function ChaosBar({ moment }: { readonly moment: Moment }) {
@@ -31,7 +32,7 @@ export function ChaosBar({ moment }: { readonly moment: Moment }) {
 
 function faultsOf({ nodes, links }: Frame): readonly string[] {
   const impaired = links.filter((link) => link.impaired !== null);
-  const isBoth = (link: LinkFrame): boolean =>
+  const isBoth = (link: FrameLink): boolean =>
     impaired.some(({ from, to }) => from === link.to && to === link.from);
   const ofLinks = impaired.flatMap((link) => {
     const both = isBoth(link);

@@ -2,11 +2,11 @@
 import { signal } from "@preact/signals";
 import type { FunctionComponent } from "preact";
 import { useEffect, useRef, useErrorBoundary } from "preact/hooks";
+import type { Moment } from "../state/history.js";
 import { Dialogs, tellProblem } from "../pieces/confirm.js";
 import { Empty } from "../pieces/empty.js";
 import { useTypedText } from "../pieces/typed-text.js";
 import { reasonOf } from "../state/calls.js";
-import type { Moment } from "../state/frame.js";
 import { activeKeys, type KeyBinding, useKeys } from "../state/keys.js";
 import { currentRoute, goTo, setParams, hrefOf } from "../state/route.js";
 import { loggedInAs, logOut } from "../state/session.js";

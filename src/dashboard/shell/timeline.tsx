@@ -1,8 +1,8 @@
 // The last ten minutes, under every view: who led when, what happened, and the way to any moment of it.
+import type { Happening } from "../../contract/resources/overview.js";
 import { formatClock } from "../pieces/age.js";
 import { doAndTell } from "../pieces/confirm.js";
-import type { Happening, Moment } from "../state/frame.js";
-import { firstAfter, KEPT_MS, type History } from "../state/history.js";
+import { firstAfter, KEPT_MS, type History, type Moment } from "../state/history.js";
 import { type KeyBinding, useKeys } from "../state/keys.js";
 import { lookAt, play, playheadMs, type Speed, speed, SPEEDS } from "../state/playback.js";
 import { readRecording, saveRecording } from "../state/recording.js";

@@ -1,9 +1,10 @@
 // The line that is always there: it answers "is it well?" in words, says which moment is shown, and says so
 // where that is old.
+import type { Frame } from "../../contract/resources/overview.js";
+import type { Moment } from "../state/history.js";
 import { formatClock, formatDuration } from "../pieces/age.js";
 import { Figure } from "../pieces/figure.js";
 import { StateMark } from "../pieces/state-mark.js";
-import type { Frame, Moment } from "../state/frame.js";
 import { lookAt } from "../state/playback.js";
 import { hrefOf } from "../state/route.js";
 import { freshness } from "../state/store.js";

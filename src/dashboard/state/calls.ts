@@ -1,4 +1,5 @@
 // What the page asks of the gateway beside the stream: calls that read or change something.
+import type { ProblemJson } from "../../contract/resources/responses.js";
 
 /** Told to the window where the gateway does not know, or not any more, who calls. */
 export const REFUSED = "taskmesh-refused";
@@ -13,12 +14,6 @@ export class CallFailed extends Error {
     super(message);
     this.code = code;
   }
-}
-
-interface Problem {
-  readonly title?: string;
-  readonly detail?: string;
-  readonly code?: string;
 }
 
 /**
@@ -57,9 +52,9 @@ export function reasonOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-function problemOf(text: string): Problem {
+function problemOf(text: string): ProblemJson {
   try {
-    return JSON.parse(text) as Problem;
+    return JSON.parse(text) as ProblemJson;
   } catch {
     return {};
   }
@@ -70,3 +65,10 @@ function randomKey(): string {
   const bytes = crypto.getRandomValues(new Uint8Array(16));
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
+
+/** What narrows a list of tasks down, as in the query of `GET /tasks`. */
+export type TaskFilter = Readonly<
+  Partial<
+    Record<"status" | "type" | "queue" | "worker" | "from" | "to" | "q" | "error" | "group", string>
+  >
+>;

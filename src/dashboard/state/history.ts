@@ -1,6 +1,16 @@
 // The last ten minutes of the mesh, as the browser keeps them: bounded in time and in size, so that a page
 // that stays open for a week takes no more memory than one of an hour.
-import type { Frame, Happening, Health, LinkFrame, NodeFrame } from "./frame.js";
+import type { Frame, FrameLink, FrameNode, Happening } from "../../contract/resources/overview.js";
+
+/** What a view shows: the mesh at one time, and what had happened until then. */
+export interface Moment {
+  readonly frame: Frame;
+  /** Oldest first. */
+  readonly happenings: readonly Happening[];
+  /** By the gateway's clock. */
+  readonly nowMs: number;
+  readonly isPast: boolean;
+}
 
 export const KEPT_MS = 600_000;
 const MAX_HAPPENINGS = 5_000;
@@ -170,7 +180,7 @@ function replay(frame: Frame, happenings: readonly Happening[]): Frame {
 function afterOne(frame: Frame, happening: Happening): Frame {
   const { nodeId, kind, facts } = happening;
   const term = happening.term ?? frame.term;
-  const nodeBecomes = (change: Partial<NodeFrame>, id = nodeId): readonly NodeFrame[] =>
+  const nodeBecomes = (change: Partial<FrameNode>, id = nodeId): readonly FrameNode[] =>
     frame.nodes.map((node) => (node.id === id ? { ...node, ...change } : node));
   switch (kind) {
     case "pre-vote":
@@ -209,14 +219,14 @@ function afterOne(frame: Frame, happening: Happening): Frame {
   }
 }
 
-function healthAfter(facts: Happening["facts"]): Health {
+function healthAfter(facts: Happening["facts"]): Frame["health"] {
   const { status, reason } = facts;
   const reasons = typeof reason === "string" ? [{ code: "", message: reason }] : [];
-  return { status: status as Health["status"], reasons };
+  return { status: status as Frame["health"]["status"], reasons };
 }
 
 /** @param kind of a finding of src/gateway/overview/differences.ts */
-function processAfter(kind: unknown): Partial<NodeFrame> {
+function processAfter(kind: unknown): Partial<FrameNode> {
   switch (kind) {
     case "killed":
       return { state: "stopped", role: "unknown" };
@@ -229,7 +239,7 @@ function processAfter(kind: unknown): Partial<NodeFrame> {
   }
 }
 
-function linksAfter(links: readonly LinkFrame[], facts: Happening["facts"]): readonly LinkFrame[] {
+function linksAfter(links: readonly FrameLink[], facts: Happening["facts"]): readonly FrameLink[] {
   const { from, to, both, cut } = facts;
   const [delayMs, jitterMs, loss] = [facts["delayMs"], facts["jitterMs"], facts["loss"]].map(
     Number,

@@ -1,5 +1,5 @@
 // The last ten minutes as a file: saved here, sent to a colleague, looked into on another page.
-import type { Frame, Happening } from "./frame.js";
+import type { Frame, Happening } from "../../contract/resources/overview.js";
 import type { History, Recording } from "./history.js";
 
 const KIND = "taskmesh recording";

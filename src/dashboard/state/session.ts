@@ -1,7 +1,7 @@
 // Who is logged in, and what he may do: the page offers nothing else. What counts is what the gateway lets through.
 import { signal } from "@preact/signals";
+import type { Moment } from "./history.js";
 import { call, REFUSED } from "./calls.js";
-import type { Moment } from "./frame.js";
 
 export type Right = "read" | "submit" | "operate" | "admin";
 

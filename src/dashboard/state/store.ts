@@ -1,9 +1,9 @@
 // The one store of the page. What the stream brings goes into the history at once and is shown with the next
 // frame of the screen, however much came; views are functions of the moment that `shownMoment` gives them.
 import { computed, signal } from "@preact/signals";
+import type { Frame, Happening } from "../../contract/resources/overview.js";
 import { REFUSED } from "./calls.js";
-import type { Frame, Moment, Happening } from "./frame.js";
-import { History, type Recording } from "./history.js";
+import { History, type Recording, type Moment } from "./history.js";
 import { lookAt, lookedAtMs } from "./playback.js";
 
 /** The gateway sends something at least each 5 s. */

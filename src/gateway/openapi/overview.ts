@@ -1,6 +1,6 @@
 // GET /overview: the mesh at one moment, and what happened in it.
 import { z } from "zod";
-import type { Frame, Happening } from "../overview/frame.js";
+import type { Frame, Happening } from "../../contract/resources/overview.js";
 import { address, aNode, count, taskCounts } from "../../contract/resources/schemas.js";
 
 const node = z.object({

@@ -13,7 +13,7 @@ import type {
   FrameRole,
   NodeState,
   Rates,
-} from "./frame.js";
+} from "../../contract/resources/overview.js";
 import type { Surveyed } from "./survey.js";
 
 /** One node as it is followed. */

@@ -1,6 +1,6 @@
 // What happened between two frames that no node tells of itself: who fell silent, who is to leave, how Redis
 // and the mesh are. Pure.
-import type { Frame, FrameContent, FrameNode } from "./frame.js";
+import type { Frame, FrameContent, FrameNode } from "../../contract/resources/overview.js";
 
 export type Finding =
   | { readonly kind: "silent"; readonly id: string }

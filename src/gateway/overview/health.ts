@@ -7,18 +7,7 @@ import {
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
 import { COUNTS, LEADER, REDIS } from "../../contract/resources/cluster.js";
-
-export type HealthStatus = "healthy" | "degraded" | "unhealthy";
-
-export interface HealthReport {
-  readonly status: HealthStatus;
-  readonly leader: Record<string, unknown> | null;
-  readonly redis: Record<string, unknown>;
-  readonly workers: { readonly total: number; readonly active: number } | null;
-  readonly queues: Record<string, unknown> | null;
-  /** Why it is not healthy; empty where it is. */
-  readonly reasons: readonly string[];
-}
+import type { HealthReport, HealthStatus } from "../../contract/resources/overview.js";
 
 export interface HealthInput {
   /** Undefined where no node answered. */

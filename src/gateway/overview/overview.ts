@@ -9,7 +9,7 @@ import type { Mesh, Registry } from "../mesh.js";
 import type { ProcessControl } from "../process-control.js";
 import { buildFrame, type FollowedNode, leadershipOf } from "./build-frame.js";
 import { differences, type Finding } from "./differences.js";
-import type { FrameContent, HappeningContent, Rates } from "./frame.js";
+import type { FrameContent, HappeningContent, Rates } from "../../contract/resources/overview.js";
 import { type HeardHappening, NodeFollower } from "./node-follower.js";
 import { findingTelling } from "./sentences.js";
 import { Survey, type Surveyed } from "./survey.js";

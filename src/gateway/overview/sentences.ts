@@ -8,7 +8,7 @@ import {
   VoteRefusal,
 } from "../../gen/mesh/v1/node_watch.js";
 import type { Finding } from "./differences.js";
-import type { Telling } from "./frame.js";
+import type { Telling } from "../../contract/resources/overview.js";
 
 /** What a node told of itself, in words; undefined for what a later version tells. */
 export function nodeTelling(

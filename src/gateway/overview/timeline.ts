@@ -1,7 +1,12 @@
 // The last ten minutes of frames and happenings, in one order, with ids from which a client can go on. Each is
 // laid out once, however many read it.
 import type { LinkRule } from "../../gen/mesh/v1/chaos_service.js";
-import type { Frame, FrameContent, Happening, HappeningContent } from "./frame.js";
+import type {
+  Frame,
+  FrameContent,
+  Happening,
+  HappeningContent,
+} from "../../contract/resources/overview.js";
 import type { HeardHappening } from "./node-follower.js";
 import { linkTelling, nodeTelling } from "./sentences.js";
 

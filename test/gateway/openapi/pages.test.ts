@@ -1,4 +1,4 @@
-// The reference pages as served. test/browser/reference.test.ts checks what Swagger UI renders.
+// The reference pages as served. test/browser/reference.long.test.ts checks Swagger UI.
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { loadProtoFiles } from "../../../src/rpc/transport/proto-files.js";
 import { FakeMesh } from "../fake-mesh.js";

@@ -1,6 +1,7 @@
 // `taskmesh chaos`: links between nodes, gateway and Redis, cut and slowed on purpose, and processes of nodes
 // frozen and killed.
 import { Command } from "commander";
+import type { LinkList, LinkReach } from "../../../rpc/links/link-control.js";
 import {
   askGateway,
   clientCommand,
@@ -9,7 +10,7 @@ import {
   gatewayOf,
 } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
-import { type JsonObject, objectsOf, textOf } from "../../connect/gateway-client.js";
+import { objectsOf, textOf } from "../../connect/gateway-client.js";
 import { paint, print, printError, printJson } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
 
@@ -18,6 +19,9 @@ interface ImpairOptions extends ClientOptions {
   readonly for?: number;
   readonly jitter?: number;
 }
+
+type Link = LinkList["links"][number];
+type Fault = { readonly [Name in keyof Link]?: Link[Name] | undefined };
 
 const LINKS = "/chaos/links";
 const EVERYTHING = "/chaos";
@@ -78,7 +82,7 @@ function nodeCommand(action: string, description: string): Command {
     .action(async (id: string, options: ImpairOptions) => {
       const path = `${EVERYTHING}/nodes/${encodeURIComponent(id)}`;
       const body = { action, forMs: options.for };
-      const answer = await askGateway(gatewayOf(options), path, { method: "POST", body });
+      const answer = await askGateway<object>(gatewayOf(options), path, { method: "POST", body });
       const time = options.for === undefined ? "" : `, for ${options.for} ms`;
       tell(answer, options, `${id}: ${action}${time}`);
     });
@@ -95,12 +99,12 @@ function heldCommand(action: string, description: string): Command {
 async function impair(
   from: string,
   to: string,
-  impairment: Readonly<Record<string, unknown>>,
+  impairment: Fault,
   options: ImpairOptions,
 ): Promise<void> {
   const both = options.oneWay !== true;
   const body = { from, to, both, ...impairment, forMs: options.for };
-  const answer = await askGateway(gatewayOf(options), LINKS, { method: "PUT", body });
+  const answer = await askGateway<LinkReach>(gatewayOf(options), LINKS, { method: "PUT", body });
   const time = options.for === undefined ? "until it is healed" : `for ${options.for} ms`;
   const link = `${from} ${both ? "<->" : "->"} ${to}`;
   tell(answer, options, `${link}: ${whatOf(body)} ${time}, applied at ${peersOf(answer)}`);
@@ -116,14 +120,14 @@ async function heal(
   }
   const query = new URLSearchParams({ from: a ?? "", to: b ?? "", both: "true" });
   const path = a === undefined ? EVERYTHING : `${LINKS}?${query.toString()}`;
-  const answer = await askGateway(gatewayOf(options), path, { method: "DELETE" });
+  const answer = await askGateway<LinkReach>(gatewayOf(options), path, { method: "DELETE" });
   const link = a === undefined ? "every link and node" : `${a} <-> ${b ?? ""}`;
   tell(answer, options, `${link}: healed at ${peersOf(answer)}`);
 }
 
 async function list(options: ClientOptions): Promise<void> {
-  const answer = await askGateway(gatewayOf(options), LINKS);
-  const links = objectsOf(answer["links"]);
+  const answer = await askGateway<LinkList>(gatewayOf(options), LINKS);
+  const links = objectsOf(answer.links);
   if (options.json !== true && links.length > 0) {
     const head = ["FROM", "TO", { title: "WHAT", min: 20 }, "HEALS", { title: "AT", min: 6 }];
     for (const line of table(head, links.map(row))) print(line);
@@ -131,29 +135,29 @@ async function list(options: ClientOptions): Promise<void> {
   tell(answer, options, links.length === 0 ? "no link is impaired" : undefined);
 }
 
-function row(link: JsonObject): string[] {
-  const healsInMs = Number(link["healsInMs"]);
+function row(link: Link): string[] {
+  const { healsInMs } = link;
   const heals = healsInMs === 0 ? "manually" : `in ${(healsInMs / 1_000).toFixed(1)} s`;
-  return [textOf(link["from"]), textOf(link["to"]), whatOf(link), heals, peersOf(link)];
+  return [textOf(link.from), textOf(link.to), whatOf(link), heals, peersOf(link)];
 }
 
 /** The answer as JSON; or the line, and which peers do not know of it. */
-function tell(answer: JsonObject, { json }: ClientOptions, line: string | undefined): void {
+function tell(answer: Partial<LinkList>, { json }: ClientOptions, line: string | undefined): void {
   if (json === true) {
     printJson(answer);
     return;
   }
   if (line !== undefined) print(line);
-  for (const { id, reason } of objectsOf(answer["unreachable"])) {
+  for (const { id, reason } of objectsOf(answer.unreachable)) {
     const line = `${textOf(id)} could not be notified: ${textOf(reason)}`;
     printError(paint("yellow", line, process.stderr));
   }
 }
 
-function whatOf(rule: JsonObject): string {
-  const number = (name: string): number => Number(rule[name] ?? 0);
+function whatOf(rule: Fault): string {
+  const number = (name: keyof Fault): number => Number(rule[name] ?? 0);
   const parts = [
-    rule["cut"] === true ? "cut" : "",
+    rule.cut === true ? "cut" : "",
     number("delayMs") > 0 ? `${number("delayMs")} ms delay` : "",
     number("jitterMs") > 0 ? `up to ${number("jitterMs")} ms of jitter` : "",
     number("loss") > 0 ? `${percent(number("loss"))} lost` : "",
@@ -165,8 +169,7 @@ function whatOf(rule: JsonObject): string {
 
 const percent = (part: number): string => `${Number((part * 100).toPrecision(4))}%`;
 
-function peersOf(answer: JsonObject): string {
-  const peers: unknown = answer["at"];
+function peersOf({ at: peers }: Pick<Link, "at">): string {
   return Array.isArray(peers) ? peers.map(textOf).join(", ") : "";
 }
 

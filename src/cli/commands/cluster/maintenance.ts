@@ -1,13 +1,13 @@
 // Commands that maintain a running cluster.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
-import {
-  type GatewayClient,
-  type JsonObject,
-  objectsOf,
-  textOf,
-  objectOf,
-} from "../../connect/gateway-client.js";
+import type {
+  ClusterJson,
+  VerificationJson,
+  WorkerJson,
+  WorkersJson,
+} from "../../../contract/resources/cluster.js";
+import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
 import {
   askGateway,
   clientCommand,
@@ -43,39 +43,39 @@ export function drainCommand(): Command {
 async function drain(id: string, options: DrainOptions): Promise<void> {
   const gateway = gatewayOf(options);
   const path = `/workers/${encodeURIComponent(id)}/drain`;
-  let worker = await askGateway(gateway, path, { method: "POST" });
+  let worker = await askGateway<WorkerJson>(gateway, path, { method: "POST" });
   if (options.wait !== undefined) worker = await whenDrained(gateway, worker, options.wait);
   if (options.json === true) {
     printJson(worker);
     return;
   }
   for (const line of workerTable([worker])) print(line);
-  if (worker["state"] === "drained") print(`${id} is drained and can be stopped`);
+  if (worker.state === "drained") print(`${id} is drained and can be stopped`);
 }
 
 async function whenDrained(
   gateway: GatewayClient,
-  first: JsonObject,
+  first: WorkerJson,
   waitMs: number,
-): Promise<JsonObject> {
-  const id = textOf(first["id"]);
+): Promise<WorkerJson> {
+  const id = textOf(first.id);
   const deadline = performance.now() + waitMs;
-  let worker: JsonObject = first;
+  let worker: WorkerJson = first;
   const standing = () => ({
-    text: `${id} is ${textOf(worker["state"])}, ${textOf(worker["running"])} tasks running`,
+    text: `${id} is ${textOf(worker.state)}, ${textOf(worker.running)} tasks running`,
   });
   return withProgress(standing, async () => {
-    while (worker["state"] !== "drained") {
+    while (worker.state !== "drained") {
       if (performance.now() > deadline) {
         throw new ExitError(
-          `${id} is still ${textOf(worker["state"])} after ${waitMs / 1_000} s, with ` +
-            `${textOf(worker["running"])} tasks running; the drain continues, check it with ` +
+          `${id} is still ${textOf(worker.state)} after ${waitMs / 1_000} s, with ` +
+            `${textOf(worker.running)} tasks running; the drain continues, check it with ` +
             '"taskmesh workers"',
         );
       }
       await sleep(POLL_MS);
-      const answer = await gateway.call("/workers");
-      const found = objectsOf(answer["workers"]).find((one) => one["id"] === id);
+      const answer = await gateway.call<WorkersJson>("/workers");
+      const found = objectsOf(answer.workers).find((one) => one.id === id);
       // Its process has ended meanwhile, and it is no member any more.
       if (found === undefined) return { ...worker, state: "drained" };
       worker = found;
@@ -94,15 +94,19 @@ export function transferCommand(): Command {
 }
 
 async function transfer(to: string | undefined, options: ClientOptions): Promise<void> {
-  const answer = await askGateway(gatewayOf(options), "/cluster/transfer", {
-    method: "POST",
-    ...(to === undefined ? {} : { body: { to } }),
-  });
+  const answer = await askGateway<Pick<ClusterJson, "leader">>(
+    gatewayOf(options),
+    "/cluster/transfer",
+    {
+      method: "POST",
+      ...(to === undefined ? {} : { body: { to } }),
+    },
+  );
   if (options.json === true) {
     printJson(answer);
     return;
   }
-  const { id, term } = objectOf(answer["leader"]);
+  const { id, term } = answer.leader ?? {};
   print(`${textOf(id)} is the leader in term ${textOf(term)}`);
 }
 
@@ -121,17 +125,20 @@ export function verifyCommand(): Command {
 
 async function verify(options: ClientOptions): Promise<void> {
   const found = await withProgress("reading every task", () =>
-    gatewayOf(options).call("/cluster/verify", { method: "POST", waitMs: VERIFY_MS }),
+    gatewayOf(options).call<VerificationJson>("/cluster/verify", {
+      method: "POST",
+      waitMs: VERIFY_MS,
+    }),
   );
-  const count = Number(textOf(found["contradictionCount"]));
+  const count = found.contradictionCount;
   if (options.json === true) printJson(found);
   else {
     const { tasks, assignments, tookMs } = found;
     print(
       `${textOf(tasks)} tasks and ${textOf(assignments)} assignments checked in ` +
-        `${textOf(tookMs)} ms, up to entry ${textOf(found["redisIndex"])}`,
+        `${textOf(tookMs)} ms, up to entry ${textOf(found.redisIndex)}`,
     );
-    for (const { taskId, text } of objectsOf(found["contradictions"])) {
+    for (const { taskId, text } of objectsOf(found.contradictions)) {
       print(`${paint("red", textOf(taskId) || "log")} ${textOf(text)}`);
     }
     if (count === 0) print(paint("green", "no inconsistencies"));

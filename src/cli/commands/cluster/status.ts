@@ -1,13 +1,9 @@
 // `taskmesh status`: health, workers and queues at a glance, once or again and again.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
-import {
-  type GatewayClient,
-  type JsonObject,
-  objectOf,
-  objectsOf,
-  textOf,
-} from "../../connect/gateway-client.js";
+import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
+import type { HealthReport } from "../../../contract/resources/overview.js";
+import { type GatewayClient, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { askGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { ExitError, exitLineOf } from "../../exit.js";
 import { pairs, print, printError, printJson, status } from "../../terminal/output.js";
@@ -33,7 +29,7 @@ async function once(options: StatusOptions): Promise<void> {
   const seen = await look(gatewayOf(options));
   if (options.json === true) printJson(seen);
   else for (const line of statusLines(seen)) print(line);
-  if (textOf(seen.health["status"]) === "unhealthy") throw new ExitError("the mesh is unhealthy");
+  if (seen.health.status === "unhealthy") throw new ExitError("the mesh is unhealthy");
 }
 
 async function watch(options: StatusOptions): Promise<void> {
@@ -59,14 +55,14 @@ async function tellEverySecond(gateway: GatewayClient): Promise<never> {
 }
 
 interface Seen {
-  readonly health: JsonObject;
-  readonly workers: readonly JsonObject[];
+  readonly health: HealthReport;
+  readonly workers: readonly WorkerJson[];
 }
 
 async function look(gateway: GatewayClient): Promise<Seen> {
-  const health = await askGateway(gateway, "/health", { accept: [503] });
-  const workers = await askGateway(gateway, "/workers")
-    .then((answer) => objectsOf(answer["workers"]))
+  const health = await askGateway<HealthReport>(gateway, "/health", { accept: [503] });
+  const workers = await askGateway<WorkersJson>(gateway, "/workers")
+    .then((answer) => objectsOf(answer.workers))
     .catch((error: unknown) => {
       // No leader, no list: the health above says why.
       if (exitLineOf(error) === undefined) throw error;
@@ -77,7 +73,7 @@ async function look(gateway: GatewayClient): Promise<Seen> {
 
 function statusLines(seen: Seen): string[] {
   const { health, workers } = seen;
-  const { queues: queuesOfHealth, ...counts } = objectOf(health["queues"]);
+  const { queues: queuesOfHealth, ...counts } = health.queues ?? {};
   const rows = Object.entries({ ...health, queues: undefined, tasks: counts })
     .map(
       ([name, value]) => [name, name === "status" ? status(textOf(value)) : plain(value)] as const,
@@ -90,11 +86,11 @@ function statusLines(seen: Seen): string[] {
   return lines;
 }
 
-function queueTable(queues: readonly JsonObject[]): string[] {
+function queueTable(queues: NonNullable<HealthReport["queues"]>["queues"]): string[] {
   const rows = queues.map((queue) => [
-    textOf(queue["name"]),
-    textOf(queue["pending"]),
-    queue["paused"] === true ? "paused" : "open",
+    textOf(queue.name),
+    textOf(queue.pending),
+    queue.paused ? "paused" : "open",
   ]);
   return table(["QUEUE", "PENDING", "STATE"], rows);
 }
@@ -125,25 +121,25 @@ const COLUMNS: readonly (string | Column)[] = [
 export function workersCommand(): Command {
   return clientCommand("workers", "list the nodes and what they run").action(
     async (options: ClientOptions) => {
-      const answer = await askGateway(gatewayOf(options), "/workers");
+      const answer = await askGateway<WorkersJson>(gatewayOf(options), "/workers");
       if (options.json === true) printJson(answer);
-      else for (const line of workerTable(objectsOf(answer["workers"]))) print(line);
+      else for (const line of workerTable(objectsOf(answer.workers))) print(line);
     },
   );
 }
 
 /** Lines of a table of workers. */
-export function workerTable(workers: readonly JsonObject[]): string[] {
+export function workerTable(workers: readonly WorkerJson[]): string[] {
   const rows = workers.map((worker) => [
-    textOf(worker["id"]),
-    textOf(worker["address"]),
-    status(textOf(worker["role"])),
-    status(textOf(worker["state"])),
-    `${textOf(worker["running"])}/${known(worker["concurrency"])}`,
-    textOf(worker["completed"]),
-    textOf(worker["failed"]),
-    Array.isArray(worker["labels"]) ? worker["labels"].map(textOf).join(",") : "",
-    known(worker["pid"]),
+    textOf(worker.id),
+    textOf(worker.address),
+    status(textOf(worker.role)),
+    status(textOf(worker.state)),
+    `${textOf(worker.running)}/${known(worker.concurrency)}`,
+    textOf(worker.completed),
+    textOf(worker.failed),
+    Array.isArray(worker.labels) ? worker.labels.map(textOf).join(",") : "",
+    known(worker.pid),
   ]);
   return table(COLUMNS, rows);
 }

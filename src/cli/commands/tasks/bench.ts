@@ -2,15 +2,13 @@
 // answers take, as clients of the gateway see it.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
+import type { ClusterJson } from "../../../contract/resources/cluster.js";
+import type { QueueJson } from "../../../contract/resources/queue.js";
+import type { BatchJson, BatchResult } from "../../../contract/resources/responses.js";
+import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
 import { clientCommand, type ClientOptions, gatewayOf, integer } from "../../context.js";
 import { exitCode, ExitError, reasonLineOf } from "../../exit.js";
-import {
-  type GatewayClient,
-  type JsonObject,
-  objectOf,
-  objectsOf,
-  textOf,
-} from "../../connect/gateway-client.js";
+import { type GatewayClient, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { pairs, print, printJson } from "../../terminal/output.js";
 import { perSecond, quantile } from "../../scenario/statistics.js";
 import { parseData } from "./submit.js";
@@ -22,6 +20,8 @@ const POLL_MS = 50;
 const STALL_MS = 60_000;
 const UNFINISHED = ["scheduled", "pending", "running"] as const;
 const FAILED = ["dead", "cancelled"] as const;
+
+type Counts = NonNullable<QueueJson["counts"]>;
 
 interface BenchOptions extends ClientOptions {
   readonly tasks: number;
@@ -134,25 +134,28 @@ async function submitAll(
 /** The answer for each of `size` tasks, sent in one call. */
 async function submit(
   gateway: GatewayClient,
-  task: JsonObject,
+  task: object,
   size: number,
-): Promise<readonly JsonObject[]> {
+): Promise<readonly BatchResult[]> {
   if (size === 1) {
-    return [{ task: await gateway.call("/tasks", { method: "POST", body: task }) }];
+    return [
+      { task: await gateway.call<SubmittedTaskJson>("/tasks", { method: "POST", body: task }) },
+    ];
   }
   const body = Array.from({ length: size }, () => task);
-  return objectsOf((await gateway.call("/tasks/batch", { method: "POST", body }))["results"]);
+  return objectsOf(
+    (await gateway.call<BatchJson>("/tasks/batch", { method: "POST", body })).results,
+  );
 }
 
-function count(result: JsonObject, tally: Tally): void {
-  if (result["error"] !== undefined) {
+function count(result: BatchResult, tally: Tally): void {
+  if ("error" in result) {
     tally.refused += 1;
-    tally.firstRefusal ??= textOf(objectOf(result["error"])["detail"]);
+    tally.firstRefusal ??= textOf(result.error.detail);
     return;
   }
   tally.acknowledged += 1;
-  const { index } = objectOf(objectOf(result["task"])["durability"]);
-  tally.index = Math.max(tally.index, Number(index));
+  tally.index = Math.max(tally.index, result.task.durability.index);
 }
 
 /** The counts of the queue once all that was acknowledged has ended. */
@@ -160,7 +163,7 @@ async function untilEnded(
   gateway: GatewayClient,
   queue: string,
   { acknowledged, index }: Tally,
-): Promise<JsonObject> {
+): Promise<Counts> {
   let unfinished = Number.POSITIVE_INFINITY;
   let changedMs = performance.now();
   const ended = () => ({
@@ -171,8 +174,8 @@ async function untilEnded(
   return withProgress(ended, async () => {
     for (;;) {
       // Only once Redis reflects the last submission do its counts tell of all.
-      const cluster = await gateway.call("/cluster");
-      const isSeen = Number(cluster["redisAppliedIndex"]) >= index;
+      const cluster = await gateway.call<ClusterJson>("/cluster");
+      const isSeen = cluster.redisAppliedIndex >= index;
       const counts = await countsOf(gateway, queue);
       const now =
         counts === undefined || !isSeen ? Number.POSITIVE_INFINITY : sumOf(counts, UNFINISHED);
@@ -187,13 +190,13 @@ async function untilEnded(
 }
 
 /** Undefined while Redis does not answer. */
-async function countsOf(gateway: GatewayClient, queue: string): Promise<JsonObject | undefined> {
-  const { counts } = await gateway.call(`/queues/${encodeURIComponent(queue)}`);
-  return counts === null || counts === undefined ? undefined : objectOf(counts);
+async function countsOf(gateway: GatewayClient, queue: string): Promise<Counts | undefined> {
+  const { counts } = await gateway.call<QueueJson>(`/queues/${encodeURIComponent(queue)}`);
+  return counts ?? undefined;
 }
 
-function sumOf(counts: JsonObject, states: readonly string[]): number {
-  return states.reduce((sum, state) => sum + Number(counts[state] ?? 0), 0);
+function sumOf(counts: Partial<Counts>, states: readonly (keyof Counts)[]): number {
+  return states.reduce((sum, state) => sum + (counts[state] ?? 0), 0);
 }
 
 function rounded(ms: number): number {

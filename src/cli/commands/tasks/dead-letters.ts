@@ -1,13 +1,12 @@
 // `taskmesh dead-letters`: what has failed for good, looked at, run again or dropped.
 import { Argument, type Command } from "commander";
-import {
-  type GatewayClient,
-  type JsonObject,
-  objectOf,
-  objectsOf,
-  searchOf,
-  textOf,
-} from "../../connect/gateway-client.js";
+import type {
+  DeadLetterPage,
+  GroupPage,
+  TakenJson,
+} from "../../../contract/resources/responses.js";
+import type { DeadLetterGroupJson, DeadLetterJson } from "../../../contract/resources/task.js";
+import { type GatewayClient, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
 import {
   askGateway,
   clientCommand,
@@ -69,7 +68,7 @@ export function deadLettersCommand(): Command {
 
 async function list(options: DeadLetterOptions): Promise<void> {
   const { type, queue, limit, cursor } = options;
-  const answer = await askGateway(
+  const answer = await askGateway<DeadLetterPage>(
     gatewayOf(options),
     `/dead-letters${searchOf({ type, queue, limit, cursor })}`,
   );
@@ -77,24 +76,24 @@ async function list(options: DeadLetterOptions): Promise<void> {
     printJson(answer);
     return;
   }
-  const letters = objectsOf(answer["deadLetters"]);
+  const letters = objectsOf(answer.deadLetters);
   if (letters.length === 0) {
     print("no dead letters");
     return;
   }
   for (const line of table(COLUMNS, letters.map(row))) print(line);
-  printMore(textOf(answer["nextCursor"]));
+  printMore(textOf(answer.nextCursor));
 }
 
-function row(letter: JsonObject): string[] {
+function row(letter: DeadLetterJson): string[] {
   return [
-    textOf(letter["id"]),
-    textOf(letter["type"]),
-    textOf(letter["queue"]),
-    textOf(letter["reason"]),
-    `${textOf(letter["attempts"])}/${textOf(letter["maxAttempts"])}`,
-    textOf(letter["finishedAt"]),
-    cut(textOf(objectOf(letter["error"])["message"]), ERROR_LENGTH),
+    textOf(letter.id),
+    textOf(letter.type),
+    textOf(letter.queue),
+    textOf(letter.reason),
+    `${textOf(letter.attempts)}/${textOf(letter.maxAttempts)}`,
+    textOf(letter.finishedAt),
+    cut(textOf(letter.error?.message), ERROR_LENGTH),
   ];
 }
 
@@ -105,10 +104,8 @@ async function take(action: "retry" | "drop", options: DeadLetterOptions): Promi
   const standing = () => ({ text: `${ids.length.toLocaleString("en")} ${DONE[action]}` });
   const isMore = await withProgress(standing, async () => {
     for (;;) {
-      const answer = await call(gateway, action, body);
-      const taken: unknown = answer["ids"];
+      const { ids: taken, more: hasMore } = await call(gateway, action, body);
       if (Array.isArray(taken)) ids.push(...taken.map(textOf));
-      const hasMore = answer["more"] === true;
       // One that took none will take none the next time either.
       const goesOn = options.all === true && hasMore && Array.isArray(taken) && taken.length > 0;
       if (!goesOn) return hasMore;
@@ -117,13 +114,13 @@ async function take(action: "retry" | "drop", options: DeadLetterOptions): Promi
   tell(action, ids, isMore, options);
 }
 
-function call(gateway: GatewayClient, action: "retry" | "drop", body: JsonObject) {
+function call(gateway: GatewayClient, action: "retry" | "drop", body: object) {
   return action === "retry"
-    ? gateway.call("/dead-letters/retry", { method: "POST", body })
-    : gateway.call("/dead-letters", { method: "DELETE", body });
+    ? gateway.call<TakenJson>("/dead-letters/retry", { method: "POST", body })
+    : gateway.call<TakenJson>("/dead-letters", { method: "DELETE", body });
 }
 
-function selectionOf({ ids, type, queue, limit, cursor, all }: DeadLetterOptions): JsonObject {
+function selectionOf({ ids, type, queue, limit, cursor, all }: DeadLetterOptions): object {
   const hasFilter = type !== undefined || queue !== undefined;
   if (cursor !== undefined) throw new ExitError("--cursor applies only to list", exitCode.usage);
   if (ids !== undefined && (hasFilter || limit !== undefined || all === true)) {
@@ -177,44 +174,46 @@ async function listGroups({ type, queue, ...options }: GroupOptions): Promise<vo
     throw new ExitError("groups is not paginated: omit --limit and --cursor", exitCode.usage);
   }
   const gateway = gatewayOf(options);
-  const byId = new Map<string, JsonObject>();
+  const byId = new Map<string, DeadLetterGroupJson>();
   let cursor: string | undefined;
   let searched = 0;
   const standing = () => ({ text: `${searched.toLocaleString("en")} dead letters searched` });
   await withProgress(standing, async () => {
     do {
-      const answer = await gateway.call(`/dead-letters/groups${searchOf({ type, queue, cursor })}`);
-      for (const group of objectsOf(answer["groups"])) add(byId, group);
-      searched += Number(answer["searched"] ?? 0);
-      cursor = textOf(answer["nextCursor"]) || undefined;
+      const answer = await gateway.call<GroupPage>(
+        `/dead-letters/groups${searchOf({ type, queue, cursor })}`,
+      );
+      for (const group of objectsOf(answer.groups)) add(byId, group);
+      searched += answer.searched;
+      cursor = textOf(answer.nextCursor) || undefined;
     } while (cursor !== undefined);
   });
-  const groups = [...byId.values()].sort((a, b) => Number(b["count"]) - Number(a["count"]));
+  const groups = [...byId.values()].sort((a, b) => b.count - a.count);
   if (options.json === true) printJson({ groups });
   else if (groups.length === 0) print("no dead letters");
   else for (const line of table(GROUP_COLUMNS, groups.map(groupRow))) print(line);
 }
 
 /** A later answer is of tasks that were submitted earlier. */
-function add(byId: Map<string, JsonObject>, group: JsonObject): void {
-  const id = textOf(group["id"]);
+function add(byId: Map<string, DeadLetterGroupJson>, group: DeadLetterGroupJson): void {
+  const id = textOf(group.id);
   const known = byId.get(id);
   if (known === undefined) {
     byId.set(id, group);
     return;
   }
-  const [firstDiedAt = ""] = [known, group].map((one) => textOf(one["firstDiedAt"])).sort();
-  const lastDiedAt = [known, group].map((one) => textOf(one["lastDiedAt"])).sort()[1] ?? "";
-  const count = Number(known["count"]) + Number(group["count"]);
+  const [firstDiedAt = ""] = [known, group].map((one) => textOf(one.firstDiedAt)).sort();
+  const lastDiedAt = [known, group].map((one) => textOf(one.lastDiedAt)).sort()[1] ?? "";
+  const count = known.count + group.count;
   byId.set(id, { ...known, count, firstDiedAt, lastDiedAt });
 }
 
-function groupRow(group: JsonObject): string[] {
+function groupRow(group: DeadLetterGroupJson): string[] {
   return [
-    textOf(group["count"]),
-    textOf(group["type"]),
-    textOf(group["lastDiedAt"]),
-    textOf(group["id"]),
-    cut(textOf(objectOf(group["error"])["message"]), ERROR_LENGTH),
+    textOf(group.count),
+    textOf(group.type),
+    textOf(group.lastDiedAt),
+    textOf(group.id),
+    cut(textOf(group.error.message), ERROR_LENGTH),
   ];
 }

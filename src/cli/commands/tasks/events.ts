@@ -2,14 +2,11 @@
 // it comes back behind the last change that it has shown.
 import { setTimeout as pause } from "node:timers/promises";
 import { type Command, Option } from "commander";
+import type { CLUSTER_EVENT } from "../../../contract/resources/cluster.js";
+import type { JsonOf } from "../../../contract/resources/fields.js";
+import type { TaskEventJson } from "../../../contract/resources/responses.js";
 import { clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
-import {
-  eventsOf,
-  type JsonObject,
-  objectOf,
-  objectsOf,
-  textOf,
-} from "../../connect/gateway-client.js";
+import { eventsOf, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { exitLineOf } from "../../exit.js";
 import { paint, print, printError, status } from "../../terminal/output.js";
 
@@ -65,53 +62,51 @@ function queryOf(options: EventsOptions): string {
   return query.toString();
 }
 
-function show(event: string, data: JsonObject, isJson: boolean): void {
+function show(event: string, data: object, isJson: boolean): void {
   if (isJson) print(JSON.stringify({ event, ...data }));
-  else if (event === "task") print(taskLine(data));
-  else if (event === "cluster") print(clusterLine(data));
-  else
+  else if (event === "task") print(taskLine(data as TaskEventJson));
+  else if (event === "cluster") print(clusterLine(data as JsonOf<typeof CLUSTER_EVENT>));
+  else if ("oldestIndex" in data) {
     print(
-      paint("yellow", `events before entry ${textOf(data["oldestIndex"])} are no longer retained`),
+      paint("yellow", `events before entry ${textOf(data.oldestIndex)} are no longer retained`),
     );
+  }
 }
 
 // 12:00:00.004  01JD…  process  running  n2  attempt 1
-function taskLine(task: JsonObject): string {
-  const time = textOf(task["at"]).slice(11, 23);
-  const worker = textOf(task["workerId"]);
-  const attempt = textOf(task["attempt"]);
+function taskLine(task: TaskEventJson): string {
+  const time = textOf(task.at).slice(11, 23);
+  const worker = textOf(task.workerId);
+  const attempt = textOf(task.attempt);
   const parts = [
     paint("dim", time),
-    textOf(task["id"]),
-    status(textOf(task["status"]).padEnd(9)),
-    textOf(task["type"]),
+    textOf(task.id),
+    status(textOf(task.status).padEnd(9)),
+    textOf(task.type),
     worker,
     attempt === "" ? "" : paint("dim", `attempt ${attempt}`),
-    endText(objectOf(task["ended"])),
+    endText(task.ended),
   ];
   return parts.filter((part) => part !== "").join("  ");
 }
 
 // attempt 1 lost: its node was started again
-function endText(ended: JsonObject): string {
-  const [attempt, outcome, error] = [ended["attempt"], ended["outcome"], ended["error"]].map(
-    textOf,
-  );
-  if (outcome === undefined || outcome === "") return "";
+function endText(ended: TaskEventJson["ended"]): string {
+  if (!ended) return "";
+  const [attempt, outcome, error] = [ended.attempt, ended.outcome, ended.error].map(textOf);
   return paint("yellow", `attempt ${attempt} ${outcome}${error === "" ? "" : `: ${error}`}`);
 }
 
 // 12:00:00.004  term 7  leader n1  n1 active  n2 lost  redis down
-function clusterLine(cluster: JsonObject): string {
-  const leader = textOf(objectOf(cluster["leader"])["id"]);
-  const redis = objectOf(cluster["redis"]);
-  const trouble = redis["connected"] === true ? textOf(redis["error"]) : "down";
-  const members = objectsOf(cluster["members"]).map(
-    (member) => `${textOf(member["id"])} ${status(textOf(member["state"]))}`,
+function clusterLine(cluster: JsonOf<typeof CLUSTER_EVENT>): string {
+  const leader = textOf(cluster.leader?.id);
+  const trouble = cluster.redis.connected ? textOf(cluster.redis.error) : "down";
+  const members = objectsOf(cluster.members).map(
+    (member) => `${textOf(member.id)} ${status(textOf(member.state))}`,
   );
   const parts = [
     paint("dim", new Date().toISOString().slice(11, 23)),
-    `term ${textOf(cluster["term"])}`,
+    `term ${textOf(cluster.term)}`,
     leader === "" ? paint("red", "no leader") : `leader ${leader}`,
     ...members,
     trouble === "" ? "" : paint("yellow", `redis ${trouble}`),

@@ -1,5 +1,7 @@
 // `taskmesh queues` and `taskmesh queue`: what named queues hold, and what is set for them.
 import { Argument, type Command } from "commander";
+import type { QueueJson } from "../../../contract/resources/queue.js";
+import type { QueuePage } from "../../../contract/resources/responses.js";
 import {
   askGateway,
   clientCommand,
@@ -9,14 +11,7 @@ import {
   integer,
 } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
-import {
-  type GatewayClient,
-  type JsonObject,
-  objectOf,
-  objectsOf,
-  searchOf,
-  textOf,
-} from "../../connect/gateway-client.js";
+import { type GatewayClient, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
 import { print, printJson, printMore } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";
 
@@ -92,24 +87,27 @@ export function queueCommand(): Command {
 
 async function list(options: ListOptions): Promise<void> {
   const { limit, cursor } = options;
-  const answer = await askGateway(gatewayOf(options), `/queues${searchOf({ limit, cursor })}`);
+  const answer = await askGateway<QueuePage>(
+    gatewayOf(options),
+    `/queues${searchOf({ limit, cursor })}`,
+  );
   if (options.json === true) {
     printJson(answer);
     return;
   }
-  const queues = objectsOf(answer["queues"]);
+  const queues = objectsOf(answer.queues);
   if (queues.length === 0) {
     print("no queues");
     return;
   }
   for (const line of table(HEAD, queues.map(row))) print(line);
-  printMore(textOf(answer["nextCursor"]));
+  printMore(textOf(answer.nextCursor));
 }
 
 async function queue(action: Action, name: string, options: QueueOptions): Promise<void> {
   const path = `/queues/${encodeURIComponent(name)}`;
   const gateway = gatewayOf(options);
-  const answer = await askGateway(gateway, ...callOf(action, path, options));
+  const answer = await askGateway<QueueJson>(gateway, ...callOf(action, path, options));
   if (options.json === true) printJson(answer);
   else for (const line of table(HEAD, [row(answer)])) print(line);
 }
@@ -140,18 +138,16 @@ function callOf(
   }
 }
 
-function row(one: JsonObject): string[] {
-  const counts = objectOf(one["counts"]);
-  const { count, perMs } = objectOf(one["rate"]);
+function row(one: QueueJson): string[] {
+  const { scheduled, pending, running, completed, dead, cancelled } = one.counts ?? {};
+  const { count, perMs } = one.rate ?? {};
   return [
-    textOf(one["name"]),
-    one["paused"] === true ? "paused" : "open",
-    ...["scheduled", "pending", "running", "completed", "dead", "cancelled"].map((state) =>
-      textOf(counts[state]),
-    ),
-    textOf(one["concurrency"]),
+    textOf(one.name),
+    one.paused ? "paused" : "open",
+    ...[scheduled, pending, running, completed, dead, cancelled].map(textOf),
+    textOf(one.concurrency),
     count === undefined ? "" : `${textOf(count)}/${perText(Number(perMs))}`,
-    textOf(one["weight"]),
+    textOf(one.weight),
   ];
 }
 

@@ -1,5 +1,7 @@
 // `taskmesh schedules` and `taskmesh schedule`: what is submitted again and again.
 import type { Command } from "commander";
+import type { SchedulePage } from "../../../contract/resources/responses.js";
+import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import {
   askGateway,
   clientCommand,
@@ -9,13 +11,7 @@ import {
   warn,
 } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
-import {
-  type JsonObject,
-  objectOf,
-  objectsOf,
-  searchOf,
-  textOf,
-} from "../../connect/gateway-client.js";
+import { objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
 import { pairs, print, printJson, printMore } from "../../terminal/output.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
@@ -80,42 +76,45 @@ export function scheduleCommand(): Command {
 
 async function list(options: ListOptions): Promise<void> {
   const { limit, cursor } = options;
-  const answer = await askGateway(gatewayOf(options), `/schedules${searchOf({ limit, cursor })}`);
+  const answer = await askGateway<SchedulePage>(
+    gatewayOf(options),
+    `/schedules${searchOf({ limit, cursor })}`,
+  );
   if (options.json === true) {
     printJson(answer);
     return;
   }
-  const schedules = objectsOf(answer["schedules"]);
+  const schedules = objectsOf(answer.schedules);
   schedules.forEach(printWarnings);
   if (schedules.length === 0) {
     print("no schedules");
     return;
   }
   for (const line of table(COLUMNS, schedules.map(row))) print(line);
-  printMore(textOf(answer["nextCursor"]));
+  printMore(textOf(answer.nextCursor));
 }
 
-function printWarnings({ name, warnings }: JsonObject): void {
+function printWarnings({ name, warnings }: ScheduleJson): void {
   if (!Array.isArray(warnings)) return;
   for (const warning of warnings) warn(`schedule ${textOf(name)}: ${textOf(warning)}`);
 }
 
-function row(one: JsonObject): string[] {
+function row(one: ScheduleJson): string[] {
   return [
-    textOf(one["name"]),
-    textOf(one["cron"]),
-    textOf(one["timezone"]),
-    textOf(objectOf(one["task"])["type"]),
-    one["paused"] === true ? "paused" : textOf(one["nextAt"]),
-    textOf(one["lastFiredAt"]),
-    textOf(one["fired"]),
+    textOf(one.name),
+    textOf(one.cron),
+    textOf(one.timezone),
+    textOf(one.task.type),
+    one.paused ? "paused" : textOf(one.nextAt),
+    textOf(one.lastFiredAt),
+    textOf(one.fired),
   ];
 }
 
 async function schedule(name: string, options: ScheduleOptions): Promise<void> {
   const gateway = gatewayOf(options);
   const path = `/schedules/${encodeURIComponent(name)}`;
-  const answer = await askGateway(gateway, path, requestOf(options));
+  const answer = await askGateway<ScheduleJson>(gateway, path, requestOf(options));
   printWarnings(answer);
   if (options.json === true) printJson(answer);
   else {

@@ -1,5 +1,6 @@
 // `taskmesh submit`: hands a task to the mesh, and waits for its end where asked to.
 import { type Command, Option } from "commander";
+import type { TaskJson } from "../../../contract/resources/task.js";
 import {
   askGateway,
   clientCommand,
@@ -12,7 +13,7 @@ import {
 } from "../../context.js";
 import { jsonFaultOf } from "../../../contract/input/json-text.js";
 import { exitCode, ExitError } from "../../exit.js";
-import { type GatewayClient, type JsonObject, textOf } from "../../connect/gateway-client.js";
+import { type GatewayClient, textOf } from "../../connect/gateway-client.js";
 import { paint, print, printJson } from "../../terminal/output.js";
 import { taskDetails } from "./task-view.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -89,7 +90,7 @@ export function submitCommand(): Command {
 
 async function submit(type: string, data: string | undefined, options: SubmitOptions) {
   const gateway = gatewayOf(options);
-  const submitted = await askGateway(gateway, "/tasks", {
+  const submitted = await askGateway<TaskJson>(gateway, "/tasks", {
     method: "POST",
     body: requestBody(type, data, options),
   });
@@ -104,20 +105,20 @@ async function submit(type: string, data: string | undefined, options: SubmitOpt
   if (options.json === true) printJson(task);
   else for (const line of taskDetails(task)) print(line);
   if (options.wait === undefined) {
-    if (options.json !== true) print(paint("dim", `\ntaskmesh task ${textOf(task["id"])}`));
+    if (options.json !== true) print(paint("dim", `\ntaskmesh task ${textOf(task.id)}`));
     return;
   }
-  const ending = textOf(task["status"]);
+  const ending = textOf(task.status);
   if (ending === "completed") return;
   const end = ENDED.includes(ending)
     ? `finished as ${ending}`
     : `is still ${ending}: the wait timed out`;
-  throw new ExitError(`task ${textOf(task["id"])} ${end}`);
+  throw new ExitError(`task ${textOf(task.id)} ${end}`);
 }
 
-function requestBody(type: string, data: string | undefined, options: SubmitOptions): JsonObject {
+function requestBody(type: string, data: string | undefined, options: SubmitOptions): object {
   const { backoff, backoffDelay } = options;
-  const wanted = {
+  return {
     type,
     data: data === undefined ? undefined : parseData(data),
     queue: options.queue,
@@ -138,7 +139,6 @@ function requestBody(type: string, data: string | undefined, options: SubmitOpti
     onDependencyFailure: options.onDependencyFailure,
     metadata: options.metadata,
   };
-  return Object.fromEntries(Object.entries(wanted).filter(([, value]) => value !== undefined));
 }
 
 /**
@@ -178,19 +178,19 @@ function parsePriority(text: string): number | string {
 
 async function waitForEnd(
   gateway: GatewayClient,
-  submitted: JsonObject,
+  submitted: TaskJson,
   waitMs: number,
-): Promise<JsonObject> {
+): Promise<TaskJson> {
   const deadline = performance.now() + waitMs;
   let task = submitted;
-  const id = textOf(submitted["id"]);
+  const id = textOf(submitted.id);
   return withProgress(`waiting for ${id} to finish`, async () => {
-    while (!ENDED.includes(textOf(task["status"]))) {
+    while (!ENDED.includes(textOf(task.status))) {
       const leftMs = deadline - performance.now();
       if (leftMs <= 0) break;
       const callMs = Math.min(Math.ceil(leftMs), CALL_WAIT_MS);
       const path = `/tasks/${encodeURIComponent(id)}?wait=${callMs}ms`;
-      task = await gateway.call(path, { waitMs: callMs });
+      task = await gateway.call<TaskJson>(path, { waitMs: callMs });
     }
     return task;
   });

@@ -1,5 +1,6 @@
 // How a task looks on a terminal.
-import { type JsonObject, objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
+import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
+import { objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { cut, pairs, status } from "../../terminal/output.js";
 import { type Column, table, relativeTime, timeOfDay } from "../../terminal/table.js";
 
@@ -26,22 +27,22 @@ const ATTEMPT_COLUMNS: readonly (string | Column)[] = [
 ];
 
 /** Lines of a table of tasks. */
-export function taskTable(tasks: readonly JsonObject[]): string[] {
+export function taskTable(tasks: readonly TaskJson[]): string[] {
   const rows = tasks.map((task) => [
-    textOf(task["id"]),
-    cut(textOf(task["type"]), CELL_LENGTH),
-    status(textOf(task["status"])),
-    cut(textOf(task["queue"]), CELL_LENGTH),
-    textOf(task["priority"]),
-    `${textOf(task["attempts"])}/${textOf(task["maxAttempts"])}`,
-    textOf(task["workerId"]),
-    textOf(task["createdAt"]),
+    textOf(task.id),
+    cut(textOf(task.type), CELL_LENGTH),
+    status(textOf(task.status)),
+    cut(textOf(task.queue), CELL_LENGTH),
+    textOf(task.priority),
+    `${textOf(task.attempts)}/${textOf(task.maxAttempts)}`,
+    textOf(task.workerId),
+    textOf(task.createdAt),
   ]);
   return table(TASK_COLUMNS, rows);
 }
 
 /** Lines that show one task with all that is known of it. */
-export function taskDetails(task: JsonObject): string[] {
+export function taskDetails(task: TaskJson): string[] {
   const shown = Object.entries(task).filter(
     ([name, value]) => name !== "history" && textOf(value) !== "",
   );
@@ -51,29 +52,29 @@ export function taskDetails(task: JsonObject): string[] {
   return [...pairs(rows), ...historyLines(task)];
 }
 
-function historyLines(task: JsonObject): string[] {
-  const attempts = objectsOf(task["history"]);
+function historyLines(task: TaskJson): string[] {
+  const attempts = objectsOf(task.history);
   if (attempts.length === 0) return [];
   const rows = attempts.map((attempt) => [
-    textOf(attempt["attempt"]),
-    textOf(attempt["outcome"]),
-    textOf(attempt["workerId"]),
-    textOf(attempt["fence"]),
-    textOf(attempt["startedAt"]),
-    cut(textOf(attempt["error"]), CELL_LENGTH),
+    textOf(attempt.attempt),
+    textOf(attempt.outcome),
+    textOf(attempt.workerId),
+    textOf(attempt.fence),
+    textOf(attempt.startedAt),
+    cut(textOf(attempt.error), CELL_LENGTH),
   ]);
   return ["", ...table(ATTEMPT_COLUMNS, rows), ...stackLines(attempts)];
 }
 
 /** Of the last attempt that failed with one. */
-function stackLines(attempts: readonly JsonObject[]): string[] {
-  const failed = attempts.findLast((attempt) => textOf(attempt["stack"]) !== "");
+function stackLines(attempts: readonly AttemptJson[]): string[] {
+  const failed = attempts.findLast((attempt) => textOf(attempt.stack) !== "");
   if (failed === undefined) return [];
-  const lines = textOf(failed["stack"]).split("\n");
-  return ["", `attempt ${textOf(failed["attempt"])} failed with`, ...lines];
+  const lines = textOf(failed.stack).split("\n");
+  return ["", `attempt ${textOf(failed.attempt)} failed with`, ...lines];
 }
 
 function line(value: unknown): string {
-  const message = objectOf(value)["message"];
+  const { message } = objectOf(value);
   return textOf(message === undefined ? value : message);
 }

@@ -1,13 +1,8 @@
 // Commands for a single task.
 import type { Command } from "commander";
-import {
-  searchOf,
-  type CallOptions,
-  textOf,
-  type JsonObject,
-  objectsOf,
-  objectOf,
-} from "../../connect/gateway-client.js";
+import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
+import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
+import { searchOf, type CallOptions, textOf, objectsOf } from "../../connect/gateway-client.js";
 import {
   askGateway,
   clientCommand,
@@ -41,7 +36,7 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
     consistency: options.linearizable === true ? "linearizable" : undefined,
   });
   const path = `/tasks/${encodeURIComponent(id)}${search}`;
-  const task = await askGateway(gatewayOf(options), path, { waitMs: options.wait ?? 0 });
+  const task = await askGateway<TaskJson>(gatewayOf(options), path, { waitMs: options.wait ?? 0 });
   if (options.json === true) printJson(task);
   else for (const line of taskDetails(task)) print(line);
 }
@@ -81,9 +76,9 @@ async function changeTask(
   options: ClientOptions,
 ): Promise<void> {
   const path = `/tasks/${encodeURIComponent(id)}${below}`;
-  const task = await askGateway(gatewayOf(options), path, { method });
+  const task = await askGateway<TaskJson>(gatewayOf(options), path, { method });
   if (options.json === true) printJson(task);
-  else print(`${textOf(task["id"])} is ${status(textOf(task["status"]))}`);
+  else print(`${textOf(task.id)} is ${status(textOf(task.status))}`);
 }
 
 // `taskmesh logs`: what the handlers of a task have written down.
@@ -107,21 +102,21 @@ export function logsCommand(): Command {
 async function showLogs(id: string, options: LogsOptions): Promise<void> {
   const { attempt, limit, cursor } = options;
   const path = `/tasks/${encodeURIComponent(id)}/logs${searchOf({ attempt, limit, cursor })}`;
-  const answer = await askGateway(gatewayOf(options), path);
+  const answer = await askGateway<TaskLogJson>(gatewayOf(options), path);
   if (options.json === true) {
     printJson(answer);
     return;
   }
-  for (const line of objectsOf(answer["lines"])) print(lineText(line));
-  printMore(textOf(answer["nextCursor"]));
+  for (const line of objectsOf(answer.lines)) print(lineText(line));
+  printMore(textOf(answer.nextCursor));
 }
 
-function lineText(line: JsonObject): string {
-  const level = textOf(line["level"]);
+function lineText(line: TaskLogJson["lines"][number]): string {
+  const level = textOf(line.level);
   const said = level === "error" || level === "warn" ? paint("red", level) : level;
-  const fields = line["fields"] === null ? "" : ` ${paint("dim", JSON.stringify(line["fields"]))}`;
-  const head = `${paint("dim", textOf(line["at"]))} #${textOf(line["attempt"])} ${said}`;
-  return `${head} ${textOf(line["message"])}${fields}`;
+  const fields = line.fields === null ? "" : ` ${paint("dim", JSON.stringify(line.fields))}`;
+  const head = `${paint("dim", textOf(line.at))} #${textOf(line.attempt)} ${said}`;
+  return `${head} ${textOf(line.message)}${fields}`;
 }
 
 // `taskmesh why`: what holds a task up, why its attempts ran where they ran, and how they ended.
@@ -134,33 +129,35 @@ export function whyCommand(): Command {
 }
 
 async function why(id: string, options: ClientOptions): Promise<void> {
-  const answer = await askGateway(gatewayOf(options), `/tasks/${encodeURIComponent(id)}/why`);
+  const answer = await askGateway<WhyJson>(
+    gatewayOf(options),
+    `/tasks/${encodeURIComponent(id)}/why`,
+  );
   if (options.json === true) printJson(answer);
   else for (const line of whyLines(answer)) print(line);
 }
 
-function whyLines(answer: JsonObject): string[] {
+function whyLines(answer: WhyJson): string[] {
   return [
-    `${textOf(answer["id"])} is ${status(textOf(answer["status"]))}`,
-    ...objectsOf(answer["reasons"]).map(reasonLine),
-    ...objectsOf(answer["attempts"]).flatMap(attemptLines),
+    `${textOf(answer.id)} is ${status(textOf(answer.status))}`,
+    ...objectsOf(answer.reasons).map(reasonLine),
+    ...objectsOf(answer.attempts).flatMap(attemptLines),
   ];
 }
 
-function attemptLines(attempt: JsonObject): string[] {
-  const where = entryText(textOf(attempt["fence"]), textOf(attempt["term"]));
-  const ended = attempt["ended"];
+function attemptLines(attempt: WhyJson["attempts"][number]): string[] {
+  const where = entryText(textOf(attempt.fence), textOf(attempt.term));
   return [
     "",
-    `attempt ${textOf(attempt["attempt"])} on ${textOf(attempt["workerId"])} ${paint("dim", where)}`,
-    reasonLine(objectOf(attempt["placed"])),
-    ...(ended === null ? [] : [reasonLine(objectOf(ended))]),
+    `attempt ${textOf(attempt.attempt)} on ${textOf(attempt.workerId)} ${paint("dim", where)}`,
+    reasonLine(attempt.placed ?? {}),
+    ...(attempt.ended ? [reasonLine(attempt.ended)] : []),
   ];
 }
 
-function reasonLine(reason: JsonObject): string {
-  const where = entryText(textOf(reason["index"]), textOf(reason["term"]));
-  const line = `  ${paint("yellow", textOf(reason["code"]))}: ${textOf(reason["message"])}`;
+function reasonLine(reason: Partial<ReasonJson>): string {
+  const where = entryText(textOf(reason.index), textOf(reason.term));
+  const line = `  ${paint("yellow", textOf(reason.code))}: ${textOf(reason.message)}`;
   return where === "" ? line : `${line} ${paint("dim", where)}`;
 }
 

@@ -1,12 +1,8 @@
 // `taskmesh tasks`: tasks that match a filter, listed, or run again, cancelled or dropped together.
 import { Argument, type Command } from "commander";
-import {
-  type JsonObject,
-  objectsOf,
-  searchOf,
-  textOf,
-  type GatewayClient,
-} from "../../connect/gateway-client.js";
+import type { ActionPage, TaskPage } from "../../../contract/resources/responses.js";
+import type { TaskJson } from "../../../contract/resources/task.js";
+import { objectsOf, searchOf, textOf, type GatewayClient } from "../../connect/gateway-client.js";
 import { clientCommand, type ClientOptions, gatewayOf, integer, dateTime } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
 import { print, printJson, printMore } from "../../terminal/output.js";
@@ -54,7 +50,7 @@ async function listTasks(options: TasksOptions): Promise<void> {
     throw new ExitError("--ids and --yes apply only to retry, cancel and drop", exitCode.usage);
   }
   const gateway = gatewayOf(options);
-  const tasks: JsonObject[] = [];
+  const tasks: TaskJson[] = [];
   let [cursor, searched] = [options.cursor, 0];
   const standing = () => ({
     text: `${searched.toLocaleString("en")} tasks searched, ${tasks.length} found`,
@@ -63,10 +59,10 @@ async function listTasks(options: TasksOptions): Promise<void> {
     do {
       const order = oldest === true ? "oldest" : undefined;
       const page = { ...filterOf(options), order, limit: limit - tasks.length, cursor };
-      const answer = await gateway.call(`/tasks${searchOf(page)}`);
-      tasks.push(...objectsOf(answer["tasks"]));
-      searched += Number(answer["searched"] ?? 0);
-      cursor = textOf(answer["nextCursor"]) || undefined;
+      const answer = await gateway.call<Partial<TaskPage>>(`/tasks${searchOf(page)}`);
+      tasks.push(...objectsOf(answer.tasks));
+      searched += answer.searched ?? 0;
+      cursor = textOf(answer.nextCursor) || undefined;
       // A search says after a while how far it came.
     } while (cursor !== undefined && tasks.length < limit);
   });
@@ -119,8 +115,8 @@ async function countOf(
     do {
       const body = { ...change, cursor, dryRun: !isMeant };
       const answer = await step(gateway, body, count);
-      count += Number(answer["count"]);
-      cursor = textOf(answer["nextCursor"]) || undefined;
+      count += answer.count;
+      cursor = textOf(answer.nextCursor) || undefined;
     } while (cursor !== undefined);
     return count;
   });
@@ -130,9 +126,9 @@ async function step(
   gateway: GatewayClient,
   body: TaskChange & { readonly dryRun: boolean },
   count: number,
-): Promise<JsonObject> {
+): Promise<ActionPage> {
   try {
-    return await gateway.call("/tasks/actions", { method: "POST", body });
+    return await gateway.call<ActionPage>("/tasks/actions", { method: "POST", body });
   } catch (error) {
     if (!(error instanceof ExitError) || body.dryRun || body.cursor === undefined) throw error;
     const place = `${count} ${DONE[body.action]} so far; continue with --cursor ${body.cursor}`;

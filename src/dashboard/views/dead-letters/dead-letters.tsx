@@ -1,5 +1,9 @@
 // Tasks that have failed for good, by type and error: to see what went wrong, and to run them again or drop them.
 import type { ComponentChildren } from "preact";
+import type { GroupPage } from "../../../contract/resources/responses.js";
+import type { DeadLetterGroupJson, TaskJson } from "../../../contract/resources/task.js";
+import type { TaskFilter } from "../../state/calls.js";
+import type { Moment } from "../../state/history.js";
 import { Age } from "../../pieces/age.js";
 import { changeMany, type ManyAction, manyProgress } from "../../pieces/change-many.js";
 import { curl, Empty } from "../../pieces/empty.js";
@@ -8,24 +12,15 @@ import { Figure, formatNumber } from "../../pieces/figure.js";
 import { useInSight } from "../../pieces/in-sight.js";
 import { type Column, Table } from "../../pieces/table.js";
 import { useAnswer } from "../../state/answers.js";
-import type { Moment } from "../../state/frame.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import type { TaskFilter, Task } from "../../state/task.js";
 import "./dead-letters.css";
-
-interface Groups {
-  readonly groups: readonly DeadGroup[];
-  /** Where there are more than the gateway groups at once. */
-  readonly nextCursor: string | null;
-  readonly searched: number;
-}
 
 /** All of them are gone through for an answer. */
 const SELDOM = { pauseMs: 5_000 };
 
 export function DeadLetters({ moment }: { readonly moment: Moment }) {
-  const { data, problem } = useAnswer<Groups>("dead-letters/groups", SELDOM);
+  const { data, problem } = useAnswer<GroupPage>("dead-letters/groups", SELDOM);
   const { id } = currentRoute();
   const canAct = canDo(moment, "operate");
   if (data === undefined) {
@@ -73,7 +68,7 @@ export function DeadLetters({ moment }: { readonly moment: Moment }) {
 
 const DEAD: TaskFilter = { status: "dead" };
 
-function columnsAt(nowMs: number): readonly Column<DeadGroup>[] {
+function columnsAt(nowMs: number): readonly Column<DeadLetterGroupJson>[] {
   return [
     { title: "Tasks", width: "7ch", align: "end", cell: ({ count }) => <Figure value={count} /> },
     { title: "Type", width: "minmax(6ch, 0.3fr)", cell: ({ type }) => type },
@@ -131,30 +126,19 @@ function Actions({ of, filter }: ActionsProps) {
 
 // Tasks that died of the same: what the last one of them says.
 
-/** As `GET /dead-letters/groups` has it: of one type, and of errors that differ in numbers alone. */
-export interface DeadGroup {
-  readonly id: string;
-  readonly type: string;
-  readonly error: { readonly name: string; readonly message: string } | null;
-  readonly count: number;
-  readonly lastTaskId: string;
-  readonly firstDiedAt: string;
-  readonly lastDiedAt: string;
-}
-
-function errorText({ error }: DeadGroup): string {
-  return error === null ? "no error recorded" : `${error.name}: ${error.message}`;
+function errorText({ error }: DeadLetterGroupJson): string {
+  return `${error.name}: ${error.message}`;
 }
 
 export interface GroupProps {
-  readonly group: DeadGroup;
+  readonly group: DeadLetterGroupJson;
   /** What can be done with its tasks. */
   readonly children: ComponentChildren;
 }
 
 function Group({ group, children }: GroupProps) {
   const { id, type, count, lastTaskId } = group;
-  const { data: task } = useAnswer<Task>(`tasks/${lastTaskId}`);
+  const { data: task } = useAnswer<TaskJson>(`tasks/${lastTaskId}`);
   const inSight = useInSight(id);
   const last = task?.history.at(-1);
   const workerId = last?.workerId ?? null;

@@ -1,9 +1,9 @@
 // What is looked at, with its state in figures: also while all is well, so that one sees how near it is to not
 // being so.
 import type { ComponentChildren } from "preact";
+import type { Frame } from "../../../contract/resources/overview.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import type { Frame } from "../../state/frame.js";
 import { hrefOf } from "../../state/route.js";
 
 /** Log time does not follow a clock that is further from the others. */

@@ -1,7 +1,8 @@
 // Whether the mesh is well: each reason why not, what it means and what to do, and below it what was looked at.
+import type { Frame } from "../../../contract/resources/overview.js";
+import type { Moment } from "../../state/history.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import type { Frame, Moment } from "../../state/frame.js";
 import { Checks } from "./checks.js";
 import "./health.css";
 

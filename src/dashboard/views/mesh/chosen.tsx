@@ -1,5 +1,7 @@
 // The node or link that was chosen in the ring: what is known of it, and what can be done to it.
 import { useSignal } from "@preact/signals";
+import type { Frame, FrameLink, FrameNode } from "../../../contract/resources/overview.js";
+import type { Moment } from "../../state/history.js";
 import { Age, formatSpan } from "../../pieces/age.js";
 import { doAndTell, confirmed } from "../../pieces/confirm.js";
 import { Copyable } from "../../pieces/copyable.js";
@@ -8,7 +10,6 @@ import { Figure } from "../../pieces/figure.js";
 import { useInSight } from "../../pieces/in-sight.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { call } from "../../state/calls.js";
-import type { Moment, LinkFrame, Frame, NodeFrame } from "../../state/frame.js";
 import { currentRoute, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { Troubles } from "../workers/troubles.js";
@@ -65,7 +66,7 @@ function ChosenLink({ link, canAct }: { readonly link: Link; readonly canAct: bo
   );
 }
 
-function Way({ way }: { readonly way: LinkFrame }) {
+function Way({ way }: { readonly way: FrameLink }) {
   const trouble = troubleOf(way);
   if (trouble !== null) return <StateMark state="lost">{trouble}</StateMark>;
   return way.rttMs === null ? <>{way.state}</> : <Figure value={way.rttMs} unit="ms" />;
@@ -131,7 +132,7 @@ function Faults({ a, b }: { readonly a: string; readonly b: string }) {
 const FROZEN_MS = 10_000;
 
 export interface ChosenNodeProps {
-  readonly node: NodeFrame;
+  readonly node: FrameNode;
   readonly frame: Frame;
   readonly canAct: boolean;
 }
@@ -239,7 +240,7 @@ const handOver = (id: string): Promise<void> =>
 const act = (id: string, body: object, does: string): Promise<void> =>
   doAndTell(call("POST", `chaos/nodes/${id}`, body), () => `${id} ${does}.`);
 
-async function kill({ id, running }: NodeFrame): Promise<void> {
+async function kill({ id, running }: FrameNode): Promise<void> {
   const isSure = await confirmed({
     title: `Kill ${id}?`,
     consequence: `Its process receives SIGKILL, and its ${running} running tasks restart on other nodes. It stays down until you restart it here.`,

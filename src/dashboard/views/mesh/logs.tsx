@@ -1,7 +1,7 @@
 // The log of each node side by side, at its newest end: what it received, has on disk, knows to be committed
 // and has applied; below, how far Redis is.
+import type { Frame, FrameNode } from "../../../contract/resources/overview.js";
 import { Figure } from "../../pieces/figure.js";
-import type { Frame, LogIndexes } from "../../state/frame.js";
 import { hrefOf } from "../../state/route.js";
 import { shownNodes } from "./places.js";
 import { Explained } from "./story.js";
@@ -75,7 +75,7 @@ export function Logs({ frame }: { readonly frame: Frame }) {
 }
 
 interface BarProps {
-  readonly log: Partial<LogIndexes>;
+  readonly log: Partial<FrameNode["log"]>;
   readonly newest: number;
   readonly shown: number;
 }

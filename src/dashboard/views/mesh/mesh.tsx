@@ -1,5 +1,5 @@
 // The mesh at one moment: its nodes and links, their logs, and what happened until then.
-import type { Moment } from "../../state/frame.js";
+import type { Moment } from "../../state/history.js";
 import { currentRoute } from "../../state/route.js";
 import { Chosen } from "./chosen.js";
 import { Concept, LEARN } from "./concept.js";

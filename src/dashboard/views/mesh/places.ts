@@ -1,5 +1,5 @@
 // Where nodes stand in the ring, and which links are drawn between them.
-import type { Frame, Impairment, LinkFrame, NodeFrame } from "../../state/frame.js";
+import type { Frame, FrameLink, FrameNode } from "../../../contract/resources/overview.js";
 
 /** In percent of the ring's width and height. */
 export interface Place {
@@ -11,7 +11,7 @@ export interface Place {
 const MAX_SHOWN = 24;
 
 /** The nodes of the ring, voters before learners where there are too many. */
-export function shownNodes({ nodes }: Frame): readonly NodeFrame[] {
+export function shownNodes({ nodes }: Frame): readonly FrameNode[] {
   if (nodes.length <= MAX_SHOWN) return nodes;
   const voters = nodes.filter(({ role }) => role !== "learner");
   const learners = nodes.filter(({ role }) => role === "learner");
@@ -19,7 +19,7 @@ export function shownNodes({ nodes }: Frame): readonly NodeFrame[] {
 }
 
 /** Clockwise from the top, in the order of the nodes: nobody moves when the leader changes. */
-export function placesOf(nodes: readonly NodeFrame[]): ReadonlyMap<string, Place> {
+export function placesOf(nodes: readonly FrameNode[]): ReadonlyMap<string, Place> {
   // Two stand side by side.
   const startAt = nodes.length === 2 ? Math.PI : -Math.PI / 2;
   const angles = nodes.map((_, at) => startAt + (2 * Math.PI * at) / nodes.length);
@@ -40,8 +40,8 @@ export function placesOf(nodes: readonly NodeFrame[]): ReadonlyMap<string, Place
 export interface Link {
   readonly a: string;
   readonly b: string;
-  readonly there: LinkFrame;
-  readonly back: LinkFrame;
+  readonly there: FrameLink;
+  readonly back: FrameLink;
 }
 
 export function linksOf(frame: Frame): readonly Link[] {
@@ -58,12 +58,17 @@ export function linksOf(frame: Frame): readonly Link[] {
 }
 
 /** What is wrong with one direction, in a few characters: "cut", "200 ms late, loses 20%". */
-export function troubleOf({ state, impaired }: LinkFrame): string | null {
+export function troubleOf({ state, impaired }: FrameLink): string | null {
   if (impaired !== null) return impairmentText(impaired);
   return state === "down" ? "down" : null;
 }
 
-function impairmentText({ cut, delayMs, jitterMs, loss }: Impairment): string {
+function impairmentText({
+  cut,
+  delayMs,
+  jitterMs,
+  loss,
+}: NonNullable<FrameLink["impaired"]>): string {
   if (cut) return "cut";
   const late = jitterMs > 0 ? `${delayMs}–${delayMs + jitterMs}` : String(delayMs);
   const parts = [

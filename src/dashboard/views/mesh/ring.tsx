@@ -1,8 +1,9 @@
 // The nodes as a ring: roles, links and what travels on them. Lines are SVG, everything with words is HTML, so
 // that text keeps its size on every screen. Nodes and links are links of the page: Enter opens them.
+import type { Frame, FrameNode, Happening } from "../../../contract/resources/overview.js";
+import type { Moment } from "../../state/history.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import type { Frame, Moment, NodeFrame, Happening } from "../../state/frame.js";
 import { hrefOf } from "../../state/route.js";
 import { type Link, linksOf, type Place, placesOf, shownNodes, troubleOf } from "./places.js";
 
@@ -173,7 +174,7 @@ function wordsOf({ a, b, there, back }: Link): {
 }
 
 interface RingNodeProps {
-  readonly node: NodeFrame;
+  readonly node: FrameNode;
   readonly frame: Frame;
   readonly place: Place | undefined;
   readonly isChosen: boolean;
@@ -208,7 +209,7 @@ function RingNode({ node, frame, place, isChosen }: RingNodeProps) {
   );
 }
 
-const leaseOf = ({ leaseLeftMs }: NodeFrame): string =>
+const leaseOf = ({ leaseLeftMs }: FrameNode): string =>
   leaseLeftMs === null || leaseLeftMs <= 0 ? "no lease · " : "";
 
 // Who said something to whom in the happening that was stepped to.

@@ -1,7 +1,8 @@
 // What happened, in sentences, the newest first; each leads to its moment and to what explains it.
+import type { Happening } from "../../../contract/resources/overview.js";
+import type { Moment } from "../../state/history.js";
 import { formatClock } from "../../pieces/age.js";
 import { Empty } from "../../pieces/empty.js";
-import type { Moment, Happening } from "../../state/frame.js";
 import { lookAt } from "../../state/playback.js";
 import { currentRoute, hrefOf } from "../../state/route.js";
 import { hasPage, LEARN } from "./concept.js";

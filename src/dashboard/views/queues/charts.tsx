@@ -1,10 +1,11 @@
 // The last hour of all tasks, of a queue or of a type, as charts.
+import type { SeriesJson } from "../../../contract/resources/statistics.js";
+import type { Moment } from "../../state/history.js";
 import { Chart, type ChartProps, type Line } from "../../pieces/chart.js";
 import { Empty } from "../../pieces/empty.js";
 import { formatNumber } from "../../pieces/figure.js";
-import type { Moment } from "../../state/frame.js";
 import { formatSpan } from "../../pieces/age.js";
-import { type Quantiles, type Scope, type Series, useHistory, type Values } from "./statistics.js";
+import { type Scope, useHistory, type Values } from "./statistics.js";
 
 type Scale = Pick<ChartProps, "format" | "leastTop">;
 
@@ -15,7 +16,7 @@ const SPANS: Scale = { format: formatSpan, leastTop: 10 };
 interface ChartOf {
   readonly title: string;
   readonly scale: Scale;
-  readonly lines: (series: Series) => readonly Line[];
+  readonly lines: (series: SeriesJson) => readonly Line[];
   /** Redis counts it by queue alone. */
   readonly isUnknownOfTypes?: true;
 }
@@ -59,7 +60,7 @@ const CHARTS: readonly ChartOf[] = [
   },
 ];
 
-function quantileLines({ p50, p95, p99 }: Quantiles, tone: string): readonly Line[] {
+function quantileLines({ p50, p95, p99 }: SeriesJson["waitingMs"], tone: string): readonly Line[] {
   return [
     { name: "p50", tone, values: p50 },
     { name: "p95", tone, dash: [6, 3], values: p95 },
@@ -71,7 +72,7 @@ function quantileLines({ p50, p95, p99 }: Quantiles, tone: string): readonly Lin
 const LEAST_STEPS = 2;
 
 /** Skips the time before anything was known, so that the first seconds of a mesh fill the charts. */
-function firstShown({ running, submittedPerSecond }: Series, steps: number): number {
+function firstShown({ running, submittedPerSecond }: SeriesJson, steps: number): number {
   const known = running.findIndex((value, at) => value !== null || submittedPerSecond[at] !== null);
   return Math.max(0, Math.min(known < 0 ? steps : known, steps - LEAST_STEPS));
 }

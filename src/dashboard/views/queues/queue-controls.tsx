@@ -1,5 +1,7 @@
 // What is set for a queue: how many of its tasks run at a time, how quickly they start, and its share.
 import { useSignal } from "@preact/signals";
+import type { QueueJson } from "../../../contract/resources/queue.js";
+import type { Moment } from "../../state/history.js";
 import { doAndTell } from "../../pieces/confirm.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { formatNumber } from "../../pieces/figure.js";
@@ -7,12 +9,11 @@ import { formatSpan } from "../../pieces/age.js";
 import { useInSight } from "../../pieces/in-sight.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { call } from "../../state/calls.js";
-import type { Moment } from "../../state/frame.js";
 import { canDo } from "../../state/session.js";
-import { pauseOrResume, type Queue } from "./queue.js";
+import { pauseOrResume } from "./queue.js";
 
 export interface QueueControlsProps {
-  readonly queue: Queue;
+  readonly queue: QueueJson;
   readonly moment: Moment;
 }
 
@@ -55,7 +56,7 @@ export function QueueControls({ queue, moment }: QueueControlsProps) {
 }
 
 interface LimitsFormProps {
-  readonly queue: Queue;
+  readonly queue: QueueJson;
   readonly onEnd: () => void;
 }
 
@@ -114,7 +115,7 @@ function Field({ label, name, value, hint, step = "1" }: FieldProps) {
 }
 
 /** The body of `PUT /queues/{name}`; `burst` has no field and stays as long as the rate does. */
-function limitsOf(fields: FormData, { rate }: Queue): object {
+function limitsOf(fields: FormData, { rate }: QueueJson): object {
   const numberOf = (name: string): number | null => {
     const text = fields.get(name);
     return typeof text === "string" && text !== "" ? Number(text) : null;

@@ -1,17 +1,19 @@
 // The queues, each with its tasks now and how quickly they come and go.
+import type { QueueJson } from "../../../contract/resources/queue.js";
+import type { SeriesJson } from "../../../contract/resources/statistics.js";
+import type { Moment } from "../../state/history.js";
 import { Empty, curl } from "../../pieces/empty.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
 import { formatSpan } from "../../pieces/age.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { type Column, Table } from "../../pieces/table.js";
-import type { Moment } from "../../state/frame.js";
 import { goTo } from "../../state/route.js";
 import { canDo, mayDo } from "../../state/session.js";
-import { MOST, pauseOrResume, type Queue, useQueues } from "./queue.js";
-import { newest, type Series, useRecent } from "./statistics.js";
+import { MOST, pauseOrResume, useQueues } from "./queue.js";
+import { newest, useRecent } from "./statistics.js";
 
-interface Row extends Queue {
-  readonly recent: Series | undefined;
+interface Row extends QueueJson {
+  readonly recent: SeriesJson | undefined;
 }
 
 const COLUMNS: readonly Column<Row>[] = [

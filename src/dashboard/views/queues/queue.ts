@@ -1,38 +1,26 @@
 // A queue as the gateway's calls show it, and pausing and resuming it.
+import type { QueueJson } from "../../../contract/resources/queue.js";
+import type { QueuePage } from "../../../contract/resources/responses.js";
 import { confirmed, doAndTell } from "../../pieces/confirm.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { useAnswer } from "../../state/answers.js";
 import { call } from "../../state/calls.js";
-
-/** As `GET /queues` has it: null where there is no bound. */
-export interface Queue {
-  readonly name: string;
-  readonly paused: boolean;
-  readonly concurrency: number | null;
-  readonly rate: { readonly count: number; readonly perMs: number; readonly burst: number } | null;
-  readonly weight: number;
-  /** Null while Redis does not answer. */
-  readonly counts: Readonly<Record<"scheduled" | "pending" | "running" | "dead", number>> | null;
-}
 
 /** As many as one answer of the gateway has. */
 export const MOST = 1_000;
 
 /** The first thousand queues by name; undefined until they are known. */
 export function useQueues(): {
-  readonly queues: readonly Queue[] | undefined;
+  readonly queues: readonly QueueJson[] | undefined;
   readonly hasMore: boolean;
   readonly problem: string | null;
 } {
-  const { data, problem } = useAnswer<{
-    readonly queues: readonly Queue[];
-    readonly nextCursor: string | null;
-  }>(`queues?limit=${MOST}`);
+  const { data, problem } = useAnswer<QueuePage>(`queues?limit=${MOST}`);
   return { queues: data?.queues, hasMore: (data?.nextCursor ?? null) !== null, problem };
 }
 
 /** Pausing asks first; how it went is told. */
-export async function pauseOrResume({ name, paused, counts }: Queue): Promise<void> {
+export async function pauseOrResume({ name, paused, counts }: QueueJson): Promise<void> {
   const path = `queues/${encodeURIComponent(name)}`;
   if (paused) {
     await doAndTell(call("POST", `${path}/resume`), () => `Resumed ${name}.`);

@@ -1,15 +1,16 @@
 // Queues and types of task: how each does now, its last hour, and what is set for it.
+import type { SeriesJson } from "../../../contract/resources/statistics.js";
+import type { Moment } from "../../state/history.js";
 import { formatSpan } from "../../pieces/age.js";
 import { Empty } from "../../pieces/empty.js";
 import { Figure } from "../../pieces/figure.js";
 import { type Column, Table } from "../../pieces/table.js";
-import type { Moment } from "../../state/frame.js";
 import { currentRoute, hrefOf, goTo } from "../../state/route.js";
 import { Charts } from "./charts.js";
 import { QueueControls } from "./queue-controls.js";
 import { QueueTable } from "./queue-table.js";
 import { useQueues } from "./queue.js";
-import { type Scope, newest, type Series, useRecent, type Values } from "./statistics.js";
+import { type Scope, newest, useRecent, type Values } from "./statistics.js";
 import "./queues.css";
 
 const RANGE_MINUTES = [1, 5, 15, 60] as const;
@@ -79,7 +80,7 @@ function ChosenQueue({ name, moment }: { readonly name: string; readonly moment:
 
 interface Row {
   readonly type: string;
-  readonly series: Series;
+  readonly series: SeriesJson;
 }
 
 const COLUMNS: readonly Column<Row>[] = [
@@ -93,7 +94,7 @@ const COLUMNS: readonly Column<Row>[] = [
   span("Run p99", ({ runningMs }) => runningMs.p99),
 ];
 
-function number(title: string, valuesOf: (series: Series) => Values): Column<Row> {
+function number(title: string, valuesOf: (series: SeriesJson) => Values): Column<Row> {
   return {
     title,
     width: "12ch",
@@ -102,7 +103,7 @@ function number(title: string, valuesOf: (series: Series) => Values): Column<Row
   };
 }
 
-function span(title: string, valuesOf: (series: Series) => Values): Column<Row> {
+function span(title: string, valuesOf: (series: SeriesJson) => Values): Column<Row> {
   return {
     title,
     width: "11ch",

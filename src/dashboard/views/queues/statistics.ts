@@ -1,37 +1,10 @@
 // How tasks fared over the last hour, as `GET /statistics` tells it (docs/reference/http-api.md).
+import type { SeriesJson, StatisticsJson } from "../../../contract/resources/statistics.js";
+import type { Moment } from "../../state/history.js";
 import { type AnswerOptions, useAnswer } from "../../state/answers.js";
-import type { Moment } from "../../state/frame.js";
 
 /** One value for each step, the oldest first; null where nothing is known. */
 export type Values = readonly (number | null)[];
-
-export interface Quantiles {
-  readonly p50: Values;
-  readonly p95: Values;
-  readonly p99: Values;
-}
-
-export interface Series {
-  readonly pending: Values;
-  readonly running: Values;
-  readonly scheduled: Values;
-  readonly dead: Values;
-  readonly oldestWaitingMs: Values;
-  readonly submittedPerSecond: Values;
-  readonly completedPerSecond: Values;
-  /** Attempts. */
-  readonly failedPerSecond: Values;
-  readonly waitingMs: Quantiles;
-  readonly runningMs: Quantiles;
-}
-
-interface Statistics {
-  readonly stepMs: number;
-  readonly fromMs: number;
-  readonly all: Series;
-  readonly queues: Readonly<Record<string, Series>>;
-  readonly types: Readonly<Record<string, Series>>;
-}
 
 /** What charts are of: all tasks, those of a queue, or those of a type. */
 export type Scope =
@@ -44,7 +17,7 @@ const HOUR: AnswerOptions = { ...RECENT, coversPast: true };
 
 export interface ScopeHistory {
   /** Null where nothing was counted under this name within the hour. */
-  readonly series: Series | null;
+  readonly series: SeriesJson | null;
   readonly fromMs: number;
   readonly stepMs: number;
   /** Steps up to the moment, including the one in progress if that is now. */
@@ -59,7 +32,7 @@ export function useHistory(
   // `all` is in each answer. Naming any one queue leaves out all others.
   const query = scope.kind === "all" ? { queue: "default" } : { [scope.kind]: scope.name };
   const path = `statistics?current=true&${new URLSearchParams(query).toString()}`;
-  const { data, problem } = useAnswer<Statistics>(path, HOUR);
+  const { data, problem } = useAnswer<StatisticsJson>(path, HOUR);
   if (data === undefined) return { history: undefined, problem };
   const { fromMs, stepMs, all, queues, types } = data;
   const named = scope.kind === "queue" ? queues : types;
@@ -71,8 +44,8 @@ export function useHistory(
 }
 
 /** The last half minute of each queue and type, at the moment that is looked at. */
-export function useRecent(): Pick<Statistics, "queues" | "types"> {
-  const { data } = useAnswer<Statistics>("statistics?window=30s&current=true", RECENT);
+export function useRecent(): Pick<StatisticsJson, "queues" | "types"> {
+  const { data } = useAnswer<StatisticsJson>("statistics?window=30s&current=true", RECENT);
   return data ?? { queues: {}, types: {} };
 }
 

@@ -1,24 +1,18 @@
 // One schedule: what it submits and when, and running, pausing, changing and deleting it.
 import { useSignal } from "@preact/signals";
+import type { ScheduleJson } from "../../../contract/resources/schedule.js";
+import type { Moment } from "../../state/history.js";
 import { confirmed, doAndTell } from "../../pieces/confirm.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { useInSight } from "../../pieces/in-sight.js";
-import type { Moment } from "../../state/frame.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { Occurrences } from "./occurrences.js";
-import {
-  deleteSchedule,
-  putSchedule,
-  queueOf,
-  runNow,
-  type Schedule,
-  withoutNulls,
-} from "./schedule.js";
+import { deleteSchedule, putSchedule, queueOf, runNow, withoutNulls } from "./schedule.js";
 import { ScheduleForm } from "./schedule-form.js";
 
 export interface OneScheduleProps {
-  readonly schedule: Schedule;
+  readonly schedule: ScheduleJson;
   readonly moment: Moment;
 }
 
@@ -77,21 +71,21 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
   );
 }
 
-async function run(schedule: Schedule): Promise<void> {
+async function run(schedule: ScheduleJson): Promise<void> {
   await doAndTell(runNow(schedule), ({ id }) => {
     goTo("tasks", id);
     return `${schedule.name} was run once. Its schedule is unchanged.`;
   });
 }
 
-async function pauseOrResume(schedule: Schedule): Promise<void> {
+async function pauseOrResume(schedule: ScheduleJson): Promise<void> {
   const { name, paused } = schedule;
   await doAndTell(putSchedule(name, { ...schedule, paused: !paused }), () =>
     paused ? `Resumed ${name}.` : `${name} is paused: it submits nothing until it is resumed.`,
   );
 }
 
-async function remove({ name }: Schedule): Promise<void> {
+async function remove({ name }: ScheduleJson): Promise<void> {
   const isSure = await confirmed({
     title: `Delete ${name}?`,
     consequence: "It stops submitting tasks. Existing tasks are not affected.",

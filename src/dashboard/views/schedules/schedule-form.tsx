@@ -1,15 +1,16 @@
 // Makes a schedule or changes one; shows while it is written when it will come true.
 import { useSignal } from "@preact/signals";
+import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import { call, reasonOf } from "../../state/calls.js";
 import { tell } from "../../pieces/confirm.js";
 import { askAgain } from "../../state/answers.js";
 import { Occurrences } from "./occurrences.js";
-import { putSchedule, type Schedule, type Template, withoutNulls } from "./schedule.js";
+import { putSchedule, type Template, withoutNulls } from "./schedule.js";
 import { parseFormJson } from "../form-json.js";
 
 export interface ScheduleFormProps {
   /** The one to change; a new one without it. */
-  readonly schedule?: Schedule;
+  readonly schedule?: ScheduleJson;
   readonly nowMs: number;
   /** Saved under a name, or let be. */
   readonly onEnd: (name: string | null) => void;
@@ -22,7 +23,7 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
   const timezone = useSignal(
     schedule?.timezone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
   );
-  const timing = (): Pick<Schedule, "cron" | "timezone"> => ({
+  const timing = (): Pick<ScheduleJson, "cron" | "timezone"> => ({
     cron: cron.value === schedule?.cron ? cron.value : cron.value.trim(),
     timezone: timezone.value.trim(),
   });

@@ -1,28 +1,24 @@
 // Schedules: the list, one of them, or the form that makes one.
+import type { SchedulePage } from "../../../contract/resources/responses.js";
+import type { ScheduleJson } from "../../../contract/resources/schedule.js";
+import type { Moment } from "../../state/history.js";
 import { Age, formatDuration } from "../../pieces/age.js";
 import { curl, Empty } from "../../pieces/empty.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { type Column, Table } from "../../pieces/table.js";
 import { useAnswer } from "../../state/answers.js";
-import type { Moment } from "../../state/frame.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { OneSchedule } from "./one-schedule.js";
-import type { Schedule } from "./schedule.js";
 import { ScheduleForm } from "./schedule-form.js";
 import "./schedules.css";
 
 /** As many as one answer of the gateway has. */
 const MOST = 1_000;
 
-interface Answer {
-  readonly schedules: readonly Schedule[];
-  readonly nextCursor: string | null;
-}
-
 export function Schedules({ moment }: { readonly moment: Moment }) {
-  const { data, problem } = useAnswer<Answer>(`schedules?limit=${MOST}`);
+  const { data, problem } = useAnswer<SchedulePage>(`schedules?limit=${MOST}`);
   const { id, params } = currentRoute();
   const canAct = canDo(moment, "operate");
   const isNew = canAct && params["new"] === "yes";
@@ -67,7 +63,7 @@ function goToSchedule(name: string | null): void {
   goTo("schedules", name);
 }
 
-function columnsAt(nowMs: number): readonly Column<Schedule>[] {
+function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
   return [
     { title: "Schedule", width: "minmax(8ch, 1fr)", cell: ({ name }) => name },
     {

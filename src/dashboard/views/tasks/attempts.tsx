@@ -1,13 +1,14 @@
 // The attempts of a task, the last one first: why each ran where it did, and the whole error where it failed.
+import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
+import type { WhyJson } from "../../../contract/resources/why.js";
+import { sentence } from "./story.js";
 import { Figure } from "../../pieces/figure.js";
 import { hrefOf } from "../../state/route.js";
-import type { EndedAttempt, Task } from "../../state/task.js";
 import { Part } from "./part.js";
-import { sentence, type AttemptWhy, type Why } from "./why.js";
 
 export interface AttemptsProps {
-  readonly task: Task;
-  readonly why: Why | undefined;
+  readonly task: TaskJson;
+  readonly why: WhyJson | undefined;
 }
 
 export function Attempts({ task: { history }, why }: AttemptsProps) {
@@ -30,9 +31,9 @@ export function Attempts({ task: { history }, why }: AttemptsProps) {
 }
 
 interface AttemptProps {
-  readonly why: AttemptWhy;
+  readonly why: WhyJson["attempts"][number];
   /** Undefined while it runs. */
-  readonly ended: EndedAttempt | undefined;
+  readonly ended: AttemptJson | undefined;
   readonly isOpen: boolean;
 }
 

@@ -1,10 +1,10 @@
 // What a task waits for, and what that waits for, as a tree.
 import { useSignal } from "@preact/signals";
+import type { TaskJson } from "../../../contract/resources/task.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useAnswer } from "../../state/answers.js";
 import { hrefOf } from "../../state/route.js";
-import type { Task } from "../../state/task.js";
 import { Part } from "./part.js";
 
 /** Opened by themselves: each task in the tree is a call to the gateway. */
@@ -12,7 +12,7 @@ const OPEN_LEVELS = 3;
 const SHOWN = 10;
 const SELDOM = { pauseMs: 3_000 };
 
-export function Dependencies({ task }: { readonly task: Task }) {
+export function Dependencies({ task }: { readonly task: TaskJson }) {
   const { after, onDependencyFailure, waitsFor } = task;
   if (after.length === 0) return null;
   return (
@@ -55,7 +55,7 @@ function Branch({ ids, level }: BranchProps) {
 }
 
 function Dependency({ id, level }: { readonly id: string; readonly level: number }) {
-  const { data: task, problem } = useAnswer<Task>(`tasks/${id}`, SELDOM);
+  const { data: task, problem } = useAnswer<TaskJson>(`tasks/${id}`, SELDOM);
   if (task === undefined) {
     return (
       <li>

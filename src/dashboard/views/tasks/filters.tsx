@@ -1,14 +1,15 @@
 // What narrows the list down. Everything that is chosen stands in the address, the text in the search field of
 // the navigation as well.
 import { useSignal } from "@preact/signals";
+import type { Frame } from "../../../contract/resources/overview.js";
+import type { QueuePage } from "../../../contract/resources/responses.js";
+import type { TaskFilter } from "../../state/calls.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useTypedText } from "../../pieces/typed-text.js";
 import { useAnswer } from "../../state/answers.js";
-import type { Frame } from "../../state/frame.js";
 import { setParams, currentRoute } from "../../state/route.js";
 import { endMs } from "../../state/store.js";
-import type { TaskFilter } from "../../state/task.js";
 import type { Order } from "./task-search.js";
 import { useTypes } from "./types.js";
 
@@ -20,7 +21,7 @@ export function Filters({ frame }: { readonly frame: Frame }) {
   const filter = chosenFilter();
   const types = useTypes();
   const errorField = useTypedText(filter.error ?? "");
-  const queues = useAnswer<{ readonly queues: readonly { readonly name: string }[] }>(QUEUES, {
+  const queues = useAnswer<QueuePage>(QUEUES, {
     pauseMs: 10_000,
   }).data;
   // On a phone the list would be below the end of the screen.

@@ -1,5 +1,8 @@
 // One task: why it stands where it does, its story, and everything that is known of it.
 import { useSignal } from "@preact/signals";
+import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
+import type { WhyJson } from "../../../contract/resources/why.js";
+import type { Moment } from "../../state/history.js";
 import { formatClock, formatSpan } from "../../pieces/age.js";
 import { changeMany } from "../../pieces/change-many.js";
 import { doAndTell } from "../../pieces/confirm.js";
@@ -10,15 +13,12 @@ import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useAnswer } from "../../state/answers.js";
 import { call } from "../../state/calls.js";
-import type { Moment } from "../../state/frame.js";
 import { hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import type { Task } from "../../state/task.js";
 import { Attempts } from "./attempts.js";
 import { Dependencies } from "./dependencies.js";
 import { Part } from "./part.js";
-import { storyOf, Story } from "./story.js";
-import { sentence, type Why } from "./why.js";
+import { storyOf, Story, sentence } from "./story.js";
 
 export interface OneTaskProps {
   readonly id: string;
@@ -27,8 +27,8 @@ export interface OneTaskProps {
 
 export function OneTask({ id, moment }: OneTaskProps) {
   const path = `tasks/${encodeURIComponent(id)}`;
-  const { data: task, problem } = useAnswer<Task>(path);
-  const why = useAnswer<Why>(`${path}/why`);
+  const { data: task, problem } = useAnswer<TaskJson>(path);
+  const why = useAnswer<WhyJson>(`${path}/why`);
   if (task === undefined) return <NoTask id={id} problem={problem} isPast={moment.isPast} />;
   const canAct = canDo(moment, "operate", task.queue);
   return (
@@ -64,12 +64,12 @@ export function OneTask({ id, moment }: OneTaskProps) {
   );
 }
 
-function Payload({ task, value }: { readonly task: Task; readonly value: unknown }) {
+function Payload({ task, value }: { readonly task: TaskJson; readonly value: unknown }) {
   if (task.payloadHidden !== true) return <JsonText value={value} />;
   return <p class="aside">Hidden: requires the operate role for this queue.</p>;
 }
 
-function Actions({ task: { id, type, status } }: { readonly task: Task }) {
+function Actions({ task: { id, type, status } }: { readonly task: TaskJson }) {
   const canRetry = status === "dead" || status === "cancelled";
   const hasEnded = canRetry || status === "completed";
   const retry = (): Promise<void> =>
@@ -139,17 +139,9 @@ function JsonText({ value }: { readonly value: unknown }) {
 
 // What the handlers of a task wrote with `ctx.log`, the oldest line first.
 
-interface Line {
-  readonly at: string;
-  readonly attempt: number;
-  readonly level: "debug" | "info" | "warn" | "error";
-  readonly message: string;
-  readonly fields: Readonly<Record<string, unknown>> | null;
-}
-
 /** @param path of the call; its answer holds all lines that are kept */
 function TaskLog({ path }: { readonly path: string }) {
-  const lines = useAnswer<{ readonly lines: readonly Line[] }>(path).data?.lines ?? [];
+  const lines = useAnswer<TaskLogJson>(path).data?.lines ?? [];
   if (lines.length === 0) return null;
   return (
     <Part title="Log">
@@ -174,7 +166,7 @@ function TaskLog({ path }: { readonly path: string }) {
 // How a task was submitted.
 
 export interface SettingsProps {
-  readonly task: Task;
+  readonly task: TaskJson;
   readonly traceId: string | null;
 }
 
@@ -234,7 +226,7 @@ function Key({ name, text }: { readonly name: string; readonly text: string | nu
   );
 }
 
-function backoffText({ type, delayMs, maxMs }: NonNullable<Task["backoff"]>): string {
+function backoffText({ type, delayMs, maxMs }: NonNullable<TaskJson["backoff"]>): string {
   if (type === "fixed") return `${formatSpan(delayMs)} apart`;
   return `first ${formatSpan(delayMs)} apart, doubling up to ${formatSpan(maxMs)}`;
 }

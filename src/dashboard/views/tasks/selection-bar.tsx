@@ -1,8 +1,9 @@
 // What can be done with the selected tasks, or with all that the filters find.
 import type { Signal } from "@preact/signals";
+import type { TaskJson, TaskStatusWord } from "../../../contract/resources/task.js";
+import type { TaskFilter } from "../../state/calls.js";
 import { changeMany, type ManyAction, manyProgress } from "../../pieces/change-many.js";
 import { formatNumber } from "../../pieces/figure.js";
-import type { Task, TaskFilter, TaskStatus } from "../../state/task.js";
 
 /** Ids, or all that the filters find, loaded or not. */
 export type Selection = ReadonlySet<string> | "all";
@@ -11,7 +12,7 @@ const ACTIONS: readonly {
   readonly action: ManyAction;
   readonly title: string;
   /** States of the tasks that it can change. */
-  readonly of: readonly TaskStatus[];
+  readonly of: readonly TaskStatusWord[];
 }[] = [
   { action: "retry", title: "Retry", of: ["dead", "cancelled"] },
   { action: "cancel", title: "Cancel", of: ["scheduled", "pending", "running", "failed"] },
@@ -20,7 +21,7 @@ const ACTIONS: readonly {
 
 export interface SelectionBarProps {
   readonly selection: Signal<Selection>;
-  readonly rows: readonly Task[];
+  readonly rows: readonly TaskJson[];
   readonly filter: TaskFilter;
   readonly onChanged: () => void;
 }
@@ -76,9 +77,9 @@ export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBa
 
 /** Whether there may be one among the selected that is in one of these states. */
 function canBe(
-  states: readonly TaskStatus[],
+  states: readonly TaskStatusWord[],
   chosen: Selection,
-  rows: readonly Task[],
+  rows: readonly TaskJson[],
   filter: TaskFilter,
 ): boolean {
   if (chosen !== "all") {

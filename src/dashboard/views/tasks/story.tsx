@@ -1,9 +1,9 @@
 // A task as a story: accepted, given to a node, failed, given to another, done; and how long it waited between.
+import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
+import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
 import { formatSpan, formatClock } from "../../pieces/age.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import type { EndedAttempt, Task } from "../../state/task.js";
-import { sentence, type AttemptWhy, type Reason, type Why } from "./why.js";
 
 export interface Chapter {
   /** As `StateMark` takes it; null for what is no state. */
@@ -29,7 +29,11 @@ const MIN_WAIT_MS = 1;
 const MAX_LINE = 160;
 
 /** @param why undefined until it is known */
-export function storyOf(task: Task, why: Why | undefined, nowMs: number): readonly Chapter[] {
+export function storyOf(
+  task: TaskJson,
+  why: WhyJson | undefined,
+  nowMs: number,
+): readonly Chapter[] {
   const chapters = [accepted(task, why)];
   let freeSinceMs = Date.parse(task.createdAt);
   for (const ended of task.history) {
@@ -41,7 +45,7 @@ export function storyOf(task: Task, why: Why | undefined, nowMs: number): readon
   return [...chapters, lastOf(task, why, { freeSinceMs, nowMs })];
 }
 
-function accepted({ createdAt }: Task, why: Why | undefined): Chapter {
+function accepted({ createdAt }: TaskJson, why: WhyJson | undefined): Chapter {
   const entry = why?.accepted ?? null;
   return {
     state: null,
@@ -53,8 +57,8 @@ function accepted({ createdAt }: Task, why: Why | undefined): Chapter {
 }
 
 function attempt(
-  { attempt: number, workerId, fence, outcome, startedAt, finishedAt, error }: EndedAttempt,
-  why: AttemptWhy | undefined,
+  { attempt: number, workerId, fence, outcome, startedAt, finishedAt, error }: AttemptJson,
+  why: WhyJson["attempts"][number] | undefined,
   { startMs, waitedMs }: { readonly startMs: number; readonly waitedMs: number },
 ): Chapter {
   const ranMs = Date.parse(finishedAt ?? "") - Date.parse(startedAt ?? "");
@@ -71,8 +75,8 @@ function attempt(
 
 /** How it ended, or what it does now. */
 function lastOf(
-  task: Task,
-  why: Why | undefined,
+  task: TaskJson,
+  why: WhyJson | undefined,
   { freeSinceMs, nowMs }: { readonly freeSinceMs: number; readonly nowMs: number },
 ): Chapter {
   const { status, startedAt, finishedAt } = task;
@@ -109,7 +113,7 @@ function lastOf(
   };
 }
 
-function entryOf(reason: Reason | undefined): readonly string[] {
+function entryOf(reason: ReasonJson | undefined): readonly string[] {
   const { index, term = null } = reason ?? {};
   return index === undefined ? [] : [entryText({ index, term })];
 }
@@ -149,4 +153,12 @@ export function Story({ chapters }: { readonly chapters: readonly Chapter[] }) {
       ))}
     </ol>
   );
+}
+
+/** As a sentence. */
+export function sentence({ message }: Pick<ReasonJson, "message">): string {
+  const text = message.trim();
+  // Ids of nodes are written small, also where a sentence begins.
+  const first = /^n\d/.test(text) ? text.slice(0, 1) : text.slice(0, 1).toUpperCase();
+  return `${first}${text.slice(1)}${/[.!?]$/.test(text) ? "" : "."}`;
 }

@@ -1,12 +1,13 @@
 // Submits a task, with the types that living nodes handle, and what such a task was last given as an example.
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
+import type { TaskPage } from "../../../contract/resources/responses.js";
+import type { TaskJson } from "../../../contract/resources/task.js";
+import type { Moment } from "../../state/history.js";
 import { Empty } from "../../pieces/empty.js";
 import { call, reasonOf } from "../../state/calls.js";
-import type { Moment } from "../../state/frame.js";
 import { currentRoute, goTo, hrefOf, setParams } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import type { Task } from "../../state/task.js";
 import { EXAMPLES, OPTIONS, submissionOf } from "./submission.js";
 import { useTypes } from "./types.js";
 
@@ -59,7 +60,7 @@ function Form({ type, types, like }: FormProps) {
     problem.value = null;
     try {
       const fields = new FormData(event.currentTarget as HTMLFormElement);
-      const { id } = await call<Task>("POST", "tasks", submissionOf(fields));
+      const { id } = await call<TaskJson>("POST", "tasks", submissionOf(fields));
       goTo("tasks", id);
     } catch (error) {
       problem.value = reasonOf(error);
@@ -129,12 +130,12 @@ async function exampleOf(type: string, like: string | null, signal: AbortSignal)
   return task === undefined || task.payloadHidden === true ? (EXAMPLES[type] ?? null) : task.data;
 }
 
-function taskOf(id: string, signal: AbortSignal): Promise<Task> {
-  return call<Task>("GET", `tasks/${encodeURIComponent(id)}`, undefined, signal);
+function taskOf(id: string, signal: AbortSignal): Promise<TaskJson> {
+  return call<TaskJson>("GET", `tasks/${encodeURIComponent(id)}`, undefined, signal);
 }
 
-async function lastOf(type: string, signal: AbortSignal): Promise<Task | undefined> {
+async function lastOf(type: string, signal: AbortSignal): Promise<TaskJson | undefined> {
   const path = `tasks?${new URLSearchParams({ type, limit: "1" }).toString()}`;
-  const { tasks } = await call<{ tasks: readonly Task[] }>("GET", path, undefined, signal);
+  const { tasks } = await call<TaskPage>("GET", path, undefined, signal);
   return tasks[0];
 }

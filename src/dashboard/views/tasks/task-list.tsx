@@ -1,6 +1,9 @@
 // The tasks that the filters find, to look at one or to change many.
 import { useSignal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
+import type { TaskPage } from "../../../contract/resources/responses.js";
+import type { TaskJson } from "../../../contract/resources/task.js";
+import type { Moment } from "../../state/history.js";
 import { formatClock, Age, formatSpan } from "../../pieces/age.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { curl, Empty } from "../../pieces/empty.js";
@@ -8,16 +11,14 @@ import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { Table, type Column } from "../../pieces/table.js";
 import { keepAnswer, useAnswer } from "../../state/answers.js";
-import { call } from "../../state/calls.js";
-import type { Moment } from "../../state/frame.js";
+import { call, type TaskFilter } from "../../state/calls.js";
 import { useKeys } from "../../state/keys.js";
 import { goTo, hrefOf, setParams } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { newestFrame } from "../../state/store.js";
-import type { Task, TaskFilter } from "../../state/task.js";
 import { chosenFilter, chosenOrder, isFiltered, NO_FILTER, Filters } from "./filters.js";
 import { type Selection, SelectionBar } from "./selection-bar.js";
-import { type SearchState, NOTHING_YET, type Order, type Page, TaskSearch } from "./task-search.js";
+import { type SearchState, NOTHING_YET, type Order, TaskSearch } from "./task-search.js";
 
 const KEYS = [{ keys: "n", does: "submit a task", run: () => goTo("tasks", "new") }];
 
@@ -113,7 +114,7 @@ function NoTasks({ found: { isSearching, problem } }: { readonly found: SearchSt
 /** Of data and errors: more than fits on any screen. */
 const MAX_TEXT = 240;
 
-const COLUMNS: readonly Column<Task>[] = [
+const COLUMNS: readonly Column<TaskJson>[] = [
   { title: "State", width: "11ch", cell: ({ status }) => <StateMark state={status} /> },
   {
     title: "Type",
@@ -138,7 +139,7 @@ const COLUMNS: readonly Column<Task>[] = [
 ];
 
 /** @param nowMs of the moment that is shown */
-function columnsAt(nowMs: number): readonly Column<Task>[] {
+function columnsAt(nowMs: number): readonly Column<TaskJson>[] {
   return [
     ...COLUMNS,
     {
@@ -157,7 +158,7 @@ function columnsAt(nowMs: number): readonly Column<Task>[] {
   ];
 }
 
-function says({ status, error, data }: Task) {
+function says({ status, error, data }: TaskJson) {
   if (error === null || status === "completed") {
     return <span class="data-text">{JSON.stringify(data).slice(0, MAX_TEXT)}</span>;
   }
@@ -166,7 +167,7 @@ function says({ status, error, data }: Task) {
   return <span class="error-text">{`${name}${error.message}`.slice(0, MAX_TEXT)}</span>;
 }
 
-function ranFor({ status, startedAt, finishedAt }: Task, nowMs: number): string {
+function ranFor({ status, startedAt, finishedAt }: TaskJson, nowMs: number): string {
   if (startedAt === null) return "";
   const startMs = Date.parse(startedAt);
   if (status === "running") return formatSpan(Math.max(0, nowMs - startMs));
@@ -189,7 +190,7 @@ export interface Search {
 function useSearch(filter: TaskFilter, order: Order, isPast: boolean): Search {
   const key = pathOf({ ...filter, order });
   const search = useMemo(() => {
-    const ask = ({ limit, ...from }: { limit: number }, signal: AbortSignal): Promise<Page> =>
+    const ask = ({ limit, ...from }: { limit: number }, signal: AbortSignal): Promise<TaskPage> =>
       call("GET", pathOf({ ...filter, order, ...from, limit: String(limit) }), undefined, signal);
     return new TaskSearch(ask, order);
   }, [key, isPast]);
@@ -205,11 +206,11 @@ function useSearch(filter: TaskFilter, order: Order, isPast: boolean): Search {
   useEffect(() => {
     if (!isPast) keepAnswer(key, rows.slice(0, KEPT_ROWS));
   }, [rows]);
-  const before = useAnswer<readonly Task[]>(isPast ? key : null).data;
+  const before = useAnswer<readonly TaskJson[]>(isPast ? key : null).data;
   return { key, search, found: isPast ? foundBefore(before) : search.state.value };
 }
 
-function foundBefore(rows: readonly Task[] | undefined): SearchState {
+function foundBefore(rows: readonly TaskJson[] | undefined): SearchState {
   const problem =
     rows === undefined ? "The dashboard had not loaded these tasks at that time." : null;
   return { ...NOTHING_YET, rows: rows ?? [], isSearching: false, problem };

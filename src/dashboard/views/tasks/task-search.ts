@@ -1,7 +1,8 @@
 // The tasks that a filter finds, loaded as far as they are looked at. At the top of the list it is kept as the
 // mesh has it; further down the rows that are seen are, and nothing moves them away.
 import { signal } from "@preact/signals";
-import type { Task } from "../../state/task.js";
+import type { TaskPage } from "../../../contract/resources/responses.js";
+import type { TaskJson } from "../../../contract/resources/task.js";
 
 /** Rows of one step, some eight screens of them. */
 const PAGE = 200;
@@ -13,13 +14,6 @@ const PAUSE_PER_SEARCH = 5;
 
 export type Order = "newest" | "oldest";
 
-/** An answer of `GET /tasks`. */
-export interface Page {
-  readonly tasks: readonly Task[];
-  readonly nextCursor: string | null;
-  readonly searched: number;
-}
-
 export interface PageQuery {
   /** Lets the search begin at a time, in place of its filter's own. */
   readonly to?: string;
@@ -28,10 +22,10 @@ export interface PageQuery {
 }
 
 /** Asks for a page of the tasks that are searched for. Rejects with an Error in words for people. */
-export type Ask = (query: PageQuery, signal: AbortSignal) => Promise<Page>;
+export type Ask = (query: PageQuery, signal: AbortSignal) => Promise<TaskPage>;
 
 export interface SearchState {
-  readonly rows: readonly Task[];
+  readonly rows: readonly TaskJson[];
   readonly isSearching: boolean;
   /** Tasks that were looked through. */
   readonly searched: number;
@@ -181,8 +175,8 @@ export class TaskSearch {
     from: string | null,
     wanted: number,
     to?: string,
-  ): Promise<{ rows: readonly Task[]; nextCursor: string | null; searched: number }> {
-    let rows: readonly Task[] = [];
+  ): Promise<{ rows: readonly TaskJson[]; nextCursor: string | null; searched: number }> {
+    let rows: readonly TaskJson[] = [];
     let [nextCursor, searched] = [from, 0];
     do {
       const page = await this.#page(nextCursor, to);
@@ -193,7 +187,7 @@ export class TaskSearch {
     return { rows, nextCursor, searched };
   }
 
-  #page(cursor: string | null, to?: string): Promise<Page> {
+  #page(cursor: string | null, to?: string): Promise<TaskPage> {
     const from = { ...(to === undefined ? {} : { to }), ...(cursor === null ? {} : { cursor }) };
     return this.#ask({ ...from, limit: PAGE }, this.#ended.signal);
   }
@@ -204,7 +198,7 @@ export class TaskSearch {
 }
 
 /** `more` behind `rows`, without those that are there already: tasks may change their place between two looks. */
-function joined(rows: readonly Task[], more: readonly Task[]): readonly Task[] {
+function joined(rows: readonly TaskJson[], more: readonly TaskJson[]): readonly TaskJson[] {
   const ids = new Set(rows.map(({ id }) => id));
   return [...rows, ...more.filter(({ id }) => !ids.has(id))];
 }

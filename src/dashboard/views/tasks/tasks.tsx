@@ -1,5 +1,5 @@
 // Tasks: the list, one of them, or the form that submits one.
-import type { Moment } from "../../state/frame.js";
+import type { Moment } from "../../state/history.js";
 import { currentRoute } from "../../state/route.js";
 import { SubmitForm } from "./submit-form.js";
 import { TaskList } from "./task-list.js";

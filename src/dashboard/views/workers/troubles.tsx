@@ -1,19 +1,12 @@
 // Workers that are silent or stuck, and what happens to their tasks.
+import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
 import { formatSpan } from "../../pieces/age.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useAnswer } from "../../state/answers.js";
 
-/** Of `GET /workers`. */
-interface ListedWorker {
-  readonly id: string;
-  readonly running: number;
-  readonly releaseInMs?: number;
-  readonly handlerTrouble: string | null;
-}
-
 /** Shows all affected workers, or `only` one. Renders nothing if they are healthy. */
 export function Troubles({ only }: { readonly only?: string }) {
-  const { data } = useAnswer<{ readonly workers: readonly ListedWorker[] }>("workers");
+  const { data } = useAnswer<WorkersJson>("workers");
   const workers = (data?.workers ?? []).filter(({ id }) => only === undefined || id === only);
   return (
     <>
@@ -29,7 +22,7 @@ export function Troubles({ only }: { readonly only?: string }) {
   );
 }
 
-function troubleOf({ running, releaseInMs, handlerTrouble }: ListedWorker): string | null {
+function troubleOf({ running, releaseInMs, handlerTrouble }: WorkerJson): string | null {
   if (releaseInMs === undefined) return handlerTrouble;
   const tasks = running === 1 ? "task" : `${running} tasks`;
   return `not responding. It keeps its ${tasks} for up to ${formatSpan(releaseInMs)} more, in case it recovers`;

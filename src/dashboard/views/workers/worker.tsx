@@ -1,27 +1,15 @@
 // One worker: what it runs and can run, and what held it up.
+import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
+import type { FrameNode } from "../../../contract/resources/overview.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useAnswer } from "../../state/answers.js";
-import type { NodeFrame } from "../../state/frame.js";
 import { hrefOf } from "../../state/route.js";
 
-/** Of `GET /workers`, what the stream does not tell. */
-interface WorkerAnswer {
-  readonly id: string;
-  readonly types: readonly string[];
-  readonly heldTypes: readonly string[];
-  readonly blockingTypes: readonly { readonly type: string; readonly times?: number }[];
-  readonly handlerTrouble: string | null;
-  readonly relativeServiceTime: number;
-  readonly longestStallMs: number;
-  readonly host: string;
-  readonly version: string;
-}
-
-export function Worker({ node }: { readonly node: NodeFrame }) {
-  const { data, problem } = useAnswer<{ readonly workers: readonly WorkerAnswer[] }>("workers");
+export function Worker({ node }: { readonly node: FrameNode }) {
+  const { data, problem } = useAnswer<WorkersJson>("workers");
   const worker = data?.workers.find(({ id }) => id === node.id);
   return (
     <section aria-labelledby="worker">
@@ -45,7 +33,7 @@ export function Worker({ node }: { readonly node: NodeFrame }) {
   );
 }
 
-function Known({ worker, node }: { readonly worker: WorkerAnswer; readonly node: NodeFrame }) {
+function Known({ worker, node }: { readonly worker: WorkerJson; readonly node: FrameNode }) {
   const { types, heldTypes, blockingTypes, handlerTrouble, relativeServiceTime } = worker;
   return (
     <>

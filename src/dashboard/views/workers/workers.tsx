@@ -1,5 +1,8 @@
 // Who runs tasks: slots, lease, what each node has done, and taking one out of work gently. The example to
 // follow for other views (docs/internals/dashboard.md).
+import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
+import type { FrameNode } from "../../../contract/resources/overview.js";
+import type { Moment } from "../../state/history.js";
 import { formatSpan } from "../../pieces/age.js";
 import { confirmed, doAndTell } from "../../pieces/confirm.js";
 import { Copyable } from "../../pieces/copyable.js";
@@ -9,7 +12,6 @@ import { StateMark } from "../../pieces/state-mark.js";
 import { type Column, Table } from "../../pieces/table.js";
 import { useAnswer } from "../../state/answers.js";
 import { call } from "../../state/calls.js";
-import type { Moment, NodeFrame } from "../../state/frame.js";
 import { currentRoute, goTo } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { Troubles } from "./troubles.js";
@@ -17,12 +19,7 @@ import { Worker } from "./worker.js";
 
 // What a worker runs and has done: columns of the nodes and of workers in processes of their own alike.
 
-export interface Worked {
-  readonly running: number;
-  readonly concurrency: number;
-  readonly completed: number;
-  readonly failed: number;
-}
+export type Worked = Pick<WorkerJson, "running" | "concurrency" | "completed" | "failed">;
 
 const RUNNING: Column<Worked> = {
   title: "Running",
@@ -51,7 +48,7 @@ const FAILED: Column<Worked> = {
   cell: ({ failed }) => <Figure value={failed} />,
 };
 
-const COLUMNS: readonly Column<NodeFrame>[] = [
+const COLUMNS: readonly Column<FrameNode>[] = [
   { title: "Node", width: "minmax(5ch, 12ch)", cell: ({ id }) => <Copyable text={id} /> },
   { title: "Role", width: "13ch", cell: ({ role }) => <StateMark state={role} /> },
   { title: "State", width: "10ch", cell: ({ state }) => <StateMark state={state} /> },
@@ -108,7 +105,7 @@ export function Workers({ moment }: { readonly moment: Moment }) {
   );
 }
 
-const DRAIN: Column<NodeFrame> = {
+const DRAIN: Column<FrameNode> = {
   title: "Action",
   isTitleUnseen: true,
   width: "7ch",
@@ -122,7 +119,7 @@ const DRAIN: Column<NodeFrame> = {
     ) : null,
 };
 
-async function drain({ id, running }: NodeFrame): Promise<void> {
+async function drain({ id, running }: FrameNode): Promise<void> {
   const isSure = await confirmed({
     title: `Drain ${id}?`,
     consequence: `It stops taking tasks and finishes its ${running} running ones. Restart it to put it back into service.`,
@@ -133,17 +130,7 @@ async function drain({ id, running }: NodeFrame): Promise<void> {
 
 // Workers in processes of their own, which are no nodes: by whom they are attached, and what they run.
 
-/** Of `GET /workers`. */
-interface ExternalWorker extends Worked {
-  readonly id: string;
-  readonly role: string;
-  readonly state: string;
-  readonly attachedBy: string | null;
-  readonly heldTypes: readonly string[];
-  readonly types: readonly string[];
-}
-
-const EXTERNAL_COLUMNS: readonly Column<ExternalWorker>[] = [
+const EXTERNAL_COLUMNS: readonly Column<WorkerJson>[] = [
   { title: "Worker", width: "minmax(12ch, 30ch)", cell: ({ id }) => <Copyable text={id} /> },
   { title: "Node", width: "8ch", isExtra: true, cell: ({ attachedBy }) => attachedBy },
   {
@@ -169,7 +156,7 @@ const EXTERNAL_COLUMNS: readonly Column<ExternalWorker>[] = [
 
 /** Nothing where there are none. */
 function ExternalWorkers() {
-  const { data } = useAnswer<{ readonly workers: readonly ExternalWorker[] }>("workers");
+  const { data } = useAnswer<WorkersJson>("workers");
   const workers = (data?.workers ?? []).filter(({ role }) => role === "external");
   if (workers.length === 0) return null;
   return (

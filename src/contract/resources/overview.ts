@@ -1,4 +1,16 @@
-// What `GET /overview` tells: the mesh at one moment, and what happened in it.
+// The responses of `GET /health` and `GET /overview`, which the gateway assembles itself.
+import type { ClusterJson } from "./cluster.js";
+import type { QueueJson } from "./queue.js";
+
+export type HealthStatus = "healthy" | "degraded" | "unhealthy";
+
+export interface HealthReport extends Pick<ClusterJson, "leader" | "redis"> {
+  readonly status: HealthStatus;
+  readonly workers: { readonly total: number; readonly active: number } | null;
+  readonly queues: ClusterJson["counts"];
+  /** Empty if the mesh is healthy. */
+  readonly reasons: readonly string[];
+}
 
 export type FrameRole =
   "leader" | "follower" | "candidate" | "pre-candidate" | "learner" | "unknown";
@@ -65,7 +77,7 @@ export interface Frame {
   readonly atMs: number;
   readonly mesh: string;
   readonly health: {
-    readonly status: "healthy" | "degraded" | "unhealthy";
+    readonly status: HealthStatus;
     readonly reasons: readonly { readonly code: string; readonly message: string }[];
   };
   readonly term: number;
@@ -79,14 +91,7 @@ export interface Frame {
   };
   readonly rates: Rates;
   /** Tasks by state; null before Redis has told. */
-  readonly counts: {
-    readonly scheduled: number;
-    readonly pending: number;
-    readonly running: number;
-    readonly completed: number;
-    readonly dead: number;
-    readonly cancelled: number;
-  } | null;
+  readonly counts: QueueJson["counts"];
   readonly chaos: { readonly enabled: boolean; readonly processes: boolean };
   readonly readOnly: boolean;
 }

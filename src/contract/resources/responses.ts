@@ -1,0 +1,41 @@
+// The HTTP bodies that wrap resources, as the CLI and the dashboard read them.
+import type { QueueJson } from "./queue.js";
+import type { ScheduleJson } from "./schedule.js";
+import type { SubmittedTaskJson } from "./schemas.js";
+import type { AttemptJson, DeadLetterGroupJson, DeadLetterJson, TaskJson } from "./task.js";
+
+type Page<Body> = Readonly<Body & { nextCursor: string | null }>;
+
+export type TaskPage = Page<{ tasks: readonly TaskJson[]; searched: number }>;
+export type DeadLetterPage = Page<{ deadLetters: readonly DeadLetterJson[] }>;
+export type GroupPage = Page<{ groups: readonly DeadLetterGroupJson[]; searched: number }>;
+export type QueuePage = Page<{ queues: readonly QueueJson[] }>;
+export type SchedulePage = Page<{ schedules: readonly ScheduleJson[] }>;
+/** One step of a bulk action. */
+export type ActionPage = Page<{ count: number }>;
+
+/** The dead letters that one call retried or dropped. */
+export interface TakenJson {
+  readonly ids: readonly string[];
+  readonly more: boolean;
+}
+
+/** RFC 9457. A proxy's error may lack any of these fields. */
+export type ProblemJson = Readonly<Partial<Record<"title" | "detail" | "code", string>>>;
+
+export type BatchResult = { readonly task: SubmittedTaskJson } | { readonly error: ProblemJson };
+
+export interface BatchJson {
+  readonly results: readonly BatchResult[];
+}
+
+/** A `task` event of `GET /events`. */
+export interface TaskEventJson extends Pick<
+  TaskJson,
+  "id" | "type" | "queue" | "status" | "workerId"
+> {
+  readonly attempt: number | null;
+  readonly at: string;
+  readonly index: number;
+  readonly ended?: Pick<AttemptJson, "attempt" | "outcome" | "error"> | undefined;
+}
