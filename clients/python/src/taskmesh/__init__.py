@@ -11,16 +11,17 @@ from .errors import (
     TimedOutError,
     UnavailableError,
 )
-from .handle import Handle, TaskInfo
+from .handle import Handle
 from .listing import Listing
-from .options import Backoff
 from .queues import Queue, Rate
 from .schedules import Schedule
+from .task_info import AttemptInfo, Backoff, TaskInfo
 from .tls import Tls
 from .worker import Worker
 
 __all__ = [
     "App",
+    "AttemptInfo",
     "Backoff",
     "CurrentTask",
     "Handle",

@@ -14,12 +14,12 @@ from .connection import Connection
 from .errors import NonRetryableError
 from .forks import PerProcess
 from .gen.task_service_pb2 import SubmitTaskRequest
-from .handle import Handle, Status, TaskInfo
-from .listing import Listing
+from .handle import Handle
+from .listing import Listing, tasks_like
 from .options import Options, submission_of
 from .queues import Queues
 from .schedules import Schedules
-from .search import tasks_like
+from .task_info import Status, TaskInfo
 from .tls import Tls
 
 P = ParamSpec("P")

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from .handle import TaskInfo
+from .task_info import TaskInfo
 
 
 class TaskmeshError(Exception):

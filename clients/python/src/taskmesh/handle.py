@@ -4,66 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import json
-from dataclasses import dataclass
-from datetime import UTC, datetime
-from typing import Any, Generic, Literal, TypeVar, cast
+from typing import Any, Generic, TypeVar, cast
 
 from .connection import Connection, within
 from .errors import RefusedError, TaskFailedError, UnavailableError
 from .gen import task_pb2
 from .gen.task_service_pb2 import CancelTaskRequest, GetTaskRequest
+from .task_info import Status as Status
+from .task_info import TaskInfo as TaskInfo
 
 R = TypeVar("R")
-Status = Literal["scheduled", "pending", "running", "completed", "failed", "dead", "cancelled"]
 
 #: How long one read waits for the end of a task before it is made anew, in seconds.
 AWAIT = 20.0
 LEAST_AWAIT = 1.0
 #: Pause between reads where the nodes let none of them wait, or cannot be reached.
 POLL = 0.25
-
-
-@dataclass(frozen=True)
-class TaskInfo:
-    """A snapshot of a task."""
-
-    id: str
-    type: str
-    data: Any
-    queue: str
-    status: Status
-    #: Number of attempts started.
-    attempts: int
-    #: 0 to 100, as reported by the handler.
-    progress: float | None
-    result: Any
-    #: The error of the last attempt.
-    error: str | None
-    #: The current or most recent worker.
-    worker_id: str | None
-    created_at: datetime
-    finished_at: datetime | None
-    #: Whether `data` and `result` are redacted because the caller may not read them.
-    payload_hidden: bool = False
-
-    @classmethod
-    def of(cls, task: task_pb2.Task) -> TaskInfo:
-        status = task_pb2.TaskStatus.Name(task.status).removeprefix("TASK_STATUS_").lower()
-        return cls(
-            id=task.id,
-            type=task.type,
-            data=json.loads(task.data or "null"),
-            queue=task.queue,
-            status=cast(Status, status),
-            attempts=task.attempts,
-            progress=task.progress if task.HasField("progress") else None,
-            result=json.loads(task.result or "null"),
-            error=f"{task.error.name}: {task.error.message}" if task.HasField("error") else None,
-            worker_id=task.worker_id or None,
-            created_at=_time(task.created_at_ms),
-            finished_at=_time(task.finished_at_ms) if task.HasField("finished_at_ms") else None,
-            payload_hidden=task.payload_hidden,
-        )
 
 
 class Handle(Generic[R]):
@@ -158,7 +114,3 @@ class Handle(Generic[R]):
         await self._connection.change(
             lambda node: node.tasks.CancelTask, CancelTaskRequest(id=self.id)
         )
-
-
-def _time(at_ms: int) -> datetime:
-    return datetime.fromtimestamp(at_ms / 1000, UTC)

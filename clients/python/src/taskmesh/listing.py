@@ -1,4 +1,4 @@
-"""Iteration over paginated lists."""
+"""Iteration over paginated lists, and the task search that returns one."""
 
 from __future__ import annotations
 
@@ -6,8 +6,13 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequen
 from typing import Any, Generic, TypeVar
 
 from .connection import Connection
+from .gen.task_selection_pb2 import TaskFilter
+from .gen.task_service_pb2 import ListTasksRequest
+from .task_info import Status, TaskInfo
 
 T = TypeVar("T")
+
+PAGE = 100
 
 #: A page, and where the next one begins; empty at the end.
 Page = tuple[Sequence[T], str]
@@ -38,3 +43,29 @@ class Listing(Generic[T]):
                 yield item
             if after == "":
                 return
+
+
+def tasks_like(
+    connection: Connection,
+    status: Status | Sequence[Status],
+    type: str | Sequence[str],
+    queue: str | Sequence[str],
+    text: str,
+) -> Listing[TaskInfo]:
+    wanted = TaskFilter(
+        statuses=[f"TASK_STATUS_{one.upper()}" for one in _each(status)],
+        types=_each(type),
+        queues=_each(queue),
+        text=text,
+    )
+
+    async def page(cursor: str) -> Page[TaskInfo]:
+        request = ListTasksRequest(filter=wanted, limit=PAGE, cursor=cursor)
+        answer = await connection.read(lambda node: node.tasks.ListTasks, request)
+        return [TaskInfo.of(task) for task in answer.tasks], answer.next_cursor
+
+    return Listing(connection, page)
+
+
+def _each(values: str | Sequence[str]) -> Sequence[str]:
+    return (values,) if isinstance(values, str) else values

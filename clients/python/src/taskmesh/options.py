@@ -7,7 +7,6 @@ import sys
 import traceback
 import warnings
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict
 
@@ -15,24 +14,10 @@ from .current_task import current_task
 from .errors import RefusedError
 from .gen import task_pb2
 from .gen.task_service_pb2 import SubmitTaskRequest
-
-#: Numbers are seconds.
-Duration = float | timedelta
+from .task_info import Backoff as Backoff
+from .task_info import Duration as Duration
 
 PRIORITIES = {"high": 8, "normal": 5, "low": 2}
-
-
-@dataclass(frozen=True)
-class Backoff:
-    """Delays between attempts."""
-
-    #: The initial delay.
-    delay: Duration
-    type: Literal["exponential", "fixed"] = "exponential"
-    #: The maximum delay; 0 uses the mesh's default.
-    max: Duration = 0
-    #: Fraction of the delay that is added at random, 0 to 1.
-    jitter: float = 0
 
 
 class Options(TypedDict, total=False):

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Any, Literal, Unpack
 
 from .connection import Connection
 from .gen import schedule_pb2, schedule_service_pb2
 from .listing import Listing, Page
 from .options import Options, submission_of, warn_caller
+from .task_info import time_of
 
 PAGE = 100
 
@@ -45,8 +46,8 @@ class Schedule:
             data=json.loads(schedule.task.data or "null"),
             queue=schedule.task.queue,
             paused=schedule.paused,
-            next_at=_time(state.next_at_ms) if state.HasField("next_at_ms") else None,
-            last_fired_at=_time(state.last_fired_at_ms)
+            next_at=time_of(state.next_at_ms) if state.HasField("next_at_ms") else None,
+            last_fired_at=time_of(state.last_fired_at_ms)
             if state.HasField("last_fired_at_ms")
             else None,
             last_task_id=state.last_task_id or None,
@@ -164,7 +165,3 @@ def _stored(response: schedule_service_pb2.PutScheduleResponse) -> Schedule:
     if response.warning:
         warn_caller(response.warning)
     return Schedule.of(response.schedule)
-
-
-def _time(at_ms: int) -> datetime:
-    return datetime.fromtimestamp(at_ms / 1000, UTC)

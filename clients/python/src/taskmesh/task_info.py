@@ -1,0 +1,163 @@
+"""The fields of a task, as in the HTTP API but with Python types for times."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from typing import Any, Literal, cast
+
+from .gen import task_pb2
+
+Status = Literal["scheduled", "pending", "running", "completed", "failed", "dead", "cancelled"]
+
+#: Numbers are seconds.
+Duration = float | timedelta
+
+OUTCOMES: dict[int, str] = {
+    number: name.removeprefix("ATTEMPT_OUTCOME_").lower()
+    for name, number in task_pb2.AttemptOutcome.items()
+    if number != task_pb2.ATTEMPT_OUTCOME_UNSPECIFIED
+}
+
+
+@dataclass(frozen=True)
+class Backoff:
+    """Delays between attempts."""
+
+    #: The initial delay.
+    delay: Duration
+    type: Literal["exponential", "fixed"] = "exponential"
+    #: The maximum delay; 0 uses the mesh's default.
+    max: Duration = 0
+    #: Fraction of the delay that is added at random, 0 to 1.
+    jitter: float = 0
+
+
+@dataclass(frozen=True)
+class AttemptInfo:
+    """A finished attempt."""
+
+    attempt: int
+    worker_id: str | None
+    fence: int
+    started_at: datetime | None
+    finished_at: datetime
+    #: completed, failed, timed_out, lost, handed_back, cancelled, lapsed or unknown.
+    outcome: str
+    error: str | None
+    stack: str | None
+
+    @classmethod
+    def of(cls, record: task_pb2.AttemptRecord) -> AttemptInfo:
+        return cls(
+            attempt=record.attempt,
+            worker_id=record.worker_id or None,
+            fence=record.fence,
+            started_at=time_of(record.started_at_ms) if record.started_at_ms else None,
+            finished_at=time_of(record.finished_at_ms),
+            outcome=OUTCOMES.get(record.outcome, "unknown"),
+            error=record.error or None,
+            stack=record.stack or None,
+        )
+
+
+@dataclass(frozen=True)
+class TaskInfo:
+    """A snapshot of a task."""
+
+    id: str
+    type: str
+    data: Any
+    queue: str
+    status: Status
+    #: Number of attempts started.
+    attempts: int
+    #: 0 to 100, as reported by the handler.
+    progress: float | None
+    result: Any
+    #: The error of the last attempt.
+    error: str | None
+    #: The current or most recent worker.
+    worker_id: str | None
+    created_at: datetime
+    finished_at: datetime | None
+    #: Whether `data`, `result` and `metadata` are redacted because the caller may not read them.
+    payload_hidden: bool = False
+    #: 9 runs first.
+    priority: int = 5
+    max_attempts: int = 3
+    run_at: datetime | None = None
+    started_at: datetime | None = None
+    #: Fencing token of the running or last attempt.
+    fence: int | None = None
+    #: The last 20 finished attempts, oldest first.
+    history: tuple[AttemptInfo, ...] = ()
+    backoff: Backoff | None = None
+    #: Time limit per attempt, in seconds.
+    timeout: float | None = None
+    requires: tuple[str, ...] = ()
+    idempotency_key: str | None = None
+    #: The schedule that submitted the task.
+    schedule: str | None = None
+    #: The task whose handler submitted this one.
+    parent: str | None = None
+    metadata: Mapping[str, str] = field(default_factory=dict, hash=False)
+    deadline_at: datetime | None = None
+    unique_key: str | None = None
+    after: tuple[str, ...] = ()
+    on_dependency_failure: Literal["cancel", "run"] | None = None
+    #: Unfinished tasks in `after`.
+    waits_for: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, task: task_pb2.Task) -> TaskInfo:
+        status = task_pb2.TaskStatus.Name(task.status).removeprefix("TASK_STATUS_").lower()
+        runs_anyway = task.on_dependency_failure == task_pb2.ON_DEPENDENCY_FAILURE_RUN
+        return cls(
+            id=task.id,
+            type=task.type,
+            data=json.loads(task.data or "null"),
+            queue=task.queue,
+            status=cast(Status, status),
+            attempts=task.attempts,
+            progress=task.progress if task.HasField("progress") else None,
+            result=json.loads(task.result or "null"),
+            error=f"{task.error.name}: {task.error.message}" if task.HasField("error") else None,
+            worker_id=task.worker_id or None,
+            created_at=time_of(task.created_at_ms),
+            finished_at=time_of(task.finished_at_ms) if task.HasField("finished_at_ms") else None,
+            payload_hidden=task.payload_hidden,
+            priority=task.priority,
+            max_attempts=task.max_attempts,
+            run_at=time_of(task.run_at_ms),
+            started_at=time_of(task.started_at_ms) if task.HasField("started_at_ms") else None,
+            fence=task.fence or None,
+            history=tuple(map(AttemptInfo.of, task.history)),
+            backoff=_backoff(task.backoff) if task.HasField("backoff") else None,
+            timeout=task.timeout_ms / 1000 or None,
+            requires=tuple(task.requires),
+            idempotency_key=task.idempotency_key or None,
+            schedule=task.schedule or None,
+            parent=task.parent or None,
+            metadata=dict(task.metadata),
+            deadline_at=time_of(task.deadline_at_ms) if task.HasField("deadline_at_ms") else None,
+            unique_key=task.unique_key or None,
+            after=tuple(task.after),
+            on_dependency_failure=("run" if runs_anyway else "cancel") if task.after else None,
+            waits_for=tuple(task.waits_for),
+        )
+
+
+def _backoff(backoff: task_pb2.Backoff) -> Backoff:
+    return Backoff(
+        delay=backoff.delay_ms / 1000,
+        type="fixed" if backoff.type == task_pb2.BACKOFF_TYPE_FIXED else "exponential",
+        max=backoff.max_ms / 1000,
+        jitter=backoff.jitter,
+    )
+
+
+def time_of(at_ms: int) -> datetime:
+    return datetime.fromtimestamp(at_ms / 1000, UTC)

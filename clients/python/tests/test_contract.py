@@ -1,0 +1,87 @@
+"""The package's task fields match the HTTP API, and its imports form no cycle."""
+
+import ast
+import re
+from dataclasses import asdict, fields
+from datetime import datetime
+from graphlib import TopologicalSorter
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+from conftest import http
+from handlers import app
+
+import taskmesh
+from taskmesh import Backoff, TaskInfo
+from taskmesh.gen import task_pb2
+from taskmesh.gen.task_service_pb2 import SubmitTaskRequest
+from taskmesh.options import ON_THE_WIRE, Options
+
+
+def pythonic(value: Any, name: str = "") -> Any:
+    """Converts an HTTP response to this package's names and types."""
+    if isinstance(value, dict):
+        return {
+            re.sub("([A-Z])", r"_\1", key.removesuffix("Ms")).lower(): pythonic(item, key)
+            for key, item in value.items()
+        }
+    if isinstance(value, list):
+        return tuple(map(pythonic, value))
+    if value is not None and name.endswith("At"):
+        return datetime.fromisoformat(value)
+    if value is not None and name.endswith("Ms"):
+        return value / 1000
+    return value
+
+
+def test_task_info_equals_the_http_response() -> None:
+    first = app.submit("process", "first")
+    first.result(timeout=60)
+    second = app.submit(
+        "process",
+        "second",
+        priority=7,
+        max_attempts=4,
+        backoff=Backoff(1.5, "fixed", 2, 0.25),
+        timeout=30,
+        deadline=600,
+        idempotency_key=uuid4().hex,
+        unique_key=uuid4().hex,
+        after=[first.id],
+        on_dependency_failure="run",
+        metadata={"order": "1042"},
+    )
+    second.result(timeout=60)
+    for handle in (first, second):
+        expected = pythonic(http("GET", f"/tasks/{handle.id}?wait=20s"))
+        assert asdict(handle.info()) == {"payload_hidden": False, **expected}
+
+
+def test_task_info_reads_every_field() -> None:
+    on_the_wire = {field.name.removesuffix("_ms") for field in task_pb2.Task.DESCRIPTOR.fields}
+    assert {field.name for field in fields(TaskInfo)} == on_the_wire - {"unopened"}
+    # Defaults would hide a field that `of` does not pass to the constructor.
+    arguments = vars(TaskInfo)["of"].__func__(dict, task_pb2.Task())
+    assert set(arguments) == on_the_wire - {"unopened"}
+
+
+def test_every_submission_field_has_an_option() -> None:
+    sent = {ON_THE_WIRE.get(name, (name,))[0] for name in Options.__annotations__}
+    on_the_wire = set(SubmitTaskRequest.DESCRIPTOR.fields_by_name)
+    assert sent == on_the_wire - {"id", "type", "data", "parent"}
+
+
+def test_imports_form_no_cycle() -> None:
+    """Imports inside functions and under TYPE_CHECKING count too."""
+    imports = {
+        file.stem: {
+            node.module or alias.name
+            for node in ast.walk(ast.parse(file.read_text()))
+            if isinstance(node, ast.ImportFrom) and node.level == 1
+            for alias in node.names
+        }
+        for file in Path(taskmesh.__file__).parent.glob("*.py")
+    }
+    order = list(TopologicalSorter(imports).static_order())
+    assert order.index("errors") < order.index("handle")
