@@ -124,19 +124,23 @@ export function table<Message, Unlisted extends keyof Message = never>() {
     objectCodec<Message>(rows) as Codec<Message, never>;
 }
 
+const MAX_REMEMBERED_LENGTH = 64;
+
 function objectCodec<Message>(rows: Rows<Message>): Codec<Message, unknown> {
-  const fields = Object.entries(rows).map(([name, row]) => {
+  const fields = Object.entries(rows).map(([name, row], at) => {
     const { codec, read } = row instanceof Codec ? { codec: row, read: undefined } : row;
+    const last: { wire: unknown; member: string } = { wire: Number.NaN, member: "" };
     return {
       name,
-      first: `{"${name}":`,
-      next: `,"${name}":`,
       read,
       codec: codec as Codec<unknown, unknown>,
+      key: `${at === 0 ? "" : ","}"${name}":`,
+      last,
     };
   });
   const shapes = Object.fromEntries(fields.map(({ name, codec }) => [name, codec.shape]));
   const required = fields.filter(({ codec }) => codec.shape.kind !== "optional");
+  if (fields[0] !== required[0]) throw new Error("the first row of a table cannot be optional");
   // Copies of one object share its hidden class. Adding keys one by one would create a dictionary.
   const blank = Object.fromEntries<unknown>(required.map(({ name }) => [name, null]));
 
@@ -150,12 +154,23 @@ function objectCodec<Message>(rows: Rows<Message>): Codec<Message, unknown> {
   }
 
   function json(message: Message): string {
-    let result = "";
-    for (const { name, first, next, read, codec } of fields) {
-      const converted = codec.json(read ? read(message) : message[name as keyof Message]);
-      if (converted !== "") result += (result === "" ? first : next) + converted;
+    let result = "{";
+    for (const { name, read, codec, key, last } of fields) {
+      const wire = read ? read(message) : message[name as keyof Message];
+      // Consecutive messages share most values, so each row remembers its last short scalar.
+      if (wire === last.wire) {
+        result += last.member;
+        continue;
+      }
+      const converted = codec.json(wire);
+      const member = converted === "" ? "" : key + converted;
+      if (typeof wire !== "object" && member.length <= MAX_REMEMBERED_LENGTH) {
+        last.wire = wire;
+        last.member = member;
+      }
+      result += member;
     }
-    return result === "" ? "{}" : `${result}}`;
+    return `${result}}`;
   }
 
   const sample = Object.fromEntries(required.map(({ name, codec }) => [name, codec.sample]));
@@ -179,7 +194,12 @@ export function enumeration<Wire extends number, const Name extends string>(
   documented: readonly string[] = Object.values(names),
 ): Codec<Wire, Name> {
   const shape: Shape = { kind: "literal", values: [...new Set(documented)] };
-  return new Codec(shape, documented[0], (wire) => names[wire]);
+  return new Codec(
+    shape,
+    documented[0],
+    (wire) => names[wire],
+    (wire) => `"${names[wire]}"`,
+  );
 }
 
 export function literal<const Value extends string | boolean>(

@@ -1,4 +1,8 @@
-// What a task can be given when it is submitted, by a client or by the handler of another task.
+// The options of a submission, and their encoding for HTTP, the SDK and handlers alike.
+import { OnDependencyFailure } from "../../gen/mesh/v1/task.js";
+import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { PRIORITY_BY_WORD } from "../input/request-limits.js";
+import type { Complete } from "./fields.js";
 
 /** Delay between attempts. */
 export interface Backoff {
@@ -60,4 +64,72 @@ export interface ChildOptions extends Omit<
    * twice. Default: its position among them, in call order.
    */
   readonly key?: string | undefined;
+}
+
+export const DEPENDENCY_POLICIES = {
+  cancel: OnDependencyFailure.CANCEL,
+  run: OnDependencyFailure.RUN,
+} as const;
+
+/** The fields that HTTP and the SDK each resolve in their own way. */
+type Resolved = Pick<
+  SubmitTaskRequest,
+  "type" | "data" | "runAtMs" | "backoff" | "idempotencyKey" | "traceparent" | "tracestate"
+>;
+
+type SharedOptions = {
+  readonly [Name in Exclude<keyof SubmitOptions, keyof Resolved | "runAt">]?:
+    SubmitOptions[Name] | null;
+};
+
+/** Encodes validated options as a request without an id. The node applies the defaults. */
+export function submitRequest(options: SharedOptions, resolved: Resolved): SubmitTaskRequest {
+  const { priority, onDependencyFailure } = options;
+  return {
+    type: resolved.type,
+    data: resolved.data,
+    queue: options.queue ?? "",
+    priority: typeof priority === "string" ? PRIORITY_BY_WORD[priority] : (priority ?? undefined),
+    delayMs: options.delayMs ?? undefined,
+    runAtMs: resolved.runAtMs,
+    maxAttempts: options.maxAttempts ?? undefined,
+    backoff: resolved.backoff,
+    timeoutMs: options.timeoutMs ?? undefined,
+    requires: options.requires?.slice() ?? [],
+    idempotencyKey: resolved.idempotencyKey,
+    id: "",
+    traceparent: resolved.traceparent,
+    tracestate: resolved.tracestate,
+    deadlineMs: options.deadlineMs ?? undefined,
+    uniqueKey: options.uniqueKey ?? "",
+    after: options.after?.slice() ?? [],
+    onDependencyFailure: onDependencyFailure
+      ? DEPENDENCY_POLICIES[onDependencyFailure]
+      : OnDependencyFailure.UNSPECIFIED,
+    parent: "",
+    metadata: options.metadata ? { ...options.metadata } : {},
+  } satisfies Complete<SubmitTaskRequest>;
+}
+
+/** The options that reach a task's handler. */
+export interface HandlerFields {
+  readonly queue: string;
+  /** 0 to 9, 9 first. */
+  readonly priority: number;
+  /** The submitted metadata. */
+  readonly metadata: Readonly<Record<string, string>>;
+}
+
+/** Adds the handler's fields to `target`. It assigns them because a spread is several times slower. */
+export function withHandlerFields<Target extends object>(
+  source: HandlerFields,
+  target: Target,
+): Target & HandlerFields {
+  const result = target as Target & {
+    -readonly [Name in keyof HandlerFields]: HandlerFields[Name];
+  };
+  result.queue = source.queue;
+  result.priority = source.priority;
+  result.metadata = source.metadata;
+  return result;
 }

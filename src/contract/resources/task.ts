@@ -281,14 +281,11 @@ function headJson({ id, type, data }: Task): string {
 /** Together with `isAlike`, this must cover every field; test/gateway/task-json.test.ts checks it. */
 function isNew(task: Task): boolean {
   return (
-    task.fence === 0 &&
-    task.startedAtMs === undefined &&
     task.finishedAtMs === undefined &&
     task.result === undefined &&
     task.error === undefined &&
     task.progress === undefined &&
     task.payloadHidden !== true &&
-    task.workerId === "" &&
     task.idempotencyKey === "" &&
     task.uniqueKey === "" &&
     task.history.length === 0 &&
@@ -303,6 +300,9 @@ function isAlike(one: Task, other: Task): boolean {
     one.createdAtMs === other.createdAtMs &&
     one.runAtMs === other.runAtMs &&
     one.deadlineAtMs === other.deadlineAtMs &&
+    one.startedAtMs === other.startedAtMs &&
+    one.workerId === other.workerId &&
+    one.fence === other.fence &&
     one.status === other.status &&
     one.attempts === other.attempts &&
     one.maxAttempts === other.maxAttempts &&

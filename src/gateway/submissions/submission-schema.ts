@@ -1,11 +1,16 @@
 // What POST /tasks takes, and its form on the wire. Every default that has to do with HTTP is
 // resolved here; the node checks once more and resolves the rest.
 import { z } from "zod";
+import {
+  type SubmitOptions,
+  submitRequest,
+  type TaskOptions,
+} from "../../contract/resources/submission.js";
 import { INSTANT_RULE, parseInstant } from "../../contract/input/date-time.js";
 import { isUlid, isName } from "../../contract/input/identifiers.js";
 import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
-import { BackoffType, OnDependencyFailure } from "../../gen/mesh/v1/task.js";
+import { BackoffType } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import type { Config } from "../../platform/config/schema.js";
 import { validated } from "../http/validated.js";
@@ -82,7 +87,10 @@ export const taskTemplate = z.strictObject({
   uniqueKey: plainText(MAX.keyLength)
     .describe("If an unfinished task has this key, it is returned instead of creating a new one.")
     .nullish(),
-});
+} satisfies Record<keyof TaskOptions | "type" | "data", z.ZodType>);
+
+/** HTTP carries the trace context in headers. */
+type DirectOption = Exclude<keyof SubmitOptions, keyof TaskOptions | "traceparent" | "tracestate">;
 
 /** The body of POST /tasks, and each item of a batch. */
 export const submission = taskTemplate
@@ -112,7 +120,7 @@ export const submission = taskTemplate
       .enum(["cancel", "run"])
       .describe("What to do if a task in `after` does not complete. Default `cancel`.")
       .nullish(),
-  })
+  } satisfies Record<DirectOption, z.ZodType>)
   .refine((value) => typeof value.delayMs !== "number" || typeof value.runAt !== "number", {
     path: ["runAt"],
     error: "cannot be combined with delayMs",
@@ -124,12 +132,6 @@ export const submission = taskTemplate
 
 type Submission = z.infer<typeof submission>;
 
-const DEPENDENCY_FAILURES = {
-  unspecified: OnDependencyFailure.UNSPECIFIED,
-  cancel: OnDependencyFailure.CANCEL,
-  run: OnDependencyFailure.RUN,
-} as const;
-
 export interface SubmissionContext {
   readonly backoff: Config["retries"]["backoff"];
   /** The header Idempotency-Key, where there was one. */
@@ -137,8 +139,6 @@ export interface SubmissionContext {
   readonly traceparent: string | undefined;
   readonly tracestate?: string | undefined;
 }
-
-const isCommon = (body: unknown): body is Submission => isPlainSubmission(body);
 
 /** How JSON.stringify begins half of a surrogate pair, which the data of a task must not have. */
 const HALF_CHARACTER = "\\ud";
@@ -148,7 +148,7 @@ const HALF_CHARACTER = "\\ud";
  * @throws HttpProblem 422 naming every field at fault
  */
 export function submissionFrom(body: unknown, context: SubmissionContext): SubmitTaskRequest {
-  if (isCommon(body)) {
+  if (isPlainSubmission(body)) {
     const request = requestOf(body, context);
     if (!request.data.includes(HALF_CHARACTER)) return request;
   }
@@ -157,33 +157,15 @@ export function submissionFrom(body: unknown, context: SubmissionContext): Submi
 
 /** The task of a schedule, or of one submission, on the wire. */
 export function requestOf(value: Submission, context: SubmissionContext): SubmitTaskRequest {
-  const { idempotencyKey: header } = context;
-  const key = value.idempotencyKey ?? header;
-  return {
+  return submitRequest(value, {
     type: value.type,
     data: value.data === undefined ? "" : JSON.stringify(value.data),
-    queue: value.queue ?? "",
-    priority:
-      typeof value.priority === "string"
-        ? PRIORITY_BY_WORD[value.priority]
-        : (value.priority ?? undefined),
-    delayMs: value.delayMs ?? undefined,
     runAtMs: value.runAt ?? undefined,
-    maxAttempts: value.maxAttempts ?? undefined,
     backoff: value.backoff ? backoffOf(value.backoff, context.backoff) : undefined,
-    timeoutMs: value.timeoutMs ?? undefined,
-    requires: value.requires ?? [],
-    idempotencyKey: key ?? "",
-    id: "",
+    idempotencyKey: value.idempotencyKey ?? context.idempotencyKey ?? "",
     traceparent: context.traceparent ?? "",
     tracestate: context.tracestate,
-    deadlineMs: value.deadlineMs ?? undefined,
-    uniqueKey: value.uniqueKey ?? "",
-    after: value.after ?? [],
-    onDependencyFailure: DEPENDENCY_FAILURES[value.onDependencyFailure ?? "unspecified"],
-    parent: "",
-    metadata: value.metadata ?? {},
-  };
+  });
 }
 
 function backoffOf(
@@ -236,7 +218,7 @@ const CHECKS: ReadonlyMap<string, Check> = new Map([
 ]);
 
 /** True only for what the schema takes, and takes as it is; the strings in `data` are not looked at. */
-export function isPlainSubmission(body: unknown): boolean {
+export function isPlainSubmission(body: unknown): body is Submission {
   if (typeof body !== "object" || body === null || !Object.hasOwn(body, "type")) return false;
   for (const [key, value] of Object.entries(body)) {
     if (CHECKS.get(key)?.(value) !== true) return false;

@@ -1,5 +1,6 @@
 // What the log has assigned to an external worker and it has not been sent yet: the definition of the task
 // is still to come, or something else is being sent. One message goes at a time, so that leases get through.
+import { withHandlerFields } from "../../contract/resources/submission.js";
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -140,15 +141,18 @@ export class Deliveries {
 
 function taskToRun({ assignment, fence }: RunningTask, definition: TaskDefinition): TaskToRun {
   const { taskId, attempt, maxAttempts, deadlineAtMs } = assignment;
-  const { type, data, timeoutMs, queue, priority, traceparent, after, metadata } = definition;
-  const told = { type, data, timeoutMs, queue, priority, traceparent, after, metadata };
-  return {
+  const { type, data, timeoutMs, traceparent, tracestate, after } = definition;
+  return withHandlerFields(definition, {
     taskId,
     fence,
     attempt,
     maxAttempts,
     deadlineAtMs,
-    ...told,
-    tracestate: definition.tracestate,
-  };
+    type,
+    data,
+    timeoutMs,
+    traceparent,
+    tracestate,
+    after,
+  });
 }

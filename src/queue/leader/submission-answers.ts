@@ -8,7 +8,7 @@ import { isUnserved } from "../redis/errors.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
-import { taskFromLog } from "../task/task-from-log.js";
+import { isAlike, taskFromLog } from "../task/task-from-log.js";
 import type { Known, Proposed, ReadableRedis, SubmissionReader } from "./known-tasks.js";
 
 const RETRY_AFTER_MS = 1_000;
@@ -175,23 +175,5 @@ function isSameRun(one: RunningTask | undefined, other: RunningTask | undefined)
     one?.nodeId === other?.nodeId &&
     one?.assignedAtMs === other?.assignedAtMs &&
     one?.assignment.attempt === other?.assignment.attempt
-  );
-}
-
-/** But for what a task takes over from its submission as it is: see SubmitTaskResult in the .proto file. */
-function isAlike(one: TaskDefinition, other: TaskDefinition): boolean {
-  return (
-    one.createdAtMs === other.createdAtMs &&
-    one.runAtMs === other.runAtMs &&
-    one.deadlineMs === other.deadlineMs &&
-    one.queue === other.queue &&
-    one.priority === other.priority &&
-    one.maxAttempts === other.maxAttempts &&
-    one.timeoutMs === other.timeoutMs &&
-    one.parent === other.parent &&
-    one.after.length === 0 &&
-    other.after.length === 0 &&
-    // The default is one object for all; who names one of his own is told whole tasks.
-    one.backoff === other.backoff
   );
 }

@@ -1,5 +1,6 @@
 // From what a client asked for to a task with every default resolved, or to the refusal that names
 // the field at fault.
+import type { Complete } from "../../contract/resources/fields.js";
 import {
   type Backoff,
   BackoffType,
@@ -67,8 +68,7 @@ export function defineTask(
   requireThat(maxAttempts >= 1 && maxAttempts <= LIMITS.attempts, "maxAttempts", ATTEMPTS_RULE);
   const timeoutMs = request.timeoutMs ?? 0;
   requireThat(timeoutMs <= LIMITS.attemptMs, "timeoutMs", DURATION_RULE);
-  requireThat(request.idempotencyKey.length <= LIMITS.keyLength, "idempotencyKey", KEY_LENGTH_RULE);
-  requireThat(isPlain(request.idempotencyKey), "idempotencyKey", PLAIN_RULE);
+  const idempotencyKey = checkedKey("idempotencyKey", request.idempotencyKey);
   checkLabels(request.requires);
   requireThat(
     request.parent === "" || isUlid(request.parent),
@@ -76,55 +76,52 @@ export function defineTask(
     "must be the id of a task",
   );
   const runAtMs = runAt(request, nowMs);
+  const data = checkedData(request.data, defaults.maxDataBytes);
+  const backoff = checkedBackoff(request.backoff, defaults.backoff);
+  const deadlineMs = checkedDeadline(request.deadlineMs, runAtMs - nowMs);
+  const uniqueKey = checkedKey("uniqueKey", request.uniqueKey);
+  const after = checkedAfter(request.after, id);
   return {
     id,
     type: request.type,
-    data: checkedData(request.data, defaults.maxDataBytes),
+    data,
     queue,
     priority,
     maxAttempts,
-    backoff: checkedBackoff(request.backoff, defaults.backoff),
+    backoff,
     timeoutMs,
     requires: request.requires,
-    idempotencyKey: request.idempotencyKey,
+    idempotencyKey,
     createdAtMs: nowMs,
     runAtMs,
     // A bad one is dropped, not refused: so the W3C standard has it.
     traceparent: request.traceparent.length > MAX_TRACEPARENT_LENGTH ? "" : request.traceparent,
     tracestate: request.traceparent === "" ? undefined : boundedTracestate(request.tracestate),
-    ...lifecycleOf(request, id, runAtMs - nowMs),
+    deadlineMs,
+    uniqueKey,
+    after,
+    onDependencyFailure: dependencyFailure(request.onDependencyFailure, after),
     schedule: "",
     parent: request.parent,
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,
-  };
+  } satisfies Complete<TaskDefinition>;
 }
 
-type DependentsOptions = Pick<
-  TaskDefinition,
-  "deadlineMs" | "uniqueKey" | "after" | "onDependencyFailure"
->;
+function checkedKey(field: string, key: string): string {
+  if (key === "") return key;
+  requireThat(key.length <= LIMITS.keyLength, field, KEY_LENGTH_RULE);
+  requireThat(isPlain(key), field, PLAIN_RULE);
+  return key;
+}
 
-function lifecycleOf(request: SubmitTaskRequest, id: string, waitMs: number): DependentsOptions {
-  const { deadlineMs, uniqueKey } = request;
-  if (deadlineMs !== undefined) {
-    const isBounded = deadlineMs >= 1 && deadlineMs <= LIMITS.aheadMs;
-    requireThat(isBounded, "deadlineMs", `must be 1 to ${LIMITS.aheadMs}`);
-    requireThat(
-      deadlineMs > waitMs,
-      "deadlineMs",
-      "must be later than the start time (delayMs, runAt)",
-    );
-  }
-  requireThat(uniqueKey.length <= LIMITS.keyLength, "uniqueKey", KEY_LENGTH_RULE);
-  requireThat(isPlain(uniqueKey), "uniqueKey", PLAIN_RULE);
-  const after = checkedAfter(request.after, id);
-  return {
-    deadlineMs: deadlineMs ?? 0,
-    uniqueKey,
-    after,
-    onDependencyFailure: dependencyFailure(request.onDependencyFailure, after),
-  };
+function checkedDeadline(deadlineMs: number | undefined, waitMs: number): number {
+  if (deadlineMs === undefined) return 0;
+  const isBounded = deadlineMs >= 1 && deadlineMs <= LIMITS.aheadMs;
+  requireThat(isBounded, "deadlineMs", `must be 1 to ${LIMITS.aheadMs}`);
+  const rule = "must be later than the start time (delayMs, runAt)";
+  requireThat(deadlineMs > waitMs, "deadlineMs", rule);
+  return deadlineMs;
 }
 
 /** Each task that it waits for, once. */

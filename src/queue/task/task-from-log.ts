@@ -1,7 +1,46 @@
-// A task as it is known from the log alone, before Redis shows it.
+// Builds a task from its definition in the log and its current state.
+import type { Complete } from "../../contract/resources/fields.js";
 import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
+
+/** The fields that can change after submission. */
+type TaskState = Omit<Task, keyof TaskDefinition> & Pick<Task, "queue" | "priority" | "runAtMs">;
+
+export function assembleTask(definition: TaskDefinition, state: TaskState): Task {
+  return {
+    id: definition.id,
+    type: definition.type,
+    data: definition.data,
+    queue: state.queue,
+    priority: state.priority,
+    status: state.status,
+    attempts: state.attempts,
+    maxAttempts: definition.maxAttempts,
+    createdAtMs: definition.createdAtMs,
+    runAtMs: state.runAtMs,
+    startedAtMs: state.startedAtMs,
+    finishedAtMs: state.finishedAtMs,
+    workerId: state.workerId,
+    fence: state.fence,
+    result: state.result,
+    error: state.error,
+    progress: state.progress,
+    history: state.history,
+    backoff: definition.backoff,
+    timeoutMs: definition.timeoutMs,
+    requires: definition.requires,
+    idempotencyKey: definition.idempotencyKey,
+    deadlineAtMs: state.deadlineAtMs,
+    uniqueKey: definition.uniqueKey,
+    after: definition.after,
+    onDependencyFailure: definition.onDependencyFailure,
+    waitsFor: state.waitsFor,
+    schedule: definition.schedule,
+    parent: definition.parent,
+    metadata: definition.metadata,
+  } satisfies Complete<Omit<Task, "unopened" | "payloadHidden">>;
+}
 
 /** The task right after its submission, or while it runs. */
 export function taskFromLog(
@@ -9,41 +48,43 @@ export function taskFromLog(
   running: RunningTask | undefined,
   nowMs: number,
 ): Task {
-  return {
-    id: definition.id,
-    type: definition.type,
-    data: definition.data,
+  return assembleTask(definition, {
     queue: definition.queue,
     priority: definition.priority,
-    maxAttempts: definition.maxAttempts,
-    backoff: definition.backoff,
-    timeoutMs: definition.timeoutMs,
-    requires: definition.requires,
-    idempotencyKey: definition.idempotencyKey,
-    deadlineAtMs: deadlineAtMs(definition) || undefined,
-    uniqueKey: definition.uniqueKey,
-    after: definition.after,
-    onDependencyFailure: definition.onDependencyFailure,
-    waitsFor: running === undefined ? definition.after : [],
-    schedule: definition.schedule,
-    parent: definition.parent,
-    metadata: definition.metadata,
-    createdAtMs: definition.createdAtMs,
-    runAtMs: definition.runAtMs,
     status: running === undefined ? waitingStatus(definition, nowMs) : TaskStatus.RUNNING,
     attempts: running?.assignment.attempt ?? 0,
+    runAtMs: definition.runAtMs,
     startedAtMs: running?.assignedAtMs,
-    finishedAtMs: undefined,
     workerId: running?.nodeId ?? "",
     fence: running?.fence ?? 0,
-    result: undefined,
-    error: undefined,
-    progress: undefined,
     history: [],
-  };
+    deadlineAtMs: deadlineAtMs(definition) || undefined,
+    waitsFor: running === undefined ? definition.after : [],
+  });
 }
 
 function waitingStatus(definition: TaskDefinition, nowMs: number): TaskStatus {
   const waits = definition.after.length > 0 || definition.runAtMs > nowMs;
   return waits ? TaskStatus.SCHEDULED : TaskStatus.PENDING;
+}
+
+/**
+ * Whether two new tasks differ only in fields that the caller restores from its own request (see
+ * `SubmitTaskResult.like`). Released clients fix that list, so every new field is compared here.
+ */
+export function isAlike(one: TaskDefinition, other: TaskDefinition): boolean {
+  return (
+    one.createdAtMs === other.createdAtMs &&
+    one.runAtMs === other.runAtMs &&
+    one.deadlineMs === other.deadlineMs &&
+    one.queue === other.queue &&
+    one.priority === other.priority &&
+    one.maxAttempts === other.maxAttempts &&
+    one.timeoutMs === other.timeoutMs &&
+    one.parent === other.parent &&
+    one.after.length === 0 &&
+    other.after.length === 0 &&
+    // The default is one object for all; who names one of his own is told whole tasks.
+    one.backoff === other.backoff
+  );
 }

@@ -50,8 +50,20 @@ function likeTask(
   { id, type, data, requires, idempotencyKey, uniqueKey, metadata }: SubmitTaskRequest,
 ): SubmitTaskResponse | undefined {
   if (task === undefined || !created) return undefined;
-  const own = { id, type, data: data || "null", requires, idempotencyKey, uniqueKey, metadata };
-  return { task: { ...task, ...own }, created, index };
+  return {
+    task: {
+      ...task,
+      id,
+      type,
+      data: data || "null",
+      requires,
+      idempotencyKey,
+      uniqueKey,
+      metadata,
+    },
+    created,
+    index,
+  };
 }
 
 /** The task may be there all the same: who sends it again under its id, or its key, does not have two. */

@@ -1,7 +1,8 @@
 // From what an application asks for to a submission on the wire. Values that could not be encoded are refused
 // here, since others share the call; everything else is judged by the node, which names the field.
 import { isSpanContextValid, trace } from "@opentelemetry/api";
-import { BackoffType, OnDependencyFailure } from "../../gen/mesh/v1/task.js";
+import { DEPENDENCY_POLICIES, submitRequest } from "../../contract/resources/submission.js";
+import { BackoffType } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
 import type { TraceCarrier } from "../../platform/tracing/trace-context.js";
@@ -26,7 +27,6 @@ import {
 import { carrierOf } from "../../platform/tracing/propagation.js";
 
 const BACKOFF_TYPES = { exponential: BackoffType.EXPONENTIAL, fixed: BackoffType.FIXED } as const;
-const FAILURES = { cancel: OnDependencyFailure.CANCEL, run: OnDependencyFailure.RUN } as const;
 
 const RULES: Rules<SubmitOptions> = {
   queue: TEXT,
@@ -54,7 +54,7 @@ const RULES: Rules<SubmitOptions> = {
     'must be an object of strings, such as { order: "1042" }',
   ],
   after: TEXTS,
-  onDependencyFailure: [isOneOf(FAILURES), 'must be "cancel" or "run"'],
+  onDependencyFailure: [isOneOf(DEPENDENCY_POLICIES), 'must be "cancel" or "run"'],
   traceparent: TEXT,
   tracestate: TEXT,
 };
@@ -74,41 +74,24 @@ export function submissionOf(type: string, data: string, given: SubmitOptions): 
   requireText("type", type);
   const options = withoutNulls(given);
   holdTo(RULES, options);
-  const { priority, onDependencyFailure } = options;
   const backoff = options.backoff && withoutNulls(options.backoff);
   if (backoff !== undefined) holdTo(BACKOFF_RULES, backoff, "backoff.");
   const carrier: TraceCarrier =
     options.traceparent === undefined ? activeTrace() : { traceparent: options.traceparent };
-  return {
+  return submitRequest(options, {
     type,
     data,
-    queue: options.queue ?? "",
-    priority: typeof priority === "string" ? PRIORITY_BY_WORD[priority] : priority,
-    delayMs: options.delayMs,
     runAtMs: options.runAt?.getTime(),
-    maxAttempts: options.maxAttempts,
     backoff: backoff && {
       type: BACKOFF_TYPES[backoff.type],
       delayMs: backoff.delayMs,
       maxMs: backoff.maxMs ?? 0,
       jitter: backoff.jitter ?? 0,
     },
-    timeoutMs: options.timeoutMs,
-    requires: [...(options.requires ?? [])],
     idempotencyKey: options.idempotencyKey ?? "",
-    id: "",
     traceparent: carrier.traceparent,
     tracestate: options.tracestate ?? carrier.tracestate,
-    deadlineMs: options.deadlineMs,
-    uniqueKey: options.uniqueKey ?? "",
-    after: [...(options.after ?? [])],
-    onDependencyFailure:
-      onDependencyFailure === undefined
-        ? OnDependencyFailure.UNSPECIFIED
-        : FAILURES[onDependencyFailure],
-    parent: "",
-    metadata: { ...options.metadata },
-  };
+  });
 }
 
 /**

@@ -1,4 +1,5 @@
 // What an application asks of the mesh: tasks submitted, awaited, found and changed.
+import { payload } from "../../contract/resources/fields.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { type Task as WireTask, TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
@@ -24,7 +25,7 @@ import { itemsOf } from "./pages.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
 import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
-import { type Task, taskFrom, valueOf } from "../../contract/task-types/task.js";
+import { type Task, taskFrom } from "../../contract/task-types/task.js";
 import { TaskChanges, type WatchFilter } from "./task-changes.js";
 import { selectionOf, type TaskFilter } from "./task-filter.js";
 import { present } from "../../rpc/calls/answers.js";
@@ -241,7 +242,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       const message = `task ${id} completed, but reading its result requires the operate role`;
       throw new RefusedError("forbidden", message);
     }
-    const result = valueOf(task.result ?? "");
+    const result = payload.value(task.result ?? "");
     const schema = this.#types?.[type]?.result;
     if (schema === undefined) return result;
     const checked = await checkValue(schema, result);

@@ -3,7 +3,7 @@ import { newOperation } from "../../rpc/transport/operation-id.js";
 import { present } from "../../rpc/calls/answers.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { MisfirePolicy, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
-import type { Backoff, DataOf, TaskOptions, TaskTypes } from "../../contract/task-types/index.js";
+import type { DataOf, TaskOptions, TaskTypes } from "../../contract/task-types/index.js";
 import { PAGE_ITEMS } from "./fixed-bounds.js";
 import type { CallOptions, OpenCalls } from "./open-calls.js";
 import {
@@ -20,7 +20,8 @@ import {
 } from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
 import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
-import { backoffFrom, dateOf, hiddenIn, textOf, valueOf } from "../../contract/task-types/task.js";
+import { textOrNull, time, type ValueOf } from "../../contract/resources/fields.js";
+import { TASK_TEMPLATE } from "../../contract/resources/task.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 
 /** The type, data and options of the task that a schedule submits. */
@@ -47,21 +48,7 @@ export interface Schedule {
   readonly name: string;
   readonly cron: string;
   readonly timezone: string;
-  readonly task: {
-    readonly type: string;
-    readonly data: unknown;
-    readonly queue: string;
-    readonly priority: number;
-    readonly maxAttempts: number;
-    readonly backoff: Backoff | null;
-    readonly timeoutMs: number | null;
-    readonly requires: readonly string[];
-    readonly deadlineMs: number | null;
-    readonly uniqueKey: string | null;
-    readonly metadata: Readonly<Record<string, string>>;
-    /** Set if the caller may not read `data` and `metadata`. */
-    readonly payloadHidden?: true;
-  };
+  readonly task: ValueOf<typeof TASK_TEMPLATE>;
   readonly paused: boolean;
   readonly misfire: "once" | "skip";
   readonly nextAt: Date | null;
@@ -187,32 +174,20 @@ function settingsOf(name: string, given: unknown): ScheduleOptions<TaskTypes> {
   return withoutNulls(settings as ScheduleOptions<TaskTypes>);
 }
 
+const dateOf = time.nullable().value;
+
 function scheduleFrom(state: ScheduleState): Schedule {
-  const { name, cron, timezone, task: wire, paused, misfire } = present(state.schedule);
-  const task = present(wire);
+  const { name, cron, timezone, task, paused, misfire } = present(state.schedule);
   return {
     name,
     cron,
     timezone,
-    task: {
-      type: task.type,
-      data: valueOf(task.data),
-      queue: task.queue,
-      priority: task.priority,
-      maxAttempts: task.maxAttempts,
-      backoff: backoffFrom(task.backoff),
-      timeoutMs: task.timeoutMs === 0 ? null : task.timeoutMs,
-      requires: task.requires,
-      deadlineMs: task.deadlineMs === 0 ? null : task.deadlineMs,
-      uniqueKey: textOf(task.uniqueKey),
-      metadata: task.metadata,
-      ...hiddenIn(task),
-    },
+    task: TASK_TEMPLATE.value(present(task)),
     paused,
     misfire: misfire === MisfirePolicy.SKIP ? "skip" : "once",
     nextAt: dateOf(state.nextAtMs),
     lastFiredAt: dateOf(state.lastFiredAtMs),
-    lastTaskId: textOf(state.lastTaskId),
+    lastTaskId: textOrNull.value(state.lastTaskId),
     fired: state.fired,
     createdAt: new Date(state.createdAtMs),
     updatedAt: new Date(state.updatedAtMs),

@@ -1,11 +1,12 @@
 // Changes of tasks as they happen, each once and in order, whichever node goes away meanwhile.
+import { textOrNull } from "../../contract/resources/fields.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { positionAfter, type WatchRequest, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { type AttemptOutcomeWord, outcomeName, statusName } from "../../contract/resources/task.js";
 import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
 import { errorFrom, invalidField, UnavailableError } from "../../rpc/calls/client-errors.js";
 import { holdTo, type Rules, TEXT, TEXTS } from "../../rpc/calls/option-rules.js";
-import { type TaskStatus, textOf } from "../../contract/task-types/task.js";
+import type { TaskStatus } from "../../contract/task-types/task.js";
 
 /** Selects the changes to watch. Default: all. */
 export interface WatchFilter {
@@ -114,14 +115,14 @@ function changeFrom(change: WatchTasksResponse): TaskChange {
     status: statusName[change.status],
     at: new Date(change.atMs),
     attempt: change.attempt === 0 ? null : change.attempt,
-    workerId: textOf(change.workerId),
+    workerId: textOrNull.value(change.workerId),
     ended:
       ended === undefined
         ? null
         : {
             attempt: ended.attempt,
             outcome: outcomeName[ended.outcome],
-            error: textOf(ended.error),
+            error: textOrNull.value(ended.error),
           },
     eventId: `${change.index}-${change.position}`,
   };

@@ -1,5 +1,6 @@
 // The worker of this node: it reads its assignments in the log, runs them while it holds the
 // leader's lease, and reports how they ended.
+import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type {
@@ -237,20 +238,18 @@ export class WorkerAgent {
       this.#outbox.add(unopenedReport(running, error));
       return;
     }
-    this.executor.run({
+    const toRun = withHandlerFields(definition, {
       taskId: assignment.taskId,
       fence,
       type: definition.type,
       dataJson: definition.data,
       attempt: assignment.attempt,
       timeoutMs: definition.timeoutMs,
-      queue: definition.queue,
-      priority: definition.priority,
       traceparent: definition.traceparent,
       tracestate: definition.tracestate,
       after: definition.after,
-      metadata: definition.metadata,
     });
+    this.executor.run(toRun);
   }
 
   #keepalive(): void {

@@ -1,4 +1,5 @@
 // One run of a handler: started once, settled once, whatever the handler does in between or after.
+import type { HandlerFields } from "../../contract/resources/submission.js";
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import type { AttemptListener } from "./attempt-context.js";
 import type { AbortReason } from "./handler.js";
@@ -11,7 +12,7 @@ import { own } from "./own-builtins.js";
 import { StopOrder } from "./stop-order.js";
 
 /** What a node must know to run a task it was given. */
-export interface TaskAssignment {
+export interface TaskAssignment extends HandlerFields {
   readonly taskId: string;
   /** Log index of the assignment. */
   readonly fence: number;
@@ -21,14 +22,11 @@ export interface TaskAssignment {
   readonly attempt: number;
   /** 0: no bound. */
   readonly timeoutMs: number;
-  readonly queue: string;
-  readonly priority: number;
   /** W3C traceparent of the task; empty where it is not traced. */
   readonly traceparent: string;
   readonly tracestate?: string | undefined;
   /** Tasks whose end it has waited for. */
   readonly after: readonly string[];
-  readonly metadata: Readonly<Record<string, string>>;
 }
 
 export type AttemptTimes = Pick<TaskReport, "startedAtMs" | "finishedAtMs">;

@@ -1,19 +1,15 @@
 // What a task type is made of: the function that a user writes and what it is given.
+import type { HandlerFields } from "../../contract/resources/submission.js";
 import type { ChildOptions } from "../../contract/task-types/index.js";
 
 /** The task as its handler sees it. */
-export interface HandledTask {
+export interface HandledTask extends HandlerFields {
   readonly id: string;
   readonly type: string;
   /** Parsed JSON of the submission. */
   readonly data: unknown;
-  readonly queue: string;
-  /** 0 to 9, 9 first. */
-  readonly priority: number;
   /** Attempt number, starting at 1. */
   readonly attempt: number;
-  /** The submitted metadata. */
-  readonly metadata: Readonly<Record<string, string>>;
 }
 
 type WriteLine = (message: string, fields?: Readonly<Record<string, unknown>>) => void;

@@ -1,4 +1,5 @@
 // Runs a handler from its task's JSON to its outcome's, in whichever thread this is called.
+import { withHandlerFields } from "../../contract/resources/submission.js";
 import { AttemptContext, type AttemptListener } from "./attempt-context.js";
 import type { TaskHandler } from "./handler.js";
 import { type AttemptResult, failure, failureOf, resultOf } from "./outcome.js";
@@ -32,12 +33,12 @@ const WORTHLESS: AttemptResult = { kind: "given-back", reason: "it was told to s
  */
 export async function runHandler(options: RunHandlerOptions): Promise<AttemptResult> {
   const { handler, assignment, order, maxResultBytes, around } = options;
-  const { taskId, type, queue, priority, attempt, metadata } = assignment;
+  const { taskId, type, attempt } = assignment;
   const parsed = parseJson(assignment.dataJson);
   if (parsed.kind === "failure") return parsed;
   const attemptContext = new AttemptContext(options);
   try {
-    const task = { id: taskId, type, data: parsed.value, queue, priority, attempt, metadata };
+    const task = withHandlerFields(assignment, { id: taskId, type, data: parsed.value, attempt });
     const { context } = attemptContext;
     const value = await (around === undefined
       ? handler(task, context)

@@ -6,6 +6,7 @@ import {
   type TaskDefinition,
 } from "../../../gen/mesh/v1/task.js";
 import type { StoredPendingTask } from "../../task/pending-task.js";
+import { assembleTask } from "../../task/task-from-log.js";
 import { definitionOf, type RunState } from "./run-state.js";
 
 /** Attempts that a task shows, the last ones. */
@@ -17,16 +18,11 @@ export function taskView(
   definition: TaskDefinition,
   result: string | undefined,
 ): Task {
-  return {
-    id: definition.id,
-    type: definition.type,
-    data: definition.data,
+  return assembleTask(definition, {
     queue: state.queue,
     priority: state.priority,
     status: state.status,
     attempts: state.attempts,
-    maxAttempts: definition.maxAttempts,
-    createdAtMs: definition.createdAtMs,
     runAtMs: state.runAtMs,
     startedAtMs: state.startedAtMs === 0 ? undefined : state.startedAtMs,
     finishedAtMs: state.finishedAtMs === 0 ? undefined : state.finishedAtMs,
@@ -34,21 +30,10 @@ export function taskView(
     fence: state.fence,
     result,
     error: state.error,
-    progress: undefined,
     history: historyOf(state),
-    backoff: definition.backoff,
-    timeoutMs: definition.timeoutMs,
-    requires: definition.requires,
-    idempotencyKey: definition.idempotencyKey,
     deadlineAtMs: state.options.deadlineAtMs === 0 ? undefined : state.options.deadlineAtMs,
-    uniqueKey: definition.uniqueKey,
-    after: definition.after,
-    onDependencyFailure: definition.onDependencyFailure,
     waitsFor: state.status === TaskStatus.SCHEDULED ? [...state.options.waitsFor] : [],
-    schedule: definition.schedule,
-    parent: definition.parent,
-    metadata: definition.metadata,
-  };
+  });
 }
 
 /** A pending task as the leader needs it. */
