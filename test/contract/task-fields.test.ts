@@ -10,7 +10,7 @@ import {
   withHandlerFields,
 } from "../../src/contract/resources/submission.js";
 import { TASK, TASK_TEMPLATE, taskJson } from "../../src/contract/resources/task.js";
-import { submissionFrom } from "../../src/gateway/submission-schema.js";
+import { submissionFrom } from "../../src/gateway/submissions/submission-schema.js";
 import { TaskToRun } from "../../src/gen/mesh/v1/external_worker_service.js";
 import { BackoffType, Task, TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { SubmitTaskRequest } from "../../src/gen/mesh/v1/task_service.js";

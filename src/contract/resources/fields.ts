@@ -117,6 +117,7 @@ type Values<Table> = {
  * Declares the public fields of a message, in JSON order.
  * `Unlisted` names the protobuf fields that are private or appear under another name.
  */
+// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- used by the returned function
 export function table<Message, Unlisted extends keyof Message = never>() {
   return <Table extends Rows<Message>>(
     rows: Table & NoInfer<Checked<Message, keyof Table, Unlisted>>,
@@ -125,6 +126,7 @@ export function table<Message, Unlisted extends keyof Message = never>() {
 }
 
 const MAX_REMEMBERED_LENGTH = 64;
+const NO_ITEMS: readonly never[] = [];
 
 function objectCodec<Message>(rows: Rows<Message>): Codec<Message, unknown> {
   const fields = Object.entries(rows).map(([name, row], at) => {
@@ -156,15 +158,19 @@ function objectCodec<Message>(rows: Rows<Message>): Codec<Message, unknown> {
   function json(message: Message): string {
     let result = "{";
     for (const { name, read, codec, key, last } of fields) {
-      const wire = read ? read(message) : message[name as keyof Message];
-      // Consecutive messages share most values, so each row remembers its last short scalar.
+      const given = read ? read(message) : message[name as keyof Message];
+      const wire = Array.isArray(given) && given.length === 0 ? NO_ITEMS : given;
+      // Consecutive messages share most values, so each row remembers its last short, immutable one.
       if (wire === last.wire) {
         result += last.member;
         continue;
       }
       const converted = codec.json(wire);
       const member = converted === "" ? "" : key + converted;
-      if (typeof wire !== "object" && member.length <= MAX_REMEMBERED_LENGTH) {
+      if (
+        (typeof wire !== "object" || wire === NO_ITEMS) &&
+        member.length <= MAX_REMEMBERED_LENGTH
+      ) {
         last.wire = wire;
         last.member = member;
       }
@@ -248,7 +254,12 @@ export const taskId = text.example("01JD3V7Z8Q4W2N6T5R9XKBMCFA");
 export const nodeId = text.example("n1");
 
 type TextMap = Readonly<Record<string, string>>;
-export const textMap = new Codec<TextMap, TextMap>({ kind: "map", of: text.shape }, {}, same);
+export const textMap = new Codec<TextMap, TextMap>(
+  { kind: "map", of: text.shape },
+  {},
+  same,
+  (map) => (Object.keys(map).length === 0 ? "{}" : JSON.stringify(map)),
+);
 
 /** Milliseconds since the epoch in protobuf, ISO 8601 in JSON. */
 export const time = new Codec<number, Date>(

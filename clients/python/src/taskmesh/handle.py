@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import Any, Generic, TypeVar, cast
+from typing import Generic, TypeVar, cast
 
 from .connection import Connection, within
 from .errors import RefusedError, TaskFailedError, UnavailableError
 from .gen import task_pb2
 from .gen.task_service_pb2 import CancelTaskRequest, GetTaskRequest
-from .task_info import Status as Status
-from .task_info import TaskInfo as TaskInfo
+from .task_info import Status, TaskInfo
+
+__all__ = ["Handle", "Status", "TaskInfo"]
 
 R = TypeVar("R")
 

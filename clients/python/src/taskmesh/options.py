@@ -14,8 +14,7 @@ from .current_task import current_task
 from .errors import RefusedError
 from .gen import task_pb2
 from .gen.task_service_pb2 import SubmitTaskRequest
-from .task_info import Backoff as Backoff
-from .task_info import Duration as Duration
+from .task_info import Backoff, Duration
 
 PRIORITIES = {"high": 8, "normal": 5, "low": 2}
 

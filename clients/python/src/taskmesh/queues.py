@@ -8,7 +8,8 @@ from typing import Any
 from .connection import Connection
 from .gen import queue_pb2, queue_service_pb2
 from .listing import Listing, Page
-from .options import Duration, milliseconds
+from .options import milliseconds
+from .task_info import Duration
 
 PAGE = 100
 STATES = ("scheduled", "pending", "running", "completed", "dead", "cancelled")
