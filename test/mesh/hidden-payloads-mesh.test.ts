@@ -1,7 +1,7 @@
 // Who may submit, or read, and not operate: what tasks are given and what comes of them is hidden from him, but for what he
 // sends himself.
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { withTokenHeader } from "../../src/security/access/token-credentials.js";
+import { withTokenHeader } from "../../src/security/access/token-header.js";
 import { connect } from "taskmesh/client";
 import { MeshHttp } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";

@@ -1,6 +1,6 @@
 // Callers who reach some queues only, over HTTP and gRPC alike, in a mesh with tokens and without TLS.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { withTokenHeader } from "../../src/security/access/token-credentials.js";
+import { withTokenHeader } from "../../src/security/access/token-header.js";
 import { connect } from "taskmesh/client";
 import { createWorker } from "taskmesh/worker";
 import { type Answer, MeshHttp, type ProblemView, type TaskView } from "../support/mesh-http.js";

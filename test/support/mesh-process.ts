@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { withTokenHeader } from "../../src/security/access/token-credentials.js";
+import { withTokenHeader } from "../../src/security/access/token-header.js";
 import type { Proofs } from "../../src/sdk/client/secured.js";
 import type { CertificateFiles, Holder } from "../../src/security/tls/certificate-files.js";
 import type { Fetch } from "../../src/security/tls/gateway-fetch.js";

@@ -5,7 +5,7 @@ import path from "node:path";
 import { newToken } from "../../src/security/access/access-token.js";
 import { type Grant, parseGrant } from "../../src/security/access/grants.js";
 import { changeTokenFile } from "../../src/security/access/token-file.js";
-import { withTokenHeader } from "../../src/security/access/token-credentials.js";
+import { withTokenHeader } from "../../src/security/access/token-header.js";
 import type { Fetch } from "../../src/security/tls/gateway-fetch.js";
 
 export class TestTokens {

@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { Config } from "../../platform/config/schema.js";
-import { withTokenHeader } from "../../security/access/token-credentials.js";
+import { withTokenHeader } from "../../security/access/token-header.js";
 import { certificateFiles, type Holder } from "../../security/tls/certificate-files.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";

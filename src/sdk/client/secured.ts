@@ -51,7 +51,7 @@ export async function securedBy({ tls, token, insecure }: Proofs): Promise<Secur
   const send = async (): Promise<Fetch> => {
     const plain = certificates === undefined ? fetch : await fetchBy(certificates);
     if (shown === undefined) return plain;
-    const { withTokenHeader } = await import("../../security/access/token-credentials.js");
+    const { withTokenHeader } = await import("../../security/access/token-header.js");
     return withTokenHeader(plain, () => Promise.resolve(shown.current()), insecure);
   };
   return {

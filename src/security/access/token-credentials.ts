@@ -1,4 +1,4 @@
-// Attaches a token to outgoing gRPC and HTTP calls.
+// Attaches a token to outgoing gRPC calls.
 import {
   CallCredentials,
   ChannelCredentials,
@@ -6,8 +6,6 @@ import {
   Metadata,
 } from "@grpc/grpc-js";
 import { isLoopback } from "../../contract/input/host-port.js";
-import type { Fetch } from "../tls/gateway-fetch.js";
-import { AccessError } from "./secret-files.js";
 
 // Credentials of gRPC channels whose calls bring a token along, with TLS or, on this machine, without.
 
@@ -69,30 +67,4 @@ class TokenChannelCredentials extends ChannelCredentials {
       },
     };
   }
-}
-
-// A token in the calls over HTTP to a gateway, which are not made where everybody on the way could read it.
-
-/**
- * @param token undefined: the call brings none
- * @param insecure whether it may be sent to other machines without TLS. Default: no
- */
-export function withTokenHeader(
-  send: Fetch,
-  token: () => Promise<string | undefined>,
-  insecure = false,
-): Fetch {
-  return async (url, init = {}) => {
-    const shown = await token();
-    if (shown === undefined) return send(url, init);
-    const { protocol, hostname } = new URL(url instanceof Request ? url.url : url);
-    if (protocol === "http:" && !insecure && !isLoopback(hostname)) {
-      throw new AccessError(
-        `the token is not sent to ${hostname} without TLS, because it could be intercepted: use https://`,
-      );
-    }
-    const headers = new Headers(init.headers);
-    headers.set("authorization", `Bearer ${shown}`);
-    return send(url, { ...init, headers: Object.fromEntries(headers) });
-  };
 }

@@ -1,8 +1,6 @@
 // `taskmesh gateway`: the HTTP edge of the mesh, in this process.
 import type { Command } from "commander";
-import { logField } from "../../../platform/telemetry/logger.js";
 import { baseCommand, type CommonOptions, serverConfigOf, integer } from "../../context.js";
-import { host } from "../../launcher/hosted.js";
 import { processControl } from "../../launcher/process-requests.js";
 import { stopBounds } from "../../launcher/shutdown.js";
 
@@ -20,9 +18,10 @@ export function gatewayCommand(): Command {
         port === undefined ? [] : [{ variable: "--port", path: ["gateway", "port"], value: port }];
       const { config } = serverConfigOf(options, flags);
       // Loaded here: the client commands need none of it.
-      const { captureGrpcLog, createLogger } =
+      const { captureGrpcLog, createLogger, logField } =
         await import("../../../platform/telemetry/logger.js");
       const { startGateway } = await import("../../../gateway/gateway.js");
+      const { host } = await import("../../launcher/hosted.js");
       const logger = createLogger({
         log: config.log,
         fields: { [logField.component]: "gateway" },

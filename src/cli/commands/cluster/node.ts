@@ -2,11 +2,9 @@
 import type { Command } from "commander";
 import type { Override } from "../../../platform/config/environment.js";
 import type { RunningNode } from "../../../node/assembly/node.js";
-import { logField } from "../../../platform/telemetry/logger.js";
 import { baseCommand, type CommonOptions, serverConfigOf, integer } from "../../context.js";
 import type { ChildMessage, ParentMessage } from "../../launcher/child-message.js";
 import { ExitError, exitCode, reasonLineOf } from "../../exit.js";
-import { host } from "../../launcher/hosted.js";
 import { stopBounds } from "../../launcher/shutdown.js";
 
 interface NodeOptions extends CommonOptions {
@@ -29,11 +27,12 @@ export function nodeCommand(): Command {
       const { config } = serverConfigOf(options, flagsOf(options));
       const { id, grpcPort: port } = config.nodes;
       if (id === undefined) throw new ExitError(NO_ID, exitCode.usage);
-      const fields = { [logField.component]: "node", [logField.nodeId]: id };
       // Loaded here: the client commands need none of it.
-      const { captureGrpcLog, createLogger } =
+      const { captureGrpcLog, createLogger, logField } =
         await import("../../../platform/telemetry/logger.js");
       const { startNode } = await import("../../../node/assembly/node.js");
+      const { host } = await import("../../launcher/hosted.js");
+      const fields = { [logField.component]: "node", [logField.nodeId]: id };
       const logger = createLogger({ log: config.log, fields });
       captureGrpcLog(logger);
       await host({

@@ -1,0 +1,28 @@
+// Attaches a token to HTTP calls. Separate from token-credentials.ts so that it does not load gRPC.
+import { isLoopback } from "../../contract/input/host-port.js";
+import type { Fetch } from "../tls/gateway-fetch.js";
+import { AccessError } from "./secret-files.js";
+
+/**
+ * @param token undefined: the call brings none
+ * @param insecure whether it may be sent to other machines without TLS. Default: no
+ */
+export function withTokenHeader(
+  send: Fetch,
+  token: () => Promise<string | undefined>,
+  insecure = false,
+): Fetch {
+  return async (url, init = {}) => {
+    const shown = await token();
+    if (shown === undefined) return send(url, init);
+    const { protocol, hostname } = new URL(url instanceof Request ? url.url : url);
+    if (protocol === "http:" && !insecure && !isLoopback(hostname)) {
+      throw new AccessError(
+        `the token is not sent to ${hostname} without TLS, because it could be intercepted: use https://`,
+      );
+    }
+    const headers = new Headers(init.headers);
+    headers.set("authorization", `Bearer ${shown}`);
+    return send(url, { ...init, headers: Object.fromEntries(headers) });
+  };
+}
