@@ -125,7 +125,7 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   dashboardRoutes(app, methods);
   sessionRoutes(app, { tokens: access?.tokens, cookie, lastingMs: config.access.sessionMs });
   for (const name of Object.keys(ENDPOINTS) as RoutedName[]) {
-    addEndpoint(app, name, ENDPOINTS, context);
+    addEndpoint(app, name, ENDPOINTS[name], context);
   }
   taskBatchRoutes(app, context);
   eventRoutes(app, context);

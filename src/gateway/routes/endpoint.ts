@@ -89,10 +89,10 @@ export function routeOf(name: RoutedName): { readonly method: string; readonly u
 export function addEndpoint<Name extends RoutedName>(
   app: FastifyInstance,
   name: Name,
-  endpoints: Endpoints,
+  endpoint: Endpoints[Name],
   context: RouteContext,
 ): void {
-  const { handle, query, body, preHandler }: Endpoint<Name> = endpoints[name];
+  const { handle, query, body, preHandler }: Endpoint<Name> = endpoint;
   if (handle === "manual") return;
   const changes = "changes" in OPERATIONS[name];
   const rejectUndeclared = body === undefined ? takesNothing : takesNoQuery;

@@ -37,13 +37,13 @@ import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type { ListTaskLogsRequest, ListTaskLogsResponse } from "../../gen/mesh/v1/task_log.js";
 import type { WhyTaskRequest, WhyTaskResponse } from "../../gen/mesh/v1/task_why.js";
-import {
-  type RequestOf,
-  type ResponseOf,
-  type RpcName,
-  type ServiceName,
+import type {
+  RequestOf,
+  ResponseOf,
+  RpcName,
+  ServiceName,
   SERVICES,
-  type UnaryName,
+  UnaryName,
 } from "../../contract/operations.js";
 import type { CallContext, UnaryMethod } from "./server/unary-call.js";
 import { requireThat } from "../../contract/errors.js";

@@ -8,12 +8,12 @@ import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
 import { DEFAULT_QUEUE, isOperationId } from "../../../contract/input/identifiers.js";
 import { QueueError } from "../../../contract/errors.js";
 import type { CallerReach } from "../server/caller-reach.js";
-import {
-  type NamesWith,
-  type RequestOf,
-  type ResponseOf,
+import type {
+  NamesWith,
+  RequestOf,
+  ResponseOf,
   RPCS,
-  type UnaryName,
+  UnaryName,
 } from "../../../contract/operations.js";
 
 /** @throws QueueError "not_found", "redis_unavailable" */
