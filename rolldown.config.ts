@@ -9,13 +9,10 @@ const src = path.join(root, "src");
 
 /** What is started or imported from outside, by its path below src; each is found at the same path below dist. */
 const ENTRIES = [
-  "sdk/worker/index",
-  "sdk/worker/thread/thread",
   "cli/child",
   "cli/main",
   "cli/launcher/redis/redis-keeper",
   "cli/launcher/redis/redis-server",
-  "sdk/client/index",
   "platform/config/write-schema",
   "platform/lifeline/lifeline",
   "platform/lifeline/lifeline-thread",

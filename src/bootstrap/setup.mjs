@@ -145,6 +145,11 @@ async function build() {
       "-c",
       "rolldown.config.ts",
     ]),
+    step("building the SDK (rolldown)", process.execPath, [
+      join(packageRoot, "node_modules/rolldown/bin/cli.mjs"),
+      "-c",
+      "rolldown.sdk.config.ts",
+    ]),
   ]);
   copyAssets();
   removeOrphans(startedMs);
@@ -191,7 +196,7 @@ function removeOrphans(startedMs) {
   for (const file of filesBelow(dist)) {
     // Vite empties its folder by itself.
     if (isOfDashboard(file)) continue;
-    const [, stem, ending] = /^(.*?)\.(m?js|d\.m?ts)(\.map)?$/.exec(file) ?? [];
+    const [, stem, ending] = /^(.*?)\.([cm]?js|d\.m?ts)(\.map)?$/.exec(file) ?? [];
     if (stem === undefined) continue;
     const isOrphan =
       ending === "d.ts"
@@ -242,6 +247,8 @@ function buildHash() {
     "tsconfig.json",
     "tsconfig.build.json",
     "rolldown.config.ts",
+    "rolldown.sdk.config.ts",
+    "package.json",
     "package-lock.json",
     ...sources,
   ]);

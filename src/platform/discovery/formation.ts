@@ -1,7 +1,7 @@
 // First formation of a mesh: however many nodes start at once, one initial membership comes out.
 // The decision is one script in Redis (scripts/form.lua); here is the waiting around it.
 import { ulid } from "ulid";
-import type { Logger } from "../telemetry/logger.js";
+import type { BasicLogger } from "../telemetry/logger.js";
 import { decodeFormation, type Formation, type FormationMember } from "./records.js";
 import type { FormReply, RegistryScripts } from "./registry-scripts.js";
 import type { RegistryView } from "./registry-watch.js";
@@ -46,7 +46,7 @@ export interface FormationOptions {
   readonly settleMs: number;
   readonly scripts: RegistryScripts;
   readonly watch: RegistryView;
-  readonly logger: Logger;
+  readonly logger: BasicLogger;
 }
 
 /**

@@ -1,7 +1,7 @@
 // The registry as one process knows it: told of changes by Redis's pub/sub, refreshed slowly
 // besides, kept as it was while Redis is away.
 import type { RedisConnection } from "../redis/connection.js";
-import type { Logger } from "../telemetry/logger.js";
+import type { BasicLogger } from "../telemetry/logger.js";
 import {
   decodeFormation,
   type Formation,
@@ -50,7 +50,7 @@ export interface RegistryWatchOptions {
    * wiped the living nodes need a heartbeat to be there again.
    */
   readonly missingGraceMs: number;
-  readonly logger: Logger;
+  readonly logger: BasicLogger;
 }
 
 export class RegistryWatch implements RegistryView {

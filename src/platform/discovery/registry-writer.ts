@@ -2,7 +2,7 @@
 // lives: whatever Redis does in between, both are there again soon after it is back.
 import { errorReplyOf } from "../redis/error-reply.js";
 import type { RedisConnection } from "../redis/connection.js";
-import type { Logger } from "../telemetry/logger.js";
+import type { BasicLogger } from "../telemetry/logger.js";
 import { MeshMismatch, NodeReplaced } from "./errors.js";
 import {
   decodeFormation,
@@ -43,7 +43,7 @@ export interface RegistryWriterOptions {
   readonly mesh: OwnMesh | undefined;
   readonly ttlMs: number;
   readonly heartbeatMs: number;
-  readonly logger: Logger;
+  readonly logger: BasicLogger;
 }
 
 export class RegistryWriter {

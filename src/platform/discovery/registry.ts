@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { RedisConnection, type RedisConnectionOptions } from "../redis/connection.js";
 import { keyPrefix } from "../redis/endpoint.js";
-import type { Logger } from "../telemetry/logger.js";
+import type { BasicLogger } from "../telemetry/logger.js";
 import { NameTaken } from "./errors.js";
 import { type FormationOutcome, joinFormation } from "./formation.js";
 import { RegistryKeys } from "./keys.js";
@@ -23,7 +23,7 @@ const SETTLE_MS = 1_600;
 export interface RegistryOptions {
   readonly mesh: string;
   readonly redis: Omit<RedisConnectionOptions, "name" | "logger">;
-  readonly logger: Logger;
+  readonly logger: BasicLogger;
   /** Life of a record without a heartbeat. Default 5,000. */
   readonly ttlMs?: number;
   /** Default 1,000. */
@@ -61,7 +61,7 @@ export class Registry {
     this.#options = options;
     const { logger } = options;
     const keys = new RegistryKeys(options.mesh);
-    const connect = (name: string, told?: Logger): RedisConnection =>
+    const connect = (name: string, told?: BasicLogger): RedisConnection =>
       new RedisConnection({
         ...options.redis,
         keyPrefix: keyPrefix(options.mesh),
@@ -219,7 +219,7 @@ export interface StartTurnOptions {
   readonly ttlMs: number;
   /** A node without a log can do nothing before Redis answers; one that has a log starts without it. */
   readonly needsRedis: boolean;
-  readonly logger: Logger;
+  readonly logger: BasicLogger;
 }
 
 /**

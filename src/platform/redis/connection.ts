@@ -2,7 +2,7 @@
 // connection comes back by itself for as long as it takes, and its state, with the reason, can be
 // watched.
 import type { AbstractConnector, Redis } from "ioredis";
-import type { Logger } from "../telemetry/logger.js";
+import type { BasicLogger } from "../telemetry/logger.js";
 import { addressOf, type ClientOptions, createClient } from "./client.js";
 import { isClusterDown, movedTo, ShardRouter } from "./cluster.js";
 import type { RedisEndpoint } from "./endpoint.js";
@@ -36,7 +36,7 @@ export interface RedisConnectionOptions {
   /** Makes the sockets; by default ioredis does. */
   readonly connector?: (new (target: unknown) => AbstractConnector) | undefined;
   /** Told when the connection breaks, and why it is not there, and when it is back. */
-  readonly logger?: Logger | undefined;
+  readonly logger?: BasicLogger | undefined;
   /**
    * Asked each time that it has connected: why the server cannot be used, or undefined. The connection
    * then counts as broken, and is made anew until there is no reason left.

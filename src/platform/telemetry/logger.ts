@@ -8,6 +8,9 @@ import type { Config } from "../config/schema.js";
 
 export type { Logger } from "pino";
 
+/** The logger of code that also runs in the SDK, which does not include pino. */
+export type BasicLogger = Pick<Logger, "debug" | "info" | "warn" | "error">;
+
 const STDOUT = 1;
 
 export interface LoggerOptions {

@@ -1,6 +1,17 @@
 // What the package exports as `taskmesh/client`.
+import { shareErrorIdentity } from "../../contract/error-identity.js";
+import {
+  RefusedError,
+  TaskFailedError,
+  TaskmeshError,
+  UnavailableError,
+} from "../../rpc/calls/client-errors.js";
+
+shareErrorIdentity({ RefusedError, TaskFailedError, TaskmeshError, UnavailableError });
+
 export { connect, type ConnectOptions } from "./connect.js";
 export type { MeshPlace } from "./mesh-place.js";
+export type { Proofs } from "./secured.js";
 export type { Client, Submission, SubmissionOutcome } from "./client.js";
 export {
   type ErrorCode,

@@ -4,7 +4,6 @@ import { setTimeout as pause } from "node:timers/promises";
 import { redis as redisSection } from "../../platform/config/redis-schema.js";
 import { Registry } from "../../platform/discovery/registry.js";
 import { endpointOf, placeOf } from "../../platform/redis/endpoint.js";
-import { createLogger } from "../../platform/telemetry/logger.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import { LOOKUP_MS } from "./fixed-bounds.js";
 import type { FindNodes } from "./found-nodes.js";
@@ -40,7 +39,8 @@ export function registryLookup(place: string | RegistryPlace): FindNodes {
   }
   const endpoint = endpointOf({ redis: section.data });
   if (endpoint === undefined) throw invalidField("registry", "must have url or sentinels");
-  const logger = createLogger({ log: { level: "silent", format: "json" } });
+  const ignore = (): void => undefined;
+  const logger = { debug: ignore, info: ignore, warn: ignore, error: ignore };
   const redis = { endpoint, commandTimeoutMs: LOOKUP_MS };
   return async () => {
     const registry = new Registry({ mesh, redis, logger });

@@ -27,7 +27,7 @@ export interface Worker {
    * Starts taking tasks. Resolves once the mesh has registered the worker and its types, or the
    * worker is stopped. Waits indefinitely while the mesh is unavailable.
    *
-   * @throws Error if the mesh rejects the worker
+   * @throws Error if the mesh rejects the worker, or its connection thread cannot start
    */
   start(): Promise<void>;
   /**
@@ -123,25 +123,35 @@ class ApplicationWorker implements Worker {
   }
 
   #open(): void {
-    this.#link = new MeshLink(this.#options, this.#handlers, this.#lane, {
-      attached: (id) => {
-        this.#id = id;
-        this.#settleStart?.resolve();
-      },
-      refused: (message) => {
-        const error = new Error(`the mesh rejected the worker: ${message}`);
-        this.#options.log({ level: "error", message: error.message, fields: {} });
-        this.#settleStart?.reject(error);
-        void this.stop();
-      },
-      failed: (error) => {
-        const message = `the worker's thread exited and is restarting: ${String(error)}`;
-        this.#options.log({ level: "error", message, fields: {} });
-        if (this.#stopped === undefined) {
-          this.#restart = setTimeout(() => this.#open(), RESTART_MS);
-        }
-      },
-    });
+    try {
+      this.#link = new MeshLink(this.#options, this.#handlers, this.#lane, {
+        attached: (id) => {
+          this.#id = id;
+          this.#settleStart?.resolve();
+        },
+        refused: (message) => this.#giveUp(new Error(`the mesh rejected the worker: ${message}`)),
+        failed: (error) => this.#threadFailed(error),
+      });
+    } catch (error) {
+      this.#threadFailed(error);
+    }
+  }
+
+  /** Restarts the thread only if it has worked before; otherwise `start()` could wait forever. */
+  #threadFailed(cause: unknown): void {
+    if (this.#id === undefined) {
+      this.#giveUp(new Error(`the worker's thread could not start: ${String(cause)}`, { cause }));
+      return;
+    }
+    const message = `the worker's thread exited and is restarting: ${String(cause)}`;
+    this.#options.log({ level: "error", message, fields: {} });
+    if (this.#stopped === undefined) this.#restart = setTimeout(() => this.#open(), RESTART_MS);
+  }
+
+  #giveUp(error: Error): void {
+    this.#settleStart?.reject(error);
+    void this.stop();
+    this.#options.log({ level: "error", message: error.message, fields: {} });
   }
 
   async #stop(): Promise<void> {

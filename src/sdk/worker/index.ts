@@ -11,6 +11,7 @@ export type { Handler, HandlersOf, TaskOf } from "./handlers.js";
 export type { Concurrency } from "./worker-options.js";
 export type { MeshPlace } from "../client/mesh-place.js";
 export type { RegistryPlace } from "../client/registry-lookup.js";
+export type { Proofs } from "../client/secured.js";
 export type { SaidLine } from "./messages.js";
 export type { WorkerLog, WorkerOptions } from "./worker-options.js";
 export {

@@ -1,4 +1,5 @@
 // The application's end of the thread that speaks to the mesh.
+import { createRequire } from "node:module";
 import { MessageChannel, type MessagePort, Worker as Thread } from "node:worker_threads";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
 import { SharedCell } from "../../worker/protocol/shared-cell.js";
@@ -11,8 +12,33 @@ import {
   type ToApplication,
 } from "./messages.js";
 
-/** Compiled, as threads load no TypeScript. */
-const THREAD_FILE = new URL("../../../dist/sdk/worker/thread/thread.js", import.meta.url);
+/**
+ * The thread starts from source text, because a bundled application has no file to start it from.
+ * Modules are compiled on first use: most workers never need the Redis or HTTP clients.
+ */
+const THREAD_LOADER = `
+const { dirname, join } = require("node:path").posix;
+const { compileFunction } = require("node:vm");
+const { modules } = require("node:worker_threads").workerData;
+const loaded = new Map();
+function load(file) {
+  if (!loaded.has(file)) {
+    const module = { exports: {} };
+    loaded.set(file, module);
+    const requireFrom = (id) => (id.startsWith(".") ? load(join(dirname(file), id)) : require(id));
+    const options = { filename: "taskmesh:" + file };
+    const run = compileFunction(modules[file], ["module", "exports", "require"], options);
+    run(module, module.exports, requireFrom);
+  }
+  return loaded.get(file).exports;
+}
+load("worker/thread/thread.cjs");
+`;
+
+/** Source text by file name. rolldown.sdk.config.ts generates it and makes this a static `require`. */
+function threadModules(): unknown {
+  return createRequire(import.meta.url)("../../../dist/sdk/worker/thread-modules.cjs");
+}
 
 export interface MeshLinkListener {
   /** The leader has the worker, under this id. */
@@ -58,8 +84,9 @@ export class MeshLink {
     };
     const { port1, port2 } = new MessageChannel();
     this.#port = port1;
-    this.#thread = new Thread(THREAD_FILE, {
-      workerData: { ...setting, port: port2 },
+    this.#thread = new Thread(THREAD_LOADER, {
+      eval: true,
+      workerData: { modules: threadModules(), setting, port: port2 },
       transferList: [port2],
       // Options of the application's own process, such as loaders, are nothing for it.
       execArgv: [],

@@ -1,5 +1,6 @@
 // What a task type is made of: the function that a user writes and what it is given.
 import type { HandlerFields } from "../../contract/resources/submission.js";
+import { shareErrorIdentity } from "../../contract/error-identity.js";
 import type { ChildOptions } from "../../contract/task-types/index.js";
 
 /** The task as its handler sees it. */
@@ -154,3 +155,5 @@ export class AttemptAborted extends Error {
     super(`the attempt was aborted: ${reason}`);
   }
 }
+
+shareErrorIdentity({ NonRetryableError, RetryAfterError, MeshRequestError, AttemptAborted });

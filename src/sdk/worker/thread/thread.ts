@@ -12,7 +12,10 @@ import { MeshWorker } from "./mesh-worker.js";
 
 const SESSION_BYTES = 8;
 
-const { port, ...setting } = workerData as ThreadSetting & { readonly port: MessagePort };
+const { port, setting } = workerData as {
+  readonly port: MessagePort;
+  readonly setting: ThreadSetting;
+};
 const application = new ApplicationPlace(
   (batch) => port.postMessage(batch),
   new SharedCell(setting.cell),
@@ -20,10 +23,9 @@ const application = new ApplicationPlace(
 const session = randomBytes(SESSION_BYTES).toString("hex");
 
 /** The mesh is nowhere: the application is told why, and stops. */
-function refuse(error: unknown): undefined {
+function refuse(error: unknown): void {
   const message = error instanceof Error ? error.message : String(error);
   port.postMessage([{ kind: "refused", message }] satisfies ToApplication[]);
-  return undefined;
 }
 
 async function openWorker({ place, proofs }: ThreadSetting): Promise<MeshWorker> {
@@ -33,13 +35,18 @@ async function openWorker({ place, proofs }: ThreadSetting): Promise<MeshWorker>
   return new MeshWorker({ setting, session, version: VERSION, application, mesh });
 }
 
-const worker = await openWorker(setting).catch(refuse);
+function serve(worker: MeshWorker | undefined): void {
+  port.on("message", (batch: readonly FromApplication[]) => {
+    for (const message of batch) {
+      if (message.kind !== "stop") application.take(message);
+      else if (worker !== undefined) void worker.stop(message.graceMs).then(() => port.close());
+      else port.postMessage([{ kind: "stopped" }] satisfies ToApplication[]);
+    }
+  });
+  worker?.start();
+}
 
-port.on("message", (batch: readonly FromApplication[]) => {
-  for (const message of batch) {
-    if (message.kind !== "stop") application.take(message);
-    else if (worker !== undefined) void worker.stop(message.graceMs).then(() => port.close());
-    else port.postMessage([{ kind: "stopped" }] satisfies ToApplication[]);
-  }
+void openWorker(setting).then(serve, (error: unknown) => {
+  refuse(error);
+  serve(undefined);
 });
-worker?.start();

@@ -1,0 +1,79 @@
+// `npm run pack:sdk [DIRECTORY]`: packs dist/sdk as `taskmesh-sdk` and prints the tarball's path.
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import { runTool } from "./run-tool.mjs";
+import { packageRoot, printSetupError, setup, SetupError } from "./setup.mjs";
+
+const NAME = "taskmesh-sdk";
+const ENTRIES = ["client", "worker"];
+const BUILD = join(packageRoot, "dist/sdk");
+
+const { version, license, engines } = JSON.parse(
+  readFileSync(join(packageRoot, "package.json"), "utf8"),
+);
+
+const manifest = {
+  name: NAME,
+  version,
+  description: "The taskmesh client and worker, without the server.",
+  license,
+  type: "module",
+  private: true,
+  engines,
+  exports: {
+    ...Object.fromEntries(
+      ENTRIES.map((entry) => [
+        `./${entry}`,
+        { require: `./${entry}/index.cjs`, default: `./${entry}/index.js` },
+      ]),
+    ),
+    "./package.json": "./package.json",
+  },
+};
+
+/**
+ * Keeps only the declarations that the public API reaches. The rest refer to packages that the
+ * application does not have.
+ * @param {string} folder
+ */
+async function writeTypes(folder) {
+  // A fresh clone has these only after setup.
+  const { rollup } = await import("rollup");
+  const { dts } = await import("rollup-plugin-dts");
+  const bundle = await rollup({
+    input: Object.fromEntries(ENTRIES.map((entry) => [entry, join(BUILD, entry, "index.d.ts")])),
+    external: /^[^./]/,
+    treeshake: { moduleSideEffects: false },
+    plugins: [dts()],
+  });
+  await bundle.write({
+    dir: folder,
+    entryFileNames: "[name]/index.d.cts",
+    chunkFileNames: "chunks/types.d.cts",
+  });
+  await bundle.close();
+  for (const entry of ENTRIES) {
+    writeFileSync(join(folder, entry, "index.d.ts"), 'export * from "./index.cjs";\n');
+  }
+}
+
+const destination = resolve(process.env["INIT_CWD"] ?? ".", process.argv[2] ?? ".");
+const staging = mkdtempSync(join(tmpdir(), `${NAME}-`));
+try {
+  await setup();
+  cpSync(BUILD, staging, { recursive: true, filter: (file) => !file.endsWith(".d.ts") });
+  cpSync(join(packageRoot, "LICENSE"), join(staging, "LICENSE"));
+  writeFileSync(join(staging, "package.json"), `${JSON.stringify(manifest, undefined, 2)}\n`);
+  await writeTypes(staging);
+  mkdirSync(destination, { recursive: true });
+  const args = ["pack", staging, "--loglevel=error", "--pack-destination", destination];
+  const packed = await runTool("npm", args, { cwd: staging });
+  if (!packed.ok) throw new SetupError(`npm pack failed: ${packed.exit}`, packed.output);
+  console.log(join(destination, `${NAME}-${version}.tgz`));
+} catch (error) {
+  printSetupError(error);
+  process.exitCode = 1;
+} finally {
+  rmSync(staging, { recursive: true, force: true });
+}
