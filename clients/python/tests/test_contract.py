@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
-from conftest import http
+from conftest import eventually, http
 from handlers import app
 
 import taskmesh
@@ -53,9 +53,13 @@ def test_task_info_equals_the_http_response() -> None:
         metadata={"order": "1042"},
     )
     second.result(timeout=60)
-    for handle in (first, second):
-        expected = pythonic(http("GET", f"/tasks/{handle.id}?wait=20s"))
-        assert asdict(handle.info()) == {"payload_hidden": False, **expected}
+
+    def matches(id: str) -> bool:
+        expected = {"payload_hidden": False, **pythonic(http("GET", f"/tasks/{id}"))}
+        return expected["status"] == "completed" and asdict(app.handle(id).info()) == expected
+
+    # The two reads may reach different nodes, and one of them may lag.
+    eventually("TaskInfo equals the HTTP task", lambda: matches(first.id) and matches(second.id))
 
 
 def test_task_info_reads_every_field() -> None:

@@ -199,8 +199,3 @@ export type WorkerJson = JsonOf<typeof WORKER>;
 export type WorkersJson = JsonOf<typeof WORKERS>;
 export type ClusterJson = JsonOf<typeof CLUSTER>;
 export type VerificationJson = JsonOf<typeof VERIFICATION>;
-
-export const workerView = WORKER.value;
-export const logTimeView = LOG_TIME.value;
-export const clusterView = CLUSTER.value;
-export const verifyView = VERIFICATION.value;

@@ -41,5 +41,3 @@ export const SCHEDULE = table<Schedule & ScheduleState, "schedule">()({
 }).via((state: ScheduleState) => ({ ...state, ...present(state.schedule) }));
 
 export type ScheduleJson = JsonOf<typeof SCHEDULE>;
-
-export const scheduleJson = SCHEDULE.json;

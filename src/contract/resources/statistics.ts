@@ -49,8 +49,6 @@ export const STATISTICS = table<GetStatisticsResponse>()({
 export type StatisticsJson = JsonOf<typeof STATISTICS>;
 export type SeriesJson = JsonOf<typeof SERIES>;
 
-export const statisticsView = STATISTICS.value;
-
 function perSecond(counts: readonly number[], { stepMs, currentMs = stepMs }: Steps): number[] {
   return counts.map((tasks, at) => {
     // A rate over less than a second would be mostly noise.

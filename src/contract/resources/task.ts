@@ -253,8 +253,6 @@ export function deadLetterJson(task: Task): string {
   return `${openTaskJson(task)},"reason":"${deathReason(task)}"}`;
 }
 
-export const logJson = TASK_LOG.json;
-
 /** The JSON members that follow a page of tasks. */
 export function pageEnd({ nextCursor, searched }: ListTasksResponse): string {
   return `"nextCursor":${cursor.json(nextCursor)},"searched":${searched}`;

@@ -77,5 +77,3 @@ export const WHY = table<WhyTaskResponse, "leaderId" | "term">()({
 
 export type WhyJson = JsonOf<typeof WHY>;
 export type ReasonJson = JsonOf<typeof REASON>;
-
-export const whyView = WHY.value;

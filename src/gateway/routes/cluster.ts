@@ -1,12 +1,7 @@
 // /workers, /cluster and /health. Health checks report a missing leader instead of waiting for one.
 import { z } from "zod";
 import { clientSignal } from "../http/client-gone.js";
-import {
-  clusterView,
-  verifyView,
-  logTimeView,
-  workerView,
-} from "../../contract/resources/cluster.js";
+import { CLUSTER, VERIFICATION, WORKERS, WORKER } from "../../contract/resources/cluster.js";
 import { validated } from "../http/validated.js";
 import { operationOf } from "../http/idempotency.js";
 import { healthReport } from "../overview/health.js";
@@ -27,8 +22,7 @@ export const clusterSection = {
       summary: "List workers",
       response: ({ workers }) => workers,
       handle: async ({ rpc }) => {
-        const { workers, logTime } = await rpc({});
-        return { workers: workers.map(workerView), logTime: logTimeView(logTime) };
+        return WORKERS.value(await rpc({}));
       },
     },
     drainWorker: {
@@ -38,13 +32,13 @@ export const clusterSection = {
       errors: ["not_found", "last_worker"],
       handle: async ({ rpc, params }) => {
         const { worker } = await rpc({ id: params.id });
-        return workerView(present(worker));
+        return WORKER.value(present(worker));
       },
     },
     getCluster: {
       summary: "Read a node's Raft state",
       response: ({ cluster }) => cluster,
-      handle: async ({ mesh }) => clusterView(await mesh.cluster()),
+      handle: async ({ mesh }) => CLUSTER.value(await mesh.cluster()),
     },
     transferLeadership: {
       summary: "Transfer leadership",
@@ -67,7 +61,7 @@ export const clusterSection = {
       handle: async ({ rpc, reply, context: { stopping } }) => {
         const { signal, done } = clientSignal(reply, stopping);
         try {
-          return verifyView(await rpc({}, { signal }));
+          return VERIFICATION.value(await rpc({}, { signal }));
         } finally {
           done();
         }

@@ -6,7 +6,7 @@ import { Metrics } from "../../platform/telemetry/metrics.js";
 import { MetricsTargets } from "./metrics-targets.js";
 import { statisticsRequestFrom, statisticsQuery } from "../schemas/query-schema.js";
 import type { RouteContext } from "./context.js";
-import { statisticsView } from "../../contract/resources/statistics.js";
+import { STATISTICS } from "../../contract/resources/statistics.js";
 import { z } from "zod";
 import { routeOf, type Section } from "./endpoint.js";
 
@@ -19,7 +19,7 @@ export const measurementSection = {
       query: statisticsQuery,
       response: ({ statistics }) => statistics,
       handle: async ({ rpc, request }) =>
-        statisticsView(await rpc(statisticsRequestFrom(request.query))),
+        STATISTICS.value(await rpc(statisticsRequestFrom(request.query))),
     },
     getMetrics: {
       summary: "Read the metrics of this gateway",

@@ -1,6 +1,7 @@
 // /queues: what is set for named queues, and how many tasks they have.
 import { namedPageFrom, namedPageQuery } from "../schemas/query-schema.js";
-import { limitsFrom, queueView, queueLimits } from "../schemas/queue-schema.js";
+import { QUEUE } from "../../contract/resources/queue.js";
+import { limitsFrom, queueLimits } from "../schemas/queue-schema.js";
 import { requireBody } from "../http/request-body.js";
 import { invalidFields } from "../http/problem.js";
 import { z } from "zod";
@@ -18,7 +19,7 @@ export const queueSection = {
       response: ({ nextCursor, queue }) => z.object({ queues: z.array(queue), nextCursor }),
       handle: async ({ rpc, request }) => {
         const { queues, nextAfter } = await rpc(namedPageFrom(request.query));
-        return { queues: queues.map(queueView), nextCursor: nextAfter || null };
+        return { queues: queues.map(QUEUE.value), nextCursor: nextAfter || null };
       },
     },
     getQueue: {
@@ -26,7 +27,7 @@ export const queueSection = {
       response: ({ queue }) => queue,
       handle: async ({ rpc, params }) => {
         const { queue } = await rpc({ name: params.name });
-        return queueView(present(queue));
+        return QUEUE.value(present(queue));
       },
     },
     limitQueue: {
@@ -55,7 +56,7 @@ export const queueSection = {
           }
         }
         const { queue } = await rpc(limits);
-        return queueView(present(queue));
+        return QUEUE.value(present(queue));
       },
     },
     pauseQueue: {
@@ -64,7 +65,7 @@ export const queueSection = {
       response: ({ queue }) => queue,
       handle: async ({ rpc, params }) => {
         const { queue } = await rpc({ name: params.name });
-        return queueView(present(queue));
+        return QUEUE.value(present(queue));
       },
     },
     resumeQueue: {
@@ -72,7 +73,7 @@ export const queueSection = {
       response: ({ queue }) => queue,
       handle: async ({ rpc, params }) => {
         const { queue } = await rpc({ name: params.name });
-        return queueView(present(queue));
+        return QUEUE.value(present(queue));
       },
     },
   },

@@ -3,7 +3,7 @@ import { present } from "../../rpc/calls/answers.js";
 import { namedPageFrom, namedPageQuery } from "../schemas/query-schema.js";
 import { requireBody } from "../http/request-body.js";
 import { sendJson } from "./context.js";
-import { scheduleJson } from "../../contract/resources/schedule.js";
+import { SCHEDULE } from "../../contract/resources/schedule.js";
 import { scheduleFrom, schedule as scheduleBody } from "../schemas/schedule-schema.js";
 import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";
@@ -22,7 +22,7 @@ export const scheduleSection = {
       handle: async ({ rpc, request, reply }) => {
         const { schedules, nextAfter } = await rpc(namedPageFrom(request.query));
         const next = nextAfter === "" ? "null" : JSON.stringify(nextAfter);
-        const list = schedules.map(scheduleJson).join(",");
+        const list = schedules.map(SCHEDULE.json).join(",");
         return sendJson(reply, `{"schedules":[${list}],"nextCursor":${next}}`);
       },
     },
@@ -32,7 +32,7 @@ export const scheduleSection = {
       errors: ["not_found"],
       handle: async ({ rpc, params, reply }) => {
         const { schedule } = await rpc({ name: params.name });
-        return sendJson(reply, scheduleJson(present(schedule)));
+        return sendJson(reply, SCHEDULE.json(present(schedule)));
       },
     },
     putSchedule: {
@@ -55,7 +55,7 @@ export const scheduleSection = {
         const { schedule, created } = await rpc(
           scheduleFrom(name, request.body, config.retries.backoff),
         );
-        const body = scheduleJson(present(schedule));
+        const body = SCHEDULE.json(present(schedule));
         reply
           .code(created ? 201 : 200)
           .header("location", `${pathPrefix(request)}/schedules/${name}`);
@@ -69,7 +69,7 @@ export const scheduleSection = {
       errors: ["not_found"],
       handle: async ({ rpc, params, reply }) => {
         const { schedule } = await rpc({ name: params.name });
-        return sendJson(reply, scheduleJson(present(schedule)));
+        return sendJson(reply, SCHEDULE.json(present(schedule)));
       },
     },
   },

@@ -1,7 +1,7 @@
 // /tasks: submit, inspect, cancel and retry tasks, singly or in bulk.
 import { clientSignal } from "../http/client-gone.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
-import { logJson, pageEnd, taskJson, isEnd } from "../../contract/resources/task.js";
+import { TASK_LOG, pageEnd, taskJson, isEnd } from "../../contract/resources/task.js";
 import { rejectSubmissionQuery, validated } from "../http/validated.js";
 import {
   getRequestFrom,
@@ -16,7 +16,7 @@ import { submissionContext } from "../submissions/submission-context.js";
 import { submissionFrom, submission } from "../submissions/submission-schema.js";
 import { submittedJson } from "../submissions/submission-json.js";
 import { listRequestFrom, filterBody, filterOf, listQuery } from "../schemas/task-query.js";
-import { whyView } from "../../contract/resources/why.js";
+import { WHY } from "../../contract/resources/why.js";
 import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
@@ -171,7 +171,7 @@ export const taskSection = {
         "Explains what blocks a waiting task, and the placement and outcome of each attempt.",
       response: ({ why }) => why,
       errors: ["not_found"],
-      handle: async ({ rpc, params }) => whyView(await rpc({ id: taskIdFrom(params.id) })),
+      handle: async ({ rpc, params }) => WHY.value(await rpc({ id: taskIdFrom(params.id) })),
     },
     listTaskLogs: {
       summary: "Read a task's logs",
@@ -180,7 +180,7 @@ export const taskSection = {
       errors: ["not_found", "invalid_cursor"],
       handle: async ({ rpc, params, request, reply }) => {
         const query = logsRequestFrom(taskIdFrom(params.id), request.query);
-        return sendJson(reply, logJson(await rpc(query)));
+        return sendJson(reply, TASK_LOG.json(await rpc(query)));
       },
     },
     cancelTask: {

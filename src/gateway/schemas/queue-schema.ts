@@ -1,7 +1,6 @@
 // What PUT /queues/{name} takes, and queues in the form that HTTP shows.
 import { z } from "zod";
 import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
-import { QUEUE } from "../../contract/resources/queue.js";
 import type { LimitQueueRequest } from "../../gen/mesh/v1/queue_service.js";
 import { ignoredField, repeatedName, requireSameName, validated } from "../http/validated.js";
 
@@ -60,5 +59,3 @@ export function limitsFrom(
     },
   };
 }
-
-export const queueView = QUEUE.value;
