@@ -1,5 +1,5 @@
 import { expect, it } from "vitest";
-import { taskJson } from "../../src/contract/resources/task.js";
+import { TASK as FIELDS, taskJson } from "../../src/contract/resources/task.js";
 import { OnDependencyFailure, Task, TaskStatus } from "../../src/gen/mesh/v1/task.js";
 
 const TASK: Task = { ...Task.decode(new Uint8Array()), status: TaskStatus.PENDING, createdAtMs: 5 };
@@ -55,5 +55,7 @@ it.each(Object.keys(OTHER) as (keyof Task)[])(
     const byItself = taskJson(changed);
     taskJson(TASK);
     expect(taskJson(changed)).toBe(byItself);
+    expect(byItself).toBe(FIELDS.json(changed));
+    expect(taskJson(TASK)).toBe(FIELDS.json(TASK));
   },
 );
