@@ -33,7 +33,7 @@ const manifest = {
 };
 
 /**
- * Keeps only the declarations that the public API reaches. The rest refer to packages that the
+ * Bundles the declarations that the public API reaches, including those of protobuf, which the
  * application does not have.
  * @param {string} folder
  */
@@ -43,9 +43,9 @@ async function writeTypes(folder) {
   const { dts } = await import("rollup-plugin-dts");
   const bundle = await rollup({
     input: Object.fromEntries(ENTRIES.map((entry) => [entry, join(BUILD, entry, "index.d.ts")])),
-    external: /^[^./]/,
+    external: (id) => !/^[./]/.test(id) && !id.startsWith("@bufbuild/protobuf"),
     treeshake: { moduleSideEffects: false },
-    plugins: [dts()],
+    plugins: [dts({ respectExternal: true })],
   });
   await bundle.write({
     dir: folder,
