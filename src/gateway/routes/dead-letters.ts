@@ -2,8 +2,7 @@
 import { z } from "zod";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { splitList } from "../../contract/input/text-rule.js";
-import { deadLetterJson, pageEnd } from "../../contract/resources/task.js";
-import type { DeadLetterGroup } from "../../gen/mesh/v1/task_selection.js";
+import { DEAD_LETTER_GROUP, deadLetterJson, pageEnd } from "../../contract/resources/task.js";
 import type { DeadLetterSelection } from "../../gen/mesh/v1/task_service.js";
 import { validated } from "../http/validated.js";
 import { name, pageLimit, plainText } from "../schemas/query-schema.js";
@@ -82,7 +81,11 @@ export const deadLetterSection = {
       errors: ["invalid_cursor"],
       handle: async ({ rpc, request }) => {
         const { groups, nextCursor, searched } = await rpc(groupsRequestFrom(request.query));
-        return { groups: groups.map(groupView), nextCursor: nextCursor || null, searched };
+        return {
+          groups: groups.map(DEAD_LETTER_GROUP.value),
+          nextCursor: nextCursor || null,
+          searched,
+        };
       },
     },
     retryDeadLetters: {
@@ -115,12 +118,3 @@ export const deadLetterSection = {
     },
   },
 } satisfies Section;
-
-function groupView({ error, firstDiedAtMs, lastDiedAtMs, ...group }: DeadLetterGroup) {
-  return {
-    ...group,
-    error: { name: error?.name ?? "", message: error?.message ?? "" },
-    firstDiedAt: new Date(firstDiedAtMs).toISOString(),
-    lastDiedAt: new Date(lastDiedAtMs).toISOString(),
-  };
-}
