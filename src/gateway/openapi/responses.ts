@@ -5,7 +5,6 @@ import {
   anId,
   aNode,
   count,
-  date,
   leader,
   redisState,
   schemaOf,
@@ -14,6 +13,7 @@ import { QUEUE } from "../../contract/resources/queue.js";
 import { SCHEDULE } from "../../contract/resources/schedule.js";
 import { CLUSTER, COUNTS, VERIFICATION, WORKERS } from "../../contract/resources/cluster.js";
 import { STATISTICS } from "../../contract/resources/statistics.js";
+import { DEAD_LETTER_GROUP } from "../../contract/resources/task.js";
 
 export * from "../../contract/resources/schemas.js";
 export { overview } from "./overview.js";
@@ -34,29 +34,7 @@ export const health = z.object({
   reasons: z.array(z.string()).meta({ description: "Why it is not healthy.", examples: [[]] }),
 });
 
-export const group = z
-  .object({
-    id: z.string().describe("Use as `group` in a query or filter."),
-    type: z.string(),
-    count,
-    error: z.object({ name: z.string(), message: z.string() }),
-    lastTaskId: z.string(),
-    firstDiedAt: date,
-    lastDiedAt: date,
-  })
-  .meta({
-    examples: [
-      {
-        id: "5d0c2f4e9b1a7c38",
-        type: "process",
-        count: 12,
-        error: { name: "Error", message: "order 17 is gone" },
-        lastTaskId: "01JD3V7Z8Q4W2N6T5R9XKBMCFA",
-        firstDiedAt: "2030-01-30T12:00:00.000Z",
-        lastDiedAt: "2030-01-31T12:00:00.000Z",
-      },
-    ],
-  });
+export const group = schemaOf(DEAD_LETTER_GROUP);
 
 export const taken = {
   ids: z.array(anId).describe("Dead tasks affected by the call."),
