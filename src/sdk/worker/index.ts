@@ -26,4 +26,5 @@ export {
   RetryAfterError,
   type TaskLog,
 } from "../../worker/attempts/handler.js";
+export type { HandlerFields } from "../../contract/resources/submission.js";
 export * from "../../contract/task-types/index.js";
