@@ -1,5 +1,9 @@
 // Follows every task field from submission to response. The fixtures are typed so that a new field
 // must be added to them.
+import { spawnSync } from "node:child_process";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
 import fc from "fast-check";
 import { ulid } from "ulid";
 import { expect, it } from "vitest";
@@ -112,12 +116,26 @@ it("formats times as Date does", () => {
 });
 
 it("compiles only a table that fits its message", () => {
+  const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-tables-"));
+  const file = path.join(folder, "tables.mts");
+  const lines = [
+    `import { count, table, text } from "${path.resolve("src/contract/resources/fields.js")}";`,
+    "const rows = table<{ name: string; size?: number }>();",
+    "rows({ name: text, size: count.optional() });",
+    "rows({ name: text });",
+    "rows({ name: text, size: count });",
+    "rows({ name: text, size: count.optional(), colour: text });",
+  ];
+  writeFileSync(file, lines.join("\n"));
+  const tsc = path.resolve("node_modules/@typescript/native/bin/tsc");
+  const args = [tsc, "--strict", "--noEmit", "--skipLibCheck", "--module", "nodenext", file];
+  const { stdout } = spawnSync(process.execPath, args, { cwd: folder, encoding: "utf8" });
+  rmSync(folder, { recursive: true });
+
+  expect(stdout.match(/(?<=^tables\.mts\()\d+/gm)).toEqual(["4", "5", "6"]);
+});
+
+it("omits an absent optional field", () => {
   const rows = table<{ name: string; size?: number }>();
-  // @ts-expect-error: size has no row
-  rows({ name: text });
-  // @ts-expect-error: size may be undefined
-  rows({ name: text, size: count });
-  // @ts-expect-error: the message has no colour
-  rows({ name: text, size: count.optional(), colour: text });
   expect(rows({ name: text, size: count.optional() }).json({ name: "a" })).toBe('{"name":"a"}');
 });

@@ -113,16 +113,19 @@ type Values<Table> = {
   [Name in Exclude<keyof Table, OptionalNames<Table>>]: ValueOf<Table[Name]>;
 } & { [Name in OptionalNames<Table>]?: Exclude<ValueOf<Table[Name]>, undefined> };
 
+type TableOf<Message, Unlisted extends keyof Message> = <Table extends Rows<Message>>(
+  rows: Table & NoInfer<Checked<Message, keyof Table, Unlisted>>,
+) => Codec<Message, { readonly [Name in keyof Values<Table>]: Values<Table>[Name] }>;
+
 /**
  * Declares the public fields of a message, in JSON order.
  * `Unlisted` names the protobuf fields that are private or appear under another name.
  */
-// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- used by the returned function
-export function table<Message, Unlisted extends keyof Message = never>() {
-  return <Table extends Rows<Message>>(
-    rows: Table & NoInfer<Checked<Message, keyof Table, Unlisted>>,
-  ): Codec<Message, { readonly [Name in keyof Values<Table>]: Values<Table>[Name] }> =>
-    objectCodec<Message>(rows) as Codec<Message, never>;
+export function table<Message, Unlisted extends keyof Message = never>(): TableOf<
+  Message,
+  Unlisted
+> {
+  return (rows) => objectCodec<Message>(rows) as Codec<Message, never>;
 }
 
 const MAX_REMEMBERED_LENGTH = 64;

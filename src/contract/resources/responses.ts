@@ -39,3 +39,8 @@ export interface TaskEventJson extends Pick<
   readonly index: number;
   readonly ended?: Pick<AttemptJson, "attempt" | "outcome" | "error"> | undefined;
 }
+
+/** Checks that an object schema of the gateway declares every field of a body. */
+export interface SchemaKeys<Body> {
+  readonly shape: Record<keyof Body, unknown>;
+}

@@ -1,5 +1,6 @@
 // /dead-letters: look at what has failed for good, run it again, drop it.
 import { z } from "zod";
+import type { DeadLetterPage, GroupPage, SchemaKeys } from "../../contract/resources/responses.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { splitList } from "../../contract/input/text-rule.js";
 import { DEAD_LETTER_GROUP, deadLetterJson, pageEnd } from "../../contract/resources/task.js";
@@ -64,7 +65,11 @@ export const deadLetterSection = {
       description: "Most recently submitted first.",
       query: deadLettersQuery,
       response: ({ nextCursor, searched, deadLetter }) =>
-        z.object({ deadLetters: z.array(deadLetter), nextCursor, searched }),
+        z.object({
+          deadLetters: z.array(deadLetter),
+          nextCursor,
+          searched,
+        }) satisfies SchemaKeys<DeadLetterPage>,
       errors: ["invalid_cursor"],
       handle: async ({ mesh, request, reply }) => {
         const page = await mesh.call("listTasks", deadLettersRequestFrom(request.query));
@@ -77,7 +82,7 @@ export const deadLetterSection = {
       description: "Grouped by type and error, largest group first.",
       query: groupsQuery,
       response: ({ nextCursor, searched, group }) =>
-        z.object({ groups: z.array(group), nextCursor, searched }),
+        z.object({ groups: z.array(group), nextCursor, searched }) satisfies SchemaKeys<GroupPage>,
       errors: ["invalid_cursor"],
       handle: async ({ rpc, request }) => {
         const { groups, nextCursor, searched } = await rpc(groupsRequestFrom(request.query));

@@ -5,6 +5,7 @@ import { limitsFrom, queueLimits } from "../schemas/queue-schema.js";
 import { requireBody } from "../http/request-body.js";
 import { invalidFields } from "../http/problem.js";
 import { z } from "zod";
+import type { QueuePage, SchemaKeys } from "../../contract/resources/responses.js";
 import { present } from "../../rpc/calls/answers.js";
 import type { Section } from "./endpoint.js";
 
@@ -16,7 +17,8 @@ export const queueSection = {
       summary: "List queues",
       description: "Sorted by name.",
       query: namedPageQuery,
-      response: ({ nextCursor, queue }) => z.object({ queues: z.array(queue), nextCursor }),
+      response: ({ nextCursor, queue }) =>
+        z.object({ queues: z.array(queue), nextCursor }) satisfies SchemaKeys<QueuePage>,
       handle: async ({ rpc, request }) => {
         const { queues, nextAfter } = await rpc(namedPageFrom(request.query));
         return { queues: queues.map(QUEUE.value), nextCursor: nextAfter || null };

@@ -7,6 +7,7 @@ import { SCHEDULE } from "../../contract/resources/schedule.js";
 import { scheduleFrom, schedule as scheduleBody } from "../schemas/schedule-schema.js";
 import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";
+import type { SchedulePage, SchemaKeys } from "../../contract/resources/responses.js";
 import type { Section } from "./endpoint.js";
 
 export const scheduleSection = {
@@ -18,7 +19,7 @@ export const scheduleSection = {
       description: "Sorted by name.",
       query: namedPageQuery,
       response: ({ nextCursor, schedule }) =>
-        z.object({ schedules: z.array(schedule), nextCursor }),
+        z.object({ schedules: z.array(schedule), nextCursor }) satisfies SchemaKeys<SchedulePage>,
       handle: async ({ rpc, request, reply }) => {
         const { schedules, nextAfter } = await rpc(namedPageFrom(request.query));
         const next = nextAfter === "" ? "null" : JSON.stringify(nextAfter);

@@ -19,6 +19,7 @@ import { listRequestFrom, filterBody, filterOf, listQuery } from "../schemas/tas
 import { WHY } from "../../contract/resources/why.js";
 import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";
+import type { TaskPage, SchemaKeys } from "../../contract/resources/responses.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import { present } from "../../rpc/calls/answers.js";
@@ -113,7 +114,7 @@ export const taskSection = {
         "A page may be short or empty if few tasks match. Continue until `nextCursor` is null.",
       query: listQuery,
       response: ({ nextCursor, searched, task }) =>
-        z.object({ tasks: z.array(task), nextCursor, searched }),
+        z.object({ tasks: z.array(task), nextCursor, searched }) satisfies SchemaKeys<TaskPage>,
       errors: ["invalid_cursor"],
       handle: async ({ rpc, request, reply }) => {
         const page = await rpc(listRequestFrom(request.query));

@@ -1,6 +1,5 @@
 // State that a supervising thread can read and change while the handlers' thread is blocked: which attempt
 // is executing, and which ones may still start. A host in another process has no such cell.
-import { own } from "../attempts/own-builtins.js";
 import type { AttemptNumber } from "./messages.js";
 
 /** Handlers may replace globals. */
@@ -52,14 +51,4 @@ export class SharedCell {
   recall(last: AttemptNumber): AttemptNumber {
     return Number(exchange(this.#decided, 0, toBigInt(last)));
   }
-}
-
-// The monotonic clock of the machine, which all its threads and processes read alike: each one's
-// performance.now() counts from a start of its own.
-
-const NS_PER_MS = 1_000_000;
-
-/** Milliseconds since some moment of the machine's past. */
-export function machineMs(): number {
-  return Number(own.machineNs()) / NS_PER_MS;
 }

@@ -101,7 +101,7 @@ test("the files of a module are found without running it", async () => {
   const file = await moduleOf({
     "a.ts": `import { b } from "./b.ts"; export * from './lib/c.js'; const d = await import("./d.json", {}); import "zod"; (((`,
     "b.ts": 'import "./a.ts"; import "./missing.ts"; import "./node_modules/x.js";',
-    "lib/c.js": 'require("../../e"); throw new Error("not run")',
+    "lib/c.js": 'require("../e"); throw new Error("not run")',
     "d.json": "{}",
     "e.js": "",
     "node_modules/x.js": "",
