@@ -41,6 +41,7 @@ const OPTIONS = {
   requires: ["gpu"],
   deadlineMs: 9_000,
   uniqueKey: "unique",
+  concurrencyKey: "tenant",
   metadata: { order: "1042" },
 } satisfies Required<TaskOptions>;
 
@@ -81,7 +82,12 @@ it("returns every option in the task and in a schedule's template", () => {
 });
 
 it("delivers every handler field to an external worker", () => {
-  const fields: Required<HandlerFields> = { queue: "mail", priority: 7, metadata: { a: "b" } };
+  const fields: Required<HandlerFields> = {
+    concurrencyKey: "tenant",
+    queue: "mail",
+    priority: 7,
+    metadata: { a: "b" },
+  };
   const sent = withHandlerFields(fields, TaskToRun.decode(new Uint8Array()));
   expect(TaskToRun.decode(TaskToRun.encode(sent).finish())).toMatchObject(fields);
 });

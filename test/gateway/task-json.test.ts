@@ -37,6 +37,7 @@ const OTHER: Required<Task> = {
   idempotencyKey: "other",
   deadlineAtMs: 11,
   uniqueKey: "other",
+  concurrencyKey: "other",
   after: ["other"],
   onDependencyFailure: OnDependencyFailure.RUN,
   waitsFor: ["other"],

@@ -24,7 +24,7 @@ const NO_LIMITS: QueueLimits = { concurrency: 0, rate: undefined, weight: 1 };
 
 export const QUEUE = table<
   Queue & QueueControls & QueueLimits,
-  "controls" | "limits" | "configured"
+  "perKey" | "controls" | "limits" | "configured"
 >()({
   name: text.example("mail"),
   paused: flag,

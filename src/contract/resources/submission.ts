@@ -33,6 +33,7 @@ export interface TaskOptions {
   readonly deadlineMs?: number | undefined;
   /** If an unfinished task has this key, it is returned instead of creating a new one. */
   readonly uniqueKey?: string | undefined;
+  readonly concurrencyKey?: string | undefined;
   /** Up to 16 string key-value pairs, stored with the task and passed to its handler. */
   readonly metadata?: Readonly<Record<string, string>> | undefined;
 }
@@ -102,6 +103,7 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
     tracestate: resolved.tracestate,
     deadlineMs: options.deadlineMs ?? undefined,
     uniqueKey: options.uniqueKey ?? "",
+    concurrencyKey: options.concurrencyKey ?? undefined,
     after: options.after?.slice() ?? [],
     onDependencyFailure: onDependencyFailure
       ? DEPENDENCY_POLICIES[onDependencyFailure]
@@ -113,6 +115,7 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
 
 /** The options that reach a task's handler. */
 export interface HandlerFields {
+  readonly concurrencyKey?: string | undefined;
   readonly queue: string;
   /** 0 to 9, 9 first. */
   readonly priority: number;
@@ -131,5 +134,6 @@ export function withHandlerFields<Target extends object>(
   result.queue = source.queue;
   result.priority = source.priority;
   result.metadata = source.metadata;
+  result.concurrencyKey = source.concurrencyKey;
   return result;
 }

@@ -153,6 +153,7 @@ export const TASK = table<Task, "unopened">()({
   parent: textOrNull.describe("The task whose handler submitted this one."),
   metadata: textMap.example({ order: "1042" }),
   deadlineAt: time.nullable().from((task) => task.deadlineAtMs),
+  concurrencyKey: textOrNull,
   uniqueKey: textOrNull,
   after: texts,
   onDependencyFailure: literal("cancel", "run").nullable().from(dependencyPolicy),
@@ -178,6 +179,7 @@ export const TASK_TEMPLATE = table<TaskDefinition, SetPerOccurrence | NotSchedul
   timeoutMs: count.nullable(0),
   requires: texts,
   deadlineMs: count.nullable(0),
+  concurrencyKey: textOrNull,
   uniqueKey: textOrNull,
   metadata: textMap,
 });
@@ -309,6 +311,7 @@ function isAlike(one: Task, other: Task): boolean {
     one.queue === other.queue &&
     one.schedule === other.schedule &&
     one.parent === other.parent &&
+    one.concurrencyKey === other.concurrencyKey &&
     isSameBackoff(one.backoff, other.backoff)
   );
 }

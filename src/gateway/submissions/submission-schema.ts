@@ -50,6 +50,7 @@ const METADATA_RULE = `must have at most ${MAX.metadata} keys`;
 
 /** What every task has, those of a schedule included. */
 export const taskTemplate = z.strictObject({
+  concurrencyKey: plainText(MAX.keyLength).nullish(),
   type: plainText(MAX.typeLength).describe("A task type that a worker has declared."),
   data: z.unknown().describe("Any JSON value, given to the handler. Default `null`.").optional(),
   queue: name.describe('Default `"default"`.').nullish(),

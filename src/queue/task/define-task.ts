@@ -103,6 +103,7 @@ export function defineTask(
     onDependencyFailure: dependencyFailure(request.onDependencyFailure, after),
     schedule: "",
     parent: request.parent,
+    concurrencyKey: checkedKey("concurrencyKey", request.concurrencyKey ?? "") || undefined,
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,
   } satisfies Complete<TaskDefinition>;

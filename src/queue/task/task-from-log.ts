@@ -39,6 +39,7 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     schedule: definition.schedule,
     parent: definition.parent,
     metadata: definition.metadata,
+    concurrencyKey: definition.concurrencyKey,
   } satisfies Complete<Omit<Task, "unopened" | "payloadHidden">>;
 }
 
@@ -82,6 +83,7 @@ export function isAlike(one: TaskDefinition, other: TaskDefinition): boolean {
     one.maxAttempts === other.maxAttempts &&
     one.timeoutMs === other.timeoutMs &&
     one.parent === other.parent &&
+    one.concurrencyKey === other.concurrencyKey &&
     one.after.length === 0 &&
     other.after.length === 0 &&
     // The default is one object for all; who names one of his own is told whole tasks.

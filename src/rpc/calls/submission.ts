@@ -49,6 +49,7 @@ const RULES: Rules<SubmitOptions> = {
   ],
   idempotencyKey: TEXT,
   uniqueKey: TEXT,
+  concurrencyKey: TEXT,
   metadata: [
     (value) => isObject(value) && Object.values(value).every(isText),
     'must be an object of strings, such as { order: "1042" }',

@@ -40,6 +40,7 @@ class Options(TypedDict, total=False):
     idempotency_key: str
     #: Submissions with the same key return the same task until it finishes.
     unique_key: str
+    concurrency_key: str
     #: IDs of tasks that must finish first.
     after: Sequence[str]
     #: What happens to this task if a dependency does not complete.

@@ -110,6 +110,7 @@ class TaskInfo:
     on_dependency_failure: Literal["cancel", "run"] | None = None
     #: Unfinished tasks in `after`.
     waits_for: tuple[str, ...] = ()
+    concurrency_key: str | None = None
 
     @classmethod
     def of(cls, task: task_pb2.Task) -> TaskInfo:
@@ -147,6 +148,7 @@ class TaskInfo:
             after=tuple(task.after),
             on_dependency_failure=("run" if runs_anyway else "cancel") if task.after else None,
             waits_for=tuple(task.waits_for),
+            concurrency_key=task.concurrency_key or None,
         )
 
 
