@@ -15,13 +15,21 @@ const benchmarks = new Map(
     .map(([name, comment]) => [name, comment.split(/[.:] /)[0] ?? ""]),
 );
 
+const [first] = process.argv.slice(2);
+const wantsHelp = first === "--help" || first === "-h";
+if (!wantsHelp && (first?.startsWith("-") ?? true)) process.argv.splice(2, 0, "headline");
+
 const [name = ""] = process.argv.slice(2);
 if (benchmarks.has(name)) await runnerImport(new URL(`${name}.ts`, folder).pathname);
 else {
   const width = Math.max(...[...benchmarks.keys()].map((one) => one.length));
-  const lines = [...benchmarks].map(([one, duty]) => `  ${one.padEnd(width)}  ${duty}\n`);
-  process.stderr.write(`npm run bench -- NAME, which is one of\n${lines.join("")}`);
-  process.exitCode = 2;
+  const lines = [...benchmarks].map(([one, summary]) => `  ${one.padEnd(width)}  ${summary}\n`);
+  const usage = `Usage: npm run bench -- [NAME] [options]\n\n${lines.join("")}`;
+  if (wantsHelp) process.stdout.write(usage);
+  else {
+    process.stderr.write(`Unknown benchmark "${name}".\n${usage}`);
+    process.exitCode = 2;
+  }
 }
 
 /** @param {string} file */

@@ -32,7 +32,7 @@ export class Floor implements LoadedSystem {
   }
 
   static async start({ redisSync, workers, concurrency }: Setting): Promise<Floor> {
-    const system = new Floor(await startRedis(redisSync));
+    const system = new Floor(await startRedis({ redisSync }));
     try {
       await system.#start(workers, concurrency);
       return system;

@@ -34,7 +34,7 @@ export class Asynq implements QueueSystem {
 
   /** The program must have been built. */
   static async start(setting: Setting): Promise<Asynq> {
-    const system = new Asynq(await startRedis(setting.redisSync), setting);
+    const system = new Asynq(await startRedis(setting), setting);
     try {
       await Promise.all([system.#client, ...system.#workers].map((one) => one.ready()));
       return system;

@@ -45,7 +45,7 @@ export class BullMq implements QueueSystem {
   }
 
   static async start(setting: Setting): Promise<BullMq> {
-    const system = new BullMq(await startRedis(setting.redisSync), setting);
+    const system = new BullMq(await startRedis(setting), setting);
     try {
       await Promise.all(system.#workers.map(ready));
       await system.#queue.waitUntilReady();
@@ -73,11 +73,22 @@ export class BullMq implements QueueSystem {
   }
 
   async idle(): Promise<void> {
-    for (;;) {
-      const counts = await this.#queue.getJobCounts(...UNFINISHED);
-      if (Object.values(counts).every((count) => count === 0)) return;
-      await pause(IDLE_POLL_MS);
-    }
+    while ((await this.unfinished()) > 0) await pause(IDLE_POLL_MS);
+  }
+
+  unfinished(): Promise<number> {
+    return this.#queue.getJobCountByTypes(...UNFINISHED);
+  }
+
+  get redisUrl(): string {
+    return this.#redis.url;
+  }
+
+  /** Replaces the worker processes with `count` new ones. */
+  async setWorkers(count: number): Promise<void> {
+    await Promise.all(this.#workers.splice(0).map(killed));
+    this.#workers.push(...Array.from({ length: count }, () => this.#worker()));
+    await Promise.all(this.#workers.map(ready));
   }
 
   running(): Promise<number> {
@@ -115,7 +126,7 @@ export class BullMq implements QueueSystem {
   parts(): Promise<readonly Part[]> {
     const workers = this.#workers.map(({ pid }) => (pid === undefined ? [] : [pid]));
     return Promise.resolve([
-      { name: "each worker", processes: workers },
+      ...(workers.length > 0 ? [{ name: "each worker", processes: workers }] : []),
       { name: "Redis", processes: [[this.#redis.pid]] },
       { name: "client", processes: [[process.pid]] },
     ]);
@@ -134,7 +145,9 @@ export class BullMq implements QueueSystem {
   }
 
   #worker(): ChildProcess {
-    return fork(WORKER, [this.#redis.port, QUEUE, this.setting.concurrency].map(String));
+    return fork(WORKER, [this.#redis.port, QUEUE, this.setting.concurrency].map(String), {
+      env: { ...process.env, ...this.setting.env },
+    });
   }
 
   /** From the last event on: one that comes before the first read would be missed else. */

@@ -9,6 +9,8 @@ export interface Setting {
   readonly concurrency: number;
   /** Worker processes; of taskmesh the nodes. */
   readonly workers: number;
+  /** Extra environment variables for servers and workers. */
+  readonly env?: NodeJS.ProcessEnv;
 }
 
 /** `process` answers a text with another, `sleep` takes `{ms}`. */

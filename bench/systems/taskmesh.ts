@@ -68,11 +68,12 @@ export class Taskmesh implements QueueSystem {
    * @param tls whether its connections have TLS, but for those to Redis
    */
   static async start(
-    { redisSync, concurrency, workers }: Setting,
+    setting: Setting,
     worker: Readonly<Record<string, unknown>> = {},
     { name = "taskmesh", tls = false } = {},
   ): Promise<Taskmesh> {
-    const redis = await startRedis(redisSync);
+    const { concurrency, workers, env } = setting;
+    const redis = await startRedis(setting);
     try {
       const mesh = await MeshProcess.start({
         nodes: workers,
@@ -81,7 +82,7 @@ export class Taskmesh implements QueueSystem {
           log: { level: "error", format: "json" },
           worker: { concurrency, ...worker },
         },
-        env: { REDIS_URL: redis.url },
+        env: { ...env, REDIS_URL: redis.url },
       });
       await mesh.whole();
       return new Taskmesh(name, mesh, redis);
@@ -122,6 +123,7 @@ export class Taskmesh implements QueueSystem {
   async unfinished(): Promise<number> {
     const { redisAppliedIndex, counts } = await this.#call<ClusterAnswer>("GET", "/cluster");
     if (counts === null || redisAppliedIndex < this.#index) return Infinity;
+    if (counts.dead > 0) throw new Error(`${counts.dead} tasks are dead`);
     return counts.scheduled + counts.pending + counts.running;
   }
 

@@ -25,6 +25,8 @@ export interface RedisServerOptions {
   readonly appendOnly?: boolean;
   /** Further settings, as command line arguments. */
   readonly args?: readonly string[];
+  /** Extra environment variables. */
+  readonly env?: NodeJS.ProcessEnv;
   /** That its clients must give; `changePassword` gives it another. */
   readonly password?: string;
   /** Watches a group in place of holding data: its configuration. */
@@ -165,7 +167,8 @@ export class RedisServer {
       ...(this.#options.args ?? []),
       ...more,
     ];
-    const child = spawn(redisBinary(), args, { stdio: "ignore" });
+    const env = { ...process.env, ...this.#options.env };
+    const child = spawn(redisBinary(), args, { stdio: "ignore", env });
     this.#child = child;
     await answering(this.url, this.#tls, child);
     // A server of another test that runs beside would answer in the place of this one.

@@ -1,0 +1,69 @@
+// The workloads of the headline benchmarks.
+import type { Hardware } from "./environments.js";
+
+/** `embedded` is the worker inside each of three nodes, or three BullMQ worker processes. */
+export type Runtime = "node" | "embedded" | "thread" | "asyncio" | "process";
+
+export interface Case {
+  readonly label: string;
+  readonly runtime: Runtime;
+  readonly concurrency: number;
+  readonly type: "noop" | "sleep_10ms";
+  readonly bytes: number;
+  /** Whether the tasks are submitted before the clock starts. */
+  readonly isBacklog: boolean;
+}
+
+export interface Suite {
+  readonly title: string;
+  readonly rival: "BullMQ" | "Celery";
+  readonly hardware: readonly Hardware[];
+  /** By the name that `--cases` accepts. */
+  readonly cases: Readonly<Record<string, Case>>;
+}
+
+function drain(concurrency: number, type: Case["type"], runtime: Runtime = "node"): Case {
+  const pool = runtime === "node" ? "" : `Python ${runtime}, `;
+  const label = `${pool}concurrency ${concurrency}, ${type === "noop" ? "no-op" : "sleeps 10 ms"}`;
+  return { label, runtime, concurrency, type, bytes: 10, isBacklog: true };
+}
+
+function payload(kilobytes: number): Case {
+  const label = `${kilobytes} KB payloads`;
+  return { ...drain(100, "noop"), label, bytes: kilobytes * 1_024, isBacklog: false };
+}
+
+export const DRAIN: Suite = {
+  title: "One worker drains a backlog",
+  rival: "BullMQ",
+  hardware: ["local", "slow-disk", "links"],
+  cases: {
+    "1": drain(1, "noop"),
+    "10": drain(10, "noop"),
+    "10-sleep": drain(10, "sleep_10ms"),
+    "100": drain(100, "noop"),
+  },
+};
+
+export const PAYLOADS: Suite = {
+  title: "Tasks are submitted in batches while workers run them",
+  rival: "BullMQ",
+  hardware: ["local"],
+  cases: {
+    batch: { ...drain(50, "noop", "embedded"), label: "small tasks, 3 workers", isBacklog: false },
+    "1kb": payload(1),
+    "10kb": payload(10),
+  },
+};
+
+export const PYTHON: Suite = {
+  title: "One Python worker drains a backlog",
+  rival: "Celery",
+  hardware: ["local"],
+  cases: {
+    thread: drain(10, "noop", "thread"),
+    "thread-sleep": drain(10, "sleep_10ms", "thread"),
+    asyncio: drain(10, "noop", "asyncio"),
+    process: drain(10, "noop", "process"),
+  },
+};

@@ -1,0 +1,141 @@
+// The command behind the headline benchmarks: runs cases in interleaved rounds and reports them.
+import { type Command, Option } from "commander";
+import { integer } from "../../src/cli/context.js";
+import { ExitError } from "../../src/cli/exit.js";
+import { print, printError } from "../../src/cli/terminal/output.js";
+import { benchmark, type OutputOptions } from "../measuring/command.js";
+import { amountText } from "../measuring/figure-text.js";
+import { profile, profilingEnv } from "../measuring/profiles.js";
+import { Results } from "../measuring/results.js";
+import type { Suite } from "./cases.js";
+import { type Contender, CONTENDERS, type Host } from "./contenders.js";
+import { HARDWARE, type Hardware, installPython, MissingTool, simulate } from "./environments.js";
+import { Trial } from "./trial.js";
+
+type SystemName = keyof typeof CONTENDERS;
+
+interface Options extends OutputOptions {
+  readonly cases?: readonly string[];
+  readonly hardware?: readonly Hardware[];
+  readonly only?: readonly SystemName[];
+  readonly rounds: number;
+  readonly durationMs: number;
+  readonly warmUpMs: number;
+  readonly cpu?: true;
+  readonly profile?: string;
+  readonly python?: string;
+}
+
+export function comparisonOf(name: string, title: string, suites: readonly Suite[]): Command {
+  const systems: readonly SystemName[] = ["taskmesh", ...new Set(suites.map(({ rival }) => rival))];
+  const cases = suites.flatMap((suite) => Object.keys(suite.cases));
+  const command = benchmark(name, `${title}.`)
+    .addOption(new Option("--cases <names...>", "run only these cases").choices(cases))
+    .addOption(
+      new Option("--hardware <names...>", "simulated hardware").choices(Object.keys(HARDWARE)),
+    )
+    .addOption(new Option("--only <names...>", "measure only these systems").choices(systems))
+    .option("--rounds <count>", "measurements per case", integer("--rounds", 1, 100), 3)
+    .option(
+      "--duration-ms <ms>",
+      "target length of a measurement",
+      integer("--duration-ms", 100, 60_000),
+      1_500,
+    )
+    .option(
+      "--warm-up-ms <ms>",
+      "warm-up per case; doubled on new servers",
+      integer("--warm-up-ms", 0, 600_000),
+      1_500,
+    )
+    .option("--cpu", "also report CPU time per task for each process")
+    .option("--profile <directory>", "profile taskmesh's Node.js processes in an extra round");
+  if (systems.includes("Celery")) {
+    command.option(
+      "--python <path>",
+      "use this interpreter instead of installing Celery and the SDK",
+    );
+  }
+  return command.action(async (options: Options) => {
+    const results = new Results(
+      title,
+      systems.filter((one) => options.only?.includes(one) ?? true),
+    );
+    for (const suite of suites) {
+      for (const hardware of options.hardware ?? suite.hardware) {
+        try {
+          await runSuite(suite, hardware, results, options);
+        } catch (error) {
+          if (!(error instanceof MissingTool)) throw error;
+          printError(`Skipped "${suite.title}" (${HARDWARE[hardware].label}): ${error.message}`);
+        }
+      }
+    }
+    if (results.rows.length === 0) throw new ExitError("nothing was measured");
+    results.print();
+    results.write(options);
+  });
+}
+
+async function runSuite(
+  suite: Suite,
+  hardware: Hardware,
+  results: Results,
+  options: Options,
+): Promise<void> {
+  const cases = Object.entries(suite.cases).filter(
+    ([name]) => options.cases?.includes(name) ?? true,
+  );
+  const names = (["taskmesh", suite.rival] as const).filter((one) => results.systems.includes(one));
+  if (cases.length === 0 || names.length === 0) return;
+  const host: Host = {
+    env: {
+      ...simulate(hardware),
+      ...(options.profile !== undefined && profilingEnv(options.profile)),
+    },
+    python: suite.rival === "Celery" ? (options.python ?? installPython()) : "",
+  };
+  const systems: Contender[] = [];
+  try {
+    for (const name of names) systems.push(await CONTENDERS[name](host));
+    for (const [at, [name, work]] of cases.entries()) {
+      const trials = systems.map((system) => new Trial(system, work, options.durationMs));
+      for (const trial of trials) await trial.warmUp(options.warmUpMs * (at === 0 ? 2 : 1));
+      await runRounds(trials, `${work.label}, ${HARDWARE[hardware].label}`, results, options);
+      const ours = trials.find(({ system }) => system.name === "taskmesh");
+      if (ours !== undefined && options.profile !== undefined) {
+        await runProfiled(ours, options.profile, `${name}-${hardware}`);
+      }
+    }
+  } finally {
+    await Promise.all(systems.map((system) => system.stop()));
+  }
+}
+
+async function runRounds(
+  trials: readonly Trial[],
+  label: string,
+  results: Results,
+  options: Options,
+): Promise<void> {
+  for (let round = 0; round < options.rounds; round += 1) {
+    const rates: string[] = [];
+    for (const trial of round % 2 === 0 ? trials : trials.toReversed()) {
+      const { name } = trial.system;
+      const { tasks, elapsedMs, cpu } = await trial.measure();
+      const rate = (1_000 * tasks) / elapsedMs;
+      results.add(name, label, "completed/s", rate);
+      if (options.cpu) results.addCpu(name, label, cpu, tasks);
+      rates.push(`${name} ${amountText(rate)}/s`);
+    }
+    print(`${label}, round ${round + 1}: ${rates.join(", ")}`);
+  }
+}
+
+async function runProfiled(trial: Trial, folder: string, prefix: string): Promise<void> {
+  const names = ["leader", "each follower", "gateway", "producer"];
+  if (trial.work.runtime === "node") names.push("worker");
+  const parts = (await trial.system.parts()).filter(({ name }) => names.includes(name));
+  const { tasks } = await trial.measure((timed) => profile(folder, prefix, parts, timed));
+  print(`Profiled ${tasks} tasks: ${folder}/${prefix}-*`);
+}

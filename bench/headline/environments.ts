@@ -1,0 +1,53 @@
+// Simulated hardware and the Python installation that the headline benchmarks run on.
+import { spawnSync } from "node:child_process";
+import { existsSync, mkdirSync } from "node:fs";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import { ExitError } from "../../src/cli/exit.js";
+
+const HERE = fileURLToPath(new URL(".", import.meta.url));
+const CACHE = path.join(HERE, "../../node_modules/.cache/bench");
+
+export const HARDWARE = {
+  local: { label: "local disk", delays: undefined },
+  "slow-disk": { label: "slow disk", delays: { BENCH_FSYNC_US: "2000" } },
+  links: { label: "1 ms links", delays: { BENCH_LINK_US: "500" } },
+} as const;
+
+export type Hardware = keyof typeof HARDWARE;
+
+/** A benchmark cannot run here. The others still can. */
+export class MissingTool extends ExitError {}
+
+/**
+ * Returns the environment variables that put a process on the given hardware.
+ * @throws MissingTool
+ */
+export function simulate(hardware: Hardware): NodeJS.ProcessEnv {
+  const { delays } = HARDWARE[hardware];
+  if (delays === undefined) return {};
+  const library = path.join(CACHE, "delays.so");
+  const flags = ["-O2", "-shared", "-fPIC", "-pthread"];
+  build("Linux and a C compiler", "cc", [...flags, "-o", library, "delays.c"]);
+  // Syncs submitted through io_uring would bypass the library.
+  return { ...delays, LD_PRELOAD: library, UV_USE_IO_URING: "0" };
+}
+
+/**
+ * Returns an interpreter that has Celery and this checkout's Python package.
+ * @throws MissingTool
+ */
+export function installPython(): string {
+  const needs = "Python 3.11 with venv and pip";
+  const folder = path.join(CACHE, "venv");
+  const python = path.join(folder, "bin/python");
+  if (!existsSync(path.join(folder, "bin/pip"))) build(needs, "python3", ["-m", "venv", folder]);
+  build(needs, python, ["-m", "pip", "install", "-r", "requirements.txt", "../../clients/python"]);
+  return python;
+}
+
+function build(needs: string, program: string, args: readonly string[]): void {
+  mkdirSync(CACHE, { recursive: true });
+  const { status, error, stderr } = spawnSync(program, args, { cwd: HERE, encoding: "utf8" });
+  if (status !== 0) throw new MissingTool(`requires ${needs}: ${error?.message ?? stderr.trim()}`);
+}

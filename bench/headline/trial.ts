@@ -1,0 +1,91 @@
+// Times one case on one system, with as many tasks as fill the requested duration.
+import { setTimeout as sleep } from "node:timers/promises";
+import { type CpuTime, cpuTimeOf } from "../measuring/cpu-time.js";
+import { BATCH } from "../systems/workloads.js";
+import type { Case } from "./cases.js";
+import type { Contender } from "./contenders.js";
+
+const FIRST_TASKS = 200;
+/** Limits how far one unusually fast run can enlarge the next. */
+const MAX_GROWTH = 8;
+const MIN_POLL_MS = 5;
+const MAX_POLL_MS = 250;
+const STALL_MS = 60_000;
+const SETTLE = { windowMs: 100, maxCpuMs: 40, maxWindows: 30 } as const;
+
+export interface Sample {
+  readonly tasks: number;
+  readonly elapsedMs: number;
+  readonly cpu: CpuTime | undefined;
+}
+
+/** Wraps the timed part of a run. */
+export type Observer = (timed: () => Promise<void>) => Promise<void>;
+
+export class Trial {
+  #tasks = FIRST_TASKS;
+
+  constructor(
+    readonly system: Contender,
+    readonly work: Case,
+    readonly durationMs: number,
+  ) {}
+
+  /** Starts the worker and runs tasks for about `forMs`, which also calibrates the task count. */
+  async warmUp(forMs: number): Promise<void> {
+    await this.system.prepare(this.work);
+    // This run includes the worker's startup time.
+    await this.#run(1);
+    for (let leftMs = forMs; leftMs > this.durationMs / 3;) {
+      leftMs -= (await this.measure()).elapsedMs;
+    }
+  }
+
+  async measure(observe?: Observer): Promise<Sample> {
+    const sample = await this.#run(this.#tasks, observe);
+    this.#tasks = sample.tasks * Math.min(MAX_GROWTH, this.durationMs / sample.elapsedMs);
+    return sample;
+  }
+
+  async #run(atLeast: number, observe: Observer = (timed) => timed()): Promise<Sample> {
+    const { system, work } = this;
+    const unit = work.runtime === "embedded" ? BATCH : work.concurrency;
+    const tasks = Math.ceil(atLeast / unit) * unit;
+    if (work.isBacklog) {
+      await system.pause();
+      await system.submit(work, tasks);
+      while ((await system.unfinished()) === Infinity) await sleep(MIN_POLL_MS);
+    }
+    const parts = await system.parts();
+    let elapsedMs = 0;
+    let cpu: CpuTime | undefined;
+    await observe(async () => {
+      cpu = await cpuTimeOf(parts, async () => {
+        const startedMs = performance.now();
+        await (work.isBacklog ? system.resume() : system.submit(work, tasks));
+        await this.#finished(tasks, startedMs);
+        elapsedMs = performance.now() - startedMs;
+      });
+    });
+    // Background work, such as a snapshot, must not slow down the other system's turn.
+    for (let window = 0; window < SETTLE.maxWindows; window += 1) {
+      const used = await cpuTimeOf(parts, () => sleep(SETTLE.windowMs));
+      if ((used?.allMs ?? 0) <= SETTLE.maxCpuMs) break;
+    }
+    return { tasks, elapsedMs, cpu };
+  }
+
+  /** Polls rarely at first and often near the predicted end, because polling costs CPU time. */
+  async #finished(tasks: number, startedMs: number): Promise<void> {
+    for (;;) {
+      const left = await this.system.unfinished();
+      if (left === 0) return;
+      const elapsedMs = performance.now() - startedMs;
+      if (elapsedMs > this.durationMs + STALL_MS) {
+        throw new Error(`${this.system.name} stalled with ${left} of ${tasks} tasks unfinished`);
+      }
+      const remainingMs = left === Infinity ? 0 : (elapsedMs * left) / Math.max(1, tasks - left);
+      await sleep(Math.max(MIN_POLL_MS, Math.min(MAX_POLL_MS, elapsedMs, remainingMs / 3)));
+    }
+  }
+}
