@@ -5,6 +5,7 @@ import type { Readable, Writable } from "node:stream";
 import { fileURLToPath } from "node:url";
 import { Redis } from "ioredis";
 import { descendantsOf } from "../../test/support/process-tree.js";
+import { waitFor } from "../../test/support/wait-for.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { forget, remember } from "../measuring/interrupted.js";
 import { BullMq } from "../systems/bullmq.js";
@@ -80,8 +81,12 @@ class Program {
     if ((await this.#lines?.next())?.done !== false) throw new Error(`${this.#command} exited`);
   }
 
+  get pid(): number | undefined {
+    return this.#child?.pid;
+  }
+
   parts(): readonly Part[] {
-    const pid = this.#child?.pid;
+    const { pid } = this;
     if (pid === undefined) return [];
     return [{ name: this.name, processes: [[pid, ...descendantsOf(pid).map((one) => one.pid)]] }];
   }
@@ -107,9 +112,8 @@ async function startTaskmesh({ env, python }: Host): Promise<Contender> {
   await producer.run(...program);
   return {
     name: system.name,
-    prepare({ runtime, concurrency }) {
+    async prepare({ runtime, concurrency }) {
       if (runtime === "embedded") return worker.stop();
-      if (runtime === "node") return worker.run(...program, String(concurrency));
       const pool = runtime === "process" ? "process" : "thread";
       const options = [
         "-A",
@@ -121,7 +125,14 @@ async function startTaskmesh({ env, python }: Host): Promise<Contender> {
         "-l",
         "error",
       ];
-      return worker.run(python, "-m", "taskmesh", "worker", ...options);
+      if (runtime === "node") await worker.run(...program, String(concurrency));
+      else await worker.run(python, "-m", "taskmesh", "worker", ...options);
+      await waitFor("the new worker has replaced the previous one", async () => {
+        const active = (await system.mesh.http.workers()).filter(({ state }) => state === "active");
+        return (
+          active.length === SETTING.workers + 1 && active.some(({ pid }) => pid === worker.pid)
+        );
+      });
     },
     async submit(work, tasks) {
       if (work.runtime === "embedded") return submitInBatches(system, tasks);
