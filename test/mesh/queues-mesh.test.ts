@@ -157,7 +157,15 @@ describe("named queues", { timeout: 120_000 }, () => {
 
     const none = { scheduled: 0, pending: 0, running: 0, completed: 0, dead: 0, cancelled: 0 };
     expect(first.queues).toEqual([
-      { name: "listed-a", paused: false, concurrency: null, rate: null, weight: 7, counts: none },
+      {
+        name: "listed-a",
+        paused: false,
+        concurrency: null,
+        rate: null,
+        weight: 7,
+        perKey: null,
+        counts: none,
+      },
     ]);
     expect(rest.queues[0]).toMatchObject({
       name: "listed-b",

@@ -8,7 +8,7 @@ export const SUBMISSION_LIMITS = {
   /** Characters of a type or a label. */
   typeLength: 128,
   labels: 16,
-  /** Characters of an idempotency key or a unique key. */
+  /** Characters of an idempotency, unique or concurrency key. */
   keyLength: 256,
   priority: 9,
   attempts: 1_000,

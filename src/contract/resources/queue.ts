@@ -1,5 +1,10 @@
 // The public fields of a queue.
-import type { QueueControls, QueueLimits, RateLimit } from "../../gen/mesh/v1/queue.js";
+import type {
+  PerKeyLimits,
+  QueueControls,
+  QueueLimits,
+  RateLimit,
+} from "../../gen/mesh/v1/queue.js";
 import type { Queue, QueueTaskCounts } from "../../gen/mesh/v1/queue_service.js";
 import { count, flag, type JsonOf, present, table, text } from "./fields.js";
 
@@ -20,17 +25,24 @@ const RATE = table<RateLimit>()({
   burst: count.example(1),
 });
 
+const PER_KEY = table<PerKeyLimits>()({
+  concurrency: count.nullable(0).example(2),
+  rate: RATE.nullable(),
+  ordered: flag,
+});
+
 const NO_LIMITS: QueueLimits = { concurrency: 0, rate: undefined, weight: 1 };
 
 export const QUEUE = table<
   Queue & QueueControls & QueueLimits,
-  "perKey" | "controls" | "limits" | "configured"
+  "controls" | "limits" | "configured"
 >()({
   name: text.example("mail"),
   paused: flag,
   concurrency: count.nullable(0).example(3),
   rate: RATE.nullable(),
   weight: count.example(2),
+  perKey: PER_KEY.nullable().describe("Limits that apply to each concurrency key."),
   counts: TASK_COUNTS.nullable().describe("Null while Redis is unavailable."),
 }).via((queue: Queue) => {
   const controls = present(queue.controls);
@@ -38,3 +50,30 @@ export const QUEUE = table<
 });
 
 export type QueueJson = JsonOf<typeof QUEUE>;
+
+type Nullable<Fields> = { readonly [Name in keyof Fields]?: Fields[Name] | null | undefined };
+type GivenRate = Pick<RateLimit, "count" | "perMs"> & Nullable<{ burst: number }>;
+type GivenLimits = Nullable<{
+  concurrency: number;
+  rate: GivenRate;
+  weight: number;
+  perKey: Nullable<{ concurrency: number; rate: GivenRate; ordered: boolean }>;
+}>;
+
+/** Encodes limits from HTTP, the SDK or the config. An omitted `perKey` keeps the rule; null removes it. */
+export function wireLimits({ concurrency, rate, weight, perKey }: GivenLimits): QueueLimits {
+  const limits = { concurrency: concurrency ?? 0, rate: wireRate(rate), weight: weight ?? 0 };
+  if (perKey === undefined) return limits;
+  return {
+    ...limits,
+    perKey: {
+      concurrency: perKey?.concurrency ?? 0,
+      rate: wireRate(perKey?.rate),
+      ordered: perKey?.ordered ?? false,
+    },
+  };
+}
+
+function wireRate(rate: GivenLimits["rate"]): RateLimit | undefined {
+  return rate ? { ...rate, burst: rate.burst ?? 0 } : undefined;
+}

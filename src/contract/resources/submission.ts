@@ -33,6 +33,7 @@ export interface TaskOptions {
   readonly deadlineMs?: number | undefined;
   /** If an unfinished task has this key, it is returned instead of creating a new one. */
   readonly uniqueKey?: string | undefined;
+  /** A tenant or account. Keys in a queue take turns, and its `perKey` limits apply to each. */
   readonly concurrencyKey?: string | undefined;
   /** Up to 16 string key-value pairs, stored with the task and passed to its handler. */
   readonly metadata?: Readonly<Record<string, string>> | undefined;
@@ -115,10 +116,11 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
 
 /** The options that reach a task's handler. */
 export interface HandlerFields {
-  readonly concurrencyKey?: string | undefined;
   readonly queue: string;
   /** 0 to 9, 9 first. */
   readonly priority: number;
+  /** Undefined if the task has no key. */
+  readonly concurrencyKey?: string | undefined;
   /** The submitted metadata. */
   readonly metadata: Readonly<Record<string, string>>;
 }

@@ -128,6 +128,7 @@ export const TASK = table<Task, "unopened">()({
   id: taskId,
   type: text.example("process"),
   data: payload.example("Hello World"),
+  concurrencyKey: textOrNull,
   queue: text.example("default"),
   priority: count.describe("9 runs first.").example(5),
   status: STATUS.describe(
@@ -153,7 +154,6 @@ export const TASK = table<Task, "unopened">()({
   parent: textOrNull.describe("The task whose handler submitted this one."),
   metadata: textMap.example({ order: "1042" }),
   deadlineAt: time.nullable().from((task) => task.deadlineAtMs),
-  concurrencyKey: textOrNull,
   uniqueKey: textOrNull,
   after: texts,
   onDependencyFailure: literal("cancel", "run").nullable().from(dependencyPolicy),
@@ -260,7 +260,7 @@ export function pageEnd({ nextCursor, searched }: ListTasksResponse): string {
   return `"nextCursor":${cursor.json(nextCursor)},"searched":${searched}`;
 }
 
-/** The tasks of a batch usually differ only in id, type and data, so the rest is written once. */
+/** The tasks of a batch usually differ only in id, type, data and key, so the rest is written once. */
 let lastNew: { readonly task: Task; readonly tail: string } | undefined;
 
 /** A task as JSON text without the closing brace, so that the caller can append members. */
@@ -274,8 +274,8 @@ export function openTaskJson(task: Task): string {
   return headJson(task) + lastNew.tail;
 }
 
-function headJson({ id, type, data }: Task): string {
-  return `{"id":${text.json(id)},"type":${text.json(type)},"data":${payload.json(data)}`;
+function headJson({ id, type, data, concurrencyKey }: Task): string {
+  return `{"id":${text.json(id)},"type":${text.json(type)},"data":${payload.json(data)},"concurrencyKey":${textOrNull.json(concurrencyKey)}`;
 }
 
 /** Together with `isAlike`, this must cover every field; test/gateway/task-json.test.ts checks it. */
@@ -311,7 +311,6 @@ function isAlike(one: Task, other: Task): boolean {
     one.queue === other.queue &&
     one.schedule === other.schedule &&
     one.parent === other.parent &&
-    one.concurrencyKey === other.concurrencyKey &&
     isSameBackoff(one.backoff, other.backoff)
   );
 }

@@ -70,7 +70,7 @@ export const deadLetterSection = {
           nextCursor,
           searched,
         }) satisfies SchemaKeys<DeadLetterPage>,
-      errors: ["invalid_cursor"],
+      errors: ["invalid_cursor", "not_upgraded"],
       handle: async ({ mesh, request, reply }) => {
         const page = await mesh.call("listTasks", deadLettersRequestFrom(request.query));
         const letters = page.tasks.map(deadLetterJson).join(",");
@@ -83,7 +83,7 @@ export const deadLetterSection = {
       query: groupsQuery,
       response: ({ nextCursor, searched, group }) =>
         z.object({ groups: z.array(group), nextCursor, searched }) satisfies SchemaKeys<GroupPage>,
-      errors: ["invalid_cursor"],
+      errors: ["invalid_cursor", "not_upgraded"],
       handle: async ({ rpc, request }) => {
         const { groups, nextCursor, searched } = await rpc(groupsRequestFrom(request.query));
         return {

@@ -34,7 +34,8 @@ export const queueSection = {
     },
     limitQueue: {
       summary: "Set queue limits",
-      description: "Omitted limits are removed.",
+      description: "Omitted limits are removed, except `perKey`: send null to remove it.",
+      errors: ["not_upgraded"],
       body: {
         schema: queueLimits,
         examples: {
@@ -43,7 +44,8 @@ export const queueSection = {
             rate: { count: 10, perMs: 1_000 },
             weight: 2,
           },
-          "No limits": {},
+          "Two at a time per key": { perKey: { concurrency: 2 } },
+          "No limits": { perKey: null },
         },
       },
       response: ({ queue }) => queue,

@@ -115,7 +115,7 @@ export const taskSection = {
       query: listQuery,
       response: ({ nextCursor, searched, task }) =>
         z.object({ tasks: z.array(task), nextCursor, searched }) satisfies SchemaKeys<TaskPage>,
-      errors: ["invalid_cursor"],
+      errors: ["invalid_cursor", "not_upgraded"],
       handle: async ({ rpc, request, reply }) => {
         const page = await rpc(listRequestFrom(request.query));
         return sendJson(
@@ -142,7 +142,7 @@ export const taskSection = {
           nextCursor,
           searched: searched.optional(),
         }),
-      errors: ["invalid_cursor"],
+      errors: ["invalid_cursor", "not_upgraded"],
       handle: changeTasks,
     },
     getTask: {

@@ -1,8 +1,40 @@
 // What PUT /queues/{name} takes, and queues in the form that HTTP shows.
 import { z } from "zod";
+import { ORDERED_CONCURRENCY_RULE } from "../../contract/input/concurrency-keys.js";
+import { wireLimits } from "../../contract/resources/queue.js";
 import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
 import type { LimitQueueRequest } from "../../gen/mesh/v1/queue_service.js";
 import { ignoredField, repeatedName, requireSameName, validated } from "../http/validated.js";
+
+const rate = z.strictObject({
+  count: z.int().min(1).max(MAX.rateCount).describe("Starts."),
+  perMs: z.int().min(1).max(MAX.ratePerMs).describe("Length of the rate window, in milliseconds."),
+  burst: z
+    .int()
+    .min(1)
+    .max(MAX.rateCount)
+    .describe("Number of tasks that may start together after an idle period.")
+    .nullish(),
+});
+
+const perKey = z
+  .strictObject({
+    concurrency: z
+      .int()
+      .min(1)
+      .max(MAX.concurrency)
+      .describe("Maximum number of running tasks per key.")
+      .nullish(),
+    rate: rate.describe("Rate limit on task starts per key.").nullish(),
+    ordered: z
+      .boolean()
+      .describe("Run each key's tasks one at a time, in submission order.")
+      .nullish(),
+  })
+  .refine(({ ordered, concurrency }) => ordered !== true || (concurrency ?? 1) <= 1, {
+    path: ["concurrency"],
+    error: ORDERED_CONCURRENCY_RULE,
+  });
 
 /** The body of PUT /queues/{name}. */
 export const queueLimits = z.strictObject({
@@ -12,27 +44,17 @@ export const queueLimits = z.strictObject({
     .max(MAX.concurrency)
     .describe("Maximum number of running tasks across the mesh.")
     .nullish(),
-  rate: z
-    .strictObject({
-      count: z.int().min(1).max(MAX.rateCount).describe("Starts."),
-      perMs: z
-        .int()
-        .min(1)
-        .max(MAX.ratePerMs)
-        .describe("Length of the rate window, in milliseconds."),
-      burst: z
-        .int()
-        .min(1)
-        .max(MAX.rateCount)
-        .describe("Number of tasks that may start together after an idle period.")
-        .nullish(),
-    })
-    .nullish(),
+  rate: rate.nullish(),
   weight: z
     .int()
     .min(1)
     .max(MAX.weight)
     .describe("Share of task starts relative to other queues. Default 1.")
+    .nullish(),
+  perKey: perKey
+    .describe(
+      "Limits for each `concurrencyKey`. Omit it to keep them, or send null to remove them.",
+    )
     .nullish(),
   name: repeatedName,
   paused: z
@@ -42,20 +64,16 @@ export const queueLimits = z.strictObject({
   counts: ignoredField,
 });
 
-/** What is not named has no limit, and weight 1. @throws HttpProblem 422 naming every field at fault */
+/** @throws HttpProblem 422 naming every field at fault */
 export function limitsFrom(
   name: string,
   body: unknown,
 ): LimitQueueRequest & { readonly paused: boolean | undefined } {
-  const { concurrency, rate, weight, paused, name: nameInBody } = validated(queueLimits, body);
+  const { paused, name: nameInBody, ...limits } = validated(queueLimits, body);
   requireSameName(name, nameInBody);
   return {
     name,
     paused: paused ?? undefined,
-    limits: {
-      concurrency: concurrency ?? 0,
-      rate: rate ? { ...rate, burst: rate.burst ?? 0 } : undefined,
-      weight: weight ?? 0,
-    },
+    limits: wireLimits(limits),
   };
 }

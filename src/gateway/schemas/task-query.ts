@@ -51,6 +51,9 @@ const filterFields = {
   worker: listOf(workerId)
     .describe("Filter by the worker of the current or last attempt.")
     .optional(),
+  concurrencyKey: plainText(SUBMISSION_LIMITS.keyLength)
+    .describe("Filter by one concurrency key, matched exactly.")
+    .optional(),
   from: date.describe("Submitted at this date or later.").optional(),
   to: date.describe("Submitted before this date.").optional(),
   q: searchText
@@ -109,6 +112,7 @@ export function filterOf(
     types: asked.type ?? [],
     queues: asked.queue ?? [],
     workerIds: asked.worker ?? [],
+    concurrencyKey: asked.concurrencyKey,
     fromMs: asked.from,
     toMs: asked.to,
     text: asked.q ?? "",

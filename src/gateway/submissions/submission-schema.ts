@@ -50,7 +50,6 @@ const METADATA_RULE = `must have at most ${MAX.metadata} keys`;
 
 /** What every task has, those of a schedule included. */
 export const taskTemplate = z.strictObject({
-  concurrencyKey: plainText(MAX.keyLength).nullish(),
   type: plainText(MAX.typeLength).describe("A task type that a worker has declared."),
   data: z.unknown().describe("Any JSON value, given to the handler. Default `null`.").optional(),
   queue: name.describe('Default `"default"`.').nullish(),
@@ -87,6 +86,11 @@ export const taskTemplate = z.strictObject({
     .nullish(),
   uniqueKey: plainText(MAX.keyLength)
     .describe("If an unfinished task has this key, it is returned instead of creating a new one.")
+    .nullish(),
+  concurrencyKey: plainText(MAX.keyLength)
+    .describe(
+      "A tenant or account. Keys take turns, and the queue's `perKey` limits apply to each.",
+    )
     .nullish(),
 } satisfies Record<keyof TaskOptions | "type" | "data", z.ZodType>);
 
@@ -216,6 +220,7 @@ const CHECKS: ReadonlyMap<string, Check> = new Map([
   ["delayMs", integer(0, MAX.aheadMs)],
   ["idempotencyKey", text(MAX.keyLength)],
   ["uniqueKey", text(MAX.keyLength)],
+  ["concurrencyKey", text(MAX.keyLength)],
 ]);
 
 /** True only for what the schema takes, and takes as it is; the strings in `data` are not looked at. */

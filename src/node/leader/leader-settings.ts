@@ -1,4 +1,5 @@
 // What the configuration means for a leader.
+import { wireLimits } from "../../contract/resources/queue.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import type { Config } from "../../platform/config/schema.js";
 import type { BalancerSettings } from "../../queue/balancing/policies.js";
@@ -23,16 +24,7 @@ export function leaderSettings(config: Config): LeaderSettings {
     retention,
     agingMs: queue.agingMs,
     balancer: balancerSettings(balancer),
-    queues: new Map(
-      Object.entries(queues).map(([name, { concurrency, rate, weight }]) => [
-        name,
-        {
-          concurrency: concurrency ?? 0,
-          rate: rate && { ...rate, burst: rate.burst ?? 0 },
-          weight,
-        },
-      ]),
-    ),
+    queues: new Map(Object.entries(queues).map(([name, given]) => [name, wireLimits(given)])),
     maxUnappliedBytes: limits.unappliedBytes,
     defaults: {
       maxAttempts: retries.maxAttempts,

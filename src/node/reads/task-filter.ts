@@ -13,6 +13,7 @@ import {
 import type { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
 import type { Order } from "../../queue/redis/search/sequence-index.js";
 import type { TaskFilter } from "../../queue/redis/search/task-filter.js";
+import { checkedConcurrencyKey } from "../../queue/task/define-task.js";
 
 const NO_FILTER = AskedFilter.decode(new Uint8Array());
 
@@ -55,6 +56,7 @@ export function taskFilterOf(asked: AskedFilter | undefined): TaskFilter {
     types,
     queues,
     workerIds,
+    concurrencyKey: checkedConcurrencyKey(rest.concurrencyKey),
     ids: [...new Set(ids)],
     text,
     error,

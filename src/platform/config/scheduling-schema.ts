@@ -1,5 +1,6 @@
 // The configuration sections for queues, retries and limits.
 import { z } from "zod";
+import { ORDERED_CONCURRENCY_RULE } from "../../contract/input/concurrency-keys.js";
 import { NAME, NAME_RULE } from "../../contract/input/identifiers.js";
 import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
 import { milliseconds } from "./value-types.js";
@@ -19,6 +20,36 @@ export const queue = z
   })
   .prefault({});
 
+const rate = z.strictObject({
+  count: z.int().min(1).max(MAX.rateCount).describe("Starts."),
+  perMs: milliseconds(1, MAX.ratePerMs).describe("Rate limit period in milliseconds."),
+  burst: z
+    .int()
+    .min(1)
+    .max(MAX.rateCount)
+    .optional()
+    .describe("Maximum burst of starts after an idle period."),
+});
+
+const perKey = z
+  .strictObject({
+    concurrency: z
+      .int()
+      .min(1)
+      .max(MAX.concurrency)
+      .describe("Maximum number of running tasks per key.")
+      .optional(),
+    rate: rate.describe("Rate limit on task starts per key.").optional(),
+    ordered: z
+      .boolean()
+      .describe("Run each key's tasks one at a time, in submission order.")
+      .optional(),
+  })
+  .refine(({ ordered, concurrency }) => ordered !== true || (concurrency ?? 1) <= 1, {
+    path: ["concurrency"],
+    error: ORDERED_CONCURRENCY_RULE,
+  });
+
 const queueLimits = z.strictObject({
   concurrency: z
     .int()
@@ -26,25 +57,14 @@ const queueLimits = z.strictObject({
     .max(MAX.concurrency)
     .optional()
     .describe("Maximum concurrent tasks of the queue across the mesh. Default: no limit."),
-  rate: z
-    .strictObject({
-      count: z.int().min(1).max(MAX.rateCount).describe("Starts."),
-      perMs: milliseconds(1, MAX.ratePerMs).describe("Rate limit period in milliseconds."),
-      burst: z
-        .int()
-        .min(1)
-        .max(MAX.rateCount)
-        .optional()
-        .describe("Maximum burst of starts after an idle period."),
-    })
-    .optional()
-    .describe("Rate limit on task starts. Default: no limit."),
+  rate: rate.optional().describe("Rate limit on task starts. Default: no limit."),
   weight: z
     .int()
     .min(1)
     .max(MAX.weight)
     .default(1)
     .describe("Share of task starts relative to a queue with weight 1."),
+  perKey: perKey.optional().describe("Limits that apply to each concurrency key."),
 });
 
 export const queues = z

@@ -1,5 +1,11 @@
 // What clients set for queues, as the leader takes it: checked, its defaults resolved, and put into
 // the log.
+import {
+  hasKeyLimits,
+  keysNotSupported,
+  NO_KEY_LIMITS,
+  ORDERED_CONCURRENCY_RULE,
+} from "../../contract/input/concurrency-keys.js";
 import { QueueError, requireThat } from "../../contract/errors.js";
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
@@ -7,9 +13,11 @@ import type { Command, ConfigureQueueCommand } from "../../gen/mesh/v1/command.j
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import {
   QueueControls as Controls,
+  type PerKeyLimits,
   type QueueLimits,
   type RateLimit,
 } from "../../gen/mesh/v1/queue.js";
+import { KEYS_SINCE, SPOKEN_VERSION } from "../state/mesh-version.js";
 import {
   DEFAULT_WEIGHT,
   MAX_CONFIGURED_QUEUES,
@@ -39,9 +47,15 @@ interface Operated {
 export class QueueControls {
   readonly #table: QueueTable;
   readonly #operations: QueueOperations;
+  readonly #version: () => number;
   #underWay = 0;
 
-  constructor(table: QueueTable, operations: QueueOperations) {
+  constructor(
+    table: QueueTable,
+    operations: QueueOperations,
+    version = (): number => SPOKEN_VERSION,
+  ) {
+    this.#version = version;
     this.#table = table;
     this.#operations = operations;
   }
@@ -54,15 +68,18 @@ export class QueueControls {
   }
 
   /**
-   * Puts these limits in the place of those that were; the queue stays paused if it is.
+   * Replaces the limits, but keeps `perKey` if it is absent. A paused queue stays paused.
    *
-   * @throws QueueError "invalid_field", "too_many_items", "overloaded"
+   * @throws QueueError "invalid_field", "too_many_items", "overloaded", "not_upgraded"
    */
   limit(
     operation: Operation | undefined,
     name: string,
     limits: QueueLimits | undefined,
   ): Promise<Controls> {
+    if (hasKeyLimits(limits?.perKey) && this.#version() < KEYS_SINCE) {
+      throw keysNotSupported("perKey");
+    }
     return this.#configure(operation, {
       name,
       paused: undefined,
@@ -117,13 +134,29 @@ function resolvedLimits(limits: QueueLimits = NO_LIMITS): QueueLimits {
   const isBounded = concurrency <= MAX.concurrency;
   requireThat(isBounded, "concurrency", `must be at most ${MAX.concurrency}`);
   requireThat(weight <= MAX.weight, "weight", `must be 1 to ${MAX.weight}`);
-  return { concurrency, rate: rate === undefined ? undefined : resolvedRate(rate), weight };
+  const perKey = limits.perKey && resolvedPerKey(limits.perKey);
+  return { concurrency, rate: rate && resolvedRate(rate, "rate"), weight, perKey };
 }
 
-function resolvedRate({ count, perMs, burst }: RateLimit): RateLimit {
-  requireThat(count >= 1 && count <= MAX.rateCount, "rate.count", `must be 1 to ${MAX.rateCount}`);
-  requireThat(perMs >= 1 && perMs <= MAX.ratePerMs, "rate.perMs", `must be 1 to ${MAX.ratePerMs}`);
-  requireThat(burst <= MAX.rateCount, "rate.burst", `must be 1 to ${MAX.rateCount}`);
+function resolvedPerKey({ concurrency, rate, ordered }: PerKeyLimits): PerKeyLimits {
+  const field = "perKey.concurrency";
+  requireThat(concurrency <= MAX.concurrency, field, `must be at most ${MAX.concurrency}`);
+  requireThat(!ordered || concurrency <= 1, field, ORDERED_CONCURRENCY_RULE);
+  return { concurrency, rate: rate && resolvedRate(rate, "perKey.rate"), ordered };
+}
+
+function resolvedRate({ count, perMs, burst }: RateLimit, field: string): RateLimit {
+  requireThat(
+    count >= 1 && count <= MAX.rateCount,
+    `${field}.count`,
+    `must be 1 to ${MAX.rateCount}`,
+  );
+  requireThat(
+    perMs >= 1 && perMs <= MAX.ratePerMs,
+    `${field}.perMs`,
+    `must be 1 to ${MAX.ratePerMs}`,
+  );
+  requireThat(burst <= MAX.rateCount, `${field}.burst`, `must be 1 to ${MAX.rateCount}`);
   const ownBurst = Math.min(MAX.rateCount, Math.max(1, Math.floor((count * BURST_MS) / perMs)));
   return { count, perMs, burst: burst === 0 ? ownBurst : burst };
 }
@@ -138,19 +171,23 @@ const NOTHING: QueueLimits = { ...NO_LIMITS, weight: 0 };
 export function configuredChanges(
   table: Pick<QueueTable, "get" | "all">,
   configuration: ReadonlyMap<string, QueueLimits>,
+  version: number = SPOKEN_VERSION,
 ): readonly ConfigureQueueCommand[] {
   const changes: ConfigureQueueCommand[] = [];
   for (const [name, given] of configuration) {
-    const limits = resolvedLimits(given);
+    const usesKeys = version >= KEYS_SINCE && hasKeyLimits(given.perKey);
+    const limits = resolvedLimits(usesKeys ? given : { ...given, perKey: undefined });
     const before = table.get(name)?.configured;
     if (before !== undefined && isEqualLimits(before, limits)) continue;
-    changes.push({ name, paused: undefined, limits, configured: limits });
+    // A rule that was set only at run time stays.
+    const perKey = limits.perKey ?? (before?.perKey && NO_KEY_LIMITS);
+    changes.push({ name, paused: undefined, limits: { ...limits, perKey }, configured: limits });
   }
   for (const { name, limits = NO_LIMITS, configured } of table.all()) {
     if (configured === undefined || configuration.has(name)) continue;
     // What people have set since stays.
     const isOwn = isEqualLimits(limits, configured);
-    const left = isOwn ? NO_LIMITS : undefined;
+    const left = isOwn ? { ...NO_LIMITS, perKey: configured.perKey && NO_KEY_LIMITS } : undefined;
     changes.push({ name, paused: undefined, limits: left, configured: NOTHING });
   }
   return changes;

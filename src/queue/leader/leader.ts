@@ -64,6 +64,8 @@ export class QueueLeader {
   readonly #sync: RedisSync;
   #sweep: NodeJS.Timeout | undefined;
   #closed = false;
+  /** The mesh version at which the configured limits were last proposed. Per-key limits wait for theirs. */
+  #configuredVersion: number | undefined;
 
   constructor(parts: LeaderParts) {
     this.#parts = parts;
@@ -131,7 +133,7 @@ export class QueueLeader {
       claimedAt: (id) => foresight.claimedAt(id),
       redis: () => ({ state: progress.state, isRead: backlog.open }),
     });
-    this.queues = new QueueControls(parts.queues, operations);
+    this.queues = new QueueControls(parts.queues, operations, parts.version);
     this.schedules = new Schedules({
       table: parts.schedules,
       now,
@@ -244,6 +246,7 @@ export class QueueLeader {
   committed(changes: readonly QueueChange[]): void {
     this.#foresight.committed(changes);
     this.attempts.committed();
+    if (this.#configuredVersion !== undefined) this.#followConfiguration();
     this.#recorder?.flush();
     // Behind what this turn has yet to put off, the news of the commit.
     queueMicrotask(() => this.#redisTurn.request());
@@ -261,7 +264,10 @@ export class QueueLeader {
 
   #followConfiguration(): void {
     const { queues, settings } = this.#parts;
-    for (const value of configuredChanges(queues, settings.queues ?? new Map())) {
+    const version = this.#parts.version?.() ?? SPOKEN_VERSION;
+    if (version === this.#configuredVersion) return;
+    this.#configuredVersion = version;
+    for (const value of configuredChanges(queues, settings.queues ?? new Map(), version)) {
       // The next leader looks again.
       this.command({ $case: "configureQueue", value }).catch(() => undefined);
     }

@@ -1,7 +1,8 @@
 // What follows from the definition of a task alone, so that every node says the same of it.
+import { keysNotSupported } from "../../contract/input/concurrency-keys.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
-import { METADATA_SINCE } from "./mesh-version.js";
+import { KEYS_SINCE, METADATA_SINCE } from "./mesh-version.js";
 
 /** How long an idempotency key stands for the task that was submitted with it, milliseconds. */
 export const IDEMPOTENCY_WINDOW_MS = 24 * 60 * 60 * 1000;
@@ -32,6 +33,9 @@ export function dependsOnOthers({
  * @throws QueueError "not_upgraded"
  */
 export function asSpoken(definition: TaskDefinition, version: number): TaskDefinition {
+  if (version < KEYS_SINCE && definition.concurrencyKey !== undefined) {
+    throw keysNotSupported("concurrencyKey");
+  }
   if (version >= METADATA_SINCE) return definition;
   if (Object.keys(definition.metadata).length === 0) return { ...definition, parent: "" };
   const message = "metadata requires every node to support it: upgrade the other nodes, or omit it";

@@ -18,8 +18,7 @@ export const RECLAIM_SINCE = 3;
 export const LONG_LEASES_SINCE = 3;
 /** From this version on, the log and snapshots record the task types that workers declare. */
 export const TYPES_SINCE = 3;
-/** From this version on, tasks can have a concurrency key and queues can have per-key limits. */
-export const KEYS_SINCE = 3;
+export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 
 /** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */
 export class VersionTooNew extends Error {

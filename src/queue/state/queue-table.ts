@@ -1,6 +1,7 @@
 // What is set for named queues, as every node holds it in memory: it changes only by applying the
 // log, so that a pause outlives the leader, and a new leader's rate limits go on where the last one's
 // were.
+import { hasKeyLimits } from "../../contract/input/concurrency-keys.js";
 import type { CommandBatch, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import type {
   QueueControls,
@@ -17,6 +18,13 @@ export const NO_LIMITS: QueueLimits = { concurrency: 0, rate: undefined, weight:
 interface Entry {
   readonly controls: QueueControls & { readonly limits: QueueLimits };
   rate: RateState;
+}
+
+/** Clients that predate per-key limits omit them, so only an empty rule removes them. */
+function changedLimits(before: QueueLimits, change: QueueLimits | undefined): QueueLimits {
+  if (change === undefined) return before;
+  const perKey = change.perKey ?? before.perKey;
+  return { ...change, perKey: hasKeyLimits(perKey) ? perKey : undefined };
 }
 
 export class QueueTable {
@@ -75,7 +83,7 @@ export class QueueTable {
     const after = {
       name,
       paused: paused ?? before?.controls.paused ?? false,
-      limits: limits ?? before?.controls.limits ?? NO_LIMITS,
+      limits: changedLimits(before?.controls.limits ?? NO_LIMITS, limits),
       configured:
         configured?.weight === 0 ? undefined : (configured ?? before?.controls.configured),
     };
@@ -128,7 +136,14 @@ export class QueueTable {
 
 /** Of limits whose defaults are resolved. */
 export function isEqualLimits(a: QueueLimits, b: QueueLimits): boolean {
-  return a.concurrency === b.concurrency && a.weight === b.weight && isEqualRate(a.rate, b.rate);
+  return (
+    a.concurrency === b.concurrency &&
+    a.weight === b.weight &&
+    isEqualRate(a.rate, b.rate) &&
+    a.perKey?.concurrency === b.perKey?.concurrency &&
+    a.perKey?.ordered === b.perKey?.ordered &&
+    isEqualRate(a.perKey?.rate, b.perKey?.rate)
+  );
 }
 
 function isEqualRate(a: RateLimit | undefined, b: RateLimit | undefined): boolean {

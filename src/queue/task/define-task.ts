@@ -103,10 +103,17 @@ export function defineTask(
     onDependencyFailure: dependencyFailure(request.onDependencyFailure, after),
     schedule: "",
     parent: request.parent,
-    concurrencyKey: checkedKey("concurrencyKey", request.concurrencyKey ?? "") || undefined,
+    concurrencyKey: checkedConcurrencyKey(request.concurrencyKey),
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,
   } satisfies Complete<TaskDefinition>;
+}
+
+/** An empty key is usually a missing tenant id. Ignoring it would exempt the task from its limits. */
+export function checkedConcurrencyKey(key: string | undefined): string | undefined {
+  if (key === undefined) return undefined;
+  requireThat(key !== "", "concurrencyKey", "must not be empty: give a key, or omit it");
+  return checkedKey("concurrencyKey", key);
 }
 
 function checkedKey(field: string, key: string): string {

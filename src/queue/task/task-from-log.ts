@@ -71,7 +71,7 @@ function waitingStatus(definition: TaskDefinition, nowMs: number): TaskStatus {
 
 /**
  * Whether two new tasks differ only in fields that the caller restores from its own request (see
- * `SubmitTaskResult.like`). Released clients fix that list, so every new field is compared here.
+ * `SubmitTaskResult.like`). A new field may join that list only if released clients cannot set it.
  */
 export function isAlike(one: TaskDefinition, other: TaskDefinition): boolean {
   return (
@@ -83,7 +83,6 @@ export function isAlike(one: TaskDefinition, other: TaskDefinition): boolean {
     one.maxAttempts === other.maxAttempts &&
     one.timeoutMs === other.timeoutMs &&
     one.parent === other.parent &&
-    one.concurrencyKey === other.concurrencyKey &&
     one.after.length === 0 &&
     other.after.length === 0 &&
     // The default is one object for all; who names one of his own is told whole tasks.

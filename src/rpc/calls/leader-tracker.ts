@@ -20,6 +20,7 @@ export class LeaderTracker {
   /** Term in which `address` led; an answer of an earlier one is old news. */
   #term = 0;
   #meshId: string | undefined;
+  #version = 0;
   #looking: Promise<void> | undefined;
   #timer: NodeJS.Timeout | undefined;
 
@@ -45,6 +46,11 @@ export class LeaderTracker {
     return this.#meshId;
   }
 
+  /** The mesh version that a node last reported; 0 before that. */
+  get version(): number {
+    return this.#version;
+  }
+
   /** Address of the leader, as far as is known. */
   get leader(): string | undefined {
     return this.#address;
@@ -63,11 +69,12 @@ export class LeaderTracker {
    */
   learn(
     cluster: Pick<GetClusterResponse, "leaderAddress" | "term"> &
-      Partial<Pick<GetClusterResponse, "meshId">> &
+      Partial<Pick<GetClusterResponse, "meshId" | "version">> &
       Parameters<Peers["learn"]>[0],
   ): void {
     this.#peers.learn(cluster);
     this.#meshId = cluster.meshId ?? this.#meshId;
+    this.#version = cluster.version ?? this.#version;
     if (cluster.leaderAddress === "" || cluster.term < this.#term) return;
     this.#term = cluster.term;
     this.#address = cluster.leaderAddress;

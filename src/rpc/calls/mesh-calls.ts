@@ -1,5 +1,6 @@
 // What can be asked of the mesh: submissions that stay one task however often they are sent, reads, changes, and
 // power over the cluster. Made once for everybody, or for each caller whose calls are handed on.
+import { KEYS_SINCE, keysNotSupported } from "../../contract/input/concurrency-keys.js";
 import type { PeerPool } from "../transport/client-pool.js";
 import { stubOf } from "../transport/unary-client.js";
 import { taskIds } from "../transport/task-ids.js";
@@ -19,6 +20,9 @@ import type { GivenUp, Submit } from "../../platform/tracing/send-spans.js";
 import type { LeaderTracker } from "./leader-tracker.js";
 import { CALL_TRY_MS, HEALTH_RETRY_MS, HEALTH_TRY_MS, WAIT_SLACK_MS } from "./fixed-bounds.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
+import { checkingKeys, keyFieldOf } from "./key-support.js";
+import { MeshRefusal } from "./mesh-refusal.js";
+import { problemFrom } from "../transport/status.js";
 import type { Peers } from "./peers.js";
 import { present } from "./answers.js";
 import { batchSender, SubmissionBatcher, type SubmissionTracing } from "./submission-batcher.js";
@@ -54,7 +58,7 @@ export class MeshCalls {
     const { pool, peers, leaders, recent, retryForMs, spans } = parts;
     this.#parts = parts;
     this.#caller = new MeshCaller(pool, peers, leaders, retryForMs);
-    const send = batchSender(this.#caller);
+    const send = checkingKeys(batchSender(this.#caller), () => this.#supportsKeys());
     const batcher = new SubmissionBatcher(spans?.calling(send) ?? send);
     const submit: Submit = (item, signal) => batcher.submit(item, signal);
     const traced = spans?.submitting(submit);
@@ -69,12 +73,24 @@ export class MeshCalls {
    * Calls a unary operation. Submissions use `submit`, which makes them safe to resend.
    * @throws MeshRefusal if the mesh rejects the call or does not respond in time
    */
-  call<Name extends Exclude<UnaryName, "submitTask" | "submitTasks">>(
+  async call<Name extends Exclude<UnaryName, "submitTask" | "submitTasks">>(
     name: Name,
     request: RequestOf<Name>,
     limits?: CallLimits,
   ): Promise<ResponseOf<Name>> {
+    const field = keyFieldOf(request);
+    if (field !== undefined && !(await this.#supportsKeys(limits))) {
+      throw new MeshRefusal(problemFrom(keysNotSupported(field)));
+    }
     return this.#caller.invoke(name, request, limits);
+  }
+
+  async #supportsKeys(limits?: CallLimits): Promise<boolean> {
+    const { leaders } = this.#parts;
+    if (leaders.version >= KEYS_SINCE) return true;
+    const cluster = await this.#caller.invoke("getCluster", { withoutCounts: true }, limits);
+    leaders.learn(cluster);
+    return cluster.version >= KEYS_SINCE;
   }
 
   /**

@@ -40,6 +40,8 @@ interface Queued {
 
 export class SubmissionBatcher {
   readonly #send: SendBatch;
+  /** Concurrent calls can overtake each other, so each concurrency key is in at most one. */
+  readonly #keysInFlight = new Set<string>();
   #queue: Queued[] = [];
   #queuedItems = 0;
   #queuedBytes = 0;
@@ -99,19 +101,31 @@ export class SubmissionBatcher {
 
   #flush(): void {
     while (this.#inFlight < MAX_BATCHES_IN_FLIGHT && this.#queue.length > 0) {
+      if (this.#hasKeyInFlight(this.#queue[0]?.items ?? [])) return;
       const batch = this.#take();
       if (batch.length === 0) continue;
       this.#inFlight += 1;
-      this.#send(batch.flatMap(({ items }) => items))
+      const sent = batch.flatMap(({ items }) => items);
+      const keys = sent.map((item) => item.concurrencyKey).filter((key) => key !== undefined);
+      for (const key of keys) this.#keysInFlight.add(key);
+      this.#send(sent)
         .then(
           (results) => settle(batch, results),
           (error: unknown) => batch.forEach(({ items, answer }) => answer(allFailed(items, error))),
         )
         .finally(() => {
           this.#inFlight -= 1;
+          for (const key of keys) this.#keysInFlight.delete(key);
           this.#flush();
         });
     }
+  }
+
+  #hasKeyInFlight(items: readonly SubmitTaskRequest[]): boolean {
+    const keys = this.#keysInFlight;
+    return (
+      keys.size > 0 && items.some(({ concurrencyKey: key }) => key !== undefined && keys.has(key))
+    );
   }
 
   #take(): Queued[] {
@@ -121,7 +135,7 @@ export class SubmissionBatcher {
     for (const { items, sizeBytes: ownBytes } of this.#queue) {
       const isTooMuch =
         itemCount + items.length > MAX_BATCH_ITEMS || sizeBytes + ownBytes > MAX_BATCH_BYTES;
-      if (count > 0 && isTooMuch) break;
+      if (count > 0 && (isTooMuch || this.#hasKeyInFlight(items))) break;
       itemCount += items.length;
       sizeBytes += ownBytes;
       count += 1;

@@ -47,7 +47,16 @@ function mayBeOf(item: SubmitTaskRequest, { task, created }: SubmitTaskResponse)
 /** A new task of which the leader has said no more than that it is like this one: what tells them apart is what was sent. */
 function likeTask(
   { task, created, index }: SubmitTaskResponse,
-  { id, type, data, requires, idempotencyKey, uniqueKey, metadata }: SubmitTaskRequest,
+  {
+    id,
+    type,
+    data,
+    requires,
+    idempotencyKey,
+    uniqueKey,
+    concurrencyKey,
+    metadata,
+  }: SubmitTaskRequest,
 ): SubmitTaskResponse | undefined {
   if (task === undefined || !created) return undefined;
   return {
@@ -59,6 +68,7 @@ function likeTask(
       requires,
       idempotencyKey,
       uniqueKey,
+      concurrencyKey,
       metadata,
     },
     created,

@@ -21,7 +21,7 @@ export {
   UnavailableError,
 } from "../../rpc/calls/client-errors.js";
 export type { CallOptions } from "./open-calls.js";
-export type { Queue, QueueCounts, QueueLimits, Queues } from "./queues.js";
+export type { PerKeyLimits, Queue, QueueCounts, QueueLimits, Queues } from "./queues.js";
 export type { Schedule, ScheduledTask, ScheduleOptions, Schedules } from "./schedules.js";
 export type { Attempt, Task, TaskStatus } from "../../contract/task-types/task.js";
 export type { EndedAttempt, TaskChange, TaskChanges, WatchFilter } from "./task-changes.js";

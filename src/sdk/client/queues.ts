@@ -1,4 +1,5 @@
 // Named queues as a client sees them and sets them. A queue need not be created: it is there once it is named.
+import { QUEUE, wireLimits } from "../../contract/resources/queue.js";
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
@@ -7,8 +8,11 @@ import type { Queue as WireQueue } from "../../gen/mesh/v1/queue_service.js";
 import { PAGE_ITEMS } from "./fixed-bounds.js";
 import type { CallOptions, OpenCalls } from "./open-calls.js";
 import {
+  FLAG,
   hasEach,
   holdTo,
+  isArray,
+  isObject,
   requireText,
   type Rules,
   WHOLE,
@@ -27,6 +31,18 @@ export interface QueueLimits {
     | undefined;
   /** Share of task starts relative to other queues. */
   readonly weight?: number | undefined;
+  /** Limits for each `concurrencyKey`. Omit it to keep the current ones, or pass null to remove them. */
+  readonly perKey?: PerKeyLimits | null | undefined;
+}
+
+/** Limits that apply separately to each concurrency key in a queue. */
+export interface PerKeyLimits {
+  /** Maximum number of running tasks per key. */
+  readonly concurrency?: number | null | undefined;
+  /** Rate limit on task starts per key. */
+  readonly rate?: QueueLimits["rate"] | null;
+  /** Run each key's tasks one at a time, in submission order. */
+  readonly ordered?: boolean | undefined;
 }
 
 export interface Queue {
@@ -36,6 +52,7 @@ export interface Queue {
   readonly concurrency: number | null;
   readonly rate: { readonly count: number; readonly perMs: number; readonly burst: number } | null;
   readonly weight: number;
+  readonly perKey: (Pick<Queue, "concurrency" | "rate"> & { readonly ordered: boolean }) | null;
   /** Task counts by state; null while Redis is unavailable. */
   readonly counts: QueueCounts | null;
 }
@@ -49,7 +66,12 @@ const LIMITS: Rules<QueueLimits> = {
   concurrency: WHOLE,
   rate: [hasEach("count", "perMs"), "must be an object with count and perMs"],
   weight: WHOLE,
+  perKey: [
+    (value) => isObject(value) && !isArray(value),
+    "must be an object, or null to remove it",
+  ],
 };
+const PER_KEY: Rules<PerKeyLimits> = { concurrency: WHOLE, rate: LIMITS.rate, ordered: FLAG };
 
 export class Queues {
   readonly #mesh: MeshCalls;
@@ -68,7 +90,7 @@ export class Queues {
       const answer = await this.#calls.run(options, ({ limits }) =>
         this.#mesh.call("listQueues", page, limits),
       );
-      return { items: answer.queues.map(queueFrom), next: answer.nextAfter };
+      return { items: answer.queues.map(QUEUE.value), next: answer.nextAfter };
     });
   }
 
@@ -77,17 +99,17 @@ export class Queues {
     const { queue } = await this.#calls.run(options, ({ limits }) =>
       this.#mesh.call("getQueue", { name }, limits),
     );
-    return queueFrom(present(queue));
+    return QUEUE.value(present(queue));
   }
 
-  /** Replaces all limits of the queue. */
+  /** Replaces the limits of the queue, but keeps `perKey` if it is omitted. */
   async limit(name: string, limits: QueueLimits, options: CallOptions = {}): Promise<Queue> {
-    const given = withoutNulls(limits);
-    holdTo(LIMITS, given);
-    const { concurrency = 0, rate, weight = 0 } = given;
-    if (rate !== undefined) holdTo(RATE, withoutNulls(rate), "rate.");
-    const wireRate = rate && { ...rate, burst: rate.burst ?? 0 };
-    const asked = { concurrency, rate: wireRate, weight };
+    holdTo(LIMITS, withoutNulls(limits));
+    const { rate, perKey } = limits;
+    if (rate) holdTo(RATE, withoutNulls(rate), "rate.");
+    if (perKey) holdTo(PER_KEY, withoutNulls(perKey), "perKey.");
+    if (perKey?.rate) holdTo(RATE, withoutNulls(perKey.rate), "perKey.rate.");
+    const asked = wireLimits(limits);
     return this.#change(name, options, (operation, limits) =>
       this.#mesh.call("limitQueue", { name, limits: asked, operation }, limits),
     );
@@ -118,18 +140,6 @@ export class Queues {
     requireText("name", name);
     const operation = newOperation(Date.now());
     const { queue } = await this.#calls.run(options, ({ limits }) => change(operation, limits));
-    return queueFrom(present(queue));
+    return QUEUE.value(present(queue));
   }
-}
-
-function queueFrom({ controls, counts }: WireQueue): Queue {
-  const { concurrency = 0, rate, weight = 1 } = controls?.limits ?? {};
-  return {
-    name: controls?.name ?? "",
-    paused: controls?.paused ?? false,
-    concurrency: concurrency === 0 ? null : concurrency,
-    rate: rate ?? null,
-    weight,
-    counts: counts ?? null,
-  };
 }

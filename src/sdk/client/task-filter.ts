@@ -20,6 +20,8 @@ export interface TaskFilter {
   readonly queue?: OneOrMore<string> | undefined;
   /** Worker of the current or last attempt. */
   readonly worker?: OneOrMore<string> | undefined;
+  /** One concurrency key, matched exactly. */
+  readonly concurrencyKey?: string | undefined;
   /** Submitted at this time or later. */
   readonly from?: Date | undefined;
   /** Submitted before this time. */
@@ -47,6 +49,7 @@ const RULES: Rules<TaskFilter> = {
   type: NAMES,
   queue: NAMES,
   worker: NAMES,
+  concurrencyKey: TEXT,
   from: TIME,
   to: TIME,
   text: TEXT,
@@ -67,6 +70,7 @@ export function selectionOf(given: TaskFilter): {
       types: listOf(filter.type),
       queues: listOf(filter.queue),
       workerIds: listOf(filter.worker),
+      concurrencyKey: filter.concurrencyKey,
       fromMs: filter.from?.getTime(),
       toMs: filter.to?.getTime(),
       text: filter.text ?? "",

@@ -11,6 +11,7 @@ import { storedStatus } from "./stored-enums.js";
 const TYPE_FIELD = 2;
 const DATA_FIELD = 3;
 const CREATED_AT_FIELD = 11;
+const CONCURRENCY_KEY_FIELD = 45;
 
 export class StateHead {
   readonly #bytes: Buffer;
@@ -51,6 +52,10 @@ export class StateHead {
 
   get type(): string {
     return this.#definitionFrom(TYPE_FIELD)?.string() ?? "";
+  }
+
+  get concurrencyKey(): string | undefined {
+    return this.#definitionFrom(CONCURRENCY_KEY_FIELD)?.string();
   }
 
   /** Milliseconds since the epoch. */

@@ -14,6 +14,7 @@ export interface TaskFilter {
   readonly queues?: readonly string[] | undefined;
   /** Nodes of the running or last attempt. */
   readonly workerIds?: readonly string[] | undefined;
+  readonly concurrencyKey?: string | undefined;
   /** Submitted at this time or later, milliseconds since the epoch. */
   readonly fromMs?: number | undefined;
   /** Submitted before this time. */
@@ -33,6 +34,7 @@ const FIELDS = Object.keys({
   types: true,
   queues: true,
   workerIds: true,
+  concurrencyKey: true,
   fromMs: true,
   toMs: true,
   text: true,
@@ -93,7 +95,8 @@ export class TaskMatcher {
     if (this.#queues?.has(head.queue) === false) return false;
     if (this.#workerIds?.has(head.workerId) === false) return false;
     if (this.#types?.has(head.type) === false) return false;
-    const { fromMs, toMs } = this.#filter;
+    const { concurrencyKey, fromMs, toMs } = this.#filter;
+    if (concurrencyKey !== undefined && head.concurrencyKey !== concurrencyKey) return false;
     if (fromMs === undefined && toMs === undefined) return true;
     const { createdAtMs } = head;
     return createdAtMs >= (fromMs ?? 0) && createdAtMs < (toMs ?? Infinity);
@@ -107,12 +110,15 @@ export class TaskMatcher {
   }
 
   #isInTask(text: TextPattern, head: StateHead): boolean {
-    const { data, idempotencyKey, uniqueKey, metadata } = seenDefinition(
-      head.definition,
-      this.#seals,
-    );
+    const {
+      data,
+      idempotencyKey,
+      uniqueKey,
+      concurrencyKey = "",
+      metadata,
+    } = seenDefinition(head.definition, this.#seals);
     return (
-      [data, idempotencyKey, uniqueKey, ...Object.values(metadata)].some((field) =>
+      [data, idempotencyKey, uniqueKey, concurrencyKey, ...Object.values(metadata)].some((field) =>
         text.isIn(field),
       ) || this.#isInError(text, head)
     );
