@@ -69,6 +69,18 @@ function randomKey(): string {
 /** What narrows a list of tasks down, as in the query of `GET /tasks`. */
 export type TaskFilter = Readonly<
   Partial<
-    Record<"status" | "type" | "queue" | "worker" | "from" | "to" | "q" | "error" | "group", string>
+    Record<
+      | "status"
+      | "type"
+      | "queue"
+      | "worker"
+      | "concurrencyKey"
+      | "from"
+      | "to"
+      | "q"
+      | "error"
+      | "group",
+      string
+    >
   >
 >;

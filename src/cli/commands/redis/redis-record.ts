@@ -151,6 +151,7 @@ export function recordLines(record: TaskRecord): string[] {
     ["requires", definition.requires.map(textOf).join(", ")],
     ["idempotency", textOf(definition.idempotencyKey)],
     ["unique key", textOf(definition.uniqueKey)],
+    ["concurrency key", textOf(definition.concurrencyKey)],
     ["schedule", definition.schedule],
     ["data", partText(record.data)],
     ["result", partText(record.result)],

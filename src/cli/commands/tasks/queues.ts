@@ -30,6 +30,11 @@ interface QueueOptions extends ClientOptions {
   readonly rate?: Rate;
   readonly burst?: number;
   readonly weight?: number;
+  readonly keyConcurrency?: number;
+  readonly keyRate?: Rate;
+  readonly keyBurst?: number;
+  readonly keyOrdered?: boolean;
+  readonly clearKeyLimits?: boolean;
 }
 
 const ACTIONS = ["show", "pause", "resume", "set"] as const;
@@ -69,7 +74,7 @@ export function queueCommand(): Command {
     .option(
       "--rate <count/time>",
       "with set: rate limit on task starts, such as 10/s or 100/min",
-      rate,
+      (text) => rate("--rate", text),
     )
     .option(
       "--burst <count>",
@@ -81,7 +86,25 @@ export function queueCommand(): Command {
       "with set: weight relative to other queues",
       integer("--weight", 1, 1_000),
     )
-    .addHelpText("after", "\nset clears every limit that you do not specify.")
+    .option(
+      "--key-concurrency <count>",
+      "with set: maximum concurrent tasks per concurrency key",
+      integer("--key-concurrency", 1, 1_000_000),
+    )
+    .option("--key-rate <count/time>", "with set: rate limit per key", (text) =>
+      rate("--key-rate", text),
+    )
+    .option(
+      "--key-burst <count>",
+      "with set and --key-rate: maximum burst per key",
+      integer("--key-burst", 1, 1_000_000),
+    )
+    .option("--key-ordered", "with set: run each key's tasks one at a time, in submission order")
+    .option("--clear-key-limits", "with set: remove the per-key limits")
+    .addHelpText(
+      "after",
+      "\nset clears every queue-wide limit that you do not specify. It keeps the per-key\nlimits unless you give a --key option, which replaces all of them.",
+    )
     .action((action: Action, name: string, options: QueueOptions) => queue(action, name, options));
 }
 
@@ -100,7 +123,7 @@ async function list(options: ListOptions): Promise<void> {
     print("no queues");
     return;
   }
-  for (const line of table(HEAD, queues.map(row))) print(line);
+  for (const line of queueTable(queues)) print(line);
   printMore(textOf(answer.nextCursor));
 }
 
@@ -109,7 +132,7 @@ async function queue(action: Action, name: string, options: QueueOptions): Promi
   const gateway = gatewayOf(options);
   const answer = await askGateway<QueueJson>(gateway, ...callOf(action, path, options));
   if (options.json === true) printJson(answer);
-  else for (const line of table(HEAD, [row(answer)])) print(line);
+  else for (const line of queueTable([answer])) print(line);
 }
 
 function callOf(
@@ -118,7 +141,10 @@ function callOf(
   options: QueueOptions,
 ): Parameters<GatewayClient["call"]> {
   const { concurrency, rate: asked, burst, weight } = options;
-  const isSetting = [concurrency, asked, burst, weight].some((value) => value !== undefined);
+  const perKey = perKeyOf(options);
+  const isSetting = [concurrency, asked, burst, weight, perKey].some(
+    (value) => value !== undefined,
+  );
   if (isSetting && action !== "set") {
     throw new ExitError(`${action} does not accept limits: use taskmesh queue set`, exitCode.usage);
   }
@@ -132,21 +158,57 @@ function callOf(
     case "resume":
       return [`${path}/${action}`, { method: "POST" }];
     case "set": {
-      const body = { concurrency, rate: asked && { ...asked, burst }, weight };
+      const body = { concurrency, rate: asked && { ...asked, burst }, weight, perKey };
       return [path, { method: "PUT", body }];
     }
   }
 }
 
+/** Undefined keeps the queue's per-key limits, and null removes them. */
+function perKeyOf(options: QueueOptions): object | null | undefined {
+  const { keyConcurrency: concurrency, keyRate, keyBurst: burst, keyOrdered: ordered } = options;
+  if (burst !== undefined && keyRate === undefined) {
+    throw new ExitError("--key-burst needs --key-rate", exitCode.usage);
+  }
+  const isSetting = [concurrency, keyRate, ordered].some((value) => value !== undefined);
+  if (options.clearKeyLimits !== true) {
+    return isSetting ? { concurrency, rate: keyRate && { ...keyRate, burst }, ordered } : undefined;
+  }
+  if (isSetting) {
+    throw new ExitError(
+      "--clear-key-limits cannot be combined with a --key option",
+      exitCode.usage,
+    );
+  }
+  return null;
+}
+
+/** Per-key limits follow the table, which has no room for them in 80 columns. */
+function queueTable(queues: readonly QueueJson[]): string[] {
+  const rules = queues.flatMap(({ name, perKey }) => {
+    if (!perKey) return [];
+    const limits = [
+      perKey.ordered ? "ordered" : "",
+      perKey.concurrency === null ? "" : `concurrency ${textOf(perKey.concurrency)}`,
+      perKey.rate === null ? "" : `rate ${rateText(perKey.rate)}`,
+    ];
+    return `${textOf(name)} per key: ${limits.filter(Boolean).join(", ")}`;
+  });
+  return [...table(HEAD, queues.map(row)), ...(rules.length > 0 ? ["", ...rules] : [])];
+}
+
+function rateText({ count, perMs }: Rate): string {
+  return `${textOf(count)}/${perText(perMs)}`;
+}
+
 function row(one: QueueJson): string[] {
   const { scheduled, pending, running, completed, dead, cancelled } = one.counts ?? {};
-  const { count, perMs } = one.rate ?? {};
   return [
     textOf(one.name),
     one.paused ? "paused" : "open",
     ...[scheduled, pending, running, completed, dead, cancelled].map(textOf),
     textOf(one.concurrency),
-    count === undefined ? "" : `${textOf(count)}/${perText(Number(perMs))}`,
+    one.rate ? rateText(one.rate) : "",
     textOf(one.weight),
   ];
 }
@@ -163,12 +225,12 @@ function perText(perMs: number): string {
   return `${perMs}ms`;
 }
 
-function rate(text: string): Rate {
+function rate(flag: string, text: string): Rate {
   const [count = "", time = "", ...rest] = text.split("/").map((part) => part.trim());
   const isOne = /^\d+$/.test(count) && Number(count) >= 1 && rest.length === 0;
   if (!isOne || time === "") {
-    throw new ExitError(`--rate ${text}: expected a rate such as 10/1s`, exitCode.usage);
+    throw new ExitError(`${flag} ${text}: expected a rate such as 10/1s`, exitCode.usage);
   }
   // "10/s" is 10/1s.
-  return { count: Number(count), perMs: duration("--rate")(/^\d/.test(time) ? time : `1${time}`) };
+  return { count: Number(count), perMs: duration(flag)(/^\d/.test(time) ? time : `1${time}`) };
 }

@@ -27,6 +27,7 @@ interface ScheduleOptions extends ClientOptions {
   readonly type?: string;
   readonly data?: string;
   readonly queue?: string;
+  readonly concurrencyKey?: string;
   readonly skipMissed?: boolean;
   readonly paused?: boolean;
   readonly delete?: boolean;
@@ -68,6 +69,7 @@ export function scheduleCommand(): Command {
     .option("--type <type>", "task type")
     .option("--data <data>", "task data as JSON; anything else is sent as a string")
     .option("--queue <name>", "task queue")
+    .option("--concurrency-key <key>", "task concurrency key")
     .option("--skip-missed", "skip runs that were missed by more than a minute")
     .option("--paused", "keep the schedule without submitting tasks")
     .option("--delete", "delete the schedule")
@@ -126,8 +128,8 @@ async function schedule(name: string, options: ScheduleOptions): Promise<void> {
 }
 
 function requestOf(options: ScheduleOptions) {
-  const { cron, timezone, type, data, queue, paused, skipMissed } = options;
-  const isPutting = [cron, timezone, type, data, queue, paused, skipMissed].some(
+  const { cron, timezone, type, data, queue, concurrencyKey, paused, skipMissed } = options;
+  const isPutting = [cron, timezone, type, data, queue, concurrencyKey, paused, skipMissed].some(
     (value) => value !== undefined,
   );
   if (options.delete === true) {
@@ -141,7 +143,12 @@ function requestOf(options: ScheduleOptions) {
       "a schedule is replaced as a whole: specify --cron, --type and every other option it needs";
     throw new ExitError(line, exitCode.usage);
   }
-  const task = { type, queue, data: data === undefined ? undefined : parseData(data) };
+  const task = {
+    type,
+    queue,
+    concurrencyKey,
+    data: data === undefined ? undefined : parseData(data),
+  };
   const misfire = skipMissed === true ? "skip" : undefined;
   return { method: "PUT", body: { cron, timezone, task, paused, misfire } } as const;
 }

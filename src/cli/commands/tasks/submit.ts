@@ -32,6 +32,7 @@ interface SubmitOptions extends ClientOptions {
   readonly idempotencyKey?: string;
   readonly deadline?: number;
   readonly unique?: string;
+  readonly concurrencyKey?: string;
   readonly after?: readonly string[];
   readonly onDependencyFailure?: string;
   readonly metadata?: Readonly<Record<string, string>>;
@@ -70,6 +71,7 @@ export function submitCommand(): Command {
       duration("--deadline"),
     )
     .option("--unique <key>", "deduplication key: if an unfinished task has it, return that task")
+    .option("--concurrency-key <key>", "tenant or account, for the queue's per-key limits")
     .option("--after <ids>", "tasks that must finish first: ID,ID", splitList)
     .addOption(
       new Option(
@@ -135,6 +137,7 @@ function requestBody(type: string, data: string | undefined, options: SubmitOpti
     idempotencyKey: options.idempotencyKey,
     deadlineMs: options.deadline,
     uniqueKey: options.unique,
+    concurrencyKey: options.concurrencyKey,
     after: options.after,
     onDependencyFailure: options.onDependencyFailure,
     metadata: options.metadata,

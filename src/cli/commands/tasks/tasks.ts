@@ -143,6 +143,7 @@ export interface TaskFilterOptions {
   readonly type?: string;
   readonly queue?: string;
   readonly worker?: string;
+  readonly concurrencyKey?: string;
   readonly from?: string;
   readonly to?: string;
   readonly search?: string;
@@ -157,6 +158,7 @@ function withTaskFilter(command: Command): Command {
     .option("--type <list>", "filter by task types (comma-separated)")
     .option("--queue <list>", "filter by queues (comma-separated)")
     .option("--worker <list>", "filter by the node of the latest attempt (comma-separated)")
+    .option("--concurrency-key <key>", "filter by concurrency key")
     .option("--from <date>", "submitted at this time or later", dateTime("--from"))
     .option("--to <date>", "submitted before this time", dateTime("--to"))
     .option("--search <text>", "match an ID or key, or search data, errors and keys for this text")
@@ -166,8 +168,8 @@ function withTaskFilter(command: Command): Command {
 
 /** Names and values as the gateway takes them. */
 function filterOf({ search, ...options }: TaskFilterOptions): Record<string, string> {
-  const { status, type, queue, worker, from, to, error, group } = options;
-  const all = { status, type, queue, worker, from, to, error, group, q: search };
+  const { status, type, queue, worker, concurrencyKey, from, to, error, group } = options;
+  const all = { status, type, queue, worker, concurrencyKey, from, to, error, group, q: search };
   return Object.fromEntries(
     Object.entries(all).filter((entry): entry is [string, string] => entry[1] !== undefined),
   );

@@ -12,6 +12,8 @@ import { call } from "../../state/calls.js";
 import { canDo } from "../../state/session.js";
 import { pauseOrResume } from "./queue.js";
 
+type Rate = NonNullable<QueueJson["rate"]>;
+
 export interface QueueControlsProps {
   readonly queue: QueueJson;
   readonly moment: Moment;
@@ -24,7 +26,7 @@ export function QueueControls({ queue, moment }: QueueControlsProps) {
   if (canAct && isChanging.value) {
     return <LimitsForm queue={queue} onEnd={() => (isChanging.value = false)} />;
   }
-  const { concurrency, rate, weight } = queue;
+  const { concurrency, rate, weight, perKey } = queue;
   return (
     <section class="controls" aria-label="Settings" ref={inSight}>
       <Facts>
@@ -34,12 +36,9 @@ export function QueueControls({ queue, moment }: QueueControlsProps) {
         <Fact name="Concurrency">
           {concurrency === null ? "no limit" : formatNumber(concurrency)}
         </Fact>
-        <Fact name="Rate limit">
-          {rate === null
-            ? "no limit"
-            : `${formatNumber(rate.count)} in ${formatSpan(rate.perMs)}, burst ${formatNumber(rate.burst)}`}
-        </Fact>
+        <Fact name="Rate limit">{rate === null ? "no limit" : rateText(rate)}</Fact>
         <Fact name="Weight">{formatNumber(weight)}</Fact>
+        <Fact name="Per key">{perKey === null ? "no limit" : perKeyText(perKey)}</Fact>
       </Facts>
       {canAct ? (
         <div class="buttons">
@@ -55,13 +54,25 @@ export function QueueControls({ queue, moment }: QueueControlsProps) {
   );
 }
 
+function rateText({ count, perMs, burst }: Rate): string {
+  return `${formatNumber(count)} in ${formatSpan(perMs)}, burst ${formatNumber(burst)}`;
+}
+
+function perKeyText({ concurrency, rate, ordered }: NonNullable<QueueJson["perKey"]>): string {
+  const parts: string[] = [];
+  if (ordered) parts.push("one at a time, in order");
+  else if (concurrency !== null) parts.push(`${formatNumber(concurrency)} at a time`);
+  if (rate !== null) parts.push(rateText(rate));
+  return parts.join("; ");
+}
+
 interface LimitsFormProps {
   readonly queue: QueueJson;
   readonly onEnd: () => void;
 }
 
 function LimitsForm({ queue, onEnd }: LimitsFormProps) {
-  const { name, concurrency, rate, weight } = queue;
+  const { name, concurrency, rate, weight, perKey } = queue;
   const save = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     const limits = limitsOf(new FormData(event.currentTarget as HTMLFormElement), queue);
@@ -70,21 +81,51 @@ function LimitsForm({ queue, onEnd }: LimitsFormProps) {
   };
   return (
     <form class="controls limits" aria-label="Limits" onSubmit={(event) => void save(event)}>
-      <Field label="Concurrency" name="concurrency" value={concurrency} hint="no limit" />
-      <Field label="Rate limit" name="count" value={rate?.count ?? null} hint="no limit" />
-      <Field
-        label="Period in seconds"
-        name="seconds"
-        value={rate === null ? 1 : rate.perMs / 1_000}
-        hint="1"
-        step="0.001"
-      />
-      <Field label="Weight" name="weight" value={weight} hint="1" />
+      <fieldset class="controls">
+        <legend>Whole queue</legend>
+        <Field label="Concurrency" name="concurrency" value={concurrency} hint="no limit" />
+        <RateFields name="rate" rate={rate} />
+        <Field label="Weight" name="weight" value={weight} hint="1" />
+      </fieldset>
+      <fieldset class="controls">
+        <legend>Per key</legend>
+        <Field
+          label="Concurrency"
+          name="perKey.concurrency"
+          value={perKey?.concurrency ?? null}
+          hint="no limit"
+        />
+        <RateFields name="perKey.rate" rate={perKey?.rate ?? null} />
+        <label>
+          <input type="checkbox" name="perKey.ordered" defaultChecked={perKey?.ordered ?? false} />{" "}
+          One at a time, in order
+        </label>
+      </fieldset>
       <button type="submit">Save</button>
       <button type="button" class="quiet" onClick={onEnd}>
         Go back
       </button>
     </form>
+  );
+}
+
+function RateFields({ name, rate }: { readonly name: string; readonly rate: Rate | null }) {
+  return (
+    <>
+      <Field
+        label="Rate limit"
+        name={`${name}.count`}
+        value={rate?.count ?? null}
+        hint="no limit"
+      />
+      <Field
+        label="Period in seconds"
+        name={`${name}.seconds`}
+        value={rate === null ? 1 : rate.perMs / 1_000}
+        hint="1"
+        step="0.001"
+      />
+    </>
   );
 }
 
@@ -115,17 +156,25 @@ function Field({ label, name, value, hint, step = "1" }: FieldProps) {
 }
 
 /** The body of `PUT /queues/{name}`; `burst` has no field and stays as long as the rate does. */
-function limitsOf(fields: FormData, { rate }: QueueJson): object {
+function limitsOf(fields: FormData, { rate, perKey }: QueueJson): object {
   const numberOf = (name: string): number | null => {
     const text = fields.get(name);
     return typeof text === "string" && text !== "" ? Number(text) : null;
   };
-  const count = numberOf("count");
-  const perMs = Math.round((numberOf("seconds") ?? 1) * 1_000);
-  const isSame = rate !== null && rate.count === count && rate.perMs === perMs;
+  const rateOf = (name: string, current: Rate | null): object | null => {
+    const count = numberOf(`${name}.count`);
+    if (count === null) return null;
+    const perMs = Math.round((numberOf(`${name}.seconds`) ?? 1) * 1_000);
+    return current?.count === count && current.perMs === perMs ? current : { count, perMs };
+  };
   return {
     concurrency: numberOf("concurrency"),
-    rate: count === null ? null : isSame ? rate : { count, perMs },
+    rate: rateOf("rate", rate),
     weight: numberOf("weight"),
+    perKey: {
+      concurrency: numberOf("perKey.concurrency"),
+      rate: rateOf("perKey.rate", perKey?.rate ?? null),
+      ordered: fields.has("perKey.ordered"),
+    },
   };
 }

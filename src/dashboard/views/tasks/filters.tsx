@@ -21,6 +21,7 @@ export function Filters({ frame }: { readonly frame: Frame }) {
   const filter = chosenFilter();
   const types = useTypes();
   const errorField = useTypedText(filter.error ?? "");
+  const keyField = useTypedText(filter.concurrencyKey ?? "");
   const queues = useAnswer<QueuePage>(QUEUES, {
     pauseMs: 10_000,
   }).data;
@@ -43,12 +44,20 @@ export function Filters({ frame }: { readonly frame: Frame }) {
         <Choice name="queue" title="Queue" options={queues?.queues.map(({ name }) => name) ?? []} />
         <Choice name="type" title="Type" options={types} />
         <Choice name="worker" title="Node" options={frame.nodes.map(({ id }) => id)} />
+        <label>
+          Concurrency key
+          <input
+            type="search"
+            maxLength={256}
+            ref={keyField}
+            onChange={({ currentTarget }) => choose("concurrencyKey", currentTarget.value)}
+          />
+        </label>
         <TimeFilter />
         <label>
           Error contains
           <input
             type="search"
-            class="error-filter"
             maxLength={200}
             ref={errorField}
             onChange={({ currentTarget }) => choose("error", currentTarget.value)}
@@ -148,14 +157,26 @@ function choose(name: string, value: string): void {
 
 // The filters of the list as they stand in the address, which are those of `GET /tasks`.
 
-const NAMES = ["status", "type", "queue", "worker", "from", "to", "q", "error", "group"] as const;
+const NAMES = [
+  "status",
+  "type",
+  "queue",
+  "worker",
+  "concurrencyKey",
+  "from",
+  "to",
+  "q",
+  "error",
+  "group",
+] as const;
 
 /** What the address narrows the list down to. */
 export function chosenFilter(): TaskFilter {
   const { params } = currentRoute();
   return Object.fromEntries(
     NAMES.flatMap((name) => {
-      const value = params[name]?.trim() ?? "";
+      // Spaces are part of a key.
+      const value = (name === "concurrencyKey" ? params[name] : params[name]?.trim()) ?? "";
       return value === "" ? [] : [[name, value]];
     }),
   );

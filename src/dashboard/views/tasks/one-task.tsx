@@ -172,6 +172,7 @@ export interface SettingsProps {
 
 function Settings({ task, traceId }: SettingsProps) {
   const { queue, priority, maxAttempts, backoff, timeoutMs, requires, schedule, parent } = task;
+  const { concurrencyKey } = task;
   return (
     <Part title="Submitted with">
       <Facts>
@@ -187,6 +188,11 @@ function Settings({ task, traceId }: SettingsProps) {
         <Time name="Not before" at={task.status === "scheduled" ? task.runAt : null} />
         <Time name="Deadline" at={task.deadlineAt} />
         {requires.length === 0 ? null : <Fact name="Required labels">{requires.join(", ")}</Fact>}
+        {concurrencyKey === null ? null : (
+          <Fact name="Concurrency key">
+            <a href={hrefOf("tasks", null, { queue, concurrencyKey })}>{concurrencyKey}</a>
+          </Fact>
+        )}
         <Key name="Idempotency key" text={task.idempotencyKey} />
         <Key name="Unique key" text={task.uniqueKey} />
         {schedule === null ? null : (

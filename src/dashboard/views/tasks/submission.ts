@@ -9,6 +9,7 @@ export const OPTIONS = [
   { name: "delayMs", title: "Delay in ms", hint: "none; 500, 10s, 1h30m", isDuration: true },
   { name: "maxAttempts", title: "Maximum attempts", hint: "as configured", isNumber: true },
   { name: "timeoutMs", title: "Timeout in ms", hint: "none; 500, 10s, 1h30m", isDuration: true },
+  { name: "concurrencyKey", title: "Concurrency key", hint: "a tenant or account" },
   { name: "uniqueKey", title: "Unique key", hint: "one unfinished task per key" },
   { name: "idempotencyKey", title: "Idempotency key", hint: "deduplicates submissions" },
   { name: "after", title: "Runs after", hint: "comma-separated task IDs" },
