@@ -1,0 +1,185 @@
+// The cost and fairness of concurrency keys: throughput with many keys, the wait of a new key behind the
+// backlog of another, and peak node memory. npm run bench -- keys
+import { setTimeout as sleep } from "node:timers/promises";
+import { integer } from "../src/cli/context.js";
+import { print } from "../src/cli/terminal/output.js";
+import { type Client, connect } from "../src/sdk/client/index.js";
+import { waitFor } from "../test/support/wait-for.js";
+import { benchmark, type OutputOptions, run } from "./measuring/command.js";
+import { requireProc, residentMemory } from "./measuring/process-memory.js";
+import { Results } from "./measuring/results.js";
+import { NOTHING, QUEUE } from "./systems/queue-system.js";
+import { Taskmesh } from "./systems/taskmesh.js";
+
+interface Options extends OutputOptions {
+  readonly keys: number;
+  readonly tasksPerKey: number;
+  readonly ordered?: boolean;
+  readonly backlog: number;
+  readonly rounds: number;
+}
+
+interface Bench {
+  readonly system: Taskmesh;
+  readonly client: Client;
+  readonly results: Results;
+}
+
+type Submission = Parameters<Client["submitMany"]>[0][number];
+
+const KEYS = "keys";
+const NO_KEYS = "no keys";
+const BATCH = 1_000;
+const PRODUCERS = 4;
+const WARM_UP_TASKS = 10_000;
+const KEY_CONCURRENCY = 10;
+/** Long enough that the backlog hardly shrinks while it is measured. */
+const BACKLOG_TASK = { type: "sleep", data: { ms: 250 }, concurrencyKey: "large" };
+const TIMEOUT_MS = 60_000;
+
+const command = benchmark("keys", "Throughput, fairness and memory with concurrency keys.")
+  .option("--keys <count>", "keys for throughput; 0 skips it", integer("--keys", 0, 1e7), 100_000)
+  .option("--tasks-per-key <count>", "tasks of each key", integer("--tasks-per-key", 1, 1e6), 1)
+  .option("--ordered", `use ordered keys instead of a concurrency of ${KEY_CONCURRENCY} per key`)
+  .option(
+    "--backlog <count>",
+    "tasks ahead of a new key; 0 skips it",
+    integer("--backlog", 0, 1e7),
+    1_000_000,
+  )
+  .option("--rounds <count>", "measurements of each case", integer("--rounds", 1, 100), 3)
+  .action(measure);
+await run(command);
+
+async function measure(options: Options): Promise<void> {
+  requireProc();
+  const results = new Results("Concurrency keys", [KEYS, NO_KEYS]);
+  const system = await Taskmesh.start({ workers: 3, concurrency: 50, redisSync: "everysec" });
+  let client: Client | undefined;
+  try {
+    const nodes = (await system.mesh.http.workers()).map(({ address }) => address);
+    client = await connect({ nodes, timeoutMs: TIMEOUT_MS });
+    if (options.keys > 0) await measureThroughput({ system, client, results }, options);
+    // Last, so that the backlog never has to drain.
+    if (options.backlog > 0) await measureFairness({ system, client, results }, options);
+  } finally {
+    await client?.close();
+    await system.stop();
+  }
+  results.print();
+  results.write(options);
+}
+
+async function measureThroughput(bench: Bench, options: Options): Promise<void> {
+  const { system, client, results } = bench;
+  const { keys, tasksPerKey, rounds } = options;
+  const tasks = keys * tasksPerKey;
+  const work = `${tasks.toLocaleString("en")} tasks, ${keys.toLocaleString("en")} keys`;
+  const fillAndDrain = async (name: string, count: number) => {
+    await client.queues.limit(QUEUE, { perKey: name === KEYS ? ruleOf(options) : null });
+    const startMs = performance.now();
+    await fill(bench, count, (index) =>
+      name === KEYS ? { ...NOTHING, concurrencyKey: `tenant-${index % keys}` } : NOTHING,
+    );
+    const filledMs = performance.now();
+    await system.resume();
+    await system.idle();
+    const endMs = performance.now();
+    return { drainMs: endMs - filledMs, totalMs: endMs - startMs };
+  };
+  for (const name of [KEYS, NO_KEYS]) await fillAndDrain(name, Math.min(tasks, WARM_UP_TASKS));
+  for (let round = 0; round < rounds; round += 1) {
+    print(`${work}: round ${round + 1}`);
+    for (const name of round % 2 === 0 ? [KEYS, NO_KEYS] : [NO_KEYS, KEYS]) {
+      const { drainMs, totalMs } = await fillAndDrain(name, tasks);
+      results.add(name, work, "drained per s", (1_000 * tasks) / drainMs);
+      results.add(name, work, "submitted and drained per s", (1_000 * tasks) / totalMs);
+    }
+  }
+  recordMemory(bench, work);
+}
+
+/** Each wait runs from just before the request that lets the new task start, so it includes that commit. */
+async function measureFairness(bench: Bench, options: Options): Promise<void> {
+  const { system, client, results } = bench;
+  const work = `a new key behind ${options.backlog.toLocaleString("en")} tasks`;
+  print(work);
+  await fill(bench, options.backlog, () => BACKLOG_TASK);
+  let probes = 0;
+  const submit = () =>
+    client.submit(
+      BACKLOG_TASK.type,
+      { ms: 0 },
+      { queue: QUEUE, concurrencyKey: `new-${probes++}` },
+    );
+  const record = async (figure: string, id: string, fromMs: number): Promise<void> => {
+    const { startedAt } = await client.wait(id, { timeoutMs: TIMEOUT_MS });
+    if (startedAt === null) throw new Error(`task ${id} finished without starting`);
+    results.add(KEYS, work, `${figure}, ms`, startedAt.getTime() - fromMs);
+    await system.pause();
+    await waitFor("every slot is free", async () => (await system.running()) === 0);
+  };
+  for (let round = 0; round < options.rounds; round += 1) {
+    await client.queues.limit(QUEUE, { perKey: ruleOf(options) });
+    await system.resume();
+    const submittedMs = Date.now();
+    await record("submit to start, with a limit", (await submit()).id, submittedMs);
+
+    await client.queues.limit(QUEUE, { perKey: null });
+    for (const transfers of [false, true]) {
+      const { id } = await submit();
+      if (transfers) {
+        await system.mesh.http.expectOk("POST", "/cluster/transfer", {});
+        await system.mesh.whole();
+      }
+      const resumedMs = Date.now();
+      await system.resume();
+      await record(transfers ? "resume to start, new leader" : "resume to start", id, resumedMs);
+    }
+  }
+  recordMemory(bench, work);
+}
+
+function ruleOf({ ordered }: Options): { ordered: true } | { concurrency: number } {
+  return ordered === true ? { ordered } : { concurrency: KEY_CONCURRENCY };
+}
+
+/** Pauses the empty queue and submits tasks, so that all of them wait at once. */
+async function fill(
+  { system, client }: Bench,
+  count: number,
+  taskAt: (index: number) => Submission,
+): Promise<void> {
+  await system.pause();
+  let next = 0;
+  const produce = async (): Promise<void> => {
+    while (next < count) {
+      const length = Math.min(BATCH, count - next);
+      await submitAll(
+        client,
+        Array.from({ length }, () => ({ ...taskAt(next++), queue: QUEUE })),
+      );
+    }
+  };
+  await Promise.all(Array.from({ length: PRODUCERS }, produce));
+  const isStored = async (): Promise<boolean> =>
+    ((await client.queues.get(QUEUE)).counts?.pending ?? 0) >= count;
+  await waitFor("Redis has every task", isStored, TIMEOUT_MS);
+}
+
+async function submitAll(client: Client, tasks: readonly Submission[]): Promise<void> {
+  const errors = (await client.submitMany(tasks)).map(({ error }) => error);
+  const error = errors.find((one) => one !== undefined);
+  if (error === undefined) return;
+  if (error.code !== "overloaded") throw error;
+  await sleep(error.retryAfterMs);
+  await submitAll(
+    client,
+    tasks.filter((_, index) => errors[index] !== undefined),
+  );
+}
+
+function recordMemory({ system: { mesh }, results }: Bench, work: string): void {
+  const peaks = mesh.nodeIds.map((id) => residentMemory(mesh.nodePid(id)).peak);
+  results.add(KEYS, work, "peak node memory so far, MB", Math.max(...peaks));
+}
