@@ -55,3 +55,28 @@ export const LEASE_LOST = "the lease was lost";
 export const LEASE_HAD_RUN_OUT = "the lease had run out";
 export const DISCONNECTED = "all connections to the mesh were closed";
 export const LEASE_REVOKED = "the leader did not hear of the node";
+/** The hand-back reason of a prefetched task that never started. No attempt is recorded. */
+export const UNSTARTED = "unstarted";
+
+/** Maximum number of tasks that a worker is assigned beyond its slots. */
+export const MAX_PREFETCH = 1_000;
+/** A prefetched task starts within this time of reaching its worker, or is returned. */
+export const PREFETCH_WAIT_MS = 100;
+/** Prefetched tasks may start for this long after the worker sent a keepalive that was granted. */
+export const PREFETCH_PERMIT_MS = 800;
+
+/** Whether the task was assigned ahead of a free slot. It may have started since. */
+export function isPrefetched({ assignment }: RunningTask): boolean {
+  return assignment.behindSlots !== undefined;
+}
+
+/**
+ * The attempt that statistics count as started by this change. A prefetched one is counted when it
+ * ends, because until then it may still be returned.
+ */
+export function startedBy(change: QueueChange): RunningTask | undefined {
+  const running = "running" in change ? change.running : undefined;
+  if (running === undefined || isPrefetched(running) === (change.kind === "assigned"))
+    return undefined;
+  return change.kind === "released" && change.release.unstarted === true ? undefined : running;
+}

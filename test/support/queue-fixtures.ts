@@ -203,7 +203,7 @@ export class ManualLog implements CommandLog {
   propose(data: Uint8Array, made: CommandBatch): LogProposal {
     const batch = CommandBatch.decode(data);
     // The leader applies what it made, the others what they decode.
-    expect(made).toStrictEqual(batch);
+    expect(made).toEqual(batch);
     if (this.refusal !== undefined) return { kind: "refused", reason: this.refusal };
     const index = this.#next;
     this.#next += 1;

@@ -7,7 +7,6 @@ import { refusalOf } from "../../security/access/principal.js";
 import { BindFailed, PortTaken } from "../../rpc/transport/errors.js";
 import { joinHostPort } from "../../contract/input/host-port.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
-import { releaseInMs } from "../../queue/leader/worker-trouble.js";
 import {
   addCertificateMetric,
   type Metrics,
@@ -125,14 +124,14 @@ function troubledWorkers({
   leadership,
   machine: { table },
 }: Consensus): ReturnType<NodeMetricsParts["workers"]> {
-  const workers = leadership.leader?.workers;
-  if (workers === undefined) return undefined;
-  const sources = { workers, table, nowMs: performance.now() };
+  if (leadership.leader === undefined) return undefined;
+  const { workers, attempts } = leadership.leader;
+  const nowMs = performance.now();
   return {
     stuck: [...workers.all()].filter(
       ({ connected, hello }) => connected && hello.heldTypes.length > 0,
     ).length,
-    silent: [...table.nodes()].filter((id) => releaseInMs(id, sources) !== undefined).length,
+    silent: [...table.nodes()].filter((id) => attempts.releaseInMs(id, nowMs) !== undefined).length,
   };
 }
 

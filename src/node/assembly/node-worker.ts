@@ -19,6 +19,7 @@ import type { Consensus } from "./node-consensus.js";
 import { createThreads, hostHello } from "./node-handlers.js";
 import type { NodeParts } from "./node-parts.js";
 import type { OwnAccount } from "./own-account.js";
+import { MAX_PREFETCH } from "../../contract/worker-protocol.js";
 
 export function createAgent(
   parts: NodeParts,
@@ -106,6 +107,7 @@ export function createLeaderLink(
       ...hostHello(host),
       certificateTrouble: certificates?.trouble ?? access.trouble ?? keys.trouble ?? "",
       leaseMs: longLeaseMs(config.worker),
+      prefetch: MAX_PREFETCH,
       speaks: SPOKEN_VERSION,
       attachedBy: "",
       attachment: 0,

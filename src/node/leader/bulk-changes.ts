@@ -49,7 +49,7 @@ export class BulkChanges {
   async change(request: ChangeTasksRequest): Promise<ChangeTasksResponse> {
     const { action, filter, operation, cursor } = request;
     const { leadership, raft, changes } = this.#options;
-    const { operations } = leadership.requireLeader();
+    const { operations, recall } = leadership.requireLeader();
     const wanted = changeableBy(action, taskFilterOf(filter));
     const limit = request.limit === 0 ? SEARCH_LIMITS.ids : request.limit;
     requireThat(limit <= SEARCH_LIMITS.ids, "limit", `must be at most ${SEARCH_LIMITS.ids}`);
@@ -59,6 +59,7 @@ export class BulkChanges {
     const note = Buffer.from(nextCursor);
     const { known } = await operations.run(operation, commandOf(action, ids, wanted), note);
     const { changed } = await changes.answerTo(known);
+    if (action === TaskAction.CANCEL) await recall.ofCancelled(changed, known.index);
     return { ids: [...changed], nextCursor: Buffer.from(known.note).toString() };
   }
 

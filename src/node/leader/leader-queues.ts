@@ -75,14 +75,18 @@ class LeaderQueues {
 
   /** @throws QueueError "not_leader", "invalid_field", "too_many_items", "overloaded" */
   async limit({ name, limits, operation }: LimitQueueRequest): Promise<Queue> {
-    const { queues } = this.#options.leadership.requireLeader();
-    return this.#one(await queues.limit(operation, name, limits));
+    const { queues, recall } = this.#options.leadership.requireLeader();
+    const controls = await queues.limit(operation, name, limits);
+    await recall.ofQueue(name);
+    return this.#one(controls);
   }
 
   /** @throws QueueError "not_leader", "invalid_field", "too_many_items", "overloaded" */
   async pause({ name, operation }: PauseQueueRequest, paused: boolean): Promise<Queue> {
-    const { queues } = this.#options.leadership.requireLeader();
-    return this.#one(await queues.pause(operation, name, paused));
+    const { queues, recall } = this.#options.leadership.requireLeader();
+    const controls = await queues.pause(operation, name, paused);
+    await recall.ofQueue(name);
+    return this.#one(controls);
   }
 
   async #one(controls: Controls): Promise<Queue> {
@@ -94,8 +98,12 @@ class LeaderQueues {
   async #shown(all: readonly Controls[]): Promise<Queue[]> {
     const { reader, machine } = this.#options;
     const running = new Map<string, number>();
-    for (const { assignment } of machine.table.all()) {
-      running.set(assignment.queue, (running.get(assignment.queue) ?? 0) + 1);
+    const prefetched = new Map<string, number>();
+    const waiting = machine.table.waiting();
+    for (const task of machine.table.all()) {
+      const counts = waiting.has(task) ? prefetched : running;
+      const { queue } = task.assignment;
+      counts.set(queue, (counts.get(queue) ?? 0) + 1);
     }
     const stored = await reader.counts(all.map(({ name }) => name)).catch((error: unknown) => {
       if (!isUnserved(error)) throw error;
@@ -105,7 +113,11 @@ class LeaderQueues {
       const counts = stored[at];
       return {
         controls,
-        counts: counts && { ...counts, running: running.get(controls.name) ?? 0 },
+        counts: counts && {
+          ...counts,
+          pending: counts.pending + (prefetched.get(controls.name) ?? 0),
+          running: running.get(controls.name) ?? 0,
+        },
       };
     });
   }

@@ -79,9 +79,11 @@ export class LeaderSessions implements WorkerSessions {
    * A worker asks for a lease. After a stall it is granted only once a quorum has confirmed that
    * this node still leads.
    */
-  keepalive(session: WorkerSession, sequence: number): void {
+  keepalive(session: WorkerSession, sequence: number, recalledIndex = 0): void {
     this.#options.lookForStall?.();
     if (this.#leader === undefined || !this.#isCurrent(session)) return;
+    const { recall } = this.#leader;
+    recall.confirmed(session.nodeId, recalledIndex);
     if (this.#unanswered !== undefined) {
       this.#unanswered.set(session, sequence);
       void this.#confirm(this.#leader);
@@ -89,7 +91,12 @@ export class LeaderSessions implements WorkerSessions {
     }
     const leaseMs = this.#leader.granted(session.nodeId);
     const { term, lastIndex } = this.#options;
-    session.sendLease(sequence, { leaseMs, term: term(), index: lastIndex() });
+    session.sendLease(sequence, {
+      leaseMs,
+      term: term(),
+      index: lastIndex(),
+      recallIndex: recall.index,
+    });
   }
 
   /**

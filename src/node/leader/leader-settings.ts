@@ -13,6 +13,7 @@ export function leaderSettings(config: Config): LeaderSettings {
   return {
     leaseMs: shortLeaseMs(worker),
     longLeaseMs: longLeaseMs(worker),
+    prefetch: worker.prefetch,
     // A leader that is cut off notices within two election timeouts, and grants no lease after.
     handoverMs: 2 * raft.electionTicks * raft.tickMs,
     losses: {

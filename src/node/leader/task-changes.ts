@@ -31,9 +31,10 @@ export class TaskChanges {
 
   /** @throws QueueError "not_found", "already_ended", and what an operation is refused with */
   async cancel({ id, operation }: CancelTaskRequest): Promise<Task> {
-    const { operations } = this.#options.leadership.requireLeader();
+    const { operations, recall } = this.#options.leadership.requireLeader();
     const value = { taskIds: [id] };
     const { known } = await operations.run(operation, { $case: "cancel", value });
+    await recall.ofCancelled([id], known.index);
     const { task, before } = await this.answerTo(known);
     if (task !== undefined) return task;
     if (before === TaskStatus.UNSPECIFIED) throw notFound(id);

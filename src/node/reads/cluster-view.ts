@@ -127,12 +127,39 @@ export class ClusterView implements ClusterReads {
   async #counts(): Promise<TaskCounts | undefined> {
     try {
       const { queues, ...counts } = await this.#options.reader.counts();
-      const isPaused = (name: string): boolean => this.#options.machine.queues.isPaused(name);
-      return { ...counts, queues: queues.map((one) => ({ ...one, paused: isPaused(one.name) })) };
+      const { table, queues: controls } = this.#options.machine;
+      // Redis stores prefetched tasks as running. Those without a slot are shown as pending.
+      const waiting = table.waiting();
+      const prefetched = new Map<string, number>();
+      for (const {
+        assignment: { queue },
+      } of waiting)
+        prefetched.set(queue, (prefetched.get(queue) ?? 0) + 1);
+      // Redis may also trail the table, and still count tasks that have finished.
+      const limit =
+        waiting.size > 0 ? table.size - waiting.size : Math.max(table.size, this.#slots());
+      const running = Math.min(counts.running, limit);
+      return {
+        ...counts,
+        running,
+        pending: counts.pending + counts.running - running,
+        queues: queues.map(({ name, pending }) => ({
+          name,
+          pending: pending + (prefetched.get(name) ?? 0),
+          paused: controls.isPaused(name),
+        })),
+      };
     } catch (error) {
       if (!isUnserved(error)) throw error;
       return undefined;
     }
+  }
+
+  /** Slots of all workers; only the leader knows them. */
+  #slots(): number {
+    const workers = this.#options.leadership.leader?.workers;
+    if (workers === undefined) return Infinity;
+    return [...workers.all()].reduce((sum, { hello }) => sum + hello.concurrency, 0);
   }
 
   #members(status: RaftStatus): ClusterMember[] {

@@ -13,7 +13,7 @@ const HEAD_TASKS = 8;
 export interface DepthsOptions {
   readonly reader: Pick<TaskReader, "counts" | "pendingQueues" | "pendingHead">;
   readonly queues: Pick<QueueReader, "counts">;
-  readonly table: Pick<AssignmentTable, "all">;
+  readonly table: Pick<AssignmentTable, "all" | "waiting">;
   /** Whether a queue is told apart from others already. */
   readonly hasQueue: (name: string) => boolean;
   /** Up to where Redis is known to reflect the log. */
@@ -66,22 +66,32 @@ export class TaskDepthReader {
     const runningByQueue = new Map<string, number>();
     const runningByType = new Map<string, number>();
     let total = 0;
-    for (const { assignment } of table.all()) {
-      total += 1;
+    const waiting = table.waiting();
+    const waitingByQueue = new Map<string, number>();
+    for (const task of table.all()) {
+      const { assignment } = task;
       const queue = queues.has(assignment.queue) ? assignment.queue : OTHER;
+      if (waiting.has(task)) {
+        waitingByQueue.set(queue, (waitingByQueue.get(queue) ?? 0) + 1);
+        continue;
+      }
+      total += 1;
       runningByQueue.set(queue, (runningByQueue.get(queue) ?? 0) + 1);
       runningByType.set(assignment.type, (runningByType.get(assignment.type) ?? 0) + 1);
     }
     const nowMs = now();
-    const depthOf = (stored: StoredDepth, runs: number): TaskDepth => {
+    const depthOf = (stored: StoredDepth, runs: number, prefetched = 0): TaskDepth => {
       const { oldestMs, ...counts } = stored;
       const oldestWaitingMs = oldestMs === undefined ? 0 : Math.max(0, nowMs - oldestMs);
-      return { ...counts, running: runs, oldestWaitingMs };
+      return { ...counts, pending: counts.pending + prefetched, running: runs, oldestWaitingMs };
     };
     return {
-      all: depthOf(all, total),
+      all: depthOf(all, total, waiting.size),
       queues: new Map(
-        [...queues].map(([name, one]) => [name, depthOf(one, runningByQueue.get(name) ?? 0)]),
+        [...queues].map(([name, one]) => [
+          name,
+          depthOf(one, runningByQueue.get(name) ?? 0, waitingByQueue.get(name)),
+        ]),
       ),
       runningByType,
     };

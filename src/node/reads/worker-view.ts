@@ -9,7 +9,6 @@ import {
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
 import type { AttachedWorker, Reachability } from "../../queue/leader/worker-directory.js";
-import { releaseInMs } from "../../queue/leader/worker-trouble.js";
 import type { RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 
@@ -23,7 +22,7 @@ const REACHABILITY: Readonly<Record<Reachability, WorkerReachability>> = {
 export interface WorkerViewOptions {
   readonly raft: RaftNode;
   /** `leader` is undefined where this node does not lead. */
-  readonly leadership: { readonly leader: Pick<QueueLeader, "workers"> | undefined };
+  readonly leadership: { readonly leader: Pick<QueueLeader, "workers" | "attempts"> | undefined };
   readonly machine: QueueMachine;
   readonly addressOf: (nodeId: string) => string | undefined;
   /** How far its clock is ahead of real time; undefined where that is not known. */
@@ -61,14 +60,14 @@ export class WorkerView {
   #describe(id: string, attached: AttachedWorker | undefined): Worker {
     const { machine, addressOf, clockAheadMs } = this.#options;
     const hello = attached?.hello;
-    const workers = this.#options.leadership.leader?.workers;
+    const attempts = this.#options.leadership.leader?.attempts;
     return {
       id,
       address: hello?.address ?? addressOf(id) ?? "",
       role: this.roleOf(id),
       state: this.#stateOf(id, attached),
       concurrency: hello?.concurrency ?? 0,
-      running: machine.table.countOfNode(id),
+      running: machine.table.busySlotsOf(id),
       ...machine.statistics.of(id),
       labels: hello?.labels ?? [],
       types: hello?.types ?? [],
@@ -87,8 +86,7 @@ export class WorkerView {
       clockAheadMs: clockAheadMs(id),
       attachedBy: hello?.attachedBy ?? "",
       queues: hello?.queues ?? [],
-      releaseInMs:
-        workers && releaseInMs(id, { workers, table: machine.table, nowMs: performance.now() }),
+      releaseInMs: attempts?.releaseInMs(id, performance.now()),
     };
   }
 

@@ -5,7 +5,13 @@
 // long the answer lies here.
 import { QueueError } from "../../contract/errors.js";
 import type { WorkerConnection, WorkerRelay } from "../api/workers/external-worker-service.js";
-import type { FromWorker, QueueChange, RunningTask } from "../../contract/worker-protocol.js";
+import {
+  type FromWorker,
+  type QueueChange,
+  type RunningTask,
+  isPrefetched,
+  UNSTARTED,
+} from "../../contract/worker-protocol.js";
 import {
   type AttemptEnding,
   AttemptEndingCause,
@@ -14,7 +20,7 @@ import {
 } from "../../gen/mesh/v1/external_worker_service.js";
 import type { LeaseGrant, TaskLog, WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import type { AssignmentTable } from "../../queue/state/assignment-table.js";
-import { ReportOutbox, unopenedReport } from "../../worker/agent/outboxes.js";
+import { ReportOutbox, unopenedReport, handBackReport } from "../../worker/agent/outboxes.js";
 import type { LeaderLink, LinkChannel, LinkedAgent } from "./leader-link.js";
 import { Deliveries, type DeliveriesOptions } from "./deliveries.js";
 import { LineGate, boundedPercent, boundedReport } from "./worker-words.js";
@@ -32,7 +38,7 @@ const MAX_SILENCE_MS = 30_000;
 
 export interface ExternalWorkerOptions extends Omit<
   DeliveriesOptions,
-  "mustWait" | "send" | "refuse"
+  "mustWait" | "send" | "refuse" | "giveBack"
 > {
   readonly id: string;
   readonly hello: ExternalWorkerHello;
@@ -56,7 +62,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   readonly #seenIndex: number;
   readonly #deliveries: Deliveries;
   readonly #lines = new LineGate();
-  /** Attempts that the worker was not sent, as this node could not open them. */
+  /** Attempts that the worker was not sent, as this node could not open them or deliver them in time. */
   readonly #refused = new ReportOutbox((reports) => this.#channel?.reports(reports));
   readonly #link: WorkerLink;
   /** Fence by task of what the worker has been sent, or holds since an earlier stream. */
@@ -91,6 +97,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
         connection.send({ $case: "assignments", value: { tasks } });
       },
       refuse: (running, reason) => this.#refused.add(unopenedReport(running, reason)),
+      giveBack: (running) => this.#refused.add(handBackReport(running, UNSTARTED)),
     });
     this.#link = options.link(this, () => options.describe(this.#hello));
   }
@@ -173,7 +180,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     if (channel === undefined) return;
     switch (message.$case) {
       case "keepalive":
-        channel.keepalive(message.value.sequence);
+        channel.keepalive(message.value.sequence, message.value.recalledIndex);
         break;
       case "reports": {
         const ours = message.value.reports.filter((one) => this.#isOurs(one));
@@ -262,7 +269,11 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   }
 
   #deliver(running: RunningTask): void {
-    if (this.#options.connection.reaches(running.assignment.queue)) this.#deliveries.add(running);
+    if (!this.#options.connection.reaches(running.assignment.queue)) return;
+    // It must not overtake tasks that are on their way back to the queue.
+    if (isPrefetched(running) && this.#refused.size > 0)
+      this.#refused.add(handBackReport(running, UNSTARTED));
+    else this.#deliveries.add(running);
   }
 
   #isOurs({ taskId, fence }: { readonly taskId: string; readonly fence: number }): boolean {

@@ -160,6 +160,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
         startedAtMs,
       },
       concurrency: slots,
+      prefetch: hello.prefetch,
       stalls: 0,
       longestStallMs: 0,
       heldTypes: stuck === "" ? [] : types,

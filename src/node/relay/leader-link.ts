@@ -123,7 +123,8 @@ export class LeaderLink {
       get isFull() {
         return stream.writableNeedDrain;
       },
-      keepalive: (sequence) => send({ $case: "keepalive", value: { sequence } }),
+      keepalive: (sequence, recalledIndex) =>
+        send({ $case: "keepalive", value: { sequence, recalledIndex } }),
       progress: (tasks) => send({ $case: "progress", value: { tasks: [...tasks] } }),
       logs: (tasks) => send({ $case: "logs", value: { tasks: [...tasks] } }),
       reports: (reports) => {

@@ -50,6 +50,7 @@ export class AttemptSpans {
         if (change.finish.outcome?.$case === "completed") this.#tasks.forget(change.finish.taskId);
         break;
       case "released":
+        if (change.release.unstarted === true) break;
         this.#ended(change.running, leads, () => endOfRelease(change.running, change.release));
         break;
       case "cancelled":

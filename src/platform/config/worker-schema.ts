@@ -81,6 +81,13 @@ export const worker = z
         "Release the tasks of a worker about a second after all its connections close. If false, they " +
           "wait until its lease expires.",
       ),
+    prefetch: z
+      .boolean()
+      .default(true)
+      .describe(
+        "Assign short tasks to nodes and external workers just before a slot is free. The leader's value " +
+          "applies to the whole mesh.",
+      ),
     stopGraceMs: milliseconds(0, 600_000)
       .default(10_000)
       .describe(

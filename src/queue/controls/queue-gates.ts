@@ -52,6 +52,12 @@ export class QueueGates implements QueueGate {
     return controls.paused || isFull ? Infinity : this.#ahead.nextStartMs(queue);
   }
 
+  /** Whether nothing restricts when the queue's tasks start, so that they can be prefetched. */
+  isUnrestricted(queue: string): boolean {
+    const { concurrency, rate, perKey } = this.#ahead.limitsOf(queue);
+    return concurrency === 0 && rate === undefined && perKey === undefined && !this.isPaused(queue);
+  }
+
   standingOf(queue: string): QueueStanding {
     const { concurrency } = this.#ahead.limitsOf(queue);
     const nextStartMs = this.#ahead.nextStartMs(queue);

@@ -22,6 +22,7 @@ import { matchTasks } from "./matching.js";
 import { commandsOf, type Outgoing, OutgoingCommands } from "./outgoing-commands.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import type { WorkerDirectory } from "./worker-directory.js";
+import type { PrefetchCredit } from "./prefetch-credit.js";
 
 /** Entries under way to the quorum; what comes meanwhile joins the next one. */
 const MAX_ENTRIES_IN_FLIGHT = 4;
@@ -57,6 +58,8 @@ export interface EntryProposerParts {
   readonly pending: PendingSet;
   readonly workers: WorkerDirectory;
   readonly policy: BalancerPolicy;
+  /** Default: no prefetch. */
+  readonly credit?: PrefetchCredit;
   readonly promotions: PromotionClock;
   /** Told why tasks were given to the nodes that they were given to. */
   readonly placements: Placements;
@@ -203,7 +206,7 @@ export class EntryProposer {
   #assign(index: number, atMs: number): Command[] {
     const { pending, workers, policy, placements, foresight, turn, now } = this.#parts;
     const limit = MAX_ASSIGNMENTS_PER_ENTRY;
-    const decision = matchTasks(pending, workers, policy, limit, atMs);
+    const decision = matchTasks(pending, workers, policy, limit, atMs, this.#parts.credit);
     const { assigns, overdue } = decision;
     this.#alarm.set(decision.opensAtMs, now());
     if (assigns.length > 0) placements.record(index, atMs, policy.name, decision);

@@ -30,6 +30,8 @@ export interface LeaderSettings {
   readonly longLeaseMs: number;
   /** How long after the election an earlier leader may still have granted leases. */
   readonly handoverMs: number;
+  /** Whether tasks are assigned ahead of free slots. Default: true. */
+  readonly prefetch?: boolean;
   readonly losses: LossRules;
   readonly acceptUnknownTypes: boolean;
   /** Committed work that waits for Redis; past it a submission is refused. */

@@ -4,7 +4,7 @@ import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
-import { SPOKEN_VERSION } from "../state/mesh-version.js";
+import { SPOKEN_VERSION, PREFETCH_SINCE } from "../state/mesh-version.js";
 import { Admission } from "./admission.js";
 import { Backlog } from "./backlog.js";
 import { createPolicy } from "../balancing/policies.js";
@@ -31,6 +31,8 @@ import { Submissions } from "./submissions.js";
 import { HoldUps } from "../why/hold-ups.js";
 import { Placements } from "../why/placements.js";
 import { type AttachedWorker, WorkerDirectory } from "./worker-directory.js";
+import { PrefetchCredit } from "./prefetch-credit.js";
+import { PrefetchRecall } from "./prefetch-recall.js";
 
 /** How often silent nodes are looked for. */
 const SWEEP_MS = 100;
@@ -47,6 +49,8 @@ export class QueueLeader {
   readonly operations: Operations;
   readonly placements = new Placements();
   readonly holdUps: HoldUps;
+  readonly recall: PrefetchRecall;
+  readonly #credit: PrefetchCredit;
   readonly #monotonicMs: () => number;
   readonly #types: KnownTypes;
   readonly #recorder: TypeRecorder | undefined;
@@ -87,7 +91,8 @@ export class QueueLeader {
       ...{ table, workers, gates, pending, promotions },
       operations: parts.operations,
     });
-    const placing = { workers, policy, placements: this.placements };
+    const credit = createCredit(parts, gates);
+    const placing = { workers, policy, credit, placements: this.placements };
     const proposer = new EntryProposer({
       ...{ log, foresight, pending, promotions, turn, now, ...placing },
       onLost: parts.onLost,
@@ -126,7 +131,9 @@ export class QueueLeader {
       defaults: settings.defaults,
     });
     this.#sync = new RedisSync(committedLog, parts.applier, progress, parts.snapshots);
-    this.attempts = new RunningAttempts({ ...parts, workers, proposer });
+    this.attempts = new RunningAttempts({ ...parts, workers, proposer, credit });
+    this.recall = createRecall(parts, gates, this.#monotonicMs);
+    this.#credit = credit;
     this.holdUps = new HoldUps({
       ...{ gates, policy, workers, now },
       isAtHand: (id) => pending.get(id) !== undefined,
@@ -163,6 +170,7 @@ export class QueueLeader {
     this.#followConfiguration();
     this.#sweep = setInterval(() => {
       this.#releaseSilent();
+      this.recall.sweep();
       // Workers come and go without a log entry, and that changes which tasks are worth reading.
       if (this.#pending.needsRead) this.#sync.requestRead();
     }, SWEEP_MS);
@@ -181,6 +189,7 @@ export class QueueLeader {
     this.#dependents.stop();
     this.schedules.stop();
     this.#types.close();
+    this.recall.close();
     this.#progress.close();
     this.#proposer.close(noLongerLeading());
     await this.#sync.stop();
@@ -199,12 +208,15 @@ export class QueueLeader {
 
   attach(hello: WorkerHello): AttachedWorker {
     const { logger } = this.#parts;
+    // A worker repeats its hello whenever something changes, for example when it starts to drain.
+    const isNew = this.workers.get(hello.nodeId)?.connected !== true;
     const worker = this.workers.attach(
       hello,
       this.#foresight.runningOn(hello.nodeId),
       this.#monotonicMs(),
     );
-    logger.info({ worker: hello.nodeId, concurrency: hello.concurrency }, "worker attached");
+    if (isNew)
+      logger.info({ worker: hello.nodeId, concurrency: hello.concurrency }, "worker attached");
     this.#recorder?.record(hello);
     this.workers.retireExamples((type) => this.#recorder?.isExternal(type) === true);
     this.#types.attached();
@@ -245,6 +257,8 @@ export class QueueLeader {
   /** A committed entry was applied to the table. */
   committed(changes: readonly QueueChange[]): void {
     this.#foresight.committed(changes);
+    this.#credit.committed(changes);
+    this.recall.committed(changes);
     this.attempts.committed();
     if (this.#configuredVersion !== undefined) this.#followConfiguration();
     this.#recorder?.flush();
@@ -286,6 +300,31 @@ function createPendingSet(
   workers: WorkerDirectory,
 ): PendingSet {
   return new PendingSet({ limits, gate, agingMs, isServed: (need) => workers.serves(need) });
+}
+
+function createCredit({ settings, version, now }: LeaderParts, gates: QueueGates): PrefetchCredit {
+  const isEnabled = (): boolean =>
+    settings.prefetch !== false && (version?.() ?? SPOKEN_VERSION) >= PREFETCH_SINCE;
+  return new PrefetchCredit({ isEnabled, gates, now });
+}
+
+function createRecall(
+  parts: LeaderParts,
+  gates: QueueGates,
+  monotonicMs: () => number,
+): PrefetchRecall {
+  const {
+    table,
+    log,
+    settings: { handoverMs },
+  } = parts;
+  return new PrefetchRecall({
+    table,
+    gates,
+    handoverMs,
+    monotonicMs,
+    startIndex: log.nextIndex() - 1,
+  });
 }
 
 function createRecorder(parts: LeaderParts, proposer: EntryProposer): TypeRecorder | undefined {

@@ -1,10 +1,11 @@
 // Brings pending tasks and free slots together. It decides and occupies; proposing is the caller's.
 import type { AssignCommand, Assignment } from "../../gen/mesh/v1/command.js";
-import { QueueOpenings } from "../balancing/openings.js";
-import type { BalancerPolicy, Opening } from "../balancing/policy.js";
+import { QueueOpenings, type QueuedNeed } from "../balancing/openings.js";
+import { type BalancerPolicy, type Opening, fits, takesQueue } from "../balancing/policy.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { PendingTask } from "../task/pending-task.js";
 import type { WorkerDirectory } from "./worker-directory.js";
+import type { PrefetchCredit } from "./prefetch-credit.js";
 
 /** What was decided, one command per node that got work, and when there may be more to decide. */
 export interface Decision {
@@ -25,6 +26,7 @@ const NOTHING: Decision = { assigns: [], openings: [], opensAtMs: Infinity, over
  * out of `workers`.
  *
  * @param atMs time of the entry that will hold the assignments
+ * @param credit used only after the free slots of all workers; default: no prefetch
  */
 export function matchTasks(
   pending: PendingSet,
@@ -32,28 +34,85 @@ export function matchTasks(
   policy: BalancerPolicy,
   limit: number,
   atMs: number,
+  credit?: PrefetchCredit,
 ): Decision {
   if (pending.size === 0) return NOTHING;
-  const open = workers.openings(policy);
-  const openings = new QueueOpenings(open, policy);
-  if (openings.freeSlots === 0) return NOTHING;
-  const turn = pending.turn(atMs);
   const byNode = new Map<string, Assignment[]>();
-  for (let assigned = 0; assigned < limit && openings.freeSlots > 0; assigned += 1) {
-    const task = turn.take((line) => openings.has(line));
-    if (task === undefined) break;
-    const { id } = openings.take(task);
-    workers.occupied(id, 1);
-    const assignments = byNode.get(id);
-    if (assignments === undefined) byNode.set(id, [assignmentOf(task)]);
-    else assignments.push(assignmentOf(task));
+  const overdue: string[] = [];
+  let opensAtMs = Infinity;
+  let left = limit;
+
+  const fill = (open: readonly Opening[], narrow?: (task: PendingTask) => void): void => {
+    if (open.length === 0) return;
+    const openings = new QueueOpenings(open, policy);
+    const runnable = (need: QueuedNeed): boolean => openings.has(need);
+    const accept =
+      narrow &&
+      ((task: PendingTask): boolean => {
+        narrow(task);
+        return runnable(task);
+      });
+    const turn = pending.turn(atMs);
+    for (; left > 0 && openings.freeSlots > 0; left -= 1) {
+      const task = turn.take(runnable, accept);
+      if (task === undefined) break;
+      const { id, hello, running } = openings.take(task);
+      const assignment = assignmentOf(task);
+      if (running >= hello.concurrency) assignment.behindSlots = hello.concurrency;
+      workers.occupied(id, 1);
+      const assignments = byNode.get(id);
+      if (assignments === undefined) byNode.set(id, [assignment]);
+      else assignments.push(assignment);
+    }
+    overdue.push(...turn.overdue);
+    opensAtMs = Math.min(opensAtMs, turn.opensAtMs);
+  };
+
+  const openings = workers.openings(policy);
+  fill(openings);
+  // A turn that finds overdue tasks may stop before every free slot is filled.
+  if (credit?.isEnabled === true && pending.size > 0 && overdue.length === 0) {
+    const ahead = workers.openings(policy, (worker) => credit.of(worker, atMs));
+    fill(ahead, narrowing(ahead, credit, atMs));
+    const listed = new Set(openings.map(({ worker }) => worker));
+    for (const { worker } of ahead) {
+      if (byNode.has(worker.id) && !listed.has(worker)) openings.push({ worker, freeSlots: 0 });
+    }
   }
   const assigns = [...byNode].map(([nodeId, assignments]) => ({
     nodeId,
     assignments,
     leaseMs: workers.askedLeaseMs(nodeId),
   }));
-  return { assigns, openings: open, opensAtMs: turn.opensAtMs, overdue: turn.overdue };
+  return { assigns, openings, opensAtMs, overdue };
+}
+
+/**
+ * Reduces the credit in `openings` to what the next task permits. If that task needs a real slot, the workers
+ * that can run it get nothing further: prefetching past it would keep their slots full and starve it.
+ */
+function narrowing(
+  openings: readonly Opening[],
+  credit: PrefetchCredit,
+  atMs: number,
+): (task: PendingTask) => void {
+  let previous: PendingTask | undefined;
+  return (task) => {
+    const isAllowed = credit.allows(task, atMs);
+    if (isAllowed && previous !== undefined && isSameNeed(task, previous)) return;
+    previous = task;
+    for (const opening of openings) {
+      const { worker, freeSlots } = opening;
+      if (!takesQueue(worker, task.queue) || !fits(worker, task.type, task.requires)) continue;
+      opening.freeSlots = isAllowed ? Math.min(freeSlots, credit.roomFor(worker, task.type)) : 0;
+    }
+  };
+}
+
+function isSameNeed(a: QueuedNeed, b: QueuedNeed): boolean {
+  if (a.type !== b.type || a.queue !== b.queue || a.requires.length !== b.requires.length)
+    return false;
+  return a.requires.every((label, at) => label === b.requires[at]);
 }
 
 function assignmentOf(task: PendingTask): Assignment {
@@ -72,5 +131,6 @@ function assignmentOf(task: PendingTask): Assignment {
     lapses: task.lapses,
     runAtMs: task.runAtMs,
     deadlineAtMs: task.deadlineAtMs,
+    behindSlots: undefined,
   };
 }

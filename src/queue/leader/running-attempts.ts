@@ -9,14 +9,19 @@ import type { CommittedLog } from "./redis-sync.js";
 import {
   type Ending,
   endingOf,
-  endingOfLoss,
+  endingOfWorkerLoss,
   endingOfRevocation,
   type EndingRules,
   type Loss,
   PROCESS_EXITED,
 } from "../task/attempt-ending.js";
-import { LEASE_HAD_RUN_OUT } from "../../contract/worker-protocol.js";
+import {
+  LEASE_HAD_RUN_OUT,
+  isPrefetched,
+  type RunningTask,
+} from "../../contract/worker-protocol.js";
 import type { WorkerDirectory } from "./worker-directory.js";
+import type { PrefetchCredit } from "./prefetch-credit.js";
 
 export interface RunningAttemptsParts {
   readonly settings: Pick<LeaderSettings, "losses" | "leaseMs" | "longLeaseMs">;
@@ -24,6 +29,8 @@ export interface RunningAttemptsParts {
   readonly version?: () => number;
   readonly table: AssignmentTable;
   readonly workers: WorkerDirectory;
+  /** Default: no prefetch. */
+  readonly credit?: PrefetchCredit;
   readonly proposer: Pick<EntryProposer, "finish" | "release">;
   readonly committedLog: Pick<CommittedLog, "appliedIndex">;
   readonly now: () => number;
@@ -50,7 +57,8 @@ export class RunningAttempts {
   /** Ends attempts as their worker tells; what is not its own, or not the newest, is ignored. */
   report(nodeId: string, reports: readonly TaskReport[]): void {
     const rules = this.#rules();
-    const { table, workers, committedLog } = this.#parts;
+    const { table, workers, committedLog, credit } = this.#parts;
+    const worker = workers.get(nodeId);
     const appliedIndex = committedLog.appliedIndex();
     for (const report of reports) {
       // A quorum of followers can be ahead of the leader's own disk, and so of its table.
@@ -61,7 +69,10 @@ export class RunningAttempts {
       const running = table.get(report.taskId);
       if (running?.nodeId !== nodeId || running.fence !== report.fence) continue;
       workers.reported(nodeId, running.assignment.type, report);
-      this.#end(endingOf(running, report, rules));
+      const ending = endingOf(running, report, rules);
+      if (!this.#end(running, ending) || worker === undefined) continue;
+      if (ending.kind === "finish") credit?.finished(worker, rules.nowMs);
+      else credit?.revoke(worker);
     }
   }
 
@@ -155,12 +166,25 @@ export class RunningAttempts {
     // First, so that what is released is not given to a silent node once more.
     workers.noteSilent(nowMs);
     for (const nodeId of [...table.nodes()]) {
-      // A worker has one lease for all its tasks, so the limit recorded with any of them applies.
-      const [oldest] = table.ofNode(nodeId);
-      if (workers.isLost(nodeId, nowMs, oldest?.leaseMs ?? this.#unrecordedLeaseMs)) {
+      if ((this.#leaseLeftMs(nodeId, nowMs) ?? 0) < 0) {
         this.#releaseAll(nodeId, workers.lossOf(nodeId), LEASE_HAD_RUN_OUT);
       }
     }
+  }
+
+  /** Maximum time until a silent worker's tasks are released. Undefined if it is responsive or owns none. */
+  releaseInMs(nodeId: string, nowMs: number): number | undefined {
+    const worker = this.#parts.workers.get(nodeId);
+    if (worker?.connected === true && !worker.silent) return undefined;
+    const leftMs = this.#leaseLeftMs(nodeId, nowMs);
+    return leftMs === undefined ? undefined : Math.max(0, Math.ceil(leftMs));
+  }
+
+  #leaseLeftMs(nodeId: string, nowMs: number): number | undefined {
+    const { table, workers } = this.#parts;
+    // A worker has one lease for all its tasks, so the limit recorded with any of them applies.
+    const [oldest] = table.ofNode(nodeId);
+    return oldest && workers.lostInMs(nodeId, nowMs, oldest.leaseMs ?? this.#unrecordedLeaseMs);
   }
 
   /** Releases the tasks of a worker whose process is dead, without waiting for its lease. */
@@ -171,19 +195,19 @@ export class RunningAttempts {
   #releaseAll(nodeId: string, loss: Loss, cause: string): void {
     const { table, logger } = this.#parts;
     const rules = this.#rules();
-    const endings = Array.from(table.ofNode(nodeId), (running) =>
-      endingOfLoss(running, loss, rules, cause),
-    );
-    const tasks = endings.filter((ending) => this.#end(ending)).length;
+    const tasks = [...table.ofNode(nodeId)].filter((running) =>
+      this.#end(running, endingOfWorkerLoss(running, loss, rules, cause)),
+    ).length;
     if (tasks === 0) return;
     logger.warn({ worker: nodeId, tasks, loss, cause }, "worker lost: reassigning its tasks");
   }
 
-  #end(ending: Ending): boolean {
-    const { proposer } = this.#parts;
-    return ending.kind === "finish"
-      ? proposer.finish(ending.finish)
-      : proposer.release(ending.release);
+  #end(running: RunningTask, ending: Ending): boolean {
+    const { proposer, credit } = this.#parts;
+    if (ending.kind === "finish") return proposer.finish(ending.finish);
+    const { release } = ending;
+    if (isPrefetched(running) && release.unstarted !== true) credit?.suspect(release.taskId);
+    return proposer.release(release);
   }
 
   #rules(): EndingRules {

@@ -198,16 +198,21 @@ export class WorkerDirectory {
     return worker.leased ? "active" : "joining";
   }
 
-  /** The nodes that take work now, each with the slots that it may fill. */
-  openings(policy: Pick<BalancerPolicy, "shareOf">): Opening[] {
+  /** The nodes that take work now, each with the slots that it may fill, plus its prefetch credit if given. */
+  openings(
+    policy: Pick<BalancerPolicy, "shareOf">,
+    creditOf?: (worker: AttachedWorker) => number,
+  ): Opening[] {
     const perShare = this.#recentPerShare(policy);
     const openings: Opening[] = [];
     for (const worker of this.#workers.values()) {
       if (!this.takesWork(worker)) continue;
-      const { concurrency } = worker.hello;
+      const credit = creditOf?.(worker);
+      if (credit === 0) continue;
+      const capacity = worker.hello.concurrency + (credit ?? 0);
       const lead = leadOf(worker, policy.shareOf(worker), perShare);
-      const heldBack = Math.min(lead, concurrency * (1 - AHEAD_SHARE));
-      const freeSlots = Math.ceil(concurrency - heldBack) - worker.running;
+      const heldBack = Math.min(lead, capacity * (1 - AHEAD_SHARE));
+      const freeSlots = Math.ceil(capacity - heldBack) - worker.running;
       if (freeSlots > 0) openings.push({ worker, freeSlots });
     }
     return openings;
@@ -236,7 +241,8 @@ export class WorkerDirectory {
     let recent = 0;
     let shares = 0;
     for (const worker of this.#workers.values()) {
-      if (!worker.connected) continue;
+      // A worker that gets nothing serves other types. Holding slots back for it would only waste them.
+      if (!worker.connected || worker.recentAssignments < 1) continue;
       recent += worker.recentAssignments;
       shares += policy.shareOf(worker) ?? 0;
     }
@@ -304,7 +310,12 @@ export class WorkerDirectory {
 
   /** Whether a lease of this length has certainly expired, so that the worker's tasks can be released. */
   isLost(id: string, nowMs: number, leaseMs = this.#leaseMs): boolean {
-    return this.silentForMs(id, nowMs) > leaseMs * (1 + LEASE_MARGIN);
+    return this.lostInMs(id, nowMs, leaseMs) < 0;
+  }
+
+  /** Time until `isLost`; negative from then on. */
+  lostInMs(id: string, nowMs: number, leaseMs: number): number {
+    return leaseMs * (1 + LEASE_MARGIN) - this.silentForMs(id, nowMs);
   }
 
   /** Time since any leader can have granted the worker a lease; negative while an earlier one still can. */

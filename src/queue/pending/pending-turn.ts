@@ -54,8 +54,10 @@ export class PendingTurn {
   /**
    * Takes the task that should run next. What is not `runnable` now must not be so later in the turn:
    * slots are only taken in it.
+   *
+   * @param accept may decline the next task, and must then make it not `runnable`
    */
-  take(runnable: Runnable): PendingTask | undefined {
+  take(runnable: Runnable, accept?: (task: PendingTask) => boolean): PendingTask | undefined {
     for (; this.#tier >= 0; this.#tier -= 1) {
       this.#contenders ??= this.#gather(this.#tier);
       for (let next = this.#contenders.first(); next; next = this.#contenders.first()) {
@@ -65,7 +67,7 @@ export class PendingTurn {
           if (this.#overdue.length >= MAX_OVERDUE) return undefined;
           this.#parts.take(task.id);
           this.#overdue.push(task.id);
-        } else {
+        } else if (accept?.(task) !== false) {
           this.#serve(this.#contenders, next, task);
           return task;
         }

@@ -107,9 +107,9 @@ export class TaskReader {
     return this.#store.tasksOf(ids);
   }
 
-  /** Definitions with their data; unknown ids are left out. */
+  /** The first definitions, up to about 2 MiB of data; ask again for the rest. Unknown ids are left out. */
   async getDefinitions(ids: readonly string[]): Promise<ReadonlyMap<string, TaskDefinition>> {
-    return this.#store.definitions(await this.#store.states(ids));
+    return this.#store.firstDefinitions(await this.#store.states(ids));
   }
 
   /** One page of tasks that match. @throws InvalidCursor */

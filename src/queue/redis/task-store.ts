@@ -80,6 +80,23 @@ export class TaskStore {
     return definitions;
   }
 
+  /** Like `definitions`, but stops at the first task whose data exceeds the limit of `firstData`. */
+  async firstDefinitions(
+    states: ReadonlyMap<string, RunState>,
+  ): Promise<Map<string, TaskDefinition>> {
+    const stored = Array.from(states.values(), (state) => definitionOf(state));
+    const apart = stored.filter(({ data }) => data.length === 0).map(({ id }) => id);
+    const read = apart.length === 0 ? undefined : await this.firstData(apart);
+    const definitions = new Map<string, TaskDefinition>();
+    for (const definition of stored) {
+      const data = definition.data.length > 0 ? definition.data : read?.get(definition.id);
+      if (data === undefined) break;
+      definition.data = data;
+      if (data.length > 0) definitions.set(definition.id, definition);
+    }
+    return definitions;
+  }
+
   /** Whole tasks by id, in the order asked for; unknown ids are left out. */
   async tasksOf(ids: readonly string[]): Promise<Task[]> {
     // How far they have come is asked along: of most tasks nothing is left to ask then.

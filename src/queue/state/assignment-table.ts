@@ -1,6 +1,6 @@
 // Who runs what: the part of the queue's state that every node holds in memory. It changes only by
 // applying the log, so that it is the same on every node at the same index. Its size is bounded by
-// the slots of the mesh: a task is in it from Assign to Finish, Release or Cancel.
+// the slots and prefetch credit: a task is in it from Assign to Finish, Release or Cancel.
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { RunningTask, QueueChange } from "../../contract/worker-protocol.js";
 import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "./mesh-version.js";
@@ -31,6 +31,23 @@ export class AssignmentTable {
 
   countOfNode(nodeId: string): number {
     return this.#byNode.get(nodeId)?.size ?? 0;
+  }
+
+  /** Prefetched tasks that have no slot yet, as far as the log shows: workers start tasks in order. */
+  waiting(nodeIds: Iterable<string> = this.nodes()): Set<RunningTask> {
+    const waiting = new Set<RunningTask>();
+    for (const nodeId of nodeIds) {
+      let ahead = 0;
+      for (const running of this.ofNode(nodeId)) {
+        if (ahead >= (running.assignment.behindSlots ?? Infinity)) waiting.add(running);
+        ahead += 1;
+      }
+    }
+    return waiting;
+  }
+
+  busySlotsOf(nodeId: string): number {
+    return this.countOfNode(nodeId) - this.waiting([nodeId]).size;
   }
 
   /** Nodes that run at least one task. */

@@ -12,6 +12,8 @@ export const SPOKEN_VERSION = 3;
 export const FIRST_VERSION = 1;
 /** From here on the definitions of tasks have a parent and metadata. */
 export const METADATA_SINCE = 2;
+/** From this version on, tasks can be assigned ahead of a free slot and returned without an attempt. */
+export const PREFETCH_SINCE = 3;
 /** From this version on, an expire command can also remove expired idempotency keys and old events. */
 export const RECLAIM_SINCE = 3;
 /** From this version on, assignments record the lease of their worker, and leaders grant long leases. */

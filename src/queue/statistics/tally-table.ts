@@ -1,7 +1,7 @@
 // Counts what the log did to tasks, by queue and type. Both are names that clients choose: past a bound
 // they are `other`. A task costs a look-up and a few additions; whoever wants to know collects them.
 import { AttemptOutcome } from "../../gen/mesh/v1/task.js";
-import type { QueueChange } from "../../contract/worker-protocol.js";
+import { type QueueChange, startedBy } from "../../contract/worker-protocol.js";
 import { TaskTally } from "./task-tally.js";
 
 /** Stands for all names past a bound. */
@@ -67,17 +67,17 @@ export class TallyTable {
   }
 
   #count(change: QueueChange): void {
+    const started = startedBy(change);
+    if (started !== undefined) {
+      const { counts, waiting } = this.#of(started.assignment);
+      const atMs = change.kind === "finished" ? change.finish.startedAtMs : started.assignedAtMs;
+      counts.started += 1;
+      waiting.add(atMs - started.assignment.runAtMs);
+    }
     switch (change.kind) {
       case "submitted":
         this.#of(change.task).counts.submitted += 1;
         break;
-      case "assigned": {
-        const { assignment, assignedAtMs } = change.running;
-        const { counts, waiting } = this.#of(assignment);
-        counts.started += 1;
-        waiting.add(assignedAtMs - assignment.runAtMs);
-        break;
-      }
       case "finished":
         this.#countEnd(change);
         break;
@@ -92,6 +92,7 @@ export class TallyTable {
         this.#of(labels ?? { queue: OTHER, type: OTHER }).counts.dead += 1;
         break;
       }
+      case "assigned":
       case "cancelled":
       case "retried":
       case "settled":

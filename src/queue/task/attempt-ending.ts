@@ -14,6 +14,8 @@ import {
   RESTARTED,
   STALLED,
   LEASE_REVOKED,
+  isPrefetched,
+  UNSTARTED,
 } from "../../contract/worker-protocol.js";
 
 /** Why the leader releases tasks before the lease has expired. */
@@ -59,9 +61,14 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
     case "result":
       return finish(running, report, rules, { $case: "completed", value: outcome.value });
     case "handedBack":
-      if (outcome.value === RESTARTED) return endingOfLoss(running, "gone", rules, RESTARTED);
+      if (outcome.value === UNSTARTED && isPrefetched(running)) {
+        const ending = release(running, AttemptOutcome.HANDED_BACK, "", 0);
+        ending.release.unstarted = true;
+        return ending;
+      }
+      if (outcome.value === RESTARTED) return endingOfWorkerLoss(running, "gone", rules, RESTARTED);
       // What ran may be what held the node up: it must not go round the nodes for ever.
-      if (outcome.value === STALLED) return endingOfLoss(running, "lapsed", rules, STALLED);
+      if (outcome.value === STALLED) return endingOfWorkerLoss(running, "lapsed", rules, STALLED);
       return release(running, AttemptOutcome.HANDED_BACK, outcome.value, 0);
     case "lost":
       return endingOfLoss(running, "gone", rules, outcome.value);
@@ -77,6 +84,20 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
       return finish(running, report, rules, { $case: "retry", value });
     }
   }
+}
+
+/**
+ * A whole worker was lost. Most of its prefetched tasks never started, so none is charged with the loss. The
+ * leader does not prefetch them again, which exposes a poison task on its next attempt.
+ */
+export function endingOfWorkerLoss(
+  running: RunningTask,
+  loss: Loss,
+  rules: EndingRules,
+  cause: string,
+): Ending {
+  if (!isPrefetched(running)) return endingOfLoss(running, loss, rules, cause);
+  return release(running, AttemptOutcome.HANDED_BACK, cause, 0);
 }
 
 /**

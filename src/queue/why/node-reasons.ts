@@ -28,7 +28,7 @@ export function nodeReasons(
   const described = (one: NodeStanding): ConsideredNode => ({
     id: one.node.id,
     state: one.state,
-    running: one.node.running,
+    running: Math.min(one.node.running, one.node.hello.concurrency),
     concurrency: one.node.hello.concurrency,
     freeSlots: one.freeSlots,
     missingLabels: lacks(one),

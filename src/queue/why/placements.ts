@@ -53,11 +53,13 @@ export class Placements {
     const considered = openings.map(({ worker, freeSlots }) => {
       const { id, hello, running, pace } = worker;
       const given = taken.get(id) ?? 0;
+      // Prefetched tasks occupy no slot.
+      const busy = Math.min(running - given, hello.concurrency);
       return {
         id,
         hello,
-        running: running - given,
-        freeSlots: freeSlots + given,
+        running: busy,
+        freeSlots: Math.min(freeSlots + given, hello.concurrency - busy),
         relativeServiceTime: pace.overall,
       };
     });

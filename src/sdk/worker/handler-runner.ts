@@ -9,13 +9,16 @@ import { OpenQuestions } from "../../worker/attempts/mesh-requests.js";
 import { runHandler } from "../../worker/attempts/run-handler.js";
 import { StopOrder } from "../../worker/attempts/stop-order.js";
 import type { LeaseCell, FromApplication, ToApplication } from "./messages.js";
+import { isLate } from "../../worker/attempts/start-limit.js";
+import { LEASE_HAD_RUN_OUT, UNSTARTED } from "../../contract/worker-protocol.js";
 
 type Assign = Extract<ToApplication, { kind: "assign" }>;
 
 export interface HandlerRunnerOptions {
   readonly handlers: ReadonlyMap<string, TaskHandler>;
   readonly lease: Pick<LeaseCell, "isHeld">;
-  readonly cell: Pick<SharedCell, "claim">;
+  readonly cell: Pick<SharedCell, "claim" | "prefetchedThrough">;
+  readonly slots: number;
   readonly send: (batch: readonly FromApplication[]) => void;
 }
 
@@ -27,6 +30,8 @@ export class HandlerRunner {
   readonly #waiting = new PassingMap<AttemptNumber, Assign>();
   readonly #running = new PassingMap<AttemptNumber, StopOrder>();
   readonly #questions = new OpenQuestions();
+  /** Pending calls of `startNext`. Invariant: scheduled + running <= slots. */
+  #scheduled = 0;
 
   constructor(options: HandlerRunnerOptions) {
     this.#options = options;
@@ -35,15 +40,22 @@ export class HandlerRunner {
 
   assign(message: Assign): void {
     this.#waiting.set(message.number, message);
+    this.resume();
+  }
+
+  /** Schedules a start for each free slot. */
+  resume(): void {
+    const startable = Math.min(this.#waiting.size, this.#options.slots - this.#running.size);
     // One callback each, so that a handler that finishes immediately settles before the next can block.
-    setImmediate(() => {
-      if (this.#waiting.delete(message.number)) this.#start(message);
-    });
+    for (; this.#scheduled < startable; this.#scheduled += 1) setImmediate(() => this.#startNext());
   }
 
   cancel({ number, reason }: Extract<ToApplication, { kind: "cancel" }>): void {
     if (this.#waiting.delete(number)) this.#giveBack(number, "it was told to stop");
     this.#running.get(number)?.give(reason);
+    // The mesh counts the slot as free, even if the handler ignores its signal.
+    this.#running.delete(number);
+    this.resume();
   }
 
   answered({ question, answer }: Extract<ToApplication, { kind: "answer" }>): void {
@@ -56,14 +68,26 @@ export class HandlerRunner {
     for (const order of this.#running.values()) order.give("lease-lost");
   }
 
-  #start({ number, assignment, maxResultBytes }: Assign): void {
+  #startNext(): void {
+    this.#scheduled -= 1;
+    for (const [number, assign] of this.#waiting) {
+      // Nothing may overtake a late task. The other thread is about to recall it, and then sends a ping.
+      if (isLate(assign.assignment) && number > this.#options.cell.prefetchedThrough) return;
+      this.#waiting.delete(number);
+      if (this.#start(assign)) return;
+    }
+  }
+
+  /** Returns whether the attempt took a slot. */
+  #start({ number, assignment, maxResultBytes }: Assign): boolean {
+    const isPrefetched = assignment.startByMs !== undefined;
     const handler = this.#options.handlers.get(assignment.type);
     // Handlers before it in this turn may have held up the thread for longer than the lease.
     if (handler === undefined || !this.#options.lease.isHeld) {
-      this.#giveBack(number, "the lease had run out");
-      return;
+      this.#giveBack(number, isPrefetched ? UNSTARTED : LEASE_HAD_RUN_OUT);
+      return false;
     }
-    if (!this.#options.cell.claim(number)) return;
+    if (!this.#options.cell.claim(number, isPrefetched)) return false;
     // The other thread runs the timeout. It must learn of the start and the end before a handler can block.
     const isTimed = assignment.timeoutMs > 0;
     if (isTimed) {
@@ -81,17 +105,27 @@ export class HandlerRunner {
         ),
     };
     const nowMs = Date.now;
+    const startedAtMs = nowMs();
+    const beganMs = performance.now();
     void runHandler({ handler, assignment, order, listener, maxResultBytes, nowMs }).then(
       (result) => {
         this.#running.delete(number);
-        this.#outbox.add({ kind: "report", number, result });
+        this.#outbox.add({
+          kind: "report",
+          number,
+          result,
+          startedAtMs,
+          tookMs: performance.now() - beganMs,
+        });
         if (isTimed) this.#outbox.flush();
+        this.resume();
       },
     );
+    return true;
   }
 
   #giveBack(number: AttemptNumber, reason: string): void {
     const result = { kind: "given-back", reason, lost: false } as const;
-    this.#outbox.add({ kind: "report", number, result });
+    this.#outbox.add({ kind: "report", number, result, startedAtMs: Date.now(), tookMs: 0 });
   }
 }

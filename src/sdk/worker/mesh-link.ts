@@ -68,7 +68,7 @@ export class MeshLink {
   ) {
     this.#options = options;
     this.#listener = listener;
-    const { place, proofs, name, labels, leaseMs, fastTakeover } = options;
+    const { place, proofs, name, labels, leaseMs, fastTakeover, prefetch } = options;
     const lease = this.#lease.buffer;
     const cell = new SharedCell();
     const setting: ThreadSetting = {
@@ -78,6 +78,7 @@ export class MeshLink {
       labels,
       leaseMs,
       fastTakeover,
+      prefetch,
       ...lane,
       cell: cell.buffer,
       lease,
@@ -93,6 +94,7 @@ export class MeshLink {
     });
     this.#runner = new HandlerRunner({
       handlers,
+      slots: lane.slots,
       lease: this.#lease,
       cell,
       send: (batch) => this.#send(batch),
@@ -130,6 +132,7 @@ export class MeshLink {
         break;
       case "ping":
         this.#send([{ kind: "pong" }]);
+        this.#runner.resume();
         break;
       case "attached":
         this.#listener.attached(message.workerId);

@@ -17,10 +17,11 @@ export type ToApplication =
   | { readonly kind: "stopped" };
 
 export type FromApplication =
-  | Extract<
-      FromHost,
-      { readonly kind: "progress" | "line" | "ask" | "report" | "started" | "pong" }
-    >
+  | Extract<FromHost, { readonly kind: "progress" | "line" | "ask" | "started" | "pong" }>
+  | (Extract<FromHost, { readonly kind: "report" }> & {
+      readonly startedAtMs: number;
+      readonly tookMs: number;
+    })
   | { readonly kind: "stop"; readonly graceMs: number };
 
 export interface SaidLine {
@@ -40,6 +41,7 @@ export interface ThreadSetting {
   readonly slots: number;
   readonly leaseMs: number | undefined;
   readonly fastTakeover: boolean;
+  readonly prefetch: boolean;
   /** Memory of a `LeaseCell`. */
   readonly lease: SharedArrayBuffer;
   /** Memory of a `SharedCell`. */

@@ -41,6 +41,11 @@ export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
      * false, they wait until its lease expires. Default: true.
      */
     readonly fastTakeover?: boolean | undefined;
+    /**
+     * Whether the worker receives short tasks just before a slot is free, which multiplies throughput. A task
+     * that has not started within 100 ms returns to its queue. Default: true.
+     */
+    readonly prefetch?: boolean | undefined;
     /** Grace period for running handlers at shutdown, in milliseconds. Default: 10,000. */
     readonly stopGraceMs?: number | undefined;
     /**
@@ -60,6 +65,7 @@ export interface ResolvedOptions {
   readonly queues: readonly string[];
   readonly leaseMs: number | undefined;
   readonly fastTakeover: boolean;
+  readonly prefetch: boolean;
   readonly stopGraceMs: number;
   readonly stopOnSignals: boolean;
   readonly log: WorkerLog;
@@ -73,6 +79,7 @@ export function resolveOptions(options: WorkerOptions): ResolvedOptions {
     queues = [],
     leaseMs,
     fastTakeover = true,
+    prefetch = true,
     stopGraceMs = DEFAULT_STOP_GRACE_MS,
     stopOnSignals = true,
     log = writeWarning,
@@ -88,6 +95,7 @@ export function resolveOptions(options: WorkerOptions): ResolvedOptions {
     `leaseMs must be a whole number of milliseconds from ${minMs} to ${maxMs}`,
   );
   requireOption(typeof fastTakeover === "boolean", "fastTakeover must be true or false");
+  requireOption(typeof prefetch === "boolean", "prefetch must be true or false");
   const place = placeOf(options);
   const proofs = { tls, token, insecure };
   return {
@@ -98,6 +106,7 @@ export function resolveOptions(options: WorkerOptions): ResolvedOptions {
     queues,
     leaseMs,
     fastTakeover,
+    prefetch,
     stopGraceMs,
     stopOnSignals,
     log,

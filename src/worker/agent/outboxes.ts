@@ -10,11 +10,16 @@ import { failure } from "../attempts/outcome.js";
 // Reports that the log does not show yet. The log is their acknowledgement: until it ends the
 // attempt, a report is sent again to whoever leads.
 
+/** Each batch of reports costs a log entry, and so a sync on every node. */
+const LINGER_MS = 10;
+
 export class ReportOutbox {
   readonly #send: (reports: readonly TaskReport[]) => void;
   readonly #reports = new PassingMap<string, TaskReport>();
   /** Of this turn, not sent yet; a replayed log ends many of them in the same turn. */
   #fresh: TaskReport[] = [];
+  #linger: NodeJS.Timeout | undefined;
+  #endOfTurn: NodeJS.Immediate | undefined;
   #onEmpty: (() => void) | undefined;
 
   /** @param send hands reports to the leader, where one is attached; else they are sent again later */
@@ -46,14 +51,23 @@ export class ReportOutbox {
     if (this.#reports.size === 0) this.#onEmpty?.();
   }
 
-  /** Reports of one turn of the event loop travel together. */
-  add(report: TaskReport): void {
+  /**
+   * Reports of one turn of the event loop travel together.
+   *
+   * @param mayLinger no slot is waiting for this report, so it can wait for a larger batch
+   */
+  add(report: TaskReport, mayLinger = false): void {
     this.#reports.set(report.taskId, report);
     this.#fresh.push(report);
-    if (this.#fresh.length === 1) setImmediate(() => this.#sendFresh());
+    if (mayLinger) this.#linger ??= setTimeout(() => this.#sendFresh(), LINGER_MS);
+    else this.#endOfTurn ??= setImmediate(() => this.#sendFresh());
   }
 
   #sendFresh(): void {
+    clearTimeout(this.#linger);
+    clearImmediate(this.#endOfTurn);
+    this.#linger = undefined;
+    this.#endOfTurn = undefined;
     const fresh = this.#fresh.filter((report) => this.#reports.get(report.taskId) === report);
     this.#fresh = [];
     if (fresh.length > 0) this.#send(fresh);
@@ -129,6 +143,19 @@ function lengthOf({ taskId, outcome }: TaskReport): number {
       return taskId.length + name.length + message.length + stack.length;
     }
   }
+}
+
+export function handBackReport(
+  { assignment, fence, assignedAtMs }: RunningTask,
+  reason: string,
+): TaskReport {
+  return {
+    taskId: assignment.taskId,
+    fence,
+    startedAtMs: assignedAtMs,
+    finishedAtMs: assignedAtMs,
+    outcome: { $case: "handedBack", value: reason },
+  };
 }
 
 // How an attempt ends that cannot begin, as this node cannot open what the handler is to be given. It is a failure

@@ -17,6 +17,8 @@ import {
   LEASE_REVOKED,
   RESTARTED,
   STALLED,
+  isPrefetched,
+  UNSTARTED,
 } from "../../contract/worker-protocol.js";
 import type { EdgeLog } from "../../rpc/transport/status.js";
 import { openedDefinition } from "../../security/encryption/opened.js";
@@ -24,7 +26,15 @@ import { CannotOpen, NO_SEALS, type Seals } from "../../security/encryption/seal
 import type { Executor, TakenAway } from "../attempts/executor.js";
 import { AwaitingTasks } from "./awaiting-tasks.js";
 import { TimedLease } from "./lease.js";
-import { LogOutbox, ProgressOutbox, ReportOutbox, unopenedReport } from "./outboxes.js";
+import {
+  LogOutbox,
+  ProgressOutbox,
+  ReportOutbox,
+  unopenedReport,
+  handBackReport,
+} from "./outboxes.js";
+import { PrefetchPermit } from "./prefetch-permit.js";
+import { machineMs } from "../protocol/machine-clock.js";
 
 const SETTLE_ON_STOP_MS = 3_000;
 /** What a handler is told when the log ends its attempt. */
@@ -44,6 +54,7 @@ export class WorkerAgent {
   readonly #lease: TimedLease;
   readonly #awaiting: AwaitingTasks;
   #channel: LeaderChannel | undefined;
+  #permit = new PrefetchPermit();
 
   constructor(options: WorkerAgentOptions) {
     this.#options = options;
@@ -63,13 +74,14 @@ export class WorkerAgent {
       ...options,
       holdsLease: () => this.#lease.isHeld(),
       start: (running, definition) => this.#run(running, definition),
-      handBack: (running, reason) => this.#handBack(running, reason),
+      handBack: (running, reason) =>
+        this.#handBack(running, isPrefetched(running) ? UNSTARTED : reason),
     });
     this.executor = options.executor(
       (report) => {
         this.#options.lookForStall?.();
         // The log may have released an attempt that finished after the lease was lost.
-        if (options.table.get(report.taskId)?.fence === report.fence) this.#outbox.add(report);
+        if (this.#isAssigned(report)) this.#report(report);
       },
       (progress) => this.#progress.add(progress),
       () => {
@@ -120,16 +132,23 @@ export class WorkerAgent {
     this.#outbox.resend();
   }
 
+  /** The worker has joined a mesh with a different log, so the indexes that it remembers are void. */
+  meshChanged(): void {
+    this.#permit = new PrefetchPermit();
+  }
+
   /** The stream to the leader ended; the lease that it granted runs on. */
   detached(channel: LeaderChannel): void {
     if (this.#channel === channel) this.#channel = undefined;
   }
 
   /** A node that was frozen or cut off applies assignments that others have long since been given. */
-  leaseGranted({ sequence, leaseMs, index }: LeaseGrant): void {
+  leaseGranted({ sequence, leaseMs, index, recallIndex }: LeaseGrant): void {
     this.#options.lookForStall?.();
     const wasHeld = this.#lease.check();
     if (!this.#lease.granted(sequence, leaseMs)) return;
+    if (recallIndex !== undefined)
+      this.#permit.granted(recallIndex, machineMs() - this.#lease.ageMs());
     this.#options.onLease?.(this.#lease.leftMs());
     if (!wasHeld) this.#awaiting.doubtThrough(index);
     this.#awaiting.startAll();
@@ -187,6 +206,7 @@ export class WorkerAgent {
           break;
       }
     }
+    this.#permit.logReached(index, (attempt) => this.#isAssigned(attempt));
     this.#awaiting.startAll();
   }
 
@@ -230,6 +250,14 @@ export class WorkerAgent {
 
   #run(running: RunningTask, sealed: TaskDefinition): void {
     const { assignment, fence } = running;
+    let startByMs: number | undefined;
+    if (isPrefetched(running)) {
+      startByMs = this.#permit.accept(fence, sealed.data.length, machineMs());
+      if (startByMs === undefined) {
+        this.#handBack(running, UNSTARTED);
+        return;
+      }
+    }
     let definition: TaskDefinition;
     try {
       definition = openedDefinition(sealed, this.#options.seals ?? NO_SEALS);
@@ -248,12 +276,13 @@ export class WorkerAgent {
       traceparent: definition.traceparent,
       tracestate: definition.tracestate,
       after: definition.after,
+      startByMs,
     });
     this.executor.run(toRun);
   }
 
   #keepalive(): void {
-    this.#channel?.keepalive(this.#lease.nextKeepalive());
+    this.#channel?.keepalive(this.#lease.nextKeepalive(), this.#permit.recalledIndex(machineMs()));
   }
 
   #giveUp(reason: string): void {
@@ -279,14 +308,18 @@ export class WorkerAgent {
     this.#channel?.reports(reports);
   }
 
-  #handBack({ assignment, fence, assignedAtMs }: RunningTask, reason: string): void {
-    this.#outbox.add({
-      taskId: assignment.taskId,
-      fence,
-      startedAtMs: assignedAtMs,
-      finishedAtMs: assignedAtMs,
-      outcome: { $case: "handedBack", value: reason },
-    });
+  #handBack(running: RunningTask, reason: string): void {
+    this.#report(handBackReport(running, reason));
+  }
+
+  #report(report: TaskReport): void {
+    const isReturn = report.outcome?.$case === "handedBack" && report.outcome.value === UNSTARTED;
+    if (isReturn) this.#permit.returned(report);
+    this.#outbox.add(report, !isReturn && this.executor.hasBacklog);
+  }
+
+  #isAssigned({ taskId, fence }: Pick<TaskReport, "taskId" | "fence">): boolean {
+    return this.#options.table.get(taskId)?.fence === fence;
   }
 }
 
@@ -294,7 +327,7 @@ export class WorkerAgent {
 
 /** The way to the leader, while there is one. */
 export interface LeaderChannel {
-  keepalive(sequence: number): void;
+  keepalive(sequence: number, recalledIndex?: number): void;
   reports(reports: readonly TaskReport[]): void;
   progress(progress: readonly TaskProgress[]): void;
   logs(logs: readonly TaskLog[]): void;

@@ -19,6 +19,8 @@ export const PROGRESS_INTERVAL_MS = 200;
 export interface AttemptListener {
   /** A host is about to call the handler. Reported only for attempts that have a timeout. */
   started?(): void;
+  /** When the handler really ran, from a host in which attempts wait for a slot. */
+  ran?(startedAtMs: number, tookMs: number): void;
   /** 0 to 100; at most every 200 ms, and once more at the end. */
   progress(percent: number): void;
   line(line: LogLine): void;

@@ -10,9 +10,10 @@ import { type MeshAnswer, type MeshRequest, NOT_ASKED_ANY_MORE } from "./mesh-re
 import { type AttemptResult, timeoutFailure } from "./outcome.js";
 import { own } from "./own-builtins.js";
 import { StopOrder } from "./stop-order.js";
+import type { StartLimited } from "./start-limit.js";
 
 /** What a node must know to run a task it was given. */
-export interface TaskAssignment extends HandlerFields {
+export interface TaskAssignment extends HandlerFields, StartLimited {
   readonly taskId: string;
   /** Log index of the assignment. */
   readonly fence: number;
@@ -52,9 +53,10 @@ export interface AttemptOwner {
 export class Attempt implements AttemptListener {
   readonly assignment: TaskAssignment;
   readonly taskType: RegisteredType;
-  readonly #startedAtMs: number;
+  #startedAtMs: number;
   /** Monotonic. */
-  readonly #beganMs = own.elapsedMs();
+  #beganMs = own.elapsedMs();
+  #measured: AttemptTimes | undefined;
   readonly #owner: AttemptOwner;
   readonly #order = new StopOrder();
   #stopTimeout: (() => void) | undefined;
@@ -74,6 +76,7 @@ export class Attempt implements AttemptListener {
    * where the clock was set meanwhile.
    */
   get times(): AttemptTimes {
+    if (this.#measured !== undefined) return this.#measured;
     const tookMs = Math.round(own.elapsedMs() - this.#beganMs);
     return { startedAtMs: this.#startedAtMs, finishedAtMs: this.#startedAtMs + tookMs };
   }
@@ -89,11 +92,17 @@ export class Attempt implements AttemptListener {
   started(): void {
     const { timeoutMs } = this.assignment;
     if (timeoutMs > 0 && !this.#over) {
+      this.#startedAtMs = this.#owner.nowMs();
+      this.#beganMs = own.elapsedMs();
       this.#stopTimeout = startTimeout(timeoutMs, () => {
         this.#settle({ kind: "failure", failure: timeoutFailure(timeoutMs) });
         this.#order.give("timed-out");
       });
     }
+  }
+
+  ran(startedAtMs: number, tookMs: number): void {
+    this.#measured = { startedAtMs, finishedAtMs: startedAtMs + Math.round(tookMs) };
   }
 
   /** Tells the handler to stop. */

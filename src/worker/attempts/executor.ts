@@ -12,12 +12,14 @@ import { NOT_ASKED_ANY_MORE, type MeshAnswer, type MeshRequest } from "./mesh-re
 import { type AttemptResult, DEFAULT_MAX_RESULT_BYTES } from "./outcome.js";
 import { runHandler } from "./run-handler.js";
 import type { StopOrder } from "./stop-order.js";
+import { isLate, StartLimitTimer } from "./start-limit.js";
+import { MAX_PREFETCH, UNSTARTED } from "../../contract/worker-protocol.js";
 
 /** Assignments that wait for a slot, per slot; past it one is handed back. */
 export const MAX_WAITING_PER_SLOT = 4;
 
 /**
- * Invariants: a task id is running or waiting at most once, with its highest fence; running <= slots;
+ * Invariants: a task id is running or waiting at most once, with its highest fence; running <= capacity;
  * a slot is free as soon as its attempt is settled or aborted, even where the handler goes on. A task
  * whose type runs in threads waits for a thread, too, and others overtake it.
  */
@@ -29,6 +31,12 @@ export class Executor {
   readonly #running = new PassingMap<string, Attempt>();
   /** In the order of arrival. */
   readonly #waiting = new PassingMap<string, TaskAssignment>();
+  readonly #startLimit = new StartLimitTimer(
+    () => this.#waiting.values(),
+    () => this.#returnPrefetched(),
+  );
+  /** Attempts that are passed to their places at a time. */
+  readonly #capacity: number;
   #completed = 0;
   #failed = 0;
   #scheduled: NodeJS.Immediate | undefined;
@@ -42,6 +50,7 @@ export class Executor {
       throw new RangeError(`slots must be a positive integer, not ${options.slots}`);
     }
     this.#options = options;
+    this.#capacity = options.slots + (options.hostEnforcesSlots === true ? MAX_PREFETCH : 0);
     this.#maxResultBytes = options.maxResultBytes ?? DEFAULT_MAX_RESULT_BYTES;
     this.#nowMs = options.nowMs ?? Date.now;
     const { progress, line, ask } = options;
@@ -75,6 +84,7 @@ export class Executor {
       return;
     }
     this.#waiting.set(taskId, assignment);
+    this.#startLimit.watch(assignment);
     this.#schedule();
   }
 
@@ -115,6 +125,11 @@ export class Executor {
       ...[...this.#running.values()].map((attempt) => attempt.assignment),
       ...this.#waiting.values(),
     ];
+  }
+
+  /** Whether every slot has a task and more are waiting. */
+  get hasBacklog(): boolean {
+    return this.#running.size + this.#waiting.size > this.#options.slots;
   }
 
   counts(): ExecutorCounts {
@@ -162,7 +177,8 @@ export class Executor {
     if (this.#stopping !== undefined) return "the node is stopping";
     const refusal = this.#refusalOfType(assignment.type);
     if (refusal !== undefined) return refusal;
-    if (this.#waiting.size >= this.#options.slots * MAX_WAITING_PER_SLOT) {
+    const credit = assignment.startByMs === undefined ? 0 : MAX_PREFETCH;
+    if (this.#waiting.size >= this.#options.slots * MAX_WAITING_PER_SLOT + credit) {
       return "the node has no free slot";
     }
     return undefined;
@@ -176,7 +192,7 @@ export class Executor {
 
   #schedule(): void {
     if (this.#scheduled !== undefined || this.#waiting.size === 0) return;
-    if (this.#running.size >= this.#options.slots) return;
+    if (this.#running.size >= this.#capacity) return;
     this.#scheduled = setImmediate(() => {
       this.#scheduled = undefined;
       this.#startWaiting();
@@ -185,15 +201,27 @@ export class Executor {
 
   #startWaiting(): void {
     for (const [taskId, assignment] of this.#waiting) {
-      if (this.#running.size >= this.#options.slots) return;
+      if (this.#running.size >= this.#capacity) return;
       if (this.#options.mayStart?.() === false) return;
       const taskType = this.#options.handlers.get(assignment.type);
       if (taskType === undefined) {
         throw new Error(`no handler for ${assignment.type}: it was accepted without one`);
       }
       if (this.#placeOf(taskType)?.hasFree === false) continue;
+      if (isLate(assignment)) {
+        this.#returnPrefetched();
+        continue;
+      }
       this.#waiting.delete(taskId);
       this.#start(assignment, taskType);
+    }
+  }
+
+  #returnPrefetched(): void {
+    for (const [taskId, assignment] of this.#waiting) {
+      if (assignment.startByMs === undefined) continue;
+      this.#waiting.delete(taskId);
+      this.#handBack(assignment, UNSTARTED);
     }
   }
 
@@ -233,18 +261,17 @@ export class Executor {
   #settled(attempt: Attempt, result: AttemptResult): void {
     this.#release(attempt);
     if (result.kind === "result") this.#completed += 1;
+    else if (result.kind === "given-back" && result.reason === UNSTARTED) this.#returnPrefetched();
     else this.#options.failed?.(attempt.assignment, result);
     if (result.kind === "failure") this.#failed += 1;
     this.#report(attempt.assignment, attempt.times, outcomeOf(result));
   }
 
   /** @param times default: the handler was not run */
-  #handBack(
-    assignment: TaskAssignment,
-    reason: string,
-    times: AttemptTimes = { startedAtMs: 0, finishedAtMs: this.#nowMs() },
-  ): void {
-    this.#report(assignment, times, { $case: "handedBack", value: reason });
+  #handBack(assignment: TaskAssignment, reason: string, times?: AttemptTimes): void {
+    const value = times === undefined && assignment.startByMs !== undefined ? UNSTARTED : reason;
+    const reported = times ?? { startedAtMs: 0, finishedAtMs: this.#nowMs() };
+    this.#report(assignment, reported, { $case: "handedBack", value });
   }
 
   #report(
@@ -287,6 +314,11 @@ export type TakenAway = Extract<
 export interface ExecutorOptions {
   /** Handlers that run at a time. */
   readonly slots: number;
+  /**
+   * All types run in a host that limits itself to `slots`. Prefetched tasks then wait there, so that a free
+   * slot is refilled without a message between threads. Default: false.
+   */
+  readonly hostEnforcesSlots?: boolean;
   readonly handlers: HandlerRegistry;
   /** For the types that do not run in the node's own thread. Closed when the executor has stopped. */
   readonly places: Readonly<Record<"thread" | "host", HandlerPlace>>;

@@ -5,6 +5,7 @@ import type { TaskHandler } from "./handler.js";
 import { type AttemptResult, failure, failureOf, resultOf } from "./outcome.js";
 import type { TaskAssignment } from "./attempt.js";
 import type { StopOrder } from "./stop-order.js";
+import { isLate, RETURNED } from "./start-limit.js";
 
 /** Handlers may change JSON for themselves. */
 const { parse } = JSON;
@@ -36,6 +37,8 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   const { taskId, type, attempt } = assignment;
   const parsed = parseJson(assignment.dataJson);
   if (parsed.kind === "failure") return parsed;
+  // Checked last, in the thread of the handler: a pause may have been acknowledged after the limit.
+  if (isLate(assignment)) return RETURNED;
   const attemptContext = new AttemptContext(options);
   try {
     const task = withHandlerFields(assignment, { id: taskId, type, data: parsed.value, attempt });

@@ -148,7 +148,7 @@ export class HandlerHost {
       this.#giveBack(number, `the handler host has no type ${JSON.stringify(assignment.type)}`);
       return;
     }
-    if (this.#options.cell?.claim(number) === false) return;
+    if (this.#options.cell?.claim(number, assignment.startByMs !== undefined) === false) return;
     if (assignment.timeoutMs > 0) {
       this.#outbox.add({ kind: "started", number });
       this.#outbox.flush();

@@ -12,11 +12,13 @@ export class SharedCell {
   readonly buffer: SharedArrayBuffer;
   readonly #current: Int32Array;
   readonly #decided: BigInt64Array;
+  readonly #prefetched: BigInt64Array;
 
-  constructor(buffer = new SharedArrayBuffer(2 * WORD_BYTES)) {
+  constructor(buffer = new SharedArrayBuffer(3 * WORD_BYTES)) {
     this.buffer = buffer;
     this.#current = new Int32Array(buffer, 0, 1);
     this.#decided = new BigInt64Array(buffer, WORD_BYTES, 1);
+    this.#prefetched = new BigInt64Array(buffer, 2 * WORD_BYTES, 1);
   }
 
   /** Whose code runs at this moment, or ran last in this turn; 0: nobody's. */
@@ -34,13 +36,18 @@ export class SharedCell {
   }
 
   /** Takes the right to start an attempt. False if it was recalled. */
-  claim(number: AttemptNumber): boolean {
-    const wanted = toBigInt(number);
-    for (;;) {
-      const seen = load(this.#decided, 0);
-      if (seen >= wanted) return false;
-      if (compareExchange(this.#decided, 0, seen, wanted) === seen) return true;
-    }
+  claim(number: AttemptNumber, isPrefetched = false): boolean {
+    return (!isPrefetched || advance(this.#prefetched, number)) && advance(this.#decided, number);
+  }
+
+  /** Prefetched attempts up to this one have started or were recalled. */
+  get prefetchedThrough(): AttemptNumber {
+    return Number(load(this.#prefetched, 0));
+  }
+
+  /** Like `recall`, for prefetched attempts only. */
+  recallPrefetched(last: AttemptNumber): AttemptNumber {
+    return Number(exchange(this.#prefetched, 0, toBigInt(last)));
   }
 
   /**
@@ -50,5 +57,15 @@ export class SharedCell {
    */
   recall(last: AttemptNumber): AttemptNumber {
     return Number(exchange(this.#decided, 0, toBigInt(last)));
+  }
+}
+
+/** Raises the counter to `number`. False if it had already reached it. */
+function advance(counter: BigInt64Array, number: AttemptNumber): boolean {
+  const wanted = toBigInt(number);
+  for (;;) {
+    const seen = load(counter, 0);
+    if (seen >= wanted) return false;
+    if (compareExchange(counter, 0, seen, wanted) === seen) return true;
   }
 }

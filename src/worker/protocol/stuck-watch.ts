@@ -4,6 +4,7 @@ import type { TaskAssignment } from "../attempts/attempt.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { AttemptNumber } from "./messages.js";
 import type { SharedCell } from "./shared-cell.js";
+import { RETURNED, StartLimitTimer } from "../attempts/start-limit.js";
 
 const BEAT_MS = 250;
 /** Long enough for a major garbage collection or a briefly starved thread. */
@@ -38,6 +39,10 @@ export class StuckWatch {
   /** Beats since the unanswered ping. A freeze of the whole process adds one, however long it lasts. */
   #missedBeats: number | undefined;
   #cause: string | undefined;
+  readonly #startLimit = new StartLimitTimer(
+    () => this.#unclaimed(),
+    () => this.returnPrefetched(),
+  );
 
   constructor(options: StuckWatchOptions) {
     this.#options = options;
@@ -57,9 +62,34 @@ export class StuckWatch {
     this.#options.onChange();
   }
 
+  /** An attempt was added to `attempts`. */
+  assigned(assignment: TaskAssignment): void {
+    this.#startLimit.watch(assignment);
+  }
+
+  /** Returns every prefetched attempt that has not started. */
+  returnPrefetched(): void {
+    const { attempts, cell, lastNumber, ping } = this.#options;
+    if (cell === undefined) return;
+    const keptThrough = cell.recallPrefetched(lastNumber());
+    for (const [number, { assignment, settle }] of attempts) {
+      if (number <= keptThrough || assignment.startByMs === undefined) continue;
+      attempts.delete(number);
+      settle(RETURNED);
+    }
+    // Wakes the handlers' thread, where other attempts may be waiting behind these.
+    ping();
+  }
+
   stop(): void {
     clearInterval(this.#timer);
     this.#cause = undefined;
+  }
+
+  *#unclaimed(): Iterable<TaskAssignment> {
+    const { attempts, cell } = this.#options;
+    const claimedThrough = cell?.prefetchedThrough ?? Infinity;
+    for (const [number, { assignment }] of attempts) if (number > claimedThrough) yield assignment;
   }
 
   #beat(): void {
@@ -74,6 +104,7 @@ export class StuckWatch {
 
   #declareStuck(): void {
     const { attempts, cell, lastNumber, onChange } = this.#options;
+    this.returnPrefetched();
     const keptThrough = cell?.recall(lastNumber()) ?? lastNumber();
     const all = [...attempts];
     // The most recently started handler is the likeliest cause.
@@ -86,10 +117,12 @@ export class StuckWatch {
     this.#cause =
       cause.length > MAX_CAUSE_LENGTH ? `${cause.slice(0, MAX_CAUSE_LENGTH - 1)}…` : cause;
     onChange();
-    for (const [number, { settle }] of all) {
+    for (const [number, { assignment, settle }] of all) {
       if (number <= keptThrough) continue;
       attempts.delete(number);
-      settle({ kind: "given-back", reason: NOT_STARTED, lost: false });
+      if (assignment.startByMs === undefined)
+        settle({ kind: "given-back", reason: NOT_STARTED, lost: false });
+      else settle(RETURNED);
     }
   }
 }

@@ -156,6 +156,7 @@ export class HostLife {
     return new Promise((resolve) => {
       this.#attempts.set(number, { assignment, listener, settle: resolve });
       this.#outbox.add({ kind: "assign", number, assignment, maxResultBytes });
+      this.#watch.assigned(assignment);
       order.onGiven((reason) => {
         if (!this.#attempts.has(number) || this.#ended) return;
         this.#outbox.add({ kind: "cancel", number, reason });

@@ -82,3 +82,22 @@ test("leases stay short until the mesh is upgraded, when earlier attempts get th
   await pass(0);
   expect(mesh.grant("n1")).toBe(LONG_MS);
 });
+
+test.each([LONG_LEASES_SINCE - 1, LONG_LEASES_SINCE])(
+  "a task assigned under version %i is released at the announced time",
+  async (version) => {
+    mesh.version = version;
+    mesh.attach("n1", 2, LONG_MS);
+    await submit();
+    mesh.version = LONG_LEASES_SINCE;
+    freeze();
+    await mesh.changeLeader(0);
+
+    const leftMs = mesh.leader.attempts.releaseInMs("n1", mesh.clocks.monotonicMs()) ?? 0;
+
+    await pass(leftMs - 1);
+    expect(mesh.table.size).toBe(1);
+    await pass(100);
+    expect(mesh.table.size).toBe(0);
+  },
+);

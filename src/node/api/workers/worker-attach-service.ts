@@ -45,7 +45,7 @@ export interface WorkerSessions {
   attached(session: WorkerSession): void;
   /** The worker's description changed. */
   hello(session: WorkerSession, hello: WorkerHello): void;
-  keepalive(session: WorkerSession, sequence: number): void;
+  keepalive(session: WorkerSession, sequence: number, recalledIndex?: number): void;
   reports(session: WorkerSession, reports: readonly TaskReport[]): void;
   progress(session: WorkerSession, progress: readonly TaskProgress[]): void;
   /** What its handlers have written down. */
@@ -136,7 +136,7 @@ class AttachedStream {
         sessions.hello(session, kind.value);
         return;
       case "keepalive":
-        sessions.keepalive(session, kind.value.sequence);
+        sessions.keepalive(session, kind.value.sequence, kind.value.recalledIndex);
         return;
       case "reports":
         sessions.reports(session, kind.value.reports);

@@ -33,7 +33,7 @@ export interface TaskWhyParts {
   readonly nodeId: string;
   readonly leadership: {
     /** @throws QueueError "not_leader" */
-    requireLeader(): Pick<QueueLeader, "placements" | "holdUps" | "workers">;
+    requireLeader(): Pick<QueueLeader, "placements" | "attempts" | "holdUps" | "workers">;
   };
   readonly raft: Pick<RaftNode, "status">;
   readonly machine: Pick<QueueMachine, "table" | "drains" | "appliedIndex">;
@@ -86,7 +86,11 @@ export class TaskWhy {
       ahead,
     };
     const { status, queue } = task;
-    const sources = { workers: leader.workers, table: machine.table, nowMs: performance.now() };
+    const sources = {
+      workers: leader.workers,
+      attempts: leader.attempts,
+      nowMs: performance.now(),
+    };
     const trouble =
       status === TaskStatus.RUNNING ? ownerReasons(task.workerId, task.type, sources) : [];
     return {

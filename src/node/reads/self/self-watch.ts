@@ -9,7 +9,7 @@ import {
   RaftRole,
   type TaskTotals,
 } from "../../../gen/mesh/v1/node_watch.js";
-import type { QueueChange } from "../../../contract/worker-protocol.js";
+import { type QueueChange, startedBy } from "../../../contract/worker-protocol.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import type { RaftNode, RaftStatus, Role } from "../../../raft/index.js";
 import { wireActiveRule } from "../../../rpc/links/link-rule-codec.js";
@@ -119,7 +119,7 @@ export function ownStanding(parts: OwnStandingParts): NodeStanding {
       applied: status.applied,
       snapshot: raft.snapshotIndex,
     },
-    running: machine.table.countOfNode(self.id),
+    running: machine.table.busySlotsOf(self.id),
     ...machine.statistics.of(self.id),
     stalls: parts.stalls(),
     links: linksOf(parts),
@@ -161,8 +161,8 @@ export class TotalsOfTasks {
   count(changes: readonly QueueChange[]): void {
     const totals = this.#totals;
     for (const change of changes) {
+      if (startedBy(change) !== undefined) totals.started += 1;
       if (change.kind === "submitted") totals.submitted += 1;
-      else if (change.kind === "assigned") totals.started += 1;
       else if (change.kind === "finished") {
         if (change.finish.outcome?.$case === "completed") totals.completed += 1;
         else totals.failed += 1;

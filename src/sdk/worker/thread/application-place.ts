@@ -65,6 +65,7 @@ export class ApplicationPlace implements HandlerPlace {
     return new Promise((settle) => {
       this.#attempts.set(number, { assignment, listener, settle });
       this.#outbox.add({ kind: "assign", number, assignment, maxResultBytes });
+      this.#watch.assigned(assignment);
       order.onGiven((reason) => {
         if (this.#attempts.has(number)) this.#outbox.add({ kind: "cancel", number, reason });
       });
@@ -89,9 +90,14 @@ export class ApplicationPlace implements HandlerPlace {
         break;
       case "report":
         this.#attempts.delete(message.number);
+        attempt?.listener.ran?.(message.startedAtMs, message.tookMs);
         attempt?.settle(message.result);
         break;
     }
+  }
+
+  returnPrefetched(): void {
+    this.#watch.returnPrefetched();
   }
 
   /** Sends what was said. */

@@ -10,6 +10,7 @@ import {
 import { Assignment, Release } from "../../../gen/mesh/v1/command.js";
 import { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type { QueueChange, RunningTask } from "../../../contract/worker-protocol.js";
+import { withHandlerFields } from "../../../contract/resources/submission.js";
 
 interface AssignedTask {
   readonly running: RunningTask;
@@ -22,7 +23,12 @@ const NO_RELEASE = Release.decode(new Uint8Array());
 
 export class AssignedTasks {
   readonly #tasks = new PassingMap<string, AssignedTask>();
+  readonly #slots: number;
   #seenIndex = 0;
+
+  constructor(slots: number) {
+    this.#slots = slots;
+  }
 
   /** Newest entry of the log that a node has told something of. */
   get seenIndex(): number {
@@ -55,13 +61,29 @@ export class AssignedTasks {
   /** @returns what is new by it */
   assigned(nodeId: string, tasks: readonly TaskToRun[], nowMs: number): QueueChange[] {
     return tasks.map((task) => {
-      const { taskId, fence, deadlineAtMs, attempt, maxAttempts, ...told } = task;
+      const { taskId, fence, type, deadlineAtMs, attempt, maxAttempts } = task;
+      const behindSlots = task.prefetched === true ? this.#slots : undefined;
       const assignment = {
         ...NO_ASSIGNMENT,
-        ...{ taskId, attempt, maxAttempts, deadlineAtMs, type: told.type },
+        taskId,
+        type,
+        attempt,
+        maxAttempts,
+        deadlineAtMs,
+        behindSlots,
       };
       const running = { nodeId, fence, assignedAtMs: nowMs, assignment };
-      const definition = { ...NO_DEFINITION, ...told, id: taskId };
+      const { data, timeoutMs, traceparent, tracestate, after } = task;
+      const definition = withHandlerFields(task, {
+        ...NO_DEFINITION,
+        id: taskId,
+        type,
+        data,
+        timeoutMs,
+        traceparent,
+        tracestate,
+        after,
+      });
       this.#seenIndex = Math.max(this.#seenIndex, fence);
       this.#tasks.set(taskId, { running, definition });
       return { kind: "assigned", running };

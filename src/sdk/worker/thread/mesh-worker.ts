@@ -23,6 +23,7 @@ import { LeaseCell, type SaidLine, type ThreadSetting, type ToApplication } from
 import type { ApplicationPlace } from "./application-place.js";
 import { AssignedTasks } from "./assigned-tasks.js";
 import { NodeStream, type ReachedMesh } from "./node-stream.js";
+import { MAX_PREFETCH } from "../../../contract/worker-protocol.js";
 
 /** How long the last stream is given to end well. */
 const LAST_WORDS_MS = 50;
@@ -45,7 +46,7 @@ type Availability = Pick<ExternalWorkerHello, "stuck" | "draining">;
 
 export class MeshWorker {
   readonly #options: MeshWorkerOptions;
-  readonly #tasks = new AssignedTasks();
+  readonly #tasks: AssignedTasks;
   readonly #lease: LeaseCell;
   readonly #stream: NodeStream;
   readonly #submissions: ChildSubmissions;
@@ -70,6 +71,7 @@ export class MeshWorker {
   constructor(options: MeshWorkerOptions) {
     this.#options = options;
     const { setting, mesh } = options;
+    this.#tasks = new AssignedTasks(setting.slots);
     this.#lease = new LeaseCell(setting.lease);
     const records = () => this.#stream.nodes.map((address) => ({ id: address, address }));
     this.#submissions = new ChildSubmissions({
@@ -123,6 +125,7 @@ export class MeshWorker {
   async stop(graceMs: number): Promise<void> {
     this.#draining = true;
     this.#stream.helloChanged();
+    this.#options.application.returnPrefetched();
     await this.#agent?.stop(graceMs);
     this.#stalls?.stop();
     this.#stream.stop();
@@ -177,6 +180,7 @@ export class MeshWorker {
       seenIndex: this.#tasks.seenIndex,
       meshId: this.#meshId,
       longLeaseMs: this.#longLeaseMs ?? setting.leaseMs ?? 0,
+      prefetch: setting.prefetch ? MAX_PREFETCH : undefined,
       held: this.#tasks.held(),
       host: hostname(),
       pid: process.pid,
@@ -186,7 +190,10 @@ export class MeshWorker {
 
   #welcomed(welcome: WorkerWelcome, channel: LeaderChannel): void {
     const { workerId, leaseMs, longLeaseMs, fastTakeover = false, meshId } = welcome;
-    if (meshId !== this.#meshId) this.#tasks.forgetIndex();
+    if (meshId !== this.#meshId) {
+      this.#tasks.forgetIndex();
+      this.#agent?.meshChanged();
+    }
     this.#meshId = meshId;
     this.#longLeaseMs ??= longLeaseMs;
     // Long leases and `stuck` entered the protocol together.
@@ -243,6 +250,7 @@ export class MeshWorker {
       executor: (report, progress, mayStart, keepLine) =>
         new Executor({
           slots: setting.slots,
+          hostEnforcesSlots: true,
           handlers: registryOf(setting.types),
           places: { thread: NOWHERE, host: application },
           report,

@@ -263,9 +263,9 @@ export class NodeStream {
 
 function channelOf(tie: Tie, onAsked: (sequence: number) => void): LeaderChannel {
   return {
-    keepalive: (sequence) => {
+    keepalive: (sequence, recalledIndex) => {
       onAsked(sequence);
-      send(tie, { $case: "keepalive", value: { sequence } });
+      send(tie, { $case: "keepalive", value: { sequence, recalledIndex } });
     },
     progress: (tasks) => send(tie, { $case: "progress", value: { tasks: [...tasks] } }),
     logs: (tasks) => send(tie, { $case: "logs", value: { tasks: [...tasks] } }),

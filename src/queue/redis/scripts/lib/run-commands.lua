@@ -95,13 +95,19 @@ transitions[3], strides[3] = finish, 7
 -- Release: takes running tasks away from their node; they are at their old place again, pending, or
 -- scheduled where they are to wait. The attempt does not count. One with another fence is stale:
 -- reported, nothing changed.
--- command: kind, items (id, fence, attempt outcome, why, run at)
+-- command: kind, items (id, fence, attempt outcome or 0 if a prefetched task never started, why, run at)
 local function release(entry, command)
   local items = command[2]
   for i = 1, #items, 5 do
     local id, reason, run_at, state = items[i], items[i + 2], items[i + 4], tasks[items[i]]
     if has_fence(state, items[i + 1]) then
-      record_attempt(state, entry[2], reason, items[i + 3], entry[1])
+      if reason == 0 then
+        -- Describe the last real attempt again, if there was one.
+        local history = state[HISTORY] ~= "" and cmsgpack.unpack(state[HISTORY]) or {}
+        state[WORKER], state[FENCE], state[STARTED_AT] = unpack(history[#history] or { 0, "", 0, 0 }, 2, 4)
+      else
+        record_attempt(state, entry[2], reason, items[i + 3], entry[1])
+      end
       state[STATUS], state[ATTEMPTS] = PENDING, math.max(0, state[ATTEMPTS] - 1)
       if run_at > entry[2] then state[STATUS], state[RUN_AT] = SCHEDULED, run_at end
       if reason == ATTEMPT_LOST then state[LOSSES] = state[LOSSES] + 1 end

@@ -1,0 +1,110 @@
+// Decides how many tasks, and which, a worker is assigned beyond its slots. See decision 25.
+import {
+  MAX_PREFETCH,
+  PREFETCH_WAIT_MS,
+  type QueueChange,
+} from "../../contract/worker-protocol.js";
+import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
+import type { Candidate } from "../balancing/policy.js";
+import type { QueueGates } from "../controls/queue-gates.js";
+import type { PendingTask } from "../task/pending-task.js";
+import type { AttachedWorker } from "./worker-directory.js";
+
+/** Work to keep queued at a worker. Half of the limit, so that jitter rarely causes a return. */
+const QUEUED_MS = PREFETCH_WAIT_MS / 2;
+/** A type that takes longer on average is not prefetched. */
+const MAX_RUN_MS = 40;
+/** A slower commit is a stall, which says nothing about the next round trip. */
+const MAX_COMMIT_MS = 200;
+const COMMIT_WEIGHT = 0.1;
+/** A task this close to its deadline could pass it while it waits. */
+const DEADLINE_MARGIN_MS = 2_000;
+const MAX_SUSPECTS = 20 * MAX_PREFETCH;
+
+export interface PrefetchCreditParts {
+  readonly isEnabled: () => boolean;
+  readonly gates: Pick<QueueGates, "isUnrestricted">;
+  /** Log time. */
+  readonly now: () => number;
+}
+
+/** Decays exponentially over the horizon, so `count` approaches the completion rate times the horizon. */
+interface Completions {
+  count: number;
+  atMs: number;
+}
+
+export class PrefetchCredit {
+  readonly #parts: PrefetchCreditParts;
+  readonly #completions = new WeakMap<Candidate, Completions>();
+  /** Tasks that may have started on a lost worker. Their next attempt gets a real slot, so a loss counts. */
+  readonly #suspects = new OldestFirstMap<string, true>();
+  /** Moving mean of the time from proposing an assignment to its commit. */
+  #commitMs = 0;
+
+  constructor(parts: PrefetchCreditParts) {
+    this.#parts = parts;
+  }
+
+  get isEnabled(): boolean {
+    return this.#parts.isEnabled();
+  }
+
+  /** How many tasks the worker may hold beyond its slots. */
+  of(worker: AttachedWorker, nowMs: number): number {
+    const earned = Math.round(this.#decayed(worker, nowMs).count);
+    return Math.min(earned, worker.hello.prefetch ?? 0, MAX_PREFETCH);
+  }
+
+  /** How many more tasks of this type the worker could start in time. Zero if the type is long or new to it. */
+  roomFor({ pace, hello, running }: Candidate, type: string): number {
+    const runMs = pace.meanMs(type) ?? Infinity;
+    if (runMs > MAX_RUN_MS) return 0;
+    return Math.max(0, Math.floor(hello.concurrency * (1 + this.#horizonMs / runMs)) - running);
+  }
+
+  /** Whether the task may wait at a worker at all. */
+  allows({ id, queue, losses, lapses, deadlineAtMs }: PendingTask, nowMs: number): boolean {
+    if (losses + lapses > 0 || this.#suspects.has(id)) return false;
+    if (deadlineAtMs > 0 && deadlineAtMs < nowMs + DEADLINE_MARGIN_MS) return false;
+    return this.#parts.gates.isUnrestricted(queue);
+  }
+
+  finished(worker: Candidate, nowMs: number): void {
+    this.#decayed(worker, nowMs).count += 1;
+  }
+
+  /** The worker returned a task, and has to earn its credit again. */
+  revoke(worker: Candidate): void {
+    this.#completions.delete(worker);
+  }
+
+  /** Call it when the release is proposed: the same entry may assign the task again. */
+  suspect(taskId: string): void {
+    this.#suspects.set(taskId, true);
+    if (this.#suspects.size > MAX_SUSPECTS) this.#suspects.takeOldest();
+  }
+
+  committed(changes: readonly QueueChange[]): void {
+    const assigned = changes.findLast((change) => change.kind === "assigned");
+    if (assigned === undefined) return;
+    const tookMs = Math.min(MAX_COMMIT_MS, this.#parts.now() - assigned.running.assignedAtMs);
+    this.#commitMs += COMMIT_WEIGHT * (tookMs - this.#commitMs);
+  }
+
+  get #horizonMs(): number {
+    return this.#commitMs + QUEUED_MS;
+  }
+
+  #decayed(worker: Candidate, nowMs: number): Completions {
+    let completions = this.#completions.get(worker);
+    if (completions === undefined) {
+      completions = { count: 0, atMs: nowMs };
+      this.#completions.set(worker, completions);
+    } else if (nowMs > completions.atMs) {
+      completions.count *= Math.exp((completions.atMs - nowMs) / this.#horizonMs);
+      completions.atMs = nowMs;
+    }
+    return completions;
+  }
+}

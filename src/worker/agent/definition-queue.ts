@@ -1,0 +1,132 @@
+// Assigned tasks that wait for their definitions, which come from the recent log or else from Redis.
+import {
+  isPrefetched,
+  PREFETCH_WAIT_MS,
+  type RunningTask,
+} from "../../contract/worker-protocol.js";
+import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+import { PassingMap } from "../../platform/collections/passing-map.js";
+import type { EdgeLog } from "../../rpc/transport/status.js";
+import { type StartLimited, StartLimitTimer } from "../attempts/start-limit.js";
+import { machineMs } from "../protocol/machine-clock.js";
+
+/** Wait after a read that returned nothing. */
+const FETCH_RETRY_MS = 250;
+
+export interface DefinitionSources {
+  readonly definitions: { get(taskId: string): TaskDefinition | undefined };
+  /** Reads from Redis. May return only the first definitions, to limit memory; throws while Redis is down. */
+  readonly fetchDefinitions: (
+    ids: readonly string[],
+  ) => Promise<ReadonlyMap<string, TaskDefinition>>;
+  readonly logger: Pick<EdgeLog, "debug">;
+}
+
+export interface DefinitionQueueOptions extends DefinitionSources {
+  /** It is worth calling `drain` again. */
+  readonly onReady: () => void;
+  /** A prefetched task has waited too long, and was removed. */
+  readonly giveBack: (running: RunningTask) => void;
+}
+
+interface Queued extends StartLimited {
+  readonly running: RunningTask;
+  fetched: TaskDefinition | undefined;
+}
+
+export class DefinitionQueue {
+  readonly #options: DefinitionQueueOptions;
+  /** Oldest first; limited by the worker's slots and prefetch credit. */
+  readonly #tasks = new PassingMap<string, Queued>();
+  readonly #limit = new StartLimitTimer(
+    () => this.#tasks.values(),
+    () => this.#returnPrefetched(),
+  );
+  #retry: NodeJS.Timeout | undefined;
+  /** A read is in flight, or waits to be retried. */
+  #fetching = false;
+  #stopped = false;
+
+  constructor(options: DefinitionQueueOptions) {
+    this.#options = options;
+  }
+
+  get size(): number {
+    return this.#tasks.size;
+  }
+
+  add(running: RunningTask): void {
+    const startByMs = isPrefetched(running) ? machineMs() + PREFETCH_WAIT_MS : undefined;
+    const queued = { running, startByMs, fetched: undefined };
+    this.#tasks.set(running.assignment.taskId, queued);
+    this.#limit.watch(queued);
+  }
+
+  /** False if the attempt is not here. */
+  drop({ assignment: { taskId }, fence }: RunningTask): boolean {
+    return this.#tasks.get(taskId)?.running.fence === fence && this.#tasks.delete(taskId);
+  }
+
+  /** Removes and returns the matching tasks. */
+  remove(matches: (running: RunningTask) => boolean): RunningTask[] {
+    const removed = Array.from(this.#tasks.values(), ({ running }) => running).filter(matches);
+    for (const running of removed) this.drop(running);
+    return removed;
+  }
+
+  clear(): void {
+    this.#tasks.clear();
+  }
+
+  /** Reads nothing more from Redis. */
+  stop(): void {
+    this.#stopped = true;
+    clearTimeout(this.#retry);
+  }
+
+  /** Hands over the tasks whose definitions are known, until `take` declines one. Then fetches the others. */
+  drain(take: (running: RunningTask, definition: TaskDefinition) => boolean): void {
+    const missing: string[] = [];
+    for (const [taskId, { running, fetched }] of this.#tasks) {
+      // A prefetched task must not take the slot of an earlier task.
+      const isBlocked = missing.length > 0 && isPrefetched(running);
+      if (isBlocked && this.#fetching) return;
+      const definition = fetched ?? this.#options.definitions.get(taskId);
+      if (definition === undefined) missing.push(taskId);
+      else if (!isBlocked) {
+        if (!take(running, definition)) return;
+        this.#tasks.delete(taskId);
+      }
+    }
+    if (missing.length > 0 && !this.#fetching && !this.#stopped) void this.#fetch(missing);
+  }
+
+  async #fetch(ids: readonly string[]): Promise<void> {
+    this.#fetching = true;
+    let found: ReadonlyMap<string, TaskDefinition> = new Map();
+    try {
+      found = await this.#options.fetchDefinitions(ids);
+    } catch (error) {
+      this.#options.logger.debug(
+        { err: error },
+        "cannot read task definitions: Redis is unavailable",
+      );
+    }
+    if (this.#stopped) return;
+    for (const [taskId, definition] of found) {
+      const queued = this.#tasks.get(taskId);
+      if (queued !== undefined) queued.fetched = definition;
+    }
+    const resume = (): void => {
+      this.#fetching = false;
+      this.#options.onReady();
+    };
+    if (found.size > 0) resume();
+    else this.#retry = setTimeout(resume, FETCH_RETRY_MS);
+  }
+
+  #returnPrefetched(): void {
+    for (const running of this.remove(isPrefetched)) this.#options.giveBack(running);
+    this.#options.onReady();
+  }
+}

@@ -1,0 +1,50 @@
+// A prefetched task must start by a fixed time or go back to its queue, wherever it is waiting.
+import { UNSTARTED } from "../../contract/worker-protocol.js";
+import { machineMs } from "../protocol/machine-clock.js";
+import type { AttemptResult } from "./outcome.js";
+
+export interface StartLimited {
+  /** Set for prefetched tasks, on the machine's monotonic clock. */
+  readonly startByMs?: number | undefined;
+}
+
+export const RETURNED: AttemptResult = { kind: "given-back", reason: UNSTARTED, lost: false };
+
+export function isLate({ startByMs }: StartLimited): boolean {
+  return startByMs !== undefined && machineMs() >= startByMs;
+}
+
+/** One timer for all the tasks that wait in one place. */
+export class StartLimitTimer {
+  readonly #waiting: () => Iterable<StartLimited>;
+  readonly #onLate: () => void;
+  #timer: NodeJS.Timeout | undefined;
+
+  /**
+   * @param waiting oldest first
+   * @param onLate must return all waiting prefetched tasks, or newer ones would overtake the late one
+   */
+  constructor(waiting: () => Iterable<StartLimited>, onLate: () => void) {
+    this.#waiting = waiting;
+    this.#onLate = onLate;
+  }
+
+  /** Call it when a task begins to wait. */
+  watch({ startByMs }: StartLimited): void {
+    if (startByMs === undefined) return;
+    this.#timer ??= setTimeout(
+      () => this.#check(),
+      Math.max(1, Math.ceil(startByMs - machineMs())),
+    ).unref();
+  }
+
+  #check(): void {
+    this.#timer = undefined;
+    for (const task of this.#waiting()) {
+      if (task.startByMs === undefined) continue;
+      if (isLate(task)) this.#onLate();
+      else this.watch(task);
+      return;
+    }
+  }
+}
