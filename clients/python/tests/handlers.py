@@ -96,6 +96,11 @@ def unusable() -> object:
 
 
 @app.task
+def own_key() -> str | None:
+    return current_task().concurrency_key
+
+
+@app.task
 def trace_state() -> str:
     return current_task().tracestate
 

@@ -48,6 +48,7 @@ def test_task_info_equals_the_http_response() -> None:
         deadline=600,
         idempotency_key=uuid4().hex,
         unique_key=uuid4().hex,
+        concurrency_key="tenant",
         after=[first.id],
         on_dependency_failure="run",
         metadata={"order": "1042"},

@@ -9,7 +9,7 @@ import pytest
 from conftest import eventually
 from handlers import app
 
-from taskmesh import Queue, Rate, RefusedError, TaskInfo
+from taskmesh import PerKey, Queue, Rate, RefusedError, TaskInfo
 
 pytestmark = pytest.mark.usefixtures("worker")
 
@@ -91,3 +91,31 @@ def test_a_task_is_found_by_its_metadata() -> None:
 
     eventually("it is found", lambda: [task.id for task in app.list(text=name)] == [handle.id])
     assert not list(app.list(text=name, status="dead"))
+
+
+def test_per_key_limits_stay_until_they_are_removed() -> None:
+    name = new_name()
+    rule = PerKey(concurrency=1, rate=Rate(10, per=2, burst=3), ordered=True)
+
+    assert app.queues.limit(name, per_key=rule).per_key == rule
+    assert app.queues.limit(name, concurrency=3).per_key == rule
+    assert asyncio.run(app.queues.alimit(name, per_key=PerKey())).per_key is None
+    for bad, field in [
+        (PerKey(concurrency=2, ordered=True), "perKey.concurrency"),
+        (PerKey(concurrency=-1), "per_key"),
+    ]:
+        with pytest.raises(RefusedError) as refused:
+            app.queues.limit(name, per_key=bad)
+        assert refused.value.field == field
+
+
+def test_a_key_reaches_handlers_lists_and_schedules() -> None:
+    key = new_name()
+
+    handle = app.submit("own_key", {}, concurrency_key=key)
+
+    assert handle.result(timeout=60) == key
+    assert app.submit("own_key", {}).result(timeout=60) is None
+    eventually("it is listed", lambda: [t.id for t in app.list(concurrency_key=key)] == [handle.id])
+    assert app.schedules.put(key, "@yearly", "own_key", concurrency_key=key).concurrency_key == key
+    app.schedules.delete(key)

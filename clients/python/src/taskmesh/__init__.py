@@ -13,7 +13,7 @@ from .errors import (
 )
 from .handle import Handle
 from .listing import Listing
-from .queues import Queue, Rate
+from .queues import PerKey, Queue, Rate
 from .schedules import Schedule
 from .task_info import AttemptInfo, Backoff, TaskInfo
 from .tls import Tls
@@ -27,6 +27,7 @@ __all__ = [
     "Handle",
     "Listing",
     "NonRetryableError",
+    "PerKey",
     "Queue",
     "Rate",
     "RefusedError",

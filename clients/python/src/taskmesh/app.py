@@ -108,12 +108,13 @@ class App:
         type: str | Sequence[str] = (),
         queue: str | Sequence[str] = (),
         text: str = "",
+        concurrency_key: str | None = None,
     ) -> Listing[TaskInfo]:
         """Lists tasks that match every filter, newest first. Supports `for` and `async for`.
 
         :param text: a task ID, a key, or text to find in data, metadata and errors
         """
-        return tasks_like(self.connection, status, type, queue, text)
+        return tasks_like(self.connection, status, type, queue, text, concurrency_key)
 
     @property
     def queues(self) -> Queues:

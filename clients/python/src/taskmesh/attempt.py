@@ -127,6 +127,7 @@ def current_of(assigned: TaskToRun) -> ObservedTask:
         fence=assigned.fence,
         traceparent=assigned.traceparent,
         tracestate=assigned.tracestate,
+        concurrency_key=assigned.concurrency_key or None,
     )
 
 

@@ -11,7 +11,7 @@ from .channel import Channels
 from .errors import TimedOutError
 from .forks import PerProcess
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from .mesh import Mesh, Method
+from .mesh import Mesh, Method, keys_not_supported
 from .submissions import Submissions
 
 T = TypeVar("T")
@@ -37,6 +37,10 @@ class Connection:
 
     async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
         return await self._submissions.get().submit(task, self.retry_for)
+
+    async def require_keys(self, field: str) -> None:
+        if not await self.mesh.supports_keys(self.retry_for):
+            raise keys_not_supported(field)
 
     async def read(self, method: Method, request: Any) -> Any:
         return await self.mesh.call(method, lambda _: request, retry_for=self.retry_for)

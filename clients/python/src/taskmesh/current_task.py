@@ -34,6 +34,7 @@ class CurrentTask:
     lines: deque[TaskLogLine] = field(default_factory=lambda: deque(maxlen=MOST_LINES), repr=False)
     #: W3C tracestate that accompanies `traceparent`.
     tracestate: str = ""
+    concurrency_key: str | None = None
 
     def progress(self, percent: float) -> None:
         """Reports progress, from 0 to 100."""

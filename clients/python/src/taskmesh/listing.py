@@ -51,15 +51,19 @@ def tasks_like(
     type: str | Sequence[str],
     queue: str | Sequence[str],
     text: str,
+    concurrency_key: str | None = None,
 ) -> Listing[TaskInfo]:
     wanted = TaskFilter(
         statuses=[f"TASK_STATUS_{one.upper()}" for one in _each(status)],
         types=_each(type),
         queues=_each(queue),
         text=text,
+        concurrency_key=concurrency_key,
     )
 
     async def page(cursor: str) -> Page[TaskInfo]:
+        if concurrency_key is not None:
+            await connection.require_keys("concurrency_key")
         request = ListTasksRequest(filter=wanted, limit=PAGE, cursor=cursor)
         answer = await connection.read(lambda node: node.tasks.ListTasks, request)
         return [TaskInfo.of(task) for task in answer.tasks], answer.next_cursor

@@ -23,6 +23,9 @@ from .gen.task_service_pb2 import Problem
 
 T = TypeVar("T")
 
+#: The mesh version that introduced concurrency keys.
+KEYS_SINCE = 3
+
 #: All times are in seconds.
 CONNECT = 0.5
 TRY = 2.0
@@ -97,6 +100,7 @@ class Mesh:
         self._nodes = {address: Node(address, channels) for address in seeds_of(seeds)}
         self._leader: str | None = None
         self._term = 0
+        self._version = 0
         self._looked_at = 0.0
         self._look: asyncio.Task[None] | None = None
         #: How far log time is ahead of this machine's clock, where a refusal has told.
@@ -157,6 +161,16 @@ class Mesh:
             return await self.call(method, lambda _: request, retry_for=retry_for, changes=True)
 
         return await self.in_log_time(send)
+
+    async def supports_keys(self, retry_for: float) -> bool:
+        """Older nodes would silently ignore a concurrency key or per-key limits."""
+        if self._version < KEYS_SINCE:
+            request = GetClusterRequest(without_counts=True)
+            cluster = await self.call(
+                lambda node: node.cluster.GetCluster, lambda _: request, retry_for=retry_for
+            )
+            self._version = cluster.version
+        return self._version >= KEYS_SINCE
 
     async def in_log_time(self, send: Callable[[int], Awaitable[T]]) -> T:
         """Sends what has an expiry; once more where that is refused, as log time is another one."""
@@ -246,6 +260,12 @@ def error_of(problem: Problem) -> TaskmeshError:
         field=problem.field or None,
         retry_after=problem.retry_after_ms / 1000 or None,
     )
+
+
+def keys_not_supported(field: str) -> UnavailableError:
+    remedy = "upgrade and start every node, or omit it"
+    message = f"{field} requires mesh version {KEYS_SINCE}: {remedy}"
+    return UnavailableError("not_upgraded", message, field=field, retry_after=1.0)
 
 
 def no_node(why: str) -> UnavailableError:

@@ -40,6 +40,7 @@ class Options(TypedDict, total=False):
     idempotency_key: str
     #: Submissions with the same key return the same task until it finishes.
     unique_key: str
+    #: A tenant or account. Keys in a queue take turns, and its per-key limits apply to each.
     concurrency_key: str
     #: IDs of tasks that must finish first.
     after: Sequence[str]

@@ -8,7 +8,7 @@ from typing import Any
 from .connection import Connection
 from .gen import queue_pb2, queue_service_pb2
 from .listing import Listing, Page
-from .options import milliseconds
+from .options import invalid, milliseconds
 from .task_info import Duration
 
 PAGE = 100
@@ -26,6 +26,17 @@ class Rate:
 
 
 @dataclass(frozen=True)
+class PerKey:
+    """Limits that apply separately to each `concurrency_key` in a queue."""
+
+    #: Maximum concurrent tasks per key, or None for no limit.
+    concurrency: int | None = None
+    rate: Rate | None = None
+    #: Run each key's tasks one at a time, in submission order.
+    ordered: bool = False
+
+
+@dataclass(frozen=True)
 class Queue:
     name: str
     #: If true, no new tasks start; running tasks continue.
@@ -37,20 +48,23 @@ class Queue:
     weight: int
     #: Task counts by status, or None while Redis is unavailable.
     counts: dict[str, int] | None
+    per_key: PerKey | None = None
 
     @classmethod
     def of(cls, queue: queue_service_pb2.Queue) -> Queue:
         controls, limits = queue.controls, queue.controls.limits
-        rate = Rate(limits.rate.count, limits.rate.per_ms / 1000, limits.rate.burst)
+        rule = limits.per_key
+        per_key = PerKey(rule.concurrency or None, _rate_of(rule), rule.ordered)
         return cls(
             name=controls.name,
             paused=controls.paused,
             concurrency=limits.concurrency or None,
-            rate=rate if limits.HasField("rate") else None,
+            rate=_rate_of(limits),
             weight=limits.weight,
             counts={state: getattr(queue.counts, state) for state in STATES}
             if queue.HasField("counts")
             else None,
+            per_key=per_key if limits.HasField("per_key") else None,
         )
 
 
@@ -74,15 +88,30 @@ class Queues:
         return await self._connection.arun(self._get(name))
 
     def limit(
-        self, name: str, *, concurrency: int = 0, rate: Rate | None = None, weight: int = 1
+        self,
+        name: str,
+        *,
+        concurrency: int = 0,
+        rate: Rate | None = None,
+        weight: int = 1,
+        per_key: PerKey | None = None,
     ) -> Queue:
-        """Replaces all limits of the queue. Omitted limits are removed."""
-        return self._connection.run(self._limit(name, concurrency, rate, weight))
+        """Replaces the limits of the queue. Omitted limits are removed, except `per_key`.
+
+        :param per_key: None keeps the current per-key limits, and `PerKey()` removes them
+        """
+        return self._connection.run(self._limit(name, concurrency, rate, weight, per_key))
 
     async def alimit(
-        self, name: str, *, concurrency: int = 0, rate: Rate | None = None, weight: int = 1
+        self,
+        name: str,
+        *,
+        concurrency: int = 0,
+        rate: Rate | None = None,
+        weight: int = 1,
+        per_key: PerKey | None = None,
     ) -> Queue:
-        return await self._connection.arun(self._limit(name, concurrency, rate, weight))
+        return await self._connection.arun(self._limit(name, concurrency, rate, weight, per_key))
 
     def pause(self, name: str) -> Queue:
         """Stops the queue from starting tasks. Running tasks continue."""
@@ -107,12 +136,17 @@ class Queues:
         answer = await self._connection.read(lambda node: node.queues.GetQueue, request)
         return Queue.of(answer.queue)
 
-    async def _limit(self, name: str, concurrency: int, rate: Rate | None, weight: int) -> Queue:
-        limits = queue_pb2.QueueLimits(concurrency=concurrency, weight=weight)
-        if rate is not None:
-            limits.rate.count = rate.count
-            limits.rate.per_ms = milliseconds(rate.per)
-            limits.rate.burst = rate.burst
+    async def _limit(
+        self, name: str, concurrency: int, rate: Rate | None, weight: int, per_key: PerKey | None
+    ) -> Queue:
+        limits = queue_pb2.QueueLimits(
+            concurrency=concurrency,
+            rate=_wire_rate(rate),
+            weight=weight,
+            per_key=_wire_per_key(per_key),
+        )
+        if per_key not in (None, PerKey()):
+            await self._connection.require_keys("per_key")
         request = queue_service_pb2.LimitQueueRequest(name=name, limits=limits)
         answer = await self._connection.change(lambda node: node.queues.LimitQueue, request)
         return Queue.of(answer.queue)
@@ -126,3 +160,25 @@ class Queues:
         request = queue_service_pb2.ResumeQueueRequest(name=name)
         answer = await self._connection.change(lambda node: node.queues.ResumeQueue, request)
         return Queue.of(answer.queue)
+
+
+def _rate_of(limits: queue_pb2.QueueLimits | queue_pb2.PerKeyLimits) -> Rate | None:
+    rate = limits.rate
+    return Rate(rate.count, rate.per_ms / 1000, rate.burst) if limits.HasField("rate") else None
+
+
+def _wire_rate(rate: Rate | None) -> queue_pb2.RateLimit | None:
+    if rate is None:
+        return None
+    return queue_pb2.RateLimit(count=rate.count, per_ms=milliseconds(rate.per), burst=rate.burst)
+
+
+def _wire_per_key(rule: PerKey | None) -> queue_pb2.PerKeyLimits | None:
+    if rule is None:
+        return None
+    try:
+        return queue_pb2.PerKeyLimits(
+            concurrency=rule.concurrency, rate=_wire_rate(rule.rate), ordered=rule.ordered
+        )
+    except (AttributeError, TypeError, ValueError) as error:
+        raise invalid("per_key", f"must be a PerKey with positive limits, not {rule!r}") from error

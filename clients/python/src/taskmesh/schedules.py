@@ -34,6 +34,7 @@ class Schedule:
     fired: int
     #: Whether `data` is redacted because the caller may not read it.
     payload_hidden: bool = False
+    concurrency_key: str | None = None
 
     @classmethod
     def of(cls, state: schedule_pb2.ScheduleState) -> Schedule:
@@ -53,6 +54,7 @@ class Schedule:
             last_task_id=state.last_task_id or None,
             fired=state.fired,
             payload_hidden=schedule.task.payload_hidden,
+            concurrency_key=schedule.task.concurrency_key or None,
         )
 
 
@@ -124,6 +126,8 @@ class Schedules:
     async def _put(
         self, request: schedule_service_pb2.PutScheduleRequest
     ) -> schedule_service_pb2.PutScheduleResponse:
+        if request.task.HasField("concurrency_key"):
+            await self._connection.require_keys("concurrency_key")
         response: schedule_service_pb2.PutScheduleResponse = await self._connection.change(
             lambda node: node.schedules.PutSchedule, request
         )

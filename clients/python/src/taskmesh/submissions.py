@@ -16,7 +16,7 @@ from .gen.task_service_pb2 import (
     SubmitTasksRequest,
     SubmitTasksResponse,
 )
-from .mesh import Mesh, error_of
+from .mesh import Mesh, error_of, keys_not_supported
 
 CALLS_AT_A_TIME = 4
 ITEMS_OF_A_CALL = 1_000
@@ -28,13 +28,17 @@ FIRST_TRY = 1.5
 
 CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 
+Batch = list[tuple[SubmitTaskRequest, asyncio.Future[SubmitTaskResponse]]]
+
 
 class Submissions:
     def __init__(self, mesh: Mesh) -> None:
         self._mesh = mesh
-        self._waiting: list[tuple[SubmitTaskRequest, asyncio.Future[SubmitTaskResponse]]] = []
+        self._waiting: Batch = []
         self._calls: set[asyncio.Task[None]] = set()
         self._last_id = 0
+        #: Concurrent calls can overtake each other, so each concurrency key is in at most one.
+        self._keys_in_flight: set[str] = set()
 
     async def submit(self, task: SubmitTaskRequest, retry_for: float) -> SubmitTaskResponse:
         """Its id is fixed here, before the first try: however often it is sent, it stays one task."""
@@ -52,17 +56,24 @@ class Submissions:
         return await answered
 
     async def _send_waiting(self, retry_for: float) -> None:
-        while self._waiting:
+        # If the next task's key is in flight, the call that holds the key sends it afterwards.
+        while self._waiting and self._waiting[0][0].concurrency_key not in self._keys_in_flight:
             batch = self._take()
-            if not batch:
-                continue
+            keys = {task.concurrency_key for task, _ in batch} - {""}
+            self._keys_in_flight |= keys
             try:
+                if keys and not await self._mesh.supports_keys(retry_for):
+                    batch = reject_keyed(batch)
+                if not batch:
+                    continue
                 results = await self._send([task for task, _ in batch], retry_for)
             except Exception as error:
                 for _, answered in batch:
                     if not answered.done():
                         answered.set_exception(error)
                 continue
+            finally:
+                self._keys_in_flight -= keys
             for (_, answered), result in zip(batch, results, strict=True):
                 if answered.done():
                     continue
@@ -88,9 +99,11 @@ class Submissions:
 
         return (await self._mesh.in_log_time(send)).results
 
-    def _take(self) -> list[tuple[SubmitTaskRequest, asyncio.Future[SubmitTaskResponse]]]:
+    def _take(self) -> Batch:
         size = count = 0
         for task, _ in self._waiting[:ITEMS_OF_A_CALL]:
+            if task.concurrency_key in self._keys_in_flight:
+                break
             size += len(task.data)
             if count > 0 and size > BYTES_OF_A_CALL:
                 break
@@ -105,3 +118,11 @@ class Submissions:
         drawn = (time.time_ns() // 1_000_000) << 80 | secrets.randbits(80)
         number = self._last_id = max(drawn, self._last_id + 1)
         return "".join(CROCKFORD[number >> shift & 31] for shift in range(125, -1, -5))
+
+
+def reject_keyed(batch: Batch) -> Batch:
+    """Fails the submissions that have a concurrency key, and returns the others."""
+    for task, answered in batch:
+        if task.concurrency_key and not answered.done():
+            answered.set_exception(keys_not_supported("concurrency_key"))
+    return [item for item in batch if not item[1].done()]
