@@ -77,6 +77,44 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await window.close();
   }, 60_000);
 
+  test("per-key limits are edited, and survive a change to another limit", async () => {
+    const rate = { count: 10, perMs: 2_000, burst: 7 };
+    await shown.mesh.http.expectOk("PUT", "/queues/tenants", { perKey: { rate, ordered: true } });
+    const window = await shown.browser.open("queues/tenants");
+    const { page } = window;
+    const perKey = page.getByRole("group", { name: "Per key" });
+    const stored = () => shown.mesh.http.expectOk("GET", "/queues/tenants");
+
+    await page.getByRole("button", { name: "Change limits" }).click();
+    await page.getByLabel("Weight").fill("3");
+    expect(await window.breaches()).toEqual([]);
+    await page.getByRole("button", { name: "Save", exact: true }).click();
+    await page.getByRole("region", { name: "Settings" }).getByText("3", { exact: true }).waitFor();
+    expect(await stored()).toMatchObject({ weight: 3, perKey: { rate, ordered: true } });
+
+    await page.getByRole("button", { name: "Change limits" }).click();
+    await perKey.getByLabel("in order").uncheck();
+    await perKey.getByLabel("Concurrency").fill("4");
+    await perKey.getByLabel("Rate limit").fill("");
+    await page.getByRole("button", { name: "Save", exact: true }).click();
+    await page.getByText("4 at a time", { exact: true }).waitFor();
+    await window.close();
+  }, 60_000);
+
+  test("a task links to the other tasks of its key", async () => {
+    const task = { type: "process", data: "", queue: "tenants" };
+    await submit({ ...task, concurrencyKey: "other" });
+    const { id } = await submit({ ...task, concurrencyKey: "acme & co" });
+    const window = await shown.browser.open(`tasks/${id}`);
+    const { page } = window;
+
+    await page.getByRole("link", { name: "acme & co" }).click();
+
+    await expect.poll(() => page.getByLabel("Concurrency key").inputValue()).toBe("acme & co");
+    await expect.poll(() => page.getByRole("row").filter({ hasText: "process" }).count()).toBe(1);
+    await window.close();
+  }, 60_000);
+
   test("the last hour of a queue is drawn, and its figures stand beside the lines", async () => {
     const window = await shown.browser.open("mesh");
     const { page } = window;

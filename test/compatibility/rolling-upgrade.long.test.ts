@@ -3,6 +3,7 @@ import { cpSync, mkdirSync, symlinkSync } from "node:fs";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { connect } from "../../src/sdk/client/index.js";
 import { buildCli, packageRoot } from "../cli/built-cli.js";
 import { waitFor } from "../support/wait-for.js";
 import { MixedMesh, NODE_IDS, type Started, WAIT_MS } from "./mixed-mesh.js";
@@ -51,6 +52,24 @@ test.skipIf(!hasHistory)(
         return (await http.cluster()).leader?.id === id;
       });
 
+    // Released nodes would ignore these fields.
+    const client = await connect({ nodes: mesh.addresses, timeoutMs: WAIT_MS });
+    onTestFinished(() => client.close());
+    const keyed = { concurrencyKey: "tenant" };
+    const setRule = () => client.queues.limit("keyed", { perKey: { ordered: true } });
+    for (const call of [
+      setRule,
+      () => client.submit("process", "", keyed),
+      () => client.list(keyed)[Symbol.asyncIterator]().next(),
+      () =>
+        client.schedules.put("keyed", {
+          cron: "@yearly",
+          task: { type: "process", data: "", ...keyed },
+        }),
+    ]) {
+      await expect(call()).rejects.toMatchObject({ code: "not_upgraded" });
+    }
+
     for (const id of NODE_IDS) {
       // Both builds lead the mixed mesh in turn.
       await lead(id);
@@ -66,6 +85,9 @@ test.skipIf(!hasHistory)(
     mesh.startGateway(packageRoot);
     await waitFor("the current format is active", () => http.speaks(SPOKEN_VERSION), WAIT_MS);
     await expectProgress();
+    const { perKey } = await setRule();
+    await mesh.cli(old, "queue", "set", "keyed", "--weight", "2");
+    expect(await client.queues.get("keyed")).toMatchObject({ weight: 2, perKey });
 
     for (const { child, end } of producers) {
       child.stdin?.end();

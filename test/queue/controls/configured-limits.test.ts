@@ -1,7 +1,7 @@
 // Limits that the configuration gives, beside those that people set at run time.
 import { expect, test } from "vitest";
 import type { QueueLimits } from "../../../src/gen/mesh/v1/queue.js";
-import { configuredChanges } from "../../../src/queue/controls/queue-controls.js";
+import { configuredChanges, QueueControls } from "../../../src/queue/controls/queue-controls.js";
 import { NO_LIMITS, QueueTable } from "../../../src/queue/state/queue-table.js";
 import { NOW_MS } from "../../support/queue-fixtures.js";
 
@@ -54,3 +54,39 @@ test("what the configuration no longer names has no limits, unless people have s
   expect(follow(table, {})).toEqual({ changes: 1, concurrency: 9 });
   expect(follow(table, {})).toEqual({ changes: 0, concurrency: 9 });
 });
+
+const perKey = { concurrency: 2, rate: undefined, ordered: false };
+
+test("per-key limits wait for mesh version 3", () => {
+  const table = new QueueTable();
+  const mail = { ...limits(3), perKey };
+  for (const change of configuredChanges(table, new Map([["mail", mail]]), 2))
+    table.configure(change, NOW_MS);
+  expect(table.limitsOf("mail")).toEqual(limits(3));
+  const controls = new QueueControls(
+    table,
+    { run: () => expect.fail(), refuse: () => expect.fail() },
+    () => 2,
+  );
+  expect(() => controls.limit(undefined, "mail", mail)).toThrow("perKey requires mesh version 3");
+
+  follow(table, { mail });
+  expect(table.limitsOf("mail")).toEqual(mail);
+  expect(follow(table, { mail }).changes).toBe(0);
+});
+
+test.each<Record<string, QueueLimits>>([{ mail: limits(4) }, {}])(
+  "the config %j removes only a configured per-key rule",
+  (next) => {
+    const configured = new QueueTable();
+    follow(configured, { mail: { ...limits(3), perKey } });
+    follow(configured, next);
+    expect(configured.limitsOf("mail").perKey).toBeUndefined();
+
+    const atRunTime = new QueueTable();
+    follow(atRunTime, { mail: limits(3) });
+    put(atRunTime, { ...limits(3), perKey });
+    follow(atRunTime, next);
+    expect(atRunTime.limitsOf("mail").perKey).toEqual(perKey);
+  },
+);

@@ -58,4 +58,7 @@ test("before the second version a task has no parent, and is refused with metada
   expect(asSpoken(marked, 2)).toBe(marked);
   expect(asSpoken(child, 1)).toEqual({ ...child, parent: "" });
   expect(() => asSpoken(marked, 1)).toThrow(/^metadata requires every node/);
+  const keyed = { ...child, concurrencyKey: "tenant" };
+  expect(asSpoken(keyed, 3)).toBe(keyed);
+  expect(() => asSpoken(keyed, 2)).toThrow("concurrencyKey requires mesh version 3");
 });

@@ -1,0 +1,154 @@
+// Concurrency keys and per-key limits through HTTP, the SDK and the CLI.
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import type { QueueJson } from "../../src/contract/resources/queue.js";
+import { type Client, connect } from "../../src/sdk/client/index.js";
+import { createWorker } from "../../src/sdk/worker/index.js";
+import { buildCli, cli, type Ended } from "../cli/built-cli.js";
+import { MeshProcess } from "../support/mesh-process.js";
+import { waitFor } from "../support/wait-for.js";
+
+const RULE = { concurrency: 2, rate: { count: 10, perMs: 1_000 } };
+const STORED = { concurrency: 2, rate: { ...RULE.rate, burst: 1 }, ordered: false };
+
+let mesh: MeshProcess;
+let nodes: string[];
+let client: Client;
+beforeAll(async () => {
+  buildCli();
+  mesh = await MeshProcess.start({
+    nodes: 1,
+    config: { queues: { configured: { perKey: RULE } } },
+  });
+  await mesh.whole();
+  await waitFor("keys are supported", async () => (await mesh.http.cluster()).version >= 3);
+  nodes = (await mesh.http.workers()).map(({ address }) => address);
+  client = await connect({ nodes, timeoutMs: 20_000 });
+}, 120_000);
+afterAll(async () => {
+  await client.close();
+  await mesh.close();
+}, 60_000);
+
+const put = (name: string, body: object): Promise<QueueJson> =>
+  mesh.http.expectOk("PUT", `/queues/${name}`, body);
+const run = (line: string): Promise<Ended> => cli([...line.split(" "), "--url", mesh.http.url]);
+
+test("a new mesh applies the configured rule", async () => {
+  await expect.poll(async () => (await client.queues.get("configured")).perKey).toEqual(STORED);
+});
+
+test("a rule stays until it is replaced or removed", async () => {
+  const queue = await put("kept", { perKey: RULE });
+  expect(queue.perKey).toEqual(STORED);
+  expect((await put("kept", queue)).perKey).toEqual(STORED);
+  expect((await put("kept", {})).perKey).toEqual(STORED);
+  expect((await client.queues.limit("kept", { weight: 2 })).perKey).toEqual(STORED);
+  const { perKey } = await client.queues.limit("kept", { perKey: { ordered: true } });
+  expect(perKey).toEqual({ concurrency: null, rate: null, ordered: true });
+  expect((await put("kept", { perKey: null })).perKey).toBeNull();
+  expect((await client.queues.limit("kept", { perKey })).perKey).toEqual(perKey);
+  expect((await client.queues.limit("kept", { perKey: null })).perKey).toBeNull();
+});
+
+test.each<[string, unknown]>([
+  ["perKey", 2],
+  ["perKey", []],
+  ["perKey.concurrency", { concurrency: -1 }],
+  ["perKey.concurrency", { concurrency: 1_000_001 }],
+  ["perKey.concurrency", { concurrency: 2, ordered: true }],
+  ["perKey.rate.count", { rate: { count: 0, perMs: 1 } }],
+  ["perKey.rate.perMs", { rate: { count: 1, perMs: 0.5 } }],
+  ["perKey.ordered", { ordered: "yes" }],
+  ["perKey.order", { order: true }],
+])("names %s for the rule %j", async (field, perKey) => {
+  expect(await mesh.http.call("PUT", "/queues/bad", { perKey })).toMatchObject({
+    status: 422,
+    body: { field },
+  });
+  await expect(client.queues.limit("bad", { perKey: perKey as never })).rejects.toMatchObject({
+    code: "invalid_field",
+    field,
+  });
+});
+
+test.each(["", "k".repeat(257), "a\nb", 7])("rejects invalid key %#", async (key) => {
+  const options = { concurrencyKey: key as string };
+  const task = { type: "process", ...options };
+  for (const [method, path, body, field] of [
+    ["POST", "/tasks", task, "concurrencyKey"],
+    ["PUT", "/schedules/bad", { cron: "@daily", task }, "task.concurrencyKey"],
+    ["POST", "/tasks/actions", { action: "cancel", filter: options }, "filter.concurrencyKey"],
+  ] as const) {
+    expect(await mesh.http.call(method, path, body)).toMatchObject({
+      status: 422,
+      body: { field },
+    });
+  }
+  const error = { code: "invalid_field", field: "concurrencyKey" };
+  await expect(client.submit("process", "", options)).rejects.toMatchObject(error);
+  await expect(listedKeys(options)).rejects.toMatchObject(error);
+});
+
+async function listedKeys(filter: Parameters<Client["list"]>[0]): Promise<(string | null)[]> {
+  const keys: (string | null)[] = [];
+  for await (const task of client.list(filter)) keys.push(task.concurrencyKey);
+  return keys;
+}
+
+test("lists and bulk actions match one key exactly", async () => {
+  const queue = "filtered";
+  const keys = ["a", "b", "a,b", null, "A", 'ü "quoted":|', "a"];
+  await client.queues.pause(queue);
+  const batch = keys.map((concurrencyKey) => ({ type: "process", queue, concurrencyKey }));
+  expect(await mesh.http.expectOk("POST", "/tasks/batch", batch)).toMatchObject({
+    results: batch.map((task) => ({ task })),
+  });
+  await expect.poll(() => listedKeys({ queue, order: "oldest" })).toEqual(keys);
+
+  expect(await listedKeys({ queue, status: "pending", concurrencyKey: "a" })).toEqual(["a", "a"]);
+  expect(await listedKeys({ text: "quoted" })).toEqual([keys[5]]);
+  expect(await mesh.http.expectOk("GET", "/tasks?concurrencyKey=a,b")).toMatchObject({
+    tasks: [{ concurrencyKey: "a,b" }],
+  });
+  for (const dryRun of [true, false]) {
+    const body = { action: "cancel", filter: { queue, concurrencyKey: "a" }, dryRun };
+    expect(await mesh.http.expectOk("POST", "/tasks/actions", body)).toMatchObject({ count: 2 });
+  }
+  expect(await listedKeys({ queue, status: "cancelled" })).toEqual(["a", "a"]);
+});
+
+test("a handler sees the key of a submitted or scheduled task", async () => {
+  const seen = new Set<string | undefined>();
+  const worker = createWorker({
+    nodes,
+    handlers: { keyed: (task) => void seen.add(task.concurrencyKey) },
+  });
+  onTestFinished(async () => void (await worker.stop()));
+  await worker.start();
+
+  await client.submit("keyed", null);
+  await client.submit("keyed", null, { concurrencyKey: "direct" });
+  const task = { type: "keyed", data: null, concurrencyKey: "scheduled" };
+  await client.schedules.put("keyed", { cron: "* * * * * *", task });
+
+  await expect.poll(() => seen).toEqual(new Set([undefined, "direct", "scheduled"]));
+  await client.schedules.delete("keyed");
+}, 60_000);
+
+test("the CLI sets, keeps and removes a rule", async () => {
+  await run("queue set cli --key-concurrency 1 --key-rate 5/s --key-burst 3 --key-ordered");
+  expect((await run("queue set cli --weight 2")).stdout).toContain(
+    "cli per key: ordered, concurrency 1, rate 5/1s",
+  );
+  expect((await client.queues.get("cli")).perKey?.rate?.burst).toBe(3);
+  expect((await run("queue set cli --key-burst 3")).stderr).toContain("needs --key-rate");
+  await run("queue set cli --clear-key-limits");
+  expect((await client.queues.get("cli")).perKey).toBeNull();
+}, 60_000);
+
+test("the CLI submits, schedules and selects by key", async () => {
+  await run("submit process --delay 1h --concurrency-key cli");
+  expect((await run("tasks cancel --concurrency-key cli --yes")).stdout).toBe("1 cancelled\n");
+  await run("schedule cli --cron @yearly --type process --concurrency-key cli");
+  expect((await client.schedules.get("cli")).task.concurrencyKey).toBe("cli");
+}, 60_000);
