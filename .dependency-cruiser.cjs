@@ -17,6 +17,7 @@ const LAYERS = {
     ["platform"],
     ["contract", "raft"],
     ["gen"],
+    ["wire"],
   ],
   "src/node": [
     ["assembly"],

@@ -1,5 +1,4 @@
-// A protoc plugin that writes the messages as ts-proto does, and has 64-bit numbers decoded without a
-// detour: ts-proto writes each as text and reads that again, which took a tenth of applying the log.
+// A protoc plugin that runs ts-proto and adapts its output to the reader and writer in src/wire.
 import { Buffer } from "node:buffer";
 import { spawnSync } from "node:child_process";
 import process from "node:process";
@@ -8,8 +7,29 @@ import { fileURLToPath } from "node:url";
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { CodeGeneratorResponseSchema } from "@bufbuild/protobuf/wkt";
 
-const DETOUR = "globalThis.Number(int64.toString())";
-const DIRECT = "globalThis.Number(int64)";
+/** Messages whose `data` is a `Payload` in TypeScript. Strings and bytes are identical on the wire. */
+const PAYLOAD_MESSAGES = ["SubmitTaskRequest", "TaskDefinition", "TaskToRun"];
+/** Placeholder for the path from a generated file to src/wire. */
+const WIRE = "<wire>";
+
+const REWRITES = [
+  [
+    /import \{ BinaryReader, BinaryWriter \} from "[^"]+";/g,
+    `import { WireReader } from "${WIRE}/reader.js";\nimport { WireWriter } from "${WIRE}/writer.js";`,
+  ],
+  [/\bBinary(Reader|Writer)\b/g, "Wire$1"],
+  [/longToNumber\(reader\.u?int64\(\)\)/g, "(reader.smallVarint() ?? $&)"],
+  [/Buffer\.from\(reader\.bytes\(\)\)/g, "reader.buffer()"],
+  [/Buffer\.from\((\w+\.encode\(value\))\.finish\(\)\)/g, "$1.finishPooled()"],
+  ...PAYLOAD_MESSAGES.flatMap((name) => [
+    [
+      new RegExp(`(export interface ${name} \\{.*?\n  data: )string`, "s"),
+      `$1import("${WIRE}/payload.js").Payload`,
+    ],
+    [new RegExp(`(export const ${name}:.*?)string(\\(message\\.data\\))`, "s"), "$1payload$2"],
+    [new RegExp(`(export const ${name}:.*?message\\.data = reader\\.)string`, "s"), "$1payload"],
+  ]),
+];
 
 const chunks = [];
 for await (const chunk of process.stdin) chunks.push(chunk);
@@ -23,5 +43,10 @@ const { stdout, status } = spawnSync(process.execPath, [plugin], {
 });
 if (status !== 0) process.exit(status ?? 1);
 const response = fromBinary(CodeGeneratorResponseSchema, stdout);
-for (const file of response.file) file.content = file.content.replace(DETOUR, DIRECT);
+for (const file of response.file) {
+  const wire = `${"../".repeat(file.name.split("/").length)}wire`;
+  for (const [pattern, replacement] of REWRITES) {
+    file.content = file.content.replace(pattern, replacement.replaceAll(WIRE, wire));
+  }
+}
 process.stdout.write(toBinary(CodeGeneratorResponseSchema, response));

@@ -40,6 +40,7 @@ import {
 import type { ListTaskLogsRequest } from "../../src/gen/mesh/v1/task_log.js";
 import { WhyTaskResponse } from "../../src/gen/mesh/v1/task_why.js";
 import { answer, type Callback, Refusal, refuse, unary } from "./fake-answers.js";
+import { payloadText } from "../../src/wire/payload.js";
 
 /** A message of a watch with nothing in it. */
 export const NO_CHANGE = WatchTasksResponse.decode(new Uint8Array());
@@ -311,7 +312,7 @@ export function taskOf(item: SubmitTaskRequest): Task {
   return {
     id: item.id,
     type: item.type,
-    data: item.data === "" ? "null" : item.data,
+    data: item.data === "" ? "null" : payloadText(item.data),
     queue: item.queue === "" ? "default" : item.queue,
     priority: item.priority ?? 5,
     status: TaskStatus.PENDING,

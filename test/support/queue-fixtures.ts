@@ -1,7 +1,7 @@
 // Builders for tests of the queue and the mesh: tasks, workers, reports, and a log whose commits the
 // test decides.
 import { expect } from "vitest";
-import { type Command, CommandBatch, type OperateCommand } from "../../src/gen/mesh/v1/command.js";
+import type { Command, CommandBatch, OperateCommand } from "../../src/gen/mesh/v1/command.js";
 import {
   type Backoff,
   BackoffType,
@@ -15,6 +15,7 @@ import type { RunningTask } from "../../src/contract/worker-protocol.js";
 import type { CommandLog, LogProposal } from "../../src/queue/leader/entry-proposer.js";
 import type { PendingTask } from "../../src/queue/task/pending-task.js";
 import { taskSequence } from "../../src/queue/state/committed-entry.js";
+import { decodeBatch } from "../../src/queue/state/entry-codec.js";
 
 /** The clock of tests that name none. */
 export const NOW_MS = 1_750_000_000_000;
@@ -45,6 +46,7 @@ export function taskDefinition(
     runAtMs: NOW_MS,
     traceparent: "",
     tracestate: undefined,
+    concurrencyKey: undefined,
     deadlineMs: 0,
     uniqueKey: "",
     after: [],
@@ -201,7 +203,7 @@ export class ManualLog implements CommandLog {
   }
 
   propose(data: Uint8Array, made: CommandBatch): LogProposal {
-    const batch = CommandBatch.decode(data);
+    const batch = decodeBatch(data);
     // The leader applies what it made, the others what they decode.
     expect(made).toEqual(batch);
     if (this.refusal !== undefined) return { kind: "refused", reason: this.refusal };

@@ -4,6 +4,7 @@ import { setFlagsFromString } from "node:v8";
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import { exitLineOf, reasonLineOf } from "../exit.js";
 import type { ChildMessage } from "./child-message.js";
+import { keepHeapHeadroom } from "./heap-headroom.js";
 
 /** Something that runs until it is stopped. */
 export interface Running {
@@ -21,6 +22,7 @@ export interface HostOptions {
 export async function host(options: HostOptions): Promise<void> {
   const { logger } = options;
   optimizeEarly();
+  keepHeapHeadroom();
   const supervised = process.send !== undefined;
   // The parent may have gone while this process loaded its code, before anybody listened.
   if (supervised && !process.connected) process.exit(0);

@@ -51,6 +51,8 @@ export function readJson(text: string, maxDepth: number): JsonReading {
 export function jsonFaultOf(text: string): JsonFault | undefined {
   const reading = readJson(text, MAX_JSON_DEPTH);
   if (reading.kind === "fault") return reading.fault;
+  // In well-formed text, only an escape can produce an unpaired surrogate.
+  if (!text.includes("\\u") && text.isWellFormed()) return undefined;
   const path = illFormedIn(reading.value);
   return path === undefined ? undefined : { path, problem: WELL_FORMED_RULE, isSyntax: false };
 }

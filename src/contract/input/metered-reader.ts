@@ -1,6 +1,6 @@
 // Reads protobuf messages, and stops where they would take too much memory: a record of two bytes on the wire can be
 // an object of some hundred, and so a message of 64 MiB more than a process has.
-import { BinaryReader } from "@bufbuild/protobuf/wire";
+import { WireReader } from "../../wire/reader.js";
 
 const MIB = 1_048_576;
 
@@ -17,7 +17,7 @@ export class TooManyRecords extends Error {
 }
 
 /** The generated code decodes a reader as well as bytes. @throws TooManyRecords while it is read */
-export class MeteredReader extends BinaryReader {
+export class MeteredReader extends WireReader {
   #depth = 0;
   #bytes = 0;
 

@@ -32,6 +32,7 @@ import {
   time,
   type ValueOf,
 } from "./fields.js";
+import { payloadText } from "../../wire/payload.js";
 
 /** The words for the states of a task that can be asked for. */
 export const statusByName = {
@@ -170,7 +171,7 @@ type NotSchedulable = "idempotencyKey" | "after" | "onDependencyFailure" | "pare
 /** The task that a schedule submits. */
 export const TASK_TEMPLATE = table<TaskDefinition, SetPerOccurrence | NotSchedulable>()({
   type: text.example("process"),
-  data: payload.example("report"),
+  data: payload.example("report").from((task) => payloadText(task.data)),
   payloadHidden,
   backoff: BACKOFF.nullable(),
   queue: text.example("default"),

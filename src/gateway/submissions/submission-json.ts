@@ -4,6 +4,7 @@ import { present } from "../../rpc/calls/answers.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { openTaskJson } from "../../contract/resources/task.js";
+import { payloadText } from "../../wire/payload.js";
 
 /**
  * JSON text of the submitted task with its `durability`, and with `differs` where an earlier task is the answer that
@@ -35,7 +36,8 @@ function runAtWarning({ runAtMs = 0 }: SubmitTaskRequest): string {
 function differences(task: Task, asked: SubmitTaskRequest): ("type" | "data")[] {
   const differs: ("type" | "data")[] = [];
   if (task.type !== asked.type) differs.push("type");
-  if (task.payloadHidden !== true && !isSameJson(task.data, asked.data)) differs.push("data");
+  if (task.payloadHidden !== true && !isSameJson(task.data, payloadText(asked.data)))
+    differs.push("data");
   return differs;
 }
 

@@ -1,11 +1,11 @@
 // The leader's end of the log for one term: it gathers submissions, reports and losses into log
 // entries, and hands pending tasks to free slots as it writes them.
-import {
-  type Command,
-  type Finish,
-  type OperateCommand,
-  type Release,
+import type {
+  Command,
   CommandBatch,
+  Finish,
+  OperateCommand,
+  Release,
 } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../balancing/policy.js";
@@ -23,6 +23,8 @@ import { commandsOf, type Outgoing, OutgoingCommands } from "./outgoing-commands
 import type { PromotionClock } from "./promotion-clock.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
+import { encodeBatch } from "../state/entry-codec.js";
+import { SPOKEN_VERSION } from "../state/mesh-version.js";
 
 /** Entries under way to the quorum; what comes meanwhile joins the next one. */
 const MAX_ENTRIES_IN_FLIGHT = 4;
@@ -65,6 +67,8 @@ export interface EntryProposerParts {
   readonly placements: Placements;
   /** For what handlers are given and give back. Default: it goes into the log as it is. */
   readonly seals?: Seals | undefined;
+  /** The active mesh version. Default: the latest. */
+  readonly version?: (() => number) | undefined;
   /** At its end `propose` is to be called. */
   readonly turn: EndOfTurn;
   /** Milliseconds since the epoch, never going back. */
@@ -220,9 +224,9 @@ export class EntryProposer {
   }
 
   #append(index: number, plain: CommandBatch, { waiting, submits }: Outgoing): void {
-    const { log, seals = NO_SEALS } = this.#parts;
-    const batch = sealedBatch(plain, seals);
-    const proposal = log.propose(CommandBatch.encode(batch).finish(), batch);
+    const { log, seals = NO_SEALS, version } = this.#parts;
+    const { data, batch } = encodeBatch(sealedBatch(plain, seals), version?.() ?? SPOKEN_VERSION);
+    const proposal = log.propose(data, batch);
     if (proposal.kind === "refused" || proposal.index !== index) {
       const reason = proposal.kind === "refused" ? proposal.reason : "the log moved";
       const error = new QueueError("outcome_unknown", `the log rejected the entry: ${reason}`);

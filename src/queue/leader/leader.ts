@@ -97,6 +97,7 @@ export class QueueLeader {
       ...{ log, foresight, pending, promotions, turn, now, ...placing },
       onLost: parts.onLost,
       seals: parts.seals,
+      version: parts.version,
     });
     const backlog = new Backlog(pending, reader, foresight, parts.backlogReadLimit);
     const dependents = new Dependents({ now, reader, table, proposer, promotions });

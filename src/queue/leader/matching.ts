@@ -118,6 +118,7 @@ function isSameNeed(a: QueuedNeed, b: QueuedNeed): boolean {
 function assignmentOf(task: PendingTask): Assignment {
   return {
     taskId: task.id,
+    likePrevious: undefined,
     type: task.type,
     queue: task.queue,
     priority: task.priority,

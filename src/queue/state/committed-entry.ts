@@ -1,6 +1,7 @@
 // A committed log entry as the queue reads it: what every room that follows the log is handed.
-import { CommandBatch } from "../../gen/mesh/v1/command.js";
+import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { Entry } from "../../raft/index.js";
+import { decodeBatch } from "./entry-codec.js";
 
 /** One committed log entry, as far as the queue is concerned. */
 export interface CommittedEntry {
@@ -20,7 +21,7 @@ export function committedEntry(entry: Entry): CommittedEntry {
   return {
     index: entry.index,
     term: entry.term,
-    batch: entry.kind === "command" ? CommandBatch.decode(entry.data) : undefined,
+    batch: entry.kind === "command" ? decodeBatch(entry.data) : undefined,
   };
 }
 

@@ -1,11 +1,12 @@
 // Definitions of the tasks submitted last, as every node reads them in its own log: an assignee
 // needs no call to learn what to run, and a submission that was sent twice is recognised. All but the
 // newest are kept as the bytes that the log has: most are never asked for again.
-import { BinaryReader } from "@bufbuild/protobuf/wire";
+import { WireReader } from "../../wire/reader.js";
 import { SubmitCommand } from "../../gen/mesh/v1/command.js";
 import { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import { IDEMPOTENCY_WINDOW_MS } from "./definition-rules.js";
+import { pinsLargerBuffer } from "../../wire/payload.js";
 
 /** What a submission weighs beside its bytes, and what each id and each key of its tasks does. */
 const SUBMISSION_OVERHEAD_BYTES = 300;
@@ -90,25 +91,26 @@ export class DefinitionCache {
   }
 
   #hold(tasks: readonly TaskDefinition[], command: Uint8Array): Submission {
-    // A copy: the entry has more than this, and may be a part of something larger itself.
-    const encoded = new Uint8Array(command);
-    const reader = new BinaryReader(encoded);
+    const encoded = pinsLargerBuffer(command) ? new Uint8Array(command) : command;
+    const reader = new WireReader(encoded);
     const all: Held[] = [];
     let names = 0;
-    for (const decoded of tasks) {
+    for (const task of tasks) {
       reader.uint32();
       const start = reader.pos;
       const length = reader.uint32();
       reader.pos += length;
-      const { id, idempotencyKey } = decoded;
+      const { id, idempotencyKey } = task;
       if (this.#byId.has(id)) continue;
+      // A payload view refers to the whole entry, which may be much larger than `encoded`.
+      const decoded = typeof task.data === "string" ? task : undefined;
       const held = { id, idempotencyKey, encoded, start, decoded, hasEnded: false };
       this.#byId.set(id, held);
       if (idempotencyKey !== "") this.#byKey.set(idempotencyKey, held);
       names += idempotencyKey === "" ? 1 : 2;
       all.push(held);
     }
-    const encodedBytes = encoded.length;
+    const encodedBytes = encoded.buffer.byteLength;
     const weightBytes = SUBMISSION_OVERHEAD_BYTES + names * NAME_OVERHEAD_BYTES + encodedBytes;
     return { tasks: all, encodedBytes, weightBytes };
   }
@@ -136,7 +138,7 @@ export class DefinitionCache {
 
 function definitionOf({ decoded, encoded, start }: Held): TaskDefinition {
   if (decoded !== undefined) return decoded;
-  const reader = new BinaryReader(encoded);
+  const reader = new WireReader(encoded).sharingPayloads();
   reader.pos = start;
   return TaskDefinition.decode(reader, reader.uint32());
 }

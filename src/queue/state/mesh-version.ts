@@ -16,6 +16,8 @@ export const METADATA_SINCE = 2;
 export const PREFETCH_SINCE = 3;
 /** From this version on, an expire command can also remove expired idempotency keys and old events. */
 export const RECLAIM_SINCE = 3;
+/** From this version on, an assignment in the log omits the fields that it shares with the previous one. */
+export const COMPACT_ASSIGNMENTS_SINCE = 3;
 /** From this version on, assignments record the lease of their worker, and leaders grant long leases. */
 export const LONG_LEASES_SINCE = 3;
 /** From this version on, the log and snapshots record the task types that workers declare. */

@@ -2,6 +2,7 @@
 // any node that is elected goes on exactly where the last leader was.
 import type { CommandBatch, FireScheduleCommand } from "../../gen/mesh/v1/command.js";
 import { Schedule, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
+import { payloadText } from "../../wire/payload.js";
 
 /** Schedules of a mesh; past it a new one changes nothing, and the leader refuses it. */
 export const MAX_SCHEDULES = 10_000;
@@ -64,8 +65,10 @@ export class ScheduleTable {
     // As asked for already: its occurrences go on as they are.
     if (before !== undefined && isSame(before.schedule, schedule)) return;
     if (before === undefined && this.#byName.size >= MAX_SCHEDULES) return;
+    // A payload view would keep its log entry in memory for as long as the schedule exists.
+    const task = schedule.task && { ...schedule.task, data: payloadText(schedule.task.data) };
     this.#byName.set(schedule.name, {
-      schedule,
+      schedule: { ...schedule, task },
       revision: index,
       createdAtMs: before?.createdAtMs ?? atMs,
       updatedAtMs: atMs,

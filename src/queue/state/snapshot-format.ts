@@ -35,10 +35,10 @@ export class SnapshotUnreadable extends Error {
 
 /** A frame behind its length. */
 export function encodeFrame(content: SnapshotContent): Uint8Array {
-  const body = SnapshotFrame.encode({ content }).finish();
+  const body = SnapshotFrame.encode({ content });
   const frame = Buffer.allocUnsafe(LENGTH_BYTES + body.length);
   frame.writeUInt32BE(body.length);
-  frame.set(body, LENGTH_BYTES);
+  body.finishInto(frame, LENGTH_BYTES);
   return frame;
 }
 

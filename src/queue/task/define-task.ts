@@ -15,6 +15,7 @@ import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
 import { SUBMISSION_LIMITS as LIMITS } from "../../contract/input/request-limits.js";
 import { timestampMs } from "../../contract/input/date-time.js";
 import { boundedTracestate } from "../../contract/input/tracestate.js";
+import { type Payload, payloadText } from "../../wire/payload.js";
 
 export const DEFAULT_PRIORITY = 5;
 export const MAX_PRIORITY: number = LIMITS.priority;
@@ -165,12 +166,12 @@ function cut(text: string): string {
   return text.length <= MAX_SHOWN_LENGTH ? text : `${text.slice(0, MAX_SHOWN_LENGTH)}…`;
 }
 
-function checkedData(data: string, maxBytes: number): string {
+function checkedData(data: Payload, maxBytes: number): Payload {
   if (data === "") return "null";
   if (Buffer.byteLength(data) > maxBytes) {
     requireThat(false, "data", `must have at most ${maxBytes} bytes as JSON`);
   }
-  const fault = jsonFaultOf(data);
+  const fault = jsonFaultOf(payloadText(data));
   if (fault !== undefined) {
     const words = 'must be JSON text, such as "\\"hello\\"" or "{\\"ms\\":5}"';
     const field = ["data", ...fault.path].join(".");

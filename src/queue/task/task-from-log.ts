@@ -3,6 +3,7 @@ import type { Complete } from "../../contract/resources/fields.js";
 import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { deadlineAtMs } from "../state/definition-rules.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
+import { payloadText } from "../../wire/payload.js";
 
 /** The fields that can change after submission. */
 type TaskState = Omit<Task, keyof TaskDefinition> & Pick<Task, "queue" | "priority" | "runAtMs">;
@@ -11,7 +12,7 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
   return {
     id: definition.id,
     type: definition.type,
-    data: definition.data,
+    data: payloadText(definition.data),
     queue: state.queue,
     priority: state.priority,
     status: state.status,

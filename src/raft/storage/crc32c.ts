@@ -1,5 +1,24 @@
-// CRC-32C (Castagnoli, RFC 3720 appendix B.4), eight bytes at a time (slicing-by-8). Node's zlib has
-// only the other CRC-32, and that one only from 22.2.
+// CRC-32C (Castagnoli, RFC 3720 appendix B.4), which Node's zlib lacks. Uses the CPU's instruction through
+// a prebuilt addon if the platform has one, and slicing-by-8 otherwise.
+import { createRequire } from "node:module";
+
+type NativeCrc = (bytes: Uint8Array, previous: number) => number;
+
+/** Below this size, the call into the addon costs more than it saves. */
+const MIN_NATIVE_BYTES = 1_024;
+
+/** Loaded on first use. */
+let native: NativeCrc | "none" | undefined;
+
+function loadNative(): NativeCrc | "none" {
+  try {
+    const require = createRequire(import.meta.url);
+    return (require("@node-rs/crc32") as { readonly crc32c: NativeCrc }).crc32c;
+  } catch {
+    // There is no binary for this platform, or optional dependencies were omitted.
+    return "none";
+  }
+}
 
 /** Reflected form of the polynomial 0x1EDC6F41. */
 const POLYNOMIAL = 0x82f63b78;
@@ -32,6 +51,10 @@ export function crc32c(
   start = 0,
   end: number = bytes.byteLength,
 ): number {
+  if (end - start >= MIN_NATIVE_BYTES) {
+    native ??= loadNative();
+    if (native !== "none") return native(bytes.subarray(start, end), previous);
+  }
   // The defaults are never taken; measured, they cost nothing.
   let crc = ~previous;
   let at = start;

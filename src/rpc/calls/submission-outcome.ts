@@ -7,6 +7,7 @@ import type {
 } from "../../gen/mesh/v1/task_service.js";
 import type { Submit } from "../../platform/tracing/send-spans.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
+import { payloadText } from "../../wire/payload.js";
 
 /** Never throws. @param at position of the item in the call */
 export function outcomeOf(
@@ -64,7 +65,7 @@ function likeTask(
       ...task,
       id,
       type,
-      data: data || "null",
+      data: payloadText(data) || "null",
       requires,
       idempotencyKey,
       uniqueKey,

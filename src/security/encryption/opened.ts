@@ -13,6 +13,7 @@ import {
   type Place,
 } from "./sealed-text.js";
 import { CannotOpen, type Seals } from "./seals.js";
+import { payloadText } from "../../wire/payload.js";
 
 type Given = Pick<TaskDefinition, "id" | "schedule" | "data" | "metadata">;
 type Open = (text: string, place: Place) => string;
@@ -90,13 +91,13 @@ function hasSealed({ data, metadata }: Given): boolean {
   return isSealed(data) || Object.values(metadata).some(isSealed);
 }
 
-function openedGiven(given: Given, json: Open, words: Open): Pick<Given, "data" | "metadata"> {
+function openedGiven(given: Given, json: Open, words: Open): Pick<Task, "data" | "metadata"> {
   const metadata = Object.entries(given.metadata).map(([name, text]) => [
     name,
     words(text, givenPlace(given, metadataField(name))),
   ]);
   return {
-    data: json(given.data, givenPlace(given, FIELD.data)),
+    data: json(payloadText(given.data), givenPlace(given, FIELD.data)),
     metadata: Object.fromEntries(metadata) as Record<string, string>,
   };
 }

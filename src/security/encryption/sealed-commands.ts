@@ -12,6 +12,7 @@ import type { Schedule } from "../../gen/mesh/v1/schedule.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { FIELD, givenPlace, metadataField, taskPlace } from "./sealed-text.js";
 import type { Seals } from "./seals.js";
+import { payloadText } from "../../wire/payload.js";
 
 export function sealedBatch({ atMs, commands }: CommandBatch, seals: Seals): CommandBatch {
   return { atMs, commands: commands.map(({ kind }) => ({ kind: sealedKind(kind, seals) })) };
@@ -75,7 +76,7 @@ function sealedDefinition(task: TaskDefinition, seals: Seals): TaskDefinition {
   ]);
   return {
     ...task,
-    data: seals.seal(task.data, givenPlace(task, FIELD.data)),
+    data: seals.seal(payloadText(task.data), givenPlace(task, FIELD.data)),
     metadata: Object.fromEntries(metadata) as Record<string, string>,
   };
 }

@@ -8,6 +8,7 @@
 import { createCipheriv, createDecipheriv, createHmac } from "node:crypto";
 import { StringDecoder } from "node:string_decoder";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+import type { Payload } from "../../wire/payload.js";
 
 /** What every sealed text begins with. */
 export const SEAL = "\u0002";
@@ -42,8 +43,8 @@ export class NotGenuine extends Error {
   override readonly name = "NotGenuine";
 }
 
-export function isSealed(text: string): boolean {
-  return text.startsWith(SEAL);
+export function isSealed(text: Payload): boolean {
+  return typeof text === "string" ? text.startsWith(SEAL) : text[0] === SEAL.charCodeAt(0);
 }
 
 /** Id of the key that a sealed text names. */

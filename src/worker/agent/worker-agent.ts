@@ -35,6 +35,7 @@ import {
 } from "./outboxes.js";
 import { PrefetchPermit } from "./prefetch-permit.js";
 import { machineMs } from "../protocol/machine-clock.js";
+import { payloadText } from "../../wire/payload.js";
 
 const SETTLE_ON_STOP_MS = 3_000;
 /** What a handler is told when the log ends its attempt. */
@@ -270,7 +271,7 @@ export class WorkerAgent {
       taskId: assignment.taskId,
       fence,
       type: definition.type,
-      dataJson: definition.data,
+      dataJson: payloadText(definition.data),
       attempt: assignment.attempt,
       timeoutMs: definition.timeoutMs,
       traceparent: definition.traceparent,

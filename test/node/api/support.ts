@@ -38,6 +38,7 @@ import {
 } from "../../../src/gen/mesh/v1/task_service.js";
 import { QueueError } from "../../../src/contract/errors.js";
 import { serveOperations } from "../../../src/node/api/operations.js";
+import { payloadText } from "../../../src/wire/payload.js";
 
 /** Undone after the test that runs, the last first. */
 export const afterTest = (cleanup: () => Promise<void> | void): void => onTestFinished(cleanup);
@@ -102,7 +103,8 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
     }
     const created = !this.kept.has(item.id);
     const task =
-      this.kept.get(item.id) ?? taskOf({ id: item.id, type: item.type, data: item.data });
+      this.kept.get(item.id) ??
+      taskOf({ id: item.id, type: item.type, data: payloadText(item.data) });
     this.kept.set(item.id, task);
     return { outcome: { $case: "submitted", value: { task, created, index: this.kept.size } } };
   }

@@ -12,6 +12,7 @@ import { textOf } from "../../connect/gateway-client.js";
 import { cut, paint, pairs, status } from "../../terminal/output.js";
 import { table, timeOfDay } from "../../terminal/table.js";
 import type { OpenRedis } from "./redis-access.js";
+import { payloadText } from "../../../wire/payload.js";
 
 /** Where a part of a task is stored. */
 export interface StoredPart {
@@ -75,7 +76,7 @@ async function recordOf(redis: Redis, keys: RedisKeys, id: string, stored: Buffe
       onDependencyFailure: wordOf(OnDependencyFailure, definition.onDependencyFailure),
       bytes: state.definition.length,
     },
-    data: data ?? inline(definition.data),
+    data: data ?? inline(payloadText(definition.data)),
     result: result ?? (state.result.kind === "inline" ? inline(state.result.text) : undefined),
     error: state.error,
     history: state.history.map((attempt) => ({

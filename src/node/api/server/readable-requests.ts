@@ -7,6 +7,9 @@ import { MeteredReader, TooManyRecords } from "../../../contract/input/metered-r
 import type { ServedService } from "../../../rpc/transport/caller-identity.js";
 import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
 
+/** Calls whose payloads go into the log as the bytes that arrived. */
+const SUBMISSIONS: ReadonlySet<string> = new Set(["submitTask", "submitTasks"]);
+
 /** Stands in the place of a request that could not be decoded. */
 class Unreadable {
   constructor(readonly reason: string) {}
@@ -25,7 +28,7 @@ class Unreadable {
 export function readable({ definition, implementation }: ServedService): ServedService {
   const served = Object.entries(definition).map(([name, method]) => {
     const handler = implementation[name];
-    const decode = strictly(method.requestDeserialize);
+    const decode = strictly(method.requestDeserialize, SUBMISSIONS.has(name));
     if (handler === undefined) return { name, method, handler };
     if (method.requestStream) {
       const requestDeserialize = unlessTooMany(decode);
@@ -60,8 +63,11 @@ function decodeStrictly(bytes: Uint8Array): string {
 
 type Deserialize = (encoded: Buffer) => unknown;
 
-function strictly(deserialize: Deserialize): Deserialize {
-  return (encoded) => deserialize(new MeteredReader(encoded, decodeStrictly) as unknown as Buffer);
+function strictly(deserialize: Deserialize, sharesPayloads: boolean): Deserialize {
+  return (encoded) => {
+    const reader = new MeteredReader(encoded, decodeStrictly);
+    return deserialize((sharesPayloads ? reader.sharingPayloads() : reader) as unknown as Buffer);
+  };
 }
 
 function unlessTooMany(decode: Deserialize): Deserialize {

@@ -1,4 +1,5 @@
 // A node's gRPC server: binds, bounds and stops; what it serves is given to it.
+import type { Http2Server } from "node:http2";
 import {
   Server,
   ServerCredentials,
@@ -11,6 +12,7 @@ import { joinHostPort } from "../../../contract/input/host-port.js";
 import { BindFailed, PortTaken } from "../../../rpc/transport/errors.js";
 import {
   DEFAULT_SHUTDOWN_GRACE_MS,
+  FLOW_WINDOW_BYTES,
   MAX_MESSAGE_BYTES,
 } from "../../../rpc/transport/fixed-bounds.js";
 import type { CertificateWatch } from "../../../security/tls/certificate-watch.js";
@@ -59,6 +61,7 @@ export async function createGrpcServer(options: GrpcServerOptions): Promise<Grpc
       ...(gate === undefined ? [] : [gateOfCalls(gate)]),
     ],
   });
+  widenFlowWindow(server);
   for (const service of options.services) {
     const { definition, implementation } = readable(service);
     server.addService(definition, implementation);
@@ -87,6 +90,22 @@ function serverOptions(maxMessageBytes: number): ServerOptions {
     "grpc.keepalive_timeout_ms": 5_000,
     // A channel of one node to another carries long streams and calls side by side.
     "grpc.max_concurrent_streams": 10_000,
+  };
+}
+
+/**
+ * grpc-js applies `grpc-node.flow_control_window` to clients only, so this wraps a private method.
+ * The library is pinned and bundled, and a test checks the window that a client sees.
+ */
+function widenFlowWindow(server: Server): void {
+  const internals = server as unknown as {
+    createHttp2Server(credentials: ServerCredentials): Http2Server;
+  };
+  const create = internals.createHttp2Server.bind(server);
+  internals.createHttp2Server = (credentials) => {
+    const http2 = create(credentials);
+    http2.updateSettings({ initialWindowSize: FLOW_WINDOW_BYTES });
+    return http2.on("session", (session) => session.setLocalWindowSize(FLOW_WINDOW_BYTES));
   };
 }
 

@@ -134,13 +134,15 @@ export class RedisApplier {
     const first = entries[0];
     const last = entries.at(-1);
     if (first === undefined || last === undefined) return [];
+    const { packed, payloads } = encodeEntries(entries);
     const args = [
       first.index - 1,
       last.index,
       last.term,
-      encodeEntries(entries),
+      packed,
       this.#maxEventRecords,
       ownerArgument(this.#owner()),
+      ...payloads,
     ];
     let reply: unknown;
     try {

@@ -1,5 +1,6 @@
 // Writes committed entries as the apply script reads them: nested arrays in MessagePack, the items
 // of a command flat. What an entry means depends on the entry alone, never on this node's clock.
+import { isAscii } from "node:buffer";
 import type {
   Command,
   CommandBatch,
@@ -26,6 +27,7 @@ import {
 } from "./command-reach.js";
 import { PackedWriter } from "../records/message-pack.js";
 import { encodeOptions, ELSEWHERE } from "../records/run-state.js";
+import type { Payload } from "../../../wire/payload.js";
 
 /** Longer data and results are kept in keys of their own, so that lists and heads stay light. */
 const INLINE_TEXT_LENGTH = 512;
@@ -58,19 +60,29 @@ const KIND = {
   operate: 60,
 };
 
-/** The entries as the script's argument; empty when none of them has a command. */
-export function encodeEntries(entries: readonly CommittedEntry[]): Buffer {
+export interface EncodedEntries {
+  /** Empty if no entry has a command. */
+  readonly packed: Buffer;
+  /** Large payloads. Each is its own argument, so that Lua copies and hashes it only once. */
+  readonly payloads: readonly Payload[];
+}
+
+class EntryWriter extends PackedWriter {
+  readonly payloads: Payload[] = [];
+}
+
+export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntries {
   const batches: { readonly index: number; readonly batch: CommandBatch }[] = [];
   for (const { index, batch } of entries) {
     if (batch?.commands.some(concernsTasks) === true) batches.push({ index, batch });
   }
-  if (batches.length === 0) return Buffer.alloc(0);
-  const writer = new PackedWriter().array(batches.length);
+  if (batches.length === 0) return { packed: Buffer.alloc(0), payloads: [] };
+  const writer = new EntryWriter().array(batches.length);
   for (const { index, batch } of batches) writeEntry(writer, index, batch);
-  return writer.finish();
+  return { packed: writer.finish(), payloads: writer.payloads };
 }
 
-function writeEntry(writer: PackedWriter, index: number, batch: CommandBatch): void {
+function writeEntry(writer: EntryWriter, index: number, batch: CommandBatch): void {
   const commands = batch.commands.filter(concernsTasks);
   writer.array(3).number(index).number(batch.atMs).array(commands.length);
   // Positions run through all submissions of the entry, see taskSequence.
@@ -81,7 +93,7 @@ function writeEntry(writer: PackedWriter, index: number, batch: CommandBatch): v
   }
 }
 
-function writeCommand(w: PackedWriter, { kind }: Command, sequence: number, atMs: number): void {
+function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs: number): void {
   switch (kind?.$case) {
     case "submit": {
       const { tasks } = kind.value;
@@ -184,8 +196,15 @@ function writeIds(writer: PackedWriter, kind: number, ids: readonly string[]): v
   for (const id of ids) writer.text(id);
 }
 
-function writeSubmitItem(writer: PackedWriter, task: TaskDefinition, sequence: number): void {
-  const large = task.data.length > INLINE_TEXT_LENGTH;
+/** Counts characters, so that a task is stored identically whether its payload is text or bytes. */
+function isLarge(data: Payload): boolean {
+  if (data.length <= INLINE_TEXT_LENGTH) return false;
+  if (typeof data === "string" || data.length > 3 * INLINE_TEXT_LENGTH) return true;
+  return isAscii(data) || data.toString().length > INLINE_TEXT_LENGTH;
+}
+
+function writeSubmitItem(writer: EntryWriter, task: TaskDefinition, sequence: number): void {
+  const large = isLarge(task.data);
   const stored = large ? { ...task, data: "" } : task;
   writer
     .text(task.id)
@@ -194,7 +213,7 @@ function writeSubmitItem(writer: PackedWriter, task: TaskDefinition, sequence: n
     .number(task.runAtMs)
     .text(task.idempotencyKey)
     .message(TaskDefinition, stored)
-    .text(large ? task.data : "")
+    .number(large ? writer.payloads.push(task.data) : 0)
     .string(encodeOptions(task));
 }
 

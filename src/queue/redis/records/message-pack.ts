@@ -1,5 +1,5 @@
 // Reads and writes the MessagePack that the Lua scripts use.
-import { BinaryWriter } from "@bufbuild/protobuf/wire";
+import { WireWriter } from "../../../wire/writer.js";
 
 // Reads the part of MessagePack that the scripts write. Lua knows one kind of string for text and
 // bytes, so a string comes out as bytes here and its reader decides; general decoders decide for it.
@@ -164,15 +164,14 @@ const SHORT_STRING = 32;
 
 /** A generated type of protobuf messages. */
 interface MessageType<T> {
-  encode(message: T, writer?: BinaryWriter): BinaryWriter;
+  encode(message: T, writer?: WireWriter): WireWriter;
 }
 
 /** Appends values to a buffer that grows. An array's length is written before its values. */
 export class PackedWriter {
   #bytes: Buffer;
   #at = 0;
-  /** Used for one message after the other: a new one would grow with each. */
-  readonly #messages = new BinaryWriter();
+  readonly #messages = new WireWriter();
 
   constructor(initialBytes = INITIAL_BYTES) {
     this.#bytes = Buffer.allocUnsafe(initialBytes);
@@ -224,7 +223,11 @@ export class PackedWriter {
 
   /** A message in protobuf, as a string. */
   message<T>(type: MessageType<T>, message: T): this {
-    return this.string(type.encode(message, this.#messages).finish());
+    const { length } = type.encode(message, this.#messages);
+    this.#stringHead(length);
+    this.#messages.finishInto(this.#bytes, this.#at);
+    this.#at += length;
+    return this;
   }
 
   /** Most texts are ids and names: to copy them here takes less than a call of the buffer's own encoder. */

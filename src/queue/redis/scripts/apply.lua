@@ -5,6 +5,7 @@
 -- ARGV[1]  index before the first entry   ARGV[2] index of the last entry   ARGV[3] its term
 -- ARGV[4]  entries in MessagePack: {index, at_ms, {command, …}}; a command: {kind, …}
 -- ARGV[5]  about how many records the stream of events keeps   ARGV[6] identity of the mesh, "-" for none
+-- ARGV[7…] large payloads, which submit commands refer to by position
 -- Returns  outcomes in MessagePack, "" when there is nothing to tell;
 --          error "APPLIEDMISMATCH <applied index>" when ARGV[1] is not the applied index, or
 --          "APPLIEDMISMATCH -1" while a snapshot is being loaded, and where a script died half done;

@@ -6,6 +6,7 @@ import { openedError, seenDefinition } from "../../../security/encryption/opened
 import { SEAL } from "../../../security/encryption/sealed-text.js";
 import type { Seals } from "../../../security/encryption/seals.js";
 import { StateHead } from "../records/state-head.js";
+import { payloadText } from "../../../wire/payload.js";
 
 /** Tasks that match all of the fields that are set; of a list one of its values, if it has any. */
 export interface TaskFilter {
@@ -87,7 +88,7 @@ export class TaskMatcher {
   matchData(bytes: Buffer, data: string): boolean {
     const { definition } = new StateHead(bytes);
     const seen = seenDefinition({ ...definition, data }, this.#seals);
-    return this.#text?.isIn(seen.data) === true;
+    return this.#text?.isIn(payloadText(seen.data)) === true;
   }
 
   #isAmong(head: StateHead): boolean {
@@ -119,7 +120,7 @@ export class TaskMatcher {
     } = seenDefinition(head.definition, this.#seals);
     return (
       [data, idempotencyKey, uniqueKey, concurrencyKey, ...Object.values(metadata)].some((field) =>
-        text.isIn(field),
+        text.isIn(payloadText(field)),
       ) || this.#isInError(text, head)
     );
   }

@@ -4,8 +4,8 @@
 -- window, or a unique key of a task that has not ended leaves what is there alone and is reported with
 -- the id of the task that exists. What depends on other tasks is decided here alone: the leader hears
 -- that such a task is pending.
--- command: kind, items (id, lane, sequence, run at, idempotency key, definition, data or "",
---          options as in a state),
+-- command: kind, items (id, lane, sequence, run at, idempotency key, definition,
+--          position of its data among the payload arguments (0: in the definition), options as in a state),
 --          until when idempotency keys given here hold
 local function submit(entry, command)
   local at_ms, items, until_ms = entry[2], command[2], command[3]
@@ -29,7 +29,7 @@ local function submit(entry, command)
         change(entry, id)
         if unique ~= "" and status == PENDING then report(entry, OUTCOME.PROMOTED, id) end
       end
-      if data ~= "" then redis.call("SET", DATA .. id, data) end
+      if data > 0 then redis.call("SET", DATA .. id, ARGV[6 + data]) end
       if key ~= "" then keep_key(key, id, at_ms, until_ms) end
     end
   end

@@ -1,0 +1,28 @@
+// Spaces out full garbage collections. V8 starts one when the heap has grown by a percentage of its live
+// size, and counts new buffers as growth. With a small heap and large payloads that happens every few
+// megabytes of traffic, before a cheap young-generation collection can free those buffers.
+import { constants, type NodeGCPerformanceDetail, PerformanceObserver } from "node:perf_hooks";
+import { getHeapStatistics, setFlagsFromString } from "node:v8";
+
+/** Growth between full collections. A fixed percentage would multiply the memory of a large heap. */
+const HEADROOM_BYTES = 64 * 1024 * 1024;
+/** V8's own choice when memory is scarce. */
+const MIN_GROWTH_PERCENT = 30;
+
+export function growthPercent(liveBytes: number): number {
+  return Math.max(MIN_GROWTH_PERCENT, Math.round((100 * HEADROOM_BYTES) / liveBytes));
+}
+
+/** V8 still collects earlier as the heap approaches `--max-old-space-size`. */
+export function keepHeapHeadroom(): void {
+  const adjust = (): void => {
+    const percent = growthPercent(getHeapStatistics().used_heap_size);
+    setFlagsFromString(`--heap-growing-percent=${percent}`);
+  };
+  adjust();
+  new PerformanceObserver((list) => {
+    const entries = list.getEntries() as { readonly detail?: NodeGCPerformanceDetail }[];
+    if (entries.some(({ detail }) => detail?.kind === constants.NODE_PERFORMANCE_GC_MAJOR))
+      adjust();
+  }).observe({ type: "gc" });
+}

@@ -1,0 +1,97 @@
+// Encodes and decodes the commands of a log entry. Decoding needs nothing but the entry itself.
+import { type Assignment, type Command, CommandBatch } from "../../gen/mesh/v1/command.js";
+import type { Backoff } from "../../gen/mesh/v1/task.js";
+import { WireReader } from "../../wire/reader.js";
+import { COMPACT_ASSIGNMENTS_SINCE } from "./mesh-version.js";
+
+/** The fields that `Assignment.like_previous` omits, at their defaults. Part of the log format. */
+const OMITTED = {
+  type: "",
+  queue: "",
+  priority: 0,
+  maxAttempts: 0,
+  backoff: undefined,
+  timeoutMs: 0,
+  requires: [],
+} satisfies Partial<Assignment>;
+
+type SharedFields = Pick<Assignment, keyof typeof OMITTED>;
+
+export interface EncodedBatch {
+  readonly data: Uint8Array;
+  /** What `data` decodes to. It refers to no other buffer, so caching it keeps no request alive. */
+  readonly batch: CommandBatch;
+}
+
+/** @param version the active mesh version */
+export function encodeBatch(batch: CommandBatch, version: number): EncodedBatch {
+  const commands =
+    version >= COMPACT_ASSIGNMENTS_SINCE ? batch.commands.map(compacted) : batch.commands;
+  const data = CommandBatch.encode({ ...batch, commands }).finish();
+  return { data, batch: batch.commands.some(hasPayloadViews) ? decodeBatch(data) : batch };
+}
+
+/** Large payloads in the result are views of `data`. */
+export function decodeBatch(data: Uint8Array): CommandBatch {
+  const batch = CommandBatch.decode(new WireReader(data).sharingPayloads());
+  for (const { kind } of batch.commands) {
+    if (kind?.$case !== "assign") continue;
+    let previous: SharedFields = OMITTED;
+    for (const assignment of kind.value.assignments) {
+      if (assignment.likePrevious === true) copyShared(previous, assignment);
+      assignment.likePrevious = undefined;
+      previous = assignment;
+    }
+  }
+  return batch;
+}
+
+function hasPayloadViews({ kind }: Command): boolean {
+  return kind?.$case === "submit" && kind.value.tasks.some(({ data }) => typeof data !== "string");
+}
+
+function compacted(command: Command): Command {
+  if (command.kind?.$case !== "assign") return command;
+  const { value } = command.kind;
+  const assignments = value.assignments.map((assignment, at, all) => {
+    const previous = at === 0 ? undefined : all[at - 1];
+    if (previous === undefined || !hasSameShared(previous, assignment)) return assignment;
+    const compact = { ...assignment };
+    compact.likePrevious = true;
+    copyShared(OMITTED, compact);
+    return compact;
+  });
+  return { kind: { $case: "assign", value: { ...value, assignments } } };
+}
+
+function copyShared(from: SharedFields, to: SharedFields): void {
+  to.type = from.type;
+  to.queue = from.queue;
+  to.priority = from.priority;
+  to.maxAttempts = from.maxAttempts;
+  to.backoff = from.backoff;
+  to.timeoutMs = from.timeoutMs;
+  to.requires = from.requires;
+}
+
+function hasSameShared(a: SharedFields, b: SharedFields): boolean {
+  return (
+    a.type === b.type &&
+    a.queue === b.queue &&
+    a.priority === b.priority &&
+    a.maxAttempts === b.maxAttempts &&
+    isSameBackoff(a.backoff, b.backoff) &&
+    a.timeoutMs === b.timeoutMs &&
+    a.requires.length === b.requires.length &&
+    a.requires.every((label, at) => label === b.requires[at])
+  );
+}
+
+function isSameBackoff(a: Backoff | undefined, b: Backoff | undefined): boolean {
+  return (
+    a?.type === b?.type &&
+    a?.delayMs === b?.delayMs &&
+    a?.maxMs === b?.maxMs &&
+    a?.jitter === b?.jitter
+  );
+}
