@@ -10,7 +10,7 @@ import { TestTokens } from "../support/tokens.js";
 
 const INSTALL_MS = 300_000;
 export const RUN_MS = 600_000;
-export const SLOW_TESTS = ["tests/test_hosts.py", "tests/test_pool.py"];
+export const SLOW_TESTS = ["tests/test_hosts.py", "tests/test_pool.py", "tests/test_prefetch.py"];
 /** What the build and the Python tests read. */
 const SOURCES = ["clients/python", "proto", "docs/examples", "docs/guide", "LICENSE"];
 

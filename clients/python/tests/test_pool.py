@@ -72,6 +72,7 @@ def test_a_task_and_its_subprocess_are_killed(tmp_path, cause):
         {"lease": 30_000},
         {"lease": "30"},
         {"pool": "prefork"},
+        {"prefetch": 4},
         {"max_tasks_per_child": 5},
         {"max_memory_per_child_mb": 0, "pool": "process"},
     ],

@@ -1,78 +1,20 @@
 """What a worker sends to a scripted node when it is stuck or loses its lease."""
 
 import asyncio
-import json
-import threading
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from queue import SimpleQueue
 from types import SimpleNamespace
 
-import grpc
 import pytest
 from conftest import WorkerProcess, eventually
+from scripted_node import scripted_node
 
-from taskmesh.gen.external_worker_service_pb2 import WorkResponse
-from taskmesh.gen.external_worker_service_pb2_grpc import (
-    add_ExternalWorkerServiceServicer_to_server,
-)
-from taskmesh.gen.presence_service_pb2 import HoldResponse
-from taskmesh.gen.presence_service_pb2_grpc import (
-    PresenceServiceServicer,
-    add_PresenceServiceServicer_to_server,
-)
 from taskmesh.presence import Cover, Presence
-
-LEASE_MS = 600_000
-
-
-class Node(PresenceServiceServicer):
-    def __init__(self):
-        self.hello, self.reports, self.pings = None, {}, 0
-        self.breaks_presence, self.lease_ms = False, LEASE_MS
-
-    def Work(self, requests, _):
-        outbox = self.outbox = SimpleQueue()
-
-        def read():
-            with suppress(grpc.RpcError):
-                for request in requests:
-                    if request.HasField("hello"):
-                        self.hello = request.hello
-                    if request.HasField("keepalive"):
-                        lease = {"sequence": request.keepalive.sequence, "lease_ms": self.lease_ms}
-                        outbox.put(WorkResponse(lease=lease))
-                    self.reports |= {one.task_id: one for one in request.reports.reports}
-            outbox.put(None)
-
-        threading.Thread(target=read, daemon=True).start()
-        yield WorkResponse(welcome={"lease_ms": LEASE_MS, "fast_takeover": True})
-        yield from iter(outbox.get, None)
-
-    def Hold(self, requests, context):
-        for _ in requests:
-            if self.breaks_presence:
-                context.abort(grpc.StatusCode.UNAVAILABLE, "reset")
-            self.pings += 1
-            yield HoldResponse(vouches=True)
-
-    def assign(self, id, type, timeout_ms=0, **data):
-        task = {"task_id": id, "fence": 1, "type": type, "timeout_ms": timeout_ms}
-        self.outbox.put(WorkResponse(assignments={"tasks": [task | {"data": json.dumps(data)}]}))
-
-    def report(self, id):
-        return eventually(f"a report of {id}", lambda: self.reports.get(id))
 
 
 @pytest.fixture
 def node(monkeypatch):
-    node, server = Node(), grpc.server(ThreadPoolExecutor(8))
-    add_ExternalWorkerServiceServicer_to_server(node, server)
-    add_PresenceServiceServicer_to_server(node, server)
-    monkeypatch.setenv("TASKMESH_NODES", f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}")
-    server.start()
-    yield node
-    server.stop(None)
+    with scripted_node(monkeypatch) as node:
+        yield node
 
 
 def test_a_blocked_loop_returns_unstarted_tasks_without_timing_them_out(node, tmp_path):

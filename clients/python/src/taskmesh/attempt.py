@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import threading
 import time
 import traceback
@@ -27,6 +28,8 @@ LONGEST_RETRY = 86_400
 Outcome = dict[str, Any]
 #: The server matches this exact text.
 LEASE_EXPIRED = "the lease had run out"
+#: Returns a prefetched task without recording an attempt. The server matches this exact text.
+UNSTARTED = "unstarted"
 
 
 class UnusableResult(NonRetryableError):
@@ -51,6 +54,8 @@ class Attempt:
         #: Set by a runner that can stop the handler.
         self.interrupt: Callable[[], None] | None = None
         self.timeout: asyncio.TimerHandle | None = None
+        #: A prefetched task must not start from this time on, by the monotonic clock.
+        self.start_limit = math.inf
         self.is_dispatched = self.is_stopped = False
         #: Reported to the mesh if the handler stops because the lease was lost.
         self.abort_reason = LEASE_EXPIRED
@@ -59,7 +64,7 @@ class Attempt:
         self._lock = threading.Lock()
         self._started_at_ms = 0
         #: By the monotonic clock.
-        self._began = 0.0
+        self._began = self._finished = 0.0
 
     def __str__(self) -> str:
         return f"{self.assigned.type} {self.assigned.task_id}, attempt {self.assigned.attempt}"
@@ -70,19 +75,34 @@ class Attempt:
 
     @property
     def elapsed_seconds(self) -> float:
-        return time.monotonic() - self._began
+        return (self._finished or time.monotonic()) - self._began
+
+    @property
+    def is_returnable(self) -> bool:
+        """Whether it was prefetched and has neither started nor been reported."""
+        return self.report is None and self._started_at_ms == 0 and self.assigned.prefetched
+
+    @property
+    def is_returned(self) -> bool:
+        return self.report is not None and self.report.handed_back == UNSTARTED
 
     def begin(self) -> bool:
         """Returns whether the handler may start now."""
         with self._lock:
-            if self.is_stopped or not self._lease.is_held:
-                self.finish({"handed_back": LEASE_EXPIRED})
+            if self.is_stopped or not self._lease.is_held or time.monotonic() >= self.start_limit:
+                self.finish(
+                    {"handed_back": UNSTARTED if self.assigned.prefetched else LEASE_EXPIRED}
+                )
                 return False
             self._started_at_ms, self._began = now_ms(), time.monotonic()
         self._on_begin(self)
         return True
 
     def finish(self, outcome: Outcome) -> None:
+        if outcome.get("handed_back") == UNSTARTED:
+            # A pool process checks the start limit again, after `begin`.
+            self._started_at_ms = 0
+        self._finished = time.monotonic()
         self.outcome = outcome
         self._on_finish(self)
 

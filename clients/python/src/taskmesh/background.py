@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-from collections.abc import Coroutine
+from collections import deque
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
@@ -51,6 +52,31 @@ class BackgroundLoop:
     async def arun(self, work: Coroutine[Any, Any, T]) -> T:
         """From any other loop; cancelled, it gives the work up."""
         return await asyncio.wrap_future(self.start(work))
+
+
+class Mailbox:
+    """Like `call_soon_threadsafe`, but wakes the loop once for a burst of calls.
+
+    Each wakeup is a system call, during which the caller loses the GIL.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._calls: deque[tuple[Callable[[Any], object], Any]] = deque()
+        self._is_scheduled = False
+
+    def post(self, callback: Callable[[T], object], argument: T) -> None:
+        self._calls.append((callback, argument))
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._loop.call_soon_threadsafe(self._deliver)
+
+    def _deliver(self) -> None:
+        # Cleared first, so that a concurrent call is either counted below or schedules a delivery.
+        self._is_scheduled = False
+        for _ in range(len(self._calls)):
+            callback, argument = self._calls.popleft()
+            self._loop.call_soon(callback, argument)
 
 
 def uses_gevent() -> bool:

@@ -35,6 +35,7 @@ def main() -> None:
             stop_grace=options.stop_grace,
             lease=options.lease,
             fast_takeover=options.fast_takeover,
+            prefetch=options.prefetch,
             pool=options.pool,
             max_tasks_per_child=options.max_tasks_per_child,
             max_memory_per_child_mb=options.max_memory_per_child_mb,
@@ -96,6 +97,12 @@ def parser() -> argparse.ArgumentParser:
         action=argparse.BooleanOptionalAction,
         default=True,
         help="let the mesh treat closed connections as a crash (on)",
+    )
+    add(
+        "--prefetch",
+        action=argparse.BooleanOptionalAction,
+        default=True,
+        help="receive short tasks ahead of a free slot (on)",
     )
     add("-l", "--loglevel", default="info", help="debug, info, warning or error (info)")
     return top

@@ -39,16 +39,16 @@ class Lease:
         self._asked_at.pop(self._sequence - MOST_ASKED, None)
         return self._sequence
 
-    def grant(self, sequence: int, seconds: float) -> bool:
-        """False where that keepalive was answered before, or forgotten."""
+    def grant(self, sequence: int, seconds: float) -> float | None:
+        """Returns when the keepalive was sent, or None if it was already answered or forgotten."""
         asked_at = self._asked_at.get(sequence)
         if asked_at is None:
-            return False
+            return None
         self.answered(asked_at)
         # Earlier ones can only grant less.
         self._asked_at = {at: when for at, when in self._asked_at.items() if at > sequence}
         self.ends_at = max(self.ends_at, asked_at + seconds)
-        return True
+        return asked_at
 
     def answered(self, asked_at: float) -> None:
         """:param asked_at: by the monotonic clock"""

@@ -15,13 +15,12 @@ import threading
 import time
 import traceback
 from dataclasses import dataclass
-from pathlib import Path
 from types import ModuleType
 
 from . import forks
 from .app import App
-from .attempt import current_of, failure, run_function
-from .current_task import TaskLogHandler
+from .attempt import UNSTARTED, Outcome, current_of, failure, run_function
+from .current_task import CurrentTask, TaskLogHandler
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.worker_service_pb2 import TaskReport
 from .options import invalid
@@ -95,11 +94,12 @@ def serve(location: AppLocation, sock: socket.socket, lifeline: socket.socket, l
         os._exit(1)
     logging.basicConfig(level=level, format=LOG_FORMAT)
     logging.getLogger().addHandler(TaskLogHandler())
+    updates = Updates(sock)
     sock.sendall(frame("ready"))
     with sock.makefile("rb") as requests:
         while header := requests.read(LENGTH.size):
-            request = pickle.loads(requests.read(*LENGTH.unpack(header)))
-            run(app, TaskToRun.FromString(request), sock)
+            request, start_limit = pickle.loads(requests.read(*LENGTH.unpack(header)))
+            run(app, TaskToRun.FromString(request), start_limit, updates)
 
 
 def watch(lifeline: socket.socket) -> None:
@@ -117,31 +117,55 @@ def watch(lifeline: socket.socket) -> None:
         os.killpg(0, signal.SIGKILL)
 
 
-def run(app: App, assigned: TaskToRun, sock: socket.socket) -> None:
-    current, finished = current_of(assigned), threading.Event()
+class Updates:
+    """Sends the running task's progress and log lines periodically, and then its outcome."""
 
-    def send_update(outcome: bytes | None = None) -> None:
+    def __init__(self, sock: socket.socket) -> None:
+        self._socket = sock
+        self._current = CurrentTask()
+        self._is_running = threading.Event()
+        #: Ensures that no update follows the outcome.
+        self._lock = threading.Lock()
+        threading.Thread(target=self._keep_sending, name="taskmesh-updates", daemon=True).start()
+
+    def begin(self, current: CurrentTask) -> None:
+        self._current = current
+        self._is_running.set()
+
+    def finish(self, outcome: Outcome) -> None:
+        with self._lock:
+            self._is_running.clear()
+            self._send(TaskReport(**outcome).SerializeToString())
+
+    def _keep_sending(self) -> None:
+        while self._is_running.wait():
+            time.sleep(UPDATE_SECONDS)
+            with self._lock:
+                if self._is_running.is_set():
+                    self._send(None)
+
+    def _send(self, outcome: bytes | None) -> None:
+        current = self._current
         percent, current.percent = current.percent, None
         lines = [current.lines.popleft().SerializeToString() for _ in range(len(current.lines))]
         if lines or percent is not None or outcome is not None:
-            sock.sendall(frame((percent, lines, outcome, resident_bytes())))
+            self._socket.sendall(frame((percent, lines, outcome, resident_bytes())))
 
-    def send_updates() -> None:
-        while not finished.wait(UPDATE_SECONDS):
-            send_update()
 
-    updates = threading.Thread(target=send_updates, name="taskmesh-updates", daemon=True)
-    updates.start()
-    if task := app.tasks.get(assigned.type):
+def run(app: App, assigned: TaskToRun, start_limit: float, updates: Updates) -> None:
+    current = current_of(assigned)
+    updates.begin(current)
+    outcome: Outcome
+    if time.monotonic() >= start_limit:
+        outcome = {"handed_back": UNSTARTED}
+    elif task := app.tasks.get(assigned.type):
         outcome = run_function(task, assigned, current)
     else:
         message = f"the process pool requires {assigned.type} to be declared at import time"
         outcome = {"failure": failure("TaskNotImported", message)}
-    finished.set()
-    updates.join()
     # The process may be killed as soon as the outcome arrives.
     sys.stdout.flush()
-    send_update(TaskReport(**outcome).SerializeToString())
+    updates.finish(outcome)
 
 
 def resident_bytes() -> int:
@@ -149,6 +173,7 @@ def resident_bytes() -> int:
     import resource
 
     if sys.platform == "linux":
-        return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize()
+        with open("/proc/self/statm", "rb", buffering=0) as statm:
+            return int(statm.read(256).split()[1]) * resource.getpagesize()
     unit = 1 if sys.platform == "darwin" else 1024
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit

@@ -9,6 +9,7 @@ from typing import Any
 
 from .app import Task
 from .attempt import Attempt, run_coroutine, run_function
+from .background import Mailbox
 
 #: Counting checks instead of time excludes pauses of the whole process.
 BLOCKED_AFTER_CHECKS = 4
@@ -17,6 +18,7 @@ BLOCKED_AFTER_CHECKS = 4
 class LoopRunner:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
+        self._mailbox = Mailbox(loop)
         self._running: dict[asyncio.Task[Any], Attempt] = {}
         self._missed_checks = 0
 
@@ -39,7 +41,7 @@ class LoopRunner:
                 attempt.finish(await run_coroutine(task, attempt.assigned, attempt.current))
                 del self._running[own]
 
-        asyncio.run_coroutine_threadsafe(run(), self._loop)
+        self._mailbox.post(self._loop.create_task, run())
 
     def check(self) -> str:
         """Returns why coroutines cannot start, or an empty string. Call it at regular intervals."""

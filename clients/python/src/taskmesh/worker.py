@@ -17,7 +17,8 @@ from typing import Any, Literal, TypeVar
 
 from . import forks
 from .app import App
-from .attempt import LEASE_EXPIRED, Attempt, failure, now_ms
+from .attempt import LEASE_EXPIRED, UNSTARTED, Attempt, Outcome, failure, now_ms
+from .background import Mailbox
 from .current_task import TaskLogHandler
 from .dial import seeds_of
 from .gen.external_worker_service_pb2 import (
@@ -42,8 +43,10 @@ from .lease import Lease
 from .node_stream import NodeStream
 from .options import invalid
 from .pool import ProcessPool
+from .prefetch import MAX_TASKS, MAX_WAITING_BYTES, Permit
 from .presence import Presence
 from .runners import LoopRunner, ThreadRunner
+from .slots import Slots
 
 T = TypeVar("T", TaskLog, TaskReport)
 
@@ -61,6 +64,8 @@ MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 0.1, 3600
 #: How long the first tasks wait for a witness, without which a crash would go unnoticed.
 FIRST_WITNESS_SECONDS = 1.0
 CHECK_SECONDS = 0.25
+#: How long reports are collected while tasks wait for a slot. Larger batches cost the mesh less.
+REPORT_SECONDS = 0.005
 #: Older nodes keep assigning to a stuck worker, so returning tasks immediately would be a hot loop.
 RETURN_SECONDS = 2.0
 MAX_STUCK_CHARACTERS = 256
@@ -79,6 +84,7 @@ class Worker:
     :param stop_grace: seconds that handlers get to finish at shutdown
     :param lease: seconds for which a silent worker keeps its tasks; default: the mesh's setting
     :param fast_takeover: whether the mesh may treat closed connections as a crash
+    :param prefetch: whether to receive short tasks ahead of a free slot
     :param pool: where synchronous tasks run
     :param max_tasks_per_child: replace a pool process after this many tasks
     :param max_memory_per_child_mb: replace a pool process that uses more MiB after a task
@@ -95,6 +101,7 @@ class Worker:
         stop_grace: float = 10.0,
         lease: float | None = None,
         fast_takeover: bool = True,
+        prefetch: bool = True,
         pool: Literal["thread", "process"] = "thread",
         max_tasks_per_child: int | None = None,
         max_memory_per_child_mb: float | None = None,
@@ -105,6 +112,8 @@ class Worker:
             isinstance(lease, int | float) and MIN_LEASE_SECONDS <= lease <= MAX_LEASE_SECONDS
         ):
             raise invalid("lease", f"must be {MIN_LEASE_SECONDS} to {MAX_LEASE_SECONDS} seconds")
+        if not isinstance(prefetch, bool):
+            raise invalid("prefetch", "must be True or False; the mesh chooses the amount")
         if pool not in ("thread", "process"):
             raise invalid("pool", 'must be "thread" or "process"')
         for field, limit in (
@@ -129,6 +138,7 @@ class Worker:
             version=version("taskmesh"),
             started_at_ms=now_ms(),
             long_lease_ms=round((lease or 0) * 1000),
+            prefetch=MAX_TASKS if prefetch else None,
         )
         self._background = app.connection.background
         self._lease = Lease()
@@ -137,7 +147,13 @@ class Worker:
         )
         #: By task: what the mesh has given to this worker and has not ended.
         self._attempts: dict[str, Attempt] = {}
-        self._waiting: list[Attempt] = []
+        self._slots = Slots(concurrency)
+        self._mailbox = Mailbox(self._background.loop)
+        self._permit = Permit()
+        self._start_limit_timer: asyncio.TimerHandle | None = None
+        #: Until the log has ended this attempt, later prefetched tasks would overtake it.
+        self._last_returned: Attempt | None = None
+        self._report_timer: asyncio.TimerHandle | None = None
         self._unsent: list[TaskReport] = []
         #: What was assigned up to here may have been given to others while no lease was held.
         self._doubted_index = 0
@@ -206,7 +222,7 @@ class Worker:
             serving.cancel()
             watching.cancel()
             for attempt in self._attempts.values():
-                attempt.stop()
+                self._abandon(attempt)
             if self._pool is not None:
                 await self._pool.close()
             if self._presence is not None:
@@ -232,7 +248,7 @@ class Worker:
                 self._start_waiting()
             if reason and time.monotonic() >= return_at:
                 return_at = time.monotonic() + RETURN_SECONDS
-                self._waiting.clear()
+                self._return_prefetched()
                 for attempt in self._attempts.values():
                     if attempt.report is None and attempt.withdraw():
                         self._hand_back(attempt, "the worker is stuck")
@@ -240,6 +256,7 @@ class Worker:
     async def _drain(self) -> None:
         self._identity.draining = True
         self._stream.hello_changed()
+        self._return_prefetched()
         self._start_waiting()
         await self._until(
             lambda: not any(one.is_running for one in self._attempts.values()), self._grace
@@ -285,6 +302,7 @@ class Worker:
     def _welcomed(self, welcome: WorkerWelcome) -> None:
         if welcome.mesh_id != self._mesh_id:
             self._mesh_id, self._seen_index = welcome.mesh_id, 0
+            self._permit = Permit()
         self._welcome = welcome
         if welcome.long_lease_ms:
             self._identity.long_lease_ms = welcome.long_lease_ms
@@ -307,8 +325,13 @@ class Worker:
 
     def _granted(self, grant: LeaseGrant) -> None:
         was_held = self._lease.is_held
-        if not self._lease.grant(grant.sequence, grant.lease_ms / 1000):
+        asked_at = self._lease.grant(grant.sequence, grant.lease_ms / 1000)
+        if asked_at is None:
             return
+        if grant.HasField("recall_index"):
+            confirm_at = self._permit.renew(grant.recall_index, asked_at)
+            if confirm_at is not None:
+                self._background.loop.call_later(max(0, confirm_at - time.monotonic()), self._beat)
         left = self._lease.ends_at - time.monotonic()
         if self._expiry is not None:
             self._expiry.cancel()
@@ -332,28 +355,70 @@ class Worker:
         if known is not None:
             if known.assigned.fence >= task.fence:
                 return
-            known.stop()
-        soon: Callable[..., object] = self._background.loop.call_soon_threadsafe
+            self._abandon(known)
+            del self._attempts[task.task_id]
+        post: Callable[..., None] = self._mailbox.post
         attempt = Attempt(
-            task, self._lease, partial(soon, self._began), partial(soon, self._finished)
+            task, self._lease, partial(post, self._began), partial(post, self._finished)
         )
         self._attempts[task.task_id] = attempt
-        self._waiting.append(attempt)
+        if task.prefetched:
+            limit = self._permit.admit(task.fence, time.monotonic())
+            if limit is None or not self._accepts_prefetched():
+                self._return(attempt)
+                return
+            attempt.start_limit = limit
+            if self._start_limit_timer is None:
+                self._watch_start_limit(limit)
+        self._slots.enqueue(attempt)
+
+    def _accepts_prefetched(self) -> bool:
+        return (
+            not self._identity.draining
+            and self._slots.waiting_bytes < MAX_WAITING_BYTES
+            and (self._last_returned is None or not self._is_held(self._last_returned))
+        )
+
+    def _watch_start_limit(self, limit: float) -> None:
+        seconds = limit - time.monotonic()
+        self._start_limit_timer = self._background.loop.call_later(seconds, self._check_start_limit)
+
+    def _check_start_limit(self) -> None:
+        self._start_limit_timer = None
+        oldest = next((one for one in self._attempts.values() if one.is_returnable), None)
+        if oldest is None:
+            return
+        if time.monotonic() < oldest.start_limit:
+            self._watch_start_limit(oldest.start_limit)
+        else:
+            self._return_prefetched()
+
+    def _return_prefetched(self) -> None:
+        for attempt in self._attempts.values():
+            if attempt.is_returnable and attempt.withdraw():
+                self._return(attempt)
+
+    def _return(self, attempt: Attempt) -> None:
+        # A dispatched attempt keeps its slot until its runner drops it. Otherwise each return
+        # would add a pool process while the previous one is still starting.
+        if not attempt.is_dispatched:
+            self._slots.release(attempt)
+        self._last_returned = attempt
+        self._report(attempt.end(handed_back=UNSTARTED))
 
     def _start_waiting(self) -> None:
-        can_start = self._lease.is_held and not self._identity.stuck and not self._awaits_witness
-        if not can_start and not self._identity.draining:
+        if self._identity.draining:
+            for waiting in list(self._slots.waiting):
+                self._hand_back(waiting, "the worker is stopping")
+        if not self._lease.is_held or self._identity.stuck or self._awaits_witness:
             return
-        waiting, self._waiting = self._waiting, []
-        for attempt in waiting:
-            if self._attempts.get(attempt.assigned.task_id) is not attempt:
-                continue
-            if self._identity.draining:
-                self._hand_back(attempt, "the worker is stopping")
-            elif attempt.assigned.fence <= self._doubted_index:
-                self._hand_back(attempt, LEASE_EXPIRED)
-            else:
+        while attempt := self._slots.take_next():
+            if attempt.assigned.fence > self._doubted_index:
                 self._start(attempt)
+            elif attempt.is_returnable:
+                self._return_prefetched()
+            else:
+                self._hand_back(attempt, LEASE_EXPIRED)
 
     def _start(self, attempt: Attempt) -> None:
         task = self._app.tasks[attempt.assigned.type]
@@ -362,20 +427,26 @@ class Worker:
         runner.start(task, attempt)
 
     def _began(self, attempt: Attempt) -> None:
-        if attempt.assigned.timeout_ms > 0:
+        if attempt.assigned.timeout_ms > 0 and attempt.outcome is None:
             seconds = attempt.assigned.timeout_ms / 1000 - attempt.elapsed_seconds
             attempt.timeout = self._background.loop.call_later(seconds, self._timed_out, attempt)
 
     def _finished(self, attempt: Attempt) -> None:
         if attempt.timeout is not None:
             attempt.timeout.cancel()
-        outcome = attempt.outcome
-        if outcome is None or not self._is_running(attempt):
-            return
+        self._slots.release(attempt)
+        if attempt.outcome is not None and self._is_running(attempt):
+            self._report_outcome(attempt, attempt.outcome)
+        self._start_waiting()
+
+    def _report_outcome(self, attempt: Attempt, outcome: Outcome) -> None:
         # Only a lost lease stops an attempt without ending it. A handler that noticed may have
         # returned partial work; any other has finished.
         if attempt.current.saw_cancellation:
             outcome = {"handed_back": attempt.abort_reason}
+        if "handed_back" in outcome and attempt.is_returnable:
+            self._return_prefetched()
+            return
         if "failure" in outcome:
             error = outcome["failure"].error
             logger.warning("%s failed: %s: %s", attempt, error.name, error.message)
@@ -383,12 +454,16 @@ class Worker:
 
     def _timed_out(self, attempt: Attempt) -> None:
         if self._is_running(attempt) and attempt.outcome is None:
-            attempt.stop()
+            self._abandon(attempt)
             message = f"the handler did not finish within {attempt.assigned.timeout_ms} ms"
             self._report(attempt.end(failure=failure("timeout", message, timed_out=True)))
+            self._start_waiting()
 
     def _is_running(self, attempt: Attempt) -> bool:
-        return attempt.is_running and self._attempts.get(attempt.assigned.task_id) is attempt
+        return attempt.is_running and self._is_held(attempt)
+
+    def _is_held(self, attempt: Attempt) -> bool:
+        return self._attempts.get(attempt.assigned.task_id) is attempt
 
     def _ended(self, endings: AttemptEndings) -> None:
         self._seen_index = max(self._seen_index, endings.index)
@@ -396,7 +471,8 @@ class Worker:
             attempt = self._attempts.get(ending.task_id)
             if attempt is not None and attempt.assigned.fence == ending.fence:
                 del self._attempts[ending.task_id]
-                attempt.stop()
+                self._abandon(attempt)
+        self._start_waiting()
         self._changed.set()
 
     def _check_lease(self) -> None:
@@ -425,18 +501,28 @@ class Worker:
             attempt.abort_reason = reason
             attempt.stop()
 
+    def _abandon(self, attempt: Attempt) -> None:
+        """Stops the handler and frees its slot without waiting, since a thread may never stop."""
+        if not attempt.is_returned:
+            attempt.stop()
+            self._slots.release(attempt)
+
     def _hand_back(self, attempt: Attempt, reason: str) -> None:
-        attempt.stop()
+        self._abandon(attempt)
         self._report(attempt.end(handed_back=reason))
 
     def _report(self, report: TaskReport) -> None:
-        """Those of one turn of the loop travel together."""
-        if not self._unsent:
-            asyncio.get_running_loop().call_soon(self._send_unsent)
         self._unsent.append(report)
         self._changed.set()
+        if not self._slots.waiting:
+            self._background.loop.call_soon(self._send_unsent)
+        elif self._report_timer is None:
+            self._report_timer = self._background.loop.call_later(REPORT_SECONDS, self._send_unsent)
 
     def _send_unsent(self) -> None:
+        if self._report_timer is not None:
+            self._report_timer.cancel()
+            self._report_timer = None
         unsent, self._unsent = self._unsent, []
         self._send_reports(unsent)
 
@@ -452,7 +538,9 @@ class Worker:
             self._stream.send(reports=TaskReports(reports=part))
 
     def _beat(self) -> None:
-        self._stream.send(keepalive=WorkerKeepalive(sequence=self._lease.ask()))
+        recalled = self._permit.recalled_index(time.monotonic())
+        keepalive = WorkerKeepalive(sequence=self._lease.ask(), recalled_index=recalled)
+        self._stream.send(keepalive=keepalive)
         self._say_words()
 
     def _say_words(self) -> None:
@@ -461,8 +549,10 @@ class Worker:
             return
         progress, logs = [], []
         for id, attempt in self._attempts.items():
-            key: dict[str, Any] = {"task_id": id, "fence": attempt.assigned.fence}
             current = attempt.current
+            if current.percent is None and not current.lines:
+                continue
+            key: dict[str, Any] = {"task_id": id, "fence": attempt.assigned.fence}
             if current.percent is not None:
                 progress.append(TaskProgress(**key, percent=current.percent))
                 current.percent = None

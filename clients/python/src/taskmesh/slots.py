@@ -1,0 +1,34 @@
+"""A worker's slots and the attempts that wait for them. Used only in the background loop."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+
+from .attempt import Attempt
+
+
+class Slots:
+    def __init__(self, count: int) -> None:
+        self._count = count
+        self._occupied: set[Attempt] = set()
+        #: In order of arrival, with their sizes in bytes.
+        self.waiting: OrderedDict[Attempt, int] = OrderedDict()
+        self.waiting_bytes = 0
+
+    def enqueue(self, attempt: Attempt) -> None:
+        size = self.waiting[attempt] = attempt.assigned.ByteSize()
+        self.waiting_bytes += size
+
+    def take_next(self) -> Attempt | None:
+        """Gives a free slot, if there is one, to the attempt that has waited longest."""
+        if not self.waiting or len(self._occupied) >= self._count:
+            return None
+        attempt, size = self.waiting.popitem(last=False)
+        self.waiting_bytes -= size
+        self._occupied.add(attempt)
+        return attempt
+
+    def release(self, attempt: Attempt) -> None:
+        """Frees the attempt's slot or its place in the line."""
+        self._occupied.discard(attempt)
+        self.waiting_bytes -= self.waiting.pop(attempt, 0)

@@ -1,0 +1,17 @@
+"""The test tasks, with time limits that do not depend on the speed of the machine."""
+
+import multiprocessing
+import os
+
+from handlers import app, wait_for_file
+
+from taskmesh import prefetch
+
+__all__ = ["app"]
+
+prefetch.PERMIT_SECONDS = 600
+prefetch.START_SECONDS = float(os.environ["START_SECONDS"])
+
+if multiprocessing.parent_process() and (gate := os.environ.get("IMPORT_GATE")):
+    print("importing", flush=True)
+    wait_for_file(gate)

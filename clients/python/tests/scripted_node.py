@@ -1,0 +1,80 @@
+"""A node that sends what a test tells it to, and records what the worker sends."""
+
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from queue import SimpleQueue
+
+import grpc
+from conftest import eventually
+
+from taskmesh.gen.external_worker_service_pb2 import WorkResponse
+from taskmesh.gen.external_worker_service_pb2_grpc import (
+    add_ExternalWorkerServiceServicer_to_server,
+)
+from taskmesh.gen.presence_service_pb2 import HoldResponse
+from taskmesh.gen.presence_service_pb2_grpc import (
+    PresenceServiceServicer,
+    add_PresenceServiceServicer_to_server,
+)
+
+LEASE_MS = 600_000
+
+
+class Node(PresenceServiceServicer):
+    def __init__(self):
+        self.hello, self.reports, self.pings = None, {}, 0
+        self.breaks_presence, self.lease_ms = False, LEASE_MS
+        self.recall_index, self.recalled_index = None, 0
+
+    def Work(self, requests, _):
+        outbox = self.outbox = SimpleQueue()
+
+        def read():
+            with suppress(grpc.RpcError):
+                for request in requests:
+                    if request.HasField("hello"):
+                        self.hello = request.hello
+                    if request.HasField("keepalive"):
+                        lease = {"sequence": request.keepalive.sequence, "lease_ms": self.lease_ms}
+                        outbox.put(WorkResponse(lease=lease | {"recall_index": self.recall_index}))
+                        self.recalled_index = request.keepalive.recalled_index
+                    self.reports |= {one.task_id: one for one in request.reports.reports}
+            outbox.put(None)
+
+        threading.Thread(target=read, daemon=True).start()
+        yield WorkResponse(welcome={"lease_ms": LEASE_MS, "fast_takeover": True})
+        yield from iter(outbox.get, None)
+
+    def Hold(self, requests, context):
+        for _ in requests:
+            if self.breaks_presence:
+                context.abort(grpc.StatusCode.UNAVAILABLE, "reset")
+            self.pings += 1
+            yield HoldResponse(vouches=True)
+
+    def assign(self, id, type, timeout_ms=0, fence=1, prefetched=False, **data):
+        task = {"task_id": id, "fence": fence, "type": type, "timeout_ms": timeout_ms}
+        task |= {"prefetched": prefetched, "data": json.dumps(data)}
+        self.outbox.put(WorkResponse(assignments={"tasks": [task]}))
+
+    def prefetch(self, id, type, **options):
+        self.assign(id, type, prefetched=True, **options)
+
+    def end(self, id, fence=1):
+        self.outbox.put(WorkResponse(endings={"attempts": [{"task_id": id, "fence": fence}]}))
+
+    def report(self, id):
+        return eventually(f"a report of {id}", lambda: self.reports.get(id))
+
+
+@contextmanager
+def scripted_node(monkeypatch):
+    node, server = Node(), grpc.server(ThreadPoolExecutor(8))
+    add_ExternalWorkerServiceServicer_to_server(node, server)
+    add_PresenceServiceServicer_to_server(node, server)
+    monkeypatch.setenv("TASKMESH_NODES", f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}")
+    server.start()
+    yield node
+    server.stop(None)
