@@ -1,5 +1,6 @@
-// What a decision of the scheduler costs under each policy: 20 nodes of 32 slots, tasks of one type.
-// Run: node bench/run.mjs balancing
+// Scheduler time per assignment for each balancing policy. Uses 20 nodes of 32 slots and one task
+// type.
+// npm run bench -- balancing
 import { createPolicy } from "../src/queue/balancing/policies.js";
 import { POLICY_NAMES, type PolicyName } from "../src/queue/balancing/policy.js";
 import { PendingSet } from "../src/queue/pending/pending-set.js";
@@ -55,7 +56,7 @@ for (const name of POLICY_NAMES) {
     const runs = Array.from({ length: RUNS }, () => costOf(name, perTurn));
     const ns = Math.round(Math.min(...runs));
     process.stdout.write(
-      `${name.padEnd(20)} ${`${perTurn}`.padStart(4)} a turn  ${`${ns}`.padStart(6)} ns\n`,
+      `${name.padEnd(20)} ${`${perTurn}`.padStart(4)} per turn  ${`${ns}`.padStart(6)} ns\n`,
     );
   }
 }

@@ -1,5 +1,5 @@
-// Submissions through taskmesh/client beside the same ones over HTTP, acknowledged per second, in turn on the
-// same mesh. npm run bench -- client
+// Single submissions through the client SDK, compared with HTTP.
+// npm run bench -- client
 import { integer } from "../src/cli/context.js";
 import { connect } from "../src/sdk/client/index.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
@@ -13,19 +13,22 @@ import { Taskmesh } from "./systems/taskmesh.js";
 interface Options extends OutputOptions {
   readonly tasks: number;
   readonly rounds: number;
-  readonly underWay: number;
+  readonly inFlight: number;
 }
 
 const SETTING = { redisSync: "everysec", concurrency: 50, workers: 3 } as const;
 
-const command = benchmark("client", "Single submissions, side by side, by the client and by HTTP.")
-  .option("--tasks <count>", "tasks of each in a round", integer("--tasks", 100, 1e6), 20_000)
-  .option("--rounds <count>", "times that each is measured", integer("--rounds", 1, 100), 3)
-  .option("--under-way <count>", "submissions at a time", integer("--under-way", 1, 1e4), 64)
+const command = benchmark(
+  "client",
+  "Compares single submissions through the client SDK and over HTTP.",
+)
+  .option("--tasks <count>", "tasks per measurement", integer("--tasks", 100, 1e6), 20_000)
+  .option("--rounds <count>", "number of rounds", integer("--rounds", 1, 100), 3)
+  .option("--in-flight <count>", "concurrent submissions", integer("--in-flight", 1, 1e4), 64)
   .action(measure);
 await run(command);
 
-async function measure({ tasks, rounds, underWay, ...output }: Options): Promise<void> {
+async function measure({ tasks, rounds, inFlight, ...output }: Options): Promise<void> {
   const system = await Taskmesh.start(SETTING);
   try {
     const nodes = (await system.mesh.http.workers()).map(({ address }) => address);
@@ -35,8 +38,8 @@ async function measure({ tasks, rounds, underWay, ...output }: Options): Promise
       ["HTTP", () => system.submit(1)],
     ]);
     const results = new Results("Submissions by client and HTTP", [...ways.keys()]);
-    const work = `single submissions, ${underWay} under way`;
-    for (const submit of ways.values()) await closedLoop(tasks / 4, underWay, submit);
+    const work = `single submissions, ${inFlight} in flight`;
+    for (const submit of ways.values()) await closedLoop(tasks / 4, inFlight, submit);
     for (let round = 0; round < rounds; round += 1) {
       const order = round % 2 === 0 ? [...ways] : [...ways].toReversed();
       for (const [name, submit] of order) {
@@ -45,11 +48,11 @@ async function measure({ tasks, rounds, underWay, ...output }: Options): Promise
         let allMs = 0;
         const cpu = await cpuTimeOf(await system.parts(), async () => {
           const startedMs = performance.now();
-          tookMs = await closedLoop(tasks, underWay, submit);
+          tookMs = await closedLoop(tasks, inFlight, submit);
           allMs = performance.now() - startedMs;
           await system.idle();
         });
-        results.add(name, work, "acknowledged per s", (1_000 * tasks) / allMs);
+        results.add(name, work, "acknowledged/s", (1_000 * tasks) / allMs);
         results.add(name, work, "acknowledged, p50 ms", percentile(tookMs, 0.5));
         results.add(name, work, "acknowledged, p99 ms", percentile(tookMs, 0.99));
         results.addCpu(name, work, cpu, tasks);

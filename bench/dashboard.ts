@@ -1,5 +1,6 @@
-// What the dashboard costs whoever looks at it: the time to its first paint, and how evenly it draws while
-// thousands of tasks change each second. Needs chromium. npm run bench -- dashboard. BENCH_SECONDS names how long.
+// Time to first paint and frame times of the dashboard under load. Requires Chromium. BENCH_SECONDS
+// sets the duration.
+// npm run bench -- dashboard
 import { setTimeout as pause } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
 import { DashboardBrowser } from "../test/browser/dashboard-page.js";
@@ -64,8 +65,8 @@ async function watchWhileBusy(view: string): Promise<void> {
   const at = (share: number): string => percentile(frames, share).toFixed(0);
   const late = frames.filter((ms) => ms > 50).length;
   print(
-    `${view}: ${changes.toFixed(0)} changes a second; ${frames.length} frames, median ${at(0.5)} ms, ` +
-      `p99 ${at(0.99)}, longest ${at(1)}, ${late} over 50; ${longTasks.length} tasks of the page over 50 ms; ` +
+    `${view}: ${changes.toFixed(0)} changes/s; ${frames.length} frames, median ${at(0.5)} ms, ` +
+      `p99 ${at(0.99)}, longest ${at(1)}, ${late} over 50; ${longTasks.length} browser tasks over 50 ms; ` +
       `heap ${before.toFixed(1)} MB before, ${after.toFixed(1)} after`,
   );
 }

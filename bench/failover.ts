@@ -87,7 +87,7 @@ async function measureMesh(
     await applications.stop();
   }
   report(KILLED, "a node that runs tasks", nodeS);
-  report("the leader killed", "longest wait of a submission, s", outageS);
+  report("leader killed", "slowest submission, s", outageS);
 }
 
 async function partsOf(system: QueueSystem, ...names: readonly string[]): Promise<Part[]> {

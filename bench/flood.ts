@@ -1,5 +1,5 @@
-// How many tasks complete while others are submitted as fast as they are taken, beside what completes when
-// nothing comes. npm run bench -- flood
+// Completion throughput while submissions overload the mesh.
+// npm run bench -- flood
 import { setTimeout as pause } from "node:timers/promises";
 import { integer } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
@@ -21,14 +21,14 @@ const MOST_COMPLETED = 90_000;
 const BEGINNING_MS = 1_500;
 
 const command = ofTasks(
-  settled("flood", "Whether tasks go on completing while more come than can be run."),
+  settled("flood", "Measures completions while tasks arrive faster than they can run."),
 )
-  .option("--seconds <count>", "how long they come", integer("--seconds", 1, 20), 6)
+  .option("--seconds <count>", "duration of the overload", integer("--seconds", 1, 20), 6)
   .action(measure);
 await run(command);
 
 async function measure(options: Options): Promise<void> {
-  const results = new Results("Tasks that complete while others come", ["taskmesh"]);
+  const results = new Results("Throughput under overload", ["taskmesh"]);
   const system = await Taskmesh.start(options);
   try {
     await submitInBatches(system, options.warmUp);
@@ -54,7 +54,7 @@ async function alone(system: Taskmesh, tasks: number, results: Results): Promise
   await system.resume();
   await system.idle();
   const perSecond = (1_000 * tasks) / (performance.now() - startedMs);
-  results.add(system.name, "nothing comes", "completed per s", perSecond);
+  results.add(system.name, "no submissions", "completed/s", perSecond);
 }
 
 async function flooded(system: Taskmesh, options: Options, results: Results): Promise<void> {
@@ -75,17 +75,17 @@ async function flooded(system: Taskmesh, options: Options, results: Results): Pr
     await pause(SAMPLES_APART_MS);
   }
   await Promise.all(clients);
-  await waitFor("Redis has what was acknowledged", async () => {
+  await waitFor("Redis has every acknowledged task", async () => {
     return (await system.unfinished()) < Infinity;
   });
   const newest = await system.completions(MOST_COMPLETED);
   const completed = newest.filter(({ atMs }) => atMs >= sinceMs && atMs < untilMs).length;
   const add = (figure: string, value: number): void => {
-    const work = `batches of ${BATCH} come, ${BATCHES_UNDER_WAY} calls under way`;
+    const work = `batches of ${BATCH}, ${BATCHES_UNDER_WAY} calls in flight`;
     results.add(system.name, work, figure, value);
   };
-  add("completed per s", completed / options.seconds);
-  add("acknowledged per s", acknowledged / options.seconds);
+  add("completed/s", completed / options.seconds);
+  add("acknowledged/s", acknowledged / options.seconds);
   const slots = options.workers * options.concurrency;
   const used = running.reduce((sum, one) => sum + one, 0) / running.length;
   add("slots in use, %", (100 * used) / slots);

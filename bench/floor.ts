@@ -1,6 +1,6 @@
-// taskmesh beside the floor, which is the path of a task with nothing in it but what it cannot do without: HTTP, three
-// synced logs, gRPC streams, a handler, Redis. It has no elections, leases, keys, lists or events. What is between the
-// two is what those cost, and what is yet to be won. npm run bench -- floor
+// CPU time compared with a minimal implementation of the same path. That floor has HTTP, three
+// synced logs, gRPC streams, a handler and Redis, but no elections, leases, keys, lists or events.
+// npm run bench -- floor
 import { Floor } from "./floor/system.js";
 import { run } from "./measuring/command.js";
 import { ofTasks, settled, type WorkOptions } from "./systems/options.js";
@@ -9,7 +9,7 @@ import { Taskmesh } from "./systems/taskmesh.js";
 import { compare } from "./systems/workloads.js";
 
 const command = ofTasks(
-  settled("floor", "How near a mesh is to the least that a task could cost."),
+  settled("floor", "Compares a mesh with a minimal implementation of the same path."),
 ).action(measure);
 await run(command);
 

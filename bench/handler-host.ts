@@ -1,6 +1,6 @@
-// What it costs to hand a task over to a handler host and to take its end back, in processor time of
-// all processes, beside running it in the node's own thread.
-// Run: node bench/run.mjs handler-host (after npm run setup)
+// CPU time per task in a handler host, compared with the node's own thread. Run npm run setup
+// first.
+// npm run bench -- handler-host
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -128,6 +128,6 @@ for (const place of ["node", "thread", "process"] as const) {
   for (let run = 0; run < RUNS; run += 1) runs.push(await bench.costUs());
   await bench.stop();
   // The quickest: what else the machine does only ever adds.
-  process.stdout.write(`${place.padEnd(8)} ${Math.min(...runs).toFixed(1)} µs a task\n`);
+  process.stdout.write(`${place.padEnd(8)} ${Math.min(...runs).toFixed(1)} µs per task\n`);
 }
 rmSync(folder, { recursive: true, force: true });

@@ -1,4 +1,5 @@
-// What a mesh takes of a core while nothing is asked of it, by process. npm run bench -- idle
+// CPU usage of each process in an idle mesh.
+// npm run bench -- idle
 import { setTimeout as pause } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
 import { cpuTimeOf } from "./measuring/cpu-time.js";
@@ -18,7 +19,7 @@ try {
     const shares = cpu?.parts.map(
       ({ name, ms }) => `${name} ${((100 * ms) / LOOK_MS).toFixed(1)}%`,
     );
-    print(shares?.join(", ") ?? "this system does not tell");
+    print(shares?.join(", ") ?? "CPU time is only available on Linux");
   }
 } finally {
   await mesh.stop();

@@ -1,5 +1,5 @@
-// How long a task takes while others come at a steady rate: until it is acknowledged, and until it has
-// completed. npm run bench -- latency
+// Acknowledgement and completion latency at steady rates.
+// npm run bench -- latency
 import { integer } from "../src/cli/context.js";
 import { run } from "./measuring/command.js";
 import { openLoop } from "./measuring/loops.js";
@@ -21,8 +21,8 @@ const SHARES = { "p50 ms": 0.5, "p99 ms": 0.99, "p99.9 ms": 0.999 } as const;
 
 const command = comparison(
   "latency",
-  "Times of single tasks at steady rates. Each counts from the moment at which it was due, also where " +
-    "its client was held up: no wait is left out (coordinated omission).",
+  "Measures task latency at steady rates. Latency counts from the scheduled submission time, " +
+    "even if the client was delayed, to avoid coordinated omission.",
 )
   .option(
     "--rates <list>",
@@ -30,7 +30,7 @@ const command = comparison(
     wholeNumbers("--rates", 1, 1e5),
     [10, 500, 2_000],
   )
-  .option("--seconds <count>", "length of each", integer("--seconds", 1, 3_600), 10)
+  .option("--seconds <count>", "duration of each rate", integer("--seconds", 1, 3_600), 10)
   .action(measure);
 await run(command);
 
@@ -60,7 +60,7 @@ async function atRate(
   forMs: number,
   results: Results,
 ): Promise<void> {
-  const work = `${perSecond.toLocaleString("en")} tasks per s`;
+  const work = `${perSecond.toLocaleString("en")} tasks/s`;
   const startedAtMs = Date.now();
   // A task carries the moment at which it was due; its record has that of its end.
   const answersMs = await openLoop(perSecond, forMs, (dueMs) =>
@@ -73,7 +73,7 @@ async function atRate(
   const endsMs = ended.map(({ dueAtMs, atMs }) => atMs - dueAtMs);
   // Less than what came: the system did not keep up, and its times grow with the length of the run.
   const allMs = ended.reduce((last, { atMs }) => Math.max(last, atMs), 0) - startedAtMs;
-  results.add(system.name, work, "completed per s", (1_000 * ended.length) / allMs);
+  results.add(system.name, work, "completed/s", (1_000 * ended.length) / allMs);
   for (const [what, tookMs] of Object.entries({ acknowledged: answersMs, completed: endsMs })) {
     for (const [name, share] of Object.entries(SHARES)) {
       // Of fewer tasks it would be the slowest one, by another name.

@@ -1,5 +1,5 @@
-// What a task costs the leader's own thread, without network, disk and Redis: submitted in batches,
-// given to workers, reported by them. npm run bench -- leader
+// CPU time per task in the leader, without network, disk or Redis.
+// npm run bench -- leader
 import { cpuUsage } from "node:process";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
@@ -28,7 +28,7 @@ const nothing = (): void => undefined;
 const noTasks = { maxAgeMs: 60_000, maxCount: 100 };
 
 const failed = (what: unknown): never => {
-  throw new Error("the leader is at fault", { cause: what });
+  throw new Error("the leader failed", { cause: what });
 };
 
 const EMPTY_REDIS: LeaderReader = {

@@ -1,6 +1,6 @@
-// A mesh of five nodes that grows to twenty, each node a process: who votes, how tasks spread, and what
-// a node weighs while it has nothing to do: fails where that is too much.
-// npm run bench -- many-nodes. BENCH_NODES names other sizes.
+// Voters, task distribution and idle memory as a mesh grows from 5 to 20 nodes. Fails if a node
+// uses too much memory. BENCH_NODES sets other sizes.
+// npm run bench -- many-nodes
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
@@ -78,7 +78,7 @@ async function end(child: ChildProcess): Promise<void> {
 /** So many nodes are members, and take work. */
 async function activeNodes(count: number): Promise<void> {
   await waitFor(
-    `${count} nodes take work`,
+    `${count} nodes are active`,
     async () => {
       const active = (await mesh.http.workers()).filter(({ state }) => state === "active");
       const { members } = await mesh.http.cluster();
@@ -96,9 +96,9 @@ async function measure(nodes: number): Promise<void> {
   const before = await mesh.http.workers();
   const idle = before.map(({ pid }) => residentMemory(pid).now);
   const heavy = idle.filter((megabytes) => megabytes >= IDLE_LIMIT_MB).length;
-  const verdict = heavy === 0 ? "all are" : `${heavy} ARE NOT`;
+  const verdict = heavy === 0 ? "yes" : `NO, ${heavy} over the limit`;
   say(
-    `  idle for ${IDLE_MS / 1_000} s, a node takes ${spread(idle)} MB; under ${IDLE_LIMIT_MB} MB: ${verdict}`,
+    `  idle for ${IDLE_MS / 1_000} s, a node uses ${spread(idle)} MB; under ${IDLE_LIMIT_MB} MB: ${verdict}`,
   );
   if (heavy > 0) process.exitCode = 1;
   const tasks = nodes * TASKS_PER_NODE;

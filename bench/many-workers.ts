@@ -1,5 +1,5 @@
-// A hundred external workers on a mesh of three, each a process: whether their leases hold under load, the leader's memory,
-// and how soon the tasks of a killed one run elsewhere. Fails where one of these is not as promised.
+// Lease stability, leader memory and takeover time with 100 workers. Fails if any of them misses
+// its limit.
 // npm run bench -- many-workers
 import { integer } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
@@ -33,8 +33,8 @@ const MOST_MEGABYTES = configSchema.parse({}).nodes.heapMb;
 const command = benchmark("many-workers", "Many external workers under load; some are killed.")
   .option("--workers <count>", "worker processes", integer("--workers", 2, 1e3), 100)
   .option("--rate <count>", "tasks per second", integer("--rate", BATCH, 1e4), 500)
-  .option("--seconds <count>", "how long that goes on", integer("--seconds", 1, 3_600), 30)
-  .option("--kills <count>", "workers that are killed", integer("--kills", 1, 100), 5)
+  .option("--seconds <count>", "duration of the load", integer("--seconds", 1, 3_600), 30)
+  .option("--kills <count>", "workers to kill", integer("--kills", 1, 100), 5)
   .action(measure);
 await run(command);
 
@@ -52,20 +52,20 @@ async function measure({ workers, rate, seconds, kills, ...output }: Options): P
   try {
     print(`starting ${workers} processes`);
     applications = await Applications.start(system, workers, SLOTS);
-    const load = `${workers} workers, ${rate} tasks per s for ${seconds} s`;
+    const load = `${workers} workers, ${rate} tasks/s for ${seconds} s`;
     await openLoop(rate / BATCH, seconds * 1_000, () => system.submit(BATCH, held(SHORT_MS)));
     await system.idle();
     const ended = await system.mesh.http.tasksOf(QUEUE, "completed");
     // `attempts` does not count attempts that were lost or handed back.
     const again = ended.filter(({ history }) => history.length > 1).length;
     results.add("taskmesh", load, "tasks completed", ended.length);
-    add(load, "of these run again, as a lease was lost", again, 0);
+    add(load, "tasks restarted after a lost lease", again, 0);
     const leader = residentMemory(system.mesh.nodePid(await system.mesh.leaderId()));
-    add(load, "leader's memory at most, MB", leader.peak, MOST_MEGABYTES);
+    add(load, "leader's peak memory, MB", leader.peak, MOST_MEGABYTES);
     for (let kill = 0; kill < kills; kill += 1) {
       const tookS = await withoutOwner(system, workers);
-      const figure = "all of its tasks run again after, s";
-      add("a worker killed", figure, tookS, MOST_SECONDS_WITHOUT_OWNER);
+      const figure = "takeover time, s";
+      add("worker killed", figure, tookS, MOST_SECONDS_WITHOUT_OWNER);
     }
   } finally {
     await applications?.stop();

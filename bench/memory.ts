@@ -1,68 +1,97 @@
-// What the processes of a mesh take of memory and disk: at rest, with tasks that wait, and when those have
-// ended. npm run bench -- memory
-import { setTimeout as pause } from "node:timers/promises";
+// Peak memory of each process with a large backlog. Fails if a node exceeds its limit.
+// npm run bench -- memory
+import { Option } from "commander";
 import { integer } from "../src/cli/context.js";
+import { ExitError } from "../src/cli/exit.js";
 import { print } from "../src/cli/terminal/output.js";
+import { waitFor } from "../test/support/wait-for.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
-import { wholeNumbers } from "./measuring/number-list.js";
-import { diskMegabytes, memoryOf, requireProc } from "./measuring/process-memory.js";
+import { diskMegabytes, requireProc, residentMemory } from "./measuring/process-memory.js";
 import { Results } from "./measuring/results.js";
+import { NOTHING } from "./systems/queue-system.js";
 import { Taskmesh } from "./systems/taskmesh.js";
-import { submitInBatches } from "./systems/workloads.js";
+import { BATCH, submitInBatches } from "./systems/workloads.js";
+
+const NODE_LIMIT_MB = 350;
+const STEPS = 10;
+const CASES = {
+  million: { tasks: 1_000_000, bytes: 10, batch: BATCH },
+  "2gb": { tasks: 20_000, bytes: 100_000, batch: 10 },
+} as const;
+
+type CaseName = keyof typeof CASES;
 
 interface Options extends OutputOptions {
-  readonly backlogs: readonly number[];
-  readonly nodes: number;
+  readonly cases: readonly CaseName[];
+  readonly percent: number;
+  readonly drain?: true;
 }
 
-/** Collectors of garbage need it to give back what they can. */
-const REST_MS = 10_000;
-
+const names = Object.keys(CASES);
 const command = benchmark(
   "memory",
-  "Memory and disk of a mesh, in MB, as a backlog grows and goes.",
+  `Builds a backlog, and fails if a node's peak memory exceeds ${NODE_LIMIT_MB} MB.`,
 )
+  .addOption(new Option("--cases <names...>", "backlogs to build").choices(names).default(names))
   .option(
-    "--backlogs <list>",
-    "tasks that wait, one after the other",
-    wholeNumbers("--backlogs", 1, 1e7),
-    [10_000, 100_000, 1_000_000],
+    "--percent <share>",
+    "build only this share of each backlog",
+    integer("--percent", 1, 100),
+    100,
   )
-  .option("--nodes <count>", "nodes of the mesh", integer("--nodes", 1, 50), 3)
+  .option("--drain", "also run the tasks")
   .action(measure);
 await run(command);
 
 async function measure(options: Options): Promise<void> {
   requireProc();
   const results = new Results("Memory and disk", ["taskmesh"]);
-  const system = await Taskmesh.start({
-    workers: options.nodes,
-    concurrency: 50,
-    redisSync: "everysec",
-  });
-  const look = async (work: string) => {
-    await pause(REST_MS);
-    print(work);
-    for (const { name, megabytes } of memoryOf(await system.parts())) {
-      results.add(system.name, work, `${name}, MB`, megabytes);
-    }
-    results.add(system.name, work, "disk of all nodes, MB", diskMegabytes(system.mesh.dataDir));
-  };
+  let peakMb = 0;
+  for (const name of options.cases)
+    peakMb = Math.max(peakMb, await measureCase(name, options, results));
+  results.print();
+  results.write(options);
+  if (peakMb > NODE_LIMIT_MB)
+    throw new ExitError(`a node used ${peakMb} MB; the limit is ${NODE_LIMIT_MB} MB`);
+}
+
+/** Returns the highest peak of any node, in MB. */
+async function measureCase(name: CaseName, options: Options, results: Results): Promise<number> {
+  const { bytes, batch } = CASES[name];
+  const tasks = (CASES[name].tasks * options.percent) / 100;
+  const work = `${tasks.toLocaleString("en")} tasks of ${bytes.toLocaleString("en")} bytes`;
+  const system = await Taskmesh.start({ workers: 3, concurrency: 50, redisSync: "everysec" });
   try {
-    await look("at rest");
+    const { mesh, redis } = system;
+    const nodes = mesh.nodeIds.map((id) => mesh.nodePid(id));
+    const largest = (kind: "now" | "peak"): number =>
+      Math.max(...nodes.map((pid) => residentMemory(pid)[kind]));
+    const record = (state: string): void => {
+      const figures = {
+        "largest node, peak": largest("peak"),
+        "largest node, current": largest("now"),
+        "gateway, peak": residentMemory(mesh.gatewayPid()).peak,
+        "Redis, peak": residentMemory(redis.pid).peak,
+        "disk of all nodes": diskMegabytes(mesh.dataDir),
+      };
+      for (const [figure, megabytes] of Object.entries(figures)) {
+        results.add(system.name, `${work}, ${state}`, `${figure}, MB`, megabytes);
+      }
+    };
     const release = await system.holdSlots();
-    let waiting = 0;
-    for (const backlog of options.backlogs.toSorted((a, b) => a - b)) {
-      await submitInBatches(system, backlog - waiting);
-      waiting = backlog;
-      await look(`${backlog.toLocaleString("en")} tasks wait`);
+    for (let step = 1; step <= STEPS; step += 1) {
+      await submitInBatches(system, tasks / STEPS, { ...NOTHING, data: "x".repeat(bytes) }, batch);
+      print(`${work}: ${(100 * step) / STEPS}% submitted, node peak ${largest("peak")} MB`);
     }
-    await release();
-    await system.idle();
-    await look("all have ended");
+    await waitFor("Redis has every task", async () => (await system.unfinished()) < Infinity);
+    record("waiting");
+    if (options.drain) {
+      await release();
+      await system.idle();
+      record("completed");
+    }
+    return largest("peak");
   } finally {
     await system.stop();
   }
-  results.print();
-  results.write(options);
 }

@@ -1,5 +1,5 @@
-// What the metrics of nodes cost: CPU time of all processes for each task, and at rest, of two meshes in turn
-// of which one measures nothing. npm run bench -- metrics. BENCH_ROUNDS names another number of rounds.
+// CPU overhead of metrics, busy and idle. BENCH_ROUNDS sets the number of rounds.
+// npm run bench -- metrics
 import { setTimeout as pause } from "node:timers/promises";
 import { print } from "../src/cli/terminal/output.js";
 import type { MeshProcess } from "../test/support/mesh-process.js";
@@ -27,7 +27,7 @@ async function tellRest(meshes: MeshPair): Promise<void> {
     const mesh = meshes[at === 0 ? 0 : 1];
     const atRest = await cpuOf(mesh, () => pause(REST_MS));
     const share = ((100 * atRest) / REST_MS).toFixed(1);
-    print(`${name} metrics all processes together take ${share} % of a core at rest`);
+    print(`${name} metrics, an idle mesh uses ${share}% of a core`);
   }
 }
 

@@ -1,5 +1,5 @@
-// What the durable log costs: a batch appended and synced, a cold open, reads with and without the
-// cache, and the checksum. node bench/run.mjs raft-storage.
+// Append, open, read and checksum times of the Raft log.
+// npm run bench -- raft-storage
 import { open, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";

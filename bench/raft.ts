@@ -1,6 +1,6 @@
-// Committed proposals a second, and their latency: three processes of this Raft beside three of etcd
-// on this machine, turn about. npm run bench -- raft. BENCH_ONLY, BENCH_IN_FLIGHT, BENCH_ROUNDS and
-// BENCH_MS narrow it; BENCH_PROFILE names a folder for CPU profiles of the members.
+// Raft commit throughput and latency, compared with etcd. BENCH_ONLY, BENCH_IN_FLIGHT, BENCH_ROUNDS
+// and BENCH_MS narrow the run. BENCH_PROFILE names a directory for CPU profiles.
+// npm run bench -- raft
 import { spawnSync } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -30,7 +30,7 @@ ${WARM_UP_MS / 1_000} s of the same load.
 - in the leader: proposed in the leader's process; entries travel over gRPC; the state machine only counts.
 - client stream: the same, from a process of its own over one gRPC stream.
 - etcd: one gRPC call of KV.Put per value, all on one connection to the leader, from a process of its
-  own; its state machine is its multi-version store. One key is written over and over.
+  own; its state machine is its multi-version store. Every write uses the same key.
 `;
 
 function say(text: string): void {
@@ -99,7 +99,7 @@ function describe(inFlight: number, { perSecond, p50Ms, p99Ms }: Measured): stri
 }
 
 function print(): void {
-  say(`\nBest of ${ROUNDS} rounds of ${MEASURE_MS / 1_000} s each, turn about:`);
+  say(`\nBest of ${ROUNDS} rounds of ${MEASURE_MS / 1_000} s each, interleaved:`);
   for (const inFlight of IN_FLIGHT) {
     const etcd = best.get("etcd")?.get(inFlight);
     for (const name of names) {

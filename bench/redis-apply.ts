@@ -1,6 +1,5 @@
-// What applying the log costs: CPU of Redis and of this process per task, for each command, and for tasks that
-// go through all three while others come: each entry submits some, assigns those before, and ends those before them.
-// Run with the URL of a Redis that may be emptied: REDIS_URL=redis://… node bench/run.mjs redis-apply
+// CPU time of applying each log command to Redis. Erases the Redis at REDIS_URL.
+// npm run bench -- redis-apply
 import { cpuUsage } from "node:process";
 import { Redis } from "ioredis";
 import type { Command } from "../src/gen/mesh/v1/command.js";
@@ -14,7 +13,8 @@ const PER_ENTRY = Number(process.env["BENCH_PER_ENTRY"] ?? 100);
 const ENTRIES_PER_APPLY = Number(process.env["BENCH_ENTRIES_PER_APPLY"] ?? 1);
 
 const url = process.env["REDIS_URL"];
-if (url === undefined) throw new Error("REDIS_URL names the Redis to measure; its data is removed");
+if (url === undefined)
+  throw new Error("set REDIS_URL to a disposable Redis; this benchmark erases its data");
 const redis = new Redis(url, { protocol: 2 });
 await redis.flushall();
 const applier = new RedisApplier({ redis, keys: new RedisKeys("bench") });
@@ -37,7 +37,7 @@ await measure("all three", [...others, [], []], (group, at, place) => [
   finish(others[place - 2] ?? []),
 ]);
 process.stdout.write(
-  `${TASKS} tasks, ${PER_ENTRY} to an entry, ${ENTRIES_PER_APPLY} entries to a call\n`,
+  `${TASKS} tasks, ${PER_ENTRY} per entry, ${ENTRIES_PER_APPLY} entries per call\n`,
 );
 process.stdout.write(
   rows

@@ -1,6 +1,5 @@
-// What a snapshot costs: a dump of many pending tasks, alone and while the log is applied beside it, and
-// the way back into an empty Redis. Run with the URL of a Redis that may be emptied:
-// REDIS_URL=redis://… node bench/run.mjs redis-snapshot
+// Time to dump and restore a snapshot, idle and under load. Erases the Redis at REDIS_URL.
+// npm run bench -- redis-snapshot
 import { Redis } from "ioredis";
 import type { Command } from "../src/gen/mesh/v1/command.js";
 import { BackoffType, OnDependencyFailure, type TaskDefinition } from "../src/gen/mesh/v1/task.js";
@@ -14,7 +13,8 @@ const PER_ENTRY = 100;
 const LOAD_MS = 3_000;
 
 const url = process.env["REDIS_URL"];
-if (url === undefined) throw new Error("REDIS_URL names the Redis to measure; its data is removed");
+if (url === undefined)
+  throw new Error("set REDIS_URL to a disposable Redis; this benchmark erases its data");
 const redis = new Redis(url, { protocol: 2 });
 /** The dump has a connection of its own, as it has in a node. */
 const reader = new Redis(url, { protocol: 2 });
@@ -33,7 +33,7 @@ for (let left = TASKS; left > 0; left -= PER_ENTRY) await apply(submit(ids(PER_E
 say(`${TASKS} pending tasks of ${JSON.stringify(definition("x").data)}`);
 
 const alone = await dumped();
-say(`dump, nothing beside it: ${seconds(alone.tookMs)}, ${alone.tasks} tasks`);
+say(`dump while idle: ${seconds(alone.tookMs)}, ${alone.tasks} tasks`);
 
 const started = performance.now();
 const without = await load(() => performance.now() - started < LOAD_MS);
@@ -43,8 +43,8 @@ let isDumping = true;
 const dumping = dumped().finally(() => (isDumping = false));
 const beside = await load(() => isDumping);
 const { tookMs, pieces, tasks } = await dumping;
-say(`the same beside a dump: ${rate(beside)}, slowest call ${beside.slowestMs.toFixed(0)} ms`);
-say(`that dump: ${seconds(tookMs)}, ${tasks} tasks`);
+say(`the same during a dump: ${rate(beside)}, slowest call ${beside.slowestMs.toFixed(0)} ms`);
+say(`dump under load: ${seconds(tookMs)}, ${tasks} tasks`);
 
 await redis.flushall();
 const restoring = performance.now();

@@ -1,4 +1,5 @@
-// What a task costs with much behind it, on more nodes, and with more in it. npm run bench -- scale
+// Throughput and CPU time by backlog size and node count.
+// npm run bench -- scale
 import { print } from "../src/cli/terminal/output.js";
 import { integer } from "../src/cli/context.js";
 import { waitFor } from "../test/support/wait-for.js";
@@ -8,14 +9,12 @@ import { closedLoop } from "./measuring/loops.js";
 import { wholeNumbers } from "./measuring/number-list.js";
 import { Results } from "./measuring/results.js";
 import { percentile } from "./measuring/statistics.js";
-import { NOTHING } from "./systems/queue-system.js";
 import { Taskmesh } from "./systems/taskmesh.js";
 import { BATCH, submitInBatches } from "./systems/workloads.js";
 
 interface Options extends OutputOptions {
   readonly backlogs: readonly number[];
   readonly nodes: readonly number[];
-  readonly bytes: readonly number[];
   readonly tasks: number;
   readonly rounds: number;
 }
@@ -25,44 +24,33 @@ interface Size {
   readonly work: string;
   readonly backlog?: number;
   readonly nodes?: number;
-  readonly bytes?: number;
 }
 
-/** A call, and a run, of large tasks has fewer of them. */
-const CALL_BYTES = 2_000_000;
-const RUN_BYTES = 200_000_000;
 const PAGES = 50;
 const DRAIN_MS = 600_000;
 
 const command = benchmark(
   "scale",
-  "Submits tasks while every slot is taken, then lets as many complete: one thing larger at a time.",
+  "Submits tasks while every slot is busy, then runs them. Varies one dimension at a time.",
 )
   .option(
     "--backlogs <list>",
-    "tasks that wait besides",
+    "backlog sizes",
     wholeNumbers("--backlogs", 0, 1e7),
     [0, 10_000, 1_000_000],
   )
-  .option("--nodes <list>", "nodes of a mesh", wholeNumbers("--nodes", 1, 50), [3, 5, 9])
-  .option(
-    "--bytes <list>",
-    "size of a task's data",
-    wholeNumbers("--bytes", 1, 1_000_000),
-    [100, 1_000, 10_000, 100_000],
-  )
-  .option("--tasks <count>", "tasks of a run", integer("--tasks", BATCH, 100_000), 10_000)
-  .option("--rounds <count>", "times that each is measured", integer("--rounds", 1, 100), 1)
+  .option("--nodes <list>", "node counts", wholeNumbers("--nodes", 1, 50), [3, 5, 9])
+  .option("--tasks <count>", "tasks per measurement", integer("--tasks", BATCH, 100_000), 10_000)
+  .option("--rounds <count>", "number of rounds", integer("--rounds", 1, 100), 1)
   .action(measure);
 await run(command);
 
 async function measure(options: Options): Promise<void> {
   const sizes: readonly Size[] = [
-    ...options.backlogs.map((backlog) => ({ work: `${counted(backlog)} tasks wait`, backlog })),
+    ...options.backlogs.map((backlog) => ({ work: `${counted(backlog)} tasks waiting`, backlog })),
     ...options.nodes.map((nodes) => ({ work: `${nodes} nodes`, nodes })),
-    ...options.bytes.map((bytes) => ({ work: `${counted(bytes)} bytes of data`, bytes })),
   ];
-  const results = new Results("What a task costs at scale", ["taskmesh"]);
+  const results = new Results("Cost per task at scale", ["taskmesh"]);
   for (let round = 0; round < options.rounds; round += 1) {
     for (const size of sizes) {
       print(`round ${round + 1} of ${options.rounds}: ${size.work}`);
@@ -74,29 +62,27 @@ async function measure(options: Options): Promise<void> {
 }
 
 async function measureSize(size: Size, mostTasks: number, results: Results): Promise<void> {
-  const { work, backlog = 0, nodes = 3, bytes = NOTHING.data.length } = size;
-  const task = { ...NOTHING, data: "x".repeat(bytes) };
-  const batch = Math.min(BATCH, Math.ceil(CALL_BYTES / bytes));
-  const tasks = batch * Math.ceil(Math.min(mostTasks, RUN_BYTES / bytes) / batch);
+  const { work, backlog = 0, nodes = 3 } = size;
+  const tasks = BATCH * Math.ceil(mostTasks / BATCH);
   const system = await Taskmesh.start({ workers: nodes, concurrency: 50, redisSync: "everysec" });
   const add = (figure: string, value: number) => {
     results.add(system.name, work, figure, value);
   };
   try {
-    await submitInBatches(system, tasks, task, batch);
+    await submitInBatches(system, tasks);
     await system.idle();
     const release = await system.holdSlots();
     if (backlog > 0) await submitInBatches(system, backlog);
     const pagesMs = await closedLoop(PAGES, 1, () => system.firstPage());
     const cpu = await cpuTimeOf(await system.parts(), async () => {
       const startedMs = performance.now();
-      await submitInBatches(system, tasks, task, batch);
-      add("acknowledged per s", (1_000 * tasks) / (performance.now() - startedMs));
+      await submitInBatches(system, tasks);
+      add("acknowledged/s", (1_000 * tasks) / (performance.now() - startedMs));
       await release();
       const releasedMs = performance.now();
       const completed = async () => (await system.unfinished()) <= backlog;
-      await waitFor("as many have completed", completed, DRAIN_MS);
-      add("completed per s", (1_000 * tasks) / (performance.now() - releasedMs));
+      await waitFor("the measured tasks have completed", completed, DRAIN_MS);
+      add("completed/s", (1_000 * tasks) / (performance.now() - releasedMs));
     });
     add("first page of tasks, p50 ms", percentile(pagesMs, 0.5));
     results.addCpu(system.name, work, cpu, tasks);

@@ -1,4 +1,5 @@
-// A steady load for a long time: fails where memory or disk goes on growing. npm run bench -- soak
+// Memory and disk usage under a long, steady load. Fails if either keeps growing.
+// npm run bench -- soak
 import { integer } from "../src/cli/context.js";
 import { ExitError } from "../src/cli/exit.js";
 import { print } from "../src/cli/terminal/output.js";
@@ -24,10 +25,10 @@ const GROWTH_LIMIT = 1.2;
 const RETAINED_TASKS = 100_000;
 const WORK = "under a steady load";
 
-const command = benchmark("soak", "Memory, disk and times of a mesh under a steady load.")
-  .option("--minutes <count>", "how long", integer("--minutes", 1, 10_000), 35)
+const command = benchmark("soak", "Measures memory, disk usage and latency under a steady load.")
+  .option("--minutes <count>", "duration", integer("--minutes", 1, 10_000), 35)
   .option("--rate <count>", "tasks per second", integer("--rate", BATCH, 100_000), 1_000)
-  .option("--nodes <count>", "nodes of the mesh", integer("--nodes", 1, 50), 3)
+  .option("--nodes <count>", "number of nodes", integer("--nodes", 1, 50), 3)
   .action(measure);
 await run(command);
 
@@ -48,7 +49,7 @@ async function measure(options: Options): Promise<void> {
       await system.idle();
       const seen = [
         ["acknowledged, p99 ms", percentile(answersMs, 0.99)],
-        ["all ended after, ms", performance.now() - acknowledgedMs],
+        ["time to drain, ms", performance.now() - acknowledgedMs],
         ...memoryOf(await system.parts()).map(
           ({ name, megabytes }) => [`${name}, MB`, megabytes] as const,
         ),
@@ -64,7 +65,9 @@ async function measure(options: Options): Promise<void> {
   results.print();
   results.write(options);
   if ((rate * minutes * 60) / 4 < RETAINED_TASKS) {
-    print("Too short to tell whether something grows: tasks that have ended still pile up.");
+    print(
+      "The run is too short to detect growth: finished tasks have not reached the retention limit.",
+    );
   } else requireFlat(results);
 }
 
@@ -76,5 +79,5 @@ function requireFlat(results: Results): void {
       ? [`${figure}: × ${growth.toFixed(2)}`]
       : [];
   });
-  if (grown.length > 0) throw new ExitError(`it goes on growing: ${grown.join("; ")}`);
+  if (grown.length > 0) throw new ExitError(`still growing: ${grown.join("; ")}`);
 }

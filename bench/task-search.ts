@@ -1,6 +1,5 @@
-// How long pages, searches, counts and groups take among a million tasks, and the longest command of Redis.
-// The tasks are written by the scripts that apply the log, without a mesh in front of them.
-// Run with the URL of a Redis that may be emptied: REDIS_URL=redis://… node bench/run.mjs task-search
+// Time to list, search, count and group a million tasks. Erases the Redis at REDIS_URL.
+// npm run bench -- task-search
 import { Redis } from "ioredis";
 import type { Command, Finish } from "../src/gen/mesh/v1/command.js";
 import { TaskDefinition, TaskStatus } from "../src/gen/mesh/v1/task.js";
@@ -21,7 +20,8 @@ const NO_ASSIGNMENT = {
 };
 
 const url = process.env["REDIS_URL"];
-if (url === undefined) throw new Error("REDIS_URL names the Redis to measure; its data is removed");
+if (url === undefined)
+  throw new Error("set REDIS_URL to a disposable Redis; this benchmark erases its data");
 const redis = new Redis(url, { protocol: 2 });
 const keys = new RedisKeys("bench");
 const applier = new RedisApplier({ redis, keys });
@@ -44,7 +44,7 @@ const { PENDING, DEAD, RUNNING, SCHEDULED } = TaskStatus;
 const { groups } = await reader.deadLetterGroups({ patienceMs });
 await measure("a page", () => reader.list(page));
 await measure("1,000 tasks", () => reader.list({ limit: 1_000 }));
-await measure("pending of a queue", () =>
+await measure("pending in a queue", () =>
   reader.list({ ...page, statuses: [PENDING], queues: ["q3"] }),
 );
 await measure("by type", () => reader.list({ ...page, types: ["email"] }));
@@ -52,20 +52,20 @@ await measure("dead by type and error", () =>
   reader.list({ ...page, statuses: [DEAD], types: ["email"], error: "quota" }),
 );
 await measure("dead by group", () => reader.list({ ...page, errorGroup: groups[0]?.id }));
-await measure("a minute long ago", () =>
+await measure("old time range", () =>
   reader.list({ ...page, fromMs: middle, toMs: middle + 60_000 }),
 );
 await measure("by idempotency key", () => reader.list({ ...page, text: "key-17" }));
 await measure("text in data, rare", () => reader.list({ ...page, text: "needle" }));
-await measure("text in data, nowhere", () => reader.list({ ...page, text: "in no task" }));
+await measure("text in data, no match", () => reader.list({ ...page, text: "in no task" }));
 await measure("count to cancel", () =>
   reader.count({ statuses: [SCHEDULED, PENDING, RUNNING], patienceMs }),
 );
 await measure("count by type", () =>
   reader.count({ statuses: [PENDING], types: ["email"], patienceMs }),
 );
-await measure("groups of dead letters", () => reader.deadLetterGroups({ patienceMs }));
-process.stdout.write(`all tasks searched for a text: ${await searchAll()}\n`);
+await measure("dead-letter groups", () => reader.deadLetterGroups({ patienceMs }));
+process.stdout.write(`text search of all tasks: ${await searchAll()}\n`);
 redis.disconnect();
 
 /** Submits tasks; of ten two have completed and one is dead. */
@@ -157,5 +157,5 @@ async function searchAll(): Promise<string> {
   const { user, system } = process.cpuUsage(cpuBefore);
   const seconds = ((performance.now() - beganMs) / 1_000).toFixed(1);
   const cpu = ((user + system) / searched).toFixed(1);
-  return `${searched} in ${calls} calls and ${seconds} s, ${cpu} us of CPU each beside Redis`;
+  return `${searched} in ${calls} calls and ${seconds} s, ${cpu} us of CPU per task outside Redis`;
 }

@@ -1,15 +1,12 @@
-// What TLS costs: rates, times and CPU per task and process of the same mesh with and without it, in turn, with the
-// same tasks. npm run bench -- tls
+// Throughput, latency and CPU time with and without TLS.
+// npm run bench -- tls
 import { run } from "./measuring/command.js";
 import { ofTasks, settled, type WorkOptions } from "./systems/options.js";
 import { Taskmesh } from "./systems/taskmesh.js";
 import { compare } from "./systems/workloads.js";
 
 const command = ofTasks(
-  settled(
-    "tls",
-    "What a mesh takes and completes with TLS and without, and what it costs in CPU time.",
-  ),
+  settled("tls", "Compares throughput, latency and CPU time with and without TLS."),
 ).action(measure);
 await run(command);
 

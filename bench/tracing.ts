@@ -1,5 +1,5 @@
-// What tracing costs: CPU time of all processes for each task, of two meshes in turn of which one traces a task in a
-// hundred. npm run bench -- tracing. BENCH_ROUNDS names another number of rounds.
+// CPU overhead of tracing 1% of tasks. BENCH_ROUNDS sets the number of rounds.
+// npm run bench -- tracing
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -32,7 +32,7 @@ try {
     // Both rest as long: the last spans are sent meanwhile.
     await tellCostOfTasks("tracing", meshes, () => pause(2 * EXPORT_DELAY_MS));
   });
-  if (received === 0) throw new Error("no span has come: what was measured traces nothing");
+  if (received === 0) throw new Error("no spans were received, so tracing was not measured");
   print(`${100 * SHARE} % of the tasks were traced: ${Math.round(received / 1_024)} kB of spans`);
 } finally {
   receiver.closeAllConnections();

@@ -95,7 +95,7 @@ export class Floor implements LoadedSystem {
   /** Resolves with the first that it says. */
   async #spawn(name: string, ...args: readonly (string | number)[]): Promise<number> {
     const child = fork(path.join(this.#programs, `bench/floor/${name}.js`), args.map(String));
-    child.once("exit", () => this.#broken.abort(new Error(`the ${name} of the floor has ended`)));
+    child.once("exit", () => this.#broken.abort(new Error(`the floor's ${name} exited`)));
     this.#children.push(child);
     return this.#heard(child);
   }

@@ -13,7 +13,7 @@ const FIGURE_GAP = 12;
 const HEAD_HEIGHT = 34;
 
 const NOTE =
-  "Of rates more is better, of times and CPU less. Bars: medians; lines: the range of all rounds.";
+  "Higher is better for rates, lower for times and CPU. Bars show medians; lines show ranges.";
 
 const STYLE = `
   text { font: 12px system-ui, sans-serif; fill: #24292f }

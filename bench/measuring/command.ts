@@ -15,12 +15,9 @@ export interface OutputOptions {
 export function benchmark(name: string, description: string): Command {
   return new Command(`npm run bench -- ${name}`)
     .description(description)
-    .option(
-      "--json <file>",
-      "write the values of every round there, and what machine they are from",
-    )
-    .option("--svg <file>", "write a chart there")
-    .showHelpAfterError("Say --help for the options.");
+    .option("--json <file>", "write every round's results and the machine details as JSON")
+    .option("--svg <file>", "write a chart as SVG")
+    .showHelpAfterError("Use --help to list the options.");
 }
 
 /** Runs it with what stands behind its name on the command line. */

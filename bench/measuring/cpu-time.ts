@@ -26,7 +26,7 @@ export function cpuMsOf(stat: string): number {
   // The name of the program stands in parentheses and may hold spaces and parentheses itself.
   const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
   const ticks = Number(fields[11]) + Number(fields[12]);
-  if (!Number.isInteger(ticks)) throw new Error(`no line of /proc/PID/stat: ${stat}`);
+  if (!Number.isInteger(ticks)) throw new Error(`invalid /proc/PID/stat: ${stat}`);
   return ticks * MS_PER_TICK;
 }
 

@@ -48,13 +48,11 @@ export function machineLines(machine: Machine, systems: readonly string[]): read
     .filter(([system]) => systems.includes(system))
     .map(([system, version]) => `, ${system} ${version}`);
   return [
-    `${processor}, ${processors} processors, ${memoryGb} GB, ${platform}`,
+    `${processor}, ${processors} cores, ${memoryGb} GB, ${platform}`,
     `Node.js ${node}, Redis ${redis}${versions.join("")}`,
     ...(machine.isTmpInMemory
-      ? [`${tmpdir()} is in memory, where syncs cost nothing: let TMPDIR name a folder on a disk`]
+      ? [`${tmpdir()} is in memory, so syncs are free; set TMPDIR to a directory on a disk`]
       : []),
-    ...(process.platform === "linux"
-      ? []
-      : ["CPU time is left out: it is read from /proc, which only Linux has"]),
+    ...(process.platform === "linux" ? [] : ["CPU time is omitted because it requires Linux"]),
   ];
 }

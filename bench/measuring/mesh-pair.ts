@@ -57,7 +57,7 @@ export async function tellCostOfTasks(
     }
   }
   const [having, plain] = perTaskUs.map((each) => spreadOf(each).median.toFixed(0));
-  print(`with ${what} ${having} µs of CPU a task, without ${plain}`);
+  print(`CPU time per task: ${having} µs with ${what}, ${plain} µs without`);
   const ratios = ratiosOf(...perTaskUs);
   const sorted = ratios.toSorted((a, b) => a - b).map((ratio) => ratio.toFixed(2));
   print(`ratio of each round: ${sorted.join(" ")}; median ${spreadOf(ratios).median.toFixed(3)}`);
@@ -85,5 +85,5 @@ async function runTasks(mesh: MeshProcess): Promise<void> {
     last = results.at(-1)?.task?.id ?? "";
   }
   await mesh.http.ended(last);
-  await waitFor("all have ended", async () => (await completed()) >= before + TASKS);
+  await waitFor("all tasks have finished", async () => (await completed()) >= before + TASKS);
 }

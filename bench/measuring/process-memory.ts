@@ -31,7 +31,7 @@ export function memoryOf(parts: readonly Part[]): readonly { name: string; megab
 /** @throws ExitError where the system does not tell the memory of processes */
 export function requireProc(): void {
   if (process.platform === "linux") return;
-  throw new ExitError("memory is read from /proc, which only Linux has: run it there");
+  throw new ExitError("this benchmark requires Linux, because it reads memory usage from /proc");
 }
 
 /** MB of all files below a folder. */

@@ -10,7 +10,7 @@ import { machineLines, thisMachine } from "./machine.js";
 import { ratiosOf, type Row, spreadOf } from "./statistics.js";
 
 const CPU = "CPU µs per task";
-const CPU_ALL = `${CPU}, all`;
+const CPU_ALL = `${CPU}, total`;
 
 export class Results {
   readonly #rows: (Row & { readonly samples: Map<string, number[]> })[] = [];

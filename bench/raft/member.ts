@@ -88,13 +88,13 @@ obey(async (order) => {
       say({ kind: "measured", measured: await measure(order.load, commit) });
       return;
     case "connect":
-      throw new Error("a member is no client");
+      throw new Error("a member cannot act as a client");
   }
 });
 say({ kind: "listening", address });
 
 function commit(value: Uint8Array): Promise<void> {
   const proposal = raft.propose(value);
-  if (proposal.kind === "refused") throw new Error(`refused: ${proposal.reason}`);
+  if (proposal.kind === "refused") throw new Error(`rejected: ${proposal.reason}`);
   return proposal.committed;
 }

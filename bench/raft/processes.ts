@@ -31,7 +31,7 @@ export class Worker {
       const at = this.#heard.findIndex((word) => word.kind === kind);
       const [word] = at < 0 ? [] : this.#heard.splice(at, 1);
       if (word !== undefined) return word as WordOf<Kind>;
-      if (this.#child.exitCode !== null) throw new Error("a process of the benchmark has ended");
+      if (this.#child.exitCode !== null) throw new Error("a benchmark process exited");
       await new Promise<void>((resolve) => {
         this.#wake = resolve;
       });

@@ -53,13 +53,13 @@ export class AsynqProcess {
     this.#child = spawn(PROGRAM, args, { stdio: ["pipe", "pipe", "inherit"] });
     createInterface({ input: this.#child.stdout }).on("line", (line) => this.#hear(line));
     this.#child.on("error", (error) => this.#fail(error));
-    this.#child.on("exit", () => this.#fail(new Error("a process of Asynq has ended")));
+    this.#child.on("exit", () => this.#fail(new Error("an Asynq process exited")));
     // It may have ended before it has read all.
     this.#child.stdin.on("error", () => undefined);
   }
 
   get pid(): number {
-    if (this.#child.pid === undefined) throw new Error("a process of Asynq has not started");
+    if (this.#child.pid === undefined) throw new Error("an Asynq process did not start");
     return this.#child.pid;
   }
 

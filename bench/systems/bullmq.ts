@@ -166,7 +166,7 @@ export class BullMq implements QueueSystem {
 
 async function ready(worker: ChildProcess): Promise<void> {
   const failed = once(worker, "exit").then(() => {
-    throw new Error("a worker of BullMQ has ended at its start");
+    throw new Error("a BullMQ worker exited during startup");
   });
   failed.catch(() => undefined);
   await Promise.race([once(worker, "message"), failed]);

@@ -24,10 +24,10 @@ export interface WorkOptions extends OutputOptions, Setting {
 
 export function ofTasks(command: Command): Command {
   return command
-    .option("--tasks <count>", "tasks of a run", integer("--tasks", 500, 1_000_000), 20_000)
+    .option("--tasks <count>", "tasks per measurement", integer("--tasks", 500, 1_000_000), 20_000)
     .option(
       "--warm-up <count>",
-      "tasks that each does before: they leave the code as it is in a process that is not new",
+      "tasks to run before measuring",
       integer("--warm-up", 500, 1_000_000),
       60_000,
     );
@@ -39,18 +39,18 @@ export function comparison(
   description: string,
   defaults?: { readonly rounds: number },
 ): Command {
-  const only = new Option("--only <names...>", "measure these alone").choices(SYSTEMS);
+  const only = new Option("--only <names...>", "measure only these systems").choices(SYSTEMS);
   return settled(name, description, defaults).addOption(only);
 }
 
 /** A benchmark of systems that are started with one setting. */
 export function settled(name: string, description: string, { rounds } = { rounds: 3 }): Command {
   return benchmark(name, description)
-    .option("--rounds <count>", "times that each is measured", integer("--rounds", 1, 100), rounds)
-    .option("--workers <count>", "worker processes of each", integer("--workers", 1, 50), 3)
+    .option("--rounds <count>", "number of rounds", integer("--rounds", 1, 100), rounds)
+    .option("--workers <count>", "worker processes per system", integer("--workers", 1, 50), 3)
     .option(
       "--concurrency <count>",
-      "tasks at a time in each",
+      "concurrent tasks per worker",
       integer("--concurrency", 1, 1e4),
       50,
     )
@@ -68,7 +68,7 @@ export async function chosen(
   let names = SYSTEMS.filter((name) => options.only?.includes(name) ?? true);
   const missing = names.includes("Asynq") ? await buildAsynq() : undefined;
   if (missing !== undefined) {
-    const line = `Asynq is left out, as it needs Go and its modules: ${missing}`;
+    const line = `Skipped Asynq, which requires Go and its modules: ${missing}`;
     names = names.filter((name) => name !== "Asynq");
     if (names.length === 0) throw new ExitError(line);
     printError(line);

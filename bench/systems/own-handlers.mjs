@@ -13,11 +13,4 @@ export default {
     await pause(Number(data.ms), undefined, { signal });
     return { sleptMs: data.ms };
   },
-
-  /** Computes for so long. */
-  cpu: (/** @type {Task} */ { data }) => {
-    const endMs = performance.now() + Number(data.ms);
-    while (performance.now() < endMs);
-    return { busyMs: data.ms };
-  },
 };

@@ -50,7 +50,7 @@ export class Taskmesh implements QueueSystem {
   readonly #http: Pool;
   /** Entry of the log that has the last of what was acknowledged. */
   #index = 0;
-  /** Submissions that were answered 503 and sent again: they cost time, and may run twice. */
+  /** Submissions that were retried after a 503: they cost time, and may run twice. */
   #repeated = 0;
 
   private constructor(
@@ -103,7 +103,7 @@ export class Taskmesh implements QueueSystem {
     for (const { task: kept, error } of results) {
       if (kept !== undefined) this.#index = Math.max(this.#index, kept.durability.index);
       else if (error?.status === OVERLOADED) again += 1;
-      else throw new Error(`a task was refused: ${JSON.stringify(error)}`);
+      else throw new Error(`a task was rejected: ${JSON.stringify(error)}`);
     }
     if (again === 0) return;
     this.#repeated += again;
@@ -205,7 +205,7 @@ export class Taskmesh implements QueueSystem {
   }
 
   async stop(): Promise<void> {
-    if (this.#repeated > 0) print(`${this.#repeated} submissions were answered 503 and sent again`);
+    if (this.#repeated > 0) print(`${this.#repeated} submissions were retried after a 503`);
     await this.#http.destroy();
     await this.mesh.close();
     await this.redis.stop();
@@ -235,7 +235,7 @@ export class Taskmesh implements QueueSystem {
       if (answer.statusCode < 300) return JSON.parse(text) as T;
       const waitS = Number(answer.headers["retry-after"]);
       if (!Number.isFinite(waitS)) {
-        throw new Error(`${method} ${path} answered ${answer.statusCode}: ${text}`);
+        throw new Error(`${method} ${path} returned ${answer.statusCode}: ${text}`);
       }
       if (method === "POST") this.#repeated += 1;
       await pause(waitS * 1_000);

@@ -71,7 +71,7 @@ class Workloads {
   }
 
   async #endToEnd(system: LoadedSystem): Promise<void> {
-    const work = `batches of ${BATCH}, ${BATCHES_UNDER_WAY} calls under way, workers running`;
+    const work = `batches of ${BATCH}, ${BATCHES_UNDER_WAY} calls in flight, workers running`;
     let acknowledgedMs = 0;
     const startedMs = performance.now();
     let endedMs = 0;
@@ -81,23 +81,23 @@ class Workloads {
       await system.idle();
       endedMs = performance.now();
     });
-    this.#rate(system, work, "completed per s", this.#tasks, endedMs - startedMs);
-    this.#rate(system, work, "acknowledged per s", this.#tasks, acknowledgedMs - startedMs);
+    this.#rate(system, work, "completed/s", this.#tasks, endedMs - startedMs);
+    this.#rate(system, work, "acknowledged/s", this.#tasks, acknowledgedMs - startedMs);
     this.#results.addCpu(system.name, work, cpu, this.#tasks);
   }
 
   async #acknowledgedOnly(system: LoadedSystem): Promise<void> {
-    const work = `batches of ${BATCH}, ${BATCHES_UNDER_WAY} calls under way, queue paused`;
+    const work = `batches of ${BATCH}, ${BATCHES_UNDER_WAY} calls in flight, queue paused`;
     await system.pause();
     const startedMs = performance.now();
     await submitInBatches(system, this.#tasks);
-    this.#rate(system, work, "acknowledged per s", this.#tasks, performance.now() - startedMs);
+    this.#rate(system, work, "acknowledged/s", this.#tasks, performance.now() - startedMs);
     await system.resume();
     await system.idle();
   }
 
   async #single(system: LoadedSystem): Promise<void> {
-    const work = `single submissions, ${SINGLE_UNDER_WAY} under way`;
+    const work = `single submissions, ${SINGLE_UNDER_WAY} in flight`;
     const tasks = this.#tasks / 5;
     let acknowledgedMs = 0;
     let answersMs: readonly number[] = [];
@@ -107,13 +107,13 @@ class Workloads {
       acknowledgedMs = performance.now() - startedMs;
       await system.idle();
     });
-    this.#rate(system, work, "acknowledged per s", tasks, acknowledgedMs);
+    this.#rate(system, work, "acknowledged/s", tasks, acknowledgedMs);
     this.#times(system, work, "acknowledged", answersMs);
     this.#results.addCpu(system.name, work, cpu, tasks);
   }
 
   async #oneAtATime(system: LoadedSystem): Promise<void> {
-    const work = "one at a time";
+    const work = "sequential";
     const tasks = this.#tasks / 50;
     this.#times(system, work, "acknowledged", await closedLoop(tasks, 1, () => system.submit(1)));
     await system.idle();

@@ -25,7 +25,7 @@ describe("processor time of /proc/PID/stat", () => {
   });
 
   test("of another text is refused", () => {
-    expect(() => cpuMsOf("")).toThrow("no line of /proc/PID/stat");
+    expect(() => cpuMsOf("")).toThrow("invalid /proc/PID/stat");
   });
 });
 
