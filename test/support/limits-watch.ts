@@ -1,58 +1,114 @@
-// Holds a log to what was set for queues in it: nothing of a paused queue starts, no more than the
-// limit run at a time, and no more start in any window than the rate allows. It counts by itself, and
-// shares nothing with the code that decides.
-import type { RateLimit } from "../../src/gen/mesh/v1/queue.js";
+// Checks a log against the controls that it sets for queues and keys: pause, concurrency, rate and order.
+// It shares no code with the scheduler.
+import type { CommandBatch } from "../../src/gen/mesh/v1/command.js";
+import type { QueueLimits, RateLimit } from "../../src/gen/mesh/v1/queue.js";
 import type { AssignmentTable } from "../../src/queue/state/assignment-table.js";
-import type { CommittedEntry } from "../../src/queue/state/committed-entry.js";
+import type { TaskStates } from "./task-states.js";
 
 interface Watched {
   paused: boolean;
-  concurrency: number;
-  rate: RateLimit | undefined;
-  /** Times of the starts since the rate was set. */
-  starts: number[];
+  limits: QueueLimits | undefined;
+  /** The starts since the limits were set. */
+  starts: { readonly key: string | undefined; readonly atMs: number }[];
+}
+
+interface Placed {
+  readonly queue: string;
+  readonly concurrencyKey?: string | undefined;
+}
+
+/** A whole queue, or one of its keys. */
+interface Scope {
+  readonly name: string;
+  readonly freeSlots: number;
+  readonly rate: RateLimit | undefined;
+  readonly starts: readonly number[];
 }
 
 export class LimitsWatch {
   readonly #queues = new Map<string, Watched>();
+  /** A manually retried task regains its place only once Redis has applied the retry. */
+  readonly #retried = new Set<string>();
 
-  /** What the entry, just applied to the table, did that it must not. */
-  wrongs({ index, batch }: CommittedEntry, table: AssignmentTable): string[] {
-    const wrong: string[] = [];
-    for (const { kind } of batch?.commands ?? []) {
+  constructor(
+    readonly table: AssignmentTable,
+    readonly truth: TaskStates,
+  ) {}
+
+  /** The violations in commands that have just taken effect, with operations unwrapped. */
+  wrongs({ commands, atMs }: CommandBatch): string[] {
+    return commands.flatMap(({ kind }) => {
+      if (kind?.$case === "retry") for (const id of kind.value.taskIds) this.#retried.add(id);
       if (kind?.$case === "configureQueue") {
         const { name, paused, limits } = kind.value;
         const queue = this.#of(name);
         queue.paused = paused ?? queue.paused;
-        if (limits !== undefined) {
-          Object.assign(queue, { concurrency: limits.concurrency, rate: limits.rate, starts: [] });
-        }
+        if (limits !== undefined) Object.assign(queue, { limits, starts: [] });
       }
-      if (kind?.$case !== "assign") continue;
-      for (const { taskId, queue: name } of kind.value.assignments) {
-        const queue = this.#of(name);
-        queue.starts.push(batch?.atMs ?? 0);
-        if (queue.paused) wrong.push(`${taskId} starts at ${index}, its queue ${name} is paused`);
-        const running = [...table.all()].filter(({ assignment }) => assignment.queue === name);
-        if (queue.concurrency > 0 && running.length > queue.concurrency) {
-          wrong.push(`${running.length} of ${name} run at ${index}, not ${queue.concurrency}`);
-        }
-        if (!isWithin(queue)) wrong.push(`too many of ${name} started until ${index}`);
-      }
+      if (kind?.$case !== "assign") return [];
+      return kind.value.assignments.flatMap(({ taskId }) => this.#started(taskId, atMs));
+    });
+  }
+
+  /** Whether the controls certainly allowed the task to start at `atMs`, and still do. */
+  allows(task: Placed & { readonly id: string }, atMs: number): boolean {
+    if (this.#of(task.queue).paused || this.#predecessors(task.id, task).length > 0) return false;
+    return this.#scopes(task).every(
+      ({ freeSlots, rate, starts }) =>
+        freeSlots > 0 && (rate === undefined || (starts.at(-1) ?? 0) + rate.perMs < atMs),
+    );
+  }
+
+  #started(id: string, atMs: number): string[] {
+    const task = this.truth.pending(id);
+    if (task === undefined) return [];
+    const queue = this.#of(task.queue);
+    queue.starts.push({ key: task.concurrencyKey, atMs });
+    this.#retried.delete(id);
+    const wrong = queue.paused ? [`${id} starts in a paused queue`] : [];
+    for (const scope of this.#scopes(task)) {
+      if (scope.freeSlots < 0) wrong.push(`${id} exceeds the concurrency of ${scope.name}`);
+      if (!isWithin(scope)) wrong.push(`${id} exceeds the rate of ${scope.name}`);
     }
-    return wrong;
+    const overtaken = this.#predecessors(id, task).filter((other) => !this.#retried.has(other));
+    return [...wrong, ...overtaken.map((other) => `${id} overtakes ${other}`)];
+  }
+
+  #predecessors(id: string, { queue, concurrencyKey: key }: Placed): string[] {
+    if (key === undefined || this.#of(queue).limits?.perKey?.ordered !== true) return [];
+    const ids = this.truth.unfinishedOf(queue, key);
+    return ids.slice(0, ids.indexOf(id));
+  }
+
+  #scopes({ queue, concurrencyKey }: Placed): Scope[] {
+    const { limits, starts } = this.#of(queue);
+    const scope = (key: string | undefined, concurrency: number, rate?: RateLimit): Scope => {
+      const covers = (other: string | undefined): boolean => key === undefined || other === key;
+      const running = [...this.table.all()].filter(
+        ({ assignment }) => assignment.queue === queue && covers(assignment.concurrencyKey),
+      );
+      return {
+        name: key ?? queue,
+        freeSlots: concurrency === 0 ? Infinity : concurrency - running.length,
+        rate,
+        starts: starts.filter((start) => covers(start.key)).map(({ atMs }) => atMs),
+      };
+    };
+    const whole = scope(undefined, limits?.concurrency ?? 0, limits?.rate);
+    const perKey = limits?.perKey;
+    if (perKey === undefined || concurrencyKey === undefined) return [whole];
+    return [whole, scope(concurrencyKey, perKey.ordered ? 1 : perKey.concurrency, perKey.rate)];
   }
 
   #of(name: string): Watched {
-    let queue = this.#queues.get(name);
-    queue ??= { paused: false, concurrency: 0, rate: undefined, starts: [] };
+    const queue = this.#queues.get(name) ?? { paused: false, limits: undefined, starts: [] };
     this.#queues.set(name, queue);
     return queue;
   }
 }
 
 /** In each window that ends with the last start, a burst and what the rate gives for its length. */
-function isWithin({ rate, starts }: Watched): boolean {
+function isWithin({ rate, starts }: Scope): boolean {
   if (rate === undefined) return true;
   const last = starts.at(-1) ?? 0;
   return starts.every((startMs, at) => {

@@ -36,7 +36,7 @@ export const LEASE_MS = 1_000;
 export const LONG_LEASE_MS = 10_000;
 const HANDOVER_MS = 500;
 const OPERATION_LIFETIME_MS = 120_000;
-const LIMITS = { maxTasks: 6, minBandCapacity: 3, lowWater: 2, maxIdleBands: 2 };
+const LIMITS = { maxTasks: 6, minLineCapacity: 3, lowWater: 2, maxLines: 4 };
 const READ_LIMIT = 3;
 /** Names of the queues that tests use. */
 export const QUEUES = ["a", "b"] as const;
@@ -61,6 +61,8 @@ export class SimulatedLeader {
     string,
     { readonly concurrency: number; attached: boolean; readonly leaseMs: number | undefined }
   >();
+  /** The types and labels of workers that differ from the default. Set them before attaching. */
+  readonly abilities = new Map<string, { types: string[]; labels: string[] }>();
   readonly clocks = new FakeClocks(NOW_MS);
   readonly #logClock = new LogClock({
     nodeId: "n0",
@@ -73,7 +75,7 @@ export class SimulatedLeader {
   #setByMs = 0;
   leader: QueueLeader;
   #log: ManualLog;
-  readonly #watch = new LimitsWatch();
+  readonly #watch = new LimitsWatch(this.table, this.truth);
   readonly #definitions = new DefinitionCache(1_000_000);
   #open = 0;
   /** The mesh version. */
@@ -94,7 +96,9 @@ export class SimulatedLeader {
 
   attach(nodeId: string, concurrency = 2, leaseMs = this.nodes.get(nodeId)?.leaseMs): void {
     this.nodes.set(nodeId, { concurrency, attached: true, leaseMs });
-    this.leader.attach(workerHello(nodeId, { concurrency, leaseMs }));
+    this.leader.attach(
+      workerHello(nodeId, { concurrency, leaseMs, ...this.abilities.get(nodeId) }),
+    );
     this.grant(nodeId);
   }
 
@@ -220,6 +224,46 @@ export class SimulatedLeader {
     await turns(2);
   }
 
+  /** Commits entries and lets Redis respond until the leader has nothing left to do. No time passes. */
+  async quiesce(): Promise<void> {
+    for (let before = -1; before !== this.entries.length + this.redis.calls;) {
+      before = this.entries.length + this.redis.calls;
+      await turns(6);
+      this.commit(10);
+    }
+  }
+
+  /** With Redis healthy, a runnable task and a free slot for it must not coexist for long. No task finishes meanwhile. */
+  async checkNoIdleSlot(): Promise<void> {
+    this.#healRedis();
+    await this.quiesce();
+    let waiting = this.#startable();
+    for (let round = 0; round < 6 && waiting.length > 0; round += 1) {
+      await this.pass(250);
+      await this.quiesce();
+      const still = this.#startable();
+      waiting = waiting.filter((id) => still.includes(id));
+    }
+    for (const id of waiting) this.wrong.push(`${id} waits although a slot is free`);
+  }
+
+  #startable(): string[] {
+    const free = [...this.leader.workers.all()].filter(
+      ({ id, hello }) =>
+        this.nodes.get(id)?.attached === true && this.table.countOfNode(id) < hello.concurrency,
+    );
+    return this.truth
+      .allPending()
+      .filter((task) => this.#watch.allows(task, this.logNowMs))
+      .filter(({ type, requires }) =>
+        free.some(
+          ({ hello }) =>
+            hello.types.includes(type) && requires.every((label) => hello.labels.includes(label)),
+        ),
+      )
+      .map(({ id }) => id);
+  }
+
   /** The slots that the leader counts are never impossible. */
   checkSlots(): void {
     for (const { id, running, hello } of this.leader.workers.all()) {
@@ -229,9 +273,7 @@ export class SimulatedLeader {
 
   /** Everything heals: workers are there, Redis answers, what runs completes. */
   async settle(): Promise<void> {
-    this.redis.down = false;
-    this.redis.answersToLose = 0;
-    this.redis.readsAt = undefined;
+    this.#healRedis();
     for (const [nodeId, { concurrency }] of this.nodes) this.attach(nodeId, concurrency);
     const isSettled = (): boolean =>
       this.#log.proposed.length === 0 &&
@@ -263,6 +305,12 @@ export class SimulatedLeader {
     expect(vi.getTimerCount()).toBe(0);
   }
 
+  #healRedis(): void {
+    this.redis.down = false;
+    this.redis.answersToLose = 0;
+    this.redis.readsAt = undefined;
+  }
+
   #follow(call: Promise<unknown>): void {
     this.#open += 1;
     const ended = (): void => void (this.#open -= 1);
@@ -286,9 +334,10 @@ export class SimulatedLeader {
       if (operationId !== undefined && answer !== undefined) {
         this.operations.answered(operationId, answer());
       }
-      return this.table.apply(entry.index, batch, this.version);
+      const applied = this.table.apply(entry.index, batch, this.version);
+      this.wrong.push(...this.#watch.wrongs(batch));
+      return applied;
     });
-    this.wrong.push(...this.#watch.wrongs(entry, this.table));
     for (const change of changes) {
       if (change.kind === "submitted") this.#definitions.add([change.task]);
       this.#checkLease(change);

@@ -2,7 +2,15 @@
 // writes, and says what it was told.
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
 import type { LeaderReader } from "../../src/queue/leader/leader.js";
-import type { StoredPendingTask } from "../../src/queue/task/pending-task.js";
+import {
+  type FlowPage,
+  type KeyHead,
+  keyOf,
+  lineName,
+  type LinePage,
+  type LineQuery,
+  type QueueKey,
+} from "../../src/queue/task/backlog-query.js";
 import type { StoredDeadlines, EndedTasks } from "../../src/queue/redis/reader.js";
 import type { ApplyOutcome } from "../../src/queue/redis/apply/apply-outcome.js";
 import type { CommittedEntry } from "../../src/queue/state/committed-entry.js";
@@ -15,8 +23,16 @@ import type { Applier } from "../../src/queue/leader/redis-sync.js";
 import { turns } from "./queue-fixtures.js";
 import { ENDED, type State, type Stored, TaskStates } from "./task-states.js";
 
+function namesAfter(names: readonly string[], after: string, limit: number): string[] {
+  return [...new Set(names)]
+    .filter((name) => name > after)
+    .sort()
+    .slice(0, limit);
+}
+
 export class SimulatedRedis implements Applier, LeaderReader {
   down = false;
+  calls = 0;
   /** The next calls are done, and their answers lost. */
   answersToLose = 0;
   /** Reads are answered by another server, which stands still at that entry; undefined: by this one. */
@@ -77,32 +93,40 @@ export class SimulatedRedis implements Applier, LeaderReader {
     return found;
   }
 
-  pendingQueues() {
-    return this.#call(() =>
-      [...this.#shown.tasks.values()]
-        .filter(({ status }) => status === TaskStatus.PENDING)
-        .map(({ definition: { queue, priority } }) => ({ queue, priority })),
-    );
+  pendingLines(after: string, limit: number): Promise<readonly string[]> {
+    return this.#call(() => namesAfter(this.#shown.allPending().map(lineName), after, limit));
   }
 
-  pendingHead(head: {
-    readonly queue: string;
-    readonly priority: number;
-    readonly afterSequence: number;
-    readonly limit: number;
-  }): Promise<readonly StoredPendingTask[]> {
+  readLine({ line, flows, scan, ordered }: LineQuery): Promise<LinePage> {
+    return this.#call(() => {
+      const shown = this.#shown;
+      const all = shown.allPending().filter((task) => lineName(task) === line);
+      const page = (key: string, after: number, limit: number): FlowPage => {
+        const tasks = all.filter((task) => keyOf(task) === key && task.sequence > after);
+        return { key, tasks: tasks.slice(0, limit), hasMore: tasks.length > limit };
+      };
+      const keys = scan === undefined ? [] : namesAfter(all.map(keyOf), scan.afterKey, scan.limit);
+      return {
+        flows: flows.map(({ key, afterSequence, limit }) => page(key, afterSequence, limit)),
+        scanned: keys.map((key) => {
+          const first = page(key, -1, 1);
+          const heads = first.tasks.filter(
+            ({ id, queue }) => shown.unfinishedOf(queue, key)[0] === id,
+          );
+          return ordered ? { ...first, tasks: heads } : first;
+        }),
+      };
+    });
+  }
+
+  keyHeads(keys: readonly QueueKey[]): Promise<readonly KeyHead[]> {
     return this.#call(() =>
-      [...this.#shown.tasks]
-        .filter(
-          ([, { status, sequence, definition }]) =>
-            status === TaskStatus.PENDING &&
-            definition.queue === head.queue &&
-            definition.priority === head.priority &&
-            sequence > head.afterSequence,
-        )
-        .sort(([, a], [, b]) => a.sequence - b.sequence)
-        .slice(0, head.limit)
-        .flatMap(([id]) => this.#shown.pending(id) ?? []),
+      keys.flatMap(({ queue, key }) => {
+        const [id = ""] = this.#shown.unfinishedOf(queue, key);
+        const task = this.#shown.pending(id);
+        const isPending = this.#shown.tasks.get(id)?.status === TaskStatus.PENDING;
+        return task === undefined ? [] : { task, isPending };
+      }),
     );
   }
 
@@ -169,6 +193,7 @@ export class SimulatedRedis implements Applier, LeaderReader {
   }
 
   async #call<T>(work: () => T): Promise<T> {
+    this.calls += 1;
     await turns(1);
     if (this.down) throw new RedisUnavailable(new Error("down"));
     const answer = work();

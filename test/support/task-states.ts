@@ -44,8 +44,10 @@ export class TaskStates {
       settling: [],
     };
     this.index = index;
+    const unfinished = new Set<Stored>();
     const atMs = batch?.atMs ?? 0;
     for (const { kind } of batch?.commands ?? []) {
+      for (const task of this.tasks.values()) if (!ENDED.has(task.status)) unfinished.add(task);
       if (kind?.$case !== "operate") this.#command(index, atMs, kind, told);
       else if (this.#begins(kind.value, atMs)) {
         this.#command(index, atMs, kind.value.command?.kind, told);
@@ -54,7 +56,11 @@ export class TaskStates {
     const promoted = told.promoted.filter(({ id }) => {
       return this.tasks.get(id)?.status === TaskStatus.PENDING;
     });
-    return { ...told, promoted } as unknown as ApplyOutcome;
+    const releasedKeys = [...unfinished].flatMap(
+      ({ status, definition: { queue, concurrencyKey: key } }) =>
+        key !== undefined && ENDED.has(status) ? [{ queue, key }] : [],
+    );
+    return { ...told, promoted, releasedKeys } as unknown as ApplyOutcome;
   }
 
   /** Whether an operation takes effect: once, and in time. */
@@ -74,6 +80,22 @@ export class TaskStates {
     const { definition, sequence, attempts, losses, lapses, runAtMs, deadlineAtMs } = task;
     const pending = pendingFromDefinition(definition, sequence);
     return { ...pending, attempts, losses, lapses, runAtMs, deadlineAtMs };
+  }
+
+  /** All pending tasks, oldest first. */
+  allPending(): StoredPendingTask[] {
+    return [...this.tasks].flatMap(([id, { status }]) =>
+      status === TaskStatus.PENDING ? (this.pending(id) ?? []) : [],
+    );
+  }
+
+  /** The unfinished tasks of a concurrency key, oldest first. */
+  unfinishedOf(queue: string, key: string): string[] {
+    return [...this.tasks]
+      .filter(
+        ([, { definition }]) => definition.queue === queue && definition.concurrencyKey === key,
+      )
+      .flatMap(([id, { status }]) => (ENDED.has(status) ? [] : id));
   }
 
   /** The task that has the unique key and has not ended. */

@@ -14,8 +14,8 @@ export const queue = z
     agingMs: milliseconds(0, 86_400_000)
       .default(60_000)
       .describe(
-        "Interval at which a waiting task's priority rises by one, up to 9, to prevent " +
-          "starvation. 0 disables aging.",
+        "Wait after which a task counts as aged. Lower priorities with aged tasks share one start " +
+          "in ten, which prevents starvation. 0 disables aging.",
       ),
   })
   .prefault({});

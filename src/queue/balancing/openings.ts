@@ -1,5 +1,5 @@
 // The free slots of one turn, sorted out by what tasks need, once for each need and not for each task.
-import type { Line } from "../pending/waiting-lines.js";
+import type { Line } from "../pending/line.js";
 import {
   type Candidate,
   fits,

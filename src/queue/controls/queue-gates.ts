@@ -4,6 +4,8 @@ import type { ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import { waitUntilMs } from "../log-time/clocks.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { QueueTable } from "../state/queue-table.js";
+import { NO_KEY } from "../task/backlog-query.js";
+import { PassingMap } from "../../platform/collections/passing-map.js";
 
 /** How a queue stands, for people. */
 export interface QueueStanding {
@@ -15,20 +17,30 @@ export interface QueueStanding {
   readonly nextStartMs: number;
 }
 
+export interface KeyStanding extends Omit<QueueStanding, "paused"> {
+  /** Whether the table of key rates is too full to track this key. */
+  readonly isWaitingForRoom: boolean;
+}
+
 /** What the order of pending tasks depends on beside the tasks themselves. */
 export interface QueueGate {
   isPaused(queue: string): boolean;
   /** From when on it may start a task; 0 for now, Infinity until a task of it ends or it is set anew. */
   opensAtMs(queue: string): number;
+  /** As `opensAtMs`, for the limits of one key. */
+  keyOpensAtMs(queue: string, key: string, nowMs: number): number;
+  isOrdered(queue: string): boolean;
   weightOf(queue: string): number;
   /** A task of the queue was given to a node by an entry of this time. */
-  started(queue: string, atMs: number): void;
+  started(queue: string, atMs: number, key?: string): void;
 }
 
 export class QueueGates implements QueueGate {
   readonly #ahead = new QueueTable();
   /** Running tasks by queue, those whose end is proposed not counted; never 0. */
   readonly #running = new Map<string, number>();
+  /** The same by "<queue>:<key>". Also counted without a limit, because one can be set at any time. */
+  readonly #runningByKey = new PassingMap<string, number>();
 
   /**
    * @param committed the table at the start of the term
@@ -37,7 +49,9 @@ export class QueueGates implements QueueGate {
    */
   constructor(committed: QueueTable = new QueueTable(), running: Iterable<RunningTask> = []) {
     this.#ahead.restore(committed.toSnapshot());
-    for (const { assignment } of running) this.#count(assignment.queue, 1);
+    this.#ahead.keyRates.restore(committed.keyRates.toSnapshot());
+    for (const { assignment } of running)
+      this.#count(assignment.queue, assignment.concurrencyKey, 1);
   }
 
   isPaused(queue: string): boolean {
@@ -58,6 +72,29 @@ export class QueueGates implements QueueGate {
     return concurrency === 0 && rate === undefined && perKey === undefined && !this.isPaused(queue);
   }
 
+  isOrdered(queue: string): boolean {
+    return this.#ahead.limitsOf(queue).perKey?.ordered === true;
+  }
+
+  keyOpensAtMs(queue: string, key: string, nowMs: number): number {
+    if (key === NO_KEY || this.#ahead.limitsOf(queue).perKey === undefined) return 0;
+    const { running, concurrency, nextStartMs } = this.keyStandingOf(queue, key, nowMs);
+    return concurrency > 0 && running >= concurrency ? Infinity : nextStartMs;
+  }
+
+  keyStandingOf(queue: string, key: string, nowMs: number): KeyStanding {
+    const { keyRates } = this.#ahead;
+    const rate = this.#ahead.limitsOf(queue).perKey?.rate;
+    // A full table allows no start that would sweep it.
+    keyRates.sweep(nowMs);
+    return {
+      running: this.#runningByKey.get(`${queue}:${key}`) ?? 0,
+      concurrency: this.#keyConcurrency(queue),
+      nextStartMs: rate === undefined ? 0 : keyRates.nextStartMs(queue, key, rate),
+      isWaitingForRoom: rate !== undefined && !keyRates.hasRoomFor(queue, key),
+    };
+  }
+
   standingOf(queue: string): QueueStanding {
     const { concurrency } = this.#ahead.limitsOf(queue);
     const nextStartMs = this.#ahead.nextStartMs(queue);
@@ -73,14 +110,14 @@ export class QueueGates implements QueueGate {
     return this.#running.get(queue) ?? 0;
   }
 
-  started(queue: string, atMs: number): void {
-    this.#count(queue, 1);
-    this.#ahead.started(queue, atMs);
+  started(queue: string, atMs: number, key?: string): void {
+    this.#count(queue, key, 1);
+    this.#ahead.started(queue, atMs, key);
   }
 
-  /** The end of a running task of the queue is proposed. */
-  ended(queue: string): void {
-    this.#count(queue, -1);
+  /** The end of a running task is proposed. Returns whether its key drops below its concurrency limit. */
+  ended(queue: string, key?: string): boolean {
+    return this.#count(queue, key, -1) === this.#keyConcurrency(queue) - 1;
   }
 
   /** The command is proposed with an entry of this time. */
@@ -88,11 +125,27 @@ export class QueueGates implements QueueGate {
     this.#ahead.configure(command, atMs);
   }
 
-  #count(queue: string, change: 1 | -1): void {
-    const running = this.running(queue) + change;
-    if (running === 0) this.#running.delete(queue);
-    else this.#running.set(queue, running);
+  #keyConcurrency(queue: string): number {
+    const { perKey } = this.#ahead.limitsOf(queue);
+    return perKey?.ordered === true ? 1 : (perKey?.concurrency ?? 0);
   }
+
+  /** Returns the new count of the key. */
+  #count(queue: string, key: string | undefined, change: 1 | -1): number | undefined {
+    addTo(this.#running, queue, change);
+    return key === undefined ? undefined : addTo(this.#runningByKey, `${queue}:${key}`, change);
+  }
+}
+
+function addTo(
+  counts: Pick<PassingMap<string, number>, "get" | "set" | "delete">,
+  name: string,
+  change: number,
+): number {
+  const count = (counts.get(name) ?? 0) + change;
+  if (count === 0) counts.delete(name);
+  else counts.set(name, count);
+  return count;
 }
 
 // Whose turn it is among queues that all have work: stride scheduling (Waldspurger 1995). A queue of

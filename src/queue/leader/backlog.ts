@@ -1,43 +1,63 @@
 // Keeps the leader's pending tasks supplied from Redis, where the backlog waits.
-import type { PendingBand } from "../pending/pending-band.js";
-import type { Lane, PendingSet } from "../pending/pending-set.js";
+import { type Line, PAUSE_PER_SKIP_MS } from "../pending/line.js";
+import type { PendingSet } from "../pending/pending-set.js";
+import {
+  type KeyHead,
+  keyOf,
+  type LinePage,
+  type LineQuery,
+  type QueueKey,
+} from "../task/backlog-query.js";
+import { pendingFromRedis } from "../task/pending-task.js";
 import type { Foresight } from "./foresight.js";
-import { pendingFromRedis, type StoredPendingTask } from "../task/pending-task.js";
 
-/** Tasks read at a time from one queue and priority. */
+/** Tasks, keys or line names per read. */
 const READ_LIMIT = 2_000;
-/** Reads between two batches, where entries wait to be applied. */
-const MAX_READS = 20;
+/** Tasks read between two batches while entries wait to be applied. */
+const READ_BUDGET = 4_000;
+/** The cost of a round trip, in tasks. */
+const ROUND_TRIP_COST = 100;
+/** How often to look for lines without a worker, and for new workers of the lines left to Redis. */
+const UNSERVED_CHECK_MS = 500;
 
 export interface BacklogReader {
   /** What `read` reads; throws RedisUnavailable where what answers does not reflect the log up to `index`. */
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
-  pendingQueues(): Promise<readonly Lane[]>;
-  pendingHead(head: {
-    readonly queue: string;
-    readonly priority: number;
-    readonly afterSequence: number;
-    readonly limit: number;
-  }): Promise<readonly StoredPendingTask[]>;
+  /** The next line names. While the index is incomplete, it builds a part and returns "indexing". */
+  pendingLines(after: string, limit: number): Promise<readonly string[] | "indexing">;
+  readLine(query: LineQuery): Promise<LinePage>;
+  /** Keys without an unfinished task are omitted. */
+  keyHeads(keys: readonly QueueKey[]): Promise<readonly KeyHead[]>;
+}
+
+export interface BacklogParts {
+  readonly pending: PendingSet;
+  readonly reader: BacklogReader;
+  readonly foresight: Pick<Foresight, "isTaken">;
+  readonly now: () => number;
+  readonly readLimit?: number | undefined;
+}
+
+interface Listing {
+  after: string;
+  skipped: number;
 }
 
 export class Backlog {
-  readonly #pending: PendingSet;
-  readonly #reader: BacklogReader;
-  readonly #foresight: Pick<Foresight, "isTaken">;
+  readonly #parts: BacklogParts;
   readonly #readLimit: number;
+  /** Ordered keys whose head may have changed. Bounded by the entries of one batch. */
+  readonly #headsToCheck = new Map<string, QueueKey>();
+  /** The lines left in the current pass, the most urgent last. A pass can span batches. */
+  #pass: Line[] = [];
+  #listing: Listing | undefined;
+  #nextListingMs = Infinity;
+  #nextDropMs = 0;
   #open = false;
 
-  constructor(
-    pending: PendingSet,
-    reader: BacklogReader,
-    foresight: Pick<Foresight, "isTaken">,
-    readLimit = READ_LIMIT,
-  ) {
-    this.#pending = pending;
-    this.#reader = reader;
-    this.#foresight = foresight;
-    this.#readLimit = readLimit;
+  constructor(parts: BacklogParts) {
+    this.#parts = parts;
+    this.#readLimit = parts.readLimit ?? READ_LIMIT;
   }
 
   /** Whether Redis has been read in this term, and nothing was missed since. */
@@ -45,48 +65,109 @@ export class Backlog {
     return this.#open;
   }
 
+  /** Whether `supply` has work, even if no entry was applied. */
+  get needsRead(): boolean {
+    const { pending, now } = this.#parts;
+    if (!this.#open) return false;
+    const nowMs = now();
+    return (
+      pending.needsListing || nowMs >= this.#nextListingMs || pending.linesToRead(nowMs).length > 0
+    );
+  }
+
   /** What Redis told may have been lost: it is read anew before it is trusted. */
   invalidate(): void {
     this.#open = false;
   }
 
+  /** The key may have a new head. */
+  checkHead({ queue, key }: QueueKey): void {
+    // Reopening scans all keys.
+    if (!this.#open || !this.#parts.pending.isOrdered(queue)) return;
+    this.#headsToCheck.set(`${queue}:${key}`, { queue, key });
+  }
+
   /**
-   * Reads what is short. Redis must not be written meanwhile.
+   * Refills the windows that are low. Redis must not be written meanwhile.
    *
    * @param redisIndex log index that Redis reflects
-   * @param lastIndex newest entry that was proposed
-   * @param entriesWait whether there is more to apply: it is not held up for long
+   * @param entriesWait whether there is more to apply, which limits the reads
    * @throws RedisUnavailable
    */
-  async supply(redisIndex: number, lastIndex: number, entriesWait: () => boolean): Promise<void> {
-    const reader = this.#reader;
-    if (!this.#open) {
-      const lanes = await reader.reflecting(redisIndex, () => reader.pendingQueues());
-      this.#pending.reopen(lanes, lastIndex);
-      this.#open = true;
+  async supply(redisIndex: number, entriesWait: () => boolean): Promise<void> {
+    const { pending, now } = this.#parts;
+    pending.redisReached(redisIndex, (task) =>
+      this.checkHead({ queue: task.queue, key: keyOf(task) }),
+    );
+    if (!this.#open) pending.reopen();
+    this.#reviewLines(now());
+    if (this.#headsToCheck.size > 0) await this.#readHeads(redisIndex);
+    for (let cost = 0; cost < READ_BUDGET || !entriesWait();) {
+      if (this.#listing !== undefined) cost += await this.#list(this.#listing, redisIndex);
+      if (this.#pass.length === 0) this.#pass = pending.linesToRead(now());
+      const line = this.#pass.pop();
+      if (line !== undefined) cost += await this.#read(line, redisIndex);
+      else if (this.#listing === undefined) return;
     }
-    /** Bands of which Redis has no more to tell at this index. */
-    const told = new Set<PendingBand>();
-    for (let reads = 0; reads < MAX_READS || !entriesWait(); reads += 1) {
-      const band = this.#pending.toRefill(redisIndex, told);
-      if (band === undefined) return;
-      const cursorBefore = band.cursor;
-      const limit = Math.min(this.#readLimit, this.#pending.readLimit(band));
-      const head = {
-        queue: band.queue,
-        priority: band.priority,
-        afterSequence: cursorBefore,
-        limit,
-      };
-      const stored = await reader.reflecting(redisIndex, () => reader.pendingHead(head));
-      const tasks = stored.filter(({ id }) => !this.#foresight.isTaken(id)).map(pendingFromRedis);
-      const last = stored.at(-1)?.sequence ?? cursorBefore;
-      this.#pending.refill(band, tasks, {
-        readTo: last,
-        exhausted: stored.length < limit,
-        redisIndex,
-      });
-      if (stored.length < limit) told.add(band);
+  }
+
+  #reviewLines(nowMs: number): void {
+    const { pending } = this.#parts;
+    if (nowMs >= this.#nextDropMs) {
+      this.#nextDropMs = nowMs + UNSERVED_CHECK_MS;
+      if (pending.dropUnserved()) {
+        this.#pass = [];
+        if (this.#nextListingMs === Infinity) this.#nextListingMs = nowMs + UNSERVED_CHECK_MS;
+      }
+    }
+    if (pending.needsListing || (this.#listing === undefined && nowMs >= this.#nextListingMs)) {
+      pending.needsListing = false;
+      this.#nextListingMs = Infinity;
+      this.#listing = { after: "", skipped: 0 };
+    }
+  }
+
+  /** Lists one page of lines, and returns its cost. */
+  async #list(listing: Listing, redisIndex: number): Promise<number> {
+    const { pending, reader, now } = this.#parts;
+    const names = await reader.reflecting(redisIndex, () =>
+      reader.pendingLines(listing.after, this.#readLimit),
+    );
+    this.#open = true;
+    if (names === "indexing") return READ_BUDGET;
+    for (const name of names) {
+      listing.after = name;
+      if (!pending.listed(name)) listing.skipped += 1;
+    }
+    if (names.length < this.#readLimit) {
+      this.#listing = undefined;
+      const pauseMs = UNSERVED_CHECK_MS + listing.skipped * PAUSE_PER_SKIP_MS;
+      if (listing.skipped > 0) this.#nextListingMs = now() + pauseMs;
+    }
+    return ROUND_TRIP_COST + names.length;
+  }
+
+  /** Refills one line, and returns the cost. */
+  async #read(line: Line, redisIndex: number): Promise<number> {
+    const { reader, foresight, now } = this.#parts;
+    if (!line.needsRead(now())) return 0;
+    const query = line.planRead(this.#readLimit, now());
+    const page = await reader.reflecting(redisIndex, () => reader.readLine(query));
+    line.load(query, page, (id) => foresight.isTaken(id), now());
+    const refilled = page.flows.reduce((sum, { tasks }) => sum + tasks.length, 0);
+    return ROUND_TRIP_COST + refilled + page.scanned.length;
+  }
+
+  async #readHeads(redisIndex: number): Promise<void> {
+    const { pending, reader, foresight } = this.#parts;
+    const keys = [...this.#headsToCheck.values()];
+    this.#headsToCheck.clear();
+    while (keys.length > 0) {
+      const some = keys.splice(0, this.#readLimit);
+      const heads = await reader.reflecting(redisIndex, () => reader.keyHeads(some));
+      for (const { task, isPending } of heads) {
+        if (isPending && !foresight.isTaken(task.id)) pending.addHead(pendingFromRedis(task));
+      }
     }
   }
 }

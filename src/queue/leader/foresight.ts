@@ -10,6 +10,7 @@ import type { OperationTable } from "../state/operation-table.js";
 import { taskSequence } from "../state/committed-entry.js";
 import type { AssignmentTable } from "../state/assignment-table.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
+import { keyOf } from "../task/backlog-query.js";
 import { isOverdue, pendingFromDefinition, pendingFromRelease } from "../task/pending-task.js";
 import type { Outgoing } from "./outgoing-commands.js";
 import type { PromotionClock } from "./promotion-clock.js";
@@ -213,8 +214,9 @@ export class Foresight {
       }
     } else if (kind?.$case === "configureQueue") {
       // Assignments come last in an entry: from this one on they are as the queue is set now.
+      const wasOrdered = gates.isOrdered(kind.value.name);
       gates.configure(kind.value, atMs);
-      pending.pauseChanged(kind.value.name);
+      pending.controlsChanged(kind.value.name, wasOrdered);
     }
   }
 
@@ -255,9 +257,12 @@ export class Foresight {
     return true;
   }
 
-  /** Of its node, and of its queue. */
+  /** Of its node, its queue and its key. */
   #freeSlot({ nodeId, assignment }: RunningTask): void {
     this.#parts.workers.occupied(nodeId, -1);
-    this.#parts.gates.ended(assignment.queue);
+    const { queue, concurrencyKey } = assignment;
+    if (this.#parts.gates.ended(queue, concurrencyKey)) {
+      this.#parts.pending.unblock(queue, keyOf(assignment));
+    }
   }
 }

@@ -38,7 +38,7 @@ export interface LeaderSettings {
   readonly maxUnappliedBytes: number;
   readonly defaults: SubmissionDefaults;
   readonly retention: RetentionSettings;
-  /** A pending task's priority rises by one for each such time that it waits; 0: never. */
+  /** The wait after which a task shares in the starts of higher priorities; 0: never. */
   readonly agingMs: number;
   readonly balancer: BalancerSettings;
   /** Limits that the configuration gives, by queue. Default: none. */

@@ -54,7 +54,7 @@ export class QueueLeader {
   readonly #monotonicMs: () => number;
   readonly #types: KnownTypes;
   readonly #recorder: TypeRecorder | undefined;
-  readonly #pending: PendingSet;
+  readonly #backlog: Backlog;
   readonly #turn = new EndOfTurn(() => this.#propose());
   /** Redis comes last: who waits for an entry is answered before, and the news of its commit handed on. */
   readonly #redisTurn = new EndOfTurn(() => this.#sync.wake());
@@ -73,7 +73,7 @@ export class QueueLeader {
 
   constructor(parts: LeaderParts) {
     this.#parts = parts;
-    const { settings, now, table, reader, committedLog } = parts;
+    const { settings, now, table, reader, committedLog, backlogReadLimit: readLimit } = parts;
     this.#monotonicMs = parts.monotonicMs ?? (() => performance.now());
     const workers = new WorkerDirectory(
       settings.leaseMs,
@@ -99,7 +99,7 @@ export class QueueLeader {
       seals: parts.seals,
       version: parts.version,
     });
-    const backlog = new Backlog(pending, reader, foresight, parts.backlogReadLimit);
+    const backlog = new Backlog({ pending, reader, foresight, now, readLimit });
     const dependents = new Dependents({ now, reader, table, proposer, promotions });
     const memory = new MemoryMonitor(reader, log);
     const retention = new Retention({
@@ -153,7 +153,7 @@ export class QueueLeader {
     this.operations = operations;
     this.workers = workers;
     this.#types = types;
-    this.#pending = pending;
+    this.#backlog = backlog;
     this.#promotions = promotions;
     this.#foresight = foresight;
     this.#proposer = proposer;
@@ -172,8 +172,8 @@ export class QueueLeader {
     this.#sweep = setInterval(() => {
       this.#releaseSilent();
       this.recall.sweep();
-      // Workers come and go without a log entry, and that changes which tasks are worth reading.
-      if (this.#pending.needsRead) this.#sync.requestRead();
+      // Scans and listings become due without a log entry.
+      if (this.#backlog.needsRead) this.#sync.requestRead();
     }, SWEEP_MS);
   }
 
@@ -275,6 +275,8 @@ export class QueueLeader {
   #propose(): void {
     const proposed = this.#proposer.propose();
     if (proposed !== undefined) this.#dependents.expect(proposed);
+    // A turn that found only blocked keys has made room for others.
+    else if (this.#backlog.needsRead) this.#sync.requestRead();
   }
 
   #followConfiguration(): void {

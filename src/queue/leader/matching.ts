@@ -132,6 +132,7 @@ function assignmentOf(task: PendingTask): Assignment {
     lapses: task.lapses,
     runAtMs: task.runAtMs,
     deadlineAtMs: task.deadlineAtMs,
+    concurrencyKey: task.concurrencyKey,
     behindSlots: undefined,
   };
 }

@@ -132,10 +132,10 @@ export class RedisProgress implements RedisSyncEvents {
   }
 
   async #read(redisIndex: number, hasPromoted: boolean): Promise<void> {
-    const { backlog, committedLog, dependents, log, promotions, reader } = this.#parts;
+    const { backlog, committedLog, dependents, promotions, reader } = this.#parts;
     const isOpening = !backlog.open;
     const entriesWait = (): boolean => this.#closed || committedLog.appliedIndex() > redisIndex;
-    await backlog.supply(redisIndex, log.nextIndex() - 1, entriesWait);
+    await backlog.supply(redisIndex, entriesWait);
     if (isOpening) await dependents.opened();
     if (hasPromoted || isOpening) {
       const nextMs = await reader.reflecting(redisIndex, () => reader.nextScheduledAtMs());
@@ -157,6 +157,7 @@ export class RedisProgress implements RedisSyncEvents {
     const { foresight, pending, dependents, definitions, logger } = this.#parts;
     const retried = outcome.retried.flatMap((one) => (one.result === "pending" ? one.task : []));
     dependents.learn(outcome);
+    for (const key of outcome.releasedKeys) this.#parts.backlog.checkHead(key);
     // Calls of one entry are applied in turn: what one of them runs again the next may cancel.
     const isCancelled = ({ id }: { readonly id: string }): boolean =>
       foresight.isCancelledBy(id, outcome.index);

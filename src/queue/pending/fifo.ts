@@ -3,7 +3,7 @@
 import type { PendingTask } from "../task/pending-task.js";
 
 /** Taken slots at the front are cut off once they are this many and half of the array. */
-const COMPACT_AT = 1_024;
+const COMPACT_AT = 32;
 
 export class Fifo {
   #items: (PendingTask | undefined)[] = [];
@@ -19,10 +19,6 @@ export class Fifo {
 
   last(): PendingTask | undefined {
     return this.size === 0 ? undefined : this.#items[this.#items.length - 1];
-  }
-
-  has(sequence: number): boolean {
-    return this.#items[this.#lowerBound(sequence)]?.sequence === sequence;
   }
 
   /** No effect where a task of this sequence is in it already. */
@@ -58,7 +54,7 @@ export class Fifo {
 
   /** Takes the task of this sequence out. @returns whether it was in */
   remove(sequence: number): boolean {
-    const at = this.#lowerBound(sequence);
+    const at = this.first()?.sequence === sequence ? this.#head : this.#lowerBound(sequence);
     if (this.#items[at]?.sequence !== sequence) return false;
     if (at === this.#head) {
       this.shift();

@@ -1,4 +1,4 @@
-// A binary heap of which only the first element changes: the queues of a turn.
+// A binary heap in which only the first element may change its rank.
 
 export class HeadHeap<T> {
   readonly #isBefore: (a: T, b: T) => boolean;
@@ -8,6 +8,23 @@ export class HeadHeap<T> {
     this.#isBefore = isBefore;
     this.#items = [...items];
     for (let at = (items.length >>> 1) - 1; at >= 0; at -= 1) this.#sink(at);
+  }
+
+  get size(): number {
+    return this.#items.length;
+  }
+
+  push(item: T): void {
+    const items = this.#items;
+    let at = items.length;
+    while (at > 0) {
+      const parentAt = (at - 1) >>> 1;
+      const parent = items[parentAt];
+      if (parent === undefined || !this.#isBefore(item, parent)) break;
+      items[at] = parent;
+      at = parentAt;
+    }
+    items[at] = item;
   }
 
   first(): T | undefined {

@@ -1,263 +1,238 @@
-// Every pending task that the leader has at hand. Bounded: what exceeds it stays in Redis, and of a
-// paused queue all does. In which order they run is for pending-turn.ts to say.
-//
-// The words of this folder, from the one task outwards:
-//
-//   sequence  The place of a task in the order of submission (state/task-sequence.ts). It keeps it
-//             for life: a task that comes back from a lost node, or is retried, stands where it stood.
-//   lane      A queue and a priority: what tasks are stored by in Redis, one sorted set for each, by
-//             sequence. A lane holds every pending task, however many.
-//   band      The head of one lane in the leader's memory (pending-band.ts): the tasks with the
-//             lowest sequences, up to a bound. What is past its `cursor` is in Redis, but for the
-//             `tail`: newcomers at the other end, kept to save reading them again. A band that knows
-//             all of its lane is `complete`; one that runs low is read on in Redis, from its cursor,
-//             and one that grows too long forgets its end ("leaves it to Redis").
-//   line      The tasks of one band that the same nodes can run: of one type, with the same required
-//             labels, first in, first out (fifo.ts). Only the first of a line is ever looked at, so
-//             a task that no free node can run holds up none but those that wait for the same nodes.
-//             A band has as many lines as there are such needs in it; none is ever empty.
-//   tier      A priority as risen by waiting (waiting-lines.ts). A line begins in the tier of its own
-//             priority and rises by one for each `agingMs` that its first task waits; it falls back
-//             where its next first task has waited less. Lane and band stay those of the priority
-//             that was asked for.
-//   share     Whose turn it is among the queues of one tier, by their weights (controls/fair-share).
-//   gate      Which queues may start a task now: not those that are paused, run as many as they may,
-//             or have used up their rate (controls/queue-gates).
-//   turn      One search for tasks to run (pending-turn.ts), made whenever slots are free: tier by
-//             tier from 9 down; in a tier queue by queue as their shares say, leaving out those whose
-//             gate is shut; in a queue the oldest first task of those lines that some free slot can
-//             run. A turn lasts for one log entry and ends with it.
-//
-// The path of a task: `add` puts it into its band, which appends it to its line; a turn takes it from
-// there. Where it does not fit it waits in Redis, until `toRefill` names its band and `refill` brings
-// in what was read.
-import type { QueueGate } from "../controls/queue-gates.js";
-import { type BacklogRead, type IsServed, PendingBand } from "./pending-band.js";
+// The pending tasks in the leader's memory: a window on each line (line.ts), within one shared budget.
+// pending-turn.ts decides their order, and leader/backlog.ts refills the windows from Redis.
+// docs/internals/queue.md defines the terms.
+import { type QueueGate, QueueGates } from "../controls/queue-gates.js";
+import { submissionIndex } from "../state/committed-entry.js";
+import { type LineId, lineName, parseLineName } from "../task/backlog-query.js";
 import type { PendingTask } from "../task/pending-task.js";
-import { PendingTurn } from "./pending-turn.js";
-import { MAX_PRIORITY } from "../task/define-task.js";
-import { WaitingLines } from "./waiting-lines.js";
+import { Line, type LineContext } from "./line.js";
+import { PendingTurn, Tiers } from "./pending-turn.js";
 
 export interface PendingLimits {
-  /** Tasks held in memory over all bands, about; each weighs some 300 bytes. */
+  /** The tasks, of about 300 bytes each, that the lines share. The windows are trimmed at twice as many. */
   readonly maxTasks: number;
-  readonly minBandCapacity: number;
-  /** A band with fewer tasks than this, or than half of what it may hold, reads on in Redis. */
+  readonly minLineCapacity: number;
+  /** A flow is refilled at this many tasks, or at half its capacity if that is less. */
   readonly lowWater: number;
-  /** Bands that are kept though nothing is pending in them: queues come and go by the client's will. */
-  readonly maxIdleBands: number;
+  /** Above this many lines, those that no live worker can run are left to Redis. */
+  readonly maxLines: number;
 }
 
 export const PENDING_LIMITS: PendingLimits = {
   maxTasks: 50_000,
-  minBandCapacity: 8,
-  lowWater: 100,
-  maxIdleBands: 64,
+  minLineCapacity: 8,
+  lowWater: 4_000,
+  maxLines: 1_000,
 };
-
-export interface Lane {
-  readonly queue: string;
-  readonly priority: number;
-}
 
 export interface PendingSetOptions {
   readonly limits?: PendingLimits | undefined;
-  /** Default: every queue may start any number of tasks. */
+  /** Default: no queue has limits. */
   readonly gate?: QueueGate | undefined;
-  /** A task's priority rises by one for each such time that it waits; 0, the default: never. */
+  /** The wait after which a task shares in the starts of higher priorities; 0, the default: never. */
   readonly agingMs?: number | undefined;
-  /** Default: every task has a live worker. */
-  readonly isServed?: IsServed | undefined;
+  /** Whether a live worker, busy or not, can run the tasks of a line. Default: always. */
+  readonly isServed?: ((line: LineId) => boolean) | undefined;
 }
-
-const OPEN_GATE: QueueGate = {
-  isPaused: () => false,
-  opensAtMs: () => 0,
-  weightOf: () => 1,
-  started: () => undefined,
-};
 
 export class PendingSet {
   readonly #limits: PendingLimits;
-  readonly #gate: QueueGate;
-  readonly #lines: WaitingLines;
-  readonly #bands = new Map<string, PendingBand>();
-  /** Those of paused queues, which hold nothing. */
-  readonly #paused = new Set<PendingBand>();
-  /** Those that have to be read in Redis, sooner or later. */
-  readonly #incomplete = new Set<PendingBand>();
-  readonly #withParked = new Set<PendingBand>();
-  readonly #isServed: IsServed;
-  readonly #byId = new Map<string, PendingTask>();
+  readonly #isServed: (line: LineId) => boolean;
+  readonly #context: LineContext;
+  readonly #tiers: Tiers;
+  readonly #lines = new Map<string, Line>();
+  readonly #paused = new Set<Line>();
+  /** Consecutive tasks usually share a line, and this saves building its name for each. */
+  #lastLine: Line | undefined;
+  #sizeAfterTrim = 0;
+  /** Whether Redis may have lines that are missing here. The backlog resets it when it starts a listing. */
+  needsListing = false;
 
-  constructor({ limits, gate, agingMs, isServed }: PendingSetOptions = {}) {
+  constructor({ limits = PENDING_LIMITS, gate, agingMs = 0, isServed }: PendingSetOptions = {}) {
+    this.#limits = limits;
     this.#isServed = isServed ?? (() => true);
-    this.#limits = limits ?? PENDING_LIMITS;
-    this.#gate = gate ?? OPEN_GATE;
-    this.#lines = new WaitingLines(agingMs);
+    this.#tiers = new Tiers(agingMs);
+    this.#context = {
+      gate: gate ?? new QueueGates(),
+      byId: new Map(),
+      lowWater: limits.lowWater,
+      capacity: () => {
+        const sharing = Math.max(1, this.#lines.size - this.#paused.size);
+        return Math.max(limits.minLineCapacity, Math.floor(limits.maxTasks / sharing));
+      },
+      redisIndex: 0,
+      lastTicket: 0,
+    };
   }
 
-  get bandCount(): number {
-    return this.#bands.size;
+  get lineCount(): number {
+    return this.#lines.size;
   }
 
   /** Tasks in memory. */
   get size(): number {
-    return this.#byId.size;
+    return this.#context.byId.size;
   }
 
   get(id: string): PendingTask | undefined {
-    return this.#byId.get(id);
+    return this.#context.byId.get(id);
   }
 
-  /**
-   * The picture may lack tasks that Redis holds, as at the start of a term or after an outage.
-   *
-   * @param lanes queues and priorities that have pending tasks in Redis
-   * @param lastIndex newest entry that was proposed
-   */
-  reopen(lanes: readonly Lane[], lastIndex: number): void {
-    for (const { queue, priority } of lanes) this.#band(queue, priority, true);
-    for (const band of this.#bands.values()) {
-      band.reopen(lastIndex);
-      this.#incomplete.add(band);
-    }
+  isOrdered(queue: string): boolean {
+    return this.#context.gate.isOrdered(queue);
   }
 
-  /** A task became pending by the entry at `index`. One that is at hand already keeps its place. */
+  /** The entry at `index` makes the task pending. A task that is already in memory keeps its place. */
   add(task: PendingTask, index: number): void {
-    if (this.#byId.has(task.id)) return;
-    const band = this.#band(task.queue, task.priority, false);
-    if (band.add(task, index, this.#capacity(band))) this.#byId.set(task.id, task);
-    this.#changed(band);
+    if (this.#context.byId.has(task.id)) return;
+    const { queue, concurrencyKey, sequence } = task;
+    if (
+      concurrencyKey !== undefined &&
+      submissionIndex(sequence) < index &&
+      this.isOrdered(queue)
+    ) {
+      // A manually retried task displaces a younger head.
+      for (const line of this.#tiers.linesOf(queue)) line.hideKey(concurrencyKey, sequence);
+    }
+    this.#line(task).add(task, index);
+    this.#trim();
   }
 
-  /**
-   * Takes a task out that is no longer pending.
-   * @returns the task; undefined where it was not at hand
-   */
+  /** Adds a task that Redis reports as the head of its ordered key. */
+  addHead(task: PendingTask): void {
+    if (this.isOrdered(task.queue) && this.get(task.id) === undefined)
+      this.#line(task).addHead(task);
+  }
+
+  /** Removes a task that is no longer pending. Returns it if it was in memory. */
   remove(id: string): PendingTask | undefined {
-    const task = this.#byId.get(id);
-    if (task === undefined) return undefined;
-    this.#byId.delete(id);
-    const band = this.#bands.get(bandKey(task.queue, task.priority));
-    band?.remove(task);
-    if (band?.idle === true && this.#bands.size > this.#limits.maxIdleBands) this.#close(band);
+    const task = this.get(id);
+    if (task !== undefined) this.#take(this.#line(task), task);
     return task;
   }
 
-  /**
-   * The tasks that should run now, one after the other. To be used at once: it ends when tasks are
-   * added or removed by anyone else.
-   */
+  /** The tasks to start now. A turn is invalid once anything else adds or removes a task. */
   turn(nowMs: number): PendingTurn {
-    this.#lines.age(nowMs);
     return new PendingTurn({
-      lines: this.#lines,
-      gate: this.#gate,
+      tiers: this.#tiers,
+      gate: this.#context.gate,
       nowMs,
-      take: (id) => void this.remove(id),
+      take: this.#take,
     });
   }
 
-  /** The gate says by now whether the queue is paused. */
-  pauseChanged(queue: string): void {
-    for (let priority = 0; priority <= MAX_PRIORITY; priority += 1) {
-      const band = this.#bands.get(bandKey(queue, priority));
-      if (band === undefined) continue;
-      this.#paused.delete(band);
-      if (!this.#gate.isPaused(queue)) continue;
-      this.#paused.add(band);
-      band.leaveAll();
-      this.#changed(band);
+  /** The key has dropped below its concurrency limit. */
+  unblock(queue: string, key: string): void {
+    for (const line of this.#tiers.linesOf(queue)) line.unblock(key);
+  }
+
+  /** The gate has new controls for the queue. */
+  controlsChanged(queue: string, wasOrdered: boolean): void {
+    const orderChanged = wasOrdered !== this.isOrdered(queue);
+    // An ordered queue does not keep lines that contain no head.
+    if (orderChanged && wasOrdered) this.needsListing = true;
+    for (const line of this.#tiers.linesOf(queue)) {
+      if (orderChanged) line.hideAllKeys();
+      line.unblockAll();
+      if (this.#context.gate.isPaused(queue)) {
+        this.#paused.add(line);
+        line.trim();
+      } else this.#paused.delete(line);
     }
   }
 
-  /** Whether Redis may hold tasks that live workers are waiting for. */
-  get needsRead(): boolean {
-    for (const band of this.#withParked) if (band.canResume(this.#isServed)) return true;
-    for (const band of this.#incomplete) if (this.#isStarved(band)) return true;
-    return false;
-  }
-
-  /** Picks the most urgent band to read from Redis and makes room in it. Call it only between reads. */
-  toRefill(redisIndex: number, except?: ReadonlySet<PendingBand>): PendingBand | undefined {
-    for (const band of this.#withParked) {
-      band.resume(this.#isServed);
-      if (!band.hasParked) this.#withParked.delete(band);
-      this.#changed(band);
+  /** Redis may have unknown tasks, as at the start of a term or after an outage. */
+  reopen(): void {
+    this.needsListing = true;
+    for (const line of this.#lines.values()) {
+      if (this.isOrdered(line.queue)) line.hideAllKeys();
+      line.isListed = false;
     }
-    let next: PendingBand | undefined;
-    for (const band of this.#incomplete) {
-      if (next !== undefined && band.priority <= next.priority) continue;
-      if (redisIndex < band.readableFrom) continue;
-      if (except?.has(band) !== true && this.#isStarved(band)) next = band;
+  }
+
+  /** Redis has tasks in this line. Returns false if the line is left there. */
+  listed(name: string): boolean {
+    const id = parseLineName(name);
+    const hasRoom = this.#lines.size < this.#limits.maxLines || this.#lines.has(name);
+    if (!hasRoom && !this.#isServed(id)) return false;
+    const line = this.#line(id);
+    if (!line.isListed) line.reopen();
+    line.isListed = true;
+    return true;
+  }
+
+  /** Leaves excess lines without a worker to Redis. Returns whether there were any. Not during a read. */
+  dropUnserved(): boolean {
+    const before = this.#lines.size;
+    for (const line of this.#lines.values()) {
+      if (this.#lines.size <= this.#limits.maxLines) break;
+      if (!line.isWritten || this.#isServed(line)) continue;
+      line.trim(0);
+      this.#close(line);
     }
-    if (next === undefined) return undefined;
-    next.makeRoom(this.#capacity(next), this.#isServed);
-    if (next.hasParked) this.#withParked.add(next);
-    this.#changed(next);
-    return next;
+    return this.#lines.size < before;
   }
 
-  /** How many tasks to read for a band at most. */
-  readLimit(band: PendingBand): number {
-    return Math.max(1, this.#capacity(band));
-  }
-
-  /** Takes in what was read from Redis for `band`. */
-  refill(band: PendingBand, tasks: readonly PendingTask[], read: BacklogRead): void {
-    // It was paused or closed while Redis was being read: what came is not wanted any more.
-    if (this.#paused.has(band)) return;
-    const fresh = tasks.filter(({ id, sequence }) => {
-      const known = this.#byId.get(id);
-      return known === undefined || known.sequence === sequence;
-    });
-    if (!band.refill(fresh, read)) return;
-    for (const task of fresh) this.#byId.set(task.id, task);
-    this.#changed(band);
-  }
-
-  #band(queue: string, priority: number, backlogInRedis: boolean): PendingBand {
-    const key = bandKey(queue, priority);
-    let band = this.#bands.get(key);
-    if (band === undefined) {
-      band = new PendingBand(queue, priority, backlogInRedis, this.#lines);
-      this.#bands.set(key, band);
-      if (this.#gate.isPaused(queue)) this.#paused.add(band);
+  /** Reads now reflect the log up to `index`. Must not be called during a read. */
+  redisReached(index: number, checkHead: (task: PendingTask) => void): void {
+    if (index <= this.#context.redisIndex) return;
+    this.#context.redisIndex = index;
+    for (const line of this.#lines.values()) {
+      line.redisReached(checkHead);
+      if (line.isIdle) this.#close(line);
     }
-    return band;
+    this.#trim();
   }
 
-  #close(band: PendingBand): void {
-    this.#bands.delete(bandKey(band.queue, band.priority));
-    this.#paused.delete(band);
-    this.#incomplete.delete(band);
+  /** The lines that need a read, by ascending priority. */
+  linesToRead(nowMs: number): Line[] {
+    const lines: Line[] = [];
+    for (const line of this.#lines.values()) if (line.needsRead(nowMs)) lines.push(line);
+    return lines.sort((a, b) => a.priority - b.priority);
   }
 
-  #changed(band: PendingBand): void {
-    if (band.complete) this.#incomplete.delete(band);
-    else this.#incomplete.add(band);
-    for (const { id } of band.takeDropped()) this.#byId.delete(id);
+  readonly #take = (line: Line, task: PendingTask): void => {
+    line.remove(task);
+    if (line.isIdle) this.#close(line);
+  };
+
+  /** Windows that filled before other lines or keys appeared exceed their share. */
+  #trim(): void {
+    this.#sizeAfterTrim = Math.min(this.#sizeAfterTrim, this.size);
+    const { maxTasks } = this.#limits;
+    if (this.size <= maxTasks + Math.max(maxTasks, this.#sizeAfterTrim)) return;
+    for (const line of this.#lines.values()) line.trim();
+    this.#sizeAfterTrim = this.size;
   }
 
-  #capacity(band: PendingBand): number {
-    if (this.#paused.has(band)) return 0;
-    const { maxTasks, minBandCapacity } = this.#limits;
-    const running = Math.max(1, this.#bands.size - this.#paused.size);
-    return Math.max(minBandCapacity, Math.floor(maxTasks / running));
+  #line(id: LineId): Line {
+    if (this.#lastLine !== undefined && isSameLine(this.#lastLine, id)) return this.#lastLine;
+    const name = lineName(id);
+    let line = this.#lines.get(name);
+    if (line === undefined) {
+      line = new Line(name, id, this.#context);
+      this.#lines.set(name, line);
+      this.#tiers.add(line);
+      if (this.#context.gate.isPaused(id.queue)) this.#paused.add(line);
+    }
+    this.#lastLine = line;
+    return line;
   }
 
-  #isStarved(band: PendingBand): boolean {
-    if (this.#paused.has(band)) return false;
-    return band.isStarved(this.#lowWater(band), this.#capacity(band), this.#isServed);
-  }
-
-  #lowWater(band: PendingBand): number {
-    return Math.min(this.#limits.lowWater, Math.ceil(this.#capacity(band) / 2));
+  #close(line: Line): void {
+    this.#lastLine = undefined;
+    this.#lines.delete(line.name);
+    this.#paused.delete(line);
+    this.#tiers.delete(line);
   }
 }
 
-function bandKey(queue: string, priority: number): string {
-  return `${priority}:${queue}`;
+function isSameLine(a: LineId, b: LineId): boolean {
+  return (
+    a.type === b.type &&
+    a.queue === b.queue &&
+    a.priority === b.priority &&
+    a.requires.length === b.requires.length &&
+    a.requires.every((label, at) => label === b.requires[at])
+  );
 }

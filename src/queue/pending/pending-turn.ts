@@ -1,47 +1,123 @@
-// The order in which pending tasks run, found anew whenever slots are free: the highest priority
-// first, as risen by waiting; among queues of equal priority each its share; inside a queue first in,
-// first out. A queue that may start nothing now is passed over and holds up no other.
-import type { QueueGate } from "../controls/queue-gates.js";
-import { isOverdue, type PendingTask } from "../task/pending-task.js";
+// The order of starts: the highest priority first; within a priority, queues by weight; within a queue,
+// keys in turn; within a key, the oldest task. Anything that cannot start now is skipped.
+import { FairShare, type QueueGate } from "../controls/queue-gates.js";
+import { keyOf } from "../task/backlog-query.js";
 import { MAX_PRIORITY } from "../task/define-task.js";
+import { isOverdue, type PendingTask } from "../task/pending-task.js";
+import type { Flow } from "./flow.js";
 import { HeadHeap } from "./head-heap.js";
-import type { Line, WaitingLines } from "./waiting-lines.js";
+import type { Line } from "./line.js";
 
 /** Overdue tasks that one turn takes out, for one entry; past it the turn ends. */
 const MAX_OVERDUE = 1_000;
+/** Of this many starts that an aged task of a lower priority could take, its priority gets one. */
+const AGED_START_INTERVAL = 10;
 
 /** Whether a node with a free slot can run the tasks of a line. */
 export type Runnable = (line: Pick<Line, "queue" | "type" | "requires">) => boolean;
 
+/** The lines of one priority. */
+interface Tier {
+  readonly priority: number;
+  readonly byQueue: Map<string, Set<Line>>;
+  readonly share: FairShare;
+  /** Starts that have bypassed its aged tasks since it last got the aged share. */
+  bypassed: number;
+}
+
+/** The state that outlives a turn. */
+export class Tiers {
+  readonly #tiers: readonly Tier[] = Array.from({ length: MAX_PRIORITY + 1 }, (_, priority) => ({
+    priority,
+    byQueue: new Map(),
+    share: new FairShare(),
+    bypassed: 0,
+  }));
+  #bypassingStarts = 0;
+
+  constructor(readonly agingMs: number) {}
+
+  add(line: Line): void {
+    const byQueue = this.#tiers[line.priority]?.byQueue;
+    byQueue?.set(line.queue, (byQueue.get(line.queue) ?? new Set<Line>()).add(line));
+  }
+
+  delete(line: Line): void {
+    const byQueue = this.#tiers[line.priority]?.byQueue;
+    const lines = byQueue?.get(line.queue);
+    lines?.delete(line);
+    if (lines?.size === 0) byQueue?.delete(line.queue);
+  }
+
+  linesOf(queue: string): Line[] {
+    const all: Line[] = [];
+    for (const { byQueue } of this.#tiers)
+      for (const line of byQueue.get(queue) ?? []) all.push(line);
+    return all;
+  }
+
+  /** The tiers that have lines, by ascending priority. */
+  occupied(): Tier[] {
+    return this.#tiers.filter(({ byQueue }) => byQueue.size > 0);
+  }
+
+  /** Which of the `aged` tiers gets the next start, if any. */
+  agedWinner(aged: readonly Tier[]): Tier | undefined {
+    if (aged.length === 0 || this.#bypassingStarts < AGED_START_INTERVAL - 1) return undefined;
+    return aged.reduce((a, b) => (a.bypassed > b.bypassed ? a : b));
+  }
+
+  /** `started` got a start that the `aged` tiers could have taken. */
+  countStart(started: Tier, aged: readonly Tier[]): void {
+    if (aged.length === 0) return;
+    for (const tier of aged) tier.bypassed = tier === started ? 0 : tier.bypassed + 1;
+    this.#bypassingStarts = aged.includes(started) ? 0 : this.#bypassingStarts + 1;
+  }
+}
+
 export interface PendingTurnParts {
-  readonly lines: WaitingLines;
+  readonly tiers: Tiers;
   readonly gate: QueueGate;
   readonly nowMs: number;
   /** The task is no longer pending. */
-  readonly take: (id: string) => void;
+  readonly take: (line: Line, task: PendingTask) => void;
 }
 
 /** The lines of one queue at one priority. */
 interface Contender {
   readonly queue: string;
-  readonly lines: Line[];
+  /** A line is removed once it has nothing more to start in this turn. */
+  readonly lines: Set<Line>;
   pass: number;
-  /** Sequence of its first task: who came first is served first where the shares are even. */
+  /** The sequence of its next task, which breaks ties between equal shares. */
   first: number;
+}
+
+interface Choice {
+  readonly tier: Tier;
+  readonly contender: Contender;
+  readonly line: Line;
+  readonly task: PendingTask;
 }
 
 export class PendingTurn {
   readonly #parts: PendingTurnParts;
-  #tier = MAX_PRIORITY;
-  #contenders: HeadHeap<Contender> | undefined;
+  /** Tiers that may still start a task, the highest last. */
+  readonly #tiers: Tier[];
+  /** Tiers that may still have a runnable aged task. */
+  #aged: readonly Tier[];
+  /** By priority. */
+  readonly #contenders: (HeadHeap<Contender> | undefined)[] = [];
   #opensAtMs = Infinity;
   readonly #overdue: string[] = [];
 
   constructor(parts: PendingTurnParts) {
     this.#parts = parts;
+    this.#tiers = parts.tiers.occupied();
+    this.#aged = parts.tiers.agingMs > 0 ? this.#tiers.slice(0, -1) : [];
   }
 
-  /** When a queue that was passed over for its rate may start its next task; Infinity: none was. */
+  /** When a queue or key that was skipped for its rate may start a task; Infinity if none was. */
   get opensAtMs(): number {
     return this.#opensAtMs;
   }
@@ -55,67 +131,95 @@ export class PendingTurn {
    * Takes the task that should run next. What is not `runnable` now must not be so later in the turn:
    * slots are only taken in it.
    *
-   * @param accept may decline the next task, and must then make it not `runnable`
+   * @param accept may reject the next task, which stays pending. Its line must then stop being `runnable`.
    */
   take(runnable: Runnable, accept?: (task: PendingTask) => boolean): PendingTask | undefined {
-    for (; this.#tier >= 0; this.#tier -= 1) {
-      this.#contenders ??= this.#gather(this.#tier);
-      for (let next = this.#contenders.first(); next; next = this.#contenders.first()) {
-        const task = firstTask(next.lines, this.#tier, runnable);
-        if (task === undefined) this.#contenders.removeFirst();
-        else if (isOverdue(task, this.#parts.nowMs)) {
-          if (this.#overdue.length >= MAX_OVERDUE) return undefined;
-          this.#parts.take(task.id);
-          this.#overdue.push(task.id);
-        } else if (accept?.(task) !== false) {
-          this.#serve(this.#contenders, next, task);
-          return task;
-        }
+    for (let tier = this.#tiers.at(-1); tier !== undefined; tier = this.#tiers.at(-1)) {
+      const choice = this.#choose(tier, runnable);
+      if (choice === undefined) {
+        this.#tiers.pop();
+        continue;
       }
-      this.#contenders = undefined;
+      const next = this.#chooseAged(tier, runnable) ?? choice;
+      if (accept?.(next.task) !== false) return this.#start(next);
     }
     return undefined;
   }
 
-  #serve(contenders: HeadHeap<Contender>, contender: Contender, task: PendingTask): void {
-    const { lines, gate, nowMs, take } = this.#parts;
-    const { queue } = contender;
-    const { share } = lines.tier(this.#tier);
-    take(task.id);
-    gate.started(queue, nowMs);
-    share.served(queue, gate.weightOf(queue));
-    const first = firstSequence(contender.lines, this.#tier);
-    if (first === Infinity || !this.#isOpen(queue)) {
-      contenders.removeFirst();
-      return;
+  #choose(tier: Tier, runnable: Runnable): Choice | undefined {
+    const contenders = (this.#contenders[tier.priority] ??= gather(tier));
+    for (let next = contenders.first(); next !== undefined; next = contenders.first()) {
+      if (this.#overdue.length >= MAX_OVERDUE) return undefined;
+      const choice = this.#isOpen(next.queue) ? this.#chooseIn(tier, next, runnable) : undefined;
+      if (choice === undefined) contenders.removeFirst();
+      else if (isOverdue(choice.task, this.#parts.nowMs)) {
+        this.#parts.take(choice.line, choice.task);
+        this.#overdue.push(choice.task.id);
+      } else return choice;
     }
-    contender.pass = share.passOf(queue);
-    contender.first = first;
-    contenders.firstFellBack();
+    return undefined;
   }
 
-  #gather(priority: number): HeadHeap<Contender> {
-    const { lines, share } = this.#parts.lines.tier(priority);
-    const byQueue = new Map<string, Contender | undefined>();
-    for (const line of lines) {
-      const { queue } = line;
-      const known = byQueue.get(queue);
-      if (known !== undefined) known.lines.push(line);
-      else if (!byQueue.has(queue)) {
-        const pass = share.passOf(queue);
-        byQueue.set(
-          queue,
-          this.#isOpen(queue) ? { queue, lines: [line], pass, first: 0 } : undefined,
-        );
+  /** The oldest runnable task of the key that has waited longest for its turn. */
+  #chooseIn(tier: Tier, contender: Contender, runnable: Runnable): Choice | undefined {
+    let next: Flow | undefined;
+    for (const line of contender.lines) {
+      const flow = this.#nextFlow(line, runnable);
+      if (flow === undefined) contender.lines.delete(line);
+      else if (next === undefined || flow.ticket < next.ticket) next = flow;
+    }
+    if (next === undefined) return undefined;
+    let choice: Choice | undefined;
+    for (const line of contender.lines) {
+      const task = line.firstOf(next.key);
+      if (task === undefined || task.sequence > (choice?.task.sequence ?? Infinity)) continue;
+      choice = { tier, contender, line, task };
+    }
+    return choice;
+  }
+
+  /** Aging picks only the priority. The usual order applies within it, so shares are not disturbed. */
+  #chooseAged(top: Tier, runnable: Runnable): Choice | undefined {
+    if (this.#aged.length === 0) return undefined;
+    this.#aged = this.#aged.filter(
+      (tier) => tier.priority < top.priority && this.#hasAged(tier, runnable),
+    );
+    const tier = this.#parts.tiers.agedWinner(this.#aged);
+    return tier && this.#choose(tier, runnable);
+  }
+
+  #hasAged({ byQueue }: Tier, runnable: Runnable): boolean {
+    const agedAtMs = this.#parts.nowMs - this.#parts.tiers.agingMs;
+    for (const [queue, lines] of byQueue) {
+      if (!this.#isOpen(queue)) continue;
+      for (const line of lines) {
+        const task = this.#nextFlow(line, runnable)?.tasks.first();
+        if (task !== undefined && task.runAtMs <= agedAtMs) return true;
       }
     }
-    const contenders: Contender[] = [];
-    for (const contender of byQueue.values()) {
-      if (contender === undefined) continue;
-      contender.first = firstSequence(contender.lines, priority);
-      contenders.push(contender);
-    }
-    return new HeadHeap(contenders, isBefore);
+    return false;
+  }
+
+  #nextFlow(line: Line, runnable: Runnable): Flow | undefined {
+    if (!runnable(line)) return undefined;
+    const flow = line.nextFlow(this.#parts.nowMs);
+    this.#opensAtMs = Math.min(this.#opensAtMs, line.wakesAtMs);
+    return flow;
+  }
+
+  #start({ tier, contender, line, task }: Choice): PendingTask {
+    const { tiers, gate, nowMs, take } = this.#parts;
+    const { queue, lines } = contender;
+    take(line, task);
+    tiers.countStart(tier, this.#aged);
+    // A key gets one turn, however many types it uses.
+    for (const each of lines) each.endTurn(keyOf(task), each === line);
+    gate.started(queue, nowMs, task.concurrencyKey);
+    tier.share.served(queue, gate.weightOf(queue));
+    contender.pass = tier.share.passOf(queue);
+    contender.first = firstSequence(lines);
+    this.#contenders[tier.priority]?.firstFellBack();
+    return task;
   }
 
   #isOpen(queue: string): boolean {
@@ -126,29 +230,22 @@ export class PendingTurn {
   }
 }
 
+function gather({ byQueue, share }: Tier): HeadHeap<Contender> {
+  const contenders = Array.from(byQueue, ([queue, lines]) => ({
+    queue,
+    lines: new Set(lines),
+    pass: share.passOf(queue),
+    first: firstSequence(lines),
+  }));
+  return new HeadHeap(contenders, isBefore);
+}
+
 function isBefore(a: Contender, b: Contender): boolean {
   return a.pass === b.pass ? a.first < b.first : a.pass < b.pass;
 }
 
-/** The oldest task that can run; a line whose new first task has not waited as long may have fallen. */
-function firstTask(
-  lines: readonly Line[],
-  tier: number,
-  runnable: Runnable,
-): PendingTask | undefined {
-  let best: PendingTask | undefined;
-  for (const line of lines) {
-    const task = line.tier === tier ? line.tasks.first() : undefined;
-    if (task === undefined || (best !== undefined && best.sequence < task.sequence)) continue;
-    if (runnable(line)) best = task;
-  }
-  return best;
-}
-
-function firstSequence(lines: readonly Line[], tier: number): number {
+function firstSequence(lines: Iterable<Line>): number {
   let first = Infinity;
-  for (const line of lines) {
-    if (line.tier === tier) first = Math.min(first, line.tasks.first()?.sequence ?? Infinity);
-  }
+  for (const line of lines) first = Math.min(first, line.firstSequence);
   return first;
 }

@@ -165,6 +165,22 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(keys.all, "zset", "every task, by sequence: the order of the log"),
     kind(keys.lanes, "zset", "lanes that hold a pending task"),
     kind(keys.lane("<priority>:<queue>"), "zset", "pending tasks of a lane, by sequence"),
+    kind(
+      own("backlog"),
+      "zset",
+      "pending tasks by lane, type, labels, concurrency key and sequence",
+    ),
+    kind(own("backlog:applied"), "string", "the last log index that the backlog index reflects"),
+    kind(
+      own("backlog:rebuild"),
+      "hash",
+      "progress of rebuilding the backlog index after an upgrade",
+    ),
+    kind(
+      own("key-order"),
+      "zset",
+      "unfinished tasks that have a concurrency key, by queue, key and sequence",
+    ),
     kind(keys.scheduled, "zset", "tasks waiting for a start time or dependencies, by sequence"),
     kind(keys.due, "zset", "scheduled tasks by the time they may run, in milliseconds"),
     kind(keys.running, "zset", "running tasks, by sequence"),

@@ -5,6 +5,7 @@ import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/ta
 import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import { isEnd } from "../task/attempt-ending.js";
 import { readAppliedEntry } from "./apply/applier.js";
+import type { KeyHead, LinePage, LineQuery, QueueKey } from "../task/backlog-query.js";
 import type { StoredPendingTask } from "../task/pending-task.js";
 import { laneName, parseLaneName, type RedisKeys } from "./keys.js";
 import {
@@ -15,7 +16,14 @@ import {
   type Reclaimable,
   type RedisMemory,
 } from "./memory.js";
-import { asNumber, asText, readPackedSequence } from "./records/message-pack.js";
+import {
+  asArray,
+  asBytes,
+  asNumber,
+  asText,
+  readPacked,
+  readPackedSequence,
+} from "./records/message-pack.js";
 import { runPipeline } from "./pipeline.js";
 import { decodeRunState, type RunState } from "./records/run-state.js";
 import { RedisScript } from "./script.js";
@@ -39,6 +47,9 @@ import { callRedis, RedisBehind } from "./errors.js";
 export const MAX_HEAD_TASKS = 4_096;
 
 const pendingHeadScript = new RedisScript("pending-head.lua");
+const linesScript = new RedisScript("backlog-lines.lua");
+const readLineScript = new RedisScript("backlog-read.lua");
+const keyHeadsScript = new RedisScript("backlog-heads.lua");
 
 /** A queue and priority with how many tasks are pending in it. */
 export interface PendingLane {
@@ -142,10 +153,35 @@ export class TaskReader {
     const limit = Math.min(query.limit, MAX_HEAD_TASKS);
     if (limit <= 0) return [];
     const args = [laneName(query.queue, query.priority), query.afterSequence ?? -1, limit];
-    const states = await callRedis(() =>
-      pendingHeadScript.run(this.#redis, this.#keys.prefix, args),
-    );
+    const states = await this.#run(pendingHeadScript, args);
     return (states as Buffer[]).map((state) => pendingTask(decodeRunState(state)));
+  }
+
+  /** The next line names. While the index is incomplete, it builds a part and returns "indexing". */
+  async pendingLines(after: string, limit: number): Promise<readonly string[] | "indexing"> {
+    const names = (await this.#run(linesScript, [after, limit])) as Buffer[] | null;
+    return names?.map((name) => name.toString("utf8")) ?? "indexing";
+  }
+
+  async readLine({ line, flows, scan, ordered }: LineQuery): Promise<LinePage> {
+    const args = [line, scan?.afterKey ?? "", scan?.limit ?? 0, ordered ? 1 : 0];
+    for (const { key, afterSequence, limit } of flows) args.push(key, afterSequence + 1, limit);
+    const reply = (await this.#run(readLineScript, args)) as Buffer;
+    const pages = asArray(readPacked(reply)).map((page) => {
+      const [key, hasMore, states] = asArray(page);
+      const tasks = asArray(states).map((state) => pendingTask(decodeRunState(asBytes(state))));
+      return { key: asText(key), hasMore: hasMore === 1, tasks };
+    });
+    return { flows: pages.slice(0, flows.length), scanned: pages.slice(flows.length) };
+  }
+
+  /** The oldest unfinished task of each key that has one. */
+  async keyHeads(keys: readonly QueueKey[]): Promise<readonly KeyHead[]> {
+    const args = keys.flatMap(({ queue, key }) => [queue, key]);
+    return ((await this.#run(keyHeadsScript, args)) as Buffer[]).map((bytes) => {
+      const state = decodeRunState(bytes);
+      return { task: pendingTask(state), isPending: state.status === TaskStatus.PENDING };
+    });
   }
 
   /** Queues and priorities that have a pending task. */
@@ -298,6 +334,10 @@ export class TaskReader {
       if (asNumber(untilMs) > atMs) found.set(key, asText(id));
     });
     return found;
+  }
+
+  #run(script: RedisScript, args: readonly (string | number)[]): Promise<unknown> {
+    return callRedis(() => script.run(this.#redis, this.#keys.prefix, args));
   }
 
   async #assertReflects(index: number): Promise<void> {

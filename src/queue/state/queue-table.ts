@@ -9,6 +9,8 @@ import type {
   QueueRecord,
   RateLimit,
 } from "../../gen/mesh/v1/queue.js";
+import { afterStart, nextStartMs, type RateState, underLimit, UNUSED_RATE } from "./gcra.js";
+import { KeyRates } from "./key-rates.js";
 
 /** Queues for which something is set; past it a new one changes nothing, and the leader refuses it. */
 export const MAX_CONFIGURED_QUEUES = 10_000;
@@ -28,6 +30,8 @@ function changedLimits(before: QueueLimits, change: QueueLimits | undefined): Qu
 }
 
 export class QueueTable {
+  /** A separate table in snapshots. */
+  readonly keyRates = new KeyRates();
   readonly #byName = new Map<string, Entry>();
   /** How many of them have a rate limit: the starts of others need not be looked at. */
   #rated = 0;
@@ -71,7 +75,9 @@ export class QueueTable {
     for (const { kind } of batch.commands) {
       if (kind?.$case === "configureQueue") this.configure(kind.value, batch.atMs);
       else if (kind?.$case === "assign" && this.#rated > 0) {
-        for (const { queue } of kind.value.assignments) this.started(queue, batch.atMs);
+        for (const { queue, concurrencyKey } of kind.value.assignments) {
+          this.started(queue, batch.atMs, concurrencyKey);
+        }
       }
     }
   }
@@ -87,17 +93,22 @@ export class QueueTable {
       configured:
         configured?.weight === 0 ? undefined : (configured ?? before?.controls.configured),
     };
-    const { rate } = after.limits;
+    const { rate, perKey } = after.limits;
+    if (!isEqualRate(perKey?.rate, before?.controls.limits.perKey?.rate)) {
+      this.keyRates.rateChanged(name, perKey?.rate, atMs);
+    }
     const used = before?.rate ?? UNUSED_RATE;
     const isSameRate = isEqualRate(rate, before?.controls.limits.rate);
     this.#put(after, rate === undefined || isSameRate ? used : underLimit(rate, used, atMs));
   }
 
   /** A task of the queue started at `atMs`. */
-  started(name: string, atMs: number): void {
+  started(name: string, atMs: number, key?: string): void {
     const entry = this.#byName.get(name);
     const rate = entry?.controls.limits.rate;
     if (entry !== undefined && rate !== undefined) entry.rate = afterStart(rate, entry.rate, atMs);
+    const keyRate = entry?.controls.limits.perKey?.rate;
+    if (key !== undefined && keyRate !== undefined) this.keyRates.started(name, key, keyRate, atMs);
   }
 
   /** All there is, for a snapshot. */
@@ -122,13 +133,13 @@ export class QueueTable {
 
   #put(controls: Entry["controls"], rate: RateState): void {
     const before = this.#byName.get(controls.name);
-    if (before?.controls.limits.rate !== undefined) this.#rated -= 1;
+    if (before !== undefined && hasRate(before.controls.limits)) this.#rated -= 1;
     const { paused, limits, configured } = controls;
     if (!paused && configured === undefined && isEqualLimits(limits, NO_LIMITS)) {
       this.#byName.delete(controls.name);
       return;
     }
-    if (controls.limits.rate !== undefined) this.#rated += 1;
+    if (hasRate(limits)) this.#rated += 1;
     const kept = controls.limits.rate === undefined ? UNUSED_RATE : rate;
     this.#byName.set(controls.name, { controls, rate: kept });
   }
@@ -146,50 +157,10 @@ export function isEqualLimits(a: QueueLimits, b: QueueLimits): boolean {
   );
 }
 
+function hasRate({ rate, perKey }: QueueLimits): boolean {
+  return rate !== undefined || perKey?.rate !== undefined;
+}
+
 function isEqualRate(a: RateLimit | undefined, b: RateLimit | undefined): boolean {
   return a?.count === b?.count && a?.perMs === b?.perMs && a?.burst === b?.burst;
-}
-
-// The generic cell rate algorithm (ITU-T I.371, virtual scheduling) in whole numbers: a rate limit
-// whose whole state is one time, the same on every node that saw the same starts.
-
-/**
- * The theoretical arrival time: when the next start would come, were all of them spaced evenly. It is
- * `wholeMs` + `parts` / count, so that no start is rounded away; `0 <= parts < count`.
- */
-export interface RateState {
-  readonly wholeMs: number;
-  readonly parts: number;
-}
-
-export const UNUSED_RATE: RateState = { wholeMs: 0, parts: 0 };
-
-/** From when on the next task may start, milliseconds since the epoch. */
-export function nextStartMs({ count, perMs, burst }: RateLimit, state: RateState): number {
-  return state.wholeMs + Math.ceil((state.parts - (burst - 1) * perMs) / count);
-}
-
-/**
- * The state after a start at `atMs`. In any time from one start to another, w milliseconds later, fewer
- * than burst + (w + 1) × count / perMs tasks start.
- */
-export function afterStart({ count, perMs }: RateLimit, state: RateState, atMs: number): RateState {
-  // The clock counts whole milliseconds: who was due within the last one is not late.
-  const isDue = state.wholeMs >= atMs || (state.wholeMs === atMs - 1 && state.parts > 0);
-  const base = isDue ? state : { wholeMs: atMs, parts: 0 };
-  const parts = base.parts + perMs;
-  return { wholeMs: base.wholeMs + Math.floor(parts / count), parts: parts % count };
-}
-
-/**
- * The state under another limit that is set at `atMs`: what was used up stays so, but a queue never
- * waits longer than if it had used up its whole burst just now.
- */
-export function underLimit(
-  { count, perMs, burst }: RateLimit,
-  { wholeMs, parts }: RateState,
-  atMs: number,
-): RateState {
-  const exhaustedMs = atMs + Math.ceil((burst * perMs) / count);
-  return { wholeMs: Math.min(wholeMs + (parts > 0 ? 1 : 0), exhaustedMs), parts: 0 };
 }

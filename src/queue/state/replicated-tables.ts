@@ -2,6 +2,7 @@
 // node begins from a snapshot. A table that is new adds itself here.
 import {
   DrainedNode,
+  KeyRatesRecord,
   NodeStatistics,
   OperationRecord,
   RunningRecord,
@@ -100,6 +101,13 @@ export function replicatedTables(tables: {
       isSetting: true,
       records: () => types.toSnapshot().map((one) => DeclaredType.encode(one).finish()),
       read: reading(DeclaredType, (all) => types.restore(all)),
+    },
+    {
+      // Empty before KEYS_SINCE.
+      name: "key-rates",
+      isSetting: false,
+      records: () => queues.keyRates.toSnapshot().map((one) => KeyRatesRecord.encode(one).finish()),
+      read: reading(KeyRatesRecord, (all) => queues.keyRates.restore(all)),
     },
     {
       name: "operations",

@@ -17,6 +17,7 @@ export interface StoredPendingTask {
   readonly backoff: Backoff | undefined;
   readonly timeoutMs: number;
   readonly requires: readonly string[];
+  readonly concurrencyKey?: string | undefined;
   /** How often a node was lost under it in a way that it may have caused. */
   readonly losses: number;
   /** How often its node lived on and had let its lease run out. */
@@ -47,6 +48,7 @@ export function pendingFromDefinition(task: TaskDefinition, sequence: number): P
     backoff: requireBackoff(task.id, task.backoff),
     timeoutMs: task.timeoutMs,
     requires: task.requires,
+    concurrencyKey: task.concurrencyKey,
     losses: 0,
     lapses: 0,
     runAtMs: task.runAtMs,
@@ -75,6 +77,7 @@ export function pendingFromRelease(
     backoff: requireBackoff(assignment.taskId, assignment.backoff),
     timeoutMs: assignment.timeoutMs,
     requires: assignment.requires,
+    concurrencyKey: assignment.concurrencyKey,
     losses: assignment.losses + (reason === AttemptOutcome.LOST ? 1 : 0),
     lapses: assignment.lapses + (reason === AttemptOutcome.LAPSED ? 1 : 0),
     runAtMs: assignment.runAtMs,

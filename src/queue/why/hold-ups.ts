@@ -4,6 +4,7 @@ import type { Reason } from "../../gen/mesh/v1/task_why.js";
 import { AttemptOutcome, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../balancing/policy.js";
 import type { QueueGates } from "../controls/queue-gates.js";
+import { MAX_RATED_KEYS } from "../state/key-rates.js";
 import { nodeReasons, type NodeStanding } from "./node-reasons.js";
 import { listed, reason, timeText } from "./reason.js";
 
@@ -18,7 +19,7 @@ export interface RedisStanding {
 }
 
 export interface HoldUpsParts {
-  readonly gates: Pick<QueueGates, "standingOf">;
+  readonly gates: Pick<QueueGates, "standingOf" | "keyStandingOf" | "isOrdered">;
   readonly workers: { standings(policy: StandingsPolicy): readonly NodeStanding[] };
   readonly policy: StandingsPolicy;
   /** Whether the task waits in the leader's memory: it can then be given to a node without Redis. */
@@ -37,11 +38,22 @@ export interface Standing {
   readonly redisIndex: number;
   /** Tasks of its queue that come before it; undefined where Redis does not tell. */
   readonly ahead: number | undefined;
+  /** The oldest unfinished task with its concurrency key, if known. */
+  readonly keyHeadId?: string | undefined;
 }
 
 type Waiting = Pick<
   Task,
-  "id" | "type" | "queue" | "status" | "requires" | "runAtMs" | "waitsFor" | "schedule" | "history"
+  | "id"
+  | "type"
+  | "queue"
+  | "status"
+  | "requires"
+  | "runAtMs"
+  | "waitsFor"
+  | "schedule"
+  | "history"
+  | "concurrencyKey"
 >;
 
 export class HoldUps {
@@ -57,6 +69,7 @@ export class HoldUps {
     if (claimedAt !== undefined) return [beingAssigned(claimedAt, standing.appliedIndex)];
     const reasons = [
       ...this.#queueReasons(task.queue),
+      ...this.#keyReasons(task, standing),
       ...nodeReasons(this.#parts.workers.standings(this.#parts.policy), task),
       ...this.#redisReasons(task.id, standing),
     ];
@@ -93,6 +106,31 @@ export class HoldUps {
         `its queue ${queue} has reached its rate limit: the next task may start at ` +
         timeText(nextStartMs);
       reasons.push(reason("queue_rate", message, { atMs: nextStartMs }));
+    }
+    return reasons;
+  }
+
+  #keyReasons({ id, queue, concurrencyKey: key }: Waiting, { keyHeadId = id }: Standing): Reason[] {
+    if (key === undefined) return [];
+    const { gates, now } = this.#parts;
+    const { running, concurrency, nextStartMs, isWaitingForRoom } = gates.keyStandingOf(
+      queue,
+      key,
+      now(),
+    );
+    const reasons: Reason[] = [];
+    if (gates.isOrdered(queue) && keyHeadId !== id) {
+      const message = `its key ${key} is ordered, and the earlier task ${keyHeadId} has not finished`;
+      reasons.push(reason("key_order", message, { taskIds: [keyHeadId] }));
+    } else if (concurrency > 0 && running >= concurrency) {
+      const message = `its key ${key} has a concurrency limit of ${concurrency}, with ${running} running`;
+      reasons.push(reason("key_concurrency", message, { count: running, limit: concurrency }));
+    }
+    if (nextStartMs > now()) {
+      const message = isWaitingForRoom
+        ? `its key ${key} is waiting for room: the mesh already tracks the rates of ${MAX_RATED_KEYS} keys`
+        : `its key ${key} has reached its rate limit: the next task may start at ${timeText(nextStartMs)}`;
+      reasons.push(reason("key_rate", message, { atMs: nextStartMs }));
     }
     return reasons;
   }

@@ -1,4 +1,4 @@
-// Which queue's task is next: priorities that rise, shares by weight, and queues that may not start
+// Which queue's task is next: priorities and aging, shares by weight, and queues that may not start
 // anything standing in nobody's way.
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -7,6 +7,7 @@ import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import { NO_LIMITS } from "../../../src/queue/state/queue-table.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
 import type { Runnable } from "../../../src/queue/pending/pending-turn.js";
+import { lineName } from "../../../src/queue/task/backlog-query.js";
 import { NOW_MS, pendingTask, runningTask } from "../../support/queue-fixtures.js";
 
 const AGING_MS = 1_000;
@@ -23,7 +24,7 @@ class Order {
       { name, paused, limits: { ...NO_LIMITS, ...limits }, configured: undefined },
       this.nowMs,
     );
-    this.pending.pauseChanged(name);
+    this.pending.controlsChanged(name, false);
   }
 
   add(queue: string, count = 1, priority = 5): void {
@@ -107,33 +108,33 @@ describe("priority", () => {
     expect(order.start(6)).toEqual(["b", "b", "b", "a", "a", "a"]);
   });
 
-  test("rises by one for each time that a task waits, and no task is starved", () => {
+  test("is strict until a task has aged, and then yields one start in ten", () => {
     const order = new Order();
-    order.add("low", 1, 0);
-    let waitedMs = 0;
-    // given that ever more tasks of the highest priority come than there are slots
-    for (;;) {
-      order.add("high", 2, 9);
-      if (order.start(1)[0] === "low") break;
-      order.nowMs += 100;
-      waitedMs += 100;
-      expect(waitedMs).toBeLessThan(20 * AGING_MS);
-    }
+    order.add("lowest", 100, 0);
+    order.add("low", 100, 3);
+    order.add("high", 1_000, 9);
+    order.nowMs += AGING_MS - 1;
+    expect(counts(order.start(100))).toEqual({ high: 100 });
 
-    expect(waitedMs).toBeGreaterThanOrEqual(9 * AGING_MS);
+    order.nowMs += 1;
+
+    expect(counts(order.start(100))).toEqual({ high: 90, low: 5, lowest: 5 });
+    const single = Array.from({ length: 100 }, () => order.start(1)).flat();
+    expect(counts(single)).toEqual({ high: 90, low: 5, lowest: 5 });
   });
 
-  test("of a task that waited long is not that of those behind it", () => {
+  test("divides the aged share by weight, not by age", () => {
     const order = new Order();
-    order.add("a", 1, 3);
-    order.nowMs += 3 * AGING_MS;
-    order.add("a", 1, 3);
-    order.add("b", 1, 5);
+    order.set("fresh", { weight: 3 });
+    order.add("old", 100);
+    order.nowMs += 60 * AGING_MS;
+    order.add("fresh", 100);
+    order.add("high", 1_000, 9);
 
-    expect(order.start(3)).toEqual(["a", "b", "a"]);
+    expect(counts(order.start(400))).toEqual({ high: 360, fresh: 30, old: 10 });
   });
 
-  test("does not rise with a task of its queue that nobody can run", () => {
+  test("yields nothing to an aged task that nobody can run", () => {
     const order = new Order();
     order.pending.add(
       pendingTask("gpu", 1, { priority: 0, requires: ["gpu"], runAtMs: NOW_MS }),
@@ -141,12 +142,14 @@ describe("priority", () => {
     );
     order.nowMs += 20 * AGING_MS;
     order.add("default", 1, 0);
-    order.add("b", 1, 5);
+    order.add("b", 20, 5);
 
     const turn = order.pending.turn(order.nowMs);
     const plain: Runnable = ({ requires }) => requires.length === 0;
 
-    expect([turn.take(plain)?.queue, turn.take(plain)?.queue]).toEqual(["b", "default"]);
+    expect(counts(Array.from({ length: 20 }, () => turn.take(plain)?.queue ?? ""))).toEqual({
+      b: 20,
+    });
   });
 });
 
@@ -162,15 +165,15 @@ describe("a queue that may start nothing", () => {
     expect(order.start(10)).toEqual(["free", "free"]);
     // Resumed, it is read from Redis again.
     order.set("held", {}, false);
-    expect(order.pending.toRefill(5_000)).toMatchObject({ queue: "held", priority: 9 });
+    expect(order.pending.linesToRead(NOW_MS)).toMatchObject([{ queue: "held", priority: 9 }]);
   });
 
   test("is not read from Redis while it is paused", () => {
     const order = new Order();
     order.set("held", {}, true);
-    order.pending.reopen([{ queue: "held", priority: 5 }], 10);
+    order.pending.listed(lineName(pendingTask("a", 1, { queue: "held" })));
 
-    expect(order.pending.toRefill(10)).toBeUndefined();
+    expect(order.pending.linesToRead(NOW_MS)).toEqual([]);
   });
 
   test("is passed over at its limit of tasks that run, until one ends", () => {

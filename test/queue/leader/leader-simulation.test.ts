@@ -1,6 +1,7 @@
 // A leader's leader under random calls, commits, lost workers, elections, queues that are paused and
 // limited, a clock that is set back and forth, and a Redis that goes down, loses answers and writes, and is read where it is not written: no task is lost, none runs twice
-// at a time or after its end, and no queue does what it may not.
+// at a time or after its end, and no queue does what it may not. Keys keep their limits and order,
+// and no runnable task waits next to a free slot, although the leader's memory holds only a few tasks.
 import fc from "fast-check";
 import { ulid } from "ulid";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
@@ -38,9 +39,20 @@ const submit = fc
     delayMs: fc.constantFrom(undefined, undefined, undefined, 30),
     deadlineMs: fc.constantFrom(undefined, undefined, undefined, 40, 400),
     uniqueKey: fc.constantFrom("", "", "", "u1", "u2"),
+    need: fc.constantFrom<{ type?: string; requires?: string[] }>(
+      {},
+      {},
+      {},
+      { type: "slow" },
+      { requires: ["gpu"] },
+    ),
+    keys: fc.constantFrom(0, 0, 1, 2, 9),
   })
-  .map(({ count, ...rest }): Step => (leader, next) => {
-    for (let sent = 0; sent < count; sent += 1) leader.submit(submission({ id: next(), ...rest }));
+  .map(({ count, need, keys, ...rest }): Step => (leader, next) => {
+    for (let sent = 0; sent < count; sent += 1) {
+      const concurrencyKey = keys === 0 ? undefined : `k${leader.requests.length % keys}`;
+      leader.submit(submission({ id: next(), concurrencyKey, ...need, ...rest }));
+    }
   });
 const queue = fc.constantFrom(...QUEUES);
 const limits = fc.record({
@@ -51,6 +63,13 @@ const limits = fc.record({
     { count: 3, perMs: 100, burst: 2 },
   ),
   weight: fc.constantFrom(0, 5),
+  perKey: fc.constantFrom(
+    { concurrency: 0, rate: undefined, ordered: false },
+    { concurrency: 1, rate: undefined, ordered: false },
+    { concurrency: 2, rate: { count: 1, perMs: 300, burst: 1 }, ordered: false },
+    { concurrency: 0, rate: undefined, ordered: true },
+    { concurrency: 0, rate: { count: 1, perMs: 40, burst: 2 }, ordered: true },
+  ),
 });
 const resend = at.map((n): Step => (leader) => {
   const again = leader.requests[n % Math.max(1, leader.requests.length)];
@@ -73,6 +92,10 @@ const node = fc.constantFrom("n1", "n2");
 const step = fc.oneof(
   steps(6, submit),
   steps(1, resend),
+  steps(
+    2,
+    always((leader) => leader.checkNoIdleSlot()),
+  ),
   steps(8, report),
   steps(
     6,
@@ -191,12 +214,14 @@ async function run(chosen: readonly Step[]): Promise<SimulatedLeader> {
   const leader = new SimulatedLeader();
   let used = 0;
   const next = (): string => IDS[used++] ?? ulid();
+  leader.abilities.set("n1", { types: ["process", "slow"], labels: ["gpu"] });
   leader.attach("n1");
   leader.attach("n2", 2, 3 * LEASE_MS);
   for (const one of chosen) {
     await one(leader, next);
     leader.checkSlots();
   }
+  await leader.checkNoIdleSlot();
   await leader.settle();
   return leader;
 }
@@ -211,18 +236,21 @@ describe("a leader's leader", () => {
 
   test("ends every acknowledged task, runs none twice, and answers every call", async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { minLength: 10, maxLength: 60 }), async (chosen) => {
-        // What a failed run left behind is not this one's.
-        vi.clearAllTimers();
-        const leader = await run(chosen);
+      fc.asyncProperty(
+        fc.array(step, { minLength: 10, maxLength: 60, size: "max" }),
+        async (chosen) => {
+          // What a failed run left behind is not this one's.
+          vi.clearAllTimers();
+          const leader = await run(chosen);
 
-        const unfinished = [...leader.truth.tasks].filter(([, { status }]) => !ENDED.has(status));
-        expect(leader.wrong).toEqual([]);
-        expect(unfinished.map(([id, { status }]) => `${id} ${status}`)).toEqual([]);
-        expect([...leader.acknowledged].filter((id) => !leader.truth.tasks.has(id))).toEqual([]);
-        expect([...leader.leader.workers.all()].map(({ running }) => running)).toEqual([0, 0]);
-        await leader.close();
-      }),
+          const unfinished = [...leader.truth.tasks].filter(([, { status }]) => !ENDED.has(status));
+          expect(leader.wrong).toEqual([]);
+          expect(unfinished.map(([id, { status }]) => `${id} ${status}`)).toEqual([]);
+          expect([...leader.acknowledged].filter((id) => !leader.truth.tasks.has(id))).toEqual([]);
+          expect([...leader.leader.workers.all()].map(({ running }) => running)).toEqual([0, 0]);
+          await leader.close();
+        },
+      ),
       { numRuns: 250, seed: 1 },
     );
   });

@@ -1,8 +1,6 @@
 // The leader's head of the backlog: nothing in it twice, nothing forgotten between memory and Redis.
 import { describe, expect, test } from "vitest";
-import { PendingBand } from "../../../src/queue/pending/pending-band.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
-import { taskSequence } from "../../../src/queue/state/committed-entry.js";
 import { NOW_MS, pendingTask } from "../../support/queue-fixtures.js";
 
 const anything = (): boolean => true;
@@ -66,63 +64,30 @@ describe("pending tasks", () => {
       pending.remove(`t${index}`);
     }
 
-    expect(pending.bandCount).toBeLessThan(100);
+    expect(pending.lineCount).toBe(0);
   });
 });
 
-describe("a band that leaves tasks to Redis", () => {
-  const read = (redisIndex: number) => ({ readTo: 0, exhausted: true, redisIndex });
+describe("memory", () => {
+  test.each([
+    ["one key", () => ({ concurrencyKey: "k" })],
+    ["a key for each task", (n: number) => ({ concurrencyKey: `k${n}` })],
+    ["one key after another", (n: number) => ({ concurrencyKey: `k${n >> 8}` })],
+    ["one type after another", (n: number) => ({ type: `t${n >> 9}` })],
+    ["a label for each task", (n: number) => ({ requires: [`host-${n}`] })],
+  ])("is bounded with %s", (_name, fields) => {
+    const limits = { maxTasks: 500, minLineCapacity: 8, lowWater: 10, maxLines: 50 };
+    const pending = new PendingSet({ limits, isServed: () => false });
+    let peak = 0;
+    for (let index = 1; index <= 20_000; index += 1) {
+      pending.add(pendingTask(`t${index}`, index, fields(index)), index);
+      peak = Math.max(peak, pending.size);
+      if (index % 100 !== 0) continue;
+      pending.redisReached(index, () => undefined);
+      pending.dropUnserved();
+    }
 
-  test("does not pass over a task that came back while Redis was being read", () => {
-    // given a band that is read from its beginning, the task running
-    const band = new PendingBand("default", 5, true);
-    band.reopen(20);
-
-    // when it is released by entry 30 during a read that reflects entry 20
-    band.add(pendingTask("back", 3), 30, 100);
-    band.refill([], read(20));
-
-    // then a read that reflects entry 30 still finds it
-    expect(band.complete).toBe(false);
-    expect(band.cursor).toBeLessThan(taskSequence(3, 0));
-  });
-
-  test("does not pass over what was evicted while Redis was being read", () => {
-    const band = new PendingBand("default", 5, true);
-    band.refill([pendingTask("a", 10)], {
-      readTo: taskSequence(10, 0),
-      exhausted: false,
-      redisIndex: 20,
-    });
-    for (const index of [1, 2, 3]) band.add(pendingTask(`t${index}`, index), 25, 1);
-
-    band.refill([], read(20));
-
-    expect(band.complete).toBe(false);
-    expect(band.cursor).toBeLessThan(taskSequence(10, 0));
-  });
-
-  test("waits for the newest of what it evicted, also where an older entry caused it", () => {
-    // given two newcomers of entries that are on their way
-    const band = new PendingBand("default", 5, false);
-    band.add(pendingTask("a", 40), 40, 10);
-    band.add(pendingTask("b", 41), 41, 10);
-
-    // when Redis tells late of a promotion by entry 30, and that is one too many
-    band.add(pendingTask("old", 1), 30, 1);
-    expect(band.size).toBe(1);
-
-    // then a read of entry 35 does not make it complete: the newcomers are not there yet
-    expect(band.readableFrom).toBeGreaterThanOrEqual(41);
-    band.refill([], read(35));
-    expect(band.complete).toBe(false);
-  });
-
-  test("never takes back how far Redis must have come", () => {
-    const band = new PendingBand("default", 5, true);
-    band.add(pendingTask("released", 3), 50, 10);
-    band.add(pendingTask("promoted", 4), 30, 10);
-
-    expect(band.readableFrom).toBe(50);
+    expect(peak).toBeLessThanOrEqual(3 * limits.maxTasks);
+    expect(pending.lineCount).toBeLessThanOrEqual(limits.maxLines);
   });
 });

@@ -60,6 +60,7 @@ export function emptyOutcome(index: number): ApplyOutcome {
     promoted: [],
     contradictions: [],
     settling: [],
+    releasedKeys: [],
   };
 }
 

@@ -20,6 +20,7 @@ import { definitionOf } from "../../../queue/redis/records/run-state.js";
 import { submissionIndex } from "../../../queue/state/committed-entry.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import { isEnd } from "../../../queue/task/attempt-ending.js";
+import type { Standing } from "../../../queue/why/hold-ups.js";
 import { reason } from "../../../queue/why/reason.js";
 import type { RaftNode } from "../../../raft/index.js";
 import { deathReason, type DeathReason } from "../../../contract/resources/task.js";
@@ -38,7 +39,7 @@ export interface TaskWhyParts {
   readonly raft: Pick<RaftNode, "status">;
   readonly machine: Pick<QueueMachine, "table" | "drains" | "appliedIndex">;
   readonly reads: Pick<NodeTaskReads, "get">;
-  readonly reader: Pick<TaskReader, "getStates">;
+  readonly reader: Pick<TaskReader, "getStates" | "keyHeads">;
   readonly queues: Pick<QueueReader, "tasksAhead">;
   readonly events: Pick<EventReader, "statusAt">;
   readonly appliedWatch: AppliedIndexWatch;
@@ -77,13 +78,14 @@ export class TaskWhy {
       drainOf: (node) => machine.drains.get(node),
       termAt,
     });
-    const ahead = task.status === TaskStatus.PENDING ? await this.#ahead(task) : undefined;
+    const place =
+      task.status === TaskStatus.PENDING ? await this.#place(task) : { ahead: undefined };
     const { commit, term } = raft.status();
     const isWaiting = task.status === TaskStatus.PENDING || task.status === TaskStatus.SCHEDULED;
     const standing = {
       appliedIndex: machine.appliedIndex,
       redisIndex: appliedWatch.applied,
-      ahead,
+      ...place,
     };
     const { status, queue } = task;
     const sources = {
@@ -129,8 +131,19 @@ export class TaskWhy {
     return { ...task, status: TaskStatus.RUNNING, workerId, fence, startedAtMs, attempts };
   }
 
-  async #ahead({ id, queue, priority }: Task): Promise<number | undefined> {
-    return this.#unlessAway(() => this.#parts.queues.tasksAhead(id, queue, priority));
+  async #place({
+    id,
+    queue,
+    priority,
+    concurrencyKey: key,
+  }: Task): Promise<Pick<Standing, "ahead" | "keyHeadId">> {
+    const { queues, reader } = this.#parts;
+    if (key === undefined) {
+      return { ahead: await this.#unlessAway(() => queues.tasksAhead(id, queue, priority)) };
+    }
+    // Keys take turns, so the position in the queue does not predict the wait.
+    const heads = await this.#unlessAway(() => reader.keyHeads([{ queue, key }]));
+    return { ahead: undefined, keyHeadId: heads?.[0]?.task.id };
   }
 
   /** The entry that ended it: told by its last attempt, or by the events, for as long as they are kept. */

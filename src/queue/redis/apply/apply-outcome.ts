@@ -1,5 +1,6 @@
 // What applying an entry tells the leader beyond "done": the facts that only the state knows.
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
+import type { QueueKey } from "../../task/backlog-query.js";
 import type { StoredPendingTask } from "../../task/pending-task.js";
 import {
   asArray,
@@ -50,6 +51,8 @@ export interface ApplyOutcome {
   readonly contradictions: readonly Contradiction[];
   /** Tasks that have ended and that others wait for: a Settle should follow. */
   readonly settling: readonly string[];
+  /** Concurrency keys that a task has stopped blocking. */
+  readonly releasedKeys: readonly QueueKey[];
 }
 
 // Reads what the apply script tells; scripts/lib/outcome.lua names the same fields.
@@ -73,6 +76,10 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
       ),
       contradictions: asArray(fields[6]).map(contradiction),
       settling: asArray(fields[7]).map(asText),
+      releasedKeys: asArray(fields[8]).map((item) => {
+        const [queue = "", key = ""] = asText(item).split("\0");
+        return { queue, key };
+      }),
     };
   });
 }

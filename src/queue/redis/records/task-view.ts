@@ -50,6 +50,7 @@ export function pendingTask(state: RunState): StoredPendingTask {
     backoff: definition.backoff,
     timeoutMs: definition.timeoutMs,
     requires: definition.requires,
+    concurrencyKey: definition.concurrencyKey,
     losses: state.losses,
     lapses: state.lapses,
     runAtMs: state.runAtMs,

@@ -60,6 +60,12 @@ end
 load(ids)
 --- @include "allow-oom.lua"
 if #entries > 0 then position.write(NOT_WHOLE, 0, position.index) end
+-- Older releases apply entries without maintaining the backlog index. backlog-lines.lua then rebuilds it.
+if (redis.call("SET", BACKLOG_APPLIED, ARGV[2], "GET") or "0") ~= ARGV[1] then
+  position.write(NOT_WHOLE, 0, position.index)
+  redis.call("UNLINK", BACKLOG)
+  redis.call("HSET", BACKLOG_REBUILD, "lane", "", "after", "-1")
+end
 for _, entry in ipairs(entries) do
   for _, command in ipairs(entry[3]) do transitions[command[1]](entry, command) end
   close_outcome(entry)

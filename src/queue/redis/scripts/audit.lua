@@ -5,10 +5,11 @@
 -- Returns  {applied entry as stored, contradictions, running}: contradictions as {id, text, id, text, …},
 --          running tasks as {id, worker, fence, changed, …}, the last two in decimal
 --- @include "options.lua"
+--- @include "backlog-index.lua"
 
 -- What is found, and what the sets and keys of deadlines, unique keys and dependencies must say of a
 -- task that has some.
-local applied_index = 0
+local applied_index, is_backlog_indexed = 0, false
 local found, running = {}, {}
 
 local function tell(id, text)
@@ -59,6 +60,16 @@ local function look_at_task(id, state)
   if status == PENDING and not redis.call("ZSCORE", LANES, state[LANE]) then
     tell(id, "is pending in the lane " .. state[LANE] .. ", which is not listed")
   end
+  if status == PENDING and is_backlog_indexed and not redis.call("ZSCORE", BACKLOG, backlog_member(id, state)) then
+    tell(id, "is missing in the set backlog")
+  end
+  local prefix = order_prefix(state)
+  if prefix then
+    local is_listed = redis.call("ZSCORE", KEY_ORDER, prefix .. place_of(state[SEQUENCE]) .. id) ~= false
+    if is_listed ~= blocks_key(state) then
+      tell(id, is_listed and "still blocks its key in the set key-order" or "is missing in the set key-order")
+    end
+  end
   if state[RESULT] == ELSEWHERE and redis.call("EXISTS", RESULT_OF .. id) == 0 then
     tell(id, "has lost its result")
   end
@@ -83,6 +94,8 @@ end
 
 local applied = redis.call("GET", APPLIED) or "0"
 applied_index = tonumber(string.match(applied, "^%-?%d+"))
+is_backlog_indexed = tonumber(redis.call("GET", BACKLOG_APPLIED)) == applied_index
+  and redis.call("EXISTS", BACKLOG_REBUILD) == 0
 
 local set = ARGV[1]
 for i = 2, #ARGV do

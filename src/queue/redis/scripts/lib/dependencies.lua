@@ -2,14 +2,22 @@
 -- leader; Settle then goes through those that wait, a bounded number for each entry.
 --- @include "outcome.lua"
 --- @include "options.lua"
+--- @include "backlog-index.lua"
 local function failure_of(awaited)
   local message = "the task " .. awaited .. ", which it waited for, did not complete"
   local name = "DependencyFailed"
   return "\10" .. string.char(#message) .. message .. "\18" .. string.char(#name) .. name
 end
 
+-- Reports that a task no longer blocks its key, so that the leader looks for the next head.
+local function release_key(entry, state)
+  local prefix = order_prefix(state)
+  if prefix then report(entry, OUTCOME.RELEASED_KEYS, prefix) end
+end
+
 -- Call it for each task that reaches its end.
 local function ended(entry, id, state)
+  release_key(entry, state)
   if not is_awaited(state) then return end
   redis.call("ZADD", SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)
   report(entry, OUTCOME.SETTLING, id)

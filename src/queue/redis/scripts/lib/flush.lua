@@ -2,6 +2,7 @@
 --- @include "working-set.lua"
 --- @include "options.lua"
 --- @include "counts.lua"
+--- @include "backlog-index.lua"
 
 -- Arguments of the commands that move tasks between sets, each made once for a batch.
 local lane_keys = {}
@@ -55,7 +56,17 @@ local function flush()
       end
       local key = index_of(state, now)
       add(adds.of(key), sequence, id)
-      if now == PENDING then lanes[key] = true end
+      if now == PENDING then
+        lanes[key] = true
+        add(adds.of(BACKLOG), "0", backlog_member(id, state))
+      elseif before == PENDING then
+        add(removes.of(BACKLOG), backlog_member(id, state))
+      end
+    end
+    local prefix = not (before == PENDING and now == RUNNING) and order_prefix(state)
+    if prefix then
+      local member = prefix .. place_of(sequence) .. id
+      if blocks_key(state) then add(adds.of(KEY_ORDER), "0", member) else add(removes.of(KEY_ORDER), member) end
     end
     if ENDED_INDEX[now] then
       add(adds.of(ENDED_INDEX[now]), time_text(state[FINISHED_AT]), id)

@@ -1,0 +1,11 @@
+-- Reads the heads of ordered keys.
+-- KEYS[1]  prefix of the mesh, see keys.lua
+-- ARGV     queue, key, queue, key, …
+-- Returns  the states of the heads that exist
+--- @include "backlog-seek.lua"
+local states = {}
+for i = 1, #ARGV, 2 do
+  local id = head_of(ARGV[i], ARGV[i + 1])
+  if id then states[#states + 1] = redis.call("GET", STATE .. id) end
+end
+return states

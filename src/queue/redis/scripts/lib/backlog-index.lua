@@ -1,0 +1,58 @@
+-- The scheduler's two indexes. Both are derived from task states and sorted lexicographically, so that
+-- one seek skips all tasks of a line or a key.
+--   BACKLOG    pending tasks:               <line> \0 <key> \0 <place>
+--   KEY_ORDER  tasks that block their key:  <queue> \0 <key> \0 <place>
+-- A line is "<priority>:<queue>", the type and the labels, joined by \1. None of these parts contains
+-- a control character. A place is the sequence, prefixed with its length, followed by the task ID.
+--- @include "state.lua"
+local TYPE_TAG, LABEL_TAG, KEY_TAG = 18, 74, 362 -- protobuf tags of TaskDefinition
+local ENCODED_KEY_TAG = "\234\2"
+
+-- Whether later tasks of an ordered key must wait for this one. A transition that makes it false
+-- must call release_key.
+local function blocks_key(state)
+  return not ENDED_INDEX[state[STATUS]]
+end
+
+local function place_of(sequence)
+  return string.char(64 + #sequence) .. sequence
+end
+
+-- Returns the line of a task, and its concurrency key or "". The stored definition is the only source
+-- that data of every release has. Its fields are varints or length-delimited, in number order.
+local function line_and_key(state)
+  if state.key then return state.line, state.key end
+  local bytes, byte = state[DEFINITION], string.byte
+  local last_tag = string.find(bytes, ENCODED_KEY_TAG, 1, true) and KEY_TAG or LABEL_TAG
+  local line, at, size = state[LANE], 1, #bytes
+  while at < size do
+    local tag, value, third = byte(bytes, at, at + 2)
+    if tag < 128 then at = at + 2 else tag, value, at = tag + (value - 1) * 128, third, at + 3 end
+    if tag > last_tag then break end
+    local part, scale = value, 128
+    while part >= 128 do
+      part = byte(bytes, at)
+      value, scale, at = value + (part - 1) * scale, scale * 128, at + 1
+    end
+    if tag == KEY_TAG then
+      state.line, state.key = line, string.sub(bytes, at, at + value - 1)
+      return line, state.key
+    elseif tag == TYPE_TAG or tag == LABEL_TAG then
+      line = line .. "\1" .. string.sub(bytes, at, at + value - 1)
+    end
+    if tag % 8 == 2 then at = at + value end
+  end
+  return line, ""
+end
+
+local function backlog_member(id, state)
+  local line, key = line_and_key(state)
+  return line .. "\0" .. key .. "\0" .. place_of(state[SEQUENCE]) .. id
+end
+
+-- Returns "<queue>\0<key>\0", or nil for a task without a key.
+local function order_prefix(state)
+  if not string.find(state[DEFINITION], ENCODED_KEY_TAG, 1, true) then return nil end
+  local _, key = line_and_key(state)
+  return key ~= "" and string.match(state[LANE], ":(.*)$") .. "\0" .. key .. "\0" or nil
+end
