@@ -142,6 +142,13 @@ export function handlersOf(node) {
       return null;
     },
 
+    /** Finishes immediately, unless its data is "poison": then it kills its process. */
+    risky: (/** @type {Task} */ task, /** @type {Context} */ context) => {
+      note("started", task, context);
+      if (task.data === "poison") process.kill(process.pid, "SIGKILL");
+      return null;
+    },
+
     /** Ends whatever it runs in. */
     exits: (/** @type {Task} */ task, /** @type {Context} */ context) => {
       note("started", task, context);

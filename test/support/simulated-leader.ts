@@ -8,7 +8,12 @@ import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
 import type { SubmitTaskRequest } from "../../src/gen/mesh/v1/task_service.js";
 import { LogClock } from "../../src/queue/log-time/log-clock.js";
 import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
-import { LEASE_HAD_RUN_OUT, type QueueChange } from "../../src/contract/worker-protocol.js";
+import {
+  LEASE_HAD_RUN_OUT,
+  type QueueChange,
+  isPrefetched,
+  type RunningTask,
+} from "../../src/contract/worker-protocol.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
 import type { Operated } from "../../src/queue/leader/operations.js";
 import { pendingAnswer, stepsOf } from "../../src/queue/state/operation-steps.js";
@@ -16,7 +21,7 @@ import { OperationTable } from "../../src/queue/state/operation-table.js";
 import { QueueTable } from "../../src/queue/state/queue-table.js";
 import { DefinitionCache } from "../../src/queue/state/definition-cache.js";
 import { ScheduleTable } from "../../src/queue/state/schedule-table.js";
-import { QueueLeader } from "../../src/queue/leader/leader.js";
+import { QueueLeader, type LeaderSettings } from "../../src/queue/leader/leader.js";
 import type { CommittedEntry } from "../../src/queue/state/committed-entry.js";
 import { FakeClocks } from "./fake-clocks.js";
 import { LimitsWatch } from "./limits-watch.js";
@@ -55,6 +60,8 @@ export class SimulatedLeader {
   readonly requests: SubmitTaskRequest[] = [];
   /** Every operation that was sent, in order. */
   readonly calls: { kind: NonNullable<Command["kind"]>; asked: Operation }[] = [];
+  /** Task ids, once for each time that they were prefetched. */
+  readonly prefetched: string[] = [];
   /** What must never happen, as it happened. */
   readonly wrong: string[] = [];
   readonly nodes = new Map<
@@ -78,6 +85,10 @@ export class SimulatedLeader {
   readonly #watch = new LimitsWatch(this.table, this.truth);
   readonly #definitions = new DefinitionCache(1_000_000);
   #open = 0;
+  /** What workers announce when they attach. If positive, the leader also knows their types as short. */
+  prefetch = 0;
+  /** Overrides for the next leader. */
+  settings: Partial<LeaderSettings> = {};
   /** The mesh version. */
   version = SPOKEN_VERSION;
   /** What workers believe of their leases: by worker, and by attempt. */
@@ -96,9 +107,13 @@ export class SimulatedLeader {
 
   attach(nodeId: string, concurrency = 2, leaseMs = this.nodes.get(nodeId)?.leaseMs): void {
     this.nodes.set(nodeId, { concurrency, attached: true, leaseMs });
-    this.leader.attach(
-      workerHello(nodeId, { concurrency, leaseMs, ...this.abilities.get(nodeId) }),
+    const { prefetch } = this;
+    const { hello, pace } = this.leader.attach(
+      workerHello(nodeId, { concurrency, leaseMs, prefetch, ...this.abilities.get(nodeId) }),
     );
+    for (const type of prefetch > 0 ? hello.types : []) {
+      while (pace.meanMs(type) === undefined) pace.took(type, 1, true);
+    }
     this.grant(nodeId);
   }
 
@@ -267,7 +282,9 @@ export class SimulatedLeader {
   /** The slots that the leader counts are never impossible. */
   checkSlots(): void {
     for (const { id, running, hello } of this.leader.workers.all()) {
-      if (running < 0 || running > hello.concurrency) this.wrong.push(`${id} runs ${running}`);
+      if (running < 0 || running > hello.concurrency + this.prefetch)
+        this.wrong.push(`${id} holds ${running}`);
+      if (this.table.busySlotsOf(id) > hello.concurrency) this.wrong.push(`${id} runs too many`);
     }
   }
 
@@ -341,6 +358,8 @@ export class SimulatedLeader {
     for (const change of changes) {
       if (change.kind === "submitted") this.#definitions.add([change.task]);
       this.#checkLease(change);
+      if (change.kind === "assigned" && isPrefetched(change.running))
+        this.#checkPrefetch(change.running);
     }
     leader?.committed(changes);
   }
@@ -357,6 +376,14 @@ export class SimulatedLeader {
     ) {
       this.wrong.push(`released ${key} within the lease of ${nodeId}`);
     }
+  }
+
+  #checkPrefetch({ assignment: { taskId, queue, losses, lapses } }: RunningTask): void {
+    this.prefetched.push(taskId);
+    const { concurrency, rate, perKey } = this.queues.limitsOf(queue);
+    const isLimited = concurrency > 0 || rate !== undefined || perKey !== undefined;
+    if (isLimited || this.queues.isPaused(queue) || losses + lapses > 0)
+      this.wrong.push(`prefetched ${taskId}`);
   }
 
   /** Stamps never go back, and stay with real time. */
@@ -399,6 +426,7 @@ export class SimulatedLeader {
         maxUnappliedBytes: 10_000_000,
         retention: { completed: KEPT, dead: KEPT, cancelled: KEPT },
         defaults: { maxAttempts: 3, backoff: BACKOFF, maxDataBytes: 1_000 },
+        ...this.settings,
       },
       startIndex,
       log,

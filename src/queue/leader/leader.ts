@@ -306,8 +306,10 @@ function createPendingSet(
 }
 
 function createCredit({ settings, version, now }: LeaderParts, gates: QueueGates): PrefetchCredit {
+  // A limit of one forbids a second run after a lost worker, which a prefetched task would get.
+  const mayRunAgain = Math.min(settings.losses.maxLosses, settings.losses.maxLapses) > 1;
   const isEnabled = (): boolean =>
-    settings.prefetch !== false && (version?.() ?? SPOKEN_VERSION) >= PREFETCH_SINCE;
+    settings.prefetch !== false && mayRunAgain && (version?.() ?? SPOKEN_VERSION) >= PREFETCH_SINCE;
   return new PrefetchCredit({ isEnabled, gates, now });
 }
 

@@ -104,7 +104,9 @@ function narrowing(
     for (const opening of openings) {
       const { worker, freeSlots } = opening;
       if (!takesQueue(worker, task.queue) || !fits(worker, task.type, task.requires)) continue;
-      opening.freeSlots = isAllowed ? Math.min(freeSlots, credit.roomFor(worker, task.type)) : 0;
+      opening.freeSlots = isAllowed
+        ? Math.min(freeSlots, credit.roomFor(worker, task.type, atMs))
+        : 0;
     }
   };
 }

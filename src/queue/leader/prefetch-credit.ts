@@ -17,6 +17,8 @@ const MAX_RUN_MS = 40;
 /** A slower commit is a stall, which says nothing about the next round trip. */
 const MAX_COMMIT_MS = 200;
 const COMMIT_WEIGHT = 0.1;
+/** A worker is assumed to manage this multiple of its observed rate, so that its credit can grow. */
+const GROWTH = 1.5;
 /** A task this close to its deadline could pass it while it waits. */
 const DEADLINE_MARGIN_MS = 2_000;
 const MAX_SUSPECTS = 20 * MAX_PREFETCH;
@@ -57,10 +59,14 @@ export class PrefetchCredit {
   }
 
   /** How many more tasks of this type the worker could start in time. Zero if the type is long or new to it. */
-  roomFor({ pace, hello, running }: Candidate, type: string): number {
-    const runMs = pace.meanMs(type) ?? Infinity;
+  roomFor(worker: Candidate, type: string, nowMs: number): number {
+    const runMs = worker.pace.meanMs(type) ?? Infinity;
     if (runMs > MAX_RUN_MS) return 0;
-    return Math.max(0, Math.floor(hello.concurrency * (1 + this.#horizonMs / runMs)) - running);
+    const horizonMs = this.#horizonMs;
+    // Synchronous handlers share one thread, so they finish far fewer tasks than their slots suggest.
+    const observedPerMs = this.#decayed(worker, nowMs).count / horizonMs;
+    const perMs = Math.min(worker.hello.concurrency / runMs, GROWTH * observedPerMs);
+    return Math.max(0, Math.ceil(perMs * (horizonMs + runMs)) - worker.running);
   }
 
   /** Whether the task may wait at a worker at all. */

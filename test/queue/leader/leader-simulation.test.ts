@@ -11,6 +11,7 @@ import { QueueError } from "../../../src/contract/errors.js";
 import { submission, turns } from "../../support/queue-fixtures.js";
 import { LEASE_MS, QUEUES, SimulatedLeader } from "../../support/simulated-leader.js";
 import { ENDED } from "../../support/task-states.js";
+import { UNSTARTED } from "../../../src/contract/worker-protocol.js";
 
 const DAY_MS = 86_400_000;
 const IDS = Array.from({ length: 400 }, (_, at) => ulid(at + 1));
@@ -26,6 +27,7 @@ const OUTCOMES = [
   failure(false),
   { $case: "handedBack", value: "no slot" } as const,
   { $case: "handedBack", value: "restarted" } as const,
+  { $case: "handedBack", value: UNSTARTED } as const,
 ];
 
 type Step = (leader: SimulatedLeader, next: () => string) => void | Promise<void>;
@@ -89,7 +91,19 @@ const steps = (weight: number, arbitrary: fc.Arbitrary<Step>) => ({ weight, arbi
 const always = (step: Step) => fc.constant(step);
 const node = fc.constantFrom("n1", "n2");
 
+/** Workers finish a run of tasks, which earns them prefetch credit for the steps that follow. */
+const busyStretch = queue.map((name): Step => async (leader, next) => {
+  for (let sent = 0; sent < 16; sent += 1) leader.submit(submission({ id: next(), queue: name }));
+  for (let round = 0; round < 6; round += 1) {
+    leader.report(0);
+    leader.report(1);
+    await turns(4);
+    leader.commit(4);
+  }
+});
+
 const step = fc.oneof(
+  steps(2, busyStretch),
   steps(6, submit),
   steps(1, resend),
   steps(
@@ -210,8 +224,9 @@ const step = fc.oneof(
   ),
 );
 
-async function run(chosen: readonly Step[]): Promise<SimulatedLeader> {
+async function run(chosen: readonly Step[], prefetch: number): Promise<SimulatedLeader> {
   const leader = new SimulatedLeader();
+  leader.prefetch = prefetch;
   let used = 0;
   const next = (): string => IDS[used++] ?? ulid();
   leader.abilities.set("n1", { types: ["process", "slow"], labels: ["gpu"] });
@@ -235,13 +250,16 @@ describe("a leader's leader", () => {
   });
 
   test("ends every acknowledged task, runs none twice, and answers every call", async () => {
+    let prefetched = 0;
     await fc.assert(
       fc.asyncProperty(
         fc.array(step, { minLength: 10, maxLength: 60, size: "max" }),
-        async (chosen) => {
+        fc.constantFrom(0, 3, 3),
+        async (chosen, prefetch) => {
           // What a failed run left behind is not this one's.
           vi.clearAllTimers();
-          const leader = await run(chosen);
+          const leader = await run(chosen, prefetch);
+          prefetched += leader.prefetched.length;
 
           const unfinished = [...leader.truth.tasks].filter(([, { status }]) => !ENDED.has(status));
           expect(leader.wrong).toEqual([]);
@@ -253,6 +271,7 @@ describe("a leader's leader", () => {
       ),
       { numRuns: 250, seed: 1 },
     );
+    expect(prefetched).toBeGreaterThan(50);
   });
 
   describe("that is elected while reads come from a server that is behind", () => {

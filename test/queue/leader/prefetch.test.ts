@@ -1,0 +1,252 @@
+// The leader's side of prefetch: who gets credit for which tasks, and when a recall is complete.
+import { ulid } from "ulid";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import { PREFETCH_PERMIT_MS, startedBy, UNSTARTED } from "../../../src/contract/worker-protocol.js";
+import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
+import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js";
+import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
+import { PREFETCH_SINCE } from "../../../src/queue/state/mesh-version.js";
+import { submission, turns, workerHello } from "../../support/queue-fixtures.js";
+import { SimulatedLeader } from "../../support/simulated-leader.js";
+
+const CREDIT = 3;
+const ONE_AT_A_TIME = { concurrency: 1, rate: undefined, weight: 1 };
+let mesh: SimulatedLeader;
+
+beforeEach(() => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
+  mesh = new SimulatedLeader();
+  mesh.prefetch = CREDIT;
+});
+afterEach(async () => {
+  await mesh.close();
+  vi.useRealTimers();
+  expect(mesh.wrong).toEqual([]);
+});
+
+async function commit(): Promise<void> {
+  for (let round = 0; round < 6; round += 1) {
+    await turns(10);
+    mesh.commit(10);
+  }
+}
+
+async function submit(count: number, more: Partial<SubmitTaskRequest> = {}): Promise<string[]> {
+  const ids = Array.from({ length: count }, () => ulid());
+  for (const id of ids) mesh.submit(submission({ id, queue: "a", ...more }));
+  await commit();
+  return ids;
+}
+
+async function finish(count: number): Promise<void> {
+  for (let done = 0; done < count; done += 1) {
+    mesh.report(0);
+    await commit();
+  }
+}
+
+/** A worker with one slot that has finished five tasks of a backlog. Returns the others. */
+async function busyWorker(left = 15, more: Partial<SubmitTaskRequest> = {}): Promise<string[]> {
+  mesh.attach("n1", 1);
+  await commit();
+  const ids = await submit(5 + left, more);
+  await finish(5);
+  return ids.slice(5);
+}
+
+const held = (nodeId = "n1"): string[] =>
+  Array.from(mesh.table.ofNode(nodeId), ({ assignment }) => assignment.taskId);
+
+describe("credit", () => {
+  test("grows to the worker's maximum, and only one task counts as running", async () => {
+    const ids = await busyWorker();
+
+    expect(held()).toEqual(ids.slice(0, 1 + CREDIT));
+    expect(mesh.table.busySlotsOf("n1")).toBe(1);
+  });
+
+  test.each<[string, () => unknown, Partial<SubmitTaskRequest>?]>([
+    ["a worker that does not announce it", () => (mesh.prefetch = 0)],
+    ["an older mesh version", () => (mesh.version = PREFETCH_SINCE - 1)],
+    ["a concurrency limit", () => mesh.limit("a", { ...ONE_AT_A_TIME, concurrency: 50 })],
+    [
+      "a rate limit",
+      () =>
+        mesh.limit("a", { concurrency: 0, weight: 1, rate: { count: 99, perMs: 1, burst: 99 } }),
+    ],
+    ["a close deadline", () => undefined, { deadlineMs: 1_000 }],
+  ])("is zero with %s", async (_, prepare, more) => {
+    prepare();
+    const ids = await busyWorker(15, more);
+
+    expect(held()).toEqual(ids.slice(0, 1));
+    expect(mesh.prefetched).toEqual([]);
+  });
+
+  test.each([
+    { prefetch: false },
+    { losses: { maxLosses: 1, maxLapses: 9, delayMs: 0, maxDelayMs: 0 } },
+  ])("is zero with the settings %j", async (settings) => {
+    mesh.settings = settings;
+    await mesh.changeLeader(0);
+
+    await busyWorker();
+
+    expect(held()).toHaveLength(1);
+  });
+
+  test("is zero for a worker that finishes too few tasks to need all its slots", async () => {
+    mesh.attach("n1", 6);
+    await commit();
+    await submit(20);
+
+    await finish(3);
+
+    expect(held()).toHaveLength(6);
+  });
+
+  test("is used only after every free slot", async () => {
+    await busyWorker(1);
+    mesh.attach("n2", 2);
+
+    const ids = await submit(3);
+
+    expect(held("n2")).toEqual(ids.slice(0, 2));
+    expect(held().at(-1)).toBe(ids[2]);
+  });
+
+  test("expires when the worker stops finishing tasks", async () => {
+    await busyWorker(1);
+    await mesh.pass(500);
+
+    await submit(3);
+
+    expect(held()).toHaveLength(1);
+  });
+
+  test("goes to an urgent task first", async () => {
+    await busyWorker();
+    const [urgent] = await submit(1, { priority: 9 });
+
+    await finish(1);
+
+    expect(held().at(-1)).toBe(urgent);
+  });
+
+  test.each([
+    ["a long type", { type: "long" }],
+    ["a type that has not been measured", { type: "new" }],
+    ["a limited queue", { queue: "b" }],
+  ])("does not starve an urgent task of %s, which gets a real slot", async (_, more) => {
+    await busyWorker();
+    mesh.limit("b", ONE_AT_A_TIME);
+    const types = [...workerHello("n1").types, "long", "new"];
+    const { pace } = mesh.leader.attach(
+      workerHello("n1", { concurrency: 1, prefetch: CREDIT, types }),
+    );
+    while (pace.meanMs("long") === undefined) pace.took("long", 500, true);
+    mesh.grant("n1");
+    const [urgent] = await submit(1, { priority: 9, ...more });
+
+    await finish(1 + CREDIT);
+
+    expect(held()[0]).toBe(urgent);
+    expect(mesh.prefetched).not.toContain(urgent);
+  });
+});
+
+test("returned tasks keep their place, and count as neither attempts nor starts", async () => {
+  const ids = await busyWorker(4);
+
+  for (const at of [1, 2, 3]) mesh.report(at, { $case: "handedBack", value: UNSTARTED });
+  await commit();
+  expect(held()).toEqual(ids.slice(0, 1));
+  await finish(4);
+
+  const table = new AssignmentTable();
+  const changes = mesh.entries.flatMap(({ index, batch }) =>
+    batch ? table.apply(index, batch) : [],
+  );
+  const starts = changes.flatMap((change) => startedBy(change)?.assignment ?? []).slice(5);
+  expect(starts.map(({ taskId, attempt }) => [taskId, attempt])).toEqual(ids.map((id) => [id, 1]));
+});
+
+test("a crash is not charged to prefetched tasks, but their next one is", async () => {
+  const ids = await busyWorker();
+  const crash = async (): Promise<AttemptOutcome[]> => {
+    const before = mesh.entries.length;
+    mesh.leader.attempts.releaseCrashed("n1");
+    await commit();
+    return mesh.entries
+      .slice(before)
+      .flatMap(({ batch }) => batch?.commands ?? [])
+      .flatMap(({ kind }) => (kind?.$case === "release" ? kind.value.releases : []))
+      .map(({ reason }) => reason);
+  };
+
+  expect(await crash()).toEqual(Array(1 + CREDIT).fill(AttemptOutcome.HANDED_BACK));
+  await finish(1);
+
+  expect(held()).toEqual([ids[1]]);
+  expect(await crash()).toEqual([AttemptOutcome.LOST]);
+});
+
+describe.each(["pause", "limit", "cancel"])("the recall after a %s", (call) => {
+  /** Commits the call. The returned function starts to wait for its recall at the current leader. */
+  async function change(): Promise<() => { outcome: string }> {
+    const [, , id = ""] = await busyWorker();
+    await mesh.pass(2_000);
+    if (call === "pause") mesh.pause("a", true);
+    else if (call === "limit") mesh.limit("a", ONE_AT_A_TIME);
+    else mesh.cancel(id);
+    await commit();
+    const index = mesh.entries.length;
+    return () => {
+      const { recall } = mesh.leader;
+      const state = { outcome: "waiting" };
+      (call === "cancel" ? recall.ofCancelled([id], index) : recall.ofQueue("a")).then(
+        () => (state.outcome = "complete"),
+        () => (state.outcome = "interrupted"),
+      );
+      return state;
+    };
+  }
+
+  test("completes when the worker confirms it", async () => {
+    const state = (await change())();
+    const { recall } = mesh.leader;
+
+    recall.confirmed("n1", recall.index - 1);
+    recall.confirmed("n2", recall.index);
+    await turns(2);
+    expect(state.outcome).toBe("waiting");
+
+    recall.confirmed("n1", recall.index);
+    await turns(2);
+    expect(state.outcome).toBe("complete");
+  });
+
+  test("outlasts the permit of a frozen worker", async () => {
+    const state = (await change())();
+
+    await mesh.pass(PREFETCH_PERMIT_MS);
+    expect(state.outcome).toBe("waiting");
+    await mesh.pass(PREFETCH_PERMIT_MS / 2);
+    expect(state.outcome).toBe("complete");
+  });
+
+  test("outlasts the permits of the previous leader", async () => {
+    const wait = await change();
+    const first = wait();
+    const recalled = mesh.leader.recall.index;
+
+    await mesh.changeLeader(0);
+    const second = wait();
+
+    await mesh.pass(1.5 * PREFETCH_PERMIT_MS);
+    expect([first.outcome, second.outcome]).toEqual(["interrupted", "waiting"]);
+    expect(mesh.leader.recall.index).toBeGreaterThanOrEqual(recalled);
+    await mesh.pass(PREFETCH_PERMIT_MS);
+    expect(second.outcome).toBe("complete");
+  });
+});

@@ -1,0 +1,244 @@
+// The worker's side of prefetch, on a fake clock.
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import {
+  PREFETCH_PERMIT_MS,
+  PREFETCH_WAIT_MS,
+  UNSTARTED,
+} from "../../src/contract/worker-protocol.js";
+import { TaskDefinition } from "../../src/gen/mesh/v1/task.js";
+import { HandlerRunner } from "../../src/sdk/worker/handler-runner.js";
+import type { ToApplication } from "../../src/sdk/worker/messages.js";
+import { ApplicationPlace } from "../../src/sdk/worker/thread/application-place.js";
+import { AwaitingTasks } from "../../src/worker/agent/awaiting-tasks.js";
+import { MAX_PREFETCH_LENGTH, PrefetchPermit } from "../../src/worker/agent/prefetch-permit.js";
+import type { TaskHandler } from "../../src/worker/attempts/handler.js";
+import { NOWHERE } from "../../src/worker/attempts/handler-place.js";
+import { machineMs } from "../../src/worker/protocol/machine-clock.js";
+import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
+import { runningTask } from "../support/queue-fixtures.js";
+import { assignmentOf, type Bench, benchWith, deferred, registryOfUser, turns } from "./support.js";
+
+let started: string[];
+/** Messages that the handlers' thread has not read; undefined while it is responsive. */
+let unread: (() => void)[] | undefined;
+
+beforeEach(() => {
+  vi.useFakeTimers({
+    toFake: [
+      "setTimeout",
+      "clearTimeout",
+      "setInterval",
+      "clearInterval",
+      "Date",
+      "hrtime",
+      "performance",
+    ],
+  });
+  started = [];
+  unread = undefined;
+});
+afterEach(() => {
+  vi.useRealTimers();
+});
+
+async function pass(ms: number): Promise<void> {
+  await turns(10);
+  await vi.advanceTimersByTimeAsync(ms);
+  await turns(10);
+}
+
+const sleep: TaskHandler = ({ id, data }) => {
+  started.push(id);
+  return new Promise((resolve) => {
+    setTimeout(resolve, Number(data));
+  });
+};
+
+const nodeWorker = (): Bench => benchWith({ sleep }, { slots: 1 });
+
+function sdkWorker(): Bench {
+  const cell = new SharedCell();
+  const read = (message: ToApplication): void => {
+    if (message.kind === "assign") runner.assign(message);
+    else if (message.kind === "cancel") runner.cancel(message);
+    else runner.resume();
+  };
+  const host = new ApplicationPlace((batch) => {
+    if (unread === undefined) batch.forEach(read);
+    else unread.push(() => batch.forEach(read));
+  }, cell);
+  const runner = new HandlerRunner({
+    handlers: new Map([["sleep", sleep]]),
+    lease: { isHeld: true },
+    slots: 1,
+    cell,
+    send: (batch) => {
+      for (const message of batch) if (message.kind !== "stop") host.take(message);
+    },
+  });
+  const handlers = registryOfUser([["sleep", { thread: false }]]);
+  return benchWith(
+    {},
+    { slots: 1, hostEnforcesSlots: true, handlers, places: { host, thread: NOWHERE } },
+  );
+}
+
+const direct = (taskId: string, ms: number, timeoutMs = 0) =>
+  assignmentOf("sleep", { taskId, dataJson: String(ms), timeoutMs });
+const prefetched = (taskId: string, ms: number, timeoutMs = 0) => ({
+  ...direct(taskId, ms, timeoutMs),
+  startByMs: machineMs() + PREFETCH_WAIT_MS,
+});
+const returned = ({ reports }: Pick<Bench, "reports">): string[] =>
+  reports.filter(({ outcome }) => outcome?.value === UNSTARTED).map(({ taskId }) => taskId);
+
+describe.each([
+  ["a node", nodeWorker],
+  ["the SDK", sdkWorker],
+])("a prefetched task in %s", (_, create) => {
+  test.each([0, 30])(
+    "waits for a slot, and is timed from its start (timeout %i)",
+    async (timeoutMs) => {
+      const { executor, reports } = create();
+      executor.run(direct("a", 80));
+      executor.run(prefetched("b", 20, timeoutMs));
+
+      await pass(79);
+      expect(started).toEqual(["a"]);
+      await pass(1);
+      await pass(20);
+
+      expect(reports[1]).toMatchObject({
+        startedAtMs: Date.now() - 20,
+        finishedAtMs: Date.now(),
+        outcome: { $case: "result" },
+      });
+    },
+  );
+
+  test("is returned at its limit, with the tasks that would overtake it", async () => {
+    const { executor, reports } = create();
+    executor.run(direct("a", PREFETCH_WAIT_MS + 10));
+    executor.run(prefetched("b", 1));
+    await pass(PREFETCH_WAIT_MS / 2);
+    executor.run(prefetched("c", 1));
+
+    await pass(PREFETCH_WAIT_MS / 2);
+    expect(returned({ reports })).toEqual(["b", "c"]);
+    await pass(10);
+    expect(started).toEqual(["a"]);
+  });
+
+  test("does not start after a freeze, even before any timer has fired", async () => {
+    const { executor, reports } = create();
+    executor.run({ ...direct("a", 1), startByMs: machineMs() });
+    executor.run(prefetched("b", 1));
+    executor.run(direct("c", 1));
+
+    await pass(1);
+
+    expect(returned({ reports })).toEqual(["a", "b"]);
+    expect(started).toEqual(["c"]);
+  });
+
+  test("takes the slot of a task that timed out, unless it was cancelled", async () => {
+    const { executor } = create();
+    const cancelled = prefetched("b", 1);
+    for (const task of [direct("a", 500, 10), cancelled, prefetched("c", 1)]) executor.run(task);
+    await pass(5);
+
+    executor.abort("b", cancelled.fence, "cancelled");
+    await pass(5);
+
+    expect(started).toEqual(["a", "c"]);
+  });
+});
+
+test("prefetched tasks are returned in time while the handlers' thread is blocked", async () => {
+  const { executor, reports } = sdkWorker();
+  unread = [];
+  executor.run(direct("a", 1));
+  executor.run(prefetched("b", 1));
+
+  await pass(PREFETCH_WAIT_MS);
+  expect(returned({ reports })).toEqual(["b"]);
+
+  for (const read of unread) read();
+  await pass(10);
+  expect(started).toEqual(["a"]);
+});
+
+describe("a permit", () => {
+  let permit: PrefetchPermit;
+  beforeEach(() => {
+    permit = new PrefetchPermit();
+    permit.granted(5, 0);
+  });
+
+  test("allows no start after it expires", () => {
+    expect(permit.accept(6, 1, 0)).toBe(PREFETCH_WAIT_MS);
+    expect(permit.accept(6, 1, PREFETCH_PERMIT_MS - 1)).toBe(PREFETCH_PERMIT_MS);
+    expect(permit.accept(6, 1, PREFETCH_PERMIT_MS)).toBeUndefined();
+  });
+
+  test("confirms a recall only when accepted tasks can no longer start", () => {
+    permit.accept(6, 1, 0);
+    permit.granted(7, 10);
+    permit.granted(5, 20);
+
+    expect(permit.accept(7, 1, 30)).toBeUndefined();
+    expect(permit.accept(8, 1, 30)).toBeDefined();
+    expect(permit.recalledIndex(PREFETCH_WAIT_MS - 1)).toBeLessThan(6);
+    expect(permit.recalledIndex(PREFETCH_WAIT_MS)).toBe(7);
+  });
+
+  test("limits the size of waiting payloads", () => {
+    expect(permit.accept(6, MAX_PREFETCH_LENGTH, 0)).toBeDefined();
+    expect(permit.accept(6, 1, 1)).toBeUndefined();
+    expect(permit.accept(6, 1, PREFETCH_WAIT_MS)).toBeDefined();
+  });
+
+  test("rejects tasks that were assigned before a return reached the log", () => {
+    permit.returned({ taskId: "a", fence: 6 });
+    permit.logReached(7, () => true);
+    expect(permit.accept(7, 1, 0)).toBeUndefined();
+
+    permit.logReached(9, () => false);
+    expect(permit.accept(8, 1, 0)).toBeUndefined();
+    expect(permit.accept(9, 1, 0)).toBeDefined();
+  });
+});
+
+describe("tasks whose definitions are in Redis", () => {
+  const definition = TaskDefinition.decode(new Uint8Array());
+
+  /** Only "cached" is in the log, and Redis returns one definition per read. */
+  function awaiting(isAvailable: Promise<unknown>): string[] {
+    const handedBack: string[] = [];
+    const tasks = new AwaitingTasks({
+      definitions: new Map([["cached", definition]]),
+      fetchDefinitions: ([id = ""]) => isAvailable.then(() => new Map([[id, definition]])),
+      holdsLease: () => true,
+      start: ({ assignment }) => started.push(assignment.taskId),
+      handBack: ({ assignment }) => handedBack.push(assignment.taskId),
+      logger: { debug: () => undefined },
+    });
+    for (const id of ["a", "b", "cached"]) {
+      tasks.add(runningTask(id, 1, id === "a" ? {} : { behindSlots: 1 }));
+      tasks.startAll();
+    }
+    return handedBack;
+  }
+
+  test("start in order, without a pause between reads", async () => {
+    awaiting(Promise.resolve());
+    await turns();
+    expect(started).toEqual(["a", "b", "cached"]);
+  });
+
+  test("are returned if they were prefetched and Redis does not respond", async () => {
+    const handedBack = awaiting(deferred().promise);
+    await pass(PREFETCH_WAIT_MS);
+    expect(handedBack).toEqual(["b", "cached"]);
+  });
+});
