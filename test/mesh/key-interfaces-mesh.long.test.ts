@@ -1,7 +1,8 @@
 // Concurrency keys and per-key limits through HTTP, the SDK and the CLI.
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { z } from "zod";
 import type { QueueJson } from "../../src/contract/resources/queue.js";
-import { type Client, connect } from "../../src/sdk/client/index.js";
+import { type Client, connect, defineTasks, task as taskType } from "../../src/sdk/client/index.js";
 import { createWorker } from "../../src/sdk/worker/index.js";
 import { buildCli, cli, type Ended } from "../cli/built-cli.js";
 import { MeshProcess } from "../support/mesh-process.js";
@@ -117,13 +118,32 @@ test("lists and bulk actions match one key exactly", async () => {
   expect(await listedKeys({ queue, status: "cancelled" })).toEqual(["a", "a"]);
 });
 
+test("schema validation does not reorder the tasks of a key", async () => {
+  const data = z.string().refine((text) => Promise.resolve(text !== "invalid"));
+  const tasks = defineTasks({ process: taskType({ data }), sleep: taskType<{ ms: number }>() });
+  const typed = await connect({ nodes, tasks, timeoutMs: 20_000 });
+  onTestFinished(() => typed.close());
+  const options = { concurrencyKey: "typed" };
+
+  await typed.submitMany([
+    { type: "process", data: "first", ...options },
+    { type: "process", data: "invalid", ...options },
+    { type: "sleep", data: { ms: 0 }, ...options },
+  ]);
+
+  await expect.poll(() => listedKeys(options)).toHaveLength(2);
+  expect(await mesh.http.expectOk("GET", "/tasks?concurrencyKey=typed&order=oldest")).toMatchObject(
+    { tasks: [{ type: "process" }, { type: "sleep" }] },
+  );
+});
+
 test("a handler sees the key of a submitted or scheduled task", async () => {
   const seen = new Set<string | undefined>();
   const worker = createWorker({
     nodes,
     handlers: { keyed: (task) => void seen.add(task.concurrencyKey) },
   });
-  onTestFinished(async () => void (await worker.stop()));
+  onTestFinished(() => worker.stop());
   await worker.start();
 
   await client.submit("keyed", null);

@@ -27,6 +27,7 @@ import { Schedules } from "./schedules.js";
 import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
 import { type Task, taskFrom } from "../../contract/task-types/task.js";
 import { TaskChanges, type WatchFilter } from "./task-changes.js";
+import { KeyOrder } from "./key-order.js";
 import { selectionOf, type TaskFilter } from "./task-filter.js";
 import { present } from "../../rpc/calls/answers.js";
 
@@ -62,6 +63,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   readonly queues: Queues;
   readonly #mesh: MeshClient;
   readonly #calls: OpenCalls;
+  readonly #keyOrder = new KeyOrder();
   readonly #types: Types | undefined;
   readonly #stop: () => void;
 
@@ -89,15 +91,25 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     options: SubmitOptions = {},
     call: CallOptions = {},
   ): Promise<TaskHandle<ResultOf<Types[Name]>>> {
-    const answer = await this.#calls.run(
-      call,
-      async (open) => {
-        const text = await dataTextOf(data, this.#types?.[type]);
-        return this.#mesh.submit(submissionOf(type, text, options), open);
-      },
-      "the task may or may not have been accepted",
-    );
-    return this.#handleOf(type, answer);
+    const key = this.#types !== undefined && isObject(options) ? options.concurrencyKey : undefined;
+    const turn = typeof key === "string" ? this.#keyOrder.take(key) : undefined;
+    try {
+      const answer = await this.#calls.run(
+        call,
+        async (open) => {
+          const text = await dataTextOf(data, this.#types?.[type]);
+          const request = submissionOf(type, text, options);
+          if (turn !== undefined) await turn.ready;
+          const response = this.#mesh.submit(request, open);
+          turn?.release();
+          return response;
+        },
+        "the task may or may not have been accepted",
+      );
+      return this.#handleOf(type, answer);
+    } finally {
+      turn?.release();
+    }
   }
 
   /**

@@ -1,0 +1,24 @@
+// Keeps the submissions of a concurrency key in call order while their data is validated, which is
+// asynchronous and takes longer for some task types than for others.
+
+export interface Turn {
+  /** Resolves once every earlier submission of the key has been released. */
+  readonly ready: Promise<void> | undefined;
+  /** Call this when the submission is queued for sending or has failed. Repeated calls do nothing. */
+  readonly release: () => void;
+}
+
+export class KeyOrder {
+  readonly #lastByKey = new Map<string, Promise<void>>();
+
+  take(key: string): Turn {
+    const ready = this.#lastByKey.get(key);
+    let release = (): void => undefined;
+    const released = new Promise<void>((resolve) => (release = resolve));
+    const last: Promise<void> = Promise.all([ready, released]).then(() => {
+      if (this.#lastByKey.get(key) === last) this.#lastByKey.delete(key);
+    });
+    this.#lastByKey.set(key, last);
+    return { ready, release };
+  }
+}
