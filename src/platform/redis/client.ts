@@ -7,6 +7,10 @@ import type { HostPort } from "../../contract/input/host-port.js";
 import type { Credentials, RedisEndpoint, RedisTlsFiles, SentinelGroup } from "./endpoint.js";
 import { selectFailureOf } from "./error-reply.js";
 
+// ioredis subclasses String, which leaves String.prototype in V8's dictionary mode. Optimized code then
+// looks up every string method at run time. Enumerating an object that inherits from it restores fast mode.
+for (const _ in Object.create(String.prototype)) break;
+
 export type ClientOptions = Omit<RedisOptions, "replyMapping">;
 
 /**
