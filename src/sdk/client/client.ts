@@ -13,13 +13,14 @@ import type {
 } from "../../contract/task-types/index.js";
 import { endOf, TaskHandle } from "./task-handle.js";
 import {
+  errorFrom,
   invalidField,
   RefusedError,
   TaskFailedError,
   TaskmeshError,
 } from "../../rpc/calls/client-errors.js";
 import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-bounds.js";
-import type { CallOptions, OpenCalls } from "./open-calls.js";
+import type { CallOptions, OpenCall, OpenCalls } from "./open-calls.js";
 import { isArray, isObject, requireText } from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
 import { Queues } from "./queues.js";
@@ -27,11 +28,13 @@ import { Schedules } from "./schedules.js";
 import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
 import { type Task, taskFrom } from "../../contract/task-types/task.js";
 import { TaskChanges, type WatchFilter } from "./task-changes.js";
-import { KeyOrder } from "./key-order.js";
+import { KeyOrder, type Turn } from "./key-order.js";
 import { selectionOf, type TaskFilter } from "./task-filter.js";
 import { present } from "../../rpc/calls/answers.js";
 
 type NameOf<Types extends TaskTypes> = keyof Types & string;
+
+const LATE_SUBMISSION = "the task may or may not have been accepted";
 
 /** One task in a `submitMany` call. */
 export type Submission<Types extends TaskTypes> = {
@@ -91,22 +94,13 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     options: SubmitOptions = {},
     call: CallOptions = {},
   ): Promise<TaskHandle<ResultOf<Types[Name]>>> {
-    const key = this.#types !== undefined && isObject(options) ? options.concurrencyKey : undefined;
-    const turn = typeof key === "string" ? this.#keyOrder.take(key) : undefined;
+    const turn = this.#takeTurn(options);
     try {
-      const answer = await this.#calls.run(
+      return await this.#calls.run(
         call,
-        async (open) => {
-          const text = await dataTextOf(data, this.#types?.[type]);
-          const request = submissionOf(type, text, options);
-          if (turn !== undefined) await turn.ready;
-          const response = this.#mesh.submit(request, open);
-          turn?.release();
-          return response;
-        },
-        "the task may or may not have been accepted",
+        (open) => this.#send(type, data, options, open, turn),
+        LATE_SUBMISSION,
       );
-      return this.#handleOf(type, answer);
     } finally {
       turn?.release();
     }
@@ -125,7 +119,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const outcomes: SubmissionOutcome[] = [];
     for (let from = 0; from < tasks.length; from += MAX_SUBMITTED_TOGETHER) {
       const together = tasks.slice(from, from + MAX_SUBMITTED_TOGETHER);
-      outcomes.push(...(await Promise.all(together.map((task) => this.#outcomeOf(task, call)))));
+      outcomes.push(...(await this.#submitTogether(together, call)));
     }
     return outcomes;
   }
@@ -222,14 +216,56 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     return new TaskHandle(id, created, (call) => this.#resultOf(type, id, call));
   }
 
-  async #outcomeOf(task: Submission<Types>, call: CallOptions): Promise<SubmissionOutcome> {
+  #takeTurn(options: SubmitOptions): Turn | undefined {
+    const key = this.#types !== undefined && isObject(options) ? options.concurrencyKey : undefined;
+    return typeof key === "string" ? this.#keyOrder.take(key) : undefined;
+  }
+
+  async #send<Name extends NameOf<Types>>(
+    type: Name,
+    data: unknown,
+    options: SubmitOptions,
+    open: OpenCall,
+    turn: Turn | undefined,
+  ): Promise<TaskHandle<ResultOf<Types[Name]>>> {
+    const request = submissionOf(type, await dataTextOf(data, this.#types?.[type]), options);
+    if (turn !== undefined) await turn.ready;
+    const response = this.#mesh.submit(request, open);
+    turn?.release();
+    return this.#handleOf(type, await response);
+  }
+
+  /** The tasks share one timer. Those acknowledged before it expires keep their handles. */
+  async #submitTogether(
+    tasks: readonly Submission<Types>[],
+    call: CallOptions,
+  ): Promise<SubmissionOutcome[]> {
+    const settled = tasks.map((): SubmissionOutcome | undefined => undefined);
+    const turns = tasks.map((task) => this.#takeTurn(task));
+    const submitOne = async (
+      task: Submission<Types>,
+      at: number,
+      open: OpenCall,
+    ): Promise<SubmissionOutcome> => {
+      try {
+        if (!isObject(task)) throw invalidField("task", "must be an object with type and data");
+        const { type, data, ...options } = task;
+        return (settled[at] = { handle: await this.#send(type, data, options, open, turns[at]) });
+      } catch (error) {
+        turns[at]?.release();
+        return (settled[at] = failedOutcome(error));
+      }
+    };
     try {
-      if (!isObject(task)) throw invalidField("task", "must be an object with type and data");
-      const { type, data, ...options } = task;
-      return { handle: await this.submit(type, data, options, call) };
+      return await this.#calls.run(
+        call,
+        (open) => Promise.all(tasks.map((task, at) => submitOne(task, at, open))),
+        LATE_SUBMISSION,
+      );
     } catch (error) {
-      if (error instanceof TaskmeshError) return { error };
-      throw error;
+      for (const turn of turns) turn?.release();
+      const failed = failedOutcome(error);
+      return settled.map((outcome) => outcome ?? failed);
     }
   }
 
@@ -262,4 +298,11 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const field = checked.path === "" ? "result" : `result.${checked.path}`;
     throw invalidField(field, `of task ${id} does not match its schema: ${checked.message}`);
   }
+}
+
+/** Rethrows anything that is not the outcome of a task, such as the caller's abort reason. */
+function failedOutcome(thrown: unknown): SubmissionOutcome {
+  const error = errorFrom(thrown);
+  if (error instanceof TaskmeshError) return { error };
+  throw error;
 }

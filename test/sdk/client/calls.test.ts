@@ -155,6 +155,20 @@ describe("submissions at the same time", () => {
     expect(bad?.error?.message).toContain("start a worker that handles the type");
   });
 
+  test("keep the outcomes that were known when their call timed out", async () => {
+    nodeAt(0).behaviour = "hang";
+
+    const outcomes = await client.submitMany(
+      [
+        { type: "note", data: 1 },
+        { type: "note", data: 1, maxAttempts: -1 },
+      ],
+      { timeoutMs: 20 },
+    );
+
+    expect(outcomes.map(({ error }) => error?.code)).toEqual(["timed_out", "invalid_field"]);
+  });
+
   test("are not held up by one that cannot be encoded", async () => {
     const good = client.submit("note", 1);
     const bad = client.submit("note", 1, { priority: "urgent" as "high" });

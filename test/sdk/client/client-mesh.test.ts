@@ -44,6 +44,19 @@ describe("a task", () => {
     expect(await client.wait(handle.id)).toMatchObject({ status: "completed", result });
   });
 
+  test.each([255, 256, 510, 511, 50_000])(
+    "keeps a payload of %i two-byte characters",
+    async (size) => {
+      const data = "é".repeat(size);
+      const { id } = await client.submit("process", data, { queue: "sizes" });
+
+      expect(await client.wait(id)).toMatchObject({
+        data,
+        result: { output: `Processed: ${data}` },
+      });
+    },
+  );
+
   test("looks as it does over HTTP", async () => {
     const { id } = await client.submit("process", "hi", { queue: "looks", priority: "high" });
     const seen = await client.wait(id);
