@@ -5,12 +5,15 @@ import { constants, type NodeGCPerformanceDetail, PerformanceObserver } from "no
 import { getHeapStatistics, setFlagsFromString } from "node:v8";
 
 /** Growth between full collections. A fixed percentage would multiply the memory of a large heap. */
-const HEADROOM_BYTES = 64 * 1024 * 1024;
+const HEADROOM_BYTES = 48 * 1024 * 1024;
 /** V8's own choice when memory is scarce. */
 const MIN_GROWTH_PERCENT = 30;
+/** The percentage applies to the live size at the next collection, which can be much larger. */
+const MAX_GROWTH_PERCENT = 150;
 
-export function growthPercent(liveBytes: number): number {
-  return Math.max(MIN_GROWTH_PERCENT, Math.round((100 * HEADROOM_BYTES) / liveBytes));
+function growthPercent(liveBytes: number): number {
+  const percent = Math.round((100 * HEADROOM_BYTES) / liveBytes);
+  return Math.min(MAX_GROWTH_PERCENT, Math.max(MIN_GROWTH_PERCENT, percent));
 }
 
 /** V8 still collects earlier as the heap approaches `--max-old-space-size`. */

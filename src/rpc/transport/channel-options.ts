@@ -1,7 +1,7 @@
 // How whoever calls a node connects to it: other nodes, the gateway and the CLI.
 import type { ClientOptions } from "@grpc/grpc-js";
 
-import { FLOW_WINDOW_BYTES, MAX_MESSAGE_BYTES } from "./fixed-bounds.js";
+import { MAX_MESSAGE_BYTES } from "./fixed-bounds.js";
 
 // Unlike https_proxy, grpc_proxy is set on purpose for gRPC.
 const { grpc_proxy = "", TASKMESH_USE_PROXY = String(grpc_proxy !== "") } = process.env;
@@ -11,7 +11,6 @@ const USES_PROXY = /^\s*(true|yes|on|1)\s*$/i.test(TASKMESH_USE_PROXY);
 export const NODE_CHANNEL_OPTIONS: Partial<ClientOptions> = {
   "grpc.max_receive_message_length": MAX_MESSAGE_BYTES,
   "grpc.max_send_message_length": MAX_MESSAGE_BYTES,
-  "grpc-node.flow_control_window": FLOW_WINDOW_BYTES,
   "grpc.enable_channelz": 0,
   // A peer that is cut off without a word is noticed by a ping that goes unanswered.
   "grpc.keepalive_time_ms": 5_000,

@@ -3,8 +3,10 @@
 /** Largest message of any call: a batch of 10,000 submissions, with room to spare. */
 export const MAX_MESSAGE_BYTES = 64 * 1_048_576;
 /**
- * HTTP/2 receive window of each stream and connection. The default allows only 64 KiB per round trip.
+ * A server's HTTP/2 receive window, per stream and connection. The default allows only 64 KiB per round trip.
  * Keepalive pings can wait behind a full window, so a larger one would time out on slow links.
+ * Clients keep the default: Node.js stops reading a session while it writes, so both ends could block
+ * if each were allowed to send more than the socket buffers hold.
  */
 export const FLOW_WINDOW_BYTES = 512 * 1_024;
 /** Largest message of a worker's stream: reports, each with a result of up to 1 MiB. */

@@ -1,4 +1,5 @@
 import { execFile } from "node:child_process";
+import { connect } from "node:http2";
 import { promisify } from "node:util";
 
 import { credentials } from "@grpc/grpc-js";
@@ -13,10 +14,26 @@ import {
   HealthClient,
 } from "../../../src/gen/grpc/health/v1/health.js";
 import { call, failureOf, startNode, submit, afterTest, type TestNode } from "./support.js";
+import { FLOW_WINDOW_BYTES } from "../../../src/rpc/transport/fixed-bounds.js";
+import { waitFor } from "../../support/wait-for.js";
 
 const run = promisify(execFile);
 
 describe("createGrpcServer", () => {
+  test("offers a wide flow-control window per stream and connection", async () => {
+    const node = await startNode();
+    const session = connect(`http://${node.server.address}`);
+    try {
+      await waitFor("the window opens", () => session.state.remoteWindowSize === FLOW_WINDOW_BYTES);
+      expect(session.remoteSettings).toMatchObject({
+        initialWindowSize: FLOW_WINDOW_BYTES,
+        maxConcurrentStreams: 10_000,
+      });
+    } finally {
+      session.destroy();
+    }
+  });
+
   test("says which port is taken", async () => {
     const node = await startNode();
     const { port } = node.server;
