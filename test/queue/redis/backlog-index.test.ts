@@ -84,6 +84,19 @@ test("scans keys that are prefixes of each other", async () => {
   expect(await scan(false, "a b")).toEqual([[long, "t3", false]]);
 });
 
+test("scans each key once, however many tasks it has", async () => {
+  const counts = Array.from({ length: 60 }, (_, n) => [1, 1, 2, 1, 1, 20, 1][n % 7] ?? 1);
+  const tasks = counts.flatMap((length, k) =>
+    Array.from({ length }, (_, n) => definition(`${k}.${n}`, { concurrencyKey: `k${100 + k}` })),
+  );
+  await log.append(submit(...tasks));
+  const expected = counts.map((count, k) => [`k${100 + k}`, `${k}.0`, count > 1]);
+
+  for (let k = 0; k <= counts.length; k += 1) {
+    expect(await scan(false, k === 0 ? "" : `k${99 + k}`)).toEqual(expected.slice(k, k + 10));
+  }
+});
+
 test("a head blocks its key until it finishes, and again when it is retried", async () => {
   const key = { queue: "default", key: "k" };
   await log.append(

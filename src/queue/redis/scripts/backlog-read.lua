@@ -10,18 +10,36 @@ local line, pages = ARGV[1], {}
 for i = 5, #ARGV, 3 do
   local name, limit = line .. "\0" .. ARGV[i], tonumber(ARGV[i + 2])
   local members, keys = seek(BACKLOG, name, place_of(ARGV[i + 1]), limit + 1), {}
-  for n = 1, math.min(limit, #members) do keys[n] = STATE .. id_in(members[n], name) end
+  for n = 1, math.min(limit, #members) do keys[n] = STATE .. id_in(members[n], #name) end
   pages[#pages + 1] = { ARGV[i], #members > limit and 1 or 0, #keys > 0 and redis.call("MGET", unpack(keys)) or {} }
 end
 
-local queue, key = string.match(line, ":([^\1]*)"), ARGV[2]
-for _ = 1, tonumber(ARGV[3]) do
-  local first, second = unpack(seek(BACKLOG, line, key .. "\1", "2"))
-  if not first then break end
-  key = string.match(first, "^%Z*", #line + 2)
-  local id = id_in(first, line .. "\0" .. key)
-  local has_more = second and string.match(second, "^%Z*", #line + 2) == key
-  local is_blocked = ARGV[4] == "1" and head_of(queue, key) ~= id
-  pages[#pages + 1] = { key, has_more and 1 or 0, is_blocked and {} or { redis.call("GET", STATE .. id) } }
+-- Seeking pays only past a key with many tasks, so the page grows while keys have few.
+local MIN_PAGE, MAX_PAGE, MEMBERS_PER_SEEK = 2, 512, 4
+local queue, key, left = string.match(line, ":([^\1]*)"), ARGV[2], tonumber(ARGV[3])
+local size, state_keys, targets = MIN_PAGE, {}, {}
+while left > 0 do
+  local members, found = seek(BACKLOG, line, key .. "\1", size), 0
+  for n, member in ipairs(members) do
+    local its_key = string.match(member, "^%Z*", #line + 2)
+    if its_key == key then
+      pages[#pages][2] = 1
+    elseif found == left or n == size then
+      break -- only the member after it would show whether this key has more
+    else
+      key, found = its_key, found + 1
+      local id, states = id_in(member, #line + 1 + #key), {}
+      pages[#pages + 1] = { key, 0, states }
+      if ARGV[4] ~= "1" or head_of(queue, key) == id then
+        state_keys[#state_keys + 1], targets[#targets + 1] = STATE .. id, states
+      end
+    end
+  end
+  if #members < size then break end
+  left = left - found
+  size = found * MEMBERS_PER_SEEK >= size and math.min(2 * size, MAX_PAGE) or MIN_PAGE
+end
+if #state_keys > 0 then
+  for n, state in ipairs(redis.call("MGET", unpack(state_keys))) do targets[n][1] = state end
 end
 return cmsgpack.pack(pages)

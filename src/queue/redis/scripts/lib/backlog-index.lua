@@ -21,7 +21,6 @@ end
 -- Returns the line of a task, and its concurrency key or "". The stored definition is the only source
 -- that data of every release has. Its fields are varints or length-delimited, in number order.
 local function line_and_key(state)
-  if state.key then return state.line, state.key end
   local bytes, byte = state[DEFINITION], string.byte
   local last_tag = string.find(bytes, ENCODED_KEY_TAG, 1, true) and KEY_TAG or LABEL_TAG
   local line, at, size = state[LANE], 1, #bytes
@@ -29,18 +28,18 @@ local function line_and_key(state)
     local tag, value, third = byte(bytes, at, at + 2)
     if tag < 128 then at = at + 2 else tag, value, at = tag + (value - 1) * 128, third, at + 3 end
     if tag > last_tag then break end
-    local part, scale = value, 128
-    while part >= 128 do
-      part = byte(bytes, at)
-      value, scale, at = value + (part - 1) * scale, scale * 128, at + 1
+    if tag % 8 == 2 then
+      local part, scale = value, 128
+      while part >= 128 do
+        part = byte(bytes, at)
+        value, scale, at = value + (part - 1) * scale, scale * 128, at + 1
+      end
+      if tag == KEY_TAG then return line, string.sub(bytes, at, at + value - 1) end
+      if tag == TYPE_TAG or tag == LABEL_TAG then line = line .. "\1" .. string.sub(bytes, at, at + value - 1) end
+      at = at + value
+    elseif value >= 128 then
+      at = string.find(bytes, "[^\128-\255]", at) + 1
     end
-    if tag == KEY_TAG then
-      state.line, state.key = line, string.sub(bytes, at, at + value - 1)
-      return line, state.key
-    elseif tag == TYPE_TAG or tag == LABEL_TAG then
-      line = line .. "\1" .. string.sub(bytes, at, at + value - 1)
-    end
-    if tag % 8 == 2 then at = at + value end
   end
   return line, ""
 end
@@ -50,9 +49,12 @@ local function backlog_member(id, state)
   return line .. "\0" .. key .. "\0" .. place_of(state[SEQUENCE]) .. id
 end
 
--- Returns "<queue>\0<key>\0", or nil for a task without a key.
+-- Returns "<queue>\0<key>\0", or false for a task without a key.
 local function order_prefix(state)
-  if not string.find(state[DEFINITION], ENCODED_KEY_TAG, 1, true) then return nil end
-  local _, key = line_and_key(state)
-  return key ~= "" and string.match(state[LANE], ":(.*)$") .. "\0" .. key .. "\0" or nil
+  if not string.find(state[DEFINITION], ENCODED_KEY_TAG, 1, true) then return false end
+  if state.order_prefix == nil then
+    local _, key = line_and_key(state)
+    state.order_prefix = key ~= "" and string.match(state[LANE], ":(.*)$") .. "\0" .. key .. "\0"
+  end
+  return state.order_prefix
 end

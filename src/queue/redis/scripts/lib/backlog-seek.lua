@@ -6,14 +6,14 @@ local function seek(set, name, from, limit)
   return redis.call("ZRANGE", set, "[" .. name .. "\0" .. from, "(" .. name .. "\1", "BYLEX", "LIMIT", "0", limit)
 end
 
--- Returns the task ID of a member that consists of `name`, \0 and a place.
-local function id_in(member, name)
-  return string.sub(member, #name + 3 + string.byte(member, #name + 2) - 64)
+-- Returns the task ID of a member that consists of a name of this length, \0 and a place.
+local function id_in(member, length)
+  return string.sub(member, length + 3 + string.byte(member, length + 2) - 64)
 end
 
 -- Returns the ID of the oldest task that blocks the key, or nil.
 local function head_of(queue, key)
   local name = queue .. "\0" .. key
   local member = seek(KEY_ORDER, name, "", "1")[1]
-  return member and id_in(member, name)
+  return member and id_in(member, #name)
 end
