@@ -1,5 +1,6 @@
 """The worker's side of the prefetch protocol."""
 
+import asyncio
 import os
 import signal
 import time
@@ -8,6 +9,7 @@ from itertools import pairwise
 
 import pytest
 from conftest import WorkerProcess, eventually
+from handlers import wait_for_file
 from scripted_node import scripted_node
 
 from taskmesh.attempt import Attempt
@@ -205,3 +207,25 @@ def test_each_recall_is_confirmed_once_its_tasks_cannot_start():
         permit.renew(index, asked_at=now)
 
     assert [permit.recalled_index(now) for now in (0.09, 0.1, 0.2, 9)] == [None, 1, 2, 2]
+
+
+def test_a_real_mesh_moves_tasks_from_behind_a_long_one(tmp_path):
+    async def submit():
+        # The same type, so that the mesh expects the blocking task to be short too.
+        paths = [tmp_path / "start", *[tmp_path] * 300, tmp_path / "done", *[tmp_path] * 20]
+        return await asyncio.gather(*(wait_for_file.asubmit(str(path)) for path in paths))
+
+    with WorkerProcess(tmp_path / "first.log", "-c", "1") as first:
+        handles = asyncio.run(submit())
+        blocker = handles.pop(301)
+        (tmp_path / "start").touch()
+        first.says(f"began {blocker.id}")
+        with WorkerProcess(tmp_path / "second.log", "-c", "1") as second:
+            for handle in handles[-20:]:
+                handle.result(timeout=60)
+            (tmp_path / "done").touch()
+            for handle in [blocker, *handles]:
+                handle.result(timeout=60)
+
+    starts = started(first) + started(second)
+    assert {starts.count(one.id) for one in [blocker, *handles]} == {1}
