@@ -12,6 +12,9 @@ import { type Contender, CONTENDERS, type Host } from "./contenders.js";
 import { HARDWARE, type Hardware, installPython, MissingTool, simulate } from "./environments.js";
 import { Trial } from "./trial.js";
 
+/** A new mesh keeps getting faster for its first tens of thousands of tasks. */
+const COLD_FACTOR = 4;
+
 type SystemName = keyof typeof CONTENDERS;
 
 interface Options extends OutputOptions {
@@ -44,7 +47,7 @@ export function comparisonOf(name: string, title: string, suites: readonly Suite
     )
     .option(
       "--warm-up-ms <ms>",
-      "warm-up per case; doubled on new servers",
+      `warm-up per case; ${COLD_FACTOR} times as long on new servers`,
       integer("--warm-up-ms", 0, 600_000),
       1_500,
     )
@@ -100,7 +103,8 @@ async function runSuite(
     for (const name of names) systems.push(await CONTENDERS[name](host));
     for (const [at, [name, work]] of cases.entries()) {
       const trials = systems.map((system) => new Trial(system, work, options.durationMs));
-      for (const trial of trials) await trial.warmUp(options.warmUpMs * (at === 0 ? 2 : 1));
+      for (const trial of trials)
+        await trial.warmUp(options.warmUpMs * (at === 0 ? COLD_FACTOR : 1));
       await runRounds(trials, `${work.label}, ${HARDWARE[hardware].label}`, results, options);
       const ours = trials.find(({ system }) => system.name === "taskmesh");
       if (ours !== undefined && options.profile !== undefined) {
