@@ -62,6 +62,8 @@ export class PrefetchCredit {
   roomFor(worker: Candidate, type: string, nowMs: number): number {
     const runMs = worker.pace.meanMs(type) ?? Infinity;
     if (runMs > MAX_RUN_MS) return 0;
+    // Too short to measure: only the earned credit applies.
+    if (runMs < 1) return Infinity;
     const horizonMs = this.#horizonMs;
     // Synchronous handlers share one thread, so they finish far fewer tasks than their slots suggest.
     const observedPerMs = this.#decayed(worker, nowMs).count / horizonMs;
