@@ -91,7 +91,7 @@ export class QueueLeader {
       ...{ table, workers, gates, pending, promotions },
       operations: parts.operations,
     });
-    const credit = createCredit(parts, gates);
+    const credit = (this.#credit = createCredit(parts, gates));
     const placing = { workers, policy, credit, placements: this.placements };
     const proposer = new EntryProposer({
       ...{ log, foresight, pending, promotions, turn, now, ...placing },
@@ -134,7 +134,6 @@ export class QueueLeader {
     this.#sync = new RedisSync(committedLog, parts.applier, progress, parts.snapshots);
     this.attempts = new RunningAttempts({ ...parts, workers, proposer, credit });
     this.recall = createRecall(parts, gates, this.#monotonicMs);
-    this.#credit = credit;
     this.holdUps = new HoldUps({
       ...{ gates, policy, workers, now },
       isAtHand: (id) => pending.get(id) !== undefined,

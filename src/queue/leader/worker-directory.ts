@@ -54,6 +54,7 @@ export interface AttachedWorker extends Candidate {
   recentAssignments: number;
   /** Moving mean of how long attempts took. */
   meanAttemptMs: number;
+  reviewsSinceReport: number;
 }
 
 export class WorkerDirectory {
@@ -121,6 +122,7 @@ export class WorkerDirectory {
       draining,
       recentAssignments: 0,
       meanAttemptMs: SHORT_ATTEMPT_MS,
+      reviewsSinceReport: 0,
       pace: new NodePace(),
     };
     this.#workers.set(hello.nodeId, worker);
@@ -253,6 +255,7 @@ export class WorkerDirectory {
   reported(id: string, type: string, { outcome, startedAtMs, finishedAtMs }: TaskReport): void {
     const worker = this.#workers.get(id);
     if (worker === undefined || outcome?.$case === "handedBack") return;
+    worker.reviewsSinceReport = 0;
     const durationMs = Math.max(0, finishedAtMs - startedAtMs);
     worker.meanAttemptMs += DURATION_WEIGHT * (durationMs - worker.meanAttemptMs);
     this.#serviceTimes.took(worker.pace, type, durationMs, outcome?.$case === "result");
@@ -263,7 +266,10 @@ export class WorkerDirectory {
    * times are compared anew.
    */
   review(): void {
-    for (const worker of this.#workers.values()) worker.recentAssignments *= DECAY;
+    for (const worker of this.#workers.values()) {
+      worker.recentAssignments *= DECAY;
+      worker.reviewsSinceReport += 1;
+    }
     const connected = [...this.#workers.values()].filter((worker) => worker.connected);
     this.#serviceTimes.compare(connected.map(({ pace }) => pace));
   }
@@ -340,5 +346,7 @@ export class WorkerDirectory {
  */
 function leadOf(worker: AttachedWorker, share: number | undefined, recentPerShare: number): number {
   if (share === undefined || worker.meanAttemptMs >= SHORT_ATTEMPT_MS) return 0;
+  // It finished nothing for a whole review period, so its current attempts are not short.
+  if (worker.reviewsSinceReport > 1) return 0;
   return Math.max(0, worker.recentAssignments - share * recentPerShare);
 }

@@ -31,8 +31,8 @@ export class StartLimitTimer {
 
   /** Call it when a task begins to wait. */
   watch({ startByMs }: StartLimited): void {
-    if (startByMs === undefined) return;
-    this.#timer ??= setTimeout(
+    if (startByMs === undefined || this.#timer !== undefined) return;
+    this.#timer = setTimeout(
       () => this.#check(),
       Math.max(1, Math.ceil(startByMs - machineMs())),
     ).unref();
