@@ -208,6 +208,8 @@ export class EntryProposer {
   }
 
   #assign(index: number, atMs: number): Command[] {
+    // A report frees its slot before it is logged. Refilling the slot now would pile up results in memory.
+    if (this.#outgoing.hasResultBacklog) return [];
     const { pending, workers, policy, placements, foresight, turn, now } = this.#parts;
     const limit = MAX_ASSIGNMENTS_PER_ENTRY;
     const decision = matchTasks(pending, workers, policy, limit, atMs, this.#parts.credit);

@@ -15,6 +15,8 @@ const MAX_FIRES = 500;
 /** Other commands; whoever makes them bounds their size. */
 const MAX_OTHERS = 16;
 const MAX_TEXT = 512 * 1024;
+/** Text of results and errors that may wait for an entry before assignment pauses. */
+const MAX_WAITING_RESULT_TEXT = 2 * MAX_TEXT;
 
 /** What one entry takes along. */
 export interface Outgoing {
@@ -49,6 +51,12 @@ export class OutgoingCommands {
       this.#fires.length === 0 &&
       this.#others.length === 0
     );
+  }
+
+  /** Whether results arrive faster than the log accepts them. */
+  get hasResultBacklog(): boolean {
+    const text = this.#finishes.reduce((sum, finish) => sum + textOfFinish(finish), 0);
+    return text > MAX_WAITING_RESULT_TEXT;
   }
 
   /** Submitted tasks that wait for an entry. */

@@ -234,6 +234,22 @@ describe("the proposer", () => {
     expect(proposer.finish(completed("a", 7))).toBe(false);
   });
 
+  test("refills slots only once large results have reached the log", async () => {
+    const { proposer, attach, commit } = openProposer();
+    attach("n1", 4);
+    void proposer.submit(Array.from({ length: 8 }, (_, at) => taskDefinition(`t${at}`)));
+    await turns();
+    await commit();
+
+    const outcome = { $case: "completed", value: "1".repeat(1_000_000) } as const;
+    for (let at = 0; at < 4; at += 1) proposer.finish({ ...completed(`t${at}`, 1), outcome });
+    await turns();
+
+    expect(await commit()).toEqual(["finish"]);
+    expect(await commit()).toEqual(["finish"]);
+    expect(await commit()).toEqual(["finish", "assign"]);
+  });
+
   test("keeps an entry of failures with long stacks within its bound", async () => {
     const { proposer, attach, commit, log } = openProposer();
     attach("n1", 500);
