@@ -9,6 +9,7 @@ import {
   type QueueKey,
 } from "../task/backlog-query.js";
 import { pendingFromRedis } from "../task/pending-task.js";
+import type { EndOfTurn } from "./end-of-turn.js";
 import type { Foresight } from "./foresight.js";
 
 /** Tasks, keys or line names per read. */
@@ -34,6 +35,7 @@ export interface BacklogParts {
   readonly pending: PendingSet;
   readonly reader: BacklogReader;
   readonly foresight: Pick<Foresight, "isTaken">;
+  readonly turn: Pick<EndOfTurn, "request">;
   readonly now: () => number;
   readonly readLimit?: number | undefined;
 }
@@ -108,6 +110,8 @@ export class Backlog {
       const line = this.#pass.pop();
       if (line !== undefined) cost += await this.#read(line, redisIndex);
       else if (this.#listing === undefined) return;
+      // Free slots need not wait for the rest of the read-ahead.
+      if (this.#pass.length === 0 && cost >= this.#readLimit) this.#parts.turn.request();
     }
   }
 

@@ -99,7 +99,7 @@ export class QueueLeader {
       seals: parts.seals,
       version: parts.version,
     });
-    const backlog = new Backlog({ pending, reader, foresight, now, readLimit });
+    const backlog = new Backlog({ pending, reader, foresight, turn, now, readLimit });
     const dependents = new Dependents({ now, reader, table, proposer, promotions });
     const memory = new MemoryMonitor(reader, log);
     const retention = new Retention({
