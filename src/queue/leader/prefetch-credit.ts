@@ -19,6 +19,9 @@ const MAX_COMMIT_MS = 200;
 const COMMIT_WEIGHT = 0.1;
 /** A worker is assumed to manage this multiple of its observed rate, so that its credit can grow. */
 const GROWTH = 1.5;
+/** Extra credit per recent completion, and its limit. Without it, a ramp-up takes a dozen round trips. */
+const RAMP_FACTOR = 8;
+const MAX_RAMP = 64;
 /** A task this close to its deadline could pass it while it waits. */
 const DEADLINE_MARGIN_MS = 2_000;
 const MAX_SUSPECTS = 20 * MAX_PREFETCH;
@@ -54,7 +57,8 @@ export class PrefetchCredit {
 
   /** How many tasks the worker may hold beyond its slots. */
   of(worker: AttachedWorker, nowMs: number): number {
-    const earned = Math.round(this.#decayed(worker, nowMs).count);
+    const { count } = this.#decayed(worker, nowMs);
+    const earned = Math.round(count + Math.min(RAMP_FACTOR * count, MAX_RAMP));
     return Math.min(earned, worker.hello.prefetch ?? 0, MAX_PREFETCH);
   }
 
