@@ -13,7 +13,7 @@ import { AwaitingTasks } from "../../src/worker/agent/awaiting-tasks.js";
 import { MAX_PREFETCH_LENGTH, PrefetchPermit } from "../../src/worker/agent/prefetch-permit.js";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
 import { NOWHERE } from "../../src/worker/attempts/handler-place.js";
-import { machineMs } from "../../src/worker/protocol/machine-clock.js";
+import { machineMs } from "../../src/worker/attempts/machine-clock.js";
 import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
 import { runningTask } from "../support/queue-fixtures.js";
 import { assignmentOf, type Bench, benchWith, deferred, registryOfUser, turns } from "./support.js";

@@ -1,6 +1,6 @@
 // What the application's thread and the connection thread share: messages, settings and the lease.
 import type { FromHost, ToHost } from "../../worker/protocol/messages.js";
-import { machineMs } from "../../worker/protocol/machine-clock.js";
+import { machineMs } from "../../worker/attempts/machine-clock.js";
 import type { MeshPlace } from "../client/mesh-place.js";
 import type { Proofs } from "../client/secured.js";
 

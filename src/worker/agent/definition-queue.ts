@@ -8,7 +8,7 @@ import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { EdgeLog } from "../../rpc/transport/status.js";
 import { type StartLimited, StartLimitTimer } from "../attempts/start-limit.js";
-import { machineMs } from "../protocol/machine-clock.js";
+import { machineMs } from "../attempts/machine-clock.js";
 
 /** Wait after a read that returned nothing. */
 const FETCH_RETRY_MS = 250;

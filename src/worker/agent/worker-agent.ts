@@ -34,7 +34,7 @@ import {
   handBackReport,
 } from "./outboxes.js";
 import { PrefetchPermit } from "./prefetch-permit.js";
-import { machineMs } from "../protocol/machine-clock.js";
+import { machineMs } from "../attempts/machine-clock.js";
 import { payloadText } from "../../wire/payload.js";
 
 const SETTLE_ON_STOP_MS = 3_000;

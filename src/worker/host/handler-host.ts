@@ -10,7 +10,7 @@ import { type AroundHandler, runHandler } from "../attempts/run-handler.js";
 import { StopOrder } from "../attempts/stop-order.js";
 import { BatchSender } from "../protocol/batch-sender.js";
 import type { AttemptNumber, FromHost, ToHost } from "../protocol/messages.js";
-import { machineMs } from "../protocol/machine-clock.js";
+import { machineMs } from "../attempts/machine-clock.js";
 import type { SharedCell } from "../protocol/shared-cell.js";
 import { Attribution } from "./attribution.js";
 

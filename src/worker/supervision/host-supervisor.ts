@@ -9,7 +9,7 @@ import type { HandlerPlace } from "../attempts/handler-place.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { StopOrder } from "../attempts/stop-order.js";
 import type { HostedType } from "../protocol/messages.js";
-import { machineMs } from "../protocol/machine-clock.js";
+import { machineMs } from "../attempts/machine-clock.js";
 import { NOT_STARTED } from "../protocol/stuck-watch.js";
 import { processCarrier, threadCarrier } from "./carrier.js";
 import { HostLife, type HostLifeListener, type HostLifeOptions } from "./host-life.js";

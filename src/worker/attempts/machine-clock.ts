@@ -1,6 +1,6 @@
 // The monotonic clock of the machine, which all its threads and processes read alike: each one's
 // performance.now() counts from a start of its own.
-import { own } from "../attempts/own-builtins.js";
+import { own } from "./own-builtins.js";
 
 const NS_PER_MS = 1_000_000;
 
