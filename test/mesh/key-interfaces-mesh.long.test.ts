@@ -55,6 +55,7 @@ test.each<[string, unknown]>([
   ["perKey", 2],
   ["perKey", []],
   ["perKey.concurrency", { concurrency: -1 }],
+  ["perKey.concurrency", { concurrency: 0 }],
   ["perKey.concurrency", { concurrency: 1_000_001 }],
   ["perKey.concurrency", { concurrency: 2, ordered: true }],
   ["perKey.rate.count", { rate: { count: 0, perMs: 1 } }],
@@ -72,7 +73,7 @@ test.each<[string, unknown]>([
   });
 });
 
-test.each(["", "k".repeat(257), "a\nb", 7])("rejects invalid key %#", async (key) => {
+test.each(["", "k".repeat(257), "a\nb", "\ud800", 7])("rejects invalid key %#", async (key) => {
   const options = { concurrencyKey: key as string };
   const task = { type: "process", ...options };
   for (const [method, path, body, field] of [

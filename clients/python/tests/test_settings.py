@@ -102,6 +102,7 @@ def test_per_key_limits_stay_until_they_are_removed() -> None:
     assert asyncio.run(app.queues.alimit(name, per_key=PerKey())).per_key is None
     for bad, field in [
         (PerKey(concurrency=2, ordered=True), "perKey.concurrency"),
+        (PerKey(concurrency=0), "per_key"),
         (PerKey(concurrency=-1), "per_key"),
     ]:
         with pytest.raises(RefusedError) as refused:

@@ -43,6 +43,11 @@ export const DURATION: Rule = [
   "must be a non-negative whole number of milliseconds",
 ];
 export const TEXT: Rule = [isText, "must be a string"];
+/** Encoding replaces unpaired surrogates, which would merge distinct keys before a node sees them. */
+export const KEY: Rule = [
+  (value) => isText(value) && value.isWellFormed(),
+  "must be a string of well-formed Unicode",
+];
 export const TEXTS: Rule = [
   (value) => Array.isArray(value) && value.every(isText),
   "must be an array of strings",

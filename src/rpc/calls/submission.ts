@@ -18,6 +18,7 @@ import {
   requireText,
   isText,
   isWhole,
+  KEY,
   type Rules,
   TEXT,
   TEXTS,
@@ -49,7 +50,7 @@ const RULES: Rules<SubmitOptions> = {
   ],
   idempotencyKey: TEXT,
   uniqueKey: TEXT,
-  concurrencyKey: TEXT,
+  concurrencyKey: KEY,
   metadata: [
     (value) => isObject(value) && Object.values(value).every(isText),
     'must be an object of strings, such as { order: "1042" }',

@@ -13,6 +13,7 @@ import {
   holdTo,
   isArray,
   isObject,
+  isWhole,
   requireText,
   type Rules,
   WHOLE,
@@ -71,7 +72,15 @@ const LIMITS: Rules<QueueLimits> = {
     "must be an object, or null to remove it",
   ],
 };
-const PER_KEY: Rules<PerKeyLimits> = { concurrency: WHOLE, rate: LIMITS.rate, ordered: FLAG };
+const PER_KEY: Rules<PerKeyLimits> = {
+  // On the wire, 0 means unlimited.
+  concurrency: [
+    (value) => isWhole(value) && value !== 0,
+    "must be a whole number of at least 1, or omitted for no limit",
+  ],
+  rate: LIMITS.rate,
+  ordered: FLAG,
+};
 
 export class Queues {
   readonly #mesh: MeshCalls;

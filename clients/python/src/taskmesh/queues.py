@@ -177,6 +177,8 @@ def _wire_per_key(rule: PerKey | None) -> queue_pb2.PerKeyLimits | None:
     if rule is None:
         return None
     try:
+        if rule.concurrency == 0:
+            raise ValueError("concurrency must be at least 1, or None for no limit")
         return queue_pb2.PerKeyLimits(
             concurrency=rule.concurrency, rate=_wire_rate(rule.rate), ordered=rule.ordered
         )
