@@ -9,10 +9,10 @@ import { defineConfig, type OutputBundle, type OutputChunk, type Plugin } from "
 const root = fileURLToPath(new URL(".", import.meta.url));
 const src = path.join(root, "src");
 
-const PUBLIC_ENTRIES = ["client/index", "worker/index"];
+const PUBLIC_ENTRIES = ["client/index", "worker/index", "testing/index"];
 const THREAD_ENTRY = "worker/thread/thread";
-/** Relative to the worker's entry point. */
-const THREAD_MODULES = "./thread-modules.cjs";
+/** Valid from every entry point and chunk. */
+const THREAD_MODULES = "../worker/thread-modules.cjs";
 
 const SCRIPT_READ = 'readFileSync(new URL(`./scripts/${file}`, import.meta.url), "utf8")';
 const THREAD_MODULES_READ =

@@ -6,7 +6,7 @@ import { runTool } from "./run-tool.mjs";
 import { packageRoot, printSetupError, setup, SetupError } from "./setup.mjs";
 
 const NAME = "taskmesh-sdk";
-const ENTRIES = ["client", "worker"];
+const ENTRIES = ["client", "worker", "testing"];
 const BUILD = join(packageRoot, "dist/sdk");
 
 const { version, license, engines } = JSON.parse(

@@ -1,5 +1,5 @@
 // `taskmesh up`: its options.
-import type { Command } from "commander";
+import { type Command, Option } from "commander";
 import { baseCommand } from "../../context.js";
 import type { UpOptions } from "../../launcher/run-up.js";
 
@@ -11,7 +11,18 @@ export function upCommand(): Command {
     .option("--watch", "reload worker.handlers when its code changes")
     .option("--no-restart", "do not restart processes that exit")
     .option("--json", "print the addresses as one line of JSON")
-    .action(async (options: UpOptions) => {
+    .addOption(
+      new Option(
+        "--temporary",
+        "run a disposable one-node mesh on free ports until standard input closes",
+      ).conflicts(["nodes", "data", "watch"]),
+    )
+    .action(async (options: UpOptions & { readonly temporary?: boolean }) => {
+      if (options.temporary === true) {
+        const { runTemporaryMesh } = await import("../../launcher/temporary-mesh.js");
+        await runTemporaryMesh(options.config);
+        return;
+      }
       // Loaded here: the client commands need none of it.
       const { up } = await import("../../launcher/run-up.js");
       await up(options);

@@ -1,0 +1,85 @@
+// `taskmesh up --temporary`: a disposable one-node mesh that lives as long as its standard input.
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
+import { endpointOf, placeOf } from "../../platform/redis/endpoint.js";
+import { createLogger } from "../../platform/telemetry/logger.js";
+import { gatewayUrl, nodeAddress, nodePlaces } from "../connect/places.js";
+import { ExitError, exitCode } from "../exit.js";
+import { print, printError } from "../terminal/output.js";
+import { MeshLauncher } from "./mesh-launcher.js";
+import { freePortRun } from "./ports.js";
+import { stopSignal } from "./shutdown.js";
+
+const STDERR_FD = 2;
+const EXIT_GRACE_MS = 500;
+/** Variables that may point at a real mesh. */
+const IGNORED_VARIABLE = /^(REDIS_URL$|TASKMESH_(?!REDIS_SERVER$))/;
+
+/** Prints the addresses as the only line on standard output. Logs go to standard error. */
+export async function runTemporaryMesh(configFile: string | undefined): Promise<void> {
+  const directory = mkdtempSync(path.join(tmpdir(), "taskmesh-temporary-"));
+  process.once("exit", () => rmSync(directory, { recursive: true, force: true, maxRetries: 3 }));
+  const defaults = path.join(directory, CONFIG_FILE);
+  writeFileSync(defaults, JSON.stringify({ log: { level: "warn" }, worker: { stopGraceMs: 0 } }));
+  const env = await isolatedEnvironment(directory);
+  const { config, file } = loadConfig({ file: configFile ?? defaults, env });
+  if (endpointOf(config) !== undefined) {
+    const message = `--temporary starts its own Redis; remove the Redis address from ${file}`;
+    throw new ExitError(message, exitCode.usage);
+  }
+  const launcher = new MeshLauncher({
+    config,
+    file,
+    env,
+    restart: false,
+    output: STDERR_FD,
+    logger: createLogger({ log: config.log, stream: process.stderr }),
+    say: (line) => printError(`taskmesh: ${line}`),
+  });
+  const stopRequested = Promise.race([stopSignal(() => launcher.kill()), inputClosed()]);
+  try {
+    const redis = await Promise.race([launcher.start(), stopRequested]);
+    if (redis === undefined) return;
+    const nodes = nodePlaces(config).map(({ id, port }) => ({
+      id,
+      address: nodeAddress(config, port),
+    }));
+    print(
+      JSON.stringify({
+        gateway: gatewayUrl(config),
+        nodes,
+        redis: placeOf(redis),
+        data: directory,
+      }),
+    );
+    await stopRequested;
+  } finally {
+    await launcher.stop();
+    process.stdin.destroy();
+    setTimeout(() => process.exit(), EXIT_GRACE_MS).unref();
+  }
+}
+
+async function isolatedEnvironment(directory: string): Promise<NodeJS.ProcessEnv> {
+  const port = await freePortRun(3);
+  return {
+    ...Object.fromEntries(
+      Object.entries(process.env).filter(([name]) => !IGNORED_VARIABLE.test(name)),
+    ),
+    TASKMESH_NODES: "1",
+    TASKMESH_DATA: directory,
+    TASKMESH_GATEWAY_PORT: String(port),
+    TASKMESH_GRPC_PORT: String(port + 1),
+    TASKMESH_REDIS_PORT: String(port + 2),
+  };
+}
+
+/** The kernel closes the pipe even if the test runner is killed. */
+function inputClosed(): Promise<undefined> {
+  return new Promise((resolve) => {
+    const closed = (): void => resolve(undefined);
+    process.stdin.once("end", closed).once("error", closed).resume();
+  });
+}

@@ -1,0 +1,8 @@
+// What the package exports as `taskmesh/testing`.
+export { startTestMesh, type TestMesh, type TestMeshOptions } from "./test-mesh.js";
+export {
+  fakeContext,
+  type FakeContext,
+  type FakeContextOptions,
+  runHandler,
+} from "../worker/fake-context.js";
