@@ -23,8 +23,8 @@ export interface TaskOptions {
   readonly priority?: "high" | "normal" | "low" | number | undefined;
   /** Defaults to the mesh's `retries.maxAttempts` setting (3). */
   readonly maxAttempts?: number | undefined;
-  /** Delay between attempts. Defaults to the mesh's settings. */
-  readonly backoff?: (Pick<Backoff, "type" | "delayMs"> & Partial<Backoff>) | undefined;
+  /** Delay between attempts. Defaults to the mesh's settings. An omitted `type` is exponential. */
+  readonly backoff?: (Pick<Backoff, "delayMs"> & Partial<Backoff>) | undefined;
   /** Time limit per attempt, in milliseconds. Default: none. */
   readonly timeoutMs?: number | undefined;
   /** Labels that a node must have. */

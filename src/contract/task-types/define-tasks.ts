@@ -1,6 +1,8 @@
 // What an application declares once of its task types, for those who submit them and for those who run
 // them: the data that a handler takes, and the result that it gives.
 import type { InputOf, OutputOf, StandardSchema } from "./standard-schema.js";
+import type { TaskOptions } from "../resources/submission.js";
+import { warnOfUnknownOptions } from "./warnings.js";
 
 /**
  * A task type. With schemas, the sender provides their input and the receiver gets their output.
@@ -9,6 +11,8 @@ import type { InputOf, OutputOf, StandardSchema } from "./standard-schema.js";
 export interface TaskType<Sent = unknown, Taken = Sent, Returned = unknown, Result = Returned> {
   readonly data?: StandardSchema<Sent, Taken> | undefined;
   readonly result?: StandardSchema<Returned, Result> | undefined;
+  /** Options for submissions that do not set their own. `task()` fills this in. */
+  readonly defaults?: TaskOptions | undefined;
 }
 
 /** Task types by name. */
@@ -27,15 +31,42 @@ type TypeBy<Schemas extends TaskSchemas> = TaskType<
   Schemas["result"] extends StandardSchema ? OutputOf<Schemas["result"]> : unknown
 >;
 
-/**
- * Declares a task type checked only at compile time: `task<{ to: string }, { sent: boolean
- * }>()`.
- */
-export function task<Data = unknown, Result = unknown>(): TaskType<Data, Data, Result, Result>;
+const DEFAULTABLE = Object.keys({
+  queue: true,
+  priority: true,
+  maxAttempts: true,
+  backoff: true,
+  timeoutMs: true,
+  requires: true,
+  deadlineMs: true,
+  uniqueKey: true,
+  concurrencyKey: true,
+  metadata: true,
+} satisfies Record<keyof TaskOptions, true>);
+
+/** Declares a task type checked only at compile time: `task<{ to: string }>({ queue: "mail" })`. */
+export function task<Data = unknown, Result = unknown>(
+  defaults?: TaskOptions & { readonly data?: never; readonly result?: never },
+): TaskType<Data, Data, Result, Result>;
 /** Declares a task type that is also validated at run time, using any Standard Schema library. */
-export function task<const Schemas extends TaskSchemas>(schemas: Schemas): TypeBy<Schemas>;
-export function task(schemas: TaskSchemas = {}): TaskType {
-  return schemas;
+export function task<const Schemas extends TaskSchemas & TaskOptions>(
+  definition: Schemas,
+): TypeBy<Schemas>;
+export function task(definition: TaskSchemas & TaskOptions = {}): TaskType {
+  warnOfUnknownOptions("task()", definition, ["data", "result", ...DEFAULTABLE]);
+  const defaults = Object.entries(definition).filter(([name]) => DEFAULTABLE.includes(name));
+  return defaults.length === 0
+    ? definition
+    : { ...definition, defaults: Object.fromEntries(defaults) };
+}
+
+/** Fills in omitted options. Anything but an object is returned for validation to reject. */
+export function withDefaults<Options>(type: TaskType | undefined, options: Options): Options {
+  if (type?.defaults === undefined || typeof options !== "object" || options === null)
+    return options;
+  const merged = { ...options } as Record<string, unknown>;
+  for (const [name, value] of Object.entries(type.defaults)) merged[name] ??= value;
+  return merged as Options;
 }
 
 /** The task types of an application, to be shared by its clients and its workers. */

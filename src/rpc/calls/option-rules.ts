@@ -52,6 +52,10 @@ export const TEXTS: Rule = [
   (value) => Array.isArray(value) && value.every(isText),
   "must be an array of strings",
 ];
+export const FUNCTIONS: Rule = [
+  (value) => Array.isArray(value) && value.every((item) => typeof item === "function"),
+  "must be an array of functions",
+];
 export const FLAG: Rule = [(value) => typeof value === "boolean", "must be true or false"];
 
 /**

@@ -8,6 +8,7 @@ import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
 import type { TraceCarrier } from "../../platform/tracing/trace-context.js";
 import { checkValue } from "../../contract/task-types/standard-schema.js";
 import type { Backoff, SubmitOptions, TaskType } from "../../contract/task-types/index.js";
+import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
 import { invalidField } from "./client-errors.js";
 import {
   DURATION,
@@ -37,8 +38,8 @@ const RULES: Rules<SubmitOptions> = {
   ],
   maxAttempts: WHOLE,
   backoff: [
-    hasEach("type", "delayMs"),
-    'must be an object with type and delayMs, such as { type: "fixed", delayMs: 1000 }',
+    hasEach("delayMs"),
+    'must be an object with delayMs, such as { type: "fixed", delayMs: 1000 }',
   ],
   timeoutMs: WHOLE,
   requires: TEXTS,
@@ -48,8 +49,8 @@ const RULES: Rules<SubmitOptions> = {
     (value) => value instanceof Date && Number.isFinite(value.getTime()),
     "must be a valid Date",
   ],
-  idempotencyKey: TEXT,
-  uniqueKey: TEXT,
+  idempotencyKey: KEY,
+  uniqueKey: KEY,
   concurrencyKey: KEY,
   metadata: [
     (value) => isObject(value) && Object.values(value).every(isText),
@@ -76,6 +77,7 @@ export function submissionOf(type: string, data: string, given: SubmitOptions): 
   requireText("type", type);
   const options = withoutNulls(given);
   holdTo(RULES, options);
+  warnOfJsonLoss(type, "metadata", options.metadata);
   const backoff = options.backoff && withoutNulls(options.backoff);
   if (backoff !== undefined) holdTo(BACKOFF_RULES, backoff, "backoff.");
   const carrier: TraceCarrier =
@@ -85,7 +87,7 @@ export function submissionOf(type: string, data: string, given: SubmitOptions): 
     data,
     runAtMs: options.runAt?.getTime(),
     backoff: backoff && {
-      type: BACKOFF_TYPES[backoff.type],
+      type: BACKOFF_TYPES[backoff.type ?? "exponential"],
       delayMs: backoff.delayMs,
       maxMs: backoff.maxMs ?? 0,
       jitter: backoff.jitter ?? 0,
@@ -100,8 +102,13 @@ export function submissionOf(type: string, data: string, given: SubmitOptions): 
  * The data of a task as JSON text, held to its schema as the worker will read it.
  * @throws RefusedError "invalid_field" naming the path in the data
  */
-export async function dataTextOf(data: unknown, type: TaskType | undefined): Promise<string> {
+export async function dataTextOf(
+  name: string,
+  data: unknown,
+  type: TaskType | undefined,
+): Promise<string> {
   const text = jsonOf(data);
+  warnOfJsonLoss(name, "data", data);
   if (type?.data === undefined) return text;
   const checked = await checkValue(type.data, JSON.parse(text));
   if (checked.kind === "value") return text;

@@ -11,6 +11,7 @@ import type {
   SubmitOptions,
   TaskTypes,
 } from "../../contract/task-types/index.js";
+import { withDefaults } from "../../contract/task-types/define-tasks.js";
 import { endOf, TaskHandle } from "./task-handle.js";
 import {
   errorFrom,
@@ -49,6 +50,19 @@ export type SubmissionOutcome<Result = unknown> =
   | { readonly handle: TaskHandle<Result>; readonly error?: undefined }
   | { readonly handle?: undefined; readonly error: TaskmeshError };
 
+/** A submission before validation. `options` includes the defaults of its type. */
+export interface OutgoingTask {
+  readonly type: string;
+  readonly data: unknown;
+  readonly options: SubmitOptions;
+}
+
+/** Wraps each task of `submit` and `submitMany`. Pass a modified copy to `next` to change the task. */
+export type ClientMiddleware = (
+  task: OutgoingTask,
+  next: (task?: OutgoingTask) => Promise<TaskHandle>,
+) => Promise<TaskHandle>;
+
 /** @internal */
 export interface Connection {
   readonly mesh: MeshClient;
@@ -68,10 +82,16 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   readonly #calls: OpenCalls;
   readonly #keyOrder = new KeyOrder();
   readonly #types: Types | undefined;
+  readonly #middleware: readonly ClientMiddleware[];
   readonly #stop: () => void;
 
   /** @internal */
-  constructor({ mesh, calls, stop }: Connection, types: Types | undefined) {
+  constructor(
+    { mesh, calls, stop }: Connection,
+    types: Types | undefined,
+    middleware: readonly ClientMiddleware[] = [],
+  ) {
+    this.#middleware = middleware;
     this.#mesh = mesh;
     this.#calls = calls;
     this.#stop = stop;
@@ -94,7 +114,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     options: SubmitOptions = {},
     call: CallOptions = {},
   ): Promise<TaskHandle<ResultOf<Types[Name]>>> {
-    const turn = this.#takeTurn(options);
+    const turn = this.#takeTurn(type, options);
     try {
       return await this.#calls.run(
         call,
@@ -216,19 +236,51 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     return new TaskHandle(id, created, (call) => this.#resultOf(type, id, call));
   }
 
-  #takeTurn(options: SubmitOptions): Turn | undefined {
-    const key = this.#types !== undefined && isObject(options) ? options.concurrencyKey : undefined;
+  #takeTurn(type: string, options: SubmitOptions): Turn | undefined {
+    const mayReorder = this.#types !== undefined || this.#middleware.length > 0;
+    if (!mayReorder || !isObject(options)) return undefined;
+    const key = options.concurrencyKey ?? this.#types?.[type]?.defaults?.concurrencyKey;
     return typeof key === "string" ? this.#keyOrder.take(key) : undefined;
   }
 
-  async #send<Name extends NameOf<Types>>(
-    type: Name,
+  #send(
+    type: string,
     data: unknown,
-    options: SubmitOptions,
+    given: SubmitOptions,
     open: OpenCall,
     turn: Turn | undefined,
-  ): Promise<TaskHandle<ResultOf<Types[Name]>>> {
-    const request = submissionOf(type, await dataTextOf(data, this.#types?.[type]), options);
+  ): Promise<TaskHandle> {
+    const task = { type, data, options: withDefaults(this.#types?.[type], given) };
+    return this.#middleware.length === 0
+      ? this.#transmit(task, open, turn)
+      : this.#intercept(0, task, open, turn);
+  }
+
+  async #intercept(
+    index: number,
+    task: OutgoingTask,
+    open: OpenCall,
+    turn: Turn | undefined,
+  ): Promise<TaskHandle> {
+    const middleware = this.#middleware[index];
+    if (middleware === undefined) {
+      return this.#transmit(task, open, turn).catch((error: unknown) => {
+        throw errorFrom(error);
+      });
+    }
+    const handle = await middleware(task, (changed = task) =>
+      this.#intercept(index + 1, changed, open, turn),
+    );
+    if (!isObject(handle)) throw invalidField("middleware", "must return the result of next()");
+    return handle;
+  }
+
+  async #transmit(
+    { type, data, options }: OutgoingTask,
+    open: OpenCall,
+    turn: Turn | undefined,
+  ): Promise<TaskHandle> {
+    const request = submissionOf(type, await dataTextOf(type, data, this.#types?.[type]), options);
     if (turn !== undefined) await turn.ready;
     const response = this.#mesh.submit(request, open);
     turn?.release();
@@ -241,7 +293,9 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     call: CallOptions,
   ): Promise<SubmissionOutcome[]> {
     const settled = tasks.map((): SubmissionOutcome | undefined => undefined);
-    const turns = tasks.map((task) => this.#takeTurn(task));
+    const turns = tasks.map((task) =>
+      isObject(task) ? this.#takeTurn(task.type, task) : undefined,
+    );
     const submitOne = async (
       task: Submission<Types>,
       at: number,
@@ -252,8 +306,10 @@ export class Client<Types extends TaskTypes = TaskTypes> {
         const { type, data, ...options } = task;
         return (settled[at] = { handle: await this.#send(type, data, options, open, turns[at]) });
       } catch (error) {
+        const isIntercepted = this.#middleware.length > 0 && !open.aborted;
+        return (settled[at] = isIntercepted ? interceptedOutcome(error) : failedOutcome(error));
+      } finally {
         turns[at]?.release();
-        return (settled[at] = failedOutcome(error));
       }
     };
     try {
@@ -305,4 +361,10 @@ function failedOutcome(thrown: unknown): SubmissionOutcome {
   const error = errorFrom(thrown);
   if (error instanceof TaskmeshError) return { error };
   throw error;
+}
+
+/** Middleware that rejects one task must not hide the outcomes of the others. */
+function interceptedOutcome(error: unknown): SubmissionOutcome {
+  if (error instanceof TaskmeshError) return { error };
+  return { error: invalidField("task", `was rejected by middleware: ${String(error)}`, error) };
 }

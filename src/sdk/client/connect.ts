@@ -3,19 +3,21 @@ import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import { MeshClient } from "../../rpc/calls/mesh-client.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
-import { Client } from "./client.js";
+import { Client, type ClientMiddleware } from "./client.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_TIMEOUT_MS } from "./fixed-bounds.js";
 import { FoundNodes } from "./found-nodes.js";
 import { directoryOf, type MeshPlace } from "./mesh-place.js";
 import { type CallOptions, OpenCalls, retryTimeOf } from "./open-calls.js";
-import { holdTo, type Rule } from "../../rpc/calls/option-rules.js";
+import { FUNCTIONS, holdTo, type Rule } from "../../rpc/calls/option-rules.js";
 import { PROOF_RULES, type Proofs, securedBy } from "./secured.js";
 
 export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
   Proofs & {
     /** Task types from `defineTasks`. Default: any type, with any data. */
     readonly tasks?: Types | undefined;
+    /** Functions that wrap each submission, outermost first. */
+    readonly middleware?: readonly ClientMiddleware[] | undefined;
     /** Timeout for calls that do not set their own, in milliseconds. Default 10,000. */
     readonly timeoutMs?: number | undefined;
   };
@@ -27,6 +29,7 @@ const RULES = {
   gateway: ANY,
   registry: ANY,
   tasks: ANY,
+  middleware: FUNCTIONS,
   timeoutMs: ANY,
   ...PROOF_RULES,
 };
@@ -41,7 +44,15 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
   call: CallOptions = {},
 ): Promise<Client<Types>> {
   holdTo(RULES, options);
-  const { tasks, timeoutMs = DEFAULT_TIMEOUT_MS, tls, token, insecure, ...place } = options;
+  const {
+    tasks,
+    middleware,
+    timeoutMs = DEFAULT_TIMEOUT_MS,
+    tls,
+    token,
+    insecure,
+    ...place
+  } = options;
   const calls = new OpenCalls(timeoutMs);
   const secured = await securedBy({ tls, token, insecure });
   const directory = await directoryOf(place, secured.fetch).catch((error: unknown) => {
@@ -61,7 +72,7 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
     throw whyNone(error, directory);
   }
   mesh.start();
-  return new Client({ mesh, calls, stop }, tasks);
+  return new Client({ mesh, calls, stop }, tasks, middleware);
 }
 
 async function meet(mesh: MeshClient, directory: NodeDirectory, limits: CallLimits): Promise<void> {

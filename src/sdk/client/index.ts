@@ -12,7 +12,13 @@ shareErrorIdentity({ RefusedError, TaskFailedError, TaskmeshError, UnavailableEr
 export { connect, type ConnectOptions } from "./connect.js";
 export type { MeshPlace } from "./mesh-place.js";
 export type { Proofs } from "./secured.js";
-export type { Client, Submission, SubmissionOutcome } from "./client.js";
+export type {
+  Client,
+  ClientMiddleware,
+  OutgoingTask,
+  Submission,
+  SubmissionOutcome,
+} from "./client.js";
 export {
   type ErrorCode,
   RefusedError,

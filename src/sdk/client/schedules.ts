@@ -4,6 +4,7 @@ import { present } from "../../rpc/calls/answers.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { MisfirePolicy, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { DataOf, TaskOptions, TaskTypes } from "../../contract/task-types/index.js";
+import { withDefaults } from "../../contract/task-types/define-tasks.js";
 import { PAGE_ITEMS } from "./fixed-bounds.js";
 import type { CallOptions, OpenCalls } from "./open-calls.js";
 import {
@@ -110,12 +111,15 @@ export class Schedules<Types extends TaskTypes> {
       );
     }
     const { type, data, ...others } = schedule.task;
-    const text = await dataTextOf(data, this.#types?.[type]);
+    const text = await dataTextOf(type, data, this.#types?.[type]);
     const request = {
       name,
       cron,
       timezone,
-      task: submissionOf(type, text, { ...others, traceparent: "" }),
+      task: submissionOf(type, text, {
+        ...withDefaults(this.#types?.[type], others),
+        traceparent: "",
+      }),
       paused,
       misfire: MISFIRES[misfire],
       operation: newOperation(Date.now()),

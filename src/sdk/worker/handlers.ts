@@ -1,11 +1,16 @@
 // The handlers of an application, with the types and schemas that it has declared for its tasks.
 import { checkValue } from "../../contract/task-types/standard-schema.js";
-import type {
-  HandledDataOf,
-  ReturnedOf,
-  TaskTypes,
-} from "../../contract/task-types/define-tasks.js";
 import {
+  type DataOf,
+  type HandledDataOf,
+  type ReturnedOf,
+  type TaskTypes,
+  withDefaults,
+} from "../../contract/task-types/define-tasks.js";
+import type { ChildOptions } from "../../contract/task-types/index.js";
+import { isObject } from "../../rpc/calls/option-rules.js";
+import {
+  type ChildTask,
   type HandledTask,
   type HandlerContext,
   NonRetryableError,
@@ -19,18 +24,73 @@ export interface TaskOf<Data> extends HandledTask {
 }
 
 /**
+ * `true` if one insertion, deletion, substitution or swap turns `A` into `B`; otherwise `never`.
+ * Names that differ only in their last character, such as `sync1` and `sync2`, are not typos.
+ */
+type IsTypo<A, B> = [A, B] extends [`${infer HeadA}${infer RestA}`, `${infer HeadB}${infer RestB}`]
+  ? HeadA extends HeadB
+    ? IsTypo<RestA, RestB>
+    : A extends
+          | `${HeadA}${Exclude<RestB, "">}`
+          | `${HeadA}${HeadB}${RestB}`
+          | RestB
+          | (RestB extends `${HeadA}${infer Rest}` ? `${HeadA}${HeadB}${Rest}` : never)
+      ? true
+      : never
+  : never;
+
+/** The declared names of which `Name` is a misspelling. */
+type Intended<Name, Declared> = Declared extends string
+  ? true extends IsTypo<Name, Declared>
+    ? Declared
+    : never
+  : never;
+
+/** Undeclared names are valid, because other workers may handle them. Misspelled names are not. */
+type ChildName<Name, Declared> = Name extends Declared
+  ? Name
+  : [Intended<Name, Declared>] extends [never]
+    ? Name
+    : Intended<Name, Declared>;
+
+/** A handler's context, with `submit` checked against the declared task types. */
+export interface ContextOf<Types extends TaskTypes> extends Omit<HandlerContext, "submit"> {
+  /** See {@link HandlerContext.submit}. */
+  readonly submit: {
+    <Name extends keyof Types & string>(
+      type: Name,
+      data: DataOf<Types[Name]>,
+      options?: ChildOptions,
+    ): Promise<ChildTask>;
+    <Name extends string, Data>(
+      type: ChildName<Name, keyof Types>,
+      data?: Name extends keyof Types
+        ? unknown extends Data
+          ? Data
+          : DataOf<Types[Name]>
+        : unknown,
+      options?: ChildOptions,
+    ): Promise<ChildTask>;
+  };
+}
+
+/**
  * Runs one attempt. The return value is the task's result and must be JSON-serializable.
  * Throwing fails the attempt, which is retried unless the error is a `NonRetryableError`. A task
  * may run again if its worker is lost, so handlers should be idempotent.
  */
-export type Handler<Data = unknown, Returned = unknown> = (
+export type Handler<Data = unknown, Returned = unknown, Context = HandlerContext> = (
   task: TaskOf<Data>,
-  context: HandlerContext,
+  context: Context,
 ) => Returned | Promise<Returned>;
 
 /** A handler for each task type that this process runs. */
 export type HandlersOf<Types extends TaskTypes> = {
-  readonly [Name in keyof Types]?: Handler<HandledDataOf<Types[Name]>, ReturnedOf<Types[Name]>>;
+  readonly [Name in keyof Types]?: Handler<
+    HandledDataOf<Types[Name]>,
+    ReturnedOf<Types[Name]>,
+    string extends keyof Types ? HandlerContext : ContextOf<Types>
+  >;
 };
 
 /** The handlers as they are run: data and result are held to the schemas of their types. */
@@ -38,6 +98,8 @@ export function checkedHandlers<Types extends TaskTypes>(
   handlers: HandlersOf<Types>,
   tasks: Types | undefined,
 ): ReadonlyMap<string, TaskHandler> {
+  if (!isObject(handlers))
+    throw new TypeError("handlers must be an object with a function for each type");
   const checked = new Map<string, TaskHandler>();
   for (const [type, handler] of Object.entries(handlers)) {
     if (typeof handler !== "function") {
@@ -46,10 +108,21 @@ export function checkedHandlers<Types extends TaskTypes>(
     if (tasks !== undefined && !Object.hasOwn(tasks, type)) {
       throw new TypeError(`handlers.${type} is not defined in tasks`);
     }
-    checked.set(type, withSchemas(handler, tasks?.[type]));
+    checked.set(type, withChildDefaults(withSchemas(handler as Handler, tasks?.[type]), tasks));
   }
   if (checked.size === 0) throw new TypeError("handlers must have at least one type");
   return checked;
+}
+
+function withChildDefaults(handler: TaskHandler, tasks: TaskTypes = {}): TaskHandler {
+  if (Object.values(tasks).every((type) => type.defaults === undefined)) return handler;
+  return (task, context) => {
+    const original = context.submit;
+    const submit: HandlerContext["submit"] = (type, data, options = {}) =>
+      original(type, data, withDefaults(tasks[type], options));
+    // Each attempt has its own context. A copy would read `signal`, which is created lazily.
+    return handler(task, Object.assign(context, { submit }));
+  };
 }
 
 function withSchemas(handler: Handler, type: TaskTypes[string] | undefined): TaskHandler {

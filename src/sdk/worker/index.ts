@@ -7,7 +7,7 @@ export {
   runHandler,
   type SubmittedChild,
 } from "./fake-context.js";
-export type { Handler, HandlersOf, TaskOf } from "./handlers.js";
+export type { ContextOf, Handler, HandlersOf, TaskOf } from "./handlers.js";
 export type { Concurrency } from "./worker-options.js";
 export type { MeshPlace } from "../client/mesh-place.js";
 export type { RegistryPlace } from "../client/registry-lookup.js";

@@ -3,6 +3,7 @@ import { parseHostPort } from "../../contract/input/host-port.js";
 import { isWorkerName, WORKER_NAME_RULE } from "../../contract/input/identifiers.js";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
+import { warnOfUnknownOptions } from "../../contract/task-types/warnings.js";
 import { MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
 import type { MeshPlace } from "../client/mesh-place.js";
 import type { Proofs } from "../client/secured.js";
@@ -71,8 +72,32 @@ export interface ResolvedOptions {
   readonly log: WorkerLog;
 }
 
+const OPTION_NAMES = Object.keys({
+  nodes: true,
+  gateway: true,
+  registry: true,
+  tls: true,
+  token: true,
+  insecure: true,
+  handlers: true,
+  tasks: true,
+  concurrency: true,
+  name: true,
+  queues: true,
+  labels: true,
+  leaseMs: true,
+  fastTakeover: true,
+  prefetch: true,
+  stopGraceMs: true,
+  stopOnSignals: true,
+  log: true,
+} satisfies Record<keyof WorkerOptions, true>);
+
 /** @throws TypeError that names the option and what it must be */
-export function resolveOptions(options: WorkerOptions): ResolvedOptions {
+export function resolveOptions<Types extends TaskTypes>(
+  options: WorkerOptions<Types>,
+): ResolvedOptions {
+  warnOfUnknownOptions("createWorker()", options, OPTION_NAMES);
   const {
     name = "worker",
     labels = [],
@@ -102,8 +127,8 @@ export function resolveOptions(options: WorkerOptions): ResolvedOptions {
     place,
     proofs,
     name,
-    labels,
-    queues,
+    labels: listOf(labels),
+    queues: listOf(queues),
     leaseMs,
     fastTakeover,
     prefetch,
@@ -116,6 +141,7 @@ export function resolveOptions(options: WorkerOptions): ResolvedOptions {
 /** What else can be wrong with it is found where the nodes are looked up, and `start` rejects with it. */
 function placeOf({ nodes, gateway, registry }: MeshPlace): MeshPlace {
   const given = [nodes, gateway, registry].filter((way) => way !== undefined);
+  requireOption(given.length < 2, "only one of nodes, gateway or registry is allowed");
   requireOption(given.length === 1, "nodes, gateway or registry is required");
   if (gateway !== undefined) return { gateway };
   if (registry !== undefined) return { registry };
@@ -128,6 +154,11 @@ function placeOf({ nodes, gateway, registry }: MeshPlace): MeshPlace {
     'nodes must be addresses of nodes, such as ["localhost:50051"]',
   );
   return { nodes: known };
+}
+
+/** A string from an environment variable must not be split into its characters. */
+function listOf(names: string | readonly string[]): readonly string[] {
+  return typeof names === "string" ? names.split(",").filter(Boolean) : names;
 }
 
 function requireOption(holds: boolean, rule: string): void {
@@ -182,9 +213,12 @@ export function lanesOf(
   types: readonly string[],
   queues: readonly string[],
 ): readonly Lane[] {
-  if (typeof concurrency === "number") {
-    return [{ types, queues, slots: checked("concurrency", concurrency) }];
+  if (typeof concurrency !== "object") {
+    // JavaScript callers pass environment variables, which are strings and may be empty.
+    const slots = Number(String(concurrency) || DEFAULT_CONCURRENCY);
+    return [{ types, queues, slots: checked("concurrency", slots) }];
   }
+  warnOfUnknownOptions("concurrency", concurrency, ["types", "others", "queues"]);
   const lanes =
     concurrency.queues === undefined
       ? byType(concurrency, types, queues)

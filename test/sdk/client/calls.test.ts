@@ -250,7 +250,9 @@ describe("what was submitted", () => {
   test.each([
     ["data", { data: 1n }],
     ["maxAttempts", { options: { maxAttempts: 1.5 } }],
-    ["backoff", { options: { backoff: { delayMs: 5 } } }],
+    ["backoff", { options: { backoff: { type: "fixed" } } }],
+    ["idempotencyKey", { options: { idempotencyKey: "a\ud800" } }],
+    ["uniqueKey", { options: { uniqueKey: "a\ud800" } }],
     ["backoff.type", { options: { backoff: { type: "linear", delayMs: 5 } } }],
     ["runAt", { options: { runAt: new Date("tomorrow") } }],
     ["retries", { options: { retries: 3 } }],

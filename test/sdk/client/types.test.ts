@@ -9,6 +9,15 @@ import {
   type Task,
   type TaskHandle,
 } from "../../../src/sdk/client/index.js";
+import {
+  type ContextOf,
+  createWorker,
+  fakeContext,
+  type Handler,
+  type HandlerContext,
+  type HandlersOf,
+  runHandler,
+} from "../../../src/sdk/worker/index.js";
 
 const tasks = defineTasks({
   email: task<{ to: string }, { sent: boolean }>(),
@@ -55,4 +64,48 @@ test("a client without them takes any type and any data", () => {
   expectTypeOf<Parameters<Any["submit"]>[0]>().toEqualTypeOf<string>();
   expectTypeOf<Parameters<Any["submit"]>[1]>().toBeUnknown();
   expectTypeOf<Awaited<ReturnType<Any["get"]>>>().toEqualTypeOf<Task>();
+});
+
+describe("ctx.submit with task types", () => {
+  test("rejects misspelled names and wrong data", () => {
+    createWorker({
+      nodes: "127.0.0.1:1",
+      tasks,
+      handlers: {
+        remind: async (_, ctx) => {
+          expectTypeOf(ctx).toEqualTypeOf<ContextOf<typeof tasks>>();
+          await ctx.submit("email", { to: "a@b.c" });
+          // @ts-expect-error -- swapped letters
+          await ctx.submit("emial", { nonsense: 1 });
+          // @ts-expect-error -- missing letter
+          await ctx.submit("emil", { to: "a@b.c" });
+          // @ts-expect-error -- extra letter
+          await ctx.submit("emmail", { to: "a@b.c" });
+          // @ts-expect-error -- wrong data
+          await ctx.submit("email", { nonsense: 1 });
+        },
+      },
+    });
+  });
+
+  test("accepts other workers' types, computed names and untyped code", async () => {
+    const email: Handler<{ to: string }, { sent: boolean }> = () => ({ sent: true });
+    const helper = (ctx: HandlerContext) => ctx.submit("anything");
+    const handlers = {
+      email,
+      remind: async ({ type, data }, ctx) => {
+        await ctx.submit("process", 1);
+        await ctx.submit("email2");
+        await ctx.submit(type, data);
+        await ctx.submit(`report-${type}`, data);
+        await ctx.submit("email", data as unknown);
+        await helper(ctx);
+      },
+    } satisfies HandlersOf<typeof tasks>;
+    const context = fakeContext();
+
+    await runHandler(handlers.remind, { at: new Date(0) }, context);
+
+    expect(context.submitted).toHaveLength(6);
+  });
 });
