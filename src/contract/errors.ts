@@ -103,3 +103,8 @@ export function expired(expiresAtMs: number, nowMs: number): QueueError {
     { logTimeMs: nowMs },
   );
 }
+
+export function attemptEnded(taskId: string, fence: number): QueueError {
+  const message = `task ${taskId} has no running attempt with fence ${fence}: stop its handler`;
+  return new QueueError("already_ended", message, { field: "fence" });
+}

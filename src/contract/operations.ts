@@ -62,6 +62,8 @@ export interface RpcRow extends OperationRow {
    * - "leader-batched": the handler forwards it, combined with concurrent calls.
    */
   readonly runsOn: "any" | "leader-preferred" | "leader" | "leader-batched";
+  /** A write that is safe to resend without an `operation` id. A lost response is "outcome_unknown". */
+  readonly idempotentWrite?: true;
   /** An empty `id` is rejected as missing instead of reported as not found. */
   readonly requiresId?: true;
   /** The deadline of a client's first try, if the default is too short. */
@@ -112,6 +114,29 @@ export const RPCS = {
     scope: "custom",
     runsOn: "any",
     requiresId: true,
+  },
+  listTaskSteps: {
+    route: "GET /tasks/:id/steps",
+    right: "read",
+    scope: "custom",
+    runsOn: "any",
+    requiresId: true,
+  },
+  recordSteps: {
+    right: "operate",
+    scope: "custom",
+    runsOn: "leader",
+    idempotentWrite: true,
+    tryMs: SLOW_TRY_MS,
+  },
+  sendEvent: {
+    route: "POST /tasks/:id/events/:name",
+    right: "submit",
+    scope: "task",
+    runsOn: "leader",
+    idempotentWrite: true,
+    requiresId: true,
+    tryMs: SLOW_TRY_MS,
   },
   whyTask: {
     route: "GET /tasks/:id/why",

@@ -43,6 +43,7 @@ import { pathPrefix } from "./http/public-address.js";
 import type { RoutedName } from "../contract/operations.js";
 import { addEndpoint } from "./routes/endpoint.js";
 import { ENDPOINTS } from "./routes/index.js";
+import { STEP_LIMITS } from "../contract/input/request-limits.js";
 
 /** How often requests that have not come whole are looked at: of itself Node.js does so every 30 s. */
 const REQUEST_LOOK_MS = 1_000;
@@ -82,6 +83,8 @@ export function buildServer(options: ServerOptions): FastifyInstance {
     requestTimeout: bounds.requestMs,
     http: patience,
     ...httpsOptions(certificates, patience),
+    // Event names are the longest parameters. A character can take two UTF-16 units.
+    routerOptions: { maxParamLength: 2 * STEP_LIMITS.nameLength },
     forceCloseConnections: "idle",
     // What came in before the connection was closed is answered as ever.
     return503OnClosing: false,

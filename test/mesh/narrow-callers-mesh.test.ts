@@ -51,6 +51,8 @@ describe("a caller of the queue mail", () => {
       ["GET", "/tasks/{id}"],
       ["GET", "/tasks/{id}?wait=10s"],
       ["GET", "/tasks/{id}/why"],
+      ["GET", "/tasks/{id}/steps"],
+      ["POST", "/tasks/{id}/events/approval"],
       ["GET", "/tasks/{id}/logs"],
       ["DELETE", "/tasks/{id}"],
       ["POST", "/tasks/{id}/retry"],

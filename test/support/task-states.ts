@@ -205,6 +205,7 @@ export class TaskStates {
       case "fireSchedule":
       case "drainNode":
       case "configureQueue":
+      case "recordSteps":
       case "declareTypes":
       case "activateVersion":
       case "transfer":

@@ -23,6 +23,21 @@ export const SUBMISSION_LIMITS = {
   metadataLength: 256,
 } as const;
 
+/** Limits of steps and events. step-commands.lua enforces those per task, on the stored size. */
+export const STEP_LIMITS = {
+  nameLength: 256,
+  valueBytes: 1_048_576,
+  /** Per task, including waits. */
+  steps: 10_000,
+  stepBytes: 8 * 1_048_576,
+  /** Per task. */
+  events: 1_000,
+  eventBytes: 4 * 1_048_576,
+  /** Sleeps and events that a task waits for at the same time. */
+  openWaits: 1_000,
+  stepsPerCall: 1_000,
+} as const;
+
 /** What the words for a priority mean. */
 export const PRIORITY_BY_WORD = { high: 8, normal: 5, low: 2 } as const;
 

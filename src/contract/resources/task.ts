@@ -9,6 +9,7 @@ import {
   type TaskDefinition,
   type TaskError,
   TaskStatus,
+  type TaskSuspension,
 } from "../../gen/mesh/v1/task.js";
 import type { ListTaskLogsResponse, TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { DeadLetterGroup } from "../../gen/mesh/v1/task_selection.js";
@@ -18,6 +19,7 @@ import {
   count,
   cursor,
   enumeration,
+  flag,
   type JsonOf,
   list,
   literal,
@@ -80,6 +82,7 @@ export const outcomeName = {
   [AttemptOutcome.HANDED_BACK]: "handed_back",
   [AttemptOutcome.CANCELLED]: "cancelled",
   [AttemptOutcome.LAPSED]: "lapsed",
+  [AttemptOutcome.SUSPENDED]: "suspended",
   [AttemptOutcome.UNRECOGNIZED]: "unknown",
 } as const;
 
@@ -125,6 +128,13 @@ const payloadHidden = literal(true)
 
 const timeOrNull = time.nullable().example(time.sample);
 
+const SUSPENSION = table<TaskSuspension>()({
+  sleeps: texts,
+  events: texts,
+  children: flag,
+  wakeAt: time.nullable().from((suspension) => suspension.wakeAtMs),
+});
+
 export const TASK = table<Task, "unopened">()({
   id: taskId,
   type: text.example("process"),
@@ -161,6 +171,9 @@ export const TASK = table<Task, "unopened">()({
   waitsFor: texts
     .describe("Unfinished tasks in `after`.")
     .from((task) => (task.after.length === 0 ? task.after : task.waitsFor)),
+  suspension: SUSPENSION.describe(
+    "Set while the task is suspended. It resumes when any one of these waits is over.",
+  ).optional(),
   payloadHidden,
 });
 
@@ -286,6 +299,7 @@ function isNew(task: Task): boolean {
     task.result === undefined &&
     task.error === undefined &&
     task.progress === undefined &&
+    task.suspension === undefined &&
     task.payloadHidden !== true &&
     task.idempotencyKey === "" &&
     task.uniqueKey === "" &&

@@ -11,6 +11,7 @@ import { submission } from "../submissions/submission-schema.js";
 import { type ErrorCode, ERRORS, errorsOf } from "./error-codes.js";
 import { exampleOf, type JsonSchemas, jsonSchemas } from "./json-schemas.js";
 import * as responses from "./responses.js";
+import { STEP_LIMITS } from "../../contract/input/request-limits.js";
 
 const JSON_TYPE = "application/json";
 const PROBLEM_TYPE = "application/problem+json";
@@ -46,6 +47,14 @@ const COMPONENTS: Readonly<Record<string, z.ZodType>> = {
 
 /** Path parameters, by the prefix of the route. */
 const PARAMS: Readonly<Record<string, z.ZodObject>> = {
+  "/tasks/:id/events/:name": z.object({
+    id: responses.anId,
+    name: z
+      .string()
+      .min(1)
+      .max(STEP_LIMITS.nameLength)
+      .meta({ examples: ["approval"] }),
+  }),
   "/tasks/:id": z.object({ id: responses.anId }),
   "/workers/:id": z.object({ id: responses.aNode }),
   "/chaos/nodes/:id": z.object({ id: responses.aNode }),

@@ -24,6 +24,7 @@ import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import { present } from "../../rpc/calls/answers.js";
 import type { Call, Section } from "./endpoint.js";
+import { STEP_PAGE } from "../../contract/resources/step.js";
 
 const actionByName = {
   retry: TaskAction.RETRY,
@@ -40,6 +41,8 @@ const taskActionBody = z.strictObject({
   limit: z.int().min(1).max(SEARCH_LIMITS.ids).optional(),
   cursor: pageQuery.cursor.nullable(),
 });
+
+const stepsQuery = z.strictObject({ cursor: pageQuery.cursor });
 
 export const taskSection = {
   title: "Tasks",
@@ -183,6 +186,40 @@ export const taskSection = {
         const query = logsRequestFrom(taskIdFrom(params.id), request.query);
         return sendJson(reply, TASK_LOG.json(await rpc(query)));
       },
+    },
+    listTaskSteps: {
+      summary: "List a task's steps, waits and events",
+      description: "In the order of recording. A page ends after 1,000 steps or about 1 MiB.",
+      query: stepsQuery,
+      response: ({ schemaOf }) => schemaOf(STEP_PAGE),
+      errors: ["not_found", "invalid_cursor"],
+      handle: async ({ rpc, params, request, reply }) => {
+        const { cursor = "" } = validated(stepsQuery, request.query);
+        return sendJson(
+          reply,
+          STEP_PAGE.json(await rpc({ id: taskIdFrom(params.id), fence: 0, cursor })),
+        );
+      },
+    },
+    sendEvent: {
+      summary: "Send an event to a task",
+      description:
+        "The body is the event's value: any JSON, or null if empty. An event that arrives before " +
+        "the wait is kept. The first event of a name wins, so resending is safe.",
+      body: {
+        schema: z.unknown(),
+        optional: true,
+        examples: { "An approval": { approvedBy: "ada" } },
+      },
+      response: () =>
+        z.object({ created: z.boolean().describe("False if the task already had this event.") }),
+      errors: ["not_found", "already_ended", "too_many_items", "outcome_unknown", "not_upgraded"],
+      handle: ({ rpc, params, request }) =>
+        rpc({
+          id: taskIdFrom(params.id),
+          name: params.name,
+          value: JSON.stringify(request.body ?? null),
+        }),
     },
     cancelTask: {
       summary: "Cancel a task",

@@ -80,6 +80,8 @@ export interface LeaderTaskOperations {
   retry(request: RetryTaskRequest): Promise<Task>;
   /** Why a task stands where it does. Throws QueueError "not_found". */
   why(request: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse>;
+  recordSteps(request: RequestOf<"recordSteps">): Promise<ResponseOf<"recordSteps">>;
+  sendEvent(request: RequestOf<"sendEvent">): Promise<ResponseOf<"sendEvent">>;
   readonly deadLetters: DeadLetters;
   readonly bulk: BulkTaskOperations;
 }
@@ -112,6 +114,7 @@ export interface TaskReads {
   deadLetterGroups(request: GroupDeadLettersRequest): Promise<GroupDeadLettersResponse>;
   /** Throws QueueError "not_found". */
   logs(request: ListTaskLogsRequest): Promise<ListTaskLogsResponse>;
+  steps(request: RequestOf<"listTaskSteps">): Promise<ResponseOf<"listTaskSteps">>;
   /** Changes in log order, until `signal` is aborted or the node stops. */
   watch(request: WatchTasksRequest, signal: AbortSignal): AsyncIterable<WatchTasksResponse>;
 }
@@ -169,6 +172,9 @@ export function taskHandlers(
     getTask: async (request, { signal }) => ({ task: await reads.get(request, signal) }),
     listTasks: (request) => reads.list(request),
     listTaskLogs: (request) => reads.logs(request),
+    listTaskSteps: (request) => reads.steps(request),
+    recordSteps: (request) => leader.recordSteps(request),
+    sendEvent: (request) => leader.sendEvent(request),
     whyTask: (request, { signal }) => leader.why(request, signal),
     cancelTask: async (request) => ({ task: await leader.cancel(request) }),
     retryTask: async (request) => ({ task: await leader.retry(request) }),

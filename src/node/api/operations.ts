@@ -119,11 +119,12 @@ function requiringId(handler: Unary): Unary {
 
 /** Runs the handler if this node leads, and forwards the call otherwise. */
 function onLeader(name: UnaryName, method: Method, handler: Unary, forwarder: Forwarder): Unary {
-  const { changes }: RpcRow = RPCS[name];
+  const { changes, idempotentWrite }: RpcRow = RPCS[name];
+  const repeat = idempotentWrite === true ? "same" : "none";
   const stub: PeerStub<Request, unknown> = stubOf(name);
   return (request, context) => {
     const local = async (own: Request): Promise<unknown> => await handler(own, context);
-    if (changes !== true) return forwarder.run({ request, repeat: "none", local, stub }, context);
+    if (changes !== true) return forwarder.run({ request, repeat, local, stub }, context);
     // A change needs an identity before it is forwarded, so that resending it is safe.
     const run = (operation: Operation): Promise<unknown> =>
       forwarder.run(

@@ -268,6 +268,7 @@ function openLeader(
     monotonicMs: () => clocks.monotonicMs(),
     mayRelease: () => !sessions.isDoubted,
     traceOf: spans && ((task) => spans.scheduled(task)),
+    onStep: spans && ((step) => spans.stepStored(step)),
     version: () => machine.version.active,
     random: Math.random,
     seals,

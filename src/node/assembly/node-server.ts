@@ -10,7 +10,7 @@ import {
 } from "../../rpc/transport/caller-identity.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { chaosHandlers } from "../api/chaos-service.js";
-import { Forwarder } from "../api/forwarding/forwarding.js";
+import { detachedContext, Forwarder } from "../api/forwarding/forwarding.js";
 import type { HealthService } from "../api/server/health-service.js";
 import type { LinkControl } from "../../rpc/links/link-control.js";
 import { createLivenessService } from "../api/peers/liveness-service.js";
@@ -53,6 +53,8 @@ import type { LeadershipTracker } from "../leader/leadership-tracker.js";
 import type { Incarnations } from "../membership/incarnations.js";
 import { receivedExchange } from "../transport/raft-codec.js";
 import { serveOperations } from "../api/operations.js";
+import type { RecordStepsRequest, RecordStepsResponse } from "../../gen/mesh/v1/task_service.js";
+import { stubOf } from "../../rpc/transport/unary-client.js";
 
 export interface NodeServerOptions {
   readonly host: string;
@@ -108,6 +110,11 @@ export interface NodeServer extends GrpcServer {
   readonly clients: ClientPool;
   /** Hands submissions of this node's own handlers to the leader. */
   readonly submissions: SubmissionForwarder;
+  /** The same for their steps. */
+  readonly recordSteps: (
+    request: RecordStepsRequest,
+    signal: AbortSignal,
+  ) => Promise<RecordStepsResponse>;
 }
 
 /** Listens; throws PortTaken or BindFailed. */
@@ -175,6 +182,16 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
     ...server,
     clients,
     submissions,
+    recordSteps: (request, signal) =>
+      forwarder.run(
+        {
+          request,
+          repeat: "same",
+          local: (own) => operations.recordSteps(own),
+          stub: stubOf("recordSteps"),
+        },
+        { ...detachedContext(Infinity), signal },
+      ),
     close: (graceMs) => {
       chaos?.close();
       options.presence.stop();

@@ -15,6 +15,8 @@ import type { JoinMeshRequest, JoinMeshResponse } from "../../gen/mesh/v1/member
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type {
   CancelTaskRequest,
+  RecordStepsRequest,
+  RecordStepsResponse,
   RetryTaskRequest,
   SubmitTaskResult,
   SubmitTasksRequest,
@@ -40,6 +42,8 @@ import { BulkChanges, LeaderDeadLetters } from "./bulk-changes.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 import { TaskChanges } from "./task-changes.js";
 import type { TaskWhy } from "./why/task-why.js";
+import type { SendEventRequest, SendEventResponse } from "../../gen/mesh/v1/steps.js";
+import { problemFrom } from "../../rpc/transport/status.js";
 
 const RETRY_AFTER_MS = 1_000;
 
@@ -110,6 +114,18 @@ export class LeaderOperations
    */
   why(request: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse> {
     return this.#options.taskWhy.answer(request, signal);
+  }
+
+  async recordSteps(request: RecordStepsRequest): Promise<RecordStepsResponse> {
+    const errors = await this.#options.leadership.requireLeader().steps.record(request);
+    const rejected = errors.flatMap((error, position) =>
+      error === undefined ? [] : { position, problem: problemFrom(error) },
+    );
+    return { rejected };
+  }
+
+  async sendEvent(request: SendEventRequest): Promise<SendEventResponse> {
+    return this.#options.leadership.requireLeader().steps.sendEvent(request);
   }
 
   /**

@@ -17,7 +17,7 @@ import type {
   WatchTasksResponse,
 } from "../../gen/mesh/v1/task_service.js";
 import type { ListTaskLogsRequest, ListTaskLogsResponse } from "../../gen/mesh/v1/task_log.js";
-import { QueueError } from "../../contract/errors.js";
+import { attemptEnded, QueueError } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import { InvalidCursor, isUnserved, RedisBehind, RedisRefused } from "../../queue/redis/errors.js";
 import type { LogReader } from "../../queue/redis/log-reader.js";
@@ -31,6 +31,7 @@ import { AwaitedEnd } from "./awaited-end.js";
 import type { TaskEvents } from "./task-events.js";
 import { changeableBy, listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
 import type { TaskFeed } from "./task-feed.js";
+import type { ListTaskStepsRequest, ListTaskStepsResponse } from "../../gen/mesh/v1/steps.js";
 
 const DEFAULT_PAGE = 50;
 const MAX_PAGE = 1_000;
@@ -51,7 +52,7 @@ export interface TaskReadsOptions {
   readonly machine: Pick<QueueMachine, "appliedIndex" | "definitions" | "table">;
   readonly reader: Pick<
     TaskReader,
-    "reflecting" | "getTask" | "list" | "count" | "deadLetterGroups"
+    "reflecting" | "getTask" | "getSteps" | "list" | "count" | "deadLetterGroups"
   >;
   readonly logs: Pick<LogReader, "read">;
   readonly appliedWatch: Pick<AppliedIndexWatch, "applied" | "furthest" | "waitFor">;
@@ -158,6 +159,26 @@ export class NodeTaskReads implements TaskReads {
     } catch (error) {
       throw refusal(error);
     }
+  }
+
+  /**
+   * A page of a task's steps. Steps of earlier attempts precede the fence in the log, so a replay
+   * needs no round trip to the leader.
+   * @throws QueueError "not_found", "already_ended", "invalid_cursor", "no_leader", "redis_unavailable"
+   */
+  async steps({ id, fence, cursor }: ListTaskStepsRequest): Promise<ListTaskStepsResponse> {
+    const { reader, appliedWatch } = this.#options;
+    const shows = fence === 0 ? await this.#readIndex() : fence;
+    await appliedWatch.waitFor(shows, FRESHNESS_MS);
+    const stored = await reader
+      .reflecting(shows, () => reader.getSteps(id, cursor))
+      .catch((error: unknown) => {
+        throw refusal(error);
+      });
+    if (fence !== 0 && stored?.runningFence !== fence) throw attemptEnded(id, fence);
+    if (stored === undefined)
+      throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
+    return stored.page;
   }
 
   /**

@@ -117,6 +117,7 @@ function read({ state }: StoredTask): { lastAtMs: number; record: Uint8Array | u
       requires: task.requires,
       losses: run.losses,
       lapses: run.lapses,
+      resumed: run.history.length > 0 || undefined,
       runAtMs: run.runAtMs,
       deadlineAtMs: run.options.deadlineAtMs,
     },

@@ -83,6 +83,7 @@ function taskToRun({ assignment, fence }: RunningTask, definition: TaskDefinitio
     traceparent,
     tracestate,
     after,
+    resumed: assignment.resumed,
     prefetched: assignment.behindSlots === undefined ? undefined : true,
   });
 }

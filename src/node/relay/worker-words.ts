@@ -42,6 +42,9 @@ function boundedOutcome(outcome: TaskReport["outcome"]): TaskReport["outcome"] {
     }
     case "failure":
       return { $case: "failure", value: boundedFailure(outcome.value) };
+    // The leader validates it.
+    case "suspended":
+      return outcome;
     case "handedBack":
     case "lost":
       return { ...outcome, value: cutText(outcome.value, MAX_ERROR_MESSAGE_LENGTH) };

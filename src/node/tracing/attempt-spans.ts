@@ -10,9 +10,10 @@ import {
   spanAttribute,
   type Tracing,
 } from "../../platform/tracing/tracing.js";
-import { attemptContext } from "../../platform/tracing/trace-context.js";
+import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-context.js";
 import type { TracedTask, TracedTasks } from "./traced-tasks.js";
 import { contextOf } from "../../platform/tracing/propagation.js";
+import { StepKind, type StepWrite } from "../../gen/mesh/v1/steps.js";
 
 /** How an attempt ended, as its span tells it. */
 interface AttemptEnd {
@@ -63,6 +64,24 @@ export class AttemptSpans {
       case "settled":
         break;
     }
+  }
+
+  /** Records a step under the span of its attempt. The span of a wait marks only its start. */
+  stepStored({ taskId, fence, kind, name, durationMs }: StepWrite): void {
+    const task = this.#tasks.get(taskId);
+    const attempt = task && attemptContext(task.traceparent, taskId, fence);
+    if (task === undefined || attempt === undefined) return;
+    const isRun = kind === StepKind.RUN;
+    const verb = isRun ? "step" : kind === StepKind.SLEEP ? "sleep" : "wait";
+    const nowMs = Date.now();
+    const attributes = {
+      [spanAttribute.messageId]: taskId,
+      [spanAttribute.fence]: fence,
+      [spanAttribute.waitMs]: isRun ? undefined : durationMs,
+    };
+    const startTime = nowMs - (isRun ? (durationMs ?? 0) : 0);
+    const parent = contextOf({ ...task, traceparent: formatTraceparent(attempt) }, "remote");
+    this.#tracing.tracer.startSpan(`${verb} ${name}`, { startTime, attributes }, parent).end(nowMs);
   }
 
   #ended(
@@ -142,6 +161,8 @@ function endOfRelease({ assignedAtMs }: RunningTask, { reason, cause }: Release)
   const isLost = reason === AttemptOutcome.LOST;
   const outcome = isLost ? "lost" : reason === AttemptOutcome.LAPSED ? "lapsed" : "handed_back";
   const times = { startedAtMs: assignedAtMs, endedAtMs: Date.now() };
+  if (reason === AttemptOutcome.SUSPENDED)
+    return { ...times, outcome: "suspended", toldByLeader: false };
   return { ...times, outcome, error: errorOf(outcome, cause), toldByLeader: isLost };
 }
 

@@ -12,6 +12,7 @@ import { AttemptSpans } from "./attempt-spans.js";
 import { CallSpans } from "./call-spans.js";
 import { EntrySpans, type ProposedEntry } from "./entry-spans.js";
 import { TracedTasks } from "./traced-tasks.js";
+import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
 type TracedAttempt = Pick<TaskAssignment, "traceparent" | "taskId" | "fence">;
 
@@ -72,6 +73,11 @@ export class NodeSpans {
   /** A schedule submits a task; returns its traceparent, which is empty where it is not traced. */
   scheduled(task: TaskDefinition): string {
     return sendScheduled(this.#tracing, task);
+  }
+
+  /** This node leads, and has stored a step. */
+  stepStored(step: StepWrite): void {
+    this.#attempts.stepStored(step);
   }
 
   /** This node leads no more. */

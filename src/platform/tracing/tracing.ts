@@ -39,6 +39,7 @@ export const spanAttribute = {
   attempt: "taskmesh.attempt",
   outcome: "taskmesh.attempt.outcome",
   fence: "taskmesh.fence",
+  waitMs: "taskmesh.step.wait_ms",
   nodeId: "taskmesh.node.id",
   term: "taskmesh.raft.term",
   index: "taskmesh.raft.index",

@@ -45,6 +45,11 @@ export class Admission {
     this.#refuseUnapplied();
   }
 
+  /** Like results, steps are accepted while Redis is full, so that tasks can finish. @throws QueueError "overloaded" */
+  admitSteps(): void {
+    this.#refuseUnapplied();
+  }
+
   /** An operation of a client. @throws QueueError "overloaded" */
   admitOperation(): void {
     const { proposer, foresight, operations } = this.#parts;

@@ -25,6 +25,7 @@ import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
 import { encodeBatch } from "../state/entry-codec.js";
 import { SPOKEN_VERSION } from "../state/mesh-version.js";
+import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
 /** Entries under way to the quorum; what comes meanwhile joins the next one. */
 const MAX_ENTRIES_IN_FLIGHT = 4;
@@ -83,6 +84,10 @@ export interface ProposedTasks {
   readonly tasks: readonly TaskDefinition[];
 }
 
+export interface ProposedEntry extends ProposedTasks {
+  readonly steps: readonly StepWrite[];
+}
+
 export class EntryProposer {
   readonly #parts: EntryProposerParts;
   readonly #outgoing = new OutgoingCommands();
@@ -116,6 +121,11 @@ export class EntryProposer {
   /** Resolves with the index under which the tasks were committed. */
   submit(tasks: readonly TaskDefinition[]): Promise<number> {
     return this.#add(() => this.#outgoing.submit(tasks));
+  }
+
+  /** Resolves with the index by which all of the steps were committed. */
+  recordSteps(steps: readonly StepWrite[]): Promise<number> {
+    return this.#add(() => this.#outgoing.recordSteps(steps));
   }
 
   /** Resolves with the index of the committed command; the table of operations knows what came of it. */
@@ -162,7 +172,7 @@ export class EntryProposer {
    *
    * @returns the tasks that it submits
    */
-  propose(): ProposedTasks | undefined {
+  propose(): ProposedEntry | undefined {
     const { log, foresight, turn } = this.#parts;
     if (this.#closed || this.#inFlight >= MAX_ENTRIES_IN_FLIGHT || !log.writable()) {
       return undefined;
@@ -176,7 +186,7 @@ export class EntryProposer {
     if (commands.length === 0) return undefined;
     this.#append(index, { atMs, commands }, outgoing);
     if (!this.#outgoing.empty) turn.request();
-    return { index, tasks: outgoing.submits };
+    return { index, tasks: outgoing.submits, steps: outgoing.steps };
   }
 
   close(error: unknown): void {

@@ -116,7 +116,10 @@ export class Foresight {
       else if (!dependsOnOthers(task))
         pending.add(pendingFromDefinition(task, taskSequence(index, position)), index);
     });
-    for (const release of outgoing.releases) this.#releaseMade(release, index, atMs);
+    for (const release of outgoing.releases) {
+      // Only Redis knows when a suspended task resumes.
+      if (release.suspension === undefined) this.#releaseMade(release, index, atMs);
+    }
     for (const operate of outgoing.operations) this.#operationMade(operate, index, atMs);
     for (const { kind } of outgoing.others) {
       if (kind?.$case !== "overdue") continue;

@@ -22,6 +22,7 @@ import type { ScheduleTable } from "../state/schedule-table.js";
 import type { SubmissionDefaults } from "../task/define-task.js";
 import type { SubmissionReader } from "./known-tasks.js";
 import type { Seals } from "../../security/encryption/seals.js";
+import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
 export interface LeaderSettings {
   /** The short lease: that of workers that ask for no other. */
@@ -97,6 +98,8 @@ export interface LeaderParts {
   readonly keepLines?: (all: readonly AttemptLines[]) => void;
   /** W3C traceparent of a task that a schedule submits. Default: none. */
   readonly traceOf?: ((task: TaskDefinition) => string) | undefined;
+  /** Called when a step has been stored for the first time. */
+  readonly onStep?: ((step: StepWrite) => void) | undefined;
   readonly logger: LeaderLogger;
   /** The picture can no longer be trusted: close this leader; begin anew where the node still leads. */
   readonly onLost: (reason: string) => void;

@@ -33,6 +33,7 @@ import { Placements } from "../why/placements.js";
 import { type AttachedWorker, WorkerDirectory } from "./worker-directory.js";
 import { PrefetchCredit } from "./prefetch-credit.js";
 import { PrefetchRecall } from "./prefetch-recall.js";
+import { StepRecorder } from "./step-recorder.js";
 
 /** How often silent nodes are looked for. */
 const SWEEP_MS = 100;
@@ -47,6 +48,7 @@ export class QueueLeader {
   readonly attempts: RunningAttempts;
   readonly submissions: Submissions;
   readonly operations: Operations;
+  readonly steps: StepRecorder;
   readonly placements = new Placements();
   readonly holdUps: HoldUps;
   readonly recall: PrefetchRecall;
@@ -111,6 +113,7 @@ export class QueueLeader {
       ...{ log, pending, backlog, foresight, promotions, dependents, retention, memory, turn },
       ...{ startIndex: parts.startIndex, definitions: parts.definitions },
       ...{ committedLog, reader, logger: parts.logger },
+      onOutcome: (outcome) => this.steps.learn(outcome),
     });
     this.#recorder = createRecorder(parts, proposer);
     const types = new KnownTypes({
@@ -131,6 +134,7 @@ export class QueueLeader {
       decisions: dependents.decisions,
       defaults: settings.defaults,
     });
+    this.steps = new StepRecorder({ ...parts, proposer, progress, admission });
     this.#sync = new RedisSync(committedLog, parts.applier, progress, parts.snapshots);
     this.attempts = new RunningAttempts({ ...parts, workers, proposer, credit });
     this.recall = createRecall(parts, gates, this.#monotonicMs);
@@ -273,9 +277,13 @@ export class QueueLeader {
 
   #propose(): void {
     const proposed = this.#proposer.propose();
-    if (proposed !== undefined) this.#dependents.expect(proposed);
-    // A turn that found only blocked keys has made room for others.
-    else if (this.#backlog.needsRead) this.#sync.requestRead();
+    if (proposed !== undefined) {
+      this.#dependents.expect(proposed);
+      this.steps.expect(proposed);
+    } else if (this.#backlog.needsRead) {
+      // A turn that found only blocked keys has made room for others.
+      this.#sync.requestRead();
+    }
   }
 
   #followConfiguration(): void {

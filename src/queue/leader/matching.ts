@@ -132,6 +132,7 @@ function assignmentOf(task: PendingTask): Assignment {
     requires: [...task.requires],
     losses: task.losses,
     lapses: task.lapses,
+    resumed: task.resumed,
     runAtMs: task.runAtMs,
     deadlineAtMs: task.deadlineAtMs,
     concurrencyKey: task.concurrencyKey,

@@ -4,10 +4,12 @@ import { QueueError } from "../../contract/errors.js";
 import type { Command, Finish, OperateCommand, Release } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Fire } from "../schedules/schedule-clock.js";
+import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 
 /** Bounds of one entry: it must fit a few times into one append message. */
 const MAX_SUBMITS = 2_000;
 const MAX_ENDINGS = 2_000;
+const MAX_STEPS = 2_000;
 /** Calls of clients. */
 const MAX_OPERATIONS = 2_000;
 /** Occurrences of schedules. */
@@ -21,6 +23,7 @@ const MAX_WAITING_RESULT_TEXT = 2 * MAX_TEXT;
 /** What one entry takes along. */
 export interface Outgoing {
   readonly submits: readonly TaskDefinition[];
+  readonly steps: readonly StepWrite[];
   readonly finishes: readonly Finish[];
   readonly releases: readonly Release[];
   /** What clients ask for. */
@@ -31,7 +34,9 @@ export interface Outgoing {
 }
 
 export class OutgoingCommands {
-  readonly #submissions = new WaitingSubmissions();
+  readonly #submissions = new WaitingItems<TaskDefinition>();
+  /** Bounded by StepRecorder. */
+  readonly #steps = new WaitingItems<StepWrite>();
   /** Endings are bounded by the slots of the mesh: each ends a running attempt, once. */
   #finishes: Finish[] = [];
   #releases: Release[] = [];
@@ -45,6 +50,7 @@ export class OutgoingCommands {
   get empty(): boolean {
     return (
       this.#submissions.count === 0 &&
+      this.#steps.count === 0 &&
       this.#finishes.length === 0 &&
       this.#releases.length === 0 &&
       this.#operations.length === 0 &&
@@ -77,6 +83,11 @@ export class OutgoingCommands {
   /** Resolves with the index of the entry by which all of them are committed. */
   submit(tasks: readonly TaskDefinition[]): Promise<number> {
     return this.#submissions.add(tasks);
+  }
+
+  /** Resolves with the index of the entry by which all of them are committed. */
+  recordSteps(steps: readonly StepWrite[]): Promise<number> {
+    return this.#steps.add(steps);
   }
 
   operate(operate: OperateCommand): Promise<number> {
@@ -112,22 +123,29 @@ export class OutgoingCommands {
   take(mostSubmits: number): Outgoing {
     const most = Math.min(mostSubmits, MAX_SUBMITS);
     const submitted = this.#submissions.take(most, MAX_TEXT, textOfTask);
+    const steps = this.#steps.take(MAX_STEPS, MAX_TEXT, textOfStep);
     const operations = this.#takeOperations();
     const others = this.#others.splice(0, MAX_OTHERS);
     const fires = this.#takeFires();
     return {
-      submits: [...submitted.tasks, ...fires.map(({ task }) => task)],
+      submits: [...submitted.items, ...fires.map(({ task }) => task)],
+      steps: steps.items,
       finishes: this.#takeFinishes(),
-      releases: this.#releases.splice(0, MAX_ENDINGS),
+      releases: takeWithin(this.#releases, MAX_ENDINGS, textOfRelease),
       operations: operations.map(({ value }) => value),
       others: [...others.map(({ value }) => value), ...fires.map(fireCommand)],
-      waiting: [...submitted.waiting, ...[...operations, ...others].map(({ waiting }) => waiting)],
+      waiting: [
+        ...submitted.waiting,
+        ...steps.waiting,
+        ...[...operations, ...others].map(({ waiting }) => waiting),
+      ],
     };
   }
 
   /** Everything that still waits is refused. */
   rejectAll(error: unknown): void {
     this.#submissions.rejectAll(error);
+    this.#steps.rejectAll(error);
     const waiters = [...this.#operations, ...this.#others];
     for (const { waiting } of waiters) waiting.reject(error);
     this.#operations = [];
@@ -153,9 +171,12 @@ export class OutgoingCommands {
 /** The commands of an entry, in the order in which they are applied; assignments come last. */
 export function commandsOf(outgoing: Outgoing): Command[] {
   const commands: Command[] = [];
-  const { submits, finishes, releases, operations, others } = outgoing;
+  const { submits, steps, finishes, releases, operations, others } = outgoing;
   if (submits.length > 0) {
     commands.push({ kind: { $case: "submit", value: { tasks: [...submits] } } });
+  }
+  if (steps.length > 0) {
+    commands.push({ kind: { $case: "recordSteps", value: { steps: [...steps] } } });
   }
   if (finishes.length > 0) {
     commands.push({ kind: { $case: "finish", value: { outcomes: [...finishes] } } });
@@ -180,6 +201,14 @@ function textOfTask(task: TaskDefinition): number {
   return (
     data.length + type.length + names + keys + traceparent.length + (task.tracestate?.length ?? 0)
   );
+}
+
+export function textOfStep({ taskId, name, value }: StepWrite): number {
+  return taskId.length + name.length + value.length;
+}
+
+function textOfRelease({ suspension }: Release): number {
+  return suspension === undefined ? 0 : [...suspension.sleeps, ...suspension.events].join().length;
 }
 
 /** Length of what the handler returned or threw. */
@@ -220,48 +249,48 @@ function takeWithin<T>(queue: T[], maxCount: number, textOf: (one: T) => number)
   return queue.splice(0, taken);
 }
 
-// Submitted tasks that wait for a log entry, in the order in which they came. Those of one call may be spread
+// Tasks or steps that wait for a log entry, in the order in which they came. Those of one call may be spread
 // over several entries.
 
 /** What one entry takes along. */
-export interface TakenSubmissions {
-  readonly tasks: readonly TaskDefinition[];
-  /** Of the calls whose last task is among these. */
+export interface TakenItems<Item> {
+  readonly items: readonly Item[];
+  /** Of the calls whose last item is among these. */
   readonly waiting: readonly Waiting[];
 }
 
-class WaitingSubmissions {
-  #calls: Waiter<readonly TaskDefinition[]>[] = [];
-  /** Tasks of the oldest call that are in entries already. */
+class WaitingItems<Item> {
+  #calls: Waiter<readonly Item[]>[] = [];
+  /** Items of the oldest call that are in entries already. */
   #taken = 0;
   #count = 0;
 
-  /** Tasks, not calls. */
+  /** Items, not calls. */
   get count(): number {
     return this.#count;
   }
 
   /** Resolves with the index of the entry that holds the last of them: all are committed with it. */
-  add(tasks: readonly TaskDefinition[]): Promise<number> {
-    this.#count += tasks.length;
-    return wait(this.#calls, tasks);
+  add(items: readonly Item[]): Promise<number> {
+    this.#count += items.length;
+    return wait(this.#calls, items);
   }
 
   /**
-   * Takes the oldest tasks: at most `most`, and of at most so much text, but for a first one that is longer.
+   * Takes the oldest items: at most `most`, and of at most so much text, but for a first one that is longer.
    *
    * @param textOf length of what the client chose
    */
-  take(most: number, mostText: number, textOf: (task: TaskDefinition) => number): TakenSubmissions {
-    const tasks: TaskDefinition[] = [];
+  take(most: number, mostText: number, textOf: (item: Item) => number): TakenItems<Item> {
+    const items: Item[] = [];
     const waiting: Waiting[] = [];
     let text = 0;
     for (const { value, waiting: caller } of this.#calls) {
-      while (this.#taken < value.length && tasks.length < most) {
-        const task = value[this.#taken] as TaskDefinition;
-        text += textOf(task);
-        if (text > mostText && tasks.length > 0) break;
-        tasks.push(task);
+      while (this.#taken < value.length && items.length < most) {
+        const item = value[this.#taken] as Item;
+        text += textOf(item);
+        if (text > mostText && items.length > 0) break;
+        items.push(item);
         this.#taken += 1;
       }
       if (this.#taken < value.length) break;
@@ -269,8 +298,8 @@ class WaitingSubmissions {
       this.#taken = 0;
     }
     this.#calls.splice(0, waiting.length);
-    this.#count -= tasks.length;
-    return { tasks, waiting };
+    this.#count -= items.length;
+    return { items, waiting };
   }
 
   /** Refuses what waits; of a call that is in entries in part nobody knows what becomes. */

@@ -40,6 +40,8 @@ export interface RedisProgressParts {
   readonly retention: Retention;
   readonly memory: MemoryMonitor;
   readonly turn: EndOfTurn;
+  /** Receives each new outcome. */
+  readonly onOutcome?: (outcome: ApplyOutcome) => void;
   readonly logger: LeaderLogger;
 }
 
@@ -157,6 +159,8 @@ export class RedisProgress implements RedisSyncEvents {
     const { foresight, pending, dependents, definitions, logger } = this.#parts;
     const retried = outcome.retried.flatMap((one) => (one.result === "pending" ? one.task : []));
     dependents.learn(outcome);
+    this.#parts.onOutcome?.(outcome);
+    if (outcome.wakeAtMs !== undefined) this.#parts.promotions.expect(outcome.wakeAtMs);
     for (const key of outcome.releasedKeys) this.#parts.backlog.checkHead(key);
     // Calls of one entry are applied in turn: what one of them runs again the next may cancel.
     const isCancelled = ({ id }: { readonly id: string }): boolean =>

@@ -71,7 +71,8 @@ export class RunningAttempts {
       workers.reported(nodeId, running.assignment.type, report);
       const ending = endingOf(running, report, rules);
       if (!this.#end(running, ending) || worker === undefined) continue;
-      if (ending.kind === "finish") credit?.finished(worker, rules.nowMs);
+      if (ending.kind === "finish" || ending.release.suspension !== undefined)
+        credit?.finished(worker, rules.nowMs);
       else credit?.revoke(worker);
     }
   }
@@ -206,12 +207,13 @@ export class RunningAttempts {
     const { proposer, credit } = this.#parts;
     if (ending.kind === "finish") return proposer.finish(ending.finish);
     const { release } = ending;
-    if (isPrefetched(running) && release.unstarted !== true) credit?.suspect(release.taskId);
+    const isInterrupted = release.unstarted !== true && release.suspension === undefined;
+    if (isPrefetched(running) && isInterrupted) credit?.suspect(release.taskId);
     return proposer.release(release);
   }
 
   #rules(): EndingRules {
-    const { settings, now, random } = this.#parts;
-    return { losses: settings.losses, nowMs: now(), random };
+    const { settings, now, random, version } = this.#parts;
+    return { losses: settings.losses, nowMs: now(), random, version: version?.() };
   }
 }

@@ -258,7 +258,12 @@ export class WorkerDirectory {
     worker.reviewsSinceReport = 0;
     const durationMs = Math.max(0, finishedAtMs - startedAtMs);
     worker.meanAttemptMs += DURATION_WEIGHT * (durationMs - worker.meanAttemptMs);
-    this.#serviceTimes.took(worker.pace, type, durationMs, outcome?.$case === "result");
+    this.#serviceTimes.took(
+      worker.pace,
+      type,
+      durationMs,
+      outcome?.$case === "result" || outcome?.$case === "suspended",
+    );
   }
 
   /**

@@ -35,6 +35,8 @@ export interface StoredTask {
   readonly state: Buffer;
   /** Text of its data where that is in a key of its own, else empty. */
   readonly data: Buffer;
+  /** Its steps and events, if any; see steps.lua. */
+  readonly steps?: Buffer | undefined;
 }
 
 /** What an idempotency key stands for, as Redis stores it. */
@@ -134,10 +136,15 @@ function call(
 
 function tasksOf(values: readonly Buffer[]): StoredTask[] {
   const tasks: StoredTask[] = [];
-  for (let at = 0; at < values.length; at += 3) {
-    const [id, state, data] = values.slice(at, at + 3);
+  for (let at = 0; at < values.length; at += 4) {
+    const [id, state, data, steps] = values.slice(at, at + 4);
     if (id === undefined || state === undefined || data === undefined) break;
-    tasks.push({ id: id.toString("utf8"), state, data });
+    tasks.push({
+      id: id.toString("utf8"),
+      state,
+      data,
+      steps: steps?.length === 0 ? undefined : steps,
+    });
   }
   return tasks;
 }

@@ -162,6 +162,7 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(keys.result("<id>"), "string", "large task result, as JSON"),
     kind(keys.progress("<id>"), "string", "fence and progress of the running attempt"),
     kind(keys.log("<id>"), "stream", "log lines of a task, limited in size"),
+    kind(own("steps:<id>"), "hash", "steps, waits and events of a task"),
     kind(keys.all, "zset", "every task, by sequence: the order of the log"),
     kind(keys.lanes, "zset", "lanes that hold a pending task"),
     kind(keys.lane("<priority>:<queue>"), "zset", "pending tasks of a lane, by sequence"),

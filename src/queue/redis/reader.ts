@@ -42,6 +42,7 @@ import { TaskSearch } from "./search/task-search.js";
 import { type TaskReading, TaskStore } from "./task-store.js";
 import { pendingTask } from "./records/task-view.js";
 import { callRedis, RedisBehind } from "./errors.js";
+import { readSteps, type StoredSteps } from "./step-reader.js";
 
 /** Most tasks of one `pendingHead`. */
 export const MAX_HEAD_TASKS = 4_096;
@@ -121,6 +122,11 @@ export class TaskReader {
   /** The first definitions, up to about 2 MiB of data; ask again for the rest. Unknown ids are left out. */
   async getDefinitions(ids: readonly string[]): Promise<ReadonlyMap<string, TaskDefinition>> {
     return this.#store.firstDefinitions(await this.#store.states(ids));
+  }
+
+  /** One page of a task's steps; undefined if there is no such task. @throws InvalidCursor */
+  async getSteps(id: string, cursor: string): Promise<StoredSteps | undefined> {
+    return readSteps({ redis: this.#redis, keys: this.#keys, seals: this.#seals }, id, cursor);
   }
 
   /** One page of tasks that match. @throws InvalidCursor */

@@ -75,7 +75,12 @@ export class RedisRestorer {
     while ((await next(clearScript, [MAX_ITEMS_PER_CALL])) !== 0);
     for await (const piece of source.content) {
       if (piece.kind === "tasks") {
-        const args = piece.tasks.flatMap(({ id, state, data }) => [id, state, data]);
+        const args = piece.tasks.flatMap(({ id, state, data, steps }) => [
+          id,
+          state,
+          data,
+          steps ?? "",
+        ]);
         await next(tasksScript, args);
       } else {
         await next(

@@ -114,6 +114,7 @@ export class AssignmentTable {
         case "settle":
           changes.push({ kind: "settled" });
           break;
+        case "recordSteps":
         case "promote":
         case "drop":
         case "expire":

@@ -20,6 +20,8 @@ export const RECLAIM_SINCE = 3;
 export const COMPACT_ASSIGNMENTS_SINCE = 3;
 /** From this version on, assignments record the lease of their worker, and leaders grant long leases. */
 export const LONG_LEASES_SINCE = 3;
+/** From this version on, tasks can record steps, receive events and be suspended. */
+export const STEPS_SINCE = 3;
 /** From this version on, the log and snapshots record the task types that workers declare. */
 export const TYPES_SINCE = 3;
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";

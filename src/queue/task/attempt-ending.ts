@@ -17,6 +17,8 @@ import {
   isPrefetched,
   UNSTARTED,
 } from "../../contract/worker-protocol.js";
+import { SPOKEN_VERSION, STEPS_SINCE } from "../state/mesh-version.js";
+import { STEPS_NOT_SUPPORTED, suspensionFault } from "./step-rules.js";
 
 /** Why the leader releases tasks before the lease has expired. */
 export const PROCESS_EXITED = "the worker's process exited or closed all its connections";
@@ -43,6 +45,8 @@ export interface LossRules {
 export interface EndingRules {
   readonly losses: LossRules;
   readonly nowMs: number;
+  /** The mesh version. Default: the latest. */
+  readonly version?: number | undefined;
   /** In [0, 1). */
   readonly random: () => number;
 }
@@ -70,6 +74,18 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
       // What ran may be what held the node up: it must not go round the nodes for ever.
       if (outcome.value === STALLED) return endingOfWorkerLoss(running, "lapsed", rules, STALLED);
       return release(running, AttemptOutcome.HANDED_BACK, outcome.value, 0);
+    case "suspended": {
+      const isSupported = (rules.version ?? SPOKEN_VERSION) >= STEPS_SINCE;
+      const message = isSupported ? suspensionFault(outcome.value) : STEPS_NOT_SUPPORTED;
+      if (message !== undefined) {
+        const error = { name: "SuspensionRejected", message, stack: "" };
+        const value = { error, retryable: !isSupported, timedOut: false };
+        return endingOf(running, { ...report, outcome: { $case: "failure", value } }, rules);
+      }
+      const ending = release(running, AttemptOutcome.SUSPENDED, "", 0);
+      ending.release.suspension = outcome.value;
+      return ending;
+    }
     case "lost":
       return endingOfLoss(running, "gone", rules, outcome.value);
     case "failure": {
@@ -168,7 +184,11 @@ function within(least: number, value: number, most: number): number {
 
 function release(
   running: RunningTask,
-  reason: AttemptOutcome.LOST | AttemptOutcome.LAPSED | AttemptOutcome.HANDED_BACK,
+  reason:
+    | AttemptOutcome.LOST
+    | AttemptOutcome.LAPSED
+    | AttemptOutcome.HANDED_BACK
+    | AttemptOutcome.SUSPENDED,
   cause: string,
   runAtMs: number,
 ): Extract<Ending, { kind: "release" }> {

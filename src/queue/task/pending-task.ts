@@ -22,6 +22,8 @@ export interface StoredPendingTask {
   readonly losses: number;
   /** How often its node lived on and had let its lease run out. */
   readonly lapses: number;
+  /** It was assigned before, so it may have steps. */
+  readonly resumed?: true | undefined;
   readonly runAtMs: number;
   /** Milliseconds since the epoch; 0 for none. */
   readonly deadlineAtMs: number;
@@ -51,6 +53,7 @@ export function pendingFromDefinition(task: TaskDefinition, sequence: number): P
     concurrencyKey: task.concurrencyKey,
     losses: 0,
     lapses: 0,
+    resumed: undefined,
     runAtMs: task.runAtMs,
     deadlineAtMs: deadlineAtMs(task),
   };
@@ -80,6 +83,7 @@ export function pendingFromRelease(
     concurrencyKey: assignment.concurrencyKey,
     losses: assignment.losses + (reason === AttemptOutcome.LOST ? 1 : 0),
     lapses: assignment.lapses + (reason === AttemptOutcome.LAPSED ? 1 : 0),
+    resumed: true,
     runAtMs: assignment.runAtMs,
     deadlineAtMs: assignment.deadlineAtMs,
   };

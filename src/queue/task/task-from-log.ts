@@ -28,6 +28,7 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     error: state.error,
     progress: state.progress,
     history: state.history,
+    suspension: state.suspension,
     backoff: definition.backoff,
     timeoutMs: definition.timeoutMs,
     requires: definition.requires,

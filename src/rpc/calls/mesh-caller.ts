@@ -92,7 +92,8 @@ export class MeshCaller {
     const { runsOn, changes, tryMs = CALL_TRY_MS }: RpcRow = RPCS[name];
     const target = runsOn === "any" ? "any" : "leader";
     const options = { stub: stubOf(name), target, tryMs, ...overrides } as const;
-    if (changes !== true) return this.call({ ...options, request: () => request, repeat: "none" });
+    const repeat = "idempotentWrite" in RPCS[name] ? "same" : "none";
+    if (changes !== true) return this.call({ ...options, request: () => request, repeat });
     const { operation } = request as { readonly operation?: Operation };
     return this.inLogTime((logTimeOf) => {
       const dated = {

@@ -8,12 +8,14 @@ import {
   FIELD,
   givenPlace,
   metadataField,
+  stepField,
   taskPlace,
   isSealed,
   type Place,
 } from "./sealed-text.js";
 import { CannotOpen, type Seals } from "./seals.js";
 import { payloadText } from "../../wire/payload.js";
+import type { ListTaskStepsResponse, Step } from "../../gen/mesh/v1/steps.js";
 
 type Given = Pick<TaskDefinition, "id" | "schedule" | "data" | "metadata">;
 type Open = (text: string, place: Place) => string;
@@ -44,6 +46,20 @@ export function openedTask(task: Task, seals: Seals): Task {
     })),
     unopened: look.fault,
   };
+}
+
+export function openedSteps(
+  id: string,
+  stored: readonly Step[],
+  seals: Seals,
+): Pick<ListTaskStepsResponse, "steps" | "unopened"> {
+  const look = new Look(seals);
+  const steps = stored.map((step) =>
+    step.value === undefined
+      ? step
+      : { ...step, value: look.json(step.value, taskPlace(id, stepField(step))) },
+  );
+  return { steps, unopened: look.fault };
 }
 
 export function openedError(id: string, error: TaskError, seals: Seals): TaskError {

@@ -10,7 +10,7 @@ import type {
 } from "../../gen/mesh/v1/command.js";
 import type { Schedule } from "../../gen/mesh/v1/schedule.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { FIELD, givenPlace, metadataField, taskPlace } from "./sealed-text.js";
+import { FIELD, givenPlace, metadataField, stepField, taskPlace } from "./sealed-text.js";
 import type { Seals } from "./seals.js";
 import { payloadText } from "../../wire/payload.js";
 
@@ -32,6 +32,14 @@ function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
     case "release": {
       const releases = kind.value.releases.map((release) => sealedRelease(release, seals));
       return { $case: "release", value: { releases } };
+    }
+    case "recordSteps": {
+      if (!seals.isOn) return kind;
+      const steps = kind.value.steps.map((step) => ({
+        ...step,
+        value: seals.seal(step.value, taskPlace(step.taskId, stepField(step))),
+      }));
+      return { $case: "recordSteps", value: { steps } };
     }
     case "putSchedule": {
       const { schedule } = kind.value;

@@ -162,3 +162,14 @@ export const FIELD = {
 export function metadataField(name: string): string {
   return `metadata.${name}`;
 }
+
+/** Binds a value to its step, so that stored values cannot be swapped. */
+export function stepField({
+  kind,
+  name,
+}: {
+  readonly kind: number;
+  readonly name: string;
+}): string {
+  return `step.${kind}.${name}`;
+}

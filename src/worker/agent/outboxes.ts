@@ -138,6 +138,8 @@ function lengthOf({ taskId, outcome }: TaskReport): number {
     case "handedBack":
     case "lost":
       return taskId.length + outcome.value.length;
+    case "suspended":
+      return taskId.length + [...outcome.value.sleeps, ...outcome.value.events].join().length;
     case "failure": {
       const { name = "", message = "", stack = "" } = outcome.value.error ?? {};
       return taskId.length + name.length + message.length + stack.length;

@@ -38,6 +38,7 @@ const NO_READER = {
   list: unused,
   count: unused,
   deadLetterGroups: unused,
+  getSteps: unused,
 };
 
 /** What a node is told by Redis beside what it reads, and by its own log. */

@@ -138,6 +138,9 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
     Promise.resolve({ count: this.kept.size, nextCursor: "", searched: 0 });
   deadLetterGroups: TaskReads["deadLetterGroups"] = () =>
     Promise.resolve({ groups: [], nextCursor: "", searched: 0 });
+  steps: TaskReads["steps"] = () => Promise.resolve({ steps: [], nextCursor: "" });
+  recordSteps: LeaderTaskOperations["recordSteps"] = () => Promise.resolve({ rejected: [] });
+  sendEvent: LeaderTaskOperations["sendEvent"] = () => Promise.resolve({ created: true });
   logs: TaskReads["logs"] = () => Promise.resolve({ lines: [], nextCursor: "" });
   watch: TaskReads["watch"] = async function* () {
     /* nothing happens */

@@ -67,6 +67,7 @@ export class TaskModel {
       case "fireSchedule":
       case "configureQueue":
       case "drainNode":
+      case "recordSteps":
       case "declareTypes":
       case "activateVersion":
       case "transfer":

@@ -75,10 +75,15 @@ export class NarrowCaller {
 
   /** @throws QueueError "not_found", "forbidden" where he must not know what the task is given */
   async requirePayload(id: string): Promise<void> {
+    if (await this.opensTask(id)) return;
+    throw new QueueError("forbidden", "reading task logs requires the operate role");
+  }
+
+  /** Whether the caller may read the task's payloads. @throws QueueError "not_found" */
+  async opensTask(id: string): Promise<boolean> {
     const { queue } = await this.#findTask(id);
     if (!this.reaches(queue)) throw noTask(id);
-    if (this.opens(queue)) return;
-    throw new QueueError("forbidden", "reading task logs requires the operate role");
+    return this.opens(queue);
   }
 
   /** Whether there is a task with this id that he must not know of. */

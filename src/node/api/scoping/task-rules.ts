@@ -14,6 +14,7 @@ import { problemFrom } from "../../../rpc/transport/status.js";
 import { taskIds } from "../../../rpc/transport/task-ids.js";
 import { requireSelection } from "../handlers.js";
 import type { Ask, ScopeRules, NarrowCaller } from "./caller.js";
+import { HIDDEN_PAYLOAD } from "../../../security/access/grants.js";
 
 export const TASK_RULES = {
   submitTask: async (request, caller, ask) => {
@@ -36,6 +37,18 @@ export const TASK_RULES = {
     const answers = results.map((result, at) => shownResult(result, asked[at], caller));
     return { results: held.map((one) => ("item" in one ? (answers.shift() ?? NO_RESULT) : one)) };
   },
+  listTaskSteps: async (request, caller, ask) => {
+    const isOpen = request.id === "" || (await caller.opensTask(request.id));
+    const page = await ask("listTaskSteps", request);
+    if (isOpen) return page;
+    const steps = page.steps.map((step) =>
+      step.value === undefined ? step : { ...step, value: HIDDEN_PAYLOAD },
+    );
+    return { ...page, steps, payloadHidden: true };
+  },
+  // The leader knows the queue of every running task, which saves a read per step.
+  recordSteps: (request, caller, ask) =>
+    ask("recordSteps", { ...request, queues: [...(caller.queues ?? request.queues)] }),
   listTaskLogs: async (request, caller, ask) => {
     if (request.id !== "") await caller.requirePayload(request.id);
     return ask("listTaskLogs", request);

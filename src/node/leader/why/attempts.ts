@@ -128,6 +128,8 @@ function endOf(
         code: "lease_run_out",
         message: `${workerId} was frozen, overloaded or unreachable until its lease expired`,
       };
+    case AttemptOutcome.SUSPENDED:
+      return { code: "suspended", message: `its handler on ${workerId} suspended it to wait` };
     case AttemptOutcome.HANDED_BACK:
       return handedBack(record, drainOf(workerId));
     case AttemptOutcome.UNSPECIFIED:

@@ -223,6 +223,8 @@ function textLength(entry: CommittedEntry): number {
   for (const { kind } of entry.batch?.commands ?? []) {
     if (kind?.$case === "submit") {
       for (const task of kind.value.tasks) length += task.data.length;
+    } else if (kind?.$case === "recordSteps") {
+      for (const { value } of kind.value.steps) length += value.length;
     } else if (kind?.$case === "finish") {
       for (const { outcome } of kind.value.outcomes) {
         if (outcome?.$case === "completed") length += outcome.value.length;

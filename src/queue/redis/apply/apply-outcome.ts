@@ -38,6 +38,10 @@ export interface Contradiction {
   readonly reason: "not-found" | "not-due" | "running" | "ended";
 }
 
+/** In the order in which step-commands.lua numbers them. */
+const STEP_VERDICTS = ["stored", "repeated", "too-late", "no-task", "over-limit"] as const;
+export type StepVerdict = (typeof STEP_VERDICTS)[number];
+
 /** One per entry that has something to tell, in log order. */
 export interface ApplyOutcome {
   readonly index: number;
@@ -53,6 +57,10 @@ export interface ApplyOutcome {
   readonly settling: readonly string[];
   /** Concurrency keys that a task has stopped blocking. */
   readonly releasedKeys: readonly QueueKey[];
+  /** One for each step or event of the entry, if it has any. */
+  readonly stepVerdicts?: readonly (StepVerdict | undefined)[] | undefined;
+  /** When the first of the tasks that the entry suspended is due. */
+  readonly wakeAtMs?: number | undefined;
 }
 
 // Reads what the apply script tells; scripts/lib/outcome.lua names the same fields.
@@ -62,6 +70,8 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
   if (bytes.length === 0) return [];
   return asArray(readPacked(bytes)).map((packed) => {
     const fields = asArray(packed);
+    const verdicts = asArray(fields[9]).map((code) => STEP_VERDICTS[asNumber(code)]);
+    const wakeTimes = asArray(fields[10]).map(asNumber);
     return {
       index: asNumber(fields[0]),
       duplicates: asArray(fields[1]).map((item) => {
@@ -76,6 +86,8 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
       ),
       contradictions: asArray(fields[6]).map(contradiction),
       settling: asArray(fields[7]).map(asText),
+      stepVerdicts: verdicts.length > 0 ? verdicts : undefined,
+      wakeAtMs: wakeTimes.length > 0 ? Math.min(...wakeTimes) : undefined,
       releasedKeys: asArray(fields[8]).map((item) => {
         const [queue = "", key = ""] = asText(item).split("\0");
         return { queue, key };

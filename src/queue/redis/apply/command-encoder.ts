@@ -7,6 +7,7 @@ import type {
   Dead,
   Finish,
   OperateCommand,
+  Release,
 } from "../../../gen/mesh/v1/command.js";
 import {
   AttemptOutcome,
@@ -28,6 +29,7 @@ import {
 import { PackedWriter } from "../records/message-pack.js";
 import { encodeOptions, ELSEWHERE } from "../records/run-state.js";
 import type { Payload } from "../../../wire/payload.js";
+import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
 
 /** Longer data and results are kept in keys of their own, so that lists and heads stay light. */
 const INLINE_TEXT_LENGTH = 512;
@@ -58,6 +60,8 @@ const KIND = {
   overdue: 32,
   settle: 33,
   operate: 60,
+  recordSteps: 90,
+  suspend: 91,
 };
 
 export interface EncodedEntries {
@@ -84,7 +88,8 @@ export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntrie
 
 function writeEntry(writer: EntryWriter, index: number, batch: CommandBatch): void {
   const commands = batch.commands.filter(concernsTasks);
-  writer.array(3).number(index).number(batch.atMs).array(commands.length);
+  const count = commands.length + commands.filter(suspends).length;
+  writer.array(3).number(index).number(batch.atMs).array(count);
   // Positions run through all submissions of the entry, see taskSequence.
   let sequence = index * MAX_TASKS_PER_ENTRY;
   for (const command of commands) {
@@ -116,16 +121,12 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
       for (const item of outcomes) writeFinishItem(w, item);
       break;
     }
-    case "release": {
-      const { releases } = kind.value;
-      writeHead(w, KIND.release, 2, releases.length * 5);
-      for (const { taskId, fence, reason, cause, runAtMs, unstarted } of releases) {
-        const outcome = unstarted === true ? AttemptOutcome.UNSPECIFIED : reason;
-        w.text(taskId).number(fence).number(outcome).text(cut(cause, MAX_HISTORY_ERROR_LENGTH));
-        w.number(runAtMs);
-      }
+    case "release":
+      writeReleases(w, kind.value.releases);
       break;
-    }
+    case "recordSteps":
+      writeSteps(w, kind.value.steps);
+      break;
     case "cancel":
       writeIds(w, KIND.cancel, kind.value.taskIds);
       break;
@@ -173,6 +174,45 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case "transfer":
     case undefined:
       break;
+  }
+}
+
+function suspends({ kind }: Command): boolean {
+  return (
+    kind?.$case === "release" &&
+    kind.value.releases.some(({ suspension }) => suspension !== undefined)
+  );
+}
+
+/** Suspensions follow as a command of their own, so that the script loads their code only if needed. */
+function writeReleases(w: PackedWriter, all: readonly Release[]): void {
+  const releases = all.filter(({ suspension }) => suspension === undefined);
+  writeHead(w, KIND.release, 2, releases.length * 5);
+  for (const { taskId, fence, reason, cause, runAtMs, unstarted } of releases) {
+    const outcome = unstarted === true ? AttemptOutcome.UNSPECIFIED : reason;
+    w.text(taskId).number(fence).number(outcome).text(cut(cause, MAX_HISTORY_ERROR_LENGTH));
+    w.number(runAtMs);
+  }
+  if (releases.length === all.length) return;
+  writeHead(w, KIND.suspend, 2, (all.length - releases.length) * 6);
+  for (const { taskId, fence, suspension } of all) {
+    if (suspension === undefined) continue;
+    const { snoozeMs = -1, children, sleeps, events } = suspension;
+    w.text(taskId)
+      .number(fence)
+      .number(snoozeMs)
+      .number(children ? 1 : 0);
+    for (const names of [sleeps, events]) {
+      w.array(names.length);
+      for (const name of names) w.text(name);
+    }
+  }
+}
+
+function writeSteps(w: PackedWriter, steps: readonly StepWrite[]): void {
+  writeHead(w, KIND.recordSteps, 2, steps.length * 6);
+  for (const { taskId, fence, kind, name, durationMs = -1, value } of steps) {
+    w.text(taskId).number(fence).number(kind).text(name).number(durationMs).text(value);
   }
 }
 

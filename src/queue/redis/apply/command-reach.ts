@@ -33,6 +33,9 @@ export function taskCount(batch: CommandBatch | undefined): number {
       case "finish":
         count += kind.value.outcomes.length;
         break;
+      case "recordSteps":
+        count += kind.value.steps.length;
+        break;
       case "release":
         count += kind.value.releases.length;
         break;
@@ -88,6 +91,7 @@ export function concernsTasks({ kind }: Command): boolean {
     case "assign":
     case "finish":
     case "release":
+    case "recordSteps":
     case "cancel":
     case "retry":
     case "promote":

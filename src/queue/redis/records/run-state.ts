@@ -6,6 +6,7 @@ import {
   TaskDefinition,
   TaskError,
   type TaskStatus,
+  type TaskSuspension,
   OnDependencyFailure,
 } from "../../../gen/mesh/v1/task.js";
 import { deadlineAtMs } from "../../state/definition-rules.js";
@@ -58,6 +59,7 @@ export interface RunState {
   /** Entry that last changed the task, or what is known of it. */
   readonly changedIndex: number;
   readonly options: TaskOptions;
+  readonly suspension?: TaskSuspension | undefined;
 }
 
 /** Reads a stored state. @throws when no script of ours wrote it. */
@@ -73,12 +75,13 @@ export function decodeRunState(bytes: Buffer): RunState {
   const changedIndex = fields.double();
   const options = decodeOptions(fields.bytes32());
   const lapses = fields.number32();
+  const runAtMs = bytes.readDoubleBE(9);
   return {
     status: storedStatus(bytes.readUInt8(0)),
     attempts: bytes.readUInt32BE(1),
     losses: bytes.readUInt32BE(5),
     lapses,
-    runAtMs: bytes.readDoubleBE(9),
+    runAtMs,
     startedAtMs: bytes.readDoubleBE(17),
     finishedAtMs: bytes.readDoubleBE(FINISHED_AT),
     fence: bytes.readDoubleBE(33),
@@ -92,6 +95,7 @@ export function decodeRunState(bytes: Buffer): RunState {
     history,
     changedIndex,
     options,
+    suspension: suspensionOf(fields.rest(), runAtMs),
   };
 }
 
@@ -132,6 +136,10 @@ class FieldReader {
     return this.#bytes.readUInt32BE(this.#at - 4);
   }
 
+  rest(): Buffer | undefined {
+    return this.#at < this.#bytes.length ? this.#bytes.subarray(this.#at) : undefined;
+  }
+
   #take(start: number, length: number): Buffer {
     this.#at = start + length;
     return this.#bytes.subarray(start, this.#at);
@@ -141,6 +149,17 @@ class FieldReader {
 /** The definition in a state; its data is empty when that is in a key of its own. */
 export function definitionOf(state: RunState): TaskDefinition {
   return TaskDefinition.decode(state.definition);
+}
+
+function suspensionOf(stored: Buffer | undefined, runAtMs: number): TaskSuspension | undefined {
+  if (stored === undefined) return undefined;
+  const [isTimed, children, sleeps, events] = asArray(readPacked(stored));
+  return {
+    sleeps: asArray(sleeps).map(asText),
+    events: asArray(events).map(asText),
+    children: children === 1,
+    wakeAtMs: isTimed === 1 ? runAtMs : undefined,
+  };
 }
 
 function resultOf(stored: string): RunState["result"] {

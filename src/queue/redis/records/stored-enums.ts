@@ -21,6 +21,7 @@ const OUTCOMES: readonly AttemptOutcome[] = [
   AttemptOutcome.HANDED_BACK,
   AttemptOutcome.CANCELLED,
   AttemptOutcome.LAPSED,
+  AttemptOutcome.SUSPENDED,
 ];
 
 export function storedStatus(value: number): TaskStatus {

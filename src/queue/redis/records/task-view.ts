@@ -31,6 +31,7 @@ export function taskView(
     result,
     error: state.error,
     history: historyOf(state),
+    suspension: state.suspension,
     deadlineAtMs: state.options.deadlineAtMs === 0 ? undefined : state.options.deadlineAtMs,
     waitsFor: state.status === TaskStatus.SCHEDULED ? [...state.options.waitsFor] : [],
   });
@@ -53,6 +54,7 @@ export function pendingTask(state: RunState): StoredPendingTask {
     concurrencyKey: definition.concurrencyKey,
     losses: state.losses,
     lapses: state.lapses,
+    resumed: state.history.length > 0 || undefined,
     runAtMs: state.runAtMs,
     deadlineAtMs: state.options.deadlineAtMs,
   };

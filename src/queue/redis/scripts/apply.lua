@@ -26,9 +26,17 @@ local entries = ARGV[4] ~= "" and cmsgpack.unpack(ARGV[4]) or {}
 local transitions, strides = {}, {}
 --- @enclose "run-commands.lua"
 -- Redis makes all functions anew for each call, and most calls have no other commands than these.
-local has_others = false
+local FIRST_STEP_KIND, LAST_STEP_KIND = 90, 91
+local has_steps, has_others = false, false
 for _, entry in ipairs(entries) do
-  for _, command in ipairs(entry[3]) do has_others = has_others or not transitions[command[1]] end
+  for _, command in ipairs(entry[3]) do
+    local kind = command[1]
+    if kind >= FIRST_STEP_KIND and kind <= LAST_STEP_KIND then has_steps = true
+    elseif not transitions[kind] then has_others = true end
+  end
+end
+if has_steps then
+--- @enclose "step-commands.lua"
 end
 if has_others then
 --- @include "removal.lua"

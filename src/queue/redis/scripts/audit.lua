@@ -6,6 +6,7 @@
 --          running tasks as {id, worker, fence, changed, …}, the last two in decimal
 --- @include "options.lua"
 --- @include "backlog-index.lua"
+--- @include "steps.lua"
 
 -- What is found, and what the sets and keys of deadlines, unique keys and dependencies must say of a
 -- task that has some.
@@ -55,7 +56,7 @@ local function look_at_task(id, state)
   if not redis.call("ZSCORE", QUEUES, queue) then tell(id, "is of the queue " .. queue .. ", which is not listed") end
   local status = state[STATUS]
   if ENDED_INDEX[status] then expect_in(id, ENDED_INDEX[status], state[FINISHED_AT]) end
-  if status == SCHEDULED and not is_waiting(state) then expect_in(id, DUE, state[RUN_AT]) end
+  if status == SCHEDULED and has_due_time(state) then expect_in(id, DUE, state[RUN_AT]) end
   if state[OPTIONS] ~= "" then look_at_options(id, state, options_of(state)) end
   if status == PENDING and not redis.call("ZSCORE", LANES, state[LANE]) then
     tell(id, "is pending in the lane " .. state[LANE] .. ", which is not listed")
@@ -73,6 +74,9 @@ local function look_at_task(id, state)
   if state[RESULT] == ELSEWHERE and redis.call("EXISTS", RESULT_OF .. id) == 0 then
     tell(id, "has lost its result")
   end
+  local step_fields = redis.call("HLEN", STEPS .. id)
+  local is_asleep = state.suspension and #state.suspension[FOR_SLEEPS] > 0
+  if (step_fields > 0 or is_asleep) and step_fields ~= 2 * steps.count(id) + 1 then tell(id, "has lost steps") end
   if state[CHANGED] > applied_index then
     tell(id, "was changed by entry " .. state[CHANGED] .. ", past the last one applied")
   end
@@ -87,7 +91,7 @@ end
 local function belongs(name, state)
   local key = PREFIX .. name
   if key == ALL then return true end
-  if key == DUE then return state[STATUS] == SCHEDULED and not is_waiting(state) end
+  if key == DUE then return state[STATUS] == SCHEDULED and has_due_time(state) end
   if key == DEADLINES then return not has_ended(state) and options_of(state)[DEADLINE] > 0 end
   return key == set_of(state) or key == ENDED_INDEX[state[STATUS]]
 end

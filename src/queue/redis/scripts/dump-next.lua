@@ -2,11 +2,12 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner   ARGV[2] step, 0 for the first   ARGV[3] most tasks or keys, about
 -- ARGV[4]  most bytes, about
--- Returns  {"tasks", id, state, data or "", …}, {"keys", key, value, …}, or {"end"};
+-- Returns  {"tasks", id, state, data or "", steps or "", …}, {"keys", key, value, …}, or {"end"};
 --          error "DUMPLOST …" where the dump is not there as this step knows it: Redis was emptied,
 --          lost writes, or ended the dump since it grew too large or its owner was silent
 --- @include "allow-oom.lua"
 --- @include "dump-record.lua"
+--- @include "steps.lua"
 local FIELDS = {
   "owner", "step", "index", "max_sequence", "lease_ms", "stage", "lane", "after", "cursor", "images",
   "keys", "read",
@@ -65,7 +66,7 @@ local function read_set(key)
   for i, id in ipairs(ids) do
     local state = unpack_state(states[i])
     if state[CHANGED] <= index then
-      put(id) put(states[i]) put(redis.call("GET", DATA .. id) or "")
+      put(id) put(states[i]) put(redis.call("GET", DATA .. id) or "") put(steps.export(id, index))
     end
     d.after, room = state[SEQUENCE], room - 1
     if size >= max_bytes then return false end
@@ -107,6 +108,7 @@ local function read_images()
     local id = pairs_now[taken + 1]
     put(id) put(with_result(id, pairs_now[taken + 2]))
     put(redis.call("HGET", DUMP_DATA, id) or redis.call("GET", DATA .. id) or "")
+    put(redis.call("HGET", DUMP_DATA, "steps:" .. id) or steps.export(id, index))
     taken = taken + 2
   end
   redis.call("LTRIM", DUMP_IMAGES, taken, -1)

@@ -11,7 +11,9 @@
 
 -- Which keys a snapshot takes the place of, by their names, and which tasks stay beside it.
 -- What a name has before the first colon, or the whole of it.
-local OF_ONE_TASK = { ["task:"] = true, ["data:"] = true, ["result:"] = true, ["progress:"] = true, ["log:"] = true }
+local OF_ONE_TASK = {
+  ["task:"] = true, ["data:"] = true, ["result:"] = true, ["progress:"] = true, ["log:"] = true, ["steps:"] = true,
+}
 local FOLLOWS = {
   ["pending:"] = true, ["counts:"] = true, ["idempotent:"] = true, ["unique:"] = true, ["dependents:"] = true,
 }

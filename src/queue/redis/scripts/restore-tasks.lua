@@ -1,7 +1,7 @@
 -- Loads tasks of a snapshot. One that Redis has as completed was removed and submitted anew since, or
 -- others wait for it and do not know yet that it is.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV[1]  token   ARGV[2] step   ARGV[3…] id, state, data or "", and so on
+-- ARGV[1]  token   ARGV[2] step   ARGV[3…] id, state, data or "", steps or "", and so on
 --- @include "allow-oom.lua"
 --- @include "removal.lua"
 --- @include "restoring.lua"
@@ -20,15 +20,16 @@ local function restore_task(id, data, state)
 end
 
 local ids = {}
-for i = 3, #ARGV, 3 do ids[#ids + 1] = ARGV[i] end
+for i = 3, #ARGV, 4 do ids[#ids + 1] = ARGV[i] end
 load(ids)
-for i = 3, #ARGV, 3 do
+for i = 3, #ARGV, 4 do
   local id, data, state = ARGV[i], ARGV[i + 2], unpack_state(ARGV[i + 1])
   local known = tasks[id]
   if known and known[STATUS] == COMPLETED and state[STATUS] == COMPLETED then
     redis.call("ZADD", SETTLING, 1, id) -- it is here, with its result
   else
     restore_task(id, data, state)
+    if ARGV[i + 3] ~= "" then steps.import(id, ARGV[i + 3]) end
   end
 end
 flush()

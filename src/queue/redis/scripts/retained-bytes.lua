@@ -4,12 +4,16 @@
 -- Returns  {tasks measured, their bytes, id to continue from or "",
 --           finish time of the first task that exceeds the budget or ""}
 --- @include "state.lua"
+--- @include "steps.lua"
+local STEP_OVERHEAD_BYTES = 150 -- allowance for the two hash fields of a step
 local TASK_OVERHEAD_BYTES = 400 -- allowance for a task's key and its entries in three sorted sets
 local MAX_LOG_BYTES = 65536 -- as in log.lua
 
 local function bytes_of(id)
   local bytes = TASK_OVERHEAD_BYTES + redis.call("STRLEN", STATE .. id)
-  if redis.call("EXISTS", DATA .. id, RESULT_OF .. id, LOG .. id) == 0 then return bytes end
+  if redis.call("EXISTS", DATA .. id, RESULT_OF .. id, LOG .. id, STEPS .. id) == 0 then return bytes end
+  local usage = steps.usage(id)
+  bytes = bytes + usage[2] + usage[4] + (usage[1] + usage[3]) * STEP_OVERHEAD_BYTES
   local line = redis.call("XREVRANGE", LOG .. id, "+", "-", "COUNT", 1)[1]
   if line then
     local offset, length = string.match(line[1], "^(%d+)-(%d+)$")

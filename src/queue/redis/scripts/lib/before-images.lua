@@ -2,6 +2,7 @@
 -- time that a later entry changes it: the dump is then exact, though the mesh goes on. A dump reads
 -- stage by stage, and the sets of a stage by sequence: what it has passed needs no image.
 --- @include "dump-record.lua"
+--- @include "steps.lua"
 local hold_image, keep_images, keep_data, keep_key_image
 if dump then
   local held = {} -- id -> state as stored, of tasks that need an image if they change
@@ -53,13 +54,15 @@ if dump then
     end
   end
 
-  -- The data of a task that is being removed: an image of it may be without.
+  -- The data and steps of a task that is being removed: an image of it may be without.
   function keep_data(id, state)
     if dump.stage > STAGE.IMAGES or (state[CHANGED] <= dump.index and not held[id]) then return end
     -- "" for none: a new task with the id might have some.
     local data = redis.call("GET", DATA .. id) or ""
     if redis.call("HSETNX", DUMP_DATA, id, data) == 1 then
-      dump.bytes, is_dump_changed = dump.bytes + #data + IMAGE_OVERHEAD, true
+      local exported = steps.export(id, dump.index)
+      if exported ~= "" then redis.call("HSET", DUMP_DATA, "steps:" .. id, exported) end
+      dump.bytes, is_dump_changed = dump.bytes + #data + #exported + IMAGE_OVERHEAD, true
     end
   end
 

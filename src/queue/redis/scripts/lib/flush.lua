@@ -78,7 +78,7 @@ local function flush()
     if state[OPTIONS] ~= "" then
       index_options(id, state, before)
     end
-    if now == SCHEDULED and not is_waiting(state) then
+    if now == SCHEDULED and has_due_time(state) then
       add(adds.of(DUE), time_text(state[RUN_AT]), id)
     elseif before == SCHEDULED then
       add(removes.of(DUE), id)

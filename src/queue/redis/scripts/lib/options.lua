@@ -25,6 +25,12 @@ local function is_waiting(state)
   return state[OPTIONS] ~= "" and #options_of(state)[WAITS] > 0
 end
 
+-- Whether a scheduled task becomes pending at RUN_AT.
+local function has_due_time(state)
+  if state.suspension then return state.suspension[IS_TIMED] == 1 end
+  return not is_waiting(state)
+end
+
 -- Other tasks wait for it; where it has ended, they do not know yet.
 local function is_awaited(state)
   return state[OPTIONS] ~= "" and options_of(state)[AWAITED] == 1

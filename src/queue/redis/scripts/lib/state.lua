@@ -23,21 +23,28 @@ local CHANGED = 15
 -- The string at 16: see options.lua.
 -- How often its node lived on and had let its lease run out; LOSSES: the task may have been the cause.
 local LAPSES = 17
+-- A suspended task has MessagePack after these fields, unpacked as `state.suspension`:
+-- {1 if it resumes at RUN_AT, 1 if it waits for children, {sleep, …}, {event, …}}.
+local IS_TIMED, FOR_CHILDREN, FOR_SLEEPS, FOR_EVENTS = 1, 2, 3, 4
 
 local function pack_state(s)
-  return struct.pack(LAYOUT, s[1], s[2], s[3], s[4], s[5], s[6], s[7], #s[8], s[8], #s[9], s[9],
+  local packed = struct.pack(LAYOUT, s[1], s[2], s[3], s[4], s[5], s[6], s[7], #s[8], s[8], #s[9], s[9],
     #s[10], s[10], #s[11], s[11], #s[12], s[12], #s[13], s[13], #s[14], s[14], s[15], #s[16], s[16],
     s[17])
+  return s.suspension and packed .. cmsgpack.pack(s.suspension) or packed
 end
 
 local function unpack_state(value)
-  return { struct.unpack(LAYOUT, value) }
+  local state = { struct.unpack(LAYOUT, value) }
+  local rest = state[LAPSES + 1] -- struct.unpack also returns where it stopped
+  if rest <= #value then state.suspension = cmsgpack.unpack(string.sub(value, rest)) end
+  return state
 end
 
 -- mesh.v1.TaskStatus
 local SCHEDULED, PENDING, RUNNING, COMPLETED, DEAD, CANCELLED = 1, 2, 3, 4, 6, 7
 -- mesh.v1.AttemptOutcome
-local ATTEMPT_TIMED_OUT, ATTEMPT_LOST, ATTEMPT_CANCELLED, ATTEMPT_LAPSED = 3, 4, 6, 7
+local ATTEMPT_TIMED_OUT, ATTEMPT_LOST, ATTEMPT_CANCELLED, ATTEMPT_LAPSED, ATTEMPT_SUSPENDED = 3, 4, 6, 7, 8
 
 local STATUS_INDEX = {
   [SCHEDULED] = PREFIX .. "scheduled",

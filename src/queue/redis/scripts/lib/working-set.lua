@@ -34,7 +34,9 @@ end
 
 -- As change below, for what is none in the eyes of those who watch the task.
 local function touch(entry, id)
-  tasks[id][CHANGED] = entry[1]
+  local state = tasks[id]
+  state[CHANGED] = entry[1]
+  if state.suspension and state[STATUS] ~= SCHEDULED then state.suspension = nil end
   if not is_changed[id] then
     is_changed[id] = true
     changed[#changed + 1] = id

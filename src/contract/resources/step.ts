@@ -1,0 +1,64 @@
+// The public fields of a task's steps.
+import {
+  type ListTaskStepsResponse,
+  type Step,
+  StepKind,
+  StepStatus,
+} from "../../gen/mesh/v1/steps.js";
+import {
+  count,
+  cursor,
+  enumeration,
+  flag,
+  type JsonOf,
+  list,
+  payload,
+  table,
+  text,
+  time,
+} from "./fields.js";
+
+const kindName = {
+  [StepKind.UNSPECIFIED]: "unknown",
+  [StepKind.RUN]: "run",
+  [StepKind.SLEEP]: "sleep",
+  [StepKind.EVENT]: "event",
+  [StepKind.UNRECOGNIZED]: "unknown",
+} as const;
+
+const statusName = {
+  [StepStatus.UNSPECIFIED]: "unknown",
+  [StepStatus.WAITING]: "waiting",
+  [StepStatus.COMPLETED]: "completed",
+  [StepStatus.TIMED_OUT]: "timed_out",
+  [StepStatus.UNRECOGNIZED]: "unknown",
+} as const;
+
+export const STEP = table<Step>()({
+  name: text.example("charge"),
+  kind: enumeration(kindName, ["run", "sleep", "event"]),
+  status: enumeration(statusName, ["completed", "waiting", "timed_out"]),
+  value: payload.describe("The step's result or the event's value.").example({ chargeId: "ch_17" }),
+  attempt: count.describe("0 for an event that arrived before the wait.").example(1),
+  fence: count.example(42),
+  startedAt: time.from((step) => step.startedAtMs),
+  finishedAt: time
+    .nullable()
+    .example(time.sample)
+    .from((step) => step.finishedAtMs),
+  wakeAt: time
+    .nullable()
+    .describe("When the sleep ends or the wait times out.")
+    .from((step) => step.wakeAtMs),
+});
+
+export const STEP_PAGE = table<ListTaskStepsResponse, "unopened">()({
+  steps: list(STEP),
+  nextCursor: cursor,
+  payloadHidden: flag
+    .describe("Set if the caller may not read the values, which then hold placeholders.")
+    .optional(false),
+});
+
+export type StepJson = JsonOf<typeof STEP>;
+export type StepPageJson = JsonOf<typeof STEP_PAGE>;

@@ -1,0 +1,189 @@
+// Commits steps and events. Only Redis knows a task's earlier steps, so a write is acknowledged
+// when Redis has applied its entry and returned a verdict. The leader keeps nothing per task.
+import { attemptEnded, QueueError } from "../../contract/errors.js";
+import { STEP_LIMITS } from "../../contract/input/request-limits.js";
+import {
+  type SendEventRequest,
+  type SendEventResponse,
+  StepKind,
+  type StepWrite,
+} from "../../gen/mesh/v1/steps.js";
+import type { RecordStepsRequest } from "../../gen/mesh/v1/task_service.js";
+import type { ApplyOutcome, StepVerdict } from "../redis/apply/apply-outcome.js";
+import { SPOKEN_VERSION, STEPS_SINCE } from "../state/mesh-version.js";
+import { checkNameAndValue, checkStep, STEPS_NOT_SUPPORTED } from "../task/step-rules.js";
+import type { Admission } from "./admission.js";
+import type { EntryProposer, ProposedEntry } from "./entry-proposer.js";
+import type { LeaderParts } from "./leader-parts.js";
+import { textOfStep } from "./outgoing-commands.js";
+import type { RedisProgress } from "./redis-progress.js";
+
+/** Text of the writes that wait for the log or for Redis. Above it, calls are rejected. */
+const MAX_TEXT_IN_FLIGHT = 16 * 1_048_576;
+const RETRY = { retryAfterMs: 200 };
+const TASK_ID_LENGTH = 26;
+
+export interface StepRecorderParts extends Pick<
+  LeaderParts,
+  "table" | "committedLog" | "version" | "onStep"
+> {
+  readonly proposer: Pick<EntryProposer, "recordSteps">;
+  readonly progress: Pick<RedisProgress, "state" | "reached">;
+  readonly admission: Pick<Admission, "admitSubmission" | "admitSteps">;
+}
+
+export class StepRecorder {
+  readonly #parts: StepRecorderParts;
+  /** The writes of each entry that a caller waits for, by log index. */
+  readonly #proposed = new Map<number, readonly StepWrite[]>();
+  readonly #verdicts = new WeakMap<StepWrite, StepVerdict | undefined>();
+  #textInFlight = 0;
+
+  constructor(parts: StepRecorderParts) {
+    this.#parts = parts;
+  }
+
+  /**
+   * Returns, for each step, why it was rejected or undefined if it is durable.
+   * @throws QueueError if the whole call failed. Sending it again is safe.
+   */
+  async record({ steps, queues }: RecordStepsRequest): Promise<(QueueError | undefined)[]> {
+    const { admission, committedLog, progress, onStep } = this.#parts;
+    if (steps.length > STEP_LIMITS.stepsPerCall) {
+      const message = `steps has ${steps.length} items: send at most ${STEP_LIMITS.stepsPerCall} per call`;
+      throw new QueueError("too_many_items", message, { field: "steps" });
+    }
+    this.#requireReady();
+    admission.admitSteps();
+    // A follower can apply an assignment before the leader does.
+    const newestFence = Math.max(0, ...steps.map(({ fence }) => fence));
+    if (newestFence > committedLog.appliedIndex() && !(await progress.reached(newestFence))) {
+      throw new QueueError(
+        "overloaded",
+        `the leader has not applied entry ${newestFence} yet`,
+        RETRY,
+      );
+    }
+    const rejections = steps.map((step) => this.#rejection(step, queues));
+    await this.#commit(steps.filter((_, at) => rejections[at] === undefined));
+    return steps.map((step, at) => {
+      if (rejections[at] !== undefined) return rejections[at];
+      const verdict = this.#verdictOf(step);
+      if (verdict === "stored") onStep?.(step);
+      if (verdict === "stored" || verdict === "repeated") return undefined;
+      if (verdict !== "over-limit") return attemptEnded(step.taskId, step.fence);
+      const limit = `${STEP_LIMITS.steps} steps and ${STEP_LIMITS.stepBytes} bytes of results`;
+      return overLimit(step.name, `${limit}: move work into child tasks, or return less`);
+    });
+  }
+
+  /** @throws QueueError "invalid_field", "not_found", "already_ended", "too_many_items", or a transient one */
+  async sendEvent({ id, name, value }: SendEventRequest): Promise<SendEventResponse> {
+    checkNameAndValue(name, value);
+    if (id.length > TASK_ID_LENGTH) throw noTask(`${id.slice(0, TASK_ID_LENGTH)}…`);
+    this.#requireReady();
+    this.#parts.admission.admitSubmission();
+    const event = { taskId: id, fence: 0, kind: StepKind.EVENT, name, value: value || "null" };
+    await this.#commit([event]);
+    switch (this.#verdictOf(event)) {
+      case "stored":
+        return { created: true };
+      case "repeated":
+        return { created: false };
+      case "no-task":
+        throw noTask(id);
+      case "too-late":
+        throw new QueueError(
+          "already_ended",
+          `task ${id} is completed or cancelled, so it accepts no events`,
+        );
+      case "over-limit":
+        throw overLimit(
+          name,
+          `${STEP_LIMITS.events} events and ${STEP_LIMITS.eventBytes} bytes of their values: send fewer or smaller events`,
+        );
+    }
+  }
+
+  expect({ index, steps }: ProposedEntry): void {
+    if (steps.length > 0) this.#proposed.set(index, steps);
+  }
+
+  learn({ index, stepVerdicts }: ApplyOutcome): void {
+    this.#proposed.get(index)?.forEach((step, at) => this.#verdicts.set(step, stepVerdicts?.[at]));
+  }
+
+  #requireReady(): void {
+    const { version, progress } = this.#parts;
+    if ((version?.() ?? SPOKEN_VERSION) < STEPS_SINCE) {
+      throw new QueueError("not_upgraded", STEPS_NOT_SUPPORTED, RETRY);
+    }
+    // No verdict would come, and every resend would add to the log.
+    if (progress.state.kind !== "in-step") {
+      throw new QueueError(
+        "redis_unavailable",
+        "steps and events cannot be stored until Redis is available",
+        RETRY,
+      );
+    }
+  }
+
+  #rejection(step: StepWrite, queues: readonly string[]): QueueError | undefined {
+    const running = this.#parts.table.get(step.taskId);
+    if (
+      running?.fence !== step.fence ||
+      (queues.length > 0 && !queues.includes(running.assignment.queue))
+    ) {
+      return attemptEnded(step.taskId.slice(0, TASK_ID_LENGTH), step.fence);
+    }
+    try {
+      checkStep(step);
+      return undefined;
+    } catch (error) {
+      if (error instanceof QueueError) return error;
+      throw error;
+    }
+  }
+
+  async #commit(steps: readonly StepWrite[]): Promise<void> {
+    if (steps.length === 0) return;
+    if (this.#textInFlight >= MAX_TEXT_IN_FLIGHT) {
+      throw new QueueError(
+        "overloaded",
+        "too many steps and events are waiting for the log",
+        RETRY,
+      );
+    }
+    const text = steps.reduce((sum, step) => sum + textOfStep(step), 0);
+    this.#textInFlight += text;
+    try {
+      const lastIndex = await this.#parts.proposer.recordSteps(steps);
+      await this.#parts.progress.reached(lastIndex);
+      for (const index of this.#proposed.keys())
+        if (index <= lastIndex) this.#proposed.delete(index);
+    } finally {
+      this.#textInFlight -= text;
+    }
+  }
+
+  #verdictOf(step: StepWrite): StepVerdict {
+    const verdict = this.#verdicts.get(step);
+    if (verdict !== undefined) return verdict;
+    throw new QueueError(
+      "outcome_unknown",
+      "Redis did not confirm the write: send it again",
+      RETRY,
+    );
+  }
+}
+
+function noTask(id: string): QueueError {
+  return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
+}
+
+function overLimit(name: string, limit: string): QueueError {
+  return new QueueError(
+    "too_many_items",
+    `${JSON.stringify(name)} was not stored, because a task is limited to ${limit}`,
+  );
+}

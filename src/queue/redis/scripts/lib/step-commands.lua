@@ -1,0 +1,95 @@
+-- RecordSteps, and the part of Release that suspends a task.
+--- @include "steps.lua"
+
+-- As in apply-outcome.ts.
+local STORED, REPEATED, TOO_LATE, NO_TASK, OVER_LIMIT = 0, 1, 2, 3, 4
+-- As STEP_LIMITS. They decide what a log entry means, so changing them needs a mesh version.
+local MAX_STEPS, MAX_STEP_BYTES, MAX_EVENTS, MAX_EVENT_BYTES = 10000, 8388608, 1000, 4194304
+
+local function store(id, record, max_count, max_bytes)
+  local usage = steps.usage(id)
+  local count, bytes = steps.charge(usage, record)
+  if count > max_count or bytes > max_bytes then return OVER_LIMIT end
+  steps.append(id, usage, record)
+  return STORED
+end
+
+-- A dead task accepts events, so that they are there when it is retried.
+local function deliver(entry, id, name, value)
+  local state = tasks[id]
+  if not state then return NO_TASK end
+  if steps.position(id, STEP_EVENT, name) then return REPEATED end
+  if state[STATUS] == COMPLETED or state[STATUS] == CANCELLED then return TOO_LATE end
+  local verdict = store(id, { entry[1], entry[2], STEP_EVENT, name, 0, 0, -1, value }, MAX_EVENTS, MAX_EVENT_BYTES)
+  if verdict ~= STORED or not state.suspension then return verdict end
+  for _, awaited in ipairs(state.suspension[FOR_EVENTS]) do
+    if awaited == name then
+      resume(entry, id)
+      break
+    end
+  end
+  return STORED
+end
+
+local function write(entry, id, fence, kind, name, duration, value)
+  if kind == STEP_WAIT and fence == 0 then return deliver(entry, id, name, value) end
+  local state = tasks[id]
+  if not has_fence(state, fence) then return TOO_LATE end
+  if steps.position(id, kind, name) then return REPEATED end
+  -- An event that came first needs no wait, and cannot time out.
+  if kind == STEP_WAIT and steps.position(id, STEP_EVENT, name) then return REPEATED end
+  local record = { entry[1], entry[2], kind, name, fence, state[ATTEMPTS], duration, value }
+  return store(id, record, MAX_STEPS, MAX_STEP_BYTES)
+end
+
+-- RecordSteps: stores steps and events, and reports a verdict for each.
+-- command: kind, items (id, fence, step kind, name, duration or -1, value)
+local function record_steps(entry, command)
+  local items = command[2]
+  for i = 1, #items, 6 do report(entry, OUTCOME.STEP_VERDICTS, write(entry, unpack(items, i, i + 5))) end
+end
+
+transitions[90], strides[90] = record_steps, 6
+
+local function end_of_wait(id, kind, name)
+  local packed = steps.find(id, kind, name)
+  local record = packed and cmsgpack.unpack(packed)
+  return record and record[STEP_DURATION] >= 0 and record[STEP_AT] + record[STEP_DURATION]
+end
+
+-- The end of the earliest wait; math.huge if none has a time limit.
+local function wake_time(entry, id, snooze_ms, sleeps, events)
+  local wake_at = snooze_ms >= 0 and entry[2] + snooze_ms or math.huge
+  for _, name in ipairs(sleeps) do wake_at = math.min(wake_at, end_of_wait(id, STEP_SLEEP, name) or 0) end
+  for _, name in ipairs(events) do
+    if steps.position(id, STEP_EVENT, name) then return 0 end
+    wake_at = math.min(wake_at, end_of_wait(id, STEP_WAIT, name) or math.huge)
+  end
+  return wake_at
+end
+
+-- The waits are checked in log order, so nothing that ends one can slip past the suspension.
+local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, events)
+  local state = tasks[id]
+  if not has_fence(state, fence) then return report(entry, OUTCOME.STALE, id) end
+  record_attempt(state, entry[2], ATTEMPT_SUSPENDED, "", entry[1])
+  state[ATTEMPTS], state[ERROR] = math.max(0, state[ATTEMPTS] - 1), ""
+  -- The run did not crash its worker. Without this reset, a long job would die of unrelated losses.
+  state[LOSSES], state[LAPSES] = 0, 0
+  local wake_at = wake_time(entry, id, snooze_ms, sleeps, events)
+  if wake_at <= entry[2] then return resume(entry, id) end
+  local is_timed = wake_at < math.huge
+  state[STATUS], state[RUN_AT] = SCHEDULED, is_timed and wake_at or entry[2]
+  state.suspension = { is_timed and 1 or 0, for_children, sleeps, events }
+  change(entry, id)
+  if is_timed then report(entry, OUTCOME.WAKE_TIMES, wake_at) end
+end
+
+-- Suspend: ends running attempts without counting them. Each task is scheduled until a wait is over.
+-- command: kind, items (id, fence, snooze or -1, 1 to wait for children, {sleep, …}, {event, …})
+local function suspend(entry, command)
+  local items = command[2]
+  for i = 1, #items, 6 do suspend_one(entry, unpack(items, i, i + 5)) end
+end
+
+transitions[91], strides[91] = suspend, 6

@@ -1,0 +1,63 @@
+-- The steps and events of a task: one append-only hash. step-reader.ts decodes the same records.
+--   <position>     a record, from 1: MessagePack {log index, log time, kind, name, fence, attempt,
+--                  duration or -1, value}
+--   <kind>:<name>  the position of that record
+--   usage          MessagePack {steps, their bytes, events, their bytes}
+-- Records never change, so the hash as of an earlier log index is a prefix of the current one.
+--- @include "keys.lua"
+local STEP_SLEEP, STEP_WAIT, STEP_EVENT = 2, 3, 4 -- mesh.v1.StepKind, and a delivered event
+local STEP_INDEX, STEP_AT, STEP_KIND, STEP_NAME, STEP_DURATION, STEP_VALUE = 1, 2, 3, 4, 7, 8
+local steps = {}
+
+function steps.usage(id)
+  local packed = redis.call("HGET", STEPS .. id, "usage")
+  return packed and cmsgpack.unpack(packed) or { 0, 0, 0, 0 }
+end
+
+function steps.count(id)
+  local usage = steps.usage(id)
+  return usage[1] + usage[3]
+end
+
+function steps.position(id, kind, name)
+  return redis.call("HGET", STEPS .. id, kind .. ":" .. name)
+end
+
+-- Returns the packed record, or false.
+function steps.find(id, kind, name)
+  local position = steps.position(id, kind, name)
+  return position and redis.call("HGET", STEPS .. id, position)
+end
+
+-- Adds a record to a usage. Returns the new count and bytes of steps, or of events.
+function steps.charge(usage, record)
+  local at = record[STEP_KIND] == STEP_EVENT and 3 or 1
+  usage[at], usage[at + 1] = usage[at] + 1, usage[at + 1] + #record[STEP_NAME] + #record[STEP_VALUE]
+  return usage[at], usage[at + 1]
+end
+
+-- The usage must include the record.
+function steps.append(id, usage, record)
+  local position = tostring(usage[1] + usage[3])
+  redis.call("HSET", STEPS .. id, "usage", cmsgpack.pack(usage), position, cmsgpack.pack(record),
+    record[STEP_KIND] .. ":" .. record[STEP_NAME], position)
+end
+
+-- The records up to a log index, as a snapshot stores them; "" if there are none.
+function steps.export(id, index)
+  local records = {}
+  for position = 1, steps.count(id) do
+    local record = cmsgpack.unpack(redis.call("HGET", STEPS .. id, position))
+    if record[STEP_INDEX] > index then break end
+    records[position] = record
+  end
+  return #records > 0 and cmsgpack.pack(records) or ""
+end
+
+function steps.import(id, exported)
+  local usage = { 0, 0, 0, 0 }
+  for _, record in ipairs(cmsgpack.unpack(exported)) do
+    steps.charge(usage, record)
+    steps.append(id, usage, record)
+  end
+end

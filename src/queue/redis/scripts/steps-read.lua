@@ -1,0 +1,27 @@
+-- Reads one page of a task's steps, atomically with its state. Read-only.
+-- KEYS[1]  prefix of the mesh, see keys.lua
+-- ARGV[1]  id   ARGV[2] last position of the previous page, or 0   ARGV[3] page size   ARGV[4] about how many bytes
+-- Returns  nil if there is no such task, or MessagePack {fence of the running attempt or 0, start of the
+--          latest attempt, position to continue from or 0, {{record, event that it waits for, if sent}, …}}
+--- @include "state.lua"
+--- @include "steps.lua"
+local id, position = ARGV[1], tonumber(ARGV[2])
+local stored = redis.call("GET", STATE .. id)
+if not stored then return nil end
+local state, count = unpack_state(stored), steps.count(id)
+local page, bytes_left = {}, tonumber(ARGV[4])
+local last = math.min(count, position + ARGV[3])
+while position < last and bytes_left > 0 do
+  position = position + 1
+  local packed = redis.call("HGET", STEPS .. id, position)
+  local record = cmsgpack.unpack(packed)
+  local kind, name = record[STEP_KIND], record[STEP_NAME]
+  -- An event that has a wait is listed with that wait.
+  if kind ~= STEP_EVENT or not steps.position(id, STEP_WAIT, name) then
+    local event = kind == STEP_WAIT and steps.find(id, STEP_EVENT, name)
+    page[#page + 1] = event and { record, (cmsgpack.unpack(event)) } or { record }
+    bytes_left = bytes_left - #packed - #(event or "")
+  end
+end
+local fence = state[STATUS] == RUNNING and state[FENCE] or 0
+return cmsgpack.pack({ fence, state[STARTED_AT], position < count and position or 0, page })

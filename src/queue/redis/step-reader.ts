@@ -1,0 +1,107 @@
+// Reads the steps of a task, as scripts/lib/steps.lua stores them.
+import {
+  type ListTaskStepsResponse,
+  type Step,
+  StepKind,
+  StepStatus,
+} from "../../gen/mesh/v1/steps.js";
+import { openedSteps } from "../../security/encryption/opened.js";
+import { NO_SEALS } from "../../security/encryption/seals.js";
+import { callRedis, InvalidCursor } from "./errors.js";
+import { asArray, asNumber, asText, type Packed, readPacked } from "./records/message-pack.js";
+import { RedisScript } from "./script.js";
+import type { TaskReading } from "./task-store.js";
+
+const PAGE_STEPS = 1_000;
+/** One more value may follow, which still fits a 4 MiB gRPC message. */
+const PAGE_BYTES = 1_048_576;
+const STORED_KIND = { run: 1, sleep: 2, wait: 3, event: 4 };
+
+const readScript = new RedisScript("steps-read.lua");
+
+export interface StoredSteps {
+  /** 0 if the task is not running. */
+  readonly runningFence: number;
+  readonly page: ListTaskStepsResponse;
+}
+
+interface StepRecord {
+  readonly atMs: number;
+  readonly kind: number;
+  readonly name: string;
+  readonly fence: number;
+  readonly attempt: number;
+  readonly durationMs: number | undefined;
+  readonly value: string | undefined;
+}
+
+/**
+ * Returns undefined if there is no such task.
+ * @throws InvalidCursor, RedisUnavailable
+ */
+export async function readSteps(
+  { redis, keys, seals = NO_SEALS }: TaskReading,
+  id: string,
+  cursor: string,
+): Promise<StoredSteps | undefined> {
+  if (!/^\d{0,9}$/.test(cursor)) throw new InvalidCursor();
+  const args = [id, Number(cursor), PAGE_STEPS, PAGE_BYTES];
+  const reply = await callRedis(() => readScript.run(redis, keys.prefix, args));
+  if (reply === null) return undefined;
+  const [fence, startedAtMs, next, items] = asArray(readPacked(reply as Buffer));
+  const steps = asArray(items).map((item) => {
+    const [record, event] = asArray(item);
+    return stepOf(
+      recordOf(record),
+      event === undefined ? undefined : recordOf(event),
+      asNumber(startedAtMs),
+    );
+  });
+  const nextCursor = next === 0 ? "" : String(asNumber(next));
+  return { runningFence: asNumber(fence), page: { ...openedSteps(id, steps, seals), nextCursor } };
+}
+
+function recordOf(packed: Packed | undefined): StepRecord {
+  const [, atMs, kind, name, fence, attempt, durationMs, value] = asArray(packed);
+  return {
+    atMs: asNumber(atMs),
+    kind: asNumber(kind),
+    name: asText(name),
+    fence: asNumber(fence),
+    attempt: asNumber(attempt),
+    durationMs: asNumber(durationMs) < 0 ? undefined : asNumber(durationMs),
+    value: asText(value) || undefined,
+  };
+}
+
+/**
+ * Derives the outcome of a wait from log time, which never goes back. Once an attempt has started
+ * after the timeout, every later event is late too, so all replays see the same outcome.
+ */
+function stepOf(record: StepRecord, event: StepRecord | undefined, lastStartMs: number): Step {
+  const { name, attempt, fence, atMs, durationMs, value } = record;
+  const step = { name, attempt, fence, startedAtMs: atMs, status: StepStatus.COMPLETED };
+  if (record.kind === STORED_KIND.run) {
+    return {
+      ...step,
+      kind: StepKind.RUN,
+      value,
+      startedAtMs: atMs - (durationMs ?? 0),
+      finishedAtMs: atMs,
+    };
+  }
+  if (record.kind === STORED_KIND.event)
+    return { ...step, kind: StepKind.EVENT, value, finishedAtMs: atMs };
+  const isSleep = record.kind === STORED_KIND.sleep;
+  const wakeAtMs = durationMs === undefined ? undefined : atMs + durationMs;
+  const wait = { ...step, kind: isSleep ? StepKind.SLEEP : StepKind.EVENT, wakeAtMs };
+  if (event !== undefined && event.atMs < (wakeAtMs ?? Infinity)) {
+    return { ...wait, value: event.value, finishedAtMs: event.atMs };
+  }
+  if (lastStartMs < (wakeAtMs ?? Infinity)) return { ...wait, status: StepStatus.WAITING };
+  return {
+    ...wait,
+    status: isSleep ? StepStatus.COMPLETED : StepStatus.TIMED_OUT,
+    finishedAtMs: wakeAtMs,
+  };
+}

@@ -1,0 +1,76 @@
+// Validates steps, events and suspensions before they enter the log.
+import { QueueError, requireThat } from "../../contract/errors.js";
+import { jsonFaultOf } from "../../contract/input/json-text.js";
+import { STEP_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import { isPlain } from "../../contract/input/text-rule.js";
+import { StepKind, type StepWrite, type Suspension } from "../../gen/mesh/v1/steps.js";
+import { STEPS_SINCE } from "../state/mesh-version.js";
+
+const NAME_RULE = `must have 1 to ${STEP_LIMITS.nameLength} characters and no control characters`;
+const DURATION_RULE = `must be at most ${SUBMISSION_LIMITS.aheadMs} ms (ten years)`;
+
+export const STEPS_NOT_SUPPORTED = `steps, events and suspensions require mesh version ${STEPS_SINCE}: upgrade and start every node`;
+
+/** @throws QueueError "invalid_field" */
+export function checkStep({ kind, name, value, durationMs }: StepWrite): void {
+  const isWait = kind === StepKind.SLEEP || kind === StepKind.EVENT;
+  requireThat(isWait || kind === StepKind.RUN, "kind", "must be RUN, SLEEP or EVENT");
+  requireThat(!isWait || value === "", "value", "must be empty for a wait");
+  requireThat(
+    kind !== StepKind.SLEEP || durationMs !== undefined,
+    "durationMs",
+    "is required for a sleep",
+  );
+  requireThat((durationMs ?? 0) <= SUBMISSION_LIMITS.aheadMs, "durationMs", DURATION_RULE);
+  checkNameAndValue(name, value);
+}
+
+/** @throws QueueError "invalid_field" */
+export function checkNameAndValue(name: string, value: string): void {
+  requireThat(isStepName(name), "name", NAME_RULE);
+  if (value === "") return;
+  const bytes = Buffer.byteLength(value);
+  if (bytes > STEP_LIMITS.valueBytes) {
+    throw invalidValue(
+      name,
+      `has ${bytes} bytes, but the limit is ${STEP_LIMITS.valueBytes}: store it elsewhere and pass a reference`,
+    );
+  }
+  const fault = jsonFaultOf(value);
+  if (fault === undefined) return;
+  const path = fault.path.length > 0 ? `at ${fault.path.join(".")} ` : "";
+  throw invalidValue(name, fault.isSyntax ? "is not valid JSON" : path + fault.problem);
+}
+
+/** Why a suspension is invalid, if it is. */
+export function suspensionFault({
+  sleeps,
+  events,
+  children,
+  snoozeMs,
+}: Suspension): string | undefined {
+  const waits = sleeps.length + events.length;
+  if (waits === 0 && !children && snoozeMs === undefined) {
+    return "a suspension must set sleeps, events, children or snooze_ms";
+  }
+  if (waits > STEP_LIMITS.openWaits) {
+    return `a task can wait for ${STEP_LIMITS.openWaits} sleeps and events at a time, not ${waits}: use child tasks`;
+  }
+  if (![...sleeps, ...events].every(isStepName)) return `the name of a wait ${NAME_RULE}`;
+  return (snoozeMs ?? 0) > SUBMISSION_LIMITS.aheadMs ? `a snooze ${DURATION_RULE}` : undefined;
+}
+
+function isStepName(name: string): boolean {
+  // A character can take two UTF-16 units.
+  const { nameLength } = STEP_LIMITS;
+  const fits =
+    name.length <= nameLength ||
+    (name.length <= 2 * nameLength && Array.from(name).length <= nameLength);
+  return name !== "" && fits && isPlain(name);
+}
+
+function invalidValue(name: string, problem: string): QueueError {
+  return new QueueError("invalid_field", `the value of ${JSON.stringify(name)} ${problem}`, {
+    field: "value",
+  });
+}

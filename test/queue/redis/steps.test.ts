@@ -1,0 +1,226 @@
+// Steps, events and suspensions as Redis applies them.
+import type { Redis } from "ioredis";
+import { expect, test } from "vitest";
+import { STEP_LIMITS } from "../../../src/contract/input/request-limits.js";
+import {
+  type Step,
+  StepKind,
+  StepStatus,
+  type StepWrite,
+  type Suspension,
+} from "../../../src/gen/mesh/v1/steps.js";
+import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
+import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
+import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
+import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
+import {
+  type AppliedLog,
+  assign,
+  AT_MS,
+  cancel,
+  completed,
+  dead,
+  drop,
+  finish,
+  type Kind,
+  promote,
+  release,
+  retry,
+  submit,
+} from "./applied-log.js";
+import { taskOf, withFreshRedis } from "./fresh-redis.js";
+
+let log: AppliedLog;
+let redis: Redis;
+withFreshRedis((freshRedis, freshLog) => {
+  redis = freshRedis;
+  log = freshLog;
+});
+const { signal } = new AbortController();
+
+function step(name: string, more: Partial<StepWrite> = {}): StepWrite {
+  return { taskId: "a", fence: 1, kind: StepKind.RUN, name, value: "1", ...more };
+}
+
+function event(name: string, more: Partial<StepWrite> = {}): StepWrite {
+  return step(name, { kind: StepKind.EVENT, fence: 0, ...more });
+}
+
+function wait(name: string, durationMs?: number, kind = StepKind.EVENT): StepWrite {
+  return step(name, { kind, value: "", durationMs });
+}
+
+function record(...steps: StepWrite[]): Kind {
+  return { $case: "recordSteps", value: { steps } };
+}
+
+function suspend(waits: Partial<Suspension>, fence = 1): Kind {
+  const suspension = { sleeps: [], events: [], children: false, ...waits };
+  const releases = [
+    { taskId: "a", fence, reason: AttemptOutcome.SUSPENDED, cause: "", runAtMs: 0, suspension },
+  ];
+  return { $case: "release", value: { releases } };
+}
+
+async function start(...ids: string[]): Promise<void> {
+  await log.append([submit(...ids), assign(ids)]);
+}
+
+async function verdicts(...steps: StepWrite[]): Promise<unknown> {
+  return (await log.append(record(...steps))).stepVerdicts;
+}
+
+async function stepsOf(id: string, cursor = ""): Promise<Step[]> {
+  const { steps = [], nextCursor = "" } = (await log.reader.getSteps(id, cursor))?.page ?? {};
+  return nextCursor === "" ? steps : [...steps, ...(await stepsOf(id, nextCursor))];
+}
+
+async function audit(): Promise<AuditFinding[]> {
+  const found: AuditFinding[] = [];
+  await new RedisAudit({ redis, keys: log.keys, onFinding: (one) => found.push(one) }).walk(signal);
+  return found;
+}
+
+test("the first write under the current fence wins", async () => {
+  await start("a");
+  expect(await verdicts(step("x"), step("x", { value: "2" }), step("void", { value: "" }))).toEqual(
+    ["stored", "repeated", "stored"],
+  );
+  await log.append([release("a", 1), assign(["a"])]);
+  expect(await verdicts(step("y"))).toEqual(["too-late"]);
+  expect((await log.append(suspend({ snoozeMs: 1 }))).stale).toEqual(["a"]);
+  expect(await stepsOf("a")).toMatchObject([
+    { name: "x", value: "1" },
+    { name: "void", value: undefined },
+  ]);
+});
+
+test("a sleep keeps its wake time, uses no attempt and clears earlier losses", async () => {
+  await start("a");
+  await log.append(record(wait("nap", 100, StepKind.SLEEP)));
+  const { index } = await log.append([release("a", 1), assign(["a"])], AT_MS + 50);
+  const { wakeAtMs } = await log.append(
+    suspend({ sleeps: ["nap"], snoozeMs: 500 }, index),
+    AT_MS + 60,
+  );
+  expect(wakeAtMs).toBe(AT_MS + 100);
+  expect(await taskOf(log, "a")).toMatchObject({
+    status: TaskStatus.SCHEDULED,
+    suspension: { sleeps: ["nap"], wakeAtMs },
+  });
+  expect((await log.append(promote(9), AT_MS + 99)).promoted).toEqual([]);
+  expect((await log.append(promote(9), wakeAtMs)).promoted).toMatchObject([
+    { attempts: 0, losses: 0, resumed: true },
+  ]);
+  await log.append(assign(["a"]), wakeAtMs);
+  expect(await stepsOf("a")).toMatchObject([{ status: StepStatus.COMPLETED }]);
+  expect((await taskOf(log, "a")).suspension).toBeUndefined();
+});
+
+test.each([0, 1, 2])(
+  "an event at position %i of wait and suspension resumes the task",
+  async (position) => {
+    await start("a");
+    const commands = [record(wait("ok")), suspend({ events: ["ok"] })].toSpliced(
+      position,
+      0,
+      record(event("ok")),
+    );
+    expect((await log.append(commands)).promoted).toMatchObject([{ id: "a" }]);
+    expect(await stepsOf("a")).toMatchObject([{ status: StepStatus.COMPLETED, value: "1" }]);
+    expect(await audit()).toEqual([]);
+  },
+);
+
+test("neither time nor another event ends a wait without a timeout", async () => {
+  await start("a");
+  await log.append([record(wait("ok")), suspend({ events: ["ok"] })]);
+  expect((await log.append([record(event("other")), promote(9)], 2 * AT_MS)).promoted).toEqual([]);
+  expect(await audit()).toEqual([]);
+});
+
+test("a late event does not change a timeout", async () => {
+  await start("a");
+  await log.append([record(wait("ok", 10)), suspend({ events: ["ok"] })]);
+  await log.append([promote(9), assign(["a"])], AT_MS + 10);
+  const before = await stepsOf("a");
+  await log.append(record(event("ok")), AT_MS + 10);
+  expect(before).toMatchObject([{ status: StepStatus.TIMED_OUT }]);
+  expect(await stepsOf("a")).toEqual(before);
+});
+
+test("a dead task keeps steps and events for a retry, and other finished tasks reject events", async () => {
+  await start("a", "b", "c", "d");
+  await log.append([
+    record(step("x"), event("ok", { taskId: "d" })),
+    finish(dead("a", 1), completed("b", 1), completed("d", 1)),
+    cancel("c"),
+  ]);
+  const events = ["a", "b", "c", "d", "e"].map((taskId) => event("ok", { taskId }));
+  expect(await verdicts(...events)).toEqual([
+    "stored",
+    "too-late",
+    "too-late",
+    "repeated",
+    "no-task",
+  ]);
+  await log.append(retry("a"));
+  expect(await stepsOf("a")).toMatchObject([{ name: "x" }, { name: "ok" }]);
+});
+
+test.each([
+  ["steps", step, event, STEP_LIMITS.steps, 10],
+  ["events", event, step, STEP_LIMITS.events, 10],
+  ["step bytes", step, event, 8, STEP_LIMITS.stepBytes / 8],
+  ["event bytes", event, step, 8, STEP_LIMITS.eventBytes / 8],
+])("the limit on %s rejects only the excess", async (_, write, other, count, bytes) => {
+  await start("a");
+  const names = Array.from({ length: count }, (_item, at) => String(at));
+  await log.append(
+    record(...names.map((name) => write(name, { value: "1".repeat(bytes - name.length) }))),
+  );
+  expect(await verdicts(write("x"), write("0"), other("y"))).toEqual([
+    "over-limit",
+    "repeated",
+    "stored",
+  ]);
+  expect((await stepsOf("a")).map(({ name }) => name)).toEqual([...names, "y"]);
+});
+
+test("a snapshot holds the steps as of its index, whatever happens while it is read", async () => {
+  const ids = ["a", "grows", "dropped"];
+  const everything = (): Promise<unknown> =>
+    Promise.all([log.reader.getTasks(ids), ...ids.map((id) => stepsOf(id))]);
+  await start(...ids);
+  const { index } = await log.append([
+    record(...ids.map((taskId) => step("x", { taskId })), wait("ok")),
+    suspend({ events: ["ok"] }),
+  ]);
+  const before = await everything();
+  const dump = await RedisDump.begin({ redis, keys: log.keys });
+  await log.append([
+    record(event("ok"), ...ids.map((taskId) => step("y", { taskId }))),
+    finish(dead("dropped", 1)),
+    drop("dropped"),
+  ]);
+  expect(await redis.keys("*steps:dropped")).toEqual([]);
+  const after = await everything();
+  const content: DumpPiece[] = [];
+  if (dump !== undefined) for await (const piece of dump.pieces()) content.push(piece);
+
+  await new RedisRestorer(redis, log.keys).restore(
+    { index, term: 1, content },
+    { found: log.lastIndex, leaderTerm: 1, signal },
+  );
+  expect(await everything()).toEqual(before);
+  expect(await audit()).toEqual([]);
+  await log.applier.apply(log.entries.slice(index));
+  expect(await everything()).toEqual(after);
+});
+
+test("the audit reports a missing record", async () => {
+  await start("a");
+  await log.append(record(step("x")));
+  await redis.hdel(`${log.keys.prefix}steps:a`, "1");
+  expect(JSON.stringify(await audit())).toContain("has lost steps");
+});
