@@ -66,10 +66,16 @@ export class QueueGates implements QueueGate {
     return controls.paused || isFull ? Infinity : this.#ahead.nextStartMs(queue);
   }
 
-  /** Whether nothing restricts when the queue's tasks start, so that they can be prefetched. */
+  /** Whether nothing restricts when the queue's tasks start. */
   isUnrestricted(queue: string): boolean {
     const { concurrency, rate, perKey } = this.#ahead.limitsOf(queue);
     return concurrency === 0 && rate === undefined && perKey === undefined && !this.isPaused(queue);
+  }
+
+  /** A prefetched task counts as running, so per-key concurrency and order hold. A rate needs real start times. */
+  allowsPrefetch(queue: string): boolean {
+    const { concurrency, rate, perKey } = this.#ahead.limitsOf(queue);
+    return concurrency === 0 && rate === undefined && perKey?.rate === undefined;
   }
 
   isOrdered(queue: string): boolean {

@@ -28,7 +28,7 @@ const MAX_SUSPECTS = 20 * MAX_PREFETCH;
 
 export interface PrefetchCreditParts {
   readonly isEnabled: () => boolean;
-  readonly gates: Pick<QueueGates, "isUnrestricted">;
+  readonly gates: Pick<QueueGates, "allowsPrefetch">;
   /** Log time. */
   readonly now: () => number;
 }
@@ -79,7 +79,7 @@ export class PrefetchCredit {
   allows({ id, queue, losses, lapses, deadlineAtMs }: PendingTask, nowMs: number): boolean {
     if (losses + lapses > 0 || this.#suspects.has(id)) return false;
     if (deadlineAtMs > 0 && deadlineAtMs < nowMs + DEADLINE_MARGIN_MS) return false;
-    return this.#parts.gates.isUnrestricted(queue);
+    return this.#parts.gates.allowsPrefetch(queue);
   }
 
   finished(worker: Candidate, nowMs: number): void {
