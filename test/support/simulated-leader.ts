@@ -381,7 +381,7 @@ export class SimulatedLeader {
   #checkPrefetch({ assignment: { taskId, queue, losses, lapses } }: RunningTask): void {
     this.prefetched.push(taskId);
     const { concurrency, rate, perKey } = this.queues.limitsOf(queue);
-    const isLimited = concurrency > 0 || rate !== undefined || perKey !== undefined;
+    const isLimited = concurrency > 0 || rate !== undefined || perKey?.rate !== undefined;
     if (isLimited || this.queues.isPaused(queue) || losses + lapses > 0)
       this.wrong.push(`prefetched ${taskId}`);
   }

@@ -105,6 +105,19 @@ describe("credit", () => {
     expect(held()).toHaveLength(6);
   });
 
+  test.each([
+    [{ concurrency: 2 }, 2],
+    [{ ordered: true }, 1],
+    [{ rate: { count: 99, perMs: 1, burst: 99 } }, 1],
+  ])("stays within the per-key rule %j", async (rule, count) => {
+    const perKey = { concurrency: 0, rate: undefined, ordered: false, ...rule };
+    mesh.limit("a", { ...ONE_AT_A_TIME, concurrency: 0, perKey });
+
+    const ids = await busyWorker(15, { concurrencyKey: "tenant" });
+
+    expect(held()).toEqual(ids.slice(0, count));
+  });
+
   test("is used only after every free slot", async () => {
     await busyWorker(1);
     mesh.attach("n2", 2);
