@@ -32,6 +32,7 @@ async function startNode(
   lateMs: number,
   laterMs = lateMs,
   others: readonly string[] = [],
+  longLeaseMs?: number,
 ): Promise<string> {
   let address = "";
   const server = new Server();
@@ -44,7 +45,7 @@ async function startNode(
         const nodes = [address, ...others];
         say({
           $case: "welcome",
-          value: { ...welcome, workerId: "late", leaseMs: LEASE_MS, nodes },
+          value: { ...welcome, workerId: "late", leaseMs: LEASE_MS, longLeaseMs, nodes },
         });
       }
       if (kind?.$case !== "keepalive") return;
@@ -113,6 +114,16 @@ test("a worker does not leave a node that has become slower for another one that
   const left = attach(addresses, () => (leases += 1));
 
   await waitFor("it has had leases for long", () => leases >= IN_A_ROW);
+  expect(left).toEqual([]);
+});
+
+test("a worker with a long lease waits out a sudden delay", async () => {
+  const addresses = [await startNode(0, 2 * LATE_MS, [], 30_000), await startNode(0)];
+  let leases = 0;
+
+  const left = attach(addresses, () => (leases += 1));
+
+  await waitFor("a delayed lease arrives", () => leases > SLOWER_FROM);
   expect(left).toEqual([]);
 });
 

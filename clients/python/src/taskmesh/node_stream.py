@@ -22,6 +22,8 @@ logger = logging.getLogger(__package__)
 
 #: How long a node may take to answer before any has said how long a lease is; all in seconds.
 FIRST_PATIENCE = 1.0
+#: Under a long lease there is time to wait out a busy leader, which delays every node alike.
+LONG_LEASE_SHARE = 0.1
 #: At least so many times what an answer has taken of late: until another node brings the first lease as many
 #: pass, and a worker that left sooner would lose by it the lease that it was to save.
 ANSWERS_TO_MOVE = 4
@@ -72,6 +74,7 @@ class NodeStream:
         self._silences = 0
         #: Of one lease; None before any node has told.
         self._lease_time: float | None = None
+        self._spare_seconds = 0.0
         self._outbox: asyncio.Queue[WorkRequest] = asyncio.Queue()
         #: Between the welcome and the end of a stream.
         self.is_open = False
@@ -160,6 +163,7 @@ class NodeStream:
     def _welcomed(self, node: str, message: WorkResponse) -> None:
         short_ms = message.welcome.lease_ms
         self._lease_time = min(short_ms, message.welcome.long_lease_ms or short_ms) / 1000
+        self._spare_seconds = min(FIRST_PATIENCE, message.welcome.long_lease_ms / 1000 * LONG_LEASE_SHARE)
         # The node names itself first, perhaps otherwise than here: it is not to be its own successor.
         itself, *others = message.welcome.nodes or [node]
         self.nodes = list(dict.fromkeys([node, *others, itself, *self._seeds]))
@@ -190,5 +194,5 @@ class NodeStream:
         if self._lease_time is None:
             first = FIRST_PATIENCE
         else:
-            first = max(self._lease_time / 2, self._lease.slowest_answer * ANSWERS_TO_MOVE)
+            first = max(self._lease_time / 2, self._spare_seconds, self._lease.slowest_answer * ANSWERS_TO_MOVE)
         return min(LONGEST_PATIENCE, first * 2**self._silences)

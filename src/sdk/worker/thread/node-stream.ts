@@ -27,6 +27,7 @@ import type { LeaderChannel } from "../../../worker/agent/worker-agent.js";
 const FIRST_PATIENCE_MS = 1_000;
 /** Share of the lease without a new one after which another node is tried. */
 const PATIENCE_SHARE = 0.5;
+const LONG_LEASE_SHARE = 0.1;
 /**
  * At least so many times what an answer has taken of late: until another node brings the first lease as many pass,
  * and on a busy machine a worker that left sooner would lose by it the lease that it was to save.
@@ -93,7 +94,7 @@ export class NodeStream {
   #failures = 0;
   /** Nodes left for their silence, and no calm time since. */
   #silences = 0;
-  #leaseMs: number | undefined;
+  #patienceMs: number | undefined;
   /** The slowest answer of late. */
   #answerMs = 0;
   /** When the keepalives left that are not answered, by their sequence; of this stream. */
@@ -164,7 +165,9 @@ export class NodeStream {
   #received(tie: Tie, message: ToWorker): void {
     if (message.$case === "welcome") {
       const { leaseMs, longLeaseMs = leaseMs, nodes } = message.value;
-      this.#leaseMs = Math.min(leaseMs, longLeaseMs);
+      // Under a long lease there is time to wait out a busy leader, which delays every node alike.
+      const spareMs = Math.min(FIRST_PATIENCE_MS, longLeaseMs * LONG_LEASE_SHARE);
+      this.#patienceMs = Math.max(Math.min(leaseMs, longLeaseMs) * PATIENCE_SHARE, spareMs);
       // The node names itself first, perhaps otherwise than here: it is not to be its own successor.
       const [itself = tie.node, ...others] = nodes;
       this.#named = [...new Set([tie.node, ...others, itself])];
@@ -200,9 +203,9 @@ export class NodeStream {
   /** For the next lease. */
   #beginToWait(tie: Tie): void {
     const ms =
-      this.#leaseMs === undefined
+      this.#patienceMs === undefined
         ? FIRST_PATIENCE_MS
-        : Math.max(this.#leaseMs * PATIENCE_SHARE, this.#answerMs * ANSWERS_TO_MOVE);
+        : Math.max(this.#patienceMs, this.#answerMs * ANSWERS_TO_MOVE);
     const patienceMs = Math.min(MAX_PATIENCE_MS, ms * 2 ** this.#silences);
     this.#waitOn(tie, patienceMs / PATIENCE_STEPS, PATIENCE_STEPS);
   }
