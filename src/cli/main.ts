@@ -7,6 +7,7 @@ import {
   cancelCommand,
   retryCommand,
   logsCommand,
+  resultsCommand,
   taskCommand,
   whyCommand,
 } from "./commands/tasks/task.js";
@@ -88,6 +89,7 @@ export function program(): Command {
     deadLettersCommand(),
     whyCommand(),
     logsCommand(),
+    resultsCommand(),
     eventsCommand(),
     queuesCommand(),
     queueCommand(),

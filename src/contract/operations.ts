@@ -115,6 +115,14 @@ export const RPCS = {
     runsOn: "any",
     requiresId: true,
   },
+  listTaskResults: {
+    route: "GET /tasks/:id/results",
+    right: "read",
+    scope: "custom",
+    runsOn: "any",
+    requiresId: true,
+    tryMs: SLOW_TRY_MS,
+  },
   listTaskSteps: {
     route: "GET /tasks/:id/steps",
     right: "read",
@@ -149,7 +157,7 @@ export const RPCS = {
   cancelTask: {
     route: "DELETE /tasks/:id",
     right: "operate",
-    scope: "task",
+    scope: "custom",
     runsOn: "leader",
     changes: true,
     requiresId: true,

@@ -142,6 +142,10 @@ export class FakeNode {
         this.#find(request.id);
         return { lines: [], nextCursor: "" };
       }),
+      listTaskResults: unary(({ id }: { id: string }) => {
+        this.#find(id);
+        return { results: [], nextCursor: "", children: undefined };
+      }),
       cancelTask: unary((request: CancelTaskRequest) =>
         this.#change(request, TaskStatus.CANCELLED),
       ),

@@ -44,6 +44,7 @@ const OTHER: Required<Task> = {
   waitsFor: ["other"],
   schedule: "other",
   parent: "other",
+  children: { total: 3, completed: 1, dead: 1, cancelled: 0 },
   metadata: { name: "other" },
   unopened: "other",
   payloadHidden: true,

@@ -54,6 +54,7 @@ describe("a caller of the queue mail", () => {
       ["GET", "/tasks/{id}/steps"],
       ["POST", "/tasks/{id}/events/approval"],
       ["GET", "/tasks/{id}/logs"],
+      ["GET", "/tasks/{id}/results"],
       ["DELETE", "/tasks/{id}"],
       ["POST", "/tasks/{id}/retry"],
     ] as const;

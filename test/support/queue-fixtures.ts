@@ -55,6 +55,8 @@ export function taskDefinition(
     parent: "",
     metadata: {},
     payloadHidden: undefined,
+    holdsDependencies: undefined,
+    joinsParent: undefined,
     ...overrides,
   };
 }

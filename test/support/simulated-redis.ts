@@ -31,6 +31,9 @@ function namesAfter(names: readonly string[], after: string, limit: number): str
 }
 
 export class SimulatedRedis implements Applier, LeaderReader {
+  readonly family: LeaderReader["family"] = {
+    copyUnheld: () => Promise.resolve({ tasks: [], rest: [] }),
+  };
   down = false;
   calls = 0;
   /** The next calls are done, and their answers lost. */

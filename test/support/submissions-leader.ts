@@ -47,13 +47,14 @@ export function submissionsLeader(eager: string): {
 
   return new Submissions({
     ...{ table, definitions, decisions, now: () => NOW_MS },
-    proposer: { submit: commit },
+    proposer: { command: () => Promise.reject(new Error("unexpected command")), submit: commit },
     admission: { admitSubmission: () => undefined },
     committedLog: { appliedIndex: () => index },
     reader: {
       reflecting: (_index, read) => read(),
       getTask: (id) => Promise.resolve(taskOf(id)),
       existing: (ids) => Promise.resolve(new Set(ids.filter((id) => kept.has(id)))),
+      family: { copyUnheld: () => Promise.resolve({ tasks: [], rest: [] }) },
       holders: (keys) => Promise.resolve(entriesOf(keys, holderOf)),
       idempotent: () => Promise.resolve(new Map()),
     },

@@ -17,7 +17,7 @@ export const SUBMISSION_LIMITS = {
   /** How far ahead a task may be put off, and its deadline lie: ten years, leap days and all. */
   aheadMs: 3_660 * DAY_MS,
   /** Tasks that one task waits for. */
-  dependencies: 100,
+  dependencies: 10_000,
   /** Texts that are kept with a task, and characters of each. */
   metadata: 16,
   metadataLength: 256,

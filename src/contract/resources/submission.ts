@@ -110,6 +110,7 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
       ? DEPENDENCY_POLICIES[onDependencyFailure]
       : OnDependencyFailure.UNSPECIFIED,
     parent: "",
+    detached: undefined,
     metadata: options.metadata ? { ...options.metadata } : {},
   } satisfies Complete<SubmitTaskRequest>;
 }

@@ -4,6 +4,7 @@ import {
   type AttemptRecord,
   type Backoff,
   BackoffType,
+  type ChildCounts,
   OnDependencyFailure,
   type Task,
   type TaskDefinition,
@@ -11,6 +12,7 @@ import {
   TaskStatus,
   type TaskSuspension,
 } from "../../gen/mesh/v1/task.js";
+import type { ListTaskResultsResponse, RelatedResult } from "../../gen/mesh/v1/task_family.js";
 import type { ListTaskLogsResponse, TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { DeadLetterGroup } from "../../gen/mesh/v1/task_selection.js";
 import type { ListTasksResponse } from "../../gen/mesh/v1/task_service.js";
@@ -135,6 +137,13 @@ const SUSPENSION = table<TaskSuspension>()({
   wakeAt: time.nullable().from((suspension) => suspension.wakeAtMs),
 });
 
+const CHILD_COUNTS = table<ChildCounts>()({
+  total: count.example(3),
+  completed: count.example(2),
+  dead: count.example(1),
+  cancelled: count.example(0),
+});
+
 export const TASK = table<Task, "unopened">()({
   id: taskId,
   type: text.example("process"),
@@ -163,6 +172,9 @@ export const TASK = table<Task, "unopened">()({
   idempotencyKey: textOrNull,
   schedule: textOrNull.describe("The schedule that submitted the task."),
   parent: textOrNull.describe("The task whose handler submitted this one."),
+  children: CHILD_COUNTS.nullable()
+    .describe("Counts of the tasks that its handler submitted.")
+    .example(null),
   metadata: textMap.example({ order: "1042" }),
   deadlineAt: time.nullable().from((task) => task.deadlineAtMs),
   uniqueKey: textOrNull,
@@ -179,7 +191,13 @@ export const TASK = table<Task, "unopened">()({
 
 type SetPerOccurrence =
   "id" | "createdAtMs" | "runAtMs" | "schedule" | "traceparent" | "tracestate";
-type NotSchedulable = "idempotencyKey" | "after" | "onDependencyFailure" | "parent";
+type NotSchedulable =
+  | "idempotencyKey"
+  | "after"
+  | "onDependencyFailure"
+  | "parent"
+  | "joinsParent"
+  | "holdsDependencies";
 
 /** The task that a schedule submits. */
 export const TASK_TEMPLATE = table<TaskDefinition, SetPerOccurrence | NotSchedulable>()({
@@ -218,6 +236,25 @@ export const TASK_LOG = table<ListTaskLogsResponse>()({
   nextCursor: cursor,
 });
 
+const RELATED_RESULT = table<RelatedResult, "unopened">()({
+  id: taskId,
+  type: textOrNull.example("process"),
+  queue: textOrNull.example("default"),
+  status: enumeration<TaskStatus, TaskStatusWord | "gone">({
+    ...statusName,
+    [TaskStatus.UNSPECIFIED]: "gone",
+  }).example("completed"),
+  result: payload.example({ output: "Processed: Hello World" }),
+  error: ERROR.nullable().example(null),
+  payloadHidden,
+});
+
+export const TASK_RESULTS = table<ListTaskResultsResponse>()({
+  results: list(RELATED_RESULT),
+  children: CHILD_COUNTS.nullable(),
+  nextCursor: cursor,
+});
+
 export const DEAD_LETTER_GROUP = table<DeadLetterGroup>()({
   id: text.describe("Use as `group` in a query or filter.").example("5d0c2f4e9b1a7c38"),
   type: text.example("process"),
@@ -239,6 +276,7 @@ export const DEATH_REASON = literal(
 export type DeathReason = ValueOf<typeof DEATH_REASON>;
 export type TaskJson = JsonOf<typeof TASK>;
 export type AttemptJson = JsonOf<typeof ATTEMPT>;
+export type TaskResultsJson = JsonOf<typeof TASK_RESULTS>;
 export type TaskLogJson = JsonOf<typeof TASK_LOG>;
 export type DeadLetterJson = TaskJson & { readonly reason: DeathReason };
 export type DeadLetterGroupJson = JsonOf<typeof DEAD_LETTER_GROUP>;
@@ -300,6 +338,7 @@ function isNew(task: Task): boolean {
     task.error === undefined &&
     task.progress === undefined &&
     task.suspension === undefined &&
+    task.children === undefined &&
     task.payloadHidden !== true &&
     task.idempotencyKey === "" &&
     task.uniqueKey === "" &&

@@ -157,6 +157,12 @@ export function takesNothing(request: FastifyRequest, reply: unknown, done: () =
   takesNoQuery(request, reply, done);
 }
 
+/** For endpoints that take a query and no body. @throws HttpProblem 422 */
+export function takesNoBody(request: FastifyRequest, _reply: unknown, done: () => void): void {
+  validated(nothing, request.body ?? {});
+  done();
+}
+
 // Refuses a query that is no percent-encoded UTF-8: the parser would take `%ff` for these three
 // characters, and so for another text than was sent.
 

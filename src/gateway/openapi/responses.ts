@@ -13,7 +13,7 @@ import { QUEUE } from "../../contract/resources/queue.js";
 import { SCHEDULE } from "../../contract/resources/schedule.js";
 import { CLUSTER, COUNTS, VERIFICATION, WORKERS } from "../../contract/resources/cluster.js";
 import { STATISTICS } from "../../contract/resources/statistics.js";
-import { DEAD_LETTER_GROUP } from "../../contract/resources/task.js";
+import { DEAD_LETTER_GROUP, TASK_RESULTS } from "../../contract/resources/task.js";
 
 export * from "../../contract/resources/schemas.js";
 export { overview } from "./overview.js";
@@ -34,6 +34,7 @@ export const health = z.object({
   reasons: z.array(z.string()).meta({ description: "Why it is not healthy.", examples: [[]] }),
 });
 
+export const taskResults = schemaOf(TASK_RESULTS);
 export const group = schemaOf(DEAD_LETTER_GROUP);
 
 export const taken = {

@@ -1,14 +1,17 @@
 // /tasks: submit, inspect, cancel and retry tasks, singly or in bulk.
 import { clientSignal } from "../http/client-gone.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
-import { TASK_LOG, pageEnd, taskJson, isEnd } from "../../contract/resources/task.js";
-import { rejectSubmissionQuery, validated } from "../http/validated.js";
+import { TASK_LOG, TASK_RESULTS, pageEnd, taskJson, isEnd } from "../../contract/resources/task.js";
+import { rejectSubmissionQuery, takesNoBody, validated } from "../http/validated.js";
 import {
   getRequestFrom,
   logsRequestFrom,
   pageQuery,
   getQuery,
   logsQuery,
+  cancelQuery,
+  resultsQuery,
+  retryQuery,
 } from "../schemas/query-schema.js";
 import { requireBody } from "../http/request-body.js";
 import { sendJson, taskIdFrom } from "./context.js";
@@ -20,6 +23,7 @@ import { WHY } from "../../contract/resources/why.js";
 import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";
 import type { TaskPage, SchemaKeys } from "../../contract/resources/responses.js";
+import { TaskRelation } from "../../gen/mesh/v1/task_family.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import { present } from "../../rpc/calls/answers.js";
@@ -221,23 +225,44 @@ export const taskSection = {
           value: JSON.stringify(request.body ?? null),
         }),
     },
+    listTaskResults: {
+      summary: "Read the results of a task's children or dependencies",
+      description:
+        "A page holds up to 1,000 results and about 2 MiB. Continue until `nextCursor` is null.",
+      query: resultsQuery,
+      response: ({ taskResults }) => taskResults,
+      errors: ["not_found", "invalid_cursor"],
+      handle: async ({ rpc, params, request, reply }) => {
+        const { of, limit = 0, cursor = "", minIndex = 0 } = validated(resultsQuery, request.query);
+        const relation = of === "dependencies" ? TaskRelation.DEPENDENCIES : TaskRelation.CHILDREN;
+        const page = await rpc({ id: taskIdFrom(params.id), relation, limit, cursor, minIndex });
+        return sendJson(reply, TASK_RESULTS.json(page));
+      },
+    },
     cancelTask: {
       summary: "Cancel a task",
       description: "A pending task never runs. A running task is signalled to abort.",
       response: ({ task }) => task,
-      errors: ["not_found", "already_ended"],
-      handle: async ({ rpc, params, reply }) => {
-        const { task } = await rpc({ id: taskIdFrom(params.id) });
+      errors: ["not_found", "already_ended", "not_upgraded"],
+      query: cancelQuery,
+      preHandler: takesNoBody,
+      handle: async ({ rpc, params, request, reply }) => {
+        const descendants =
+          validated(cancelQuery, request.query).descendants === "true" || undefined;
+        const { task } = await rpc({ id: taskIdFrom(params.id), descendants });
         return sendJson(reply, taskJson(present(task)));
       },
     },
     retryTask: {
       summary: "Retry a dead or cancelled task",
-      description: "Resets the attempt count to 0.",
+      description: "Resets the attempt count to 0. The task waits for its dependencies again.",
       response: ({ task }) => task,
-      errors: ["not_found", "not_retryable"],
-      handle: async ({ rpc, params, reply }) => {
-        const { task } = await rpc({ id: taskIdFrom(params.id) });
+      errors: ["not_found", "not_retryable", "not_upgraded"],
+      query: retryQuery,
+      preHandler: takesNoBody,
+      handle: async ({ rpc, params, request, reply }) => {
+        const dependents = validated(retryQuery, request.query).dependents === "true" || undefined;
+        const { task } = await rpc({ id: taskIdFrom(params.id), dependents });
         return sendJson(reply, taskJson(present(task)));
       },
     },

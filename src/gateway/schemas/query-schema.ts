@@ -84,6 +84,29 @@ export const getQuery = z.strictObject({
     .optional(),
 });
 
+export const resultsQuery = z.strictObject({
+  of: z
+    .enum(["children", "dependencies"])
+    .describe("Whose results to list. Default: `children`.")
+    .optional(),
+  ...pageQuery,
+  minIndex: getQuery.shape.minIndex,
+});
+
+export const retryQuery = z.strictObject({
+  dependents: z
+    .enum(["true", "false"])
+    .describe("Also retry the tasks that its failure cancelled, transitively.")
+    .optional(),
+});
+
+export const cancelQuery = z.strictObject({
+  descendants: z
+    .enum(["true", "false"])
+    .describe("Also cancel its unfinished descendants, even if the task itself has finished.")
+    .optional(),
+});
+
 export const eventsQuery = z.strictObject({
   id: z.string().min(1).max(26_999).describe("Filter by comma-separated task ids.").optional(),
   type: plainText(SUBMISSION_LIMITS.typeLength).optional(),

@@ -54,6 +54,7 @@ const filterFields = {
   concurrencyKey: plainText(SUBMISSION_LIMITS.keyLength)
     .describe("Filter by one concurrency key, matched exactly.")
     .optional(),
+  parent: plainText(64).describe("Filter by the ID of the parent task.").optional(),
   from: date.describe("Submitted at this date or later.").optional(),
   to: date.describe("Submitted before this date.").optional(),
   q: searchText
@@ -113,6 +114,7 @@ export function filterOf(
     queues: asked.queue ?? [],
     workerIds: asked.worker ?? [],
     concurrencyKey: asked.concurrencyKey,
+    parent: asked.parent,
     fromMs: asked.from,
     toMs: asked.to,
     text: asked.q ?? "",

@@ -35,6 +35,10 @@ import type {
 import type { WatchNodeRequest, WatchNodeResponse } from "../../gen/mesh/v1/node_watch.js";
 import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh/v1/statistics.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
+import type {
+  ListTaskResultsRequest,
+  ListTaskResultsResponse,
+} from "../../gen/mesh/v1/task_family.js";
 import type { ListTaskLogsRequest, ListTaskLogsResponse } from "../../gen/mesh/v1/task_log.js";
 import type { WhyTaskRequest, WhyTaskResponse } from "../../gen/mesh/v1/task_why.js";
 import type {
@@ -115,6 +119,8 @@ export interface TaskReads {
   /** Throws QueueError "not_found". */
   logs(request: ListTaskLogsRequest): Promise<ListTaskLogsResponse>;
   steps(request: RequestOf<"listTaskSteps">): Promise<ResponseOf<"listTaskSteps">>;
+  /** Throws QueueError "not_found". */
+  results(request: ListTaskResultsRequest): Promise<ListTaskResultsResponse>;
   /** Changes in log order, until `signal` is aborted or the node stops. */
   watch(request: WatchTasksRequest, signal: AbortSignal): AsyncIterable<WatchTasksResponse>;
 }
@@ -175,6 +181,7 @@ export function taskHandlers(
     listTaskSteps: (request) => reads.steps(request),
     recordSteps: (request) => leader.recordSteps(request),
     sendEvent: (request) => leader.sendEvent(request),
+    listTaskResults: (request) => reads.results(request),
     whyTask: (request, { signal }) => leader.why(request, signal),
     cancelTask: async (request) => ({ task: await leader.cancel(request) }),
     retryTask: async (request) => ({ task: await leader.retry(request) }),

@@ -138,6 +138,7 @@ export function serveCalls(
     leadership,
     reader,
     operationReader: redis.operations,
+    version: () => machine.version.active,
     appliedWatch,
     workers,
     logTime: () => logTime.clock.state(),

@@ -57,7 +57,11 @@ export class BulkChanges {
     const { ids, nextCursor = "" } = await this.#find(wanted, limit, cursor);
     // Where to go on is part of what the first try did: a repeated call is told the same.
     const note = Buffer.from(nextCursor);
-    const { known } = await operations.run(operation, commandOf(action, ids, wanted), note);
+    const { known } = await operations.run(
+      operation,
+      commandOf(action, ids, wanted, changes),
+      note,
+    );
     const { changed } = await changes.answerTo(known);
     if (action === TaskAction.CANCEL) await recall.ofCancelled(changed, known.index);
     return { ids: [...changed], nextCursor: Buffer.from(known.note).toString() };
@@ -78,12 +82,13 @@ function commandOf(
   action: TaskAction,
   ids: readonly string[],
   { statuses }: ChangeableTasks,
+  changes: TaskChanges,
 ): NonNullable<Command["kind"]> {
   const taskIds = [...ids];
   if (action === TaskAction.CANCEL) return { $case: "cancel", value: { taskIds } };
   if (action === TaskAction.DROP) return { $case: "drop", value: { taskIds } };
   const onlyDead = !statuses.includes(TaskStatus.CANCELLED);
-  return { $case: "retry", value: { taskIds, onlyDead } };
+  return changes.retryCommand(taskIds, onlyDead);
 }
 
 // Dead tasks as a whole: run them again, or drop them.

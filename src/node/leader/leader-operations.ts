@@ -39,6 +39,7 @@ import type { MembershipKeeper } from "../membership/membership-keeper.js";
 import type { WorkerView } from "../reads/worker-view.js";
 import type { Audit } from "./audit.js";
 import { BulkChanges, LeaderDeadLetters } from "./bulk-changes.js";
+import { FamilyChanges } from "./family-changes.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 import { TaskChanges } from "./task-changes.js";
 import type { TaskWhy } from "./why/task-why.js";
@@ -54,6 +55,8 @@ export interface LeaderOperationsOptions {
   readonly operationReader: OperationReader;
   readonly appliedWatch: AppliedIndexWatch;
   readonly workers: WorkerView;
+  /** The active mesh version. */
+  readonly version: () => number;
   /** Undefined while this node does not lead. */
   readonly logTime: () => LogTimeState | undefined;
   readonly keeper: MembershipKeeper;
@@ -70,12 +73,14 @@ export class LeaderOperations
   readonly deadLetters: LeaderDeadLetters;
   readonly bulk: BulkChanges;
   readonly #changes: TaskChanges;
+  readonly #family: FamilyChanges;
   /** The hand-over under way. */
   #transfer: Promise<TransferLeadershipResponse> | undefined;
 
   constructor(options: LeaderOperationsOptions) {
     this.#options = options;
     this.#changes = new TaskChanges(options);
+    this.#family = new FamilyChanges({ ...options, changes: this.#changes });
     this.bulk = new BulkChanges({ ...options, changes: this.#changes });
     this.deadLetters = new LeaderDeadLetters(this.bulk);
   }
@@ -97,7 +102,7 @@ export class LeaderOperations
    * @throws QueueError "not_leader", "not_found", "already_ended", "redis_unavailable"
    */
   cancel(request: CancelTaskRequest): Promise<Task> {
-    return this.#changes.cancel(request);
+    return (request.descendants === true ? this.#family : this.#changes).cancel(request);
   }
 
   /**
@@ -105,7 +110,7 @@ export class LeaderOperations
    * @throws QueueError "not_leader", "not_found", "not_retryable", "redis_unavailable"
    */
   retry(request: RetryTaskRequest): Promise<Task> {
-    return this.#changes.retry(request);
+    return (request.dependents === true ? this.#family : this.#changes).retry(request);
   }
 
   /**

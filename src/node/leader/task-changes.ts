@@ -1,11 +1,13 @@
 // Cancels and runs again single tasks, where this node leads: Redis decides as it applies the command, and
 // keeps what it decided for a call that comes again.
+import type { Command } from "../../gen/mesh/v1/command.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { CancelTaskRequest, RetryTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { QueueError } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import type { OperationAnswer, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
+import { FAMILY_SINCE } from "../../queue/state/mesh-version.js";
 import type { KnownOperation } from "../../queue/state/operation-table.js";
 import { unavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
@@ -20,6 +22,8 @@ export interface TaskChangesOptions {
   /** Of the same connection as `reader`. */
   readonly operationReader: OperationReader;
   readonly appliedWatch: AppliedIndexWatch;
+  /** The active mesh version. */
+  readonly version: () => number;
 }
 
 export class TaskChanges {
@@ -45,8 +49,7 @@ export class TaskChanges {
   /** @throws QueueError "not_found", "not_retryable", and what an operation is refused with */
   async retry({ id, operation }: RetryTaskRequest): Promise<Task> {
     const { operations } = this.#options.leadership.requireLeader();
-    const value = { taskIds: [id], onlyDead: false };
-    const { known } = await operations.run(operation, { $case: "retry", value });
+    const { known } = await operations.run(operation, this.retryCommand([id], false));
     const { task, before, holder } = await this.answerTo(known);
     if (task !== undefined) return task;
     if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
@@ -58,6 +61,11 @@ export class TaskChanges {
     const other = holder === undefined ? "another task" : `task ${holder}`;
     const message = `unfinished task ${other} has the uniqueKey of ${id}: retry after it finishes`;
     throw new QueueError("not_retryable", message, { field: "uniqueKey" });
+  }
+
+  retryCommand(taskIds: string[], onlyDead: boolean): NonNullable<Command["kind"]> {
+    const awaitsDependencies = this.#options.version() >= FAMILY_SINCE || undefined;
+    return { $case: "retry", value: { taskIds, onlyDead, awaitsDependencies } };
   }
 
   /** Waits until Redis has the entry at `index`. @throws QueueError "redis_unavailable", with the message */

@@ -11,6 +11,8 @@ import type { TaskFeed } from "./task-feed.js";
 /** Waits before a Redis that does not answer is asked again: the first one, which doubles, and the longest. */
 const AWAY_RETRY_MS = 50;
 const MAX_AWAY_RETRY_MS = 800;
+/** A waiting task is read again after every Settle. With many dependencies, the reads are spaced out. */
+const WAITS_PER_PAUSE_MS = 20;
 
 export interface AwaitedEndParts {
   readonly machine: Pick<QueueMachine, "appliedIndex" | "table">;
@@ -51,6 +53,11 @@ export class AwaitedEnd {
         const index = await watch.ended;
         if (index === undefined) return await find(id, atLeast, untilMs, signal);
         atLeast = Math.max(atLeast, index);
+        const pauseMs = Math.min(
+          (task?.waitsFor.length ?? 0) / WAITS_PER_PAUSE_MS,
+          untilMs - performance.now(),
+        );
+        if (pauseMs >= 1) await sleep(pauseMs);
       } finally {
         watch.stop();
       }

@@ -1,7 +1,7 @@
 // Checks which tasks a call asks for, and says it as the reader of Redis takes it.
 import { requireThat } from "../../contract/errors.js";
 import { timestampMs } from "../../contract/input/date-time.js";
-import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
+import { isName, isUlid, NAME_RULE } from "../../contract/input/identifiers.js";
 import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -44,6 +44,11 @@ export function taskFilterOf(asked: AskedFilter | undefined): TaskFilter {
     requireThat(list.length <= values, field, `must be at most ${values} values`);
   }
   requireThat(ids.length <= mostIds, "ids", `must be at most ${mostIds}`);
+  requireThat(
+    rest.parent === undefined || isUlid(rest.parent),
+    "parent",
+    "must be the id of a task",
+  );
   for (const type of types) {
     requireThat(type.length <= typeLength, "type", `must have at most ${typeLength} characters`);
   }

@@ -16,8 +16,13 @@ import type {
   WatchTasksRequest,
   WatchTasksResponse,
 } from "../../gen/mesh/v1/task_service.js";
+import {
+  type ListTaskResultsRequest,
+  type ListTaskResultsResponse,
+  TaskRelation,
+} from "../../gen/mesh/v1/task_family.js";
 import type { ListTaskLogsRequest, ListTaskLogsResponse } from "../../gen/mesh/v1/task_log.js";
-import { attemptEnded, QueueError } from "../../contract/errors.js";
+import { attemptEnded, QueueError, requireThat } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import { InvalidCursor, isUnserved, RedisBehind, RedisRefused } from "../../queue/redis/errors.js";
 import type { LogReader } from "../../queue/redis/log-reader.js";
@@ -53,7 +58,7 @@ export interface TaskReadsOptions {
   readonly reader: Pick<
     TaskReader,
     "reflecting" | "getTask" | "getSteps" | "list" | "count" | "deadLetterGroups"
-  >;
+  > & { readonly family: Pick<TaskReader["family"], "results"> };
   readonly logs: Pick<LogReader, "read">;
   readonly appliedWatch: Pick<AppliedIndexWatch, "applied" | "furthest" | "waitFor">;
   readonly redisConnected: () => boolean;
@@ -179,6 +184,33 @@ export class NodeTaskReads implements TaskReads {
     if (stored === undefined)
       throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
     return stored.page;
+  }
+
+  /**
+   * A page of the results of a task's children or dependencies.
+   * @throws QueueError "not_found", "invalid_field", "invalid_cursor", "redis_unavailable"
+   */
+  async results(request: ListTaskResultsRequest): Promise<ListTaskResultsResponse> {
+    const { id, relation, minIndex } = request;
+    const isKnown = relation !== TaskRelation.UNRECOGNIZED && relation in TaskRelation;
+    requireThat(isKnown, "relation", `${relation} is not a valid mesh.v1.TaskRelation`);
+    const query = { ...request, limit: pageLimit(request.limit, MAX_PAGE) };
+    const read = async (shows: number): Promise<ListTaskResultsResponse | undefined> => {
+      const { appliedWatch, reader } = this.#options;
+      await appliedWatch.waitFor(shows, FRESHNESS_MS);
+      try {
+        const page = await reader.reflecting(shows, () => reader.family.results(query));
+        // A page takes several reads. If Redis was wiped between them, results would seem to be gone.
+        return await reader.reflecting(shows, () => Promise.resolve(page));
+      } catch (error) {
+        throw refusal(error);
+      }
+    };
+    const page =
+      (await read(Math.max(minIndex, this.#options.machine.appliedIndex))) ??
+      (await read(await this.#readIndex()));
+    if (page !== undefined) return page;
+    throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
   }
 
   /**

@@ -2,11 +2,14 @@
 // Redis where these may not suffice.
 import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
+import type { KeptTask } from "../../gen/mesh/v1/command.js";
+import type { FamilyReader } from "../redis/family-reader.js";
 import { isUnserved } from "../redis/errors.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
 import type { Foresight } from "./foresight.js";
 
 export interface SubmissionReader {
+  readonly family: Pick<FamilyReader, "copyUnheld">;
   /** What `read` reads; throws RedisUnavailable where what answers does not reflect the log up to `index`. */
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
   /** Tasks that have not ended, by the unique key that they hold. */
@@ -61,6 +64,10 @@ export interface LookedUp {
   /** Of the tasks that submissions wait for, those that are there. */
   readonly awaited: ReadonlySet<string> | undefined;
 }
+
+/** Limits what one request copies into the log, and so the time until it is acknowledged. */
+const MAX_KEPT_BYTES = 16 * 1_048_576;
+const KEPT_PER_READ = 500;
 
 const COMMITTED = Promise.resolve(undefined);
 
@@ -123,6 +130,23 @@ export class KnownTasks {
       this.#asked(elsewhere, new Set<string>(), (ids) => reader.existing(ids)),
     ]);
     return { stored, keys, holders, awaited };
+  }
+
+  /** Batches of the dependencies that have completed and that the last snapshot may have omitted. */
+  async *dependenciesToKeep(definitions: readonly TaskDefinition[]): AsyncIterable<KeptTask[]> {
+    const { reader, foresight } = this.#parts;
+    const fresh = definitions.filter((definition) => this.recent(definition) === undefined);
+    const ids = [...new Set(fresh.flatMap(({ after }) => after))].filter(
+      (id) => !foresight.isAtHand(id),
+    );
+    for (let bytes = 0; ids.length > 0 && bytes < MAX_KEPT_BYTES;) {
+      const copies = await this.#read(() => reader.family.copyUnheld(ids.splice(-KEPT_PER_READ)));
+      if (copies === undefined) return;
+      ids.push(...copies.rest);
+      for (const { state, data, result } of copies.tasks)
+        bytes += state.length + data.length + result.length;
+      if (copies.tasks.length > 0) yield copies.tasks;
+    }
   }
 
   /** The task that a submission is and that is being proposed. */

@@ -1,5 +1,6 @@
 // Puts what clients ask for into the log, and tells what came of it: a call takes effect once, however
 // often it is sent, and not after its expiry (dissertation §6.3).
+import { randomUUID } from "node:crypto";
 import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import { Problem } from "../../gen/mesh/v1/task_service.js";
@@ -13,6 +14,7 @@ import {
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "./entry-proposer.js";
 
+const PART_LIFETIME_MS = 60_000;
 const MAX_FINGERPRINT_LENGTH = 64;
 
 export interface OperationsParts {
@@ -65,6 +67,21 @@ export class Operations {
     const operated = await this.#propose(operation, undefined, note);
     if (operated.known.refused) throw refusalOf(operated.known);
     return operated;
+  }
+
+  /** Whether no earlier try has taken effect. @throws QueueError "invalid_field", "expired" */
+  isNew(operation: Operation | undefined): boolean {
+    const nowMs = this.#parts.now();
+    const { id, expiresAtMs } = checked(operation, nowMs);
+    if ((this.#parts.table.get(id)?.untilMs ?? 0) > nowMs) return false;
+    if (expiresAtMs <= nowMs) throw expired(expiresAtMs, nowMs);
+    return true;
+  }
+
+  /** Runs one of the several commands of a call, as an operation of its own. */
+  runPart(kind: NonNullable<Command["kind"]>): Promise<Operated> {
+    const expiresAtMs = this.#parts.now() + PART_LIFETIME_MS;
+    return this.run({ id: randomUUID(), expiresAtMs, fingerprint: "" }, kind);
   }
 
   async #propose(

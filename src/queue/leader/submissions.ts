@@ -28,7 +28,7 @@ import { undecided, type UniqueDecisions } from "./unique-decisions.js";
 export interface SubmissionParts extends KnownTasksParts, SubmissionAnswersParts {
   readonly reader: KnownTasksParts["reader"];
   readonly admission: Pick<Admission, "admitSubmission">;
-  readonly proposer: Pick<EntryProposer, "submit">;
+  readonly proposer: Pick<EntryProposer, "submit" | "command">;
   readonly decisions: UniqueDecisions;
   readonly defaults: SubmissionDefaults;
   readonly types: Pick<KnownTypes, "settled" | "takes" | "whyNot">;
@@ -78,6 +78,11 @@ export class Submissions {
       }
     });
     const definitions = items.map(({ definition }) => definition);
+    if (definitions.some(({ holdsDependencies }) => holdsDependencies === true)) {
+      for await (const tasks of this.#knownTasks.dependenciesToKeep(definitions)) {
+        await this.#parts.proposer.command({ $case: "keep", value: { tasks } });
+      }
+    }
     const found = await this.#knownTasks.lookUp(definitions, request.resend);
     // From here to the proposal nothing waits, so that no other submission comes in between.
     const taken = this.#refuseUnseen(items, found, results);

@@ -35,6 +35,10 @@ export class RedisKeys {
   readonly deadlines: string;
   /** ZSET of tasks that have ended and that others wait for. */
   readonly settling: string;
+  /** ZSET of completed tasks that other tasks still need, by sequence. */
+  readonly held: string;
+  /** ZSET of parents whose children are being released for retention. */
+  readonly releasing: string;
   /** ZSET of idempotency keys by their expiry, in milliseconds. */
   readonly idempotentUntil: string;
   /** Stream of the changes of tasks, see event-record.ts. */
@@ -62,6 +66,8 @@ export class RedisKeys {
     this.endedCancelled = `${this.prefix}ended:cancelled`;
     this.deadlines = `${this.prefix}deadlines`;
     this.settling = `${this.prefix}settling`;
+    this.held = `${this.prefix}held`;
+    this.releasing = `${this.prefix}releasing`;
     this.idempotentUntil = `${this.prefix}idempotent-until`;
     this.events = `${this.prefix}events`;
     this.settings = `${this.prefix}settings`;
@@ -100,6 +106,11 @@ export class RedisKeys {
   /** String: the task that holds a unique key, if it has not ended. */
   unique(key: string): string {
     return `${this.prefix}unique:${key}`;
+  }
+
+  /** ZSET by sequence: the children of a task. */
+  children(id: string): string {
+    return `${this.prefix}children:${id}`;
   }
 
   /** ZSET of status by how many tasks of a queue are in it; see counts.lua. */
@@ -202,6 +213,14 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(keys.idempotentUntil, "zset", "idempotency keys by expiry time"),
     kind(keys.unique("<key>"), "string", "the unfinished task that has a unique key"),
     kind(own("dependents:<id>"), "zset", "tasks that depend on a task, by sequence"),
+    kind(
+      own("dependents:<id>:failure"),
+      "zset",
+      "dependents with over 100 dependencies that only its failure affects",
+    ),
+    kind(keys.children("<id>"), "zset", "children of a task, by sequence"),
+    kind(keys.held, "zset", "completed tasks that other tasks still need, by sequence"),
+    kind(keys.releasing, "zset", "parents whose children are being released for retention"),
     kind(keys.settling, "zset", "finished tasks whose dependents have not been updated yet"),
     kind(keys.events, "stream", "task changes for resuming watchers, limited in length"),
     kind(keys.settings, "hash", "mesh settings, for recovery if all disks are lost"),

@@ -24,6 +24,7 @@ import {
   readPacked,
   readPackedSequence,
 } from "./records/message-pack.js";
+import { FamilyReader } from "./family-reader.js";
 import { runPipeline } from "./pipeline.js";
 import { decodeRunState, type RunState } from "./records/run-state.js";
 import { RedisScript } from "./script.js";
@@ -85,6 +86,7 @@ export interface EndedTasks {
 
 /** Every method throws RedisUnavailable when Redis does not serve. */
 export class TaskReader {
+  readonly family: FamilyReader;
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
   readonly #store: TaskStore;
@@ -97,6 +99,7 @@ export class TaskReader {
     this.#seals = seals;
     this.#store = new TaskStore(redis, keys, seals);
     this.#search = new TaskSearch({ redis, keys, seals, store: this.#store });
+    this.family = new FamilyReader({ redis, keys, seals, store: this.#store }, this.#search);
   }
 
   /**
@@ -262,9 +265,11 @@ export class TaskReader {
     };
   }
 
-  /** Whether a task has ended that others wait for and that is not settled. */
+  /** Whether a Settle has work to do: dependents to update or children to release. */
   async isSettling(): Promise<boolean> {
-    return (await callRedis(() => this.#redis.exists(this.#keys.settling))) === 1;
+    return (
+      (await callRedis(() => this.#redis.exists(this.#keys.settling, this.#keys.releasing))) > 0
+    );
   }
 
   /** The tasks that have not ended, by the unique key that they hold. */

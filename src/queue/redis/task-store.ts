@@ -1,10 +1,15 @@
 // Reads the stored pieces of tasks by id: states, definitions with their data, whole tasks.
 import type { Redis } from "ioredis";
-import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
+import { OnDependencyFailure, type Task, type TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { openedTask } from "../../security/encryption/opened.js";
 import type { Seals } from "../../security/encryption/seals.js";
 import type { RedisKeys } from "./keys.js";
-import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
+import {
+  decodeRunState,
+  definitionOf,
+  MAX_EXACT_WAITS,
+  type RunState,
+} from "./records/run-state.js";
 import { taskView } from "./records/task-view.js";
 import { callRedis } from "./errors.js";
 import { runPipeline } from "./pipeline.js";
@@ -138,11 +143,24 @@ export class TaskStore {
       const result = state.result.kind === "inline" ? state.result.text : results.get(id);
       if (definition !== undefined) {
         const view = taskView(state, definition, result);
+        if (view.waitsFor.length > MAX_EXACT_WAITS) view.waitsFor = await this.#stillAwaited(view);
         const task = { ...view, progress: progressOf(reached.get(id), state.fence) };
         tasks.push(openedTask(extent === "whole" ? task : withoutStacks(task), this.#seals));
       }
     }
     return tasks;
+  }
+
+  async #stillAwaited({ waitsFor, onDependencyFailure }: Task): Promise<string[]> {
+    const { completed, dead, cancelled } = this.#keys;
+    const sets =
+      onDependencyFailure === OnDependencyFailure.RUN ? [completed, dead, cancelled] : [completed];
+    const scores = (await runPipeline(this.#redis, (pipeline) => {
+      for (const key of sets) for (const id of waitsFor) pipeline.zscore(key, id);
+    })) as (string | null)[];
+    return waitsFor.filter((_, i) =>
+      sets.every((_key, set) => scores[set * waitsFor.length + i] === null),
+    );
   }
 
   async #read(keys: readonly string[]): Promise<(Buffer | null)[]> {

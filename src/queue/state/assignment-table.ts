@@ -116,6 +116,7 @@ export class AssignmentTable {
           break;
         case "recordSteps":
         case "promote":
+        case "keep":
         case "drop":
         case "expire":
         case "putSchedule":

@@ -2,13 +2,15 @@
 import { keysNotSupported } from "../../contract/input/concurrency-keys.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
-import { KEYS_SINCE, METADATA_SINCE } from "./mesh-version.js";
+import { FAMILY_SINCE, KEYS_SINCE, METADATA_SINCE } from "./mesh-version.js";
 
 /** How long an idempotency key stands for the task that was submitted with it, milliseconds. */
 export const IDEMPOTENCY_WINDOW_MS = 24 * 60 * 60 * 1000;
 
 /** A mesh that has just begun hears of its nodes within this time. */
 const RETRY_AFTER_MS = 1_000;
+
+const MAX_DEPENDENCIES_BEFORE_FAMILY = 100;
 
 /** When the task is dead where it has not completed; 0 for never. Milliseconds since the epoch. */
 export function deadlineAtMs({
@@ -36,6 +38,18 @@ export function asSpoken(definition: TaskDefinition, version: number): TaskDefin
   if (version < KEYS_SINCE && definition.concurrencyKey !== undefined) {
     throw keysNotSupported("concurrencyKey");
   }
+  if (version < FAMILY_SINCE && (definition.holdsDependencies ?? definition.joinsParent) === true) {
+    if (definition.after.length > MAX_DEPENDENCIES_BEFORE_FAMILY) {
+      throw familyNotSupported(
+        "after",
+        `after with more than ${MAX_DEPENDENCIES_BEFORE_FAMILY} tasks`,
+      );
+    }
+    return asSpoken(
+      { ...definition, holdsDependencies: undefined, joinsParent: undefined },
+      version,
+    );
+  }
   if (version >= METADATA_SINCE) return definition;
   if (Object.keys(definition.metadata).length === 0) return { ...definition, parent: "" };
   const message = "metadata requires every node to support it: upgrade the other nodes, or omit it";
@@ -43,4 +57,9 @@ export function asSpoken(definition: TaskDefinition, version: number): TaskDefin
     field: "metadata",
     retryAfterMs: RETRY_AFTER_MS,
   });
+}
+
+export function familyNotSupported(field: string, feature: string = field): QueueError {
+  const message = `${feature} requires mesh version ${FAMILY_SINCE}: upgrade and start every node`;
+  return new QueueError("not_upgraded", message, { field, retryAfterMs: RETRY_AFTER_MS });
 }

@@ -24,6 +24,8 @@ export const LONG_LEASES_SINCE = 3;
 export const STEPS_SINCE = 3;
 /** From this version on, the log and snapshots record the task types that workers declare. */
 export const TYPES_SINCE = 3;
+/** From this version on, children are counted, needed results are kept, and retried tasks wait for their dependencies. */
+export const FAMILY_SINCE = 3;
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 
 /** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */

@@ -104,6 +104,8 @@ export function defineTask(
     onDependencyFailure: dependencyFailure(request.onDependencyFailure, after),
     schedule: "",
     parent: request.parent,
+    joinsParent: (request.parent !== "" && request.detached !== true) || undefined,
+    holdsDependencies: after.length > 0 || undefined,
     concurrencyKey: checkedConcurrencyKey(request.concurrencyKey),
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,

@@ -40,6 +40,7 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     waitsFor: state.waitsFor,
     schedule: definition.schedule,
     parent: definition.parent,
+    children: state.children,
     metadata: definition.metadata,
     concurrencyKey: definition.concurrencyKey,
   } satisfies Complete<Omit<Task, "unopened" | "payloadHidden">>;

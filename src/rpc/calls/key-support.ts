@@ -11,11 +11,16 @@ interface KeyedRequest {
   readonly filter?: TaskFilter;
   readonly task?: SubmitTaskRequest;
   readonly limits?: QueueLimits;
+  readonly dependents?: boolean;
+  readonly descendants?: boolean;
 }
 
-/** The field of a unary request that needs support for keys, if any. */
+/** The field of a unary request that needs the mesh version that introduced keys, if any. */
 export function keyFieldOf(request: object): string | undefined {
-  const { filter, task, limits }: KeyedRequest = request;
+  const { filter, task, limits, dependents, descendants }: KeyedRequest = request;
+  if (dependents === true) return "dependents";
+  if (descendants === true) return "descendants";
+  if (filter?.parent !== undefined) return "parent";
   if (filter?.concurrencyKey !== undefined) return "concurrencyKey";
   if (task?.concurrencyKey !== undefined) return "task.concurrencyKey";
   return hasKeyLimits(limits?.perKey) ? "perKey" : undefined;

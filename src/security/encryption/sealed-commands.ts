@@ -49,6 +49,9 @@ function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
     }
     case "operate":
       return { $case: "operate", value: sealedOperation(kind.value, seals) };
+    // Copied from Redis, so already encrypted.
+    case "keep":
+      return kind;
     // Nothing of a handler's is in these.
     case "assign":
     case "cancel":

@@ -39,6 +39,7 @@ const NO_READER = {
   count: unused,
   deadLetterGroups: unused,
   getSteps: unused,
+  family: { results: unused },
 };
 
 /** What a node is told by Redis beside what it reads, and by its own log. */

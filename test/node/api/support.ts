@@ -141,6 +141,8 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
   steps: TaskReads["steps"] = () => Promise.resolve({ steps: [], nextCursor: "" });
   recordSteps: LeaderTaskOperations["recordSteps"] = () => Promise.resolve({ rejected: [] });
   sendEvent: LeaderTaskOperations["sendEvent"] = () => Promise.resolve({ created: true });
+  results: TaskReads["results"] = () =>
+    Promise.resolve({ results: [], nextCursor: "", children: undefined });
   logs: TaskReads["logs"] = () => Promise.resolve({ lines: [], nextCursor: "" });
   watch: TaskReads["watch"] = async function* () {
     /* nothing happens */

@@ -35,6 +35,7 @@ function leader() {
   const failures: (() => void)[] = [];
   const submissions = new Submissions({
     proposer: {
+      command: () => Promise.reject(new Error("unexpected command")),
       submit: (tasks: readonly TaskDefinition[]) => {
         proposed.push(...tasks.map(({ id }) => id));
         return new Promise((resolve, reject) => {
@@ -53,6 +54,7 @@ function leader() {
     definitions,
     decisions: new UniqueDecisions(),
     reader: {
+      family: { copyUnheld: () => Promise.resolve({ tasks: [], rest: [] }) },
       holders: () => Promise.resolve(new Map()),
       reflecting: (_index, read) => read(),
       getTask: () => Promise.resolve(redis.task),

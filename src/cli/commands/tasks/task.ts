@@ -1,6 +1,6 @@
 // Commands for a single task.
 import type { Command } from "commander";
-import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
+import type { TaskJson, TaskLogJson, TaskResultsJson } from "../../../contract/resources/task.js";
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
 import { searchOf, type CallOptions, textOf, objectsOf } from "../../connect/gateway-client.js";
 import {
@@ -50,7 +50,10 @@ export function cancelCommand(): Command {
     "cancel a task: a pending task never runs, and a running task is signaled to stop",
   )
     .argument("<id>", "task ID")
-    .action((id: string, options: ClientOptions) => changeTask(id, "DELETE", "", options));
+    .option("--descendants", "also cancel its unfinished descendants")
+    .action((id: string, options: ClientOptions & { readonly descendants?: true }) =>
+      changeTask(id, "DELETE", options.descendants ? "?descendants=true" : "", options),
+    );
 }
 
 // `taskmesh retry`: runs one task again; `taskmesh dead-letters retry` runs many.
@@ -59,7 +62,10 @@ export function cancelCommand(): Command {
 export function retryCommand(): Command {
   return clientCommand("retry", "retry a dead or cancelled task, resetting its attempt count")
     .argument("<id>", "task ID")
-    .action((id: string, options: ClientOptions) => changeTask(id, "POST", "/retry", options));
+    .option("--dependents", "also retry the tasks that its failure cancelled")
+    .action((id: string, options: ClientOptions & { readonly dependents?: true }) =>
+      changeTask(id, "POST", options.dependents ? "/retry?dependents=true" : "/retry", options),
+    );
 }
 
 // What `cancel` and `retry` have in common: one call for one task, and what has become of it in a line.
@@ -79,6 +85,38 @@ async function changeTask(
   const task = await askGateway<TaskJson>(gatewayOf(options), path, { method });
   if (options.json === true) printJson(task);
   else print(`${textOf(task.id)} is ${status(textOf(task.status))}`);
+}
+
+interface ResultsOptions extends ClientOptions {
+  readonly dependencies?: true;
+  readonly limit?: number;
+  readonly cursor?: string;
+}
+
+export function resultsCommand(): Command {
+  return clientCommand("results", "show the results of a task's children")
+    .argument("<id>", "task ID")
+    .option("--dependencies", "show the results of its dependencies instead")
+    .option("--limit <count>", "results to show", integer("--limit", 1, 1_000))
+    .option("--cursor <cursor>", "continue from a previous page")
+    .action((id: string, options: ResultsOptions) => showResults(id, options));
+}
+
+async function showResults(id: string, options: ResultsOptions): Promise<void> {
+  const { dependencies, limit, cursor } = options;
+  const search = searchOf({ of: dependencies && "dependencies", limit, cursor });
+  const path = `/tasks/${encodeURIComponent(id)}/results${search}`;
+  const page = await askGateway<TaskResultsJson>(gatewayOf(options), path);
+  if (options.json === true) {
+    printJson(page);
+    return;
+  }
+  for (const one of objectsOf(page.results)) {
+    print(
+      `${textOf(one.id)} ${status(textOf(one.status))} ${JSON.stringify(one.error ?? one.result)}`,
+    );
+  }
+  printMore(textOf(page.nextCursor));
 }
 
 // `taskmesh logs`: what the handlers of a task have written down.

@@ -144,6 +144,7 @@ export interface TaskFilterOptions {
   readonly queue?: string;
   readonly worker?: string;
   readonly concurrencyKey?: string;
+  readonly parent?: string;
   readonly from?: string;
   readonly to?: string;
   readonly search?: string;
@@ -159,6 +160,7 @@ function withTaskFilter(command: Command): Command {
     .option("--queue <list>", "filter by queues (comma-separated)")
     .option("--worker <list>", "filter by the node of the latest attempt (comma-separated)")
     .option("--concurrency-key <key>", "filter by concurrency key")
+    .option("--parent <id>", "filter by parent task")
     .option("--from <date>", "submitted at this time or later", dateTime("--from"))
     .option("--to <date>", "submitted before this time", dateTime("--to"))
     .option("--search <text>", "match an ID or key, or search data, errors and keys for this text")
@@ -168,8 +170,20 @@ function withTaskFilter(command: Command): Command {
 
 /** Names and values as the gateway takes them. */
 function filterOf({ search, ...options }: TaskFilterOptions): Record<string, string> {
-  const { status, type, queue, worker, concurrencyKey, from, to, error, group } = options;
-  const all = { status, type, queue, worker, concurrencyKey, from, to, error, group, q: search };
+  const { status, type, queue, worker, concurrencyKey, parent, from, to, error, group } = options;
+  const all = {
+    status,
+    type,
+    queue,
+    worker,
+    concurrencyKey,
+    parent,
+    from,
+    to,
+    error,
+    group,
+    q: search,
+  };
   return Object.fromEntries(
     Object.entries(all).filter((entry): entry is [string, string] => entry[1] !== undefined),
   );

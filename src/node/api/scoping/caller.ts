@@ -42,6 +42,7 @@ export class NarrowCaller {
   readonly #findTask: FindTask;
   /** Tasks of this answer that the same call has made. */
   readonly #ownTasks = new WeakSet<object>();
+  readonly #hidden = new Map<string, Promise<boolean>>();
 
   constructor(reach: CallerReach, findTask: FindTask) {
     this.#reach = reach;
@@ -87,7 +88,13 @@ export class NarrowCaller {
   }
 
   /** Whether there is a task with this id that he must not know of. */
-  async isHidden(id: string): Promise<boolean> {
+  isHidden(id: string): Promise<boolean> {
+    const isHidden = this.#hidden.get(id) ?? this.#lookUpHidden(id);
+    this.#hidden.set(id, isHidden);
+    return isHidden;
+  }
+
+  async #lookUpHidden(id: string): Promise<boolean> {
     try {
       return !this.reaches((await this.#findTask(id)).queue);
     } catch (error) {

@@ -1,6 +1,13 @@
 // mesh.v1.TaskService for callers who reach some queues only.
 import { QueueError } from "../../../contract/errors.js";
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
+import {
+  type QueueScope,
+  type RelatedResult,
+  TaskRelation,
+} from "../../../gen/mesh/v1/task_family.js";
+import { goneResult } from "../../../queue/redis/family-reader.js";
+import { HIDDEN_PAYLOAD } from "../../../security/access/grants.js";
 import { TaskAction } from "../../../gen/mesh/v1/task_selection.js";
 import type {
   DeadLetterSelection,
@@ -14,7 +21,6 @@ import { problemFrom } from "../../../rpc/transport/status.js";
 import { taskIds } from "../../../rpc/transport/task-ids.js";
 import { requireSelection } from "../handlers.js";
 import type { Ask, ScopeRules, NarrowCaller } from "./caller.js";
-import { HIDDEN_PAYLOAD } from "../../../security/access/grants.js";
 
 export const TASK_RULES = {
   submitTask: async (request, caller, ask) => {
@@ -53,10 +59,28 @@ export const TASK_RULES = {
     if (request.id !== "") await caller.requirePayload(request.id);
     return ask("listTaskLogs", request);
   },
+  listTaskResults: async (request, caller, ask) => {
+    if (request.id !== "") await caller.requireTask(request.id);
+    const page = await ask("listTaskResults", request);
+    const results = page.results.flatMap((one): RelatedResult[] => {
+      if (!caller.reaches(one.queue))
+        return request.relation === TaskRelation.DEPENDENCIES ? [goneResult(one.id)] : [];
+      if (one.result === undefined || caller.opens(one.queue)) return [one];
+      return [{ ...one, result: HIDDEN_PAYLOAD, payloadHidden: true }];
+    });
+    return { ...page, results };
+  },
+  cancelTask: async (request, caller, ask) => {
+    if (request.id !== "") await caller.requireTask(request.id);
+    return ask("cancelTask", request.descendants === true ? scoped(request, caller) : request);
+  },
   retryTask: async (request, caller, ask) => {
     if (request.id !== "") await caller.requireTask(request.id);
     try {
-      return await ask("retryTask", request);
+      return await ask(
+        "retryTask",
+        request.dependents === true ? scoped(request, caller) : request,
+      );
     } catch (error) {
       const isTaken = error instanceof QueueError && error.field === "uniqueKey";
       throw isTaken && caller.queues !== undefined ? keyTaken(request.id) : error;
@@ -77,11 +101,21 @@ export const TASK_RULES = {
   },
 } satisfies Partial<ScopeRules>;
 
+function scoped<Request extends { readonly within?: QueueScope | undefined }>(
+  request: Request,
+  caller: NarrowCaller,
+): Request {
+  const queues = (request.within?.queues ?? caller.queues)?.filter((queue) =>
+    caller.reaches(queue),
+  );
+  return { ...request, within: queues && { queues } };
+}
+
 const NO_RESULT: SubmitTaskResult = { outcome: undefined };
 
 /**
- * His submission as the mesh is asked for it. Its `parent` is what he says, and not looked for: that would tell him
- * whether there is one.
+ * The submission to forward. A `parent` in another queue is accepted, because a rejection would reveal that it
+ * exists, but the task does not become its child.
  * @throws QueueError "forbidden", "redis_unavailable"
  */
 async function requireSubmission(
@@ -89,7 +123,9 @@ async function requireSubmission(
   caller: NarrowCaller,
 ): Promise<AskedWithout> {
   caller.requireQueue(item.queue);
-  return withoutHidden(item, caller);
+  const isForeign =
+    item.parent !== "" && caller.queues !== undefined && (await caller.isHidden(item.parent));
+  return withoutHidden(isForeign ? { ...item, detached: true } : item, caller);
 }
 
 async function heldOrRefused(

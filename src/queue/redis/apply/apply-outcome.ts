@@ -30,6 +30,7 @@ export type CancelResult =
 export type RetryResult =
   | { readonly id: string; readonly result: "pending"; readonly task: StoredPendingTask }
   | { readonly id: string; readonly result: "not-found"; readonly status: TaskStatus }
+  | { readonly id: string; readonly result: "waiting"; readonly status: TaskStatus }
   | { readonly id: string; readonly result: "not-retryable"; readonly status: TaskStatus };
 
 /** An assignment of a task that was not assignable: the proposer's picture was wrong. */
@@ -118,7 +119,9 @@ function retryResult(packed: Packed): RetryResult {
   const status = statusOf(statusField);
   const state = asBytes(stateField);
   if (state.length > 0) {
-    return { id, result: "pending", task: pendingTask(decodeRunState(state)) };
+    const now = decodeRunState(state);
+    if (now.status === TaskStatus.SCHEDULED) return { id, result: "waiting", status };
+    return { id, result: "pending", task: pendingTask(now) };
   }
   const result = status === TaskStatus.UNSPECIFIED ? "not-found" : "not-retryable";
   return { id, result, status };

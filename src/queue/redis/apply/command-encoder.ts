@@ -8,6 +8,8 @@ import type {
   Finish,
   OperateCommand,
   Release,
+  RetryCommand,
+  KeepCommand,
 } from "../../../gen/mesh/v1/command.js";
 import {
   AttemptOutcome,
@@ -62,6 +64,7 @@ const KIND = {
   operate: 60,
   recordSteps: 90,
   suspend: 91,
+  keep: 95,
 };
 
 export interface EncodedEntries {
@@ -133,7 +136,10 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case "retry":
       writeHead(w, KIND.retry, 3, kind.value.taskIds.length);
       for (const id of kind.value.taskIds) w.text(id);
-      w.boolean(kind.value.onlyDead);
+      writeRetryFlags(w, kind.value);
+      break;
+    case "keep":
+      writeKeep(w, kind.value);
       break;
     case "drop":
       writeIds(w, KIND.drop, kind.value.taskIds);
@@ -223,7 +229,20 @@ function writeOperate(w: PackedWriter, operate: OperateCommand): void {
   writeHead(w, KIND.operate, 6, inner.value.taskIds.length);
   for (const id of inner.value.taskIds) w.text(id);
   w.number(KIND[inner.$case]).text(operationKey(operation.id)).number(operation.expiresAtMs);
-  w.boolean(inner.$case === "retry" && inner.value.onlyDead);
+  if (inner.$case === "retry") writeRetryFlags(w, inner.value);
+  else w.boolean(false);
+}
+
+function writeRetryFlags(w: PackedWriter, { onlyDead, awaitsDependencies }: RetryCommand): void {
+  w.array(2)
+    .boolean(onlyDead)
+    .boolean(awaitsDependencies === true);
+}
+
+function writeKeep(w: PackedWriter, { tasks }: KeepCommand): void {
+  writeHead(w, KIND.keep, 2, tasks.length * 4);
+  for (const { id, state, data, result } of tasks)
+    w.text(id).string(state).string(data).string(result);
 }
 
 /** Begins a command of `length` values: its kind and its items, then what else it has. */

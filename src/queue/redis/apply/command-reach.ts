@@ -27,6 +27,9 @@ export function taskCount(batch: CommandBatch | undefined): number {
       case "submit":
         for (const { after } of kind.value.tasks) count += 1 + after.length;
         break;
+      case "keep":
+        count += kind.value.tasks.length;
+        break;
       case "assign":
         count += kind.value.assignments.length;
         break;
@@ -98,6 +101,7 @@ export function concernsTasks({ kind }: Command): boolean {
     case "drop":
     case "expire":
     case "overdue":
+    case "keep":
     case "settle":
       return true;
   }

@@ -3,6 +3,7 @@
 // STATE_LAYOUT of state/snapshot-format.ts.
 import {
   type AttemptRecord,
+  type ChildCounts,
   TaskDefinition,
   TaskError,
   type TaskStatus,
@@ -207,9 +208,16 @@ function attemptOf(packed: Packed): AttemptRecord {
 export interface TaskOptions {
   /** Milliseconds since the epoch; 0 for none, also where a retry lifted it. */
   readonly deadlineAtMs: number;
-  /** Tasks whose end is waited for. */
+  /** Unfinished dependencies. Above MAX_EXACT_WAITS, it may also contain finished ones. */
   readonly waitsFor: readonly string[];
+  /** Other tasks wait for it. If it has finished, they have not all been updated yet. */
+  readonly isAwaited?: boolean;
+  /** Undefined if it has no children. */
+  readonly children?: ChildCounts | undefined;
 }
+
+/** As in options.lua. */
+export const MAX_EXACT_WAITS = 100;
 
 const NONE: TaskOptions = { deadlineAtMs: 0, waitsFor: [] };
 const NOTHING = new Uint8Array(0);
@@ -217,16 +225,23 @@ const NOTHING = new Uint8Array(0);
 /** The options of a new task; empty for a plain one. */
 export function encodeOptions(task: TaskDefinition): Uint8Array {
   const { deadlineMs, uniqueKey, after, onDependencyFailure } = task;
-  if (deadlineMs === 0 && uniqueKey === "" && after.length === 0) return NOTHING;
+  const parent = task.joinsParent === true ? task.parent : "";
+  const isHolding = task.holdsDependencies === true;
+  const hasFamily = isHolding || parent !== "";
+  if (deadlineMs === 0 && uniqueKey === "" && after.length === 0 && !hasFamily) return NOTHING;
   const cancels = onDependencyFailure === OnDependencyFailure.RUN ? 0 : 1;
   const writer = new PackedWriter(256 + after.length * 32)
-    .array(5)
+    .array(hasFamily ? 6 : 5)
     .number(deadlineAtMs(task))
     .text(uniqueKey)
     .number(cancels)
     .number(0)
     .array(after.length);
   for (const id of after) writer.text(id);
+  if (hasFamily) {
+    writer.array(9).number(0).number(Number(isHolding)).text(parent).text("");
+    for (let slot = 4; slot < 9; slot += 1) writer.number(0);
+  }
   return writer.finish();
 }
 
@@ -234,5 +249,18 @@ export function encodeOptions(task: TaskDefinition): Uint8Array {
 function decodeOptions(bytes: Buffer): TaskOptions {
   if (bytes.length === 0) return NONE;
   const fields = asArray(readPacked(bytes));
-  return { deadlineAtMs: asNumber(fields[0]), waitsFor: asArray(fields[4]).map(asText) };
+  return {
+    deadlineAtMs: asNumber(fields[0]),
+    waitsFor: asArray(fields[4]).map(asText),
+    isAwaited: fields[3] === 1,
+    children: childCountsOf(fields[5]),
+  };
+}
+
+function childCountsOf(family: Packed | undefined): ChildCounts | undefined {
+  if (family === undefined || family === 0) return undefined;
+  const [total = 0, completed = 0, dead = 0, cancelled = 0] = asArray(family)
+    .slice(5)
+    .map(asNumber);
+  return total === 0 ? undefined : { total, completed, dead, cancelled };
 }

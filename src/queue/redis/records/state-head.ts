@@ -11,6 +11,7 @@ import { storedStatus } from "./stored-enums.js";
 const TYPE_FIELD = 2;
 const DATA_FIELD = 3;
 const CREATED_AT_FIELD = 11;
+const PARENT_FIELD = 41;
 const CONCURRENCY_KEY_FIELD = 45;
 
 export class StateHead {
@@ -52,6 +53,10 @@ export class StateHead {
 
   get type(): string {
     return this.#definitionFrom(TYPE_FIELD)?.string() ?? "";
+  }
+
+  get parent(): string | undefined {
+    return this.#definitionFrom(PARENT_FIELD)?.string();
   }
 
   get concurrencyKey(): string | undefined {

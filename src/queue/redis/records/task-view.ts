@@ -32,6 +32,7 @@ export function taskView(
     error: state.error,
     history: historyOf(state),
     suspension: state.suspension,
+    children: state.options.children,
     deadlineAtMs: state.options.deadlineAtMs === 0 ? undefined : state.options.deadlineAtMs,
     waitsFor: state.status === TaskStatus.SCHEDULED ? [...state.options.waitsFor] : [],
   });

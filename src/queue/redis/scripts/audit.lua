@@ -33,9 +33,7 @@ local function look_at_options(id, state, options)
     return
   end
   if options[DEADLINE] > 0 then expect_in(id, DEADLINES, options[DEADLINE]) end
-  for _, awaited in ipairs(options[WAITS]) do
-    expect_in(id, DEPENDENTS .. awaited, state[SEQUENCE])
-  end
+  index_waits(options, function(key) expect_in(id, key, state[SEQUENCE]) end)
   local key = options[UNIQUE_KEY]
   if key ~= "" and redis.call("GET", UNIQUE .. key) ~= id then
     tell(id, "does not hold its unique key " .. key)
@@ -55,7 +53,10 @@ local function look_at_task(id, state)
   local queue = string.match(state[LANE], ":(.*)$")
   if not redis.call("ZSCORE", QUEUES, queue) then tell(id, "is of the queue " .. queue .. ", which is not listed") end
   local status = state[STATUS]
-  if ENDED_INDEX[status] then expect_in(id, ENDED_INDEX[status], state[FINISHED_AT]) end
+  local family, held = family_of(state), is_held(state)
+  if family and family[PARENT] ~= "" then expect_in(id, CHILDREN_OF .. family[PARENT], state[SEQUENCE]) end
+  if held and status == COMPLETED and not is_awaited(state) then expect_in(id, HELD, state[SEQUENCE]) end
+  if ENDED_INDEX[status] and not held then expect_in(id, ENDED_INDEX[status], state[FINISHED_AT]) end
   if status == SCHEDULED and has_due_time(state) then expect_in(id, DUE, state[RUN_AT]) end
   if state[OPTIONS] ~= "" then look_at_options(id, state, options_of(state)) end
   if status == PENDING and not redis.call("ZSCORE", LANES, state[LANE]) then
@@ -93,7 +94,8 @@ local function belongs(name, state)
   if key == ALL then return true end
   if key == DUE then return state[STATUS] == SCHEDULED and has_due_time(state) end
   if key == DEADLINES then return not has_ended(state) and options_of(state)[DEADLINE] > 0 end
-  return key == set_of(state) or key == ENDED_INDEX[state[STATUS]]
+  if key == HELD then return state[STATUS] == COMPLETED and is_held(state) end
+  return key == set_of(state) or (key == ENDED_INDEX[state[STATUS]] and not is_held(state))
 end
 
 local applied = redis.call("GET", APPLIED) or "0"

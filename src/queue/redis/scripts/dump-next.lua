@@ -54,6 +54,15 @@ local function read_kept_keys()
   return true
 end
 
+-- A state with its result, behind the byte that says that it is elsewhere. Where the task was removed since,
+-- the log says so behind the dump.
+local function with_result(id, stored)
+  local state = unpack_state(stored)
+  if state[RESULT] ~= ELSEWHERE then return stored end
+  state[RESULT] = ELSEWHERE .. (redis.call("GET", RESULT_OF .. id) or "")
+  return pack_state(state)
+end
+
 -- Reads the tasks of a dump: those that have not changed since its index, set by set, then
 -- the images of the others. The locals are those of dump-next.lua.
 -- The next tasks of a set that have not changed since; true when it is read to its end.
@@ -66,7 +75,8 @@ local function read_set(key)
   for i, id in ipairs(ids) do
     local state = unpack_state(states[i])
     if state[CHANGED] <= index then
-      put(id) put(states[i]) put(redis.call("GET", DATA .. id) or "") put(steps.export(id, index))
+      put(id) put(key == HELD and with_result(id, states[i]) or states[i]) put(redis.call("GET", DATA .. id) or "")
+      put(steps.export(id, index))
     end
     d.after, room = state[SEQUENCE], room - 1
     if size >= max_bytes then return false end
@@ -90,15 +100,6 @@ local function read_lanes()
       d.lane, d.after, room = lane, "-1", room - 1
     end
   end
-end
-
--- A state with its result, behind the byte that says that it is elsewhere. Where the task was removed since,
--- the log says so behind the dump.
-local function with_result(id, stored)
-  local state = unpack_state(stored)
-  if state[RESULT] ~= ELSEWHERE then return stored end
-  state[RESULT] = ELSEWHERE .. (redis.call("GET", RESULT_OF .. id) or "")
-  return pack_state(state)
 end
 
 local function read_images()
@@ -125,7 +126,9 @@ elseif stage == STAGE.KEPT_KEYS then
   if not read_kept_keys() then return redis.error_reply("DUMPLOST keys that were kept") end
 elseif stage == STAGE.PENDING then read_lanes()
 elseif SET_OF_STAGE[stage] then
-  if read_set(SET_OF_STAGE[stage]) then stage, d.after = stage + 1, "-1" end
+  if read_set(SET_OF_STAGE[stage]) then
+    stage, d.after = stage == STAGE.CANCELLED and STAGE.HELD or math.floor(stage) + 1, "-1"
+  end
 elseif stage == STAGE.IMAGES then
   if not read_images() then return redis.error_reply("DUMPLOST images that were kept") end
 else

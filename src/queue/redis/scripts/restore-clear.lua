@@ -6,7 +6,7 @@
 -- ARGV[1]  token   ARGV[2] step   ARGV[3] about how many keys
 -- Returns  1 while there is more to do, 0 at the end
 --- @include "allow-oom.lua"
---- @include "flush.lua"
+--- @include "removal.lua"
 --- @include "restoring.lua"
 
 -- Which keys a snapshot takes the place of, by their names, and which tasks stay beside it.
@@ -16,9 +16,10 @@ local OF_ONE_TASK = {
 }
 local FOLLOWS = {
   ["pending:"] = true, ["counts:"] = true, ["idempotent:"] = true, ["unique:"] = true, ["dependents:"] = true,
+  ["children:"] = true,
 }
 local SETS = {
-  ALL, DUE, LANES, IDEMPOTENT_UNTIL, DEADLINES, SETTLING, COUNTING, COUNTED,
+  ALL, DUE, LANES, IDEMPOTENT_UNTIL, DEADLINES, SETTLING, HELD, RELEASING, COUNTING, COUNTED,
   DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS, BACKLOG, BACKLOG_APPLIED, BACKLOG_REBUILD, KEY_ORDER,
 }
 for _, key in pairs(STATUS_INDEX) do SETS[#SETS + 1] = key end
@@ -62,11 +63,11 @@ local function list(families, ids)
   load(found)
   for _, id in ipairs(found) do
     if not is_changed[id] then
+      if tasks[id][OPTIONS] ~= "" then forget_needs(tasks[id]) end
       stored_status[id], is_changed[id], changed[#changed + 1] = nil, true, id
     end
   end
   flush()
-  redis.call("UNLINK", SETTLING) -- which of them are to be settled the snapshot says
 end
 
 if pass == "remove" and cursor == "0" then

@@ -1,5 +1,5 @@
 -- Loads tasks of a snapshot. One that Redis has as completed was removed and submitted anew since, or
--- others wait for it and do not know yet that it is.
+-- other tasks still need it.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  token   ARGV[2] step   ARGV[3…] id, state, data or "", steps or "", and so on
 --- @include "allow-oom.lua"
@@ -19,18 +19,35 @@ local function restore_task(id, data, state)
   if data ~= "" then redis.call("SET", DATA .. id, data) end
 end
 
+-- A held child is to be released unless its parent can run again. Either may be restored first.
+local function restore_release(id, state)
+  local family = family_of(state)
+  if not family then return end
+  if family[CHILD_TOTAL] > 0 and state[STATUS] ~= COMPLETED then
+    redis.call("ZREM", RELEASING, id .. " " .. state[SEQUENCE])
+  end
+  if family[HELD_BY_PARENT] == 0 then return end
+  if tasks[family[PARENT]] == nil then load({ family[PARENT] }) end
+  local parent = tasks[family[PARENT]]
+  if parent and parent[SEQUENCE] == family[PARENT_SEQUENCE] and parent[STATUS] ~= COMPLETED then return end
+  redis.call("ZADD", RELEASING, "LT", state[SEQUENCE], family[PARENT] .. " " .. family[PARENT_SEQUENCE])
+end
+
 local ids = {}
 for i = 3, #ARGV, 4 do ids[#ids + 1] = ARGV[i] end
 load(ids)
 for i = 3, #ARGV, 4 do
   local id, data, state = ARGV[i], ARGV[i + 2], unpack_state(ARGV[i + 1])
   local known = tasks[id]
-  if known and known[STATUS] == COMPLETED and state[STATUS] == COMPLETED then
-    redis.call("ZADD", SETTLING, 1, id) -- it is here, with its result
+  if known and known[STATUS] == COMPLETED and state[STATUS] == COMPLETED and known[SEQUENCE] == state[SEQUENCE] then
+    known[OPTIONS] = state[OPTIONS] -- it is here, with its result
+    touch({ state[CHANGED] }, id)
+    if is_awaited(state) then redis.call("ZADD", SETTLING, 1, id) end
   else
     restore_task(id, data, state)
     if ARGV[i + 3] ~= "" then steps.import(id, ARGV[i + 3]) end
   end
+  restore_release(id, state)
 end
 flush()
 return redis.status_reply("OK")

@@ -15,6 +15,7 @@ export interface TaskFilter {
   readonly queues?: readonly string[] | undefined;
   /** Nodes of the running or last attempt. */
   readonly workerIds?: readonly string[] | undefined;
+  readonly parent?: string | undefined;
   readonly concurrencyKey?: string | undefined;
   /** Submitted at this time or later, milliseconds since the epoch. */
   readonly fromMs?: number | undefined;
@@ -36,6 +37,7 @@ const FIELDS = Object.keys({
   queues: true,
   workerIds: true,
   concurrencyKey: true,
+  parent: true,
   fromMs: true,
   toMs: true,
   text: true,
@@ -96,7 +98,8 @@ export class TaskMatcher {
     if (this.#queues?.has(head.queue) === false) return false;
     if (this.#workerIds?.has(head.workerId) === false) return false;
     if (this.#types?.has(head.type) === false) return false;
-    const { concurrencyKey, fromMs, toMs } = this.#filter;
+    const { concurrencyKey, parent, fromMs, toMs } = this.#filter;
+    if (parent !== undefined && head.parent !== parent) return false;
     if (concurrencyKey !== undefined && head.concurrencyKey !== concurrencyKey) return false;
     if (fromMs === undefined && toMs === undefined) return true;
     const { createdAtMs } = head;

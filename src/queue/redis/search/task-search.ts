@@ -197,8 +197,9 @@ const MAY_HAVE_ERROR: readonly TaskStatus[] = [
 export async function sourcesOf(
   redis: Redis,
   keys: RedisKeys,
-  { statuses = [], queues = [], error = "", errorGroup = "" }: TaskFilter,
+  { statuses = [], queues = [], error = "", errorGroup = "", parent }: TaskFilter,
 ): Promise<readonly string[]> {
+  if (parent !== undefined) return [keys.children(parent)];
   if (statuses.length === 0 && errorGroup !== "") return [keys.dead];
   if (statuses.length === 0 && error === "") return [keys.all];
   const asked = statuses.length === 0 ? MAY_HAVE_ERROR : [...new Set(statuses)];

@@ -4,14 +4,14 @@
 --   KEY_ORDER  tasks that block their key:  <queue> \0 <key> \0 <place>
 -- A line is "<priority>:<queue>", the type and the labels, joined by \1. None of these parts contains
 -- a control character. A place is the sequence, prefixed with its length, followed by the task ID.
---- @include "state.lua"
+--- @include "options.lua"
 local TYPE_TAG, LABEL_TAG, KEY_TAG = 18, 74, 362 -- protobuf tags of TaskDefinition
 local ENCODED_KEY_TAG = "\234\2"
 
 -- Whether later tasks of an ordered key must wait for this one. A transition that makes it false
 -- must call release_key.
 local function blocks_key(state)
-  return not ENDED_INDEX[state[STATUS]]
+  return not ENDED_INDEX[state[STATUS]] and not awaits_children(state)
 end
 
 local function place_of(sequence)

@@ -29,7 +29,7 @@ if dump then
 
   -- A task that was loaded, in case it changes.
   function hold_image(id, stored, state)
-    local stage = STAGE_OF[state[STATUS]]
+    local stage = STAGE_OF[state[STATUS]] or (redis.call("ZSCORE", HELD, id) and STAGE.HELD)
     if stage and state[CHANGED] <= dump.index and not is_passed(stage, state) then
       held[id] = stored
     end

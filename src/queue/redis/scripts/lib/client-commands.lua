@@ -22,11 +22,10 @@ end
 
 transitions[5], strides[5] = cancel, 1
 
--- Retry: a dead or cancelled task is pending again at its old place, as if never attempted; its
--- deadline is lifted, and it waits for no other task. One whose unique key another one holds that has
--- not ended is left alone. Reports for each: id, status that it had (0: no such task), state that it
--- has now or "". Returns the ids of those that are pending.
--- command: kind, items (id), whether cancelled ones are left alone
+-- Retry: a dead or cancelled task returns to its old place with no attempts and no deadline. It is
+-- left alone if an unfinished task has its unique key. Reports for each: id, previous status (0: no
+-- such task), new state or "". Returns the ids of the retried tasks.
+-- command: kind, items (id), {whether cancelled ones are left alone, whether they wait for dependencies}
 local function lift_options(id, state)
   local options = options_of(state)
   unlist_options(id, options)
@@ -37,38 +36,73 @@ local function lift_options(id, state)
   if key ~= "" then redis.call("SET", UNIQUE .. key, id) end
 end
 
+local function rejoin_family(entry, id, state)
+  local family = family_of(state)
+  if not family then return end
+  children.count(entry, family, state[STATUS], -1)
+  -- Dependents that were retried first are already waiting for it.
+  if family[HOLDERS] > 0 then mark_awaited(entry, id) end
+end
+
+-- A task that needs its dependencies to complete also waits for failed ones, which may be retried next.
+local function wait_again(entry, id, state)
+  local ids, cancels = dependencies_of(state)
+  if #ids == 0 then return end
+  local family, waits = family_of(state, true), {}
+  family[IS_HOLDING] = 1
+  set_family(state, family)
+  for _, awaited in ipairs(hold_dependencies(entry, state, ids, 1)) do
+    local is_open = not has_ended(tasks[awaited])
+    if is_open then mark_awaited(entry, awaited) end
+    if is_open or (cancels == 1 and tasks[awaited][STATUS] ~= COMPLETED) then waits[#waits + 1] = awaited end
+  end
+  local options = options_of(state)
+  options[CANCELS], options[WAITS] = cancels, waits
+  set_options(state, options)
+  list_options(id, state, options) -- flush does not if the same batch ended the task
+  if #waits > 0 then state[STATUS] = SCHEDULED end
+end
+
 local function retry(entry, command)
-  local changed = {}
-  for _, id in ipairs(command[2]) do
-    local state, now = tasks[id], ""
-    local status = state and state[STATUS] or 0
-    local is_ended = status == DEAD or (status == CANCELLED and not command[3])
+  local only_dead, awaits_dependencies = unpack(command[3])
+  local changed, before, is_retried = {}, {}, {}
+  for i, id in ipairs(command[2]) do
+    local state = tasks[id]
+    before[i] = state and state[STATUS] or 0
+    local is_ended = before[i] == DEAD or (before[i] == CANCELLED and not only_dead)
     if is_ended and not (state[OPTIONS] ~= "" and holder_of(options_of(state)[UNIQUE_KEY])) then
       if state[OPTIONS] ~= "" then lift_options(id, state) end
+      rejoin_family(entry, id, state)
       state[STATUS], state[ATTEMPTS], state[ERROR] = PENDING, 0, ""
       state[LOSSES], state[LAPSES] = 0, 0
       state[RUN_AT], state[FINISHED_AT] = entry[2], 0
-      change(entry, id)
-      now = pack_state(state)
-      changed[#changed + 1] = id
+      changed[#changed + 1], is_retried[i] = id, true
     end
-    report(entry, OUTCOME.RETRIED, { id, status, now })
+  end
+  -- A second pass, so that the order of the ids does not matter.
+  for i, id in ipairs(command[2]) do
+    if is_retried[i] then
+      if awaits_dependencies then wait_again(entry, id, tasks[id]) end
+      change(entry, id)
+    end
+    report(entry, OUTCOME.RETRIED, { id, before[i], is_retried[i] and pack_state(tasks[id]) or "" })
   end
   return changed
 end
 
 transitions[6], strides[6] = retry, 1
 
--- Drop: removes dead tasks. Tasks in another state are left alone, and so are those of which others that
+-- Drop: removes dead tasks. Held tasks and those in another state are left alone, and so are those of which others that
 -- wait for them do not know yet that they are dead: a snapshot tells them by the task itself. Returns
 -- the ids of those that are gone.
 -- command: kind, items (id)
-local function drop(_, command)
+local function drop(entry, command)
   local dead, seen = {}, {}
   for _, id in ipairs(command[2]) do
     local state = tasks[id]
-    if state and state[STATUS] == DEAD and not is_awaited(state) and not seen[id] then
+    if state and state[STATUS] == DEAD and not is_awaited(state) and not is_held(state) and not seen[id] then
       seen[id] = true
+      children.begin_release(entry, id, state)
       dead[#dead + 1] = id
     end
   end

@@ -3,6 +3,56 @@
 --- @include "outcome.lua"
 --- @include "options.lua"
 --- @include "backlog-index.lua"
+--- @include "children.lua"
+local AFTER_TAG, POLICY_TAG, POLICY_RUN = 258, 264, 2 -- protobuf tags of TaskDefinition
+
+-- Returns the task's `after`, and its value for CANCELS. Options lose both once it has stopped waiting.
+local function dependencies_of(state)
+  local bytes, at, ids = state[DEFINITION], 1, {}
+  local function varint()
+    local value, scale = 0, 1
+    repeat
+      local part = string.byte(bytes, at)
+      value, scale, at = value + part % 128 * scale, scale * 128, at + 1
+    until part < 128
+    return value
+  end
+  while at < #bytes do
+    local tag = varint()
+    local value = varint()
+    if tag >= POLICY_TAG then return ids, (tag == POLICY_TAG and value == POLICY_RUN) and 0 or 1 end
+    if tag == AFTER_TAG then ids[#ids + 1] = string.sub(bytes, at, at + value - 1) end
+    if tag % 8 == 2 then at = at + value end
+  end
+  return ids, 1
+end
+
+-- Holds (+1) or releases (-1) the dependencies of a task, and returns those that exist.
+local function hold_dependencies(entry, state, ids, delta)
+  local sequence, existing = tonumber(state[SEQUENCE]), {}
+  load(ids)
+  for _, id in ipairs(ids) do
+    local other = tasks[id]
+    -- A younger task has only reused the ID of a removed dependency.
+    if other and tonumber(other[SEQUENCE]) < sequence then
+      local family = family_of(other, true)
+      family[HOLDERS] = math.max(0, family[HOLDERS] + delta)
+      set_family(other, family)
+      touch(entry, id)
+      existing[#existing + 1] = id
+    end
+  end
+  return existing
+end
+
+local function mark_awaited(entry, id)
+  local options = options_of(tasks[id])
+  if options[AWAITED] == 1 then return end
+  options[AWAITED] = 1
+  set_options(tasks[id], options)
+  touch(entry, id)
+end
+
 local function failure_of(awaited)
   local message = "the task " .. awaited .. ", which it waited for, did not complete"
   local name = "DependencyFailed"
@@ -18,6 +68,17 @@ end
 -- Call it for each task that reaches its end.
 local function ended(entry, id, state)
   release_key(entry, state)
+  if state[OPTIONS] == "" then return end
+  local family = family_of(state)
+  if family then
+    if family[IS_HOLDING] == 1 then
+      family[IS_HOLDING] = 0
+      set_family(state, family)
+      hold_dependencies(entry, state, (dependencies_of(state)), -1)
+    end
+    children.count(entry, family, state[STATUS], 1)
+    if state[STATUS] == COMPLETED then children.begin_release(entry, id, state) end
+  end
   if not is_awaited(state) then return end
   redis.call("ZADD", SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)
   report(entry, OUTCOME.SETTLING, id)
@@ -44,17 +105,17 @@ end
 local function begin_waiting(entry, id)
   local state = tasks[id]
   local options, waits, failed = options_of(state), {}, nil
-  load(options[WAITS])
+  local family = family_of(state)
+  if family and family[IS_HOLDING] == 1 then
+    hold_dependencies(entry, state, options[WAITS], 1)
+  else
+    load(options[WAITS])
+  end
   for _, awaited in ipairs(options[WAITS]) do
     local other = tasks[awaited]
     if other and not has_ended(other) then
       waits[#waits + 1] = awaited
-      local its = options_of(other)
-      if its[AWAITED] == 0 then
-        its[AWAITED] = 1
-        set_options(other, its)
-        touch(entry, awaited)
-      end
+      mark_awaited(entry, awaited)
     elseif options[CANCELS] == 1 and not (other and other[STATUS] == COMPLETED) then
       failed = failed or awaited
     end

@@ -5,6 +5,7 @@ local STAGE = {
   KEYS = 1, KEPT_KEYS = 2, -- idempotency keys; those that changed meanwhile
   PENDING = 3, RUNNING = 4, SCHEDULED = 5,
   DEAD = 6, CANCELLED = 7, -- they may be run again
+  HELD = 7.5, -- older releases share the record, so the other stages keep their numbers
   IMAGES = 8, END = 9,
 }
 local STAGE_OF = {
@@ -13,7 +14,7 @@ local STAGE_OF = {
 }
 local SET_OF_STAGE = {
   [STAGE.RUNNING] = STATUS_INDEX[RUNNING], [STAGE.SCHEDULED] = STATUS_INDEX[SCHEDULED],
-  [STAGE.DEAD] = STATUS_INDEX[DEAD], [STAGE.CANCELLED] = STATUS_INDEX[CANCELLED],
+  [STAGE.DEAD] = STATUS_INDEX[DEAD], [STAGE.CANCELLED] = STATUS_INDEX[CANCELLED], [STAGE.HELD] = HELD,
 }
 local DUMP_FIELDS = {
   "index", "stage", "lane", "after", "images", "keys", "bytes", "max_bytes", "lease_ms",

@@ -69,7 +69,18 @@ local function flush()
       if blocks_key(state) then add(adds.of(KEY_ORDER), "0", member) else add(removes.of(KEY_ORDER), member) end
     end
     if ENDED_INDEX[now] then
-      add(adds.of(ENDED_INDEX[now]), time_text(state[FINISHED_AT]), id)
+      local held = state[OPTIONS] ~= "" and is_held(state)
+      if not held then
+        add(adds.of(ENDED_INDEX[now]), time_text(state[FINISHED_AT]), id)
+      elseif before == now then
+        add(removes.of(ENDED_INDEX[now]), id)
+      end
+      -- A dump finds awaited tasks in SETTLING.
+      if held and now == COMPLETED and not is_awaited(state) then
+        add(adds.of(HELD), sequence, id)
+      elseif before == COMPLETED then
+        add(removes.of(HELD), id)
+      end
     end
     -- One batch may retry a task and end it another way.
     if before ~= now and ENDED_INDEX[before] then
@@ -77,6 +88,8 @@ local function flush()
     end
     if state[OPTIONS] ~= "" then
       index_options(id, state, before)
+      local family = not before and family_of(state)
+      if family and family[PARENT] ~= "" then add(adds.of(CHILDREN_OF .. family[PARENT]), sequence, id) end
     end
     if now == SCHEDULED and has_due_time(state) then
       add(adds.of(DUE), time_text(state[RUN_AT]), id)

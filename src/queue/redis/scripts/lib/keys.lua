@@ -27,6 +27,9 @@ local DEADLINES = PREFIX .. "deadlines" -- of tasks that have not ended
 local UNIQUE = PREFIX .. "unique:" -- of each key: the task that holds it
 local DEPENDENTS = PREFIX .. "dependents:" -- of each task: those that wait for its end, by sequence
 local SETTLING = PREFIX .. "settling" -- tasks that have ended and are waited for; 1: it completed
+local CHILDREN_OF = PREFIX .. "children:" -- of each task: its children, by sequence
+local HELD = PREFIX .. "held" -- completed tasks that a dump must read, by sequence
+local RELEASING = PREFIX .. "releasing" -- "<parent> <its sequence>", by the sequence of its first held child
 local EVENTS = PREFIX .. "events"
 -- Hash: the audit that counts tasks, and the sequence that it has come to. See counting-next.lua.
 local COUNTING = PREFIX .. "counting"

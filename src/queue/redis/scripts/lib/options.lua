@@ -6,6 +6,15 @@ local DEADLINE, UNIQUE_KEY = 1, 2 -- 0 and "" for none
 local CANCELS = 3 -- 1: it is cancelled where a task that it waits for does not complete
 local AWAITED = 4 -- 1: other tasks wait for it; where it has ended, it is to be settled
 local WAITS = 5 -- ids of the tasks that have not completed yet
+local FAMILY = 6 -- 0 or absent, or since mesh version 3 an array of:
+local HOLDERS = 1 -- number of unfinished tasks that depend on this one
+local IS_HOLDING = 2 -- 1: it counts in HOLDERS of its dependencies
+local PARENT, PARENT_SEQUENCE = 3, 4 -- "" for none; the sequence is "" unless the parent counts it
+local HELD_BY_PARENT = 5 -- 1 until the parent has completed or is removed
+local CHILD_TOTAL, CHILD_COMPLETED, CHILD_DEAD, CHILD_CANCELLED = 6, 7, 8, 9
+-- With more WAITS than this a task is "wide", and WAITS may include finished tasks. See index_waits.
+local MAX_EXACT_WAITS = 100
+local ON_FAILURE = ":failure"
 
 local function options_of(state)
   if state[OPTIONS] == "" then return { 0, "", 0, 0, {} } end
@@ -14,7 +23,36 @@ end
 
 local function set_options(state, options)
   local is_plain = options[DEADLINE] == 0 and options[UNIQUE_KEY] == "" and options[AWAITED] == 0
+    and (options[FAMILY] or 0) == 0
   state[OPTIONS] = is_plain and #options[WAITS] == 0 and "" or cmsgpack.pack(options)
+end
+
+-- Returns nil if the task has no relations, unless `create` is set.
+local function family_of(state, create)
+  local family = state[OPTIONS] ~= "" and options_of(state)[FAMILY] or 0
+  if family ~= 0 then return family end
+  return create and { 0, 0, "", "", 0, 0, 0, 0, 0 } or nil
+end
+
+local function set_family(state, family)
+  local options = options_of(state)
+  local is_empty = family[PARENT] == "" and family[HOLDERS] + family[IS_HOLDING] + family[CHILD_TOTAL] == 0
+  options[FAMILY] = is_empty and 0 or family
+  set_options(state, options)
+end
+
+local function has_open_children(family)
+  return family[CHILD_TOTAL] > family[CHILD_COMPLETED] + family[CHILD_DEAD] + family[CHILD_CANCELLED]
+end
+
+-- A held task is needed by another one: it is in every snapshot, and in no retention index.
+local function is_held(state)
+  local family = family_of(state)
+  return family ~= nil and (family[HOLDERS] > 0 or family[HELD_BY_PARENT] == 1 or has_open_children(family))
+end
+
+local function awaits_children(state)
+  return state.suspension ~= nil and state.suspension[FOR_CHILDREN] == 1
 end
 
 local function has_ended(state)
@@ -45,10 +83,31 @@ local function holder_of(key)
   return tasks[id] and not has_ended(tasks[id]) and id or nil
 end
 
+-- Calls `action(key)` for each set that lists a waiting task. Rewriting a wide task for every
+-- dependency would take quadratic time. It is therefore told of one pseudo-random dependency, and of
+-- the others only if they fail. On average, half of the rest have finished by the time that one does.
+local function index_waits(options, action)
+  local waits = options[WAITS]
+  local watched = #waits > MAX_EXACT_WAITS
+    and tonumber(string.sub(redis.sha1hex(waits[1] .. #waits), 1, 7), 16) % #waits + 1
+  for i, awaited in ipairs(waits) do
+    if not watched or i == watched then
+      action(DEPENDENTS .. awaited)
+    elseif options[CANCELS] == 1 then
+      action(DEPENDENTS .. awaited .. ON_FAILURE)
+    end
+  end
+end
+
+local function list_options(id, state, options)
+  if options[DEADLINE] > 0 then redis.call("ZADD", DEADLINES, options[DEADLINE], id) end
+  index_waits(options, function(key) redis.call("ZADD", key, state[SEQUENCE], id) end)
+end
+
 -- Takes a task out of the sets of its deadline and of what it waits for.
 local function unlist_options(id, options)
   if options[DEADLINE] > 0 then redis.call("ZREM", DEADLINES, id) end
-  for _, awaited in ipairs(options[WAITS]) do redis.call("ZREM", DEPENDENTS .. awaited, id) end
+  index_waits(options, function(key) redis.call("ZREM", key, id) end)
 end
 
 -- Called for each changed task that has options; before: the status that Redis has, nil for none.
@@ -63,10 +122,7 @@ local function index_options(id, state, before)
     unlist_options(id, options)
     if key ~= "" and redis.call("GET", UNIQUE .. key) == id then redis.call("DEL", UNIQUE .. key) end
   elseif not was_live then
-    if options[DEADLINE] > 0 then redis.call("ZADD", DEADLINES, options[DEADLINE], id) end
     if key ~= "" then redis.call("SET", UNIQUE .. key, id) end
-    for _, awaited in ipairs(options[WAITS]) do
-      redis.call("ZADD", DEPENDENTS .. awaited, state[SEQUENCE], id)
-    end
+    list_options(id, state, options)
   end
 end

@@ -15,6 +15,8 @@ local function remove_tasks(ids)
     add(removes.of(ALL), id)
     add(removes.of(STATUS_INDEX[status]), id)
     add(removes.of(ENDED_INDEX[status]), id)
+    local family = family_of(tasks[id])
+    if family and family[PARENT] ~= "" then add(removes.of(CHILDREN_OF .. family[PARENT]), id) end
     tasks[id], stored_status[id] = false, nil
   end
   if dump then keep_images(ids) end
@@ -24,3 +26,18 @@ local function remove_tasks(ids)
   for _, key in ipairs(removes.keys) do in_chunks("ZREM", key, removes[key]) end
   write_counts()
 end
+
+-- Makes an outdated copy of a completed task removable. The snapshot or the log says what needs it now.
+local function forget_needs(state)
+  local options = options_of(state)
+  options[AWAITED] = 0
+  set_options(state, options)
+  local family = family_of(state)
+  if not family then return end
+  family[HOLDERS], family[HELD_BY_PARENT] = 0, 0
+  if has_open_children(family) then
+    for slot = CHILD_TOTAL, CHILD_CANCELLED do family[slot] = 0 end
+  end
+  set_family(state, family)
+end
+

@@ -23,6 +23,7 @@ local function submit(entry, command)
         options, 0,
       }
       if unique ~= "" then redis.call("SET", UNIQUE .. unique, id) end
+      if options ~= "" then children.join(entry, tasks[id]) end
       if is_waiting(tasks[id]) then
         begin_waiting(entry, id)
       else

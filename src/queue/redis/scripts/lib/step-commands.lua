@@ -78,6 +78,10 @@ local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, ev
   state[LOSSES], state[LAPSES] = 0, 0
   local wake_at = wake_time(entry, id, snooze_ms, sleeps, events)
   if wake_at <= entry[2] then return resume(entry, id) end
+  if for_children == 1 then
+    if not has_open_children(family_of(state, true)) then return resume(entry, id) end
+    release_key(entry, state) -- its children may have the same ordered key
+  end
   local is_timed = wake_at < math.huge
   state[STATUS], state[RUN_AT] = SCHEDULED, is_timed and wake_at or entry[2]
   state.suspension = { is_timed and 1 or 0, for_children, sleeps, events }

@@ -1,4 +1,4 @@
--- The commands that the leader proposes on its own: Promote, Expire, Overdue and Settle.
+-- The commands that the leader proposes on its own: Promote, Expire, Overdue, Settle and Keep.
 
 -- Promote: scheduled tasks whose time has come are pending, the earliest first, up to a limit.
 -- Reports each.
@@ -38,7 +38,10 @@ local function expire(entry, command)
         load(ids)
         local known = {}
         for _, id in ipairs(ids) do
-          if not is_awaited(tasks[id]) then known[#known + 1] = id end
+          if not is_awaited(tasks[id]) then
+            known[#known + 1] = id
+            if rules[i] ~= COMPLETED then children.begin_release(entry, id, tasks[id]) end
+          end
         end
         if #known > 0 then remove_tasks(known) end
         left = left - #ids
@@ -73,17 +76,26 @@ transitions[32], strides[32] = overdue, 1
 
 -- Settle: goes through the tasks that wait for tasks that have ended, up to a limit; those that wait
 -- for nothing any more are ready, those whose dependency failed are cancelled unless they run all the
--- same, and so on with those that wait for them. Reports whether there is more to do.
+-- same, and so on with those that wait for them. Also releases children, up to the same limit. Reports
+-- whether there is more to do.
 -- command: kind, limit
 local function settle_one(entry, id, awaited, completed)
   local state = tasks[id]
   if not state or state[STATUS] ~= SCHEDULED or not is_waiting(state) then return end
   local options, waits = options_of(state), {}
-  for _, other in ipairs(options[WAITS]) do
-    if other ~= awaited then waits[#waits + 1] = other end
-  end
   if not completed and options[CANCELS] == 1 then return cancel_dependent(entry, id, awaited) end
+  local is_wide = #options[WAITS] > MAX_EXACT_WAITS
+  if is_wide then
+    load(options[WAITS])
+    unlist_options(id, options)
+  end
+  for _, other in ipairs(options[WAITS]) do
+    local its = tasks[other]
+    local is_over = is_wide and (not its or its[STATUS] == COMPLETED or (options[CANCELS] == 0 and has_ended(its)))
+    if other ~= awaited and not is_over then waits[#waits + 1] = other end
+  end
   options[WAITS] = waits
+  if is_wide then list_options(id, state, options) end
   set_options(state, options)
   if #waits == 0 then make_ready(entry, id) else touch(entry, id) end
 end
@@ -100,22 +112,76 @@ local function settled(entry, id)
   touch(entry, id)
 end
 
+-- The children that a parent holds are consecutive in its index, and are released in that order.
+local function release_children(entry, left)
+  while true do
+    local member, from = unpack(redis.call("ZRANGE", RELEASING, 0, 0, "WITHSCORES"))
+    if not member then return end
+    local parent, sequence = string.match(member, "^(.*) (%d+)$")
+    if left == 0 then return report(entry, OUTCOME.SETTLING, parent) end
+    local ids = redis.call("ZRANGEBYSCORE", CHILDREN_OF .. parent, from, "+inf", "LIMIT", 0, left + 1)
+    load(ids)
+    redis.call("ZREM", RELEASING, member)
+    for _, id in ipairs(ids) do
+      local family = family_of(tasks[id])
+      if family[PARENT_SEQUENCE] ~= sequence then break end
+      if left == 0 then
+        redis.call("ZADD", RELEASING, tasks[id][SEQUENCE], member)
+        break
+      end
+      family[HELD_BY_PARENT], left = 0, left - 1
+      set_family(tasks[id], family)
+      touch(entry, id)
+    end
+  end
+end
+
+-- A wide task counts as one task for every so many dependencies.
+local WAITS_PER_UNIT = 10
+
 local function settle(entry, command)
   local left = command[2]
+  flush()
+  release_children(entry, left)
   while left > 0 do
     flush() -- what was made to wait, or cancelled, so far counts
     local head = redis.call("ZRANGE", SETTLING, 0, 0, "WITHSCORES")
     if #head == 0 then return end
     local awaited, completed = head[1], head[2] == "1"
-    local ids = redis.call("ZRANGE", DEPENDENTS .. awaited, 0, left - 1)
-    load(ids)
-    for _, id in ipairs(ids) do settle_one(entry, id, awaited, completed) end
-    if #ids > 0 then in_chunks("ZREM", DEPENDENTS .. awaited, ids) end
-    if #ids < left then settled(entry, awaited) end
-    left = left - math.max(1, #ids)
+    local has_wide = not completed and redis.call("EXISTS", DEPENDENTS .. awaited .. ON_FAILURE) == 1
+    local key = DEPENDENTS .. awaited .. (has_wide and ON_FAILURE or "")
+    local done, cost = {}, 0
+    for i, id in ipairs(redis.call("ZRANGE", key, 0, left - 1)) do
+      if cost >= left then break end
+      if tasks[id] == nil then load({ id }) end
+      local count = tasks[id] and #options_of(tasks[id])[WAITS] or 0
+      done[i], cost = id, cost + (count > MAX_EXACT_WAITS and math.floor(count / WAITS_PER_UNIT) or 1)
+      settle_one(entry, id, awaited, completed)
+    end
+    in_chunks("ZREM", key, done)
+    if cost < left and not has_wide then settled(entry, awaited) end
+    left = left - math.max(1, cost)
   end
   local rest = redis.call("ZRANGE", SETTLING, 0, 0)
   if #rest > 0 then report(entry, OUTCOME.SETTLING, rest[1]) end
 end
 
 transitions[33] = settle
+
+-- Keep: restores completed tasks that are missing.
+-- command: kind, items (id, state, data or "", result or "")
+local function keep(entry, command)
+  local items = command[2]
+  for i = 1, #items, 4 do
+    local id = items[i]
+    if not tasks[id] then
+      tasks[id] = unpack_state(items[i + 1])
+      forget_needs(tasks[id])
+      if items[i + 2] ~= "" then redis.call("SET", DATA .. id, items[i + 2]) end
+      if items[i + 3] ~= "" then redis.call("SET", RESULT_OF .. id, items[i + 3]) end
+      touch(entry, id)
+    end
+  end
+end
+
+transitions[95], strides[95] = keep, 4

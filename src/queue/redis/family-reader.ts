@@ -1,0 +1,174 @@
+// Reads the relatives of a task: its children, its dependencies and the tasks that its failure cancelled.
+import type { KeptTask } from "../../gen/mesh/v1/command.js";
+import { TaskStatus } from "../../gen/mesh/v1/task.js";
+import {
+  type ListTaskResultsRequest,
+  type ListTaskResultsResponse,
+  type RelatedResult,
+  TaskRelation,
+} from "../../gen/mesh/v1/task_family.js";
+import { openedTask } from "../../security/encryption/opened.js";
+import { callRedis } from "./errors.js";
+import { runPipeline } from "./pipeline.js";
+import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
+import { taskView } from "./records/task-view.js";
+import { firstOf, type IndexedTask, type IndexStep } from "./search/sequence-index.js";
+import { cursorOf, decodeCursor } from "./search/task-list.js";
+import type { TaskSearch, TaskSearchParts } from "./search/task-search.js";
+
+const MAX_PAGE_BYTES = 2 * 1_048_576;
+const MAX_COPY_BYTES = 262_144;
+/** The message of `failure_of` in dependencies.lua. */
+const FAILED_DEPENDENCY = /^the task (\S+), which it waited for/;
+const NOTHING = Buffer.alloc(0);
+
+export interface CancelledDependents {
+  /** Oldest first, so each comes after the task that caused its cancellation. */
+  readonly ids: readonly string[];
+  /** False if the failure was still spreading during the read. */
+  readonly isComplete: boolean;
+}
+
+export interface TaskCopies {
+  readonly tasks: KeptTask[];
+  /** The IDs to ask for next. */
+  readonly rest: readonly string[];
+}
+
+/** Every method throws RedisUnavailable if Redis does not respond. */
+export class FamilyReader {
+  readonly #parts: TaskSearchParts;
+  readonly #search: TaskSearch;
+
+  constructor(parts: TaskSearchParts, search: TaskSearch) {
+    this.#parts = parts;
+    this.#search = search;
+  }
+
+  /** The oldest children whose sequence is greater than `above`. */
+  children(id: string, above: number, limit: number): Promise<IndexStep> {
+    const { redis, keys } = this.#parts;
+    return firstOf(redis, [keys.children(id)], { above, below: Infinity }, "oldest", limit);
+  }
+
+  /** Undefined if there is no such task. @throws InvalidCursor */
+  async results({
+    id,
+    relation,
+    cursor,
+    limit,
+  }: Omit<ListTaskResultsRequest, "minIndex">): Promise<ListTaskResultsResponse | undefined> {
+    const { keys, store } = this.#parts;
+    const above = cursor === "" ? -1 : decodeCursor(cursor);
+    const state = (await store.states([id])).get(id);
+    if (state === undefined) return undefined;
+    const { tasks, exhausted } =
+      relation === TaskRelation.DEPENDENCIES
+        ? dependenciesOf(state, above, limit)
+        : await this.children(id, above, limit);
+    const ids = tasks.map((task) => task.id);
+    const rows = await this.#readWithin(
+      ids.map((one) => [keys.task(one), keys.result(one)]),
+      MAX_PAGE_BYTES,
+    );
+    const isLast = exhausted && rows.length === ids.length;
+    return {
+      results: rows.map(([stored, result], i) => this.#resultOf(ids[i] ?? "", stored, result)),
+      nextCursor: cursorOf(isLast ? undefined : tasks[rows.length - 1]?.sequence) ?? "",
+      children: state.options.children ?? { total: 0, completed: 0, dead: 0, cancelled: 0 },
+    };
+  }
+
+  /**
+   * The tasks that the failure of `id` cancelled, transitively. A task is younger than its dependencies,
+   * so one pass over the cancelled tasks finds them, including those that an older release cancelled.
+   *
+   * @param index a log index that Redis reflected before this call
+   */
+  async cancelledBy(
+    id: string,
+    root: RunState,
+    index: number,
+    queues: readonly string[] | undefined,
+  ): Promise<CancelledDependents> {
+    const failed = new Set([id]);
+    let isComplete = root.options.isAwaited !== true;
+    const query = {
+      statuses: [TaskStatus.CANCELLED],
+      error: "DependencyFailed",
+      after: root.sequence,
+    };
+    await this.#search.run({ ...query, order: "oldest", patienceMs: Infinity }, (other, stored) => {
+      const { error, options, changedIndex, queue } = decodeRunState(stored);
+      if (queues?.includes(queue) === false) return true;
+      if (!failed.has(FAILED_DEPENDENCY.exec(error?.message ?? "")?.[1] ?? "")) return true;
+      failed.add(other);
+      if (options.isAwaited === true || changedIndex > index) isComplete = false;
+      return isComplete;
+    });
+    return { ids: [...failed].slice(1), isComplete };
+  }
+
+  /** Copies the first of `ids` that snapshots omit: completed tasks that no other task needs. */
+  async copyUnheld(ids: readonly string[]): Promise<TaskCopies> {
+    const { redis, keys } = this.#parts;
+    const scores = await runPipeline(redis, (pipeline) => {
+      for (const id of ids) pipeline.zscore(keys.endedCompleted, id);
+    });
+    const unheld = ids.filter((_, i) => scores[i] !== null);
+    const rows = await this.#readWithin(
+      unheld.map((id) => [keys.task(id), keys.data(id), keys.result(id)]),
+      MAX_COPY_BYTES,
+    );
+    const tasks = rows.flatMap(([state, data = NOTHING, result = NOTHING], i) =>
+      state === undefined ? [] : [{ id: unheld[i] ?? "", state, data, result }],
+    );
+    return { tasks, rest: unheld.slice(rows.length) };
+  }
+
+  /** Reads the first rows of keys that fit into `maxBytes`, but at least one. */
+  async #readWithin(
+    rows: readonly (readonly string[])[],
+    maxBytes: number,
+  ): Promise<(Buffer | undefined)[][]> {
+    const width = rows[0]?.length;
+    if (width === undefined) return [];
+    const { redis } = this.#parts;
+    const lengths = (await runPipeline(redis, (pipeline) => {
+      for (const key of rows.flat()) pipeline.strlen(key);
+    })) as number[];
+    let bytes = 0;
+    const over = lengths.findIndex((length) => (bytes += length) > maxBytes);
+    const taken = over < 0 ? rows : rows.slice(0, Math.max(1, Math.floor(over / width)));
+    const values = await callRedis(() => redis.mgetBuffer(taken.flat()));
+    return taken.map((row, i) => row.map((_, column) => values[i * width + column] ?? undefined));
+  }
+
+  #resultOf(id: string, stored: Buffer | undefined, large: Buffer | undefined): RelatedResult {
+    if (stored === undefined) return goneResult(id);
+    const state = decodeRunState(stored);
+    const text = state.result.kind === "inline" ? state.result.text : large?.toString("utf8");
+    const view = {
+      ...taskView(state, definitionOf(state), text),
+      data: "",
+      metadata: {},
+      history: [],
+    };
+    const { type, queue, status, result, error, unopened } = openedTask(view, this.#parts.seals);
+    return { id, type, queue, status, result, error: error && { ...error, stack: "" }, unopened };
+  }
+}
+
+export function goneResult(id: string): RelatedResult {
+  return { id, type: "", queue: "", status: TaskStatus.UNSPECIFIED };
+}
+
+/** Positions in `after` serve as sequences. */
+function dependenciesOf(state: RunState, above: number, limit: number): IndexStep {
+  const { after } = definitionOf(state);
+  const start = above + 1;
+  const tasks = after
+    .slice(start, start + limit)
+    .map((id, i): IndexedTask => ({ id, sequence: start + i }));
+  return { tasks, exhausted: start + limit >= after.length };
+}

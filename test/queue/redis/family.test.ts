@@ -1,0 +1,305 @@
+// Dependencies and children in the replicated state: retries, retention, snapshots and cost.
+import fc from "fast-check";
+import { expect, it } from "vitest";
+import {
+  OnDependencyFailure,
+  type TaskDefinition,
+  TaskStatus,
+} from "../../../src/gen/mesh/v1/task.js";
+import { TaskRelation } from "../../../src/gen/mesh/v1/task_family.js";
+import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
+import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
+import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
+import { isEnd } from "../../../src/queue/task/attempt-ending.js";
+import {
+  type AppliedLog,
+  assign,
+  cancel,
+  completed,
+  dead,
+  definition,
+  drop,
+  expire,
+  finish,
+  type Kind,
+  retry as releasedRetry,
+  settle,
+  submit,
+} from "./applied-log.js";
+import { taskOf } from "./fresh-redis.js";
+import { type LoggedRedis, withTwoRedis } from "./stored-content.js";
+
+const { SCHEDULED, PENDING, COMPLETED, DEAD, CANCELLED } = TaskStatus;
+const { CANCEL, RUN } = OnDependencyFailure;
+const fresh = withTwoRedis();
+const signal = new AbortController().signal;
+const LARGE = JSON.stringify("x".repeat(600));
+
+const dependent = (
+  id: string,
+  after: string[],
+  onDependencyFailure: OnDependencyFailure = CANCEL,
+): TaskDefinition =>
+  definition(id, { after, onDependencyFailure, holdsDependencies: after.length > 0 || undefined });
+const child = (id: string, parent: string): TaskDefinition =>
+  definition(id, { parent, joinsParent: true });
+const retry = (...taskIds: string[]): Kind => ({
+  $case: "retry",
+  value: { taskIds, onlyDead: false, awaitsDependencies: true },
+});
+const expireAll = (limit = 1_000): Kind =>
+  expire(
+    limit,
+    ...[COMPLETED, DEAD, CANCELLED].map((status) => ({ status, endedBeforeMs: 0, maxCount: 0 })),
+  );
+const names = (count: number): string[] => Array.from({ length: count }, (_, i) => `t${i}`);
+const statusOf = async (log: AppliedLog, id: string): Promise<TaskStatus | undefined> =>
+  (await log.reader.getStates([id])).get(id)?.status;
+
+/** Runs tasks in one entry. They die if there is no result. */
+async function run(log: AppliedLog, ids: string[], result?: string, limit = 500): Promise<void> {
+  const fence = log.lastIndex + 1;
+  const outcomes = ids.map((id) =>
+    result === undefined ? dead(id, fence) : completed(id, fence, result),
+  );
+  await log.append([assign(ids), finish(...outcomes), settle(limit)]);
+}
+
+async function settleAll(log: AppliedLog): Promise<void> {
+  while (await log.reader.isSettling()) await log.append(settle(500));
+}
+
+/** Rebuilds the second Redis from a snapshot of the first and from the entries that `meanwhile` appends. */
+async function rebuilt(
+  { redis, log }: LoggedRedis,
+  meanwhile?: () => Promise<unknown>,
+  found = 0,
+): Promise<LoggedRedis> {
+  const index = log.lastIndex;
+  const dump = await RedisDump.begin({ redis, keys: log.keys, maxItemsPerPiece: 3 });
+  await meanwhile?.();
+  const content: DumpPiece[] = [];
+  for await (const piece of dump?.pieces() ?? []) content.push(piece);
+  const other = await fresh(1);
+  await other.log.applier.apply(log.entries.slice(0, found));
+  await new RedisRestorer(other.redis, log.keys).restore(
+    { index, term: 1, content },
+    { found, leaderTerm: 1, signal },
+  );
+  await other.log.applier.apply(log.entries.slice(index));
+  other.log.entries.push(...log.entries);
+  return other;
+}
+
+async function findings({ redis, log }: LoggedRedis): Promise<AuditFinding[]> {
+  const found: AuditFinding[] = [];
+  await new RedisAudit({ redis, keys: log.keys, onFinding: (one) => found.push(one) }).walk(signal);
+  return found;
+}
+
+/** The states of the tasks that `ids` names, and the sets that decide what later entries do. */
+async function contentOf({ redis, log }: LoggedRedis, ids: string[]): Promise<unknown> {
+  const { held, releasing, settling, due, endedDead, endedCancelled } = log.keys;
+  const sets = [
+    held,
+    releasing,
+    settling,
+    due,
+    endedDead,
+    endedCancelled,
+    ...(await redis.keys("*dependents:*")).sort(),
+  ];
+  return {
+    states: await log.reader.getStates(ids),
+    sets: await Promise.all(
+      sets.map(async (key) => [key, await redis.zrange(key, 0, "-1", "WITHSCORES")]),
+    ),
+  };
+}
+
+it.each(["pay; ship", "ship; pay", "pay ship", "ship pay"])(
+  "ships only after paying when retried as %s",
+  async (calls) => {
+    const { log } = await fresh(0);
+    await log.append(submit("pay", dependent("ship", ["pay"])));
+    await run(log, ["pay"]);
+    for (const call of calls.split("; ")) await log.append([retry(...call.split(" ")), settle()]);
+    expect(await taskOf(log, "ship")).toMatchObject({ status: SCHEDULED, waitsFor: ["pay"] });
+    await run(log, ["pay"], "1");
+    expect(await statusOf(log, "ship")).toBe(PENDING);
+  },
+);
+
+it("replays the retries and removals of a released log unchanged", async () => {
+  const { log } = await fresh(0);
+  await log.append(submit("pay", definition("ship", { after: ["pay"], parent: "pay" })));
+  await run(log, ["pay"]);
+  await log.append([releasedRetry("ship"), expireAll()]);
+  expect([await statusOf(log, "pay"), await statusOf(log, "ship")]).toEqual([undefined, PENDING]);
+});
+
+it("keeps a needed result through retention and a wipe, and expires the others", async () => {
+  const one = await fresh(0);
+  await one.log.append(submit("a", "unrelated", dependent("b", ["a"])));
+  await run(one.log, ["a", "unrelated"], LARGE);
+  await one.log.append(expireAll(1));
+  expect(await statusOf(one.log, "unrelated")).toBeUndefined();
+  const { log } = await rebuilt(one);
+  expect((await taskOf(log, "a")).result).toBe(LARGE);
+  await run(log, ["b"], "1");
+  await log.append(expireAll());
+  expect(await statusOf(log, "a")).toBeUndefined();
+});
+
+it("holds children while their parent can be retried, and releases them in steps", async () => {
+  const one = await fresh(0);
+  await one.log.append(submit("parent", ...names(7).map((id) => child(id, "parent"))));
+  await run(one.log, names(5), "1");
+  await run(one.log, ["t5", "parent"]);
+  const { log, redis } = await rebuilt(one);
+  await log.append([cancel("t6"), retry("parent"), expireAll(), drop("t5")]);
+  expect((await taskOf(log, "parent")).children).toEqual({
+    total: 7,
+    completed: 5,
+    dead: 1,
+    cancelled: 1,
+  });
+  await run(log, ["parent"], "1", 3);
+  await log.append(expireAll());
+  expect(await redis.zrange(log.keys.all, 0, "-1")).toEqual(names(7).slice(3));
+});
+
+it("ends a page of results at about 2 MiB", async () => {
+  const { log } = await fresh(0);
+  await log.append(submit(...names(3), dependent("sum", names(3))));
+  await run(log, names(3), JSON.stringify("x".repeat(1_000_000)));
+  const query = { id: "sum", relation: TaskRelation.DEPENDENCIES, limit: 10 };
+  const first = await log.reader.family.results({ ...query, cursor: "" });
+  const second = await log.reader.family.results({ ...query, cursor: first?.nextCursor ?? "" });
+  expect(first?.results.map(({ id }) => id)).toEqual(["t0", "t1"]);
+  expect(second).toMatchObject({ results: [{ id: "t2" }], nextCursor: "" });
+});
+
+it("rewrites a task with many dependencies only a few times", async () => {
+  const { log } = await fresh(0);
+  const ids = names(2_000);
+  await log.append(submit(...ids, dependent("sum", ids)));
+  const versions = new Set<number | undefined>();
+  while (ids.length > 20) {
+    await run(log, ids.splice(0, 20), "1");
+    versions.add((await log.reader.getStates(["sum"])).get("sum")?.changedIndex);
+    if (ids.length === 1_500) expect((await taskOf(log, "sum")).waitsFor).toEqual(ids);
+  }
+  expect(versions.size).toBeLessThan(20);
+  expect(await statusOf(log, "sum")).toBe(SCHEDULED);
+  await run(log, ids, "1");
+  expect(await statusOf(log, "sum")).toBe(PENDING);
+});
+
+it("applies the failure policy of tasks with many dependencies after a restore", async () => {
+  const one = await fresh(0);
+  const ids = names(150);
+  await one.log.append(submit(...ids, dependent("strict", ids), dependent("lenient", ids, RUN)));
+  await run(one.log, ids.slice(0, 10), "1");
+  const other = await rebuilt(one);
+  expect(await contentOf(other, ids)).toEqual(await contentOf(one, ids));
+  const { log } = other;
+  await run(log, ["t10"]);
+  expect([await statusOf(log, "strict"), await statusOf(log, "lenient")]).toEqual([
+    CANCELLED,
+    SCHEDULED,
+  ]);
+  await log.append(retry("strict"));
+  await run(log, ids.slice(11), "1");
+  expect([await statusOf(log, "strict"), await statusOf(log, "lenient")]).toEqual([
+    SCHEDULED,
+    PENDING,
+  ]);
+  await log.append(retry("t10"));
+  await run(log, ["t10"], "1");
+  expect(await statusOf(log, "strict")).toBe(PENDING);
+  expect(await findings(other)).toEqual([]);
+});
+
+const IDS = names(6);
+const moves = fc.array(
+  fc.record({
+    kind: fc.constantFrom(
+      "submit",
+      "submit",
+      "complete",
+      "complete",
+      "die",
+      "cancel",
+      "retry",
+      "retry",
+      "settle",
+      "expire",
+      "drop",
+    ),
+    id: fc.constantFrom(...IDS),
+    parent: fc.constantFrom("", "t0", ...IDS),
+    after: fc.subarray(IDS, { maxLength: 2 }),
+    policy: fc.constantFrom(CANCEL, RUN),
+  }),
+  { minLength: 20, maxLength: 60, size: "max" },
+);
+type Move = typeof moves extends fc.Arbitrary<(infer One)[]> ? One : never;
+
+async function play(log: AppliedLog, { kind, id, parent, after, policy }: Move): Promise<unknown> {
+  if (kind === "complete" || kind === "die")
+    return run(log, [id], kind === "die" ? undefined : LARGE, 1);
+  const existing = [...(await log.reader.existing(after))];
+  const task = { ...dependent(id, existing, policy), parent, joinsParent: parent !== "" };
+  const kinds = {
+    submit: submit(task),
+    cancel: cancel(id),
+    retry: retry(id, ...after),
+    settle: settle(2),
+    expire: expireAll(),
+    drop: drop(id),
+  };
+  return log.append(kinds[kind]);
+}
+
+async function expectNoLeak(one: LoggedRedis): Promise<void> {
+  expect(await findings(one)).toEqual([]);
+  await one.log.append(cancel(...IDS));
+  // Each round removes at least one generation.
+  for (const _ of IDS) await one.log.append([settle(), expireAll()]);
+  expect(
+    (await one.redis.keys("*")).filter((key) =>
+      /:(task:|children:|dependents:|held|releasing|settling)/.test(key),
+    ),
+  ).toEqual([]);
+}
+
+it("gives the same state in one batch and after a restore, and holds nothing forever", async () => {
+  await fc.assert(
+    fc.asyncProperty(moves, fc.nat(19), async (list, behind) => {
+      const one = await fresh(0);
+      const { log } = one;
+      for (const move of list) await play(log, move);
+      const batched = await fresh(1);
+      await batched.log.applier.apply(log.entries);
+      expect(await contentOf(batched, IDS)).toEqual(await contentOf(one, IDS));
+
+      const other = await rebuilt(one, () => log.append([cancel("t1"), settle(1)]), behind);
+      const unheld = await one.redis.zrange(log.keys.endedCompleted, 0, "-1");
+      const needed = [...(await log.reader.existing(IDS))].filter((id) => !unheld.includes(id));
+      expect(await contentOf(other, needed)).toEqual(await contentOf(one, needed));
+
+      await settleAll(log);
+      const tasks = await log.reader.getTasks(IDS);
+      for (const { waitsFor, onDependencyFailure } of tasks) {
+        for (const id of waitsFor) {
+          const { status } = await taskOf(log, id);
+          expect(onDependencyFailure === RUN ? isEnd(status) : status === COMPLETED).toBe(false);
+        }
+      }
+      await expectNoLeak(one);
+      await expectNoLeak(other);
+    }),
+    { numRuns: 40, endOnFailure: true },
+  );
+}, 120_000);
