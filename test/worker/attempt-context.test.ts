@@ -6,6 +6,7 @@ import { AttemptContext } from "../../src/worker/attempts/attempt-context.js";
 import type { HandlerContext } from "../../src/worker/attempts/handler.js";
 import { NOT_ASKED_ANY_MORE } from "../../src/worker/attempts/mesh-requests.js";
 import { StopOrder } from "../../src/worker/attempts/stop-order.js";
+import { assignmentOf } from "./support.js";
 
 describe("the context of a handler", () => {
   test.each<readonly [string, (context: HandlerContext) => HandlerContext]>([
@@ -42,6 +43,6 @@ function contextOf(order: StopOrder): HandlerContext {
     line: () => undefined,
     ask: () => Promise.resolve(NOT_ASKED_ANY_MORE),
   };
-  const assignment = { fence: 1, attempt: 1 };
+  const assignment = assignmentOf("test");
   return new AttemptContext({ assignment, order, listener, nowMs: Date.now }).context;
 }

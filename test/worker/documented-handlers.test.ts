@@ -7,6 +7,7 @@ import { AttemptContext } from "../../src/worker/attempts/attempt-context.js";
 import { type MeshAnswer, NOT_ASKED_ANY_MORE } from "../../src/worker/attempts/mesh-requests.js";
 import { StopOrder } from "../../src/worker/attempts/stop-order.js";
 import { loadUserTypes } from "../../src/worker/attempts/user-module.js";
+import { assignmentOf } from "./support.js";
 
 let folder = "";
 beforeAll(async () => {
@@ -28,7 +29,7 @@ async function run(document: string, type: string, data: unknown): Promise<unkno
   const ask = (): Promise<MeshAnswer> => Promise.resolve(NOT_ASKED_ANY_MORE);
   const listener = { progress: () => undefined, line: () => undefined, ask };
   const { context } = new AttemptContext({
-    ...{ assignment: { fence: 1, attempt: 1 }, order: new StopOrder(), nowMs: () => 0, listener },
+    ...{ assignment: assignmentOf(type), order: new StopOrder(), nowMs: () => 0, listener },
   });
   return handler(
     { id: "t", type, data, queue: "q", priority: 5, attempt: 1, metadata: {} },

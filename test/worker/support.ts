@@ -70,6 +70,7 @@ export function assignmentOf(
     type,
     dataJson: "null",
     attempt: 1,
+    maxAttempts: 3,
     timeoutMs: 0,
     queue: "default",
     priority: 5,

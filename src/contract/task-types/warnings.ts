@@ -35,13 +35,18 @@ interface Loss {
 }
 
 /** Warns about the first part of `value` that JSON drops or replaces. Call it after serializing. */
-export function warnOfJsonLoss(taskType: string, field: string, value: unknown): void {
+export function warnOfJsonLoss(
+  name: string,
+  field: string,
+  value: unknown,
+  subject: "task type" | "event" = "task type",
+): void {
   try {
     const loss = value === undefined ? undefined : findLoss(value, 0);
     if (loss === undefined) return;
     warnOnce(
       "TASKMESH_JSON_LOSS",
-      `task type "${taskType}": JSON does not preserve ${field}${loss.path} (${loss.kind}); ` +
+      `${subject} "${name}": JSON does not preserve ${field}${loss.path} (${loss.kind}); ` +
         "convert it to an array, plain object, string or finite number",
     );
   } catch {

@@ -107,7 +107,7 @@ export async function dataTextOf(
   data: unknown,
   type: TaskType | undefined,
 ): Promise<string> {
-  const text = jsonOf(data);
+  const text = jsonOf(data, "data");
   warnOfJsonLoss(name, "data", data);
   if (type?.data === undefined) return text;
   const checked = await checkValue(type.data, JSON.parse(text));
@@ -116,15 +116,16 @@ export async function dataTextOf(
   throw invalidField(field, `does not match its schema: ${checked.message}`);
 }
 
-function jsonOf(data: unknown): string {
+/** @throws RefusedError "invalid_field" */
+export function jsonOf(data: unknown, field: string): string {
   try {
     const text = JSON.stringify(data ?? null) as string | undefined;
     if (text !== undefined) return text;
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
-    throw invalidField("data", `cannot be serialized as JSON: ${reason}`, error);
+    throw invalidField(field, `cannot be serialized as JSON: ${reason}`, error);
   }
-  throw invalidField("data", `cannot be serialized as JSON: it is a ${typeof data}`);
+  throw invalidField(field, `cannot be serialized as JSON: it is a ${typeof data}`);
 }
 
 /** Of the active span: what becomes of the task hangs below it. Empty without an OpenTelemetry SDK. */

@@ -39,6 +39,14 @@ export function failureOf(error: unknown): CallFailure {
     case status.INTERNAL:
     case status.DATA_LOSS:
       return { kind: "lost", error };
+    case status.UNIMPLEMENTED: {
+      const message = "the node does not support this call; upgrade every node of the mesh";
+      return {
+        kind: "refused",
+        problem: problemFrom(new QueueError("not_upgraded", message)),
+        error,
+      };
+    }
     default:
       return { kind: "refused", problem: unexpected(error), error };
   }

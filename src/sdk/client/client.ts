@@ -1,5 +1,7 @@
 // What an application asks of the mesh: tasks submitted, awaited, found and changed.
-import { payload } from "../../contract/resources/fields.js";
+import { payload, type ValueOf } from "../../contract/resources/fields.js";
+import { STEP } from "../../contract/resources/step.js";
+import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { type Task as WireTask, TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
@@ -22,11 +24,11 @@ import {
 } from "../../rpc/calls/client-errors.js";
 import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-bounds.js";
 import type { CallOptions, OpenCall, OpenCalls } from "./open-calls.js";
-import { isArray, isObject, requireText } from "../../rpc/calls/option-rules.js";
+import { FLAG, holdTo, KEY, isArray, isObject, requireText } from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
-import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
+import { dataTextOf, jsonOf, submissionOf } from "../../rpc/calls/submission.js";
 import { type Task, taskFrom } from "../../contract/task-types/task.js";
 import { TaskChanges, type WatchFilter } from "./task-changes.js";
 import { KeyOrder, type Turn } from "./key-order.js";
@@ -49,6 +51,19 @@ export type Submission<Types extends TaskTypes> = {
 export type SubmissionOutcome<Result = unknown> =
   | { readonly handle: TaskHandle<Result>; readonly error?: undefined }
   | { readonly handle?: undefined; readonly error: TaskmeshError };
+
+/** A step, sleep or event of a task. */
+export type Step = ValueOf<typeof STEP>;
+
+export interface CancelOptions extends CallOptions {
+  /** Also cancels the task's children, recursively. The task itself may already have finished. */
+  readonly descendants?: boolean | undefined;
+}
+
+export interface RetryOptions extends CallOptions {
+  /** Also retries the tasks that were cancelled because this one failed, recursively. */
+  readonly dependents?: boolean | undefined;
+}
 
 /** A submission before validation. `options` includes the defaults of its type. */
 export interface OutgoingTask {
@@ -179,23 +194,62 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    *
    * @throws RefusedError "already_ended"
    */
-  async cancel(id: string, call: CallOptions = {}): Promise<Task> {
+  async cancel(id: string, { descendants, ...call }: CancelOptions = {}): Promise<Task> {
+    holdTo({ descendants: FLAG }, { descendants });
     requireText("id", id);
     const operation = newOperation(Date.now());
     const { task } = await this.#calls.run(call, ({ limits }) =>
-      this.#mesh.call("cancelTask", { id, operation }, limits),
+      this.#mesh.call("cancelTask", { id, operation, descendants }, limits),
     );
     return taskFrom(present(task));
   }
 
   /** Runs a dead or cancelled task again. @throws RefusedError "not_retryable" */
-  async retry(id: string, call: CallOptions = {}): Promise<Task> {
+  async retry(id: string, { dependents, ...call }: RetryOptions = {}): Promise<Task> {
+    holdTo({ dependents: FLAG }, { dependents });
     requireText("id", id);
     const operation = newOperation(Date.now());
     const { task } = await this.#calls.run(call, ({ limits }) =>
-      this.#mesh.call("retryTask", { id, operation }, limits),
+      this.#mesh.call("retryTask", { id, operation, dependents }, limits),
     );
     return taskFrom(present(task));
+  }
+
+  /**
+   * Delivers an event to `ctx.waitForEvent`, whether or not the task is waiting yet. The first event
+   * of a name wins; `created` is false for later ones.
+   *
+   * @throws RefusedError "not_found", "already_ended"
+   */
+  async sendEvent(
+    id: string,
+    name: string,
+    value: unknown = null,
+    call: CallOptions = {},
+  ): Promise<{ readonly created: boolean }> {
+    requireText("id", id);
+    requireText("name", name);
+    holdTo({ name: KEY }, { name });
+    const request = { id, name, value: jsonOf(value, "value") };
+    warnOfJsonLoss(name, "value", value, "event");
+    const { created } = await this.#calls.run(call, ({ limits }) =>
+      this.#mesh.call("sendEvent", request, limits),
+    );
+    return { created };
+  }
+
+  /** Returns a task's steps, sleeps and events, oldest first. @throws RefusedError "not_found" */
+  async steps(id: string, call: CallOptions = {}): Promise<Step[]> {
+    requireText("id", id);
+    const steps: Step[] = [];
+    const stored = itemsOf(async (cursor) => {
+      const page = await this.#calls.run(call, ({ limits }) =>
+        this.#mesh.call("listTaskSteps", { id, fence: 0, cursor }, limits),
+      );
+      return { items: page.steps, next: page.nextCursor };
+    });
+    for await (const step of stored) steps.push(STEP.value(step));
+    return steps;
   }
 
   /** Iterates over matching tasks, newest first by default. Pages are fetched on demand. */

@@ -13,9 +13,12 @@ export { connect, type ConnectOptions } from "./connect.js";
 export type { MeshPlace } from "./mesh-place.js";
 export type { Proofs } from "./secured.js";
 export type {
+  CancelOptions,
   Client,
   ClientMiddleware,
   OutgoingTask,
+  RetryOptions,
+  Step,
   Submission,
   SubmissionOutcome,
 } from "./client.js";

@@ -23,6 +23,8 @@ export interface TaskFilter {
   readonly worker?: OneOrMore<string> | undefined;
   /** One concurrency key, matched exactly. */
   readonly concurrencyKey?: string | undefined;
+  /** Id of the task whose handler submitted them. */
+  readonly parent?: string | undefined;
   /** Submitted at this time or later. */
   readonly from?: Date | undefined;
   /** Submitted before this time. */
@@ -51,6 +53,7 @@ const RULES: Rules<TaskFilter> = {
   queue: NAMES,
   worker: NAMES,
   concurrencyKey: KEY,
+  parent: TEXT,
   from: TIME,
   to: TIME,
   text: TEXT,
@@ -72,6 +75,7 @@ export function selectionOf(given: TaskFilter): {
       queues: listOf(filter.queue),
       workerIds: listOf(filter.worker),
       concurrencyKey: filter.concurrencyKey,
+      parent: filter.parent,
       fromMs: filter.from?.getTime(),
       toMs: filter.to?.getTime(),
       text: filter.text ?? "",

@@ -1,7 +1,7 @@
 // Runs the application's handlers in its own thread, as the thread that speaks to the mesh tells.
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { AttemptListener } from "../../worker/attempts/attempt-context.js";
-import type { TaskHandler } from "../../worker/attempts/handler.js";
+import type { TaskHandler, WorkerMiddleware } from "../../worker/attempts/handler.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { AttemptNumber } from "../../worker/protocol/messages.js";
 import type { SharedCell } from "../../worker/protocol/shared-cell.js";
@@ -16,6 +16,7 @@ type Assign = Extract<ToApplication, { kind: "assign" }>;
 
 export interface HandlerRunnerOptions {
   readonly handlers: ReadonlyMap<string, TaskHandler>;
+  readonly middleware?: readonly WorkerMiddleware[];
   readonly lease: Pick<LeaseCell, "isHeld">;
   readonly cell: Pick<SharedCell, "claim" | "prefetchedThrough">;
   readonly slots: number;
@@ -104,23 +105,30 @@ export class HandlerRunner {
           this.#outbox.add({ kind: "ask", number, question, request }),
         ),
     };
+    const { middleware } = this.#options;
     const nowMs = Date.now;
     const startedAtMs = nowMs();
     const beganMs = performance.now();
-    void runHandler({ handler, assignment, order, listener, maxResultBytes, nowMs }).then(
-      (result) => {
-        this.#running.delete(number);
-        this.#outbox.add({
-          kind: "report",
-          number,
-          result,
-          startedAtMs,
-          tookMs: performance.now() - beganMs,
-        });
-        if (isTimed) this.#outbox.flush();
-        this.resume();
-      },
-    );
+    void runHandler({
+      handler,
+      middleware,
+      assignment,
+      order,
+      listener,
+      maxResultBytes,
+      nowMs,
+    }).then((result) => {
+      this.#running.delete(number);
+      this.#outbox.add({
+        kind: "report",
+        number,
+        result,
+        startedAtMs,
+        tookMs: performance.now() - beganMs,
+      });
+      if (isTimed) this.#outbox.flush();
+      this.resume();
+    });
     return true;
   }
 

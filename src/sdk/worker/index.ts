@@ -16,15 +16,20 @@ export type { SaidLine } from "./messages.js";
 export type { WorkerLog, WorkerOptions } from "./worker-options.js";
 export {
   type AbortReason,
+  type AsJson,
   AttemptAborted,
   type AwaitedResult,
   type ChildTask,
+  type EventOptions,
+  type FinishedChildren,
   type HandledTask,
   type HandlerContext,
   MeshRequestError,
   NonRetryableError,
   RetryAfterError,
   type TaskLog,
+  type TaskResult,
+  type WorkerMiddleware,
 } from "../../worker/attempts/handler.js";
 export type { HandlerFields } from "../../contract/resources/submission.js";
 export * from "../../contract/task-types/index.js";

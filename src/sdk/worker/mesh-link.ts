@@ -94,6 +94,7 @@ export class MeshLink {
     });
     this.#runner = new HandlerRunner({
       handlers,
+      middleware: options.middleware,
       slots: lane.slots,
       lease: this.#lease,
       cell,

@@ -5,6 +5,8 @@ import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import { warnOfUnknownOptions } from "../../contract/task-types/warnings.js";
 import { MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
+import { FUNCTIONS } from "../../rpc/calls/option-rules.js";
+import type { WorkerMiddleware } from "../../worker/attempts/handler.js";
 import type { MeshPlace } from "../client/mesh-place.js";
 import type { Proofs } from "../client/secured.js";
 import type { HandlersOf } from "./handlers.js";
@@ -24,6 +26,8 @@ export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
     readonly handlers: HandlersOf<Types>;
     /** Task types from `defineTasks`, used to type the handlers and validate data and results. */
     readonly tasks?: Types | undefined;
+    /** Functions that wrap each run of a handler, outermost first. */
+    readonly middleware?: readonly WorkerMiddleware[] | undefined;
     /** Maximum number of concurrent tasks: in total, by type or by queue. Default: 10. */
     readonly concurrency?: Concurrency | undefined;
     /** Display name in `GET /workers` and task history. Default: "worker". */
@@ -61,6 +65,7 @@ export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
 export interface ResolvedOptions {
   readonly place: MeshPlace;
   readonly proofs: Proofs;
+  readonly middleware: readonly WorkerMiddleware[];
   readonly name: string;
   readonly labels: readonly string[];
   readonly queues: readonly string[];
@@ -81,6 +86,7 @@ const OPTION_NAMES = Object.keys({
   insecure: true,
   handlers: true,
   tasks: true,
+  middleware: true,
   concurrency: true,
   name: true,
   queues: true,
@@ -100,6 +106,7 @@ export function resolveOptions<Types extends TaskTypes>(
   warnOfUnknownOptions("createWorker()", options, OPTION_NAMES);
   const {
     name = "worker",
+    middleware = [],
     labels = [],
     queues = [],
     leaseMs,
@@ -121,11 +128,14 @@ export function resolveOptions<Types extends TaskTypes>(
   );
   requireOption(typeof fastTakeover === "boolean", "fastTakeover must be true or false");
   requireOption(typeof prefetch === "boolean", "prefetch must be true or false");
+  const [areFunctions, rule] = FUNCTIONS;
+  requireOption(areFunctions(middleware), `middleware ${rule}`);
   const place = placeOf(options);
   const proofs = { tls, token, insecure };
   return {
     place,
     proofs,
+    middleware,
     name,
     labels: listOf(labels),
     queues: listOf(queues),

@@ -1,9 +1,12 @@
 // What handlers ask of the mesh while they run, for those of a node and of an external worker alike. It is tried
 // again for them as long as that makes sense: their attempt would fail for an election otherwise.
 import { createHash } from "node:crypto";
+import { setMaxListeners } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
 import type { SubmitOptions } from "../../contract/task-types/index.js";
-import type { Task } from "../../gen/mesh/v1/task.js";
+import type { RequestOf, ResponseOf } from "../../contract/operations.js";
+import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
+import { TaskRelation } from "../../gen/mesh/v1/task_family.js";
 import type {
   GetTaskRequest,
   Problem,
@@ -14,7 +17,7 @@ import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
 import { statusName } from "../../contract/resources/task.js";
 import { isOfTheMoment } from "../../rpc/transport/call-outcome.js";
-import { problemFrom } from "../../rpc/transport/status.js";
+import { INTERNAL_CODE, problemFrom } from "../../rpc/transport/status.js";
 import { RefusedError, invalidField } from "../../rpc/calls/client-errors.js";
 import { submissionOf } from "../../rpc/calls/submission.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
@@ -23,8 +26,12 @@ import {
   type MeshAnswer,
   type MeshRequest,
   NOT_ASKED_ANY_MORE,
+  type RelatedPage,
+  type RelatedRequest,
   type StoredResult,
 } from "../attempts/mesh-requests.js";
+import type { StoredStep } from "../attempts/steps.js";
+import { StepBatcher } from "./step-batcher.js";
 
 /** For how long new tries are begun. */
 const RETRY_FOR_MS = 30_000;
@@ -32,29 +39,55 @@ const RETRY_FOR_MS = 30_000;
 const MAX_RESULTS_BYTES = 4 * 1_048_576;
 /** Shortest wait between two tries. */
 const RETRY_MS = 200;
+/** Older nodes cannot list results, and allow this many dependencies. */
+const MAX_SINGLE_READS = 100;
+const RELATIONS = { children: TaskRelation.CHILDREN, dependencies: TaskRelation.DEPENDENCIES };
+const NO_CHILDREN = { total: 0, completed: 0, dead: 0, cancelled: 0 };
 
 /** The way into the mesh. What it throws is a QueueError or a MeshRefusal where the call was refused. */
 export interface MeshAccess {
   submit(request: SubmitTaskRequest, signal: AbortSignal): Promise<SubmitTaskResponse>;
   /** A task as it stands. */
   get(request: GetTaskRequest, signal: AbortSignal): Promise<Task>;
+  recordSteps(
+    request: RequestOf<"recordSteps">,
+    signal: AbortSignal,
+  ): Promise<ResponseOf<"recordSteps">>;
+  listSteps(
+    request: RequestOf<"listTaskSteps">,
+    signal: AbortSignal,
+  ): Promise<ResponseOf<"listTaskSteps">>;
+  listResults(
+    request: RequestOf<"listTaskResults">,
+    signal: AbortSignal,
+  ): Promise<ResponseOf<"listTaskResults">>;
 }
 
-type AskingTask = Pick<TaskAssignment, "taskId" | "fence" | "traceparent" | "tracestate" | "after">;
+type AskingTask = Pick<
+  TaskAssignment,
+  "taskId" | "fence" | "traceparent" | "tracestate" | "after" | "concurrencyKey"
+>;
 
 export class HandlerCalls {
   readonly #mesh: MeshAccess;
+  readonly #steps: StepBatcher;
+  /** Log index of each attempt's newest child. A count that missed it would end a wait early. */
+  readonly #childIndexes = new WeakMap<AskingTask, number>();
 
   constructor(mesh: MeshAccess) {
     this.#mesh = mesh;
+    // A batch is shared, so no single attempt may abort it.
+    this.#steps = new StepBatcher((request) =>
+      mesh.recordSteps(request, AbortSignal.timeout(RETRY_FOR_MS)),
+    );
   }
 
   /** Never rejects. @param signal nobody waits for the answer any more */
   async answer(task: AskingTask, asked: MeshRequest, signal: AbortSignal): Promise<MeshAnswer> {
+    // Each request in flight may listen, and `MeshRequests` limits their number.
+    setMaxListeners(0, signal);
     try {
-      return asked.kind === "submit"
-        ? await this.#submit(childOf(task, asked), signal)
-        : await this.#results(task, signal);
+      return await this.#dispatch(task, asked, signal);
     } catch (error) {
       if (signal.aborted) return NOT_ASKED_ANY_MORE;
       if (!(error instanceof RefusedError)) return refused(problemIn(error));
@@ -63,51 +96,167 @@ export class HandlerCalls {
     }
   }
 
-  /** However often it is sent, it stays one task: its id is fixed. */
-  async #submit(request: SubmitTaskRequest, signal: AbortSignal): Promise<MeshAnswer> {
-    const submitted = await patiently(signal, () => this.#mesh.submit(request, signal));
-    // Else an earlier attempt has submitted it, and it has long ended.
-    return { kind: "submitted", id: submitted?.task?.id ?? request.id };
+  async #dispatch(task: AskingTask, asked: MeshRequest, signal: AbortSignal): Promise<MeshAnswer> {
+    switch (asked.kind) {
+      case "submit":
+        return { kind: "submitted", id: await this.#submit(task, asked, signal) };
+      case "results":
+        return { kind: "results", results: await this.#results(task, signal) };
+      case "related":
+        return this.#related(task, asked, signal);
+      case "childCounts": {
+        const page = await this.#listResults(task, { relation: "children", cursor: "" }, 1, signal);
+        return { kind: "childCounts", counts: page.children ?? NO_CHILDREN };
+      }
+      case "steps":
+        return { kind: "steps", steps: await this.#storedSteps(task, signal) };
+      case "record": {
+        const step = { ...asked.step, taskId: task.taskId, fence: task.fence };
+        // Giving up would repeat the step's work, so this lasts as long as the attempt.
+        await retrying(signal, Infinity, () => this.#steps.write(step));
+        return { kind: "recorded" };
+      }
+    }
   }
 
-  async #results({ after, fence }: AskingTask, signal: AbortSignal): Promise<MeshAnswer> {
+  /** However often it is sent, it stays one task: its id is fixed. */
+  async #submit(parent: AskingTask, asked: ChildRequest, signal: AbortSignal): Promise<string> {
+    if (asked.exists === true) return childId(parent.taskId, asked.type, asked.child);
+    const request = childOf(parent, asked);
+    const submitted = await unlessGone(signal, () => this.#mesh.submit(request, signal));
+    this.#childIndexes.set(parent, Math.max(this.#minIndex(parent), submitted?.index ?? 0));
+    // Else an earlier attempt has submitted it, and it has long ended.
+    return submitted?.task?.id ?? request.id;
+  }
+
+  #minIndex(task: AskingTask): number {
+    return this.#childIndexes.get(task) ?? task.fence;
+  }
+
+  async #storedSteps({ taskId, fence }: AskingTask, signal: AbortSignal): Promise<StoredStep[]> {
+    const steps: StoredStep[] = [];
+    let cursor = "";
+    do {
+      const request = { id: taskId, fence, cursor };
+      const page = await retrying(signal, Infinity, () => this.#mesh.listSteps(request, signal));
+      requireReadable(`the steps of ${taskId}`, page);
+      for (const { kind, name, status, value } of page.steps)
+        steps.push({ kind, name, status, value });
+      cursor = page.nextCursor;
+    } while (cursor !== "");
+    return steps;
+  }
+
+  async #results(task: AskingTask, signal: AbortSignal): Promise<StoredResult[]> {
     const results: StoredResult[] = [];
     let leftBytes = MAX_RESULTS_BYTES;
-    for (const id of after) {
-      // What has ended by the assignment is to be seen.
-      const request = { id, waitMs: 0, linearizable: false, minIndex: fence };
-      const task = await patiently(signal, () => this.#mesh.get(request, signal));
-      const { result = "", unopened } = task ?? {};
-      // What stands in the place of the result is none.
-      if (unopened !== undefined) {
-        const message = `the result of ${id} cannot be read: ${unopened}`;
-        return { kind: "refused", code: "unopened", message, field: "", retryAfterMs: 0 };
-      }
-      const sizeBytes = Buffer.byteLength(result);
+    for await (const { id, status, resultJson } of this.#dependencies(task, signal)) {
+      const sizeBytes = Buffer.byteLength(resultJson);
       const isLeftOut = sizeBytes > leftBytes;
       if (!isLeftOut) leftBytes -= sizeBytes;
-      const status = task === undefined ? "gone" : statusName[task.status];
-      results.push({ id, status, isLeftOut, resultJson: isLeftOut ? "" : result });
+      results.push({ id, status, isLeftOut, resultJson: isLeftOut ? "" : resultJson });
     }
-    return { kind: "results", results };
+    return results;
+  }
+
+  async *#dependencies(
+    task: AskingTask,
+    signal: AbortSignal,
+  ): AsyncGenerator<Omit<StoredResult, "isLeftOut">> {
+    if (task.after.length <= MAX_SINGLE_READS) {
+      for (const id of task.after) {
+        const request = { id, waitMs: 0, linearizable: false, minIndex: task.fence };
+        const found = await unlessGone(signal, () => this.#mesh.get(request, signal));
+        requireReadable(`the result of ${id}`, found ?? {});
+        yield {
+          id,
+          status: found === undefined ? "gone" : statusName[found.status],
+          resultJson: found?.result ?? "",
+        };
+      }
+      return;
+    }
+    let cursor = "";
+    do {
+      const page = await this.#related(task, { relation: "dependencies", cursor }, signal);
+      yield* page.results;
+      cursor = page.nextCursor;
+    } while (cursor !== "");
+  }
+
+  async #related(
+    task: AskingTask,
+    asked: Omit<RelatedRequest, "kind">,
+    signal: AbortSignal,
+  ): Promise<RelatedPage> {
+    const page = await this.#listResults(task, asked, 0, signal);
+    const results = page.results.map((related): RelatedPage["results"][number] => {
+      const { id, type, status, error, result = "" } = related;
+      requireReadable(`the result of ${id}`, related);
+      return {
+        id,
+        type,
+        status: status === TaskStatus.UNSPECIFIED ? "gone" : statusName[status],
+        error: error === undefined ? null : { name: error.name, message: error.message },
+        resultJson: result,
+      };
+    });
+    return { kind: "related", results, nextCursor: page.nextCursor };
+  }
+
+  /** @param limit 0 for a full page */
+  #listResults(
+    task: AskingTask,
+    { relation, cursor }: Omit<RelatedRequest, "kind">,
+    limit: number,
+    signal: AbortSignal,
+  ): Promise<ResponseOf<"listTaskResults">> {
+    const request = {
+      id: task.taskId,
+      relation: RELATIONS[relation],
+      cursor,
+      limit,
+      minIndex: this.#minIndex(task),
+    };
+    return retrying(signal, Infinity, () => this.#mesh.listResults(request, signal));
   }
 }
 
-/**
- * Tries again what failed for the moment.
- * @returns undefined where the task is there no more
- */
-async function patiently<T>(signal: AbortSignal, call: () => Promise<T>): Promise<T | undefined> {
-  const endsAtMs = performance.now() + RETRY_FOR_MS;
+/** A placeholder must never reach a handler as if it were the value. */
+function requireReadable(
+  subject: string,
+  { unopened, payloadHidden }: Pick<Task, "unopened" | "payloadHidden">,
+): void {
+  if (unopened !== undefined)
+    throw new RefusedError("unopened", `${subject} cannot be read: ${unopened}`);
+  if (payloadHidden === true)
+    throw new RefusedError("forbidden", `reading ${subject} requires the operate role`);
+}
+
+/** Retries temporary failures for `forMs`. An internal error may be permanent, so it always has a limit. */
+async function retrying<T>(signal: AbortSignal, forMs: number, call: () => Promise<T>): Promise<T> {
+  const beganMs = performance.now();
   for (;;) {
     try {
       return await call();
     } catch (error) {
       const problem = problemIn(error);
-      if (problem.code === "gone" || problem.code === "not_found") return undefined;
-      if (!isOfTheMoment(problem) || performance.now() >= endsAtMs) throw error;
+      const limitMs = problem.code === INTERNAL_CODE ? RETRY_FOR_MS : forMs;
+      const isTemporary = isOfTheMoment(problem) && problem.code !== "not_upgraded";
+      if (!isTemporary || performance.now() - beganMs >= limitMs) throw error;
       await pause(Math.max(RETRY_MS, problem.retryAfterMs), undefined, { signal });
     }
+  }
+}
+
+/** Retries `call`, and returns undefined if its task was removed. */
+async function unlessGone<T>(signal: AbortSignal, call: () => Promise<T>): Promise<T | undefined> {
+  try {
+    return await retrying(signal, RETRY_FOR_MS, call);
+  } catch (error) {
+    const { code } = problemIn(error);
+    if (code === "gone" || code === "not_found") return undefined;
+    throw error;
   }
 }
 
@@ -123,6 +272,7 @@ function childOf(parent: AskingTask, { type, dataJson, optionsJson, child }: Chi
   const { runAt, ...options } = JSON.parse(optionsJson, rejectNull) as SubmitOptions;
   const context = attemptContext(parent.traceparent, parent.taskId, parent.fence);
   const request = submissionOf(type, dataJson, {
+    concurrencyKey: parent.concurrencyKey,
     ...options,
     runAt: runAt === undefined ? undefined : new Date(runAt),
     traceparent: context === undefined ? "" : formatTraceparent(context),

@@ -273,6 +273,8 @@ export class WorkerAgent {
       type: definition.type,
       dataJson: payloadText(definition.data),
       attempt: assignment.attempt,
+      maxAttempts: assignment.maxAttempts,
+      resumed: assignment.resumed,
       timeoutMs: definition.timeoutMs,
       traceparent: definition.traceparent,
       tracestate: definition.tracestate,

@@ -1,5 +1,7 @@
 // What a handler is given beside its task: the one place where what it says is held to its bounds,
 // whichever thread it runs in.
+import type { Suspension } from "../../gen/mesh/v1/steps.js";
+import { Children } from "./children.js";
 import { type HandlerContext, RetryAfterError } from "./handler.js";
 import { type MeshAnswer, type MeshRequest, MeshRequests } from "./mesh-requests.js";
 import {
@@ -10,6 +12,7 @@ import {
   logLine,
 } from "./log-line.js";
 import { own } from "./own-builtins.js";
+import { Steps } from "./steps.js";
 import type { StopOrder } from "./stop-order.js";
 
 /** Shortest time between two reported values of progress, so that a handler cannot flood the node. */
@@ -29,7 +32,14 @@ export interface AttemptListener {
 }
 
 export interface AttemptContextOptions {
-  readonly assignment: { readonly fence: number; readonly attempt: number };
+  readonly assignment: {
+    readonly fence: number;
+    readonly attempt: number;
+    readonly maxAttempts: number;
+    readonly type: string;
+    readonly after: readonly string[];
+    readonly resumed?: boolean | undefined;
+  };
   /** Looked at anew at each use, so that a handler that never yields sees that it was told to stop. */
   readonly order: StopOrder;
   readonly listener: AttemptListener;
@@ -66,6 +76,11 @@ export class AttemptContext {
   readonly context: HandlerContext;
   readonly #options: AttemptContextOptions;
   #lazyMesh: MeshRequests | undefined;
+  #lazySteps: Steps | undefined;
+  #lazyChildren: Children | undefined;
+  #suspension: Suspension | undefined;
+  /** Resolves the innermost pending call of `run`. */
+  #interrupt: (() => void) | undefined;
   #allowance: LineAllowance | undefined;
   #over = false;
   /** Monotonic, as the wall clock may be set while the handler runs. */
@@ -79,6 +94,9 @@ export class AttemptContext {
     this.context = withSignal(() => options.order.signal, {
       fence: options.assignment.fence,
       attempt: options.assignment.attempt,
+      maxAttempts: options.assignment.maxAttempts,
+      isLastAttempt: options.assignment.attempt >= options.assignment.maxAttempts,
+      isSuspended: false,
       log: {
         debug: (message, fields) => this.#line("debug", message, fields),
         info: (message, fields) => this.#line("info", message, fields),
@@ -91,9 +109,60 @@ export class AttemptContext {
       retryAfter: (ms, message) => {
         throw new RetryAfterError(ms, message);
       },
-      submit: (type, data, children) => this.#mesh.submit(type, data, children),
-      results: () => this.#mesh.results(),
+      submit: (type, data, child) =>
+        this.#steps.track(() => this.#children.submit(this.#steps.scope, type, data, child)),
+      results: () => this.#steps.track(() => this.#mesh.results()),
+      iterateResults: () => this.#mesh.related("dependencies", options.assignment.after.length),
+      step: (name, run) => this.#steps.step(name, run),
+      sleep: (name, ms) => this.#steps.sleep(name, ms),
+      waitForEvent: (name, wait) => this.#steps.waitForEvent(name, wait),
+      waitForChildren: () => this.#steps.waitForChildren(() => this.#children.finished()),
+      snooze: (ms) => this.#steps.snooze(ms),
     });
+  }
+
+  /** What the task waits for, once it is suspended. */
+  get suspension(): Suspension | undefined {
+    return this.#suspension;
+  }
+
+  /** Settles as `code` does, or resolves with undefined when the task is suspended. Calls may nest. */
+  run(code: () => unknown): Promise<unknown> {
+    return new Promise((resolve, reject) => void this.#follow(code, resolve, reject));
+  }
+
+  /** A snooze records nothing, so it is the only suspension that could reach an older mesh. */
+  async checkSuspension({ snoozeMs }: Suspension): Promise<void> {
+    if (snoozeMs === undefined) return;
+    try {
+      await this.#mesh.requireSteps();
+    } catch (cause) {
+      throw new RetryAfterError(snoozeMs, `ctx.snooze failed: ${String(cause)}`, { cause });
+    }
+  }
+
+  async #follow(
+    code: () => unknown,
+    resolve: (value: unknown) => void,
+    reject: (error: unknown) => void,
+  ): Promise<void> {
+    const outer = this.#interrupt;
+    this.#interrupt = () => {
+      this.#interrupt = outer;
+      resolve(undefined);
+    };
+    let settle = resolve;
+    let outcome: unknown;
+    try {
+      outcome = await code();
+    } catch (error) {
+      settle = reject;
+      outcome = error;
+    }
+    if (this.#lazySteps !== undefined && this.#suspension === undefined)
+      await this.#lazySteps.drain();
+    this.#interrupt = outer;
+    settle(outcome);
   }
 
   /** The handler has ended: what was held back is said now. */
@@ -104,6 +173,7 @@ export class AttemptContext {
       this.#sayHeldBack();
     }
     this.#over = true;
+    this.#lazySteps?.close();
   }
 
   #isOver(): boolean {
@@ -111,9 +181,29 @@ export class AttemptContext {
   }
 
   get #mesh(): MeshRequests {
-    const { order, listener } = this.#options;
-    this.#lazyMesh ??= new MeshRequests(order, (request) => listener.ask(request));
+    const { order, listener, assignment } = this.#options;
+    this.#lazyMesh ??= new MeshRequests(
+      order,
+      (request) => listener.ask(request),
+      assignment.resumed === true,
+    );
     return this.#lazyMesh;
+  }
+
+  get #steps(): Steps {
+    return (this.#lazySteps ??= new Steps(
+      this.#mesh,
+      this.#options.assignment.type,
+      (suspension) => {
+        this.#suspension = suspension;
+        Object.assign(this.context, { isSuspended: true });
+        this.#interrupt?.();
+      },
+    ));
+  }
+
+  get #children(): Children {
+    return (this.#lazyChildren ??= new Children(this.#mesh));
   }
 
   #line(level: LogLevel, message: string, fields: unknown): void {

@@ -21,6 +21,9 @@ export interface TaskAssignment extends HandlerFields, StartLimited {
   /** JSON text; empty means null. */
   readonly dataJson: string;
   readonly attempt: number;
+  readonly maxAttempts: number;
+  /** Whether the task may have stored steps. */
+  readonly resumed?: boolean | undefined;
   /** 0: no bound. */
   readonly timeoutMs: number;
   /** W3C traceparent of the task; empty where it is not traced. */

@@ -262,7 +262,7 @@ export class Executor {
     this.#release(attempt);
     if (result.kind === "result") this.#completed += 1;
     else if (result.kind === "given-back" && result.reason === UNSTARTED) this.#returnPrefetched();
-    else this.#options.failed?.(attempt.assignment, result);
+    else if (result.kind !== "suspended") this.#options.failed?.(attempt.assignment, result);
     if (result.kind === "failure") this.#failed += 1;
     this.#report(attempt.assignment, attempt.times, outcomeOf(result));
   }
@@ -298,6 +298,8 @@ function outcomeOf(result: AttemptResult): TaskReport["outcome"] {
       return { $case: "result", value: result.json };
     case "failure":
       return { $case: "failure", value: result.failure };
+    case "suspended":
+      return { $case: "suspended", value: result.suspension };
     case "given-back":
       return { $case: result.lost ? "lost" : "handedBack", value: result.reason };
   }
@@ -347,7 +349,7 @@ export interface ExecutorOptions {
   readonly nowMs?: () => number;
 }
 
-export type FailedResult = Exclude<AttemptResult, { readonly kind: "result" }>;
+export type FailedResult = Exclude<AttemptResult, { readonly kind: "result" | "suspended" }>;
 
 export interface ExecutorCounts {
   readonly running: number;

@@ -41,12 +41,17 @@ export interface HandlerContext {
   readonly fence: number;
   /** Attempt number, starting at 1. */
   readonly attempt: number;
+  readonly maxAttempts: number;
+  /** Whether a failure now marks the task dead. A `NonRetryableError` does so in any attempt. */
+  readonly isLastAttempt: boolean;
+  /** For middleware: true once the run has ended in a wait or a snooze. */
+  readonly isSuspended: boolean;
   /** Reports progress from 0 to 100. Out-of-range numbers are clamped; invalid values are ignored. */
   readonly progress: (percent: number) => void;
   readonly log: TaskLog;
   /**
-   * Fails the attempt and retries after `ms` milliseconds, overriding the backoff. Use it to honor
-   * a service's `Retry-After`. Counts as a failed attempt.
+   * Fails the attempt and retries after `ms` milliseconds, overriding the backoff. Unlike `snooze`,
+   * it counts as a failed attempt.
    *
    * @throws RetryAfterError always
    */
@@ -65,7 +70,78 @@ export interface HandlerContext {
    * @throws MeshRequestError if the results remain unavailable
    */
   readonly results: () => Promise<readonly AwaitedResult[]>;
+  /** Iterates over the results of the tasks in `after`, in order, without a size limit. */
+  readonly iterateResults: () => AsyncIterable<TaskResult>;
+  /**
+   * Runs `run` and stores its result durably. Later runs of the task return the stored result
+   * instead. A step that throws, or is interrupted before its result is stored, runs again.
+   *
+   * @throws NonRetryableError if the name was already used in this run, or a limit is exceeded
+   */
+  readonly step: <Result>(name: string, run: () => Result) => Promise<AsJson<Awaited<Result>>>;
+  /**
+   * Suspends the task for `ms` milliseconds, without holding a slot or using an attempt. The
+   * handler then runs again from the top, and this call returns immediately.
+   */
+  readonly sleep: (name: string, ms: number) => Promise<void>;
+  /** Suspends the task until it has the event. Returns its value, or undefined after a timeout. */
+  readonly waitForEvent: <Value = unknown>(
+    name: string,
+    options?: EventOptions,
+  ) => Promise<Value | undefined>;
+  /** Suspends the task until all children submitted so far have finished. */
+  readonly waitForChildren: () => Promise<FinishedChildren>;
+  /**
+   * Runs the task again in `ms` milliseconds without using an attempt. It throws to stop the
+   * handler, and takes effect even if that error is caught.
+   */
+  readonly snooze: (ms: number) => never;
 }
+
+type Json =
+  string | number | boolean | null | undefined | readonly Json[] | { readonly [key: string]: Json };
+
+/** The type of a value after a JSON round trip, in which a `Date` becomes a string. */
+export type AsJson<Value> = Value extends Json
+  ? Value
+  : Value extends { toJSON(): infer Converted }
+    ? Converted
+    : Value extends object
+      ? { [Key in keyof Value]: AsJson<Value[Key]> }
+      : Value;
+
+export interface EventOptions {
+  /** Counted from when the task first reaches the wait. Default: no timeout. */
+  readonly timeoutMs?: number | undefined;
+}
+
+export interface ChildCounts {
+  readonly total: number;
+  readonly completed: number;
+  readonly dead: number;
+  readonly cancelled: number;
+}
+
+export interface FinishedChildren extends ChildCounts {
+  /** Iterates over the children in submission order. Pages are fetched on demand. */
+  readonly results: () => AsyncIterable<TaskResult>;
+}
+
+/** The outcome of a child or a dependency. */
+export interface TaskResult extends Pick<AwaitedResult, "id" | "status" | "result"> {
+  readonly type: string;
+  readonly error: { readonly name: string; readonly message: string } | null;
+}
+
+/**
+ * Wraps each run of a handler. `next` resolves with the result, rejects with the handler's own error,
+ * or resolves with undefined if the task is suspended. Returning undefined keeps the handler's result.
+ */
+export type WorkerMiddleware = (
+  task: HandledTask,
+  context: HandlerContext,
+  next: () => Promise<unknown>,
+) => unknown;
 
 type UnendedStatus = "scheduled" | "pending" | "running" | "failed" | "unknown";
 
@@ -80,7 +156,7 @@ export interface AwaitedResult {
   readonly isLeftOut: boolean;
 }
 
-/** A task submitted by a handler. Do not wait for it in the handler; use `after` instead. */
+/** A task submitted by a handler. To wait for it, use `waitForChildren` or `after`. */
 export interface ChildTask {
   readonly id: string;
 }

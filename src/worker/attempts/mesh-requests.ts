@@ -1,10 +1,38 @@
 // What a running handler asks of the mesh, and what it is told: plain data, as it may cross threads and processes.
-import type { ChildOptions } from "../../contract/task-types/index.js";
-import { type AwaitedResult, type ChildTask, MeshRequestError } from "./handler.js";
-import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "./outcome.js";
+import type { StepKind } from "../../gen/mesh/v1/steps.js";
+import {
+  AttemptAborted,
+  type AwaitedResult,
+  type ChildCounts,
+  type ChildTask,
+  MeshRequestError,
+  NonRetryableError,
+  type TaskResult,
+} from "./handler.js";
+import type { NewStep, StepStore, StoredStep } from "./steps.js";
 import type { StopOrder } from "./stop-order.js";
 
-export type MeshRequest = ChildRequest | ResultsRequest;
+export type MeshRequest =
+  | ChildRequest
+  | ResultsRequest
+  | RelatedRequest
+  | { readonly kind: "childCounts" }
+  | { readonly kind: "steps" }
+  | { readonly kind: "record"; readonly step: NewStep };
+
+/** Requests one page of results. */
+export interface RelatedRequest {
+  readonly kind: "related";
+  readonly relation: "children" | "dependencies";
+  readonly cursor: string;
+}
+
+export interface RelatedPage {
+  readonly kind: "related";
+  readonly results: readonly (Omit<TaskResult, "result"> & { readonly resultJson: string })[];
+  /** Empty on the last page. */
+  readonly nextCursor: string;
+}
 
 export interface ChildRequest {
   readonly kind: "submit";
@@ -14,6 +42,8 @@ export interface ChildRequest {
   readonly optionsJson: string;
   /** Tells the task from others of its type that the handler submits, in every attempt alike. */
   readonly child: string;
+  /** An earlier run submitted the child, so only its ID is needed. */
+  readonly exists?: true;
 }
 
 /** Of the tasks that the handler's task has waited for. */
@@ -33,6 +63,10 @@ export type MeshAnswer =
       readonly id: string;
     }
   | { readonly kind: "results"; readonly results: readonly StoredResult[] }
+  | RelatedPage
+  | { readonly kind: "childCounts"; readonly counts: ChildCounts }
+  | { readonly kind: "steps"; readonly steps: readonly StoredStep[] }
+  | { readonly kind: "recorded" }
   | {
       readonly kind: "refused";
       /** As over HTTP: docs/reference/http-api.md. */
@@ -58,37 +92,81 @@ export const NOT_ASKED_ANY_MORE: MeshAnswer = {
 
 /** Handlers may change JSON for themselves. */
 const parse: (text: string) => unknown = JSON.parse;
-/** Requests of an attempt that are under way at a time: others wait in the handler's thread. */
-export const MAX_REQUESTS_UNDER_WAY = 64;
+/** Limits on an attempt's requests in flight. Further requests wait in the handler's thread, in call order. */
+const MAX_IN_FLIGHT = 256;
+const MAX_IN_FLIGHT_LENGTH = 8 * 1_048_576;
 
-export class MeshRequests {
+interface PendingRequest {
+  readonly request: MeshRequest;
+  readonly resolve: (answer: MeshAnswer) => void;
+  next?: PendingRequest | undefined;
+}
+
+export class MeshRequests implements StepStore {
   readonly #order: StopOrder;
   readonly #ask: (request: MeshRequest) => Promise<MeshAnswer>;
-  /** Tasks submitted so far by their type, those with a key left out. */
-  readonly #submitted = Object.create(null) as Record<string, number | undefined>;
-  /** The last request of each lane; none rejects. */
-  readonly #lanes: (Promise<void> | undefined)[] = [];
-  #count = 0;
+  readonly #isResumed: boolean;
+  readonly #inFlight = new Set<PendingRequest>();
+  #inFlightLength = 0;
+  /** The ends of the list of unsent requests. */
+  #first: PendingRequest | undefined;
+  #last: PendingRequest | undefined;
+  #stored: Promise<ReadonlyMap<string, StoredStep>> | undefined;
 
-  constructor(order: StopOrder, ask: (request: MeshRequest) => Promise<MeshAnswer>) {
+  constructor(
+    order: StopOrder,
+    ask: (request: MeshRequest) => Promise<MeshAnswer>,
+    isResumed: boolean,
+  ) {
     this.#order = order;
     this.#ask = ask;
+    this.#isResumed = isResumed;
+    order.signal.addEventListener("abort", () => this.#abandon(), { once: true });
   }
 
-  /** See `HandlerContext.submit`. */
-  async submit(type: string, data: unknown, options: ChildOptions = {}): Promise<ChildTask> {
-    // Null means omitted. It is dropped here because JSON also turns NaN and invalid dates into null.
-    const given = Object.entries(options).filter(([, value]) => value !== null);
-    const { key, ...others }: ChildOptions = Object.fromEntries(given);
-    if (typeof type !== "string") throw new TypeError("type must be a string");
-    if (key !== undefined && typeof key !== "string") throw new TypeError("key must be a string");
-    const child = key === undefined ? `#${this.#next(type)}` : `key ${key}`;
-    const { id } = await this.#request("submitted", {
-      ...{ kind: "submit", type, child },
-      dataJson: jsonText("data", data, DEFAULT_MAX_RESULT_BYTES),
-      optionsJson: jsonText("options", others, DEFAULT_MAX_RESULT_BYTES),
-    });
+  async submit(request: ChildRequest): Promise<ChildTask> {
+    const { id } = await this.#request("submitted", request);
     return { id };
+  }
+
+  async find(kind: StepKind, name: string): Promise<StoredStep | undefined> {
+    const stored = this.#isResumed ? await (this.#stored ??= this.#loadSteps()) : undefined;
+    this.#order.signal.throwIfAborted();
+    return stored?.get(`${kind} ${name}`);
+  }
+
+  async record(step: NewStep): Promise<void> {
+    try {
+      await this.#request("recorded", { kind: "record", step });
+    } catch (cause) {
+      if (!(cause instanceof MeshRequestError)) throw cause;
+      if (cause.code === "already_ended") throw new AttemptAborted("superseded");
+      if (cause.code !== "invalid_field" && cause.code !== "too_many_items") throw cause;
+      throw new NonRetryableError(`step "${step.name}" cannot be stored: ${cause.message}`, {
+        cause,
+      });
+    }
+  }
+
+  /** @throws MeshRequestError "not_upgraded" if the mesh would not understand a suspension */
+  async requireSteps(): Promise<void> {
+    if (!this.#isResumed) await this.#loadSteps();
+  }
+
+  async childCounts(): Promise<ChildCounts> {
+    return (await this.#request("childCounts", { kind: "childCounts" })).counts;
+  }
+
+  async *related(relation: RelatedRequest["relation"], limit: number): AsyncGenerator<TaskResult> {
+    let cursor = "";
+    for (let left = limit; left > 0;) {
+      const page = await this.#request("related", { kind: "related", relation, cursor });
+      for (const { resultJson, ...task } of page.results.slice(0, left)) {
+        yield { ...task, result: resultJson === "" ? null : parse(resultJson) };
+      }
+      cursor = page.nextCursor;
+      left = cursor === "" ? 0 : left - page.results.length;
+    }
   }
 
   /** See `HandlerContext.results`. */
@@ -100,40 +178,64 @@ export class MeshRequests {
     }));
   }
 
-  #next(type: string): number {
-    const number = (this.#submitted[type] ?? 0) + 1;
-    this.#submitted[type] = number;
-    return number;
+  async #loadSteps(): Promise<ReadonlyMap<string, StoredStep>> {
+    const { steps } = await this.#request("steps", { kind: "steps" });
+    return new Map(steps.map((step) => [`${step.kind} ${step.name}`, step]));
   }
 
   async #request<Kind extends MeshAnswer["kind"]>(
     kind: Kind,
     request: MeshRequest,
   ): Promise<Extract<MeshAnswer, { readonly kind: Kind }>> {
-    const lane = this.#count % MAX_REQUESTS_UNDER_WAY;
-    this.#count += 1;
-    const answered = this.#inTurn(this.#lanes[lane], request);
-    this.#lanes[lane] = settled(answered);
-    const answer = await answered;
+    const { signal } = this.#order;
+    signal.throwIfAborted();
+    const answer = await new Promise<MeshAnswer>((resolve) => {
+      const pending: PendingRequest = { request, resolve };
+      if (this.#last === undefined) this.#first = pending;
+      else this.#last.next = pending;
+      this.#last = pending;
+      this.#sendWaiting();
+    });
+    signal.throwIfAborted();
     if (answer.kind === "refused") throw new MeshRequestError(answer);
     if (isOf(kind, answer)) return answer;
     throw new Error(`a request for ${kind} was answered with ${answer.kind}`);
   }
 
-  /** @throws AttemptAborted once the attempt is to stop, whoever could answer */
-  async #inTurn(before: Promise<void> | undefined, request: MeshRequest): Promise<MeshAnswer> {
-    await before;
-    const { signal } = this.#order;
-    signal.throwIfAborted();
-    return new Promise((resolve, reject) => {
-      const stop = (): void => reject(signal.reason as Error);
-      signal.addEventListener("abort", stop, { once: true });
-      void this.#ask(request).then((answer) => {
-        signal.removeEventListener("abort", stop);
-        resolve(answer);
-      });
-    });
+  #sendWaiting(): void {
+    while (this.#inFlight.size < MAX_IN_FLIGHT && this.#inFlightLength < MAX_IN_FLIGHT_LENGTH) {
+      const pending = this.#shift();
+      if (pending === undefined) return;
+      void this.#send(pending);
+    }
   }
+
+  #shift(): PendingRequest | undefined {
+    const pending = this.#first;
+    this.#first = pending?.next;
+    if (this.#first === undefined) this.#last = undefined;
+    return pending;
+  }
+
+  async #send(pending: PendingRequest): Promise<void> {
+    const length = lengthOf(pending.request);
+    this.#inFlight.add(pending);
+    this.#inFlightLength += length;
+    pending.resolve(await this.#ask(pending.request));
+    this.#inFlight.delete(pending);
+    this.#inFlightLength -= length;
+    this.#sendWaiting();
+  }
+
+  #abandon(): void {
+    for (const pending of this.#inFlight) pending.resolve(NOT_ASKED_ANY_MORE);
+    while (this.#first !== undefined) this.#shift()?.resolve(NOT_ASKED_ANY_MORE);
+  }
+}
+
+function lengthOf(request: MeshRequest): number {
+  if (request.kind === "submit") return request.dataJson.length + request.optionsJson.length;
+  return request.kind === "record" ? request.step.value.length : 0;
 }
 
 function isOf<Kind extends MeshAnswer["kind"]>(
@@ -141,14 +243,6 @@ function isOf<Kind extends MeshAnswer["kind"]>(
   answer: MeshAnswer,
 ): answer is Extract<MeshAnswer, { readonly kind: Kind }> {
   return answer.kind === kind;
-}
-
-async function settled(request: Promise<unknown>): Promise<void> {
-  try {
-    await request;
-  } catch {
-    // Told to whoever made it.
-  }
 }
 
 // Requests of handlers that have gone to another thread or process and wait for their answers.

@@ -3,6 +3,7 @@
 import { types } from "node:util";
 import { jsonFaultOf, MAX_JSON_DEPTH } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import type { Suspension } from "../../gen/mesh/v1/steps.js";
 import type { TaskError } from "../../gen/mesh/v1/task.js";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
 
@@ -21,16 +22,19 @@ const CAUSED_BY = "\ncaused by: ";
 export type AttemptResult =
   | { readonly kind: "result"; readonly json: string }
   | { readonly kind: "failure"; readonly failure: TaskFailure }
+  | { readonly kind: "suspended"; readonly suspension: Suspension }
   /**
    * The handler was not run, or was ended by something else than its own doing: another node gets the task.
    * Lost: the handler may be what ended whatever ran it.
    */
   | { readonly kind: "given-back"; readonly reason: string; readonly lost: boolean };
 
+type ReturnedResult = Extract<AttemptResult, { readonly kind: "result" | "failure" }>;
+
 const NULL_RESULT = { kind: "result", json: "null" } as const;
 
 /** A handler's return value as JSON text; `undefined` is kept as null. */
-export function resultOf(value: unknown, maxResultBytes: number): AttemptResult {
+export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult {
   if ((value === undefined || value === null) && maxResultBytes >= NULL_RESULT.json.length) {
     return NULL_RESULT;
   }
@@ -50,7 +54,7 @@ export function resultOf(value: unknown, maxResultBytes: number): AttemptResult 
 }
 
 /** A result that came as JSON text. */
-export function resultOfJson(json: string, maxResultBytes: number): AttemptResult {
+export function resultOfJson(json: string, maxResultBytes: number): ReturnedResult {
   const sizeBytes = Buffer.byteLength(json);
   if (sizeBytes > maxResultBytes) {
     return unusable(
@@ -122,7 +126,7 @@ export function shortJsonOf(value: unknown): string | undefined {
   return isLongerThan(value, DEFAULT_MAX_RESULT_BYTES) ? undefined : jsonOf(value);
 }
 
-function unusable(message: string): AttemptResult {
+function unusable(message: string): ReturnedResult {
   return { kind: "failure", failure: failure("UnusableResult", message, false) };
 }
 

@@ -1,8 +1,9 @@
 // Runs a handler from its task's JSON to its outcome's, in whichever thread this is called.
 import { withHandlerFields } from "../../contract/resources/submission.js";
+import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
 import { AttemptContext, type AttemptListener } from "./attempt-context.js";
-import type { TaskHandler } from "./handler.js";
-import { type AttemptResult, failure, failureOf, resultOf } from "./outcome.js";
+import type { HandledTask, TaskHandler, WorkerMiddleware } from "./handler.js";
+import { type AttemptResult, describeThrown, failure, failureOf, resultOf } from "./outcome.js";
 import type { TaskAssignment } from "./attempt.js";
 import type { StopOrder } from "./stop-order.js";
 import { isLate, RETURNED } from "./start-limit.js";
@@ -20,6 +21,8 @@ export interface RunHandlerOptions {
   readonly nowMs: () => number;
   /** Default: the handler is called as it is. */
   readonly around?: AroundHandler | undefined;
+  /** Outermost first. */
+  readonly middleware?: readonly WorkerMiddleware[] | undefined;
 }
 
 /** Calls `run`, which is a handler with its task, and returns what it returns. */
@@ -33,7 +36,7 @@ const WORTHLESS: AttemptResult = { kind: "given-back", reason: "it was told to s
  * stop, only a result counts: see `StopOrder.voidsResult`.
  */
 export async function runHandler(options: RunHandlerOptions): Promise<AttemptResult> {
-  const { handler, assignment, order, maxResultBytes, around } = options;
+  const { assignment, order, maxResultBytes, around } = options;
   const { taskId, type, attempt } = assignment;
   const parsed = parseJson(assignment.dataJson);
   if (parsed.kind === "failure") return parsed;
@@ -42,13 +45,19 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   const attemptContext = new AttemptContext(options);
   try {
     const task = withHandlerFields(assignment, { id: taskId, type, data: parsed.value, attempt });
-    const { context } = attemptContext;
     const value = await (around === undefined
-      ? handler(task, context)
-      : around(assignment, () => handler(task, context)));
+      ? runChain(options, task, attemptContext, 0)
+      : around(assignment, () => runChain(options, task, attemptContext, 0)));
     // Serialising runs the user's toJSON and costs time: not for a result that nobody awaits.
     if (order.voidsResult) return WORTHLESS;
-    return resultOf(value, maxResultBytes);
+    const { suspension } = attemptContext;
+    if (suspension !== undefined) {
+      await attemptContext.checkSuspension(suspension);
+      return { kind: "suspended", suspension };
+    }
+    const result = resultOf(value, maxResultBytes);
+    if (result.kind === "result") warnOfJsonLoss(type, "result", value);
+    return result;
   } catch (error) {
     // Obeying the signal is not a failure of the task.
     if (order.voidsResult) return WORTHLESS;
@@ -56,6 +65,34 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   } finally {
     attemptContext.close();
   }
+}
+
+/** Runs the middleware from `index` on, and then the handler. */
+function runChain(
+  options: RunHandlerOptions,
+  task: HandledTask,
+  attempt: AttemptContext,
+  index: number,
+): Promise<unknown> {
+  const { handler } = options;
+  const middleware = options.middleware?.[index];
+  if (middleware === undefined) return attempt.run(() => handler(task, attempt.context));
+  return attempt.run(async () => {
+    let result: unknown;
+    const next = async (): Promise<unknown> =>
+      (result = await runChain(options, task, attempt, index + 1));
+    try {
+      const returned = await middleware(task, attempt.context, next);
+      return returned === undefined ? result : returned;
+    } catch (error) {
+      if (attempt.suspension === undefined) throw error;
+      // Middleware that expects a result must not turn every wait into a failure.
+      attempt.context.log.error(
+        `middleware failed after the task was suspended: ${describeThrown(error)}`,
+      );
+      return undefined;
+    }
+  });
 }
 
 function parseJson(

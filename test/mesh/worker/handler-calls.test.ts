@@ -18,6 +18,14 @@ const child = (more: Partial<ChildRequest> = {}): ChildRequest => ({
   ...more,
 });
 
+const NO_ACCESS: MeshAccess = {
+  submit: notCalled,
+  get: notCalled,
+  recordSteps: notCalled,
+  listSteps: notCalled,
+  listResults: notCalled,
+};
+
 /** A mesh that takes what comes, after refusing it with these. */
 function taking(...refusals: QueueError[]) {
   const taken: SubmitTaskRequest[] = [];
@@ -27,7 +35,7 @@ function taking(...refusals: QueueError[]) {
     if (refusal !== undefined) return Promise.reject(refusal);
     return Promise.resolve({ task: { ...NO_TASK, id: request.id }, created: true, index: 1 });
   };
-  return { taken, calls: new HandlerCalls({ submit, get: notCalled }) };
+  return { taken, calls: new HandlerCalls({ ...NO_ACCESS, submit }) };
 }
 
 describe("a child", () => {
@@ -129,7 +137,7 @@ test("results are given in the order of after, up to 4 MiB, and without those th
   const stored = new Map(["a", "b", "c"].map((id) => [id, { ...NO_TASK, id, result }]));
   const minIndexes: number[] = [];
   const calls = new HandlerCalls({
-    submit: notCalled,
+    ...NO_ACCESS,
     get: ({ id, minIndex }) => {
       minIndexes.push(minIndex);
       const task = stored.get(id);

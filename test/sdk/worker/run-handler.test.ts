@@ -40,3 +40,46 @@ describe("runHandler", () => {
     await expect(runHandler(() => 1n, null)).rejects.toThrow(/not JSON/);
   });
 });
+
+describe("runHandler with steps", () => {
+  test("replays stored steps, skips sleeps and delivers events and children", async () => {
+    let charges = 0;
+    const order: Handler = async (_, ctx) => {
+      const reserved = await ctx.step("reserve", () => "live");
+      const at: string = await ctx.step("charge", () => new Date((charges += 1)));
+      await ctx.sleep("cool-off", 86_400_000);
+      const late = await ctx.waitForEvent("late", { timeoutMs: 1 });
+      return {
+        reserved,
+        at,
+        late,
+        approval: await ctx.waitForEvent("approval"),
+        dead: (await ctx.waitForChildren()).dead,
+      };
+    };
+    const context = fakeContext({
+      steps: { reserve: "stored" },
+      events: { approval: true },
+      children: [{ status: "dead" }],
+    });
+    const expected = {
+      reserved: "stored",
+      at: "1970-01-01T00:00:00.001Z",
+      approval: true,
+      dead: 1,
+    };
+
+    expect(await runHandler(order, null, context)).toEqual(expected);
+    expect(await runHandler(order, null, context)).toEqual(expected);
+    expect(context.sleeps).toEqual({ "cool-off": 86_400_000 });
+  });
+
+  test("rejects on a snooze, and on a wait that would never end", async () => {
+    await expect(
+      runHandler((_, ctx) => ctx.step("call", () => ctx.snooze(5)), null),
+    ).rejects.toMatchObject({ name: "TaskSnoozed", snoozeMs: 5 });
+    await expect(runHandler((_, ctx) => ctx.waitForEvent("approval"), null)).rejects.toThrow(
+      "would wait forever",
+    );
+  });
+});

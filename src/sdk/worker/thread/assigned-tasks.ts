@@ -71,6 +71,7 @@ export class AssignedTasks {
         maxAttempts,
         deadlineAtMs,
         behindSlots,
+        resumed: task.resumed,
       };
       const running = { nodeId, fence, assignedAtMs: nowMs, assignment };
       const { data, timeoutMs, traceparent, tracestate, after } = task;

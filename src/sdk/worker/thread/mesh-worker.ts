@@ -332,6 +332,15 @@ class ChildSubmissions implements MeshAccess {
 
   submit: MeshAccess["submit"] = (request, signal) => this.#open().submit(request, signal);
 
+  recordSteps: MeshAccess["recordSteps"] = (request, signal) =>
+    this.#open().call("recordSteps", request, { signal });
+
+  listSteps: MeshAccess["listSteps"] = (request, signal) =>
+    this.#open().call("listTaskSteps", request, { signal });
+
+  listResults: MeshAccess["listResults"] = (request, signal) =>
+    this.#open().call("listTaskResults", request, { signal });
+
   /** Closes the connections. */
   stop(): void {
     this.#client?.stop();

@@ -1,0 +1,203 @@
+// Steps, waits and middleware within one run, against a scripted mesh.
+import { describe, expect, test, vi } from "vitest";
+import { StepKind, StepStatus } from "../../src/gen/mesh/v1/steps.js";
+import type { TaskHandler, WorkerMiddleware } from "../../src/worker/attempts/handler.js";
+import type { MeshAnswer, MeshRequest } from "../../src/worker/attempts/mesh-requests.js";
+import type { AttemptResult } from "../../src/worker/attempts/outcome.js";
+import { runHandler } from "../../src/worker/attempts/run-handler.js";
+import type { StoredStep } from "../../src/worker/attempts/steps.js";
+import { StopOrder } from "../../src/worker/attempts/stop-order.js";
+import { assignmentOf, turns } from "./support.js";
+
+class ScriptedTask {
+  readonly steps: StoredStep[] = [];
+  readonly sent: string[] = [];
+  readonly order = new StopOrder();
+  counts = { total: 0, completed: 0, dead: 0, cancelled: 0 };
+  errorCode: string | undefined;
+
+  run(handler: TaskHandler, ...middleware: WorkerMiddleware[]): Promise<AttemptResult> {
+    return runHandler({
+      handler,
+      middleware,
+      order: this.order,
+      maxResultBytes: 1_000,
+      nowMs: Date.now,
+      assignment: assignmentOf("job", { resumed: this.steps.length > 0 }),
+      listener: { progress: vi.fn(), line: vi.fn(), ask: (request) => this.#answer(request) },
+    });
+  }
+
+  async #answer(request: MeshRequest): Promise<MeshAnswer> {
+    await turns();
+    const code = this.errorCode;
+    if (code !== undefined)
+      return { kind: "refused", code, message: code, field: "", retryAfterMs: 0 };
+    if (request.kind === "record") {
+      const status = request.step.kind === StepKind.RUN ? StepStatus.COMPLETED : StepStatus.WAITING;
+      this.steps.push({ ...request.step, status });
+      return { kind: "recorded" };
+    }
+    if (request.kind === "submit") {
+      if (request.exists !== true) this.sent.push(request.child);
+      return { kind: "submitted", id: request.child };
+    }
+    if (request.kind === "childCounts") return { kind: "childCounts", counts: this.counts };
+    return { kind: "steps", steps: this.steps };
+  }
+}
+
+describe("a suspension", () => {
+  test("skips catch blocks, lets parallel steps commit and names every open wait", async () => {
+    const task = new ScriptedTask();
+    const refund = vi.fn();
+
+    const result = await task.run((_, ctx) =>
+      Promise.all([
+        ctx.sleep("nap", 5).catch(refund),
+        ctx.waitForEvent("approval"),
+        ctx.step("a", () => turns(20)).then(() => ctx.step("b", () => 1)),
+      ]),
+    );
+
+    expect(result).toEqual({
+      kind: "suspended",
+      suspension: { sleeps: ["nap"], events: ["approval"], children: false },
+    });
+    expect(task.steps.map(({ name }) => name)).toEqual(["nap", "approval", "a", "b"]);
+    expect(refund).not.toHaveBeenCalled();
+  });
+
+  test.each<[string, TaskHandler]>([
+    ["uncaught", (_, ctx) => ctx.snooze(7)],
+    [
+      "caught",
+      (_, ctx) =>
+        turns()
+          .then(() => ctx.snooze(7))
+          .catch(() => "done"),
+    ],
+    [
+      "followed by a step",
+      (_, ctx) =>
+        turns()
+          .then(() => ctx.snooze(7))
+          .catch(() => ctx.step("refund", () => 1)),
+    ],
+    ["in a nested step", (_, ctx) => ctx.step("a", () => ctx.step("b", () => ctx.snooze(7)))],
+    [
+      "caught in a step",
+      (_, ctx) =>
+        ctx.step("a", () =>
+          turns()
+            .then(() => ctx.snooze(7))
+            .catch(() => "fallback"),
+        ),
+    ],
+  ])("follows a snooze that is %s", async (_, handler) => {
+    const task = new ScriptedTask();
+
+    expect(await task.run(handler)).toMatchObject({ suspension: { snoozeMs: 7 } });
+    expect(task.steps).toEqual([]);
+  });
+
+  test("is not sent to an older mesh", async () => {
+    const task = new ScriptedTask();
+    task.errorCode = "not_upgraded";
+
+    expect(await task.run((_, ctx) => ctx.snooze(7))).toMatchObject({
+      failure: { retryAfterMs: 7 },
+    });
+  });
+
+  test.each<[string, TaskHandler]>([
+    ["sleep", (_, ctx) => ctx.sleep("nap", 1)],
+    ["snooze", (_, ctx) => ctx.snooze(1)],
+  ])("by %s lets middleware finish", async (_, handler) => {
+    const seen: boolean[] = [];
+    const middleware: WorkerMiddleware = async (_task, ctx, next) => {
+      await next();
+      await turns(10);
+      seen.push(ctx.isSuspended);
+      return "ignored";
+    };
+
+    expect(await new ScriptedTask().run(handler, middleware, middleware)).toMatchObject({
+      kind: "suspended",
+    });
+    expect(seen).toEqual([true, true]);
+  });
+
+  test("can come from middleware that turns an error into a snooze", async () => {
+    const result = await new ScriptedTask().run(
+      () => Promise.reject(new Error("429")),
+      (_, ctx, next) => next().catch(() => ctx.snooze(9)),
+    );
+
+    expect(result).toMatchObject({ suspension: { snoozeMs: 9 } });
+  });
+});
+
+test("a failed step lets its siblings commit", async () => {
+  const task = new ScriptedTask();
+
+  const result = await task.run((_, ctx) =>
+    Promise.all([
+      ctx.step("slow", () => turns(20)),
+      ctx.step("bad", () => Promise.reject(new Error("no"))),
+    ]),
+  );
+
+  expect(result).toMatchObject({ failure: { retryable: true, error: { message: "no" } } });
+  expect(task.steps).toMatchObject([{ name: "slow" }]);
+});
+
+test("an aborted attempt starts no further step", async () => {
+  const task = new ScriptedTask();
+  const charge = vi.fn();
+
+  await task.run((_, ctx) => {
+    task.order.give("cancelled");
+    return ctx.step("charge", charge);
+  });
+
+  expect(charge).not.toHaveBeenCalled();
+});
+
+test.each<[string, TaskHandler]>([
+  ["called twice", (_, ctx) => Promise.all([ctx.step("a", () => 1), ctx.step("a", () => 2)])],
+  ['inside step "a"', (_, ctx) => ctx.step("a", () => ctx.sleep("nap", 1))],
+  ["1 to 256 characters", (_, ctx) => ctx.step("", () => 1)],
+  ["number of milliseconds", (_, ctx) => ctx.sleep("nap", NaN)],
+  ["options must be", (_, ctx) => ctx.waitForEvent("e", { timeout: 1 } as object)],
+  ['step "a" cannot be stored', (_, ctx) => ctx.step("a", () => "x".repeat(2_000_000))],
+])("misuse fails without a retry: %s", async (message, handler) => {
+  const result = await new ScriptedTask().run(handler);
+
+  expect(result).toMatchObject({ failure: { retryable: false } });
+  expect(result).toHaveProperty("failure.error.message", expect.stringContaining(message));
+});
+
+test("a replay keeps the IDs of children, sends none again and sees retried children", async () => {
+  const task = new ScriptedTask();
+  const parent: TaskHandler = async (_, ctx) => {
+    await ctx.step("a", () => ctx.submit("child"));
+    const { id } = await ctx.submit("child");
+    return [id, (await ctx.waitForChildren()).dead];
+  };
+
+  task.counts = { total: 2, completed: 1, dead: 1, cancelled: 0 };
+  expect(await task.run(parent)).toMatchObject({ json: '["#1",1]' });
+  task.counts = { total: 2, completed: 2, dead: 0, cancelled: 0 };
+  expect(await task.run(parent)).toMatchObject({ json: '["#1",0]' });
+  expect(task.sent).toEqual(['step "a" #1', "#1"]);
+});
+
+test("children that are not awaited are all sent, in call order", async () => {
+  const task = new ScriptedTask();
+  const expected = Array.from({ length: 600 }, (_, index) => `#${index + 1}`);
+
+  await task.run((_, ctx) => expected.forEach(() => void ctx.submit("child")));
+
+  expect(task.sent).toEqual(expected);
+});
