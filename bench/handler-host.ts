@@ -101,6 +101,7 @@ class Bench {
       type,
       dataJson: DATA,
       attempt: 1,
+      maxAttempts: 1,
       timeoutMs: 0,
       queue: "default",
       priority: 5,

@@ -242,3 +242,26 @@ test.each([
     `the worker's thread could not start: ${reason}`,
   );
 });
+
+test("taskmesh-sdk/testing runs a task, and its mesh exits with the test process", async () => {
+  const command = [process.execPath, path.join(packageRoot, "src/bootstrap/taskmesh.mjs")];
+  const source = `
+    import { startTestMesh } from "taskmesh-sdk/testing";
+    const mesh = await startTestMesh({ command: ${JSON.stringify(command)} });
+    await mesh.startWorker({ handlers: { double: ({ data }, ctx) => ctx.step("a", () => data * 2) } });
+    const client = await mesh.connect({ timeoutMs: 60000 });
+    console.log(await (await client.submit("double", 21)).result() + " " + mesh.gateway);
+    process.exit();`;
+
+  const [result, gateway] = (await run(process.execPath, [write("testing.mjs", source)])).split(
+    " ",
+  );
+
+  expect(result).toBe("42");
+  await waitFor("the gateway has exited", () =>
+    fetch(`${gateway}/health`).then(
+      () => false,
+      () => true,
+    ),
+  );
+});

@@ -1,4 +1,5 @@
 import { describe, expect, test } from "vitest";
+import { fakeContext } from "../../src/sdk/worker/fake-context.js";
 
 import { BUILTIN_TYPES } from "../../src/worker/attempts/builtin-handlers.js";
 import {
@@ -24,7 +25,7 @@ async function runBuiltin(
   };
   const results = (): Promise<[]> => Promise.resolve([]);
   const own = { signal, fence: 7, attempt, progress, log: silentLog, retryAfter, submit, results };
-  return await handler(task, own);
+  return await handler(task, { ...fakeContext(), ...own });
 }
 
 describe("built-in handlers", () => {
