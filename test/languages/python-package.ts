@@ -3,14 +3,19 @@
 import { cpSync, existsSync, rmSync } from "node:fs";
 import path from "node:path";
 import { beforeAll, expect, onTestFinished, type TestContext } from "vitest";
-import { packageRoot } from "../cli/built-cli.js";
+import { cliEntry, packageRoot } from "../cli/built-cli.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { runProgram } from "../support/run-program.js";
 import { TestTokens } from "../support/tokens.js";
 
 const INSTALL_MS = 300_000;
 export const RUN_MS = 600_000;
-export const SLOW_TESTS = ["tests/test_hosts.py", "tests/test_pool.py", "tests/test_prefetch.py"];
+export const SLOW_TESTS = [
+  "tests/test_hosts.py",
+  "tests/test_pool.py",
+  "tests/test_prefetch.py",
+  "tests/test_workflows.py",
+];
 /** What the build and the Python tests read. */
 const SOURCES = ["clients/python", "proto", "docs/examples", "docs/guide", "LICENSE"];
 
@@ -46,7 +51,7 @@ export class PythonPackage {
     onTestFinished(() => mesh.close(), 60_000);
     const [, ...grpcPorts] = mesh.ports;
     await this.run(
-      ["pytest", "--quiet", ...args],
+      ["pytest", "--quiet", "-o", `taskmesh_command="${process.execPath}" "${cliEntry}"`, ...args],
       [
         `TASKMESH_NODES=${grpcPorts.map((port) => `127.0.0.1:${port}`).join()}`,
         `TASKMESH_URL=${mesh.http.url}`,

@@ -1,7 +1,7 @@
 """The mesh that the tests speak to, and workers in processes of their own.
 
 `npm run test:all -- test/languages` starts both for them. By hand, beside `TASKMESH_CHAOS_ENABLED=true npm start`:
-`pytest clients/python`.
+`pytest` in clients/python.
 """
 
 import json
@@ -15,6 +15,8 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 
 import pytest
+
+pytest_plugins = ["taskmesh.testing"]
 
 T = TypeVar("T")
 

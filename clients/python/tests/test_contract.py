@@ -72,9 +72,10 @@ def test_task_info_reads_every_field() -> None:
 
 
 def test_every_submission_field_has_an_option() -> None:
-    sent = {ON_THE_WIRE.get(name, (name,))[0] for name in Options.__annotations__}
+    assert set(ON_THE_WIRE) == set(Options.__annotations__) - {"key", "child"}
+    sent = {field for field, _, _ in ON_THE_WIRE.values()}
     on_the_wire = set(SubmitTaskRequest.DESCRIPTOR.fields_by_name)
-    assert sent == on_the_wire - {"id", "type", "data", "parent"}
+    assert sent == on_the_wire - {"id", "type", "data", "parent", "detached"}
 
 
 def test_imports_form_no_cycle() -> None:

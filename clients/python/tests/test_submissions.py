@@ -13,8 +13,8 @@ from taskmesh.submissions import ITEMS_OF_A_CALL, Submissions
 class SlowFirstCall(Submissions):
     """Later calls overtake the first one if they are in flight together."""
 
-    def __init__(self, supports_keys: bool) -> None:
-        super().__init__(AsyncMock(supports_keys=AsyncMock(return_value=supports_keys)))
+    def __init__(self, is_upgraded: bool) -> None:
+        super().__init__(AsyncMock(is_upgraded=AsyncMock(return_value=is_upgraded)))
         self.arrived: list[int] = []
 
     async def _send(
@@ -31,7 +31,7 @@ class SlowFirstCall(Submissions):
 
 
 def test_the_tasks_of_a_key_arrive_in_order() -> None:
-    submissions, count = SlowFirstCall(supports_keys=True), 3 * ITEMS_OF_A_CALL
+    submissions, count = SlowFirstCall(is_upgraded=True), 3 * ITEMS_OF_A_CALL
 
     asyncio.run(submissions.submit_keys(["a"] * count))
 
@@ -39,7 +39,7 @@ def test_the_tasks_of_a_key_arrive_in_order() -> None:
 
 
 def test_an_older_mesh_receives_only_tasks_without_a_key() -> None:
-    submissions = SlowFirstCall(supports_keys=False)
+    submissions = SlowFirstCall(is_upgraded=False)
 
     error, _ = asyncio.run(submissions.submit_keys(["a", None]))
 

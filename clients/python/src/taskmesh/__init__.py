@@ -11,19 +11,25 @@ from .errors import (
     TimedOutError,
     UnavailableError,
 )
+from .family import Children, TaskResult
 from .handle import Handle
 from .listing import Listing
+from .options import Submission
 from .queues import PerKey, Queue, Rate
 from .schedules import Schedule
-from .task_info import AttemptInfo, Backoff, TaskInfo
+from .task_info import AttemptInfo, Backoff, ChildCounts, StepInfo, SuspensionInfo, TaskInfo
 from .tls import Tls
+from .watch import EndedAttempt, TaskChange, Watch
 from .worker import Worker
 
 __all__ = [
     "App",
     "AttemptInfo",
     "Backoff",
+    "ChildCounts",
+    "Children",
     "CurrentTask",
+    "EndedAttempt",
     "Handle",
     "Listing",
     "NonRetryableError",
@@ -33,13 +39,19 @@ __all__ = [
     "RefusedError",
     "RetryAfterError",
     "Schedule",
+    "StepInfo",
+    "Submission",
+    "SuspensionInfo",
     "Task",
+    "TaskChange",
     "TaskFailedError",
     "TaskInfo",
+    "TaskResult",
     "TaskmeshError",
     "TimedOutError",
     "Tls",
     "UnavailableError",
+    "Watch",
     "Worker",
     "current_task",
 ]

@@ -2,29 +2,41 @@
 
 from __future__ import annotations
 
+import builtins
 import functools
 import inspect
 import os
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from datetime import datetime
+from itertools import islice
 from pathlib import Path
-from typing import Any, Generic, ParamSpec, TypeVar, Unpack, cast, overload
+from typing import Any, Generic, Literal, ParamSpec, TypeVar, Unpack, cast, overload
 
 from .channel import Channels
 from .connection import Connection
-from .errors import NonRetryableError
+from .current_task import CurrentTask
+from .errors import NonRetryableError, converting, invalid
 from .forks import PerProcess
-from .gen.task_service_pb2 import SubmitTaskRequest
+from .gen.task_service_pb2 import WatchTasksRequest
 from .handle import Handle
-from .listing import Listing, tasks_like
-from .options import Options, submission_of
+from .listing import Listing
+from .middleware import Chain
+from .options import UNKNOWN_OPTION, Key, Options, Submission, each, warn_caller
 from .queues import Queues
 from .schedules import Schedules
-from .task_info import Status, TaskInfo
+from .search import tasks_like
+from .submitting import GROUP_SIZE, Group, Outgoing, SubmissionOutcome
+from .task_info import Duration, Status, TaskInfo, seconds_of
 from .tls import Tls
+from .values import MismatchError, annotation_of, restore
+from .watch import Watch
 
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
+WorkerMiddleware = Callable[[CurrentTask], Iterator[None]]
+ClientMiddleware = Callable[[Submission], Iterator[None]]
 
 
 def nodes_from_environment() -> list[str]:
@@ -53,17 +65,23 @@ class App:
         *,
         token: str | None = None,
         insecure: bool = False,
-        timeout: float = 10.0,
+        timeout: Duration = 10.0,
         tls: Tls | str | Path | None = None,
     ) -> None:
         if not nodes:
             nodes = nodes_from_environment()
+        if isinstance(nodes, str) and not nodes.startswith(("ipv4:", "ipv6:", "unix")):
+            nodes = nodes.replace(",", " ").split()
         self.nodes = (nodes,) if isinstance(nodes, str) else tuple(nodes)
         token = token or os.environ.get("TASKMESH_TOKEN") or None
         self.channels = Channels(None if tls is None else Tls.of(tls), token, insecure)
-        self.timeout = timeout
+        self.timeout = seconds_of(timeout)
         self.tasks: dict[str, Task[..., Any]] = {}
-        self._connection = PerProcess(lambda: Connection(self.nodes, self.channels, self.timeout))
+        self._worker_chain: Chain[CurrentTask] = Chain()
+        self._client_chain: Chain[Submission] = Chain()
+        self._connection = PerProcess(self._connect)
+        self._test_nodes: tuple[str, ...] = ()
+        self._test_connections: dict[tuple[str, ...], PerProcess[Connection]] = {}
 
     @overload
     def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
@@ -78,6 +96,10 @@ class App:
 
         :param name: the task type; defaults to the function's name
         """
+        if isinstance(function, str):
+            raise TypeError(f"pass the name as a keyword: @app.task(name={function!r})")
+        for option in options.keys() - Options.__annotations__.keys():
+            warn_caller(f"{option} {UNKNOWN_OPTION}")
 
         def declare(function: Callable[P, R]) -> Task[P, R]:
             task = Task(self, name or function.__name__, function, cast(Options, options))
@@ -87,19 +109,51 @@ class App:
 
         return declare if function is None else declare(function)
 
+    def worker_middleware(self, middleware: WorkerMiddleware) -> WorkerMiddleware:
+        """Registers a generator that wraps every handler. The handler runs at its `yield`, which
+        raises the handler's exception. Middleware can replace the exception, but not suppress it.
+        """
+        self._worker_chain.add(middleware)
+        return middleware
+
+    def client_middleware(self, middleware: ClientMiddleware) -> ClientMiddleware:
+        """Registers a generator that wraps every submission, and may edit it before `yield`."""
+        self._client_chain.add(middleware)
+        return middleware
+
     def submit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
-        """Submits a task that is declared elsewhere, in any language.
+        """Submits a task that is declared elsewhere, in any language. In a handler, the task is a
+        child, which a retry does not submit again.
 
         :param data: a JSON value. A Python handler receives an object as keyword arguments
         """
-        return self.connection.run(self._submit(submission_of(name, data, options)))
+        with self._outgoing(Submission(name, data, options)) as task:
+            return self.connection.run(task.send())
 
     async def asubmit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
-        return await self.connection.arun(self._submit(submission_of(name, data, options)))
+        with self._outgoing(Submission(name, data, options)) as task:
+            return await self.connection.arun(task.send())
+
+    def submit_many(self, tasks: Iterable[Submission]) -> builtins.list[SubmissionOutcome]:
+        """Submits tasks in batches. Returns a Handle or a TaskmeshError for each, in order."""
+        outcomes: list[SubmissionOutcome] = []
+        for group in self._groups(tasks):
+            with group:
+                outcomes += self.connection.background.run(group.send())
+        return outcomes
+
+    async def asubmit_many(self, tasks: Iterable[Submission]) -> builtins.list[SubmissionOutcome]:
+        outcomes: list[SubmissionOutcome] = []
+        for group in self._groups(tasks):
+            with group:
+                outcomes += await self.connection.background.arun(group.send())
+        return outcomes
 
     def handle(self, id: str) -> Handle[Any]:
         """Returns a handle for an existing task."""
-        return Handle(self.connection, id)
+        if not isinstance(id, str):
+            raise invalid("id", f"must be a task ID as a string, not {id!r}")
+        return Handle(self.connection, id, result_types=self._result_type)
 
     def list(
         self,
@@ -108,13 +162,54 @@ class App:
         type: str | Sequence[str] = (),
         queue: str | Sequence[str] = (),
         text: str = "",
-        concurrency_key: str | None = None,
+        concurrency_key: Key | None = None,
+        parent: str | None = None,
+        worker: str | Sequence[str] = (),
+        error: str = "",
+        since: datetime | None = None,
+        until: datetime | None = None,
+        order: Literal["newest", "oldest"] = "newest",
     ) -> Listing[TaskInfo]:
-        """Lists tasks that match every filter, newest first. Supports `for` and `async for`.
+        """Lists tasks that match every filter. Supports `for` and `async for`.
 
         :param text: a task ID, a key, or text to find in data, metadata and errors
+        :param parent: the ID of the task that submitted them
+        :param error: text to find in the error
+        :param since: the earliest submission time; `until` is exclusive
         """
-        return tasks_like(self.connection, status, type, queue, text, concurrency_key)
+        return tasks_like(
+            self.connection,
+            order,
+            status=status,
+            type=type,
+            queue=queue,
+            text=text,
+            concurrency_key=concurrency_key,
+            parent=parent,
+            worker=worker,
+            error=error,
+            since=since,
+            until=until,
+        )
+
+    def watch(
+        self,
+        *,
+        ids: Sequence[str] = (),
+        type: str = "",
+        queue: str = "",
+        last_event_id: str | None = None,
+    ) -> Watch:
+        """Streams task changes, once each and in order. Supports `for` and `async for`.
+
+        :param last_event_id: resume after the change with this `event_id`; default: start now
+        """
+        request = WatchTasksRequest()
+        filters: dict[str, Any] = {"ids": each(ids), "type": type, "queue": queue}
+        for name, value in filters.items():
+            with converting(name, value, "a list of task IDs" if name == "ids" else "a string"):
+                request.MergeFrom(WatchTasksRequest(**{name: value}))
+        return Watch(self.connection, request, last_event_id)
 
     @property
     def queues(self) -> Queues:
@@ -124,11 +219,36 @@ class App:
     def schedules(self) -> Schedules:
         return Schedules(self.connection)
 
-    async def _submit(self, task: SubmitTaskRequest) -> Handle[Any]:
-        answer = await self.connection.submit(task)
-        # Where it was sent again, the mesh had it from the time before.
-        created = answer.created or answer.task.id == task.id
-        return Handle(self.connection, answer.task.id, created, answer.index)
+    def _outgoing(self, task: Submission) -> Outgoing:
+        if not isinstance(task, Submission):
+            raise invalid("tasks", "must hold Submissions, such as email.submission(to=...)")
+        return Outgoing(self.connection, self._client_chain, self._result_type, task)
+
+    def _groups(self, tasks: Iterable[Submission]) -> Iterator[Group]:
+        outgoing = map(self._outgoing, tasks)
+        while group := list(islice(outgoing, GROUP_SIZE)):
+            yield Group(group, self.timeout)
+
+    def _result_type(self, name: str) -> Any:
+        task = self.tasks.get(name)
+        return Any if task is None else task._annotation("return")
+
+    @contextmanager
+    def _redirected(self, nodes: Sequence[str]) -> Iterator[None]:
+        """Connects to a test mesh, which has no TLS or tokens, for the duration of the block."""
+        saved = self.nodes, self.channels, self._connection, self._test_nodes
+        self.nodes = self._test_nodes = tuple(nodes)
+        self.channels = Channels()
+        if self.nodes not in self._test_connections:
+            self._test_connections[self.nodes] = PerProcess(self._connect)
+        self._connection = self._test_connections[self.nodes]
+        try:
+            yield
+        finally:
+            self.nodes, self.channels, self._connection, self._test_nodes = saved
+
+    def _connect(self) -> Connection:
+        return Connection(self.nodes, self.channels, self.timeout)
 
     @property
     def connection(self) -> Connection:
@@ -147,6 +267,8 @@ class Task(Generic[P, R]):
         self.options = options
         self.is_async = inspect.iscoroutinefunction(function)
         self._signature = inspect.signature(function)
+        # Resolved on first use, because they may name classes that are defined later.
+        self._annotation = functools.cache(functools.partial(annotation_of, function))
         for parameter in self._signature.parameters.values():
             if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL):
                 raise TypeError(
@@ -167,8 +289,7 @@ class Task(Generic[P, R]):
     @overload
     def submit(self, *args: P.args, **kwargs: P.kwargs) -> Handle[R]: ...
     def submit(self, *args: Any, **kwargs: Any) -> Handle[Any]:
-        """Submits the task with JSON-serializable arguments. Returns once a majority of the nodes
-        have synced it to disk.
+        """Submits the task. Returns once a majority of the nodes have synced it to disk.
 
         :raises TypeError: if the arguments do not match the function's signature
         """
@@ -183,18 +304,29 @@ class Task(Generic[P, R]):
     async def asubmit(self, *args: Any, **kwargs: Any) -> Handle[Any]:
         return await self.app.asubmit(self.name, self._data_of(args, kwargs), **self.options)
 
+    def submission(self, *args: P.args, **kwargs: P.kwargs) -> Submission:
+        """Describes a call for `App.submit_many`."""
+        return Submission(self.name, self._data_of(args, kwargs), self.options.copy())
+
     def bind(self, data: Any) -> functools.partial[R]:
-        """Binds a task's data to the function's parameters.
+        """Binds a task's data to the function's parameters, restoring their annotated types.
 
         :raises NonRetryableError: if the data does not match the signature
         """
         args = () if data is None or isinstance(data, dict) else (data,)
         kwargs = data if isinstance(data, dict) else {}
         try:
-            self._signature.bind(*args, **kwargs)
-        except TypeError as error:
+            bound = self._signature.bind(*args, **kwargs)
+            restored: dict[str, Any] = {}
+            for name, value in bound.arguments.items():
+                is_rest = self._signature.parameters[name].kind is inspect.Parameter.VAR_KEYWORD
+                for key, item in value.items() if is_rest else [(name, value)]:
+                    restored[key] = restore(item, self._annotation(name), key)
+        except (TypeError, MismatchError) as error:
             raise NonRetryableError(f"the task's data does not fit {self.name}: {error}") from None
-        return functools.partial(self.function, *args, **kwargs)
+        if args:
+            return functools.partial(self.function, *restored.values())
+        return functools.partial(self.function, **restored)
 
     def _data_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         self._signature.bind(*args, **kwargs)

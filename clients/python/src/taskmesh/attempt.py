@@ -3,28 +3,35 @@
 from __future__ import annotations
 
 import asyncio
-import json
+import logging
 import math
 import threading
 import time
 import traceback
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from .app import Task
-from .current_task import CurrentTask, ObservedTask, plain, running
+from .current_task import CurrentTask, Link, ObservedTask, plain, running
 from .errors import NonRetryableError, RetryAfterError
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_pb2 import TaskError
 from .gen.worker_service_pb2 import TaskFailure, TaskReport
 from .lease import Lease
-from .options import json_of
+from .run import Run
+from .task_info import time_of
+from .values import json_of
 
+logger = logging.getLogger(__package__)
+
+#: How often a suspended handler is checked for steps in flight.
+DRAIN_SECONDS = 0.005
 MOST_RESULT_BYTES = 1_048_576
 #: A day, in seconds: the mesh waits no longer between two attempts.
 LONGEST_RETRY = 86_400
 
-#: One field of a TaskReport: `result`, `failure` or `handed_back`.
+#: One field of a TaskReport: `result`, `failure`, `suspended` or `handed_back`.
 Outcome = dict[str, Any]
 #: The server matches this exact text.
 LEASE_EXPIRED = "the lease had run out"
@@ -33,7 +40,7 @@ UNSTARTED = "unstarted"
 
 
 class UnusableResult(NonRetryableError):
-    """What the handler has returned cannot be kept: another attempt would return the same."""
+    """The handler's result cannot be stored, and another attempt would not change that."""
 
 
 class Attempt:
@@ -67,7 +74,7 @@ class Attempt:
         self._began = self._finished = 0.0
 
     def __str__(self) -> str:
-        return f"{self.assigned.type} {self.assigned.task_id}, attempt {self.assigned.attempt}"
+        return describe(self.assigned)
 
     @property
     def is_running(self) -> bool:
@@ -124,7 +131,7 @@ class Attempt:
             interrupt()
 
     def end(self, **outcome: Any) -> TaskReport:
-        """:param outcome: `result`, `failure` or `handed_back`"""
+        """:param outcome: `result`, `failure`, `suspended` or `handed_back`"""
         # As far apart as it took, also where the clock was set meanwhile.
         took_ms = round(self.elapsed_seconds * 1000)
         was_run = self._started_at_ms != 0
@@ -148,30 +155,92 @@ def current_of(assigned: TaskToRun) -> ObservedTask:
         traceparent=assigned.traceparent,
         tracestate=assigned.tracestate,
         concurrency_key=assigned.concurrency_key or None,
+        max_attempts=assigned.max_attempts,
+        priority=assigned.priority,
+        metadata=dict(assigned.metadata),
+        after=tuple(assigned.after),
+        deadline_at=time_of(assigned.deadline_at_ms) if assigned.deadline_at_ms else None,
     )
 
 
-async def run_coroutine(task: Task[..., Any], assigned: TaskToRun, current: CurrentTask) -> Outcome:
+def describe(assigned: TaskToRun) -> str:
+    return f"{assigned.type} {assigned.task_id}, attempt {assigned.attempt}"
+
+
+async def run_coroutine(
+    task: Task[..., Any], assigned: TaskToRun, current: ObservedTask
+) -> Outcome:
+    run = start_run(task, assigned, current)
+    run.owner = asyncio.current_task()
     try:
-        with running(current):
-            return {"result": result_of(await task.bind(json.loads(assigned.data or "null"))())}
+        with running(current), task.app._worker_chain.around(current), run:
+            outcome: Outcome = {"result": result_of(await task.bind(current.data)())}
     except (KeyboardInterrupt, GeneratorExit):
         raise
     except BaseException as error:
-        return outcome_of(error)
+        outcome = outcome_of_run(run, current, error)
+    while run.has_steps_in_flight:
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(DRAIN_SECONDS)
+    run.close()
+    return outcome
 
 
-def run_function(task: Task[..., Any], assigned: TaskToRun, current: CurrentTask) -> Outcome:
+def run_function(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) -> Outcome:
+    run = start_run(task, assigned, current)
     try:
-        with running(current):
-            return {"result": result_of(task.bind(json.loads(assigned.data or "null"))())}
+        with running(current), task.app._worker_chain.around(current), run:
+            outcome: Outcome = {"result": result_of(task.bind(current.data)())}
     except BaseException as error:
-        return outcome_of(error)
+        outcome = outcome_of_run(run, current, error)
+    while run.has_steps_in_flight:
+        time.sleep(DRAIN_SECONDS)
+    run.close()
+    return outcome
+
+
+def start_run(task: Task[..., Any], assigned: TaskToRun, current: CurrentTask) -> Run:
+    run = Run(task.app.connection, assigned, lambda: current.is_cancelled)
+    current._link = Link(run, task.app._result_type)
+    return run
+
+
+def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Outcome:
+    if run.suspension is not None:
+        return {"suspended": run.suspension}
+    if run.is_superseded:
+        return {"handed_back": LEASE_EXPIRED}
+    outcome = outcome_of(error)
+    if not current.saw_cancellation:
+        log_failure(run.assigned, outcome["failure"], error)
+    return outcome
+
+
+def log_failure(assigned: TaskToRun, failed: TaskFailure, error: BaseException | None) -> None:
+    """Error trackers report the level ERROR, so it is reserved for tasks that become dead."""
+    is_final = not failed.retryable or assigned.attempt >= assigned.max_attempts
+    # A broken log handler must not prevent the report.
+    with suppress(Exception):
+        logger.log(
+            logging.ERROR if is_final else logging.WARNING,
+            "%s failed: %s: %s",
+            describe(assigned),
+            failed.error.name,
+            failed.error.message,
+            exc_info=error,
+            extra={"task_id": assigned.task_id, "task_type": assigned.type},
+        )
+
+
+def failed_outside_handler(assigned: TaskToRun, name: str, message: str, **more: Any) -> Outcome:
+    failed = failure(name, message, **more)
+    log_failure(assigned, failed, None)
+    return {"failure": failed}
 
 
 def result_of(value: Any) -> str:
     try:
-        text = json_of(value)
+        text = json_of(value, "result")
         size = len(text.encode())
     except (TypeError, ValueError, RecursionError) as error:
         raise UnusableResult(f"the handler's result is not JSON-serializable: {error}") from None

@@ -22,8 +22,8 @@ from grpclib.protocol import H2Protocol
 from h2.exceptions import H2Error
 
 from .dial import host_and_port, open_socket
+from .errors import invalid
 from .gen.task_service_pb2 import Problem
-from .options import invalid
 from .tls import Tls
 
 #: Detects a frozen or unreachable node during a long call.
@@ -36,6 +36,8 @@ PINGS = Configuration(
 CONNECT_SECONDS = 10.0
 #: A frozen node never confirms the shutdown, and calls on its connection wait for that.
 TLS_SHUTDOWN_SECONDS = 0.1
+
+CARDINALITIES = {(one.client_streaming, one.server_streaming): one for one in Cardinality}
 
 Stream = client.Stream[Any, Any]
 
@@ -91,7 +93,7 @@ class Channel(client.Channel):
         """:raises RpcError: unless the call ends with status OK"""
         stream: Stream = self.request(
             f"/{method.containing_service.full_name}/{method.name}",
-            Cardinality.STREAM_STREAM if method.client_streaming else Cardinality.UNARY_UNARY,
+            CARDINALITIES[method.client_streaming, method.server_streaming],
             GetMessageClass(method.input_type),
             GetMessageClass(method.output_type),
             timeout=timeout,
@@ -119,6 +121,19 @@ class Channel(client.Channel):
             return response
 
         return await isolated(exchange())
+
+    async def follow(
+        self, method: Any, request: Any, receive: Callable[[Any], Coroutine[Any, Any, None]]
+    ) -> None:
+        """Reads a server stream until the node ends it, no faster than `receive` returns."""
+
+        async def exchange() -> None:
+            async with self._call(method) as stream:
+                await stream.send_message(request, end=True)
+                async for message in stream:
+                    await receive(message)
+
+        await isolated(exchange())
 
     async def duplex(
         self, method: Any, outbox: asyncio.Queue[Any], receive: Callable[[Any], None]

@@ -30,7 +30,7 @@ def main() -> None:
         worker = Worker(
             find_app(options.app),
             concurrency=options.concurrency,
-            queues=options.queues.split(",") if options.queues else (),
+            queues=(options.queues or "").replace(",", " ").split(),
             name=options.name,
             stop_grace=options.stop_grace,
             lease=options.lease,

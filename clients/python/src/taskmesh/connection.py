@@ -10,8 +10,10 @@ from .background import BackgroundLoop
 from .channel import Channels
 from .errors import TimedOutError
 from .forks import PerProcess
+from .gen.steps_pb2 import StepWrite
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from .mesh import Mesh, Method, keys_not_supported
+from .mesh import Mesh, Method, not_upgraded
+from .step_writer import StepWriter
 from .submissions import Submissions
 
 T = TypeVar("T")
@@ -25,6 +27,8 @@ class Connection:
         #: Time in which new tries are begun: the last one is left time to say why nobody answers.
         self.retry_for = timeout - min(2.0, timeout / 2)
         self._submissions = PerProcess(lambda: Submissions(self.mesh))
+        self._steps = PerProcess(lambda: StepWriter(self.mesh, self.retry_for))
+        self.seeds = frozenset(seeds)
 
     @property
     def mesh(self) -> Mesh:
@@ -38,23 +42,29 @@ class Connection:
     async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
         return await self._submissions.get().submit(task, self.retry_for)
 
-    async def require_keys(self, field: str) -> None:
-        if not await self.mesh.supports_keys(self.retry_for):
-            raise keys_not_supported(field)
+    async def record_step(self, step: StepWrite) -> None:
+        await self._steps.get().record(step)
+
+    async def is_upgraded(self) -> bool:
+        return await self.mesh.is_upgraded(self.retry_for)
+
+    async def require_version(self, field: str) -> None:
+        if not await self.is_upgraded():
+            raise not_upgraded(field)
 
     async def read(self, method: Method, request: Any) -> Any:
         return await self.mesh.call(method, lambda _: request, retry_for=self.retry_for)
 
     async def change(self, method: Method, request: Any) -> Any:
-        """Done once, however often it is sent: `request` has a field `operation`."""
+        """Applies a request with an `operation` field once, even if it is resent."""
         return await self.mesh.change(method, request, retry_for=self.retry_for)
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Blocks until it is done. :raises TimedOutError:"""
+        """Blocks until the work finishes, or raises TimedOutError."""
         return self.background.run(within(self.timeout, work))
 
     async def arun(self, work: Coroutine[Any, Any, T]) -> T:
-        """Cancelled, it gives the work up. :raises TimedOutError:"""
+        """Like `run`. Cancelling the caller cancels the work."""
         return await self.background.arun(within(self.timeout, work))
 
 

@@ -4,21 +4,50 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from datetime import datetime
+from functools import partial
+from typing import Any, NoReturn, ParamSpec, TypeVar, cast, overload
 
+from .connection import Connection
+from .family import Children, Family, ResultTypes, TaskResult
+from .gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_OUT, Step, Suspension
 from .gen.task_log_pb2 import TaskLogLine
+from .listing import Listing
+from .run import Run
+from .steps import Steps, awaited, step_json, step_result, stored_value, wait_ms
+from .task_info import Duration
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 #: Lines that wait to be sent; the mesh takes no more at once. The oldest are dropped.
 MOST_LINES = 1_000
 MOST_CHARACTERS = 4_096
 
 
+class Link:
+    """Connects a task's context to the mesh."""
+
+    def __init__(self, run: Run, result_types: ResultTypes) -> None:
+        self.run = run
+        self.steps = Steps(run)
+        self.family = Family(run, self.steps, result_types)
+
+
 @dataclass
 class CurrentTask:
+    """The running task. Each blocking method has an asyncio variant with the prefix `a`.
+
+    Waiting suspends the task, which frees its slot and uses no attempt. The handler then runs
+    again from the top, and recorded steps and waits return immediately.
+    """
+
     id: str = ""
     name: str = ""
     queue: str = "default"
@@ -35,10 +64,130 @@ class CurrentTask:
     #: W3C tracestate that accompanies `traceparent`.
     tracestate: str = ""
     concurrency_key: str | None = None
+    max_attempts: int = 1
+    priority: int = 5
+    metadata: Mapping[str, str] = field(default_factory=dict)
+    #: IDs of the task's dependencies.
+    after: tuple[str, ...] = ()
+    deadline_at: datetime | None = None
+
+    def __post_init__(self) -> None:
+        self._link: Link | None = None
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**vars(self), "_link": None}
+
+    @property
+    def data(self) -> Any:
+        """The task's data, as plain JSON."""
+        return self._link and json.loads(self._link.run.assigned.data or "null")
+
+    @property
+    def is_last_attempt(self) -> bool:
+        """Whether any failure now makes the task dead. A NonRetryableError always does."""
+        return self.attempt >= self.max_attempts
 
     def progress(self, percent: float) -> None:
         """Reports progress, from 0 to 100."""
         self.percent = float(percent)
+
+    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Calls the function and commits its result. Later runs get that result without a call.
+
+        The result always passes through JSON, and is restored from the function's return
+        annotation. A step that is interrupted before its commit runs again.
+        """
+        call = partial(function, *args, **kwargs)
+        if self._link is None:
+            return cast(T, step_result(name, call, step_json(name, call())))
+        with running(self):
+            return cast(T, self._link.steps.step(name, call))
+
+    @overload
+    async def astep(
+        self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T: ...
+    @overload
+    async def astep(
+        self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T: ...
+    async def astep(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> Any:
+        call = partial(function, *args, **kwargs)
+        if self._link is None:
+            return step_result(name, call, step_json(name, await awaited(call())))
+        with running(self):
+            return await self._link.steps.astep(name, call)
+
+    def sleep(self, name: str, duration: Duration) -> None:
+        """Suspends the task. The first call with this name fixes the wake time."""
+        ms = wait_ms("duration", duration)
+        if self._link is not None:
+            self._link.steps.wait(STEP_KIND_SLEEP, name, ms)
+
+    async def asleep(self, name: str, duration: Duration) -> None:
+        ms = wait_ms("duration", duration)
+        if self._link is not None:
+            await self._link.steps.await_(STEP_KIND_SLEEP, name, ms)
+
+    def wait_for_event(
+        self, name: str, timeout: Duration | None = None, default: Any = None, *, type: Any = Any
+    ) -> Any:
+        """Suspends the task until `Handle.send_event` delivers a value, and returns it.
+
+        :param default: returned after `timeout`, also in later runs
+        :param type: an annotation from which the value is restored
+        """
+        ms = None if timeout is None else wait_ms("timeout", timeout)
+        return _event(self._mesh.steps.wait(STEP_KIND_EVENT, name, ms), default, type)
+
+    async def await_for_event(
+        self, name: str, timeout: Duration | None = None, default: Any = None, *, type: Any = Any
+    ) -> Any:
+        ms = None if timeout is None else wait_ms("timeout", timeout)
+        return _event(await self._mesh.steps.await_(STEP_KIND_EVENT, name, ms), default, type)
+
+    def wait_for_children(self) -> Children:
+        """Suspends the task until every task that it has submitted has finished."""
+        return self._mesh.family.wait()
+
+    async def await_for_children(self) -> Children:
+        return await self._mesh.family.await_()
+
+    def snooze(self, duration: Duration) -> NoReturn:
+        """Runs the handler again after a delay, without using an attempt."""
+        run, wait = self._mesh.run, Suspension(snooze_ms=wait_ms("duration", duration))
+        run.run(run.require_support("snooze"))
+        run.suspend(wait)
+
+    async def asnooze(self, duration: Duration) -> NoReturn:
+        run, wait = self._mesh.run, Suspension(snooze_ms=wait_ms("duration", duration))
+        await run.arun(run.require_support("snooze"))
+        await run.asuspend(wait)
+
+    def results(self) -> list[TaskResult]:
+        """The outcomes of the tasks in `after`, in order."""
+        return list(self.iter_results()) if self.after else []
+
+    async def aresults(self) -> list[TaskResult]:
+        return [result async for result in self.iter_results()] if self.after else []
+
+    def iter_results(self) -> Listing[TaskResult]:
+        """Like `results`, but holds one page in memory. Supports `for` and `async for`."""
+        return self._mesh.family.dependencies()
+
+    @property
+    def _mesh(self) -> Link:
+        if self._link is None:
+            raise RuntimeError(
+                "this call needs a task that a worker runs; in a test, use taskmesh.testing"
+            )
+        return self._link
+
+
+def _event(step: Step, default: Any, annotation: Any) -> Any:
+    if step.status == STEP_STATUS_TIMED_OUT:
+        return default
+    return stored_value(f"event {step.name!r}", step.value, annotation)
 
 
 class ObservedTask(CurrentTask):
@@ -73,6 +222,16 @@ def running(task: CurrentTask) -> Iterator[None]:
 def current_task() -> CurrentTask:
     """Returns the running task, or a placeholder outside a worker, such as in a unit test."""
     return _current.get(None) or CurrentTask()
+
+
+def parent_link(connection: Connection) -> Link | None:
+    """The running task, if submissions through this connection are its children."""
+    task = _current.get(None)
+    link = None if task is None else task._link
+    # Forked processes would number their children alike, and so lose all but one of each.
+    if link is None or link.run.pid != os.getpid():
+        return None
+    return None if link.run.connection.seeds.isdisjoint(connection.seeds) else link
 
 
 class TaskLogHandler(logging.Handler):

@@ -14,9 +14,8 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import SplitResult, unquote, urlsplit
 
-from .errors import RefusedError
+from .errors import RefusedError, invalid
 from .forks import private
-from .options import invalid
 
 # Unlike https_proxy, grpc_proxy is set on purpose for gRPC.
 PROXY_SETTING = os.environ.get("TASKMESH_USE_PROXY", str(bool(os.environ.get("grpc_proxy"))))  # noqa: SIM112

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from .task_info import TaskInfo
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from .task_info import Duration, TaskInfo, seconds_of
 
 
 class TaskmeshError(Exception):
@@ -22,6 +26,9 @@ class TaskmeshError(Exception):
         self.field = field
         #: Seconds to wait before retrying.
         self.retry_after = retry_after
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _unpickle, (type(self), self.args), vars(self)
 
 
 class RefusedError(TaskmeshError):
@@ -53,8 +60,42 @@ class NonRetryableError(Exception):
 
 
 class RetryAfterError(Exception):
-    """Raise this in a handler to retry after `seconds`, overriding the backoff."""
+    """Raise this in a handler to retry after `seconds`, overriding the backoff.
 
-    def __init__(self, seconds: float, message: str = "") -> None:
-        super().__init__(message or f"retry in {seconds} s")
-        self.seconds = float(seconds)
+    It uses an attempt; `current_task().snooze` does not.
+    """
+
+    def __init__(self, seconds: Duration, message: str = "") -> None:
+        super().__init__(message or f"retry in {seconds_of(seconds)} s")
+        self.seconds = float(seconds_of(seconds))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _unpickle, (type(self), self.args), vars(self)
+
+
+def _unpickle(kind: type[Exception], args: tuple[Any, ...]) -> Exception:
+    """Skips the constructor, whose parameters differ from `args`."""
+    error = kind.__new__(kind)
+    error.args = args
+    return error
+
+
+def invalid(field: str, rule: str) -> RefusedError:
+    return RefusedError("invalid_field", f"{field} {rule}", field=field)
+
+
+@contextmanager
+def converting(field: str, value: object, expected: str) -> Iterator[None]:
+    """Replaces the error of a failed conversion with one that names the field."""
+    try:
+        yield
+    except (AttributeError, OverflowError, TypeError, ValueError) as error:
+        raise invalid(field, f"cannot be {value!r:.200}; use {expected}") from error
+
+
+def require_readable(message: Any, subject: str) -> None:
+    """Rejects a response whose values are placeholders."""
+    if message.unopened:
+        raise RefusedError("unopened", f"{subject} cannot be read: {message.unopened}")
+    if message.payload_hidden:
+        raise RefusedError("forbidden", f"reading {subject} requires the operate role")

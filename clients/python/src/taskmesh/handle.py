@@ -4,13 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import Generic, TypeVar, cast
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Generic, TypeVar, cast
 
 from .connection import Connection, within
-from .errors import RefusedError, TaskFailedError, UnavailableError
+from .errors import (
+    RefusedError,
+    TaskFailedError,
+    UnavailableError,
+    converting,
+    invalid,
+    require_readable,
+)
 from .gen import task_pb2
-from .gen.task_service_pb2 import CancelTaskRequest, GetTaskRequest
-from .task_info import Status, TaskInfo
+from .gen.steps_pb2 import ListTaskStepsRequest, SendEventRequest
+from .gen.task_service_pb2 import CancelTaskRequest, GetTaskRequest, RetryTaskRequest
+from .listing import Listing, Page
+from .task_info import Duration, Status, StepInfo, TaskInfo, seconds_of
+from .values import MismatchError, json_of, restore
 
 __all__ = ["Handle", "Status", "TaskInfo"]
 
@@ -21,13 +33,23 @@ AWAIT = 20.0
 LEAST_AWAIT = 1.0
 #: Pause between reads where the nodes let none of them wait, or cannot be reached.
 POLL = 0.25
+FINISHED = (
+    task_pb2.TASK_STATUS_COMPLETED,
+    task_pb2.TASK_STATUS_DEAD,
+    task_pb2.TASK_STATUS_CANCELLED,
+)
 
 
 class Handle(Generic[R]):
     """Each blocking method has an asyncio variant with the prefix `a`."""
 
     def __init__(
-        self, connection: Connection, id: str, created: bool = False, index: int = 0
+        self,
+        connection: Connection,
+        id: str,
+        created: bool = False,
+        index: int = 0,
+        result_types: Callable[[str], Any] = lambda _: Any,
     ) -> None:
         self._connection = connection
         self.id = id
@@ -35,20 +57,28 @@ class Handle(Generic[R]):
         self.created = created
         #: A read that is as new as this sees the task.
         self._index = index
+        self._result_types = result_types
 
     def __repr__(self) -> str:
         return f"<Handle {self.id}>"
 
-    def result(self, timeout: float | None = None) -> R:
+    def result(self, timeout: Duration | None = None) -> R:
         """Waits for the handler's return value, for at most `timeout` seconds if given.
 
         :raises TaskFailedError: if the task is dead or was cancelled
         :raises TimeoutError: if the wait times out, which does not cancel the task
         """
-        return self._connection.background.run(self._within(timeout))
+        return self._result_of(self._connection.background.run(self._within(timeout)))
 
-    async def aresult(self, timeout: float | None = None) -> R:
-        return await self._connection.background.arun(self._within(timeout))
+    async def aresult(self, timeout: Duration | None = None) -> R:
+        return self._result_of(await self._connection.background.arun(self._within(timeout)))
+
+    def wait(self, timeout: Duration | None = None) -> TaskInfo:
+        """Waits until the task has finished with any outcome."""
+        return TaskInfo.of(self._connection.background.run(self._within(timeout)))
+
+    async def await_(self, timeout: Duration | None = None) -> TaskInfo:
+        return TaskInfo.of(await self._connection.background.arun(self._within(timeout)))
 
     def info(self) -> TaskInfo:
         return self._connection.run(self._info())
@@ -56,36 +86,77 @@ class Handle(Generic[R]):
     async def ainfo(self) -> TaskInfo:
         return await self._connection.arun(self._info())
 
-    def cancel(self) -> None:
+    def cancel(self, *, descendants: bool = False) -> TaskInfo:
         """Cancels the task. A running handler is signalled to stop.
 
+        :param descendants: also cancel its children, their children and so on
         :raises RefusedError: "already_ended"
         """
-        self._connection.run(self._cancel())
+        return self._connection.run(self._cancel(descendants))
 
-    async def acancel(self) -> None:
-        await self._connection.arun(self._cancel())
+    async def acancel(self, *, descendants: bool = False) -> TaskInfo:
+        return await self._connection.arun(self._cancel(descendants))
 
-    async def _within(self, timeout: float | None) -> R:
-        return await within(
-            timeout, self._result(), f"task {self.id} was not cancelled and may still finish"
-        )
+    def retry(self, *, dependents: bool = False) -> TaskInfo:
+        """Runs a dead or cancelled task again. It keeps its steps.
 
-    async def _result(self) -> R:
+        :param dependents: also retry the tasks that its failure cancelled
+        :raises RefusedError: "not_retryable"
+        """
+        return self._connection.run(self._retry(dependents))
+
+    async def aretry(self, *, dependents: bool = False) -> TaskInfo:
+        return await self._connection.arun(self._retry(dependents))
+
+    def send_event(self, name: str, value: Any = None) -> bool:
+        """Delivers a value to `wait_for_event`, even if the task is not waiting yet.
+
+        :returns: False if the task already has an event of this name, whose value is kept
+        """
+        return self._connection.run(self._send_event(self._event(name, value)))
+
+    async def asend_event(self, name: str, value: Any = None) -> bool:
+        return await self._connection.arun(self._send_event(self._event(name, value)))
+
+    def steps(self) -> Listing[StepInfo]:
+        """The recorded steps, sleeps and events, oldest first. Supports `for` and `async for`."""
+        return Listing(self._connection, self._steps_page)
+
+    def _result_of(self, task: task_pb2.Task) -> R:
+        if task.status != task_pb2.TASK_STATUS_COMPLETED:
+            raise TaskFailedError(TaskInfo.of(task))
+        require_readable(task, f"the result of task {self.id}")
+        annotation = self._result_types(task.type)
+        try:
+            return cast(R, restore(json.loads(task.result or "null"), annotation, "result"))
+        except MismatchError as error:
+            rule = f"of task {self.id} does not match the return annotation: {error}"
+            raise invalid("result", rule) from error
+
+    def _event(self, name: str, value: Any) -> SendEventRequest:
+        try:
+            text = json_of(value, "value")
+        except ValueError as error:
+            raise invalid("value", f"cannot be sent: {error}") from error
+        with converting("name", name, "a string"):
+            return SendEventRequest(id=self.id, name=name, value=text)
+
+    async def _within(self, timeout: Duration | None) -> task_pb2.Task:
+        seconds = None if timeout is None else seconds_of(timeout)
+        late = f"task {self.id} was not cancelled and may still finish"
+        return await within(seconds, self._finished(), late)
+
+    async def _finished(self) -> task_pb2.Task:
         wait = AWAIT
         while True:
             try:
                 task = await self._get(wait)
-                if task.status == task_pb2.TASK_STATUS_COMPLETED:
-                    if task.unopened:
-                        message = f"the result of task {self.id} cannot be read: {task.unopened}"
-                        raise RefusedError("unopened", message)
-                    if task.payload_hidden:
-                        message = f"the result of task {self.id} requires the operate role"
-                        raise RefusedError("forbidden", message)
-                    return cast(R, json.loads(task.result or "null"))
                 if task.status in (task_pb2.TASK_STATUS_DEAD, task_pb2.TASK_STATUS_CANCELLED):
-                    raise TaskFailedError(TaskInfo.of(task))
+                    # A node that lags may not have seen a retry yet.
+                    with suppress(UnavailableError):
+                        task = await self._get(0, linearizable=True)
+                if task.status in FINISHED:
+                    return task
                 if wait > 0:
                     continue
             except RefusedError as error:
@@ -101,8 +172,10 @@ class Handle(Generic[R]):
     async def _info(self) -> TaskInfo:
         return TaskInfo.of(await self._get(0))
 
-    async def _get(self, wait: float) -> task_pb2.Task:
-        request = GetTaskRequest(id=self.id, wait_ms=round(wait * 1000), min_index=self._index)
+    async def _get(self, wait: float, linearizable: bool = False) -> task_pb2.Task:
+        request = GetTaskRequest(
+            id=self.id, wait_ms=round(wait * 1000), min_index=self._index, linearizable=linearizable
+        )
         response = await self._connection.mesh.call(
             lambda node: node.tasks.GetTask,
             lambda _: request,
@@ -111,7 +184,32 @@ class Handle(Generic[R]):
         )
         return cast(task_pb2.Task, response.task)
 
-    async def _cancel(self) -> None:
-        await self._connection.change(
-            lambda node: node.tasks.CancelTask, CancelTaskRequest(id=self.id)
+    async def _cancel(self, descendants: bool) -> TaskInfo:
+        if descendants:
+            await self._connection.require_version("descendants")
+        request = CancelTaskRequest(id=self.id, descendants=descendants)
+        response = await self._connection.change(lambda node: node.tasks.CancelTask, request)
+        return TaskInfo.of(response.task)
+
+    async def _retry(self, dependents: bool) -> TaskInfo:
+        if dependents:
+            await self._connection.require_version("dependents")
+        request = RetryTaskRequest(id=self.id, dependents=dependents)
+        response = await self._connection.change(lambda node: node.tasks.RetryTask, request)
+        return TaskInfo.of(response.task)
+
+    async def _send_event(self, request: SendEventRequest) -> bool:
+        await self._connection.require_version("send_event")
+        response = await self._connection.mesh.call(
+            lambda node: node.tasks.SendEvent,
+            lambda _: request,
+            retry_for=self._connection.retry_for,
+            changes=True,
         )
+        return bool(response.created)
+
+    async def _steps_page(self, cursor: str) -> Page[StepInfo]:
+        await self._connection.require_version("steps")
+        request = ListTaskStepsRequest(id=self.id, cursor=cursor)
+        page = await self._connection.read(lambda node: node.tasks.ListTaskSteps, request)
+        return map(StepInfo.of, page.steps), page.next_cursor

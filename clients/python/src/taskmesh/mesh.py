@@ -23,8 +23,8 @@ from .gen.task_service_pb2 import Problem
 
 T = TypeVar("T")
 
-#: The mesh version that introduced concurrency keys.
-KEYS_SINCE = 3
+#: The mesh version that introduced concurrency keys, steps and calls on related tasks.
+REQUIRED_VERSION = 3
 
 #: All times are in seconds.
 CONNECT = 0.5
@@ -162,15 +162,15 @@ class Mesh:
 
         return await self.in_log_time(send)
 
-    async def supports_keys(self, retry_for: float) -> bool:
-        """Older nodes would silently ignore a concurrency key or per-key limits."""
-        if self._version < KEYS_SINCE:
+    async def is_upgraded(self, retry_for: float) -> bool:
+        """Older nodes would silently ignore the fields that REQUIRED_VERSION introduced."""
+        if self._version < REQUIRED_VERSION:
             request = GetClusterRequest(without_counts=True)
             cluster = await self.call(
                 lambda node: node.cluster.GetCluster, lambda _: request, retry_for=retry_for
             )
             self._version = cluster.version
-        return self._version >= KEYS_SINCE
+        return self._version >= REQUIRED_VERSION
 
     async def in_log_time(self, send: Callable[[int], Awaitable[T]]) -> T:
         """Sends what has an expiry; once more where that is refused, as log time is another one."""
@@ -183,6 +183,13 @@ class Mesh:
                 raise
             self._log_time_ahead_ms = problem.log_time_ms - round(time.time() * 1000)
             return await send(ends_at_ms + self._log_time_ahead_ms)
+
+    async def reachable_node(self) -> Node | None:
+        await self._know_leader()
+        for node in self._in_order(changes=False):
+            if await node.is_in_reach():
+                return node
+        return None
 
     def _in_order(self, changes: bool) -> list[Node]:
         """Those in reach first; the leader before others for changes, and after them for reads."""
@@ -262,9 +269,9 @@ def error_of(problem: Problem) -> TaskmeshError:
     )
 
 
-def keys_not_supported(field: str) -> UnavailableError:
+def not_upgraded(field: str) -> UnavailableError:
     remedy = "upgrade and start every node, or omit it"
-    message = f"{field} requires mesh version {KEYS_SINCE}: {remedy}"
+    message = f"{field} requires mesh version {REQUIRED_VERSION}: {remedy}"
     return UnavailableError("not_upgraded", message, field=field, retry_after=1.0)
 
 

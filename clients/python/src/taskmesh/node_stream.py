@@ -163,7 +163,9 @@ class NodeStream:
     def _welcomed(self, node: str, message: WorkResponse) -> None:
         short_ms = message.welcome.lease_ms
         self._lease_time = min(short_ms, message.welcome.long_lease_ms or short_ms) / 1000
-        self._spare_seconds = min(FIRST_PATIENCE, message.welcome.long_lease_ms / 1000 * LONG_LEASE_SHARE)
+        self._spare_seconds = min(
+            FIRST_PATIENCE, message.welcome.long_lease_ms / 1000 * LONG_LEASE_SHARE
+        )
         # The node names itself first, perhaps otherwise than here: it is not to be its own successor.
         itself, *others = message.welcome.nodes or [node]
         self.nodes = list(dict.fromkeys([node, *others, itself, *self._seeds]))
@@ -194,5 +196,9 @@ class NodeStream:
         if self._lease_time is None:
             first = FIRST_PATIENCE
         else:
-            first = max(self._lease_time / 2, self._spare_seconds, self._lease.slowest_answer * ANSWERS_TO_MOVE)
+            first = max(
+                self._lease_time / 2,
+                self._spare_seconds,
+                self._lease.slowest_answer * ANSWERS_TO_MOVE,
+            )
         return min(LONGEST_PATIENCE, first * 2**self._silences)

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
-import json
 import sys
 import traceback
 import warnings
 from collections.abc import Callable, Mapping, Sequence
-from datetime import datetime, timedelta
+from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any, Literal, TypedDict
+from uuid import UUID
 
 from .current_task import current_task
-from .errors import RefusedError
+from .errors import converting, invalid
 from .gen import task_pb2
 from .gen.task_service_pb2 import SubmitTaskRequest
-from .task_info import Backoff, Duration
+from .handle import Handle
+from .task_info import Backoff, Duration, milliseconds
+from .values import json_of
 
 PRIORITIES = {"high": 8, "normal": 5, "low": 2}
+
+Key = str | int | UUID
 
 
 class Options(TypedDict, total=False):
@@ -37,26 +42,54 @@ class Options(TypedDict, total=False):
     delay: Duration
     run_at: datetime
     #: Submissions with the same key return the same task for 24 hours.
-    idempotency_key: str
+    idempotency_key: Key
     #: Submissions with the same key return the same task until it finishes.
-    unique_key: str
+    unique_key: Key
     #: A tenant or account. Keys in a queue take turns, and its per-key limits apply to each.
-    concurrency_key: str
-    #: IDs of tasks that must finish first.
-    after: Sequence[str]
+    concurrency_key: Key
+    #: Handles or IDs of tasks that must finish first.
+    after: Handle[Any] | Sequence[str | Handle[Any]]
     #: What happens to this task if a dependency does not complete.
     on_dependency_failure: Literal["cancel", "run"]
     #: Searchable string pairs stored with the task.
-    metadata: Mapping[str, str]
+    metadata: Mapping[str, Key]
     #: W3C trace context; defaults to that of the current task.
     traceparent: str
     #: W3C tracestate. It is inherited from the current task unless `traceparent` is given.
     tracestate: str
+    #: Identifies a child among those of its type, in place of its position. Only in a handler.
+    key: Key
+    #: If false, a handler submits an independent task each time it runs.
+    child: bool
 
 
-def milliseconds(duration: Duration) -> int:
-    seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
-    return round(seconds * 1000)
+@dataclass
+class Submission:
+    """A task to submit, as `submit_many` takes it and client middleware receives it."""
+
+    type: str
+    data: Any = None
+    options: Options = field(default_factory=Options)
+    #: Middleware can read the task's ID here after its `yield`.
+    id: str | None = field(default=None, init=False)
+
+
+def each(values: str | Sequence[str]) -> Sequence[str]:
+    """A single string is one item, not a sequence of characters."""
+    return (values,) if isinstance(values, str) and values else values
+
+
+def wire_text(value: Key) -> str:
+    if isinstance(value, bytes):
+        return value.decode()
+    if isinstance(value, bool) or not isinstance(value, Key):
+        raise TypeError("not a string")
+    return value if isinstance(value, str) else str(value)
+
+
+def wire_after(after: Any) -> list[str]:
+    tasks = [after] if isinstance(after, Handle) else each(after)
+    return [task.id if isinstance(task, Handle) else task for task in tasks]
 
 
 def wire_run_at(time: datetime) -> int:
@@ -77,40 +110,69 @@ def wire_backoff(backoff: Backoff) -> task_pb2.Backoff:
     )
 
 
-#: How options are sent whose names or values are others there.
-ON_THE_WIRE: dict[str, tuple[str, Callable[[Any], Any]]] = {
-    "timeout": ("timeout_ms", milliseconds),
-    "deadline": ("deadline_ms", milliseconds),
-    "delay": ("delay_ms", milliseconds),
-    "run_at": ("run_at_ms", wire_run_at),
-    "priority": ("priority", lambda priority: PRIORITIES.get(priority, priority)),
-    "backoff": ("backoff", wire_backoff),
+DURATION = "seconds or a timedelta"
+KEY = "a string, an integer or a UUID"
+#: For each option: its field in the request, its conversion and the values that it accepts.
+ON_THE_WIRE: dict[str, tuple[str, Callable[[Any], Any], str]] = {
+    "queue": ("queue", wire_text, "a string"),
+    "priority": (
+        "priority",
+        lambda priority: PRIORITIES.get(priority, priority),
+        '0 to 9, "high", "normal" or "low"',
+    ),
+    "max_attempts": ("max_attempts", lambda count: count, "a positive integer"),
+    "backoff": ("backoff", wire_backoff, 'a Backoff, such as Backoff(delay=1, type="fixed")'),
+    "timeout": ("timeout_ms", milliseconds, DURATION),
+    "deadline": ("deadline_ms", milliseconds, DURATION),
+    "requires": ("requires", each, "a list of labels"),
+    "delay": ("delay_ms", milliseconds, f"{DURATION}, or run_at for a datetime"),
+    "run_at": ("run_at_ms", wire_run_at, "a datetime, or delay for a duration"),
+    "idempotency_key": ("idempotency_key", wire_text, KEY),
+    "unique_key": ("unique_key", wire_text, KEY),
+    "concurrency_key": ("concurrency_key", wire_text, KEY),
+    "after": ("after", wire_after, "a list of handles or task IDs"),
     "on_dependency_failure": (
         "on_dependency_failure",
         lambda choice: f"ON_DEPENDENCY_FAILURE_{choice.upper()}",
+        '"cancel" or "run"',
     ),
+    "metadata": (
+        "metadata",
+        lambda pairs: {name: wire_text(value) for name, value in pairs.items()},
+        "a dict of strings, integers or UUIDs",
+    ),
+    "traceparent": ("traceparent", wire_text, "a string"),
+    "tracestate": ("tracestate", wire_text, "a string"),
 }
+UNKNOWN_OPTION = f"is not a valid option; use one of: {', '.join(Options.__annotations__)}"
 
 
 def submission_of(type: str, data: Any, options: Options) -> SubmitTaskRequest:
-    """:raises RefusedError: "invalid_field", for what cannot be sent; the rest is judged by the mesh"""
+    """:raises RefusedError: "invalid_field" if a value cannot be sent. The mesh checks the rest."""
+    with converting("type", type, "the task's name"):
+        task = SubmitTaskRequest(type=type)
     try:
-        task = SubmitTaskRequest(type=type, data=json_of(data))
-    except (TypeError, ValueError) as error:
+        task.data = json_of(data)
+    except ValueError as error:
         raise invalid("data", f"cannot be sent: {error}") from error
     for name, value in with_trace_context(options).items():
         if name not in Options.__annotations__:
-            raise invalid(
-                name, f"is not a valid option; use one of: {', '.join(Options.__annotations__)}"
-            )
-        if value is None:
-            continue
-        field, converted = ON_THE_WIRE.get(name, (name, lambda value: value))
-        try:
-            task.MergeFrom(SubmitTaskRequest(**{field: converted(value)}))
-        except (AttributeError, TypeError, ValueError) as error:
-            raise invalid(name, f"cannot be {value!r}") from error
+            raise invalid(name, UNKNOWN_OPTION)
+        if value is not None and name in ON_THE_WIRE:
+            wire_name, convert, expected = ON_THE_WIRE[name]
+            with converting(name, value, expected):
+                task.MergeFrom(SubmitTaskRequest(**{wire_name: convert(value)}))
     return task
+
+
+def child_key(options: Options, is_child: bool) -> str | None:
+    key = options.get("key")
+    if key is None:
+        return None
+    if not is_child:
+        raise invalid("key", "identifies a child of a running task; use idempotency_key instead")
+    with converting("key", key, KEY):
+        return wire_text(key)
 
 
 def with_trace_context(options: Options) -> Mapping[str, object]:
@@ -127,15 +189,6 @@ def with_trace_context(options: Options) -> Mapping[str, object]:
 def warn_caller(message: str) -> None:
     """Attributes a warning to the first frame outside this package. Call it on the caller's thread."""
     for level, (frame, _) in enumerate(traceback.walk_stack(sys._getframe()), start=1):
-        if not frame.f_globals.get("__name__", "").startswith("taskmesh."):
+        if not frame.f_globals.get("__name__", "").startswith(("taskmesh.", "contextlib")):
             warnings.warn(message, stacklevel=level)
             return
-
-
-def json_of(value: Any) -> str:
-    """:raises TypeError, ValueError: for what is no JSON"""
-    return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
-
-
-def invalid(field: str, rule: str) -> RefusedError:
-    return RefusedError("invalid_field", f"{field} {rule}", field=field)

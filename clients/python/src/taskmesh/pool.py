@@ -15,12 +15,12 @@ from contextlib import suppress
 from typing import Any
 
 from .app import App, Task
-from .attempt import Attempt, Outcome, failure
+from .attempt import LEASE_EXPIRED, Attempt, Outcome, failed_outside_handler
+from .errors import invalid
 from .forks import private
 from .gen.task_log_pb2 import TaskLogLine
 from .gen.worker_service_pb2 import TaskReport
 from .lease import Lease
-from .options import invalid
 from .pool_child import DEADLINE, LENGTH, AppLocation, frame, serve
 
 REAP_SECONDS = 0.01
@@ -145,7 +145,9 @@ class ProcessPool:
         try:
             child = await self._acquire()
         except Exception as error:
-            attempt.finish({"failure": failure("ProcessNotStarted", str(error))})
+            attempt.finish(
+                failed_outside_handler(attempt.assigned, "ProcessNotStarted", str(error))
+            )
             return
         self._busy.add(child)
         attempt.interrupt = child.kill
@@ -155,7 +157,11 @@ class ProcessPool:
             # A process killed for a lost lease has not failed.
             attempt.current.saw_cancellation = attempt.is_stopped or not self._lease.is_held
             message = f"the task's process exited with {await child.close()}"
-            attempt.finish({"failure": failure("ProcessExited", message)})
+            attempt.finish(
+                {"handed_back": LEASE_EXPIRED}
+                if attempt.current.saw_cancellation
+                else failed_outside_handler(attempt.assigned, "ProcessExited", message)
+            )
             return
         finally:
             attempt.interrupt = None

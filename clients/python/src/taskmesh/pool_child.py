@@ -14,16 +14,17 @@ import sys
 import threading
 import time
 import traceback
+from contextlib import nullcontext
 from dataclasses import dataclass
 from types import ModuleType
 
 from . import forks
 from .app import App
-from .attempt import UNSTARTED, Outcome, current_of, failure, run_function
+from .attempt import UNSTARTED, Outcome, current_of, failed_outside_handler, run_function
 from .current_task import CurrentTask, TaskLogHandler
+from .errors import invalid
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.worker_service_pb2 import TaskReport
-from .options import invalid
 
 LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 LENGTH = struct.Struct("I")
@@ -44,6 +45,8 @@ class AppLocation:
     #: The module and name of each global variable that holds the App.
     variables: list[tuple[str, str]]
     task_modules: list[str]
+    #: The test mesh that the App is redirected to, if any.
+    test_nodes: tuple[str, ...]
 
     @classmethod
     def of(cls, app: App) -> AppLocation:
@@ -56,7 +59,9 @@ class AppLocation:
         ]
         if not variables:
             raise invalid("pool", '"process" requires the App to be a global variable of a module')
-        return cls(variables, [task.function.__module__ for task in app.tasks.values()])
+        modules = [task.function.__module__ for task in app.tasks.values()]
+        middleware = [*app._worker_chain.modules, *app._client_chain.modules]
+        return cls(variables, middleware + modules, app._test_nodes)
 
     def load(self) -> App:
         # sys.modules lists a module after those that it imports, so this starts at the entry point.
@@ -96,7 +101,8 @@ def serve(location: AppLocation, sock: socket.socket, lifeline: socket.socket, l
     logging.getLogger().addHandler(TaskLogHandler())
     updates = Updates(sock)
     sock.sendall(frame("ready"))
-    with sock.makefile("rb") as requests:
+    target = app._redirected(location.test_nodes) if location.test_nodes else nullcontext()
+    with target, sock.makefile("rb") as requests:
         while header := requests.read(LENGTH.size):
             request, start_limit = pickle.loads(requests.read(*LENGTH.unpack(header)))
             run(app, TaskToRun.FromString(request), start_limit, updates)
@@ -162,7 +168,7 @@ def run(app: App, assigned: TaskToRun, start_limit: float, updates: Updates) -> 
         outcome = run_function(task, assigned, current)
     else:
         message = f"the process pool requires {assigned.type} to be declared at import time"
-        outcome = {"failure": failure("TaskNotImported", message)}
+        outcome = failed_outside_handler(assigned, "TaskNotImported", message)
     # The process may be killed as soon as the outcome arrives.
     sys.stdout.flush()
     updates.finish(outcome)

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from .connection import Connection
+from .errors import converting, invalid
 from .gen import queue_pb2, queue_service_pb2
 from .listing import Listing, Page
-from .options import invalid, milliseconds
-from .task_info import Duration
+from .task_info import Duration, milliseconds
 
 PAGE = 100
 STATES = ("scheduled", "pending", "running", "completed", "dead", "cancelled")
@@ -139,14 +139,15 @@ class Queues:
     async def _limit(
         self, name: str, concurrency: int, rate: Rate | None, weight: int, per_key: PerKey | None
     ) -> Queue:
-        limits = queue_pb2.QueueLimits(
-            concurrency=concurrency,
-            rate=_wire_rate(rate),
-            weight=weight,
-            per_key=_wire_per_key(per_key),
-        )
+        limits = queue_pb2.QueueLimits(per_key=_wire_per_key(per_key))
+        with converting("concurrency", concurrency, "a positive integer, or 0 for no limit"):
+            limits.MergeFrom(queue_pb2.QueueLimits(concurrency=concurrency))
+        with converting("rate", rate, "a Rate, such as Rate(10, per=1)"):
+            limits.MergeFrom(queue_pb2.QueueLimits(rate=_wire_rate(rate)))
+        with converting("weight", weight, "a positive integer"):
+            limits.MergeFrom(queue_pb2.QueueLimits(weight=weight))
         if per_key not in (None, PerKey()):
-            await self._connection.require_keys("per_key")
+            await self._connection.require_version("per_key")
         request = queue_service_pb2.LimitQueueRequest(name=name, limits=limits)
         answer = await self._connection.change(lambda node: node.queues.LimitQueue, request)
         return Queue.of(answer.queue)

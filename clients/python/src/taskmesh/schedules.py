@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
-from datetime import datetime
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime, tzinfo
 from typing import Any, Literal, Unpack
 
 from .connection import Connection
+from .errors import converting
 from .gen import schedule_pb2, schedule_service_pb2
 from .listing import Listing, Page
-from .options import Options, submission_of, warn_caller
-from .task_info import time_of
+from .options import Options, child_key, submission_of, warn_caller
+from .task_info import Backoff, backoff_of, time_of
 
 PAGE = 100
 
@@ -35,6 +37,18 @@ class Schedule:
     #: Whether `data` is redacted because the caller may not read it.
     payload_hidden: bool = False
     concurrency_key: str | None = None
+    misfire: Literal["once", "skip"] = "once"
+    created_at: datetime | None = None
+    updated_at: datetime | None = None
+    #: The remaining options of the task. Durations are seconds.
+    priority: int = 5
+    max_attempts: int = 3
+    backoff: Backoff | None = None
+    timeout: float | None = None
+    deadline: float | None = None
+    requires: tuple[str, ...] = ()
+    unique_key: str | None = None
+    metadata: Mapping[str, str] = field(default_factory=dict, hash=False)
 
     @classmethod
     def of(cls, state: schedule_pb2.ScheduleState) -> Schedule:
@@ -55,6 +69,17 @@ class Schedule:
             fired=state.fired,
             payload_hidden=schedule.task.payload_hidden,
             concurrency_key=schedule.task.concurrency_key or None,
+            misfire="skip" if schedule.misfire == schedule_pb2.MISFIRE_POLICY_SKIP else "once",
+            created_at=time_of(state.created_at_ms),
+            updated_at=time_of(state.updated_at_ms),
+            priority=schedule.task.priority,
+            max_attempts=schedule.task.max_attempts,
+            backoff=backoff_of(schedule.task.backoff),
+            timeout=schedule.task.timeout_ms / 1000 or None,
+            deadline=schedule.task.deadline_ms / 1000 or None,
+            requires=tuple(schedule.task.requires),
+            unique_key=schedule.task.unique_key or None,
+            metadata=dict(schedule.task.metadata),
         )
 
 
@@ -75,7 +100,7 @@ class Schedules:
         type: str,
         data: Any = None,
         *,
-        timezone: str = "UTC",
+        timezone: str | tzinfo = "UTC",
         paused: bool = False,
         misfire: Literal["once", "skip"] = "once",
         **options: Unpack[Options],
@@ -97,7 +122,7 @@ class Schedules:
         type: str,
         data: Any = None,
         *,
-        timezone: str = "UTC",
+        timezone: str | tzinfo = "UTC",
         paused: bool = False,
         misfire: Literal["once", "skip"] = "once",
         **options: Unpack[Options],
@@ -127,7 +152,7 @@ class Schedules:
         self, request: schedule_service_pb2.PutScheduleRequest
     ) -> schedule_service_pb2.PutScheduleResponse:
         if request.task.HasField("concurrency_key"):
-            await self._connection.require_keys("concurrency_key")
+            await self._connection.require_version("concurrency_key")
         response: schedule_service_pb2.PutScheduleResponse = await self._connection.change(
             lambda node: node.schedules.PutSchedule, request
         )
@@ -148,20 +173,23 @@ def _request(
     cron: str,
     type: str,
     data: Any,
-    timezone: str,
+    timezone: str | tzinfo,
     paused: bool,
     misfire: Literal["once", "skip"],
     options: Options,
 ) -> schedule_service_pb2.PutScheduleRequest:
+    child_key(options, is_child=False)
+    with converting("misfire", misfire, '"once" or "skip"'):
+        policy = schedule_pb2.Schedule(misfire=f"MISFIRE_POLICY_{misfire.upper()}").misfire
     return schedule_service_pb2.PutScheduleRequest(
         name=name,
         cron=cron,
-        timezone=timezone,
+        timezone=str(timezone) if isinstance(timezone, tzinfo) else timezone,
         task=submission_of(
             type, data, {**options, "traceparent": options.get("traceparent") or ""}
         ),
         paused=paused,
-        misfire=f"MISFIRE_POLICY_{misfire.upper()}",
+        misfire=policy,
     )
 
 

@@ -16,7 +16,7 @@ from .gen.task_service_pb2 import (
     SubmitTasksRequest,
     SubmitTasksResponse,
 )
-from .mesh import Mesh, error_of, keys_not_supported
+from .mesh import Mesh, error_of, not_upgraded
 
 CALLS_AT_A_TIME = 4
 ITEMS_OF_A_CALL = 1_000
@@ -46,10 +46,11 @@ class Submissions:
             raise UnavailableError(
                 "overloaded", f"{MOST_WAITING} submissions are already waiting; retry later"
             )
-        task.id = self._new_ulid()
+        task.id = task.id or self._new_ulid()
         answered: asyncio.Future[SubmitTaskResponse] = asyncio.get_running_loop().create_future()
         self._waiting.append((task, answered))
-        if len(self._calls) < CALLS_AT_A_TIME:
+        # A finished call stays in the set until its callback runs, but sends nothing more.
+        if sum(not call.done() for call in self._calls) < CALLS_AT_A_TIME:
             call = asyncio.create_task(self._send_waiting(retry_for))
             self._calls.add(call)
             call.add_done_callback(self._calls.discard)
@@ -62,7 +63,7 @@ class Submissions:
             keys = {task.concurrency_key for task, _ in batch} - {""}
             self._keys_in_flight |= keys
             try:
-                if keys and not await self._mesh.supports_keys(retry_for):
+                if keys and not await self._mesh.is_upgraded(retry_for):
                     batch = reject_keyed(batch)
                 if not batch:
                     continue
@@ -85,11 +86,14 @@ class Submissions:
     async def _send(
         self, tasks: list[SubmitTaskRequest], retry_for: float
     ) -> Sequence[SubmitTaskResult]:
+        # An earlier attempt of the parent may have submitted a child.
+        has_children = any(task.parent for task in tasks)
+
         async def send(expires_at_ms: int) -> SubmitTasksResponse:
             answer: SubmitTasksResponse = await self._mesh.call(
                 lambda node: node.tasks.SubmitTasks,
                 lambda sent_before: SubmitTasksRequest(
-                    items=tasks, resend=sent_before, expires_at_ms=expires_at_ms
+                    items=tasks, resend=sent_before or has_children, expires_at_ms=expires_at_ms
                 ),
                 retry_for=retry_for,
                 changes=True,
@@ -124,5 +128,5 @@ def reject_keyed(batch: Batch) -> Batch:
     """Fails the submissions that have a concurrency key, and returns the others."""
     for task, answered in batch:
         if task.concurrency_key and not answered.done():
-            answered.set_exception(keys_not_supported("concurrency_key"))
+            answered.set_exception(not_upgraded("concurrency_key"))
     return [item for item in batch if not item[1].done()]

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal, cast
 
-from .gen import task_pb2
+from .gen import steps_pb2, task_pb2
 
 Status = Literal["scheduled", "pending", "running", "completed", "failed", "dead", "cancelled"]
 
@@ -44,7 +44,7 @@ class AttemptInfo:
     fence: int
     started_at: datetime | None
     finished_at: datetime
-    #: completed, failed, timed_out, lost, handed_back, cancelled, lapsed or unknown.
+    #: completed, failed, timed_out, lost, handed_back, cancelled, lapsed, suspended or unknown.
     outcome: str
     error: str | None
     stack: str | None
@@ -60,6 +60,69 @@ class AttemptInfo:
             outcome=OUTCOMES.get(record.outcome, "unknown"),
             error=record.error or None,
             stack=record.stack or None,
+        )
+
+
+@dataclass(frozen=True)
+class ChildCounts:
+    """A task's direct children. Those not completed, dead or cancelled are unfinished."""
+
+    total: int
+    completed: int
+    dead: int
+    cancelled: int
+
+    @staticmethod
+    def of(counts: task_pb2.ChildCounts) -> ChildCounts:
+        return ChildCounts(counts.total, counts.completed, counts.dead, counts.cancelled)
+
+
+@dataclass(frozen=True)
+class SuspensionInfo:
+    """What a suspended task waits for. It resumes when any of these is over."""
+
+    sleeps: tuple[str, ...]
+    events: tuple[str, ...]
+    children: bool
+    #: None if the task can wait indefinitely.
+    wake_at: datetime | None
+
+    @classmethod
+    def of(cls, waits: task_pb2.TaskSuspension) -> SuspensionInfo:
+        wake_at = time_of(waits.wake_at_ms) if waits.HasField("wake_at_ms") else None
+        return cls(tuple(waits.sleeps), tuple(waits.events), waits.children, wake_at)
+
+
+@dataclass(frozen=True)
+class StepInfo:
+    """A recorded step, sleep or event."""
+
+    name: str
+    #: run, sleep or event.
+    kind: str
+    #: waiting, completed or timed_out.
+    status: str
+    value: Any
+    #: None for an event that arrived before the task waited for it.
+    attempt: int | None
+    fence: int | None
+    started_at: datetime
+    finished_at: datetime | None
+    #: When the sleep ends or the wait times out.
+    wake_at: datetime | None
+
+    @classmethod
+    def of(cls, step: steps_pb2.Step) -> StepInfo:
+        return cls(
+            name=step.name,
+            kind=steps_pb2.StepKind.Name(step.kind).removeprefix("STEP_KIND_").lower(),
+            status=steps_pb2.StepStatus.Name(step.status).removeprefix("STEP_STATUS_").lower(),
+            value=json.loads(step.value or "null"),
+            attempt=step.attempt or None,
+            fence=step.fence or None,
+            started_at=time_of(step.started_at_ms),
+            finished_at=time_of(step.finished_at_ms) if step.HasField("finished_at_ms") else None,
+            wake_at=time_of(step.wake_at_ms) if step.HasField("wake_at_ms") else None,
         )
 
 
@@ -111,17 +174,18 @@ class TaskInfo:
     #: Unfinished tasks in `after`.
     waits_for: tuple[str, ...] = ()
     concurrency_key: str | None = None
+    suspension: SuspensionInfo | None = None
+    children: ChildCounts | None = None
 
     @classmethod
     def of(cls, task: task_pb2.Task) -> TaskInfo:
-        status = task_pb2.TaskStatus.Name(task.status).removeprefix("TASK_STATUS_").lower()
         runs_anyway = task.on_dependency_failure == task_pb2.ON_DEPENDENCY_FAILURE_RUN
         return cls(
             id=task.id,
             type=task.type,
             data=json.loads(task.data or "null"),
             queue=task.queue,
-            status=cast(Status, status),
+            status=status_of(task.status),
             attempts=task.attempts,
             progress=task.progress if task.HasField("progress") else None,
             result=json.loads(task.result or "null"),
@@ -136,7 +200,7 @@ class TaskInfo:
             started_at=time_of(task.started_at_ms) if task.HasField("started_at_ms") else None,
             fence=task.fence or None,
             history=tuple(map(AttemptInfo.of, task.history)),
-            backoff=_backoff(task.backoff) if task.HasField("backoff") else None,
+            backoff=backoff_of(task.backoff) if task.HasField("backoff") else None,
             timeout=task.timeout_ms / 1000 or None,
             requires=tuple(task.requires),
             idempotency_key=task.idempotency_key or None,
@@ -149,10 +213,12 @@ class TaskInfo:
             on_dependency_failure=("run" if runs_anyway else "cancel") if task.after else None,
             waits_for=tuple(task.waits_for),
             concurrency_key=task.concurrency_key or None,
+            suspension=SuspensionInfo.of(task.suspension) if task.HasField("suspension") else None,
+            children=ChildCounts.of(task.children) if task.HasField("children") else None,
         )
 
 
-def _backoff(backoff: task_pb2.Backoff) -> Backoff:
+def backoff_of(backoff: task_pb2.Backoff) -> Backoff:
     return Backoff(
         delay=backoff.delay_ms / 1000,
         type="fixed" if backoff.type == task_pb2.BACKOFF_TYPE_FIXED else "exponential",
@@ -163,3 +229,17 @@ def _backoff(backoff: task_pb2.Backoff) -> Backoff:
 
 def time_of(at_ms: int) -> datetime:
     return datetime.fromtimestamp(at_ms / 1000, UTC)
+
+
+def status_of(status: task_pb2.TaskStatus) -> Status:
+    return cast(Status, task_pb2.TaskStatus.Name(status).removeprefix("TASK_STATUS_").lower())
+
+
+def seconds_of(duration: Duration) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def milliseconds(duration: Duration) -> int:
+    """A positive duration never rounds to 0, which often means "no limit"."""
+    seconds = seconds_of(duration)
+    return round(seconds * 1000) or int(seconds > 0)

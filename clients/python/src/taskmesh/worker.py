@@ -1,4 +1,4 @@
-"""A worker: it runs the tasks of an application in this process, and keeps to docs/reference/worker-protocol.md."""
+"""The worker's side of docs/reference/worker-protocol.md."""
 
 from __future__ import annotations
 
@@ -11,16 +11,18 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Future
 from functools import partial
 from importlib.metadata import version
 from typing import Any, Literal, TypeVar
 
 from . import forks
 from .app import App
-from .attempt import LEASE_EXPIRED, UNSTARTED, Attempt, Outcome, failure, now_ms
+from .attempt import LEASE_EXPIRED, UNSTARTED, Attempt, Outcome, failed_outside_handler, now_ms
 from .background import Mailbox
 from .current_task import TaskLogHandler
 from .dial import seeds_of
+from .errors import invalid
 from .gen.external_worker_service_pb2 import (
     AttemptEndings,
     ExternalWorkerHello,
@@ -41,12 +43,13 @@ from .gen.worker_service_pb2 import (
 )
 from .lease import Lease
 from .node_stream import NodeStream
-from .options import invalid
+from .options import each
 from .pool import ProcessPool
 from .prefetch import MAX_TASKS, MAX_WAITING_BYTES, Permit
 from .presence import Presence
 from .runners import LoopRunner, ThreadRunner
 from .slots import Slots
+from .task_info import Duration, seconds_of
 
 T = TypeVar("T", TaskLog, TaskReport)
 
@@ -76,7 +79,8 @@ DISCONNECTED = "all connections to the mesh were closed"
 
 
 class Worker:
-    """
+    """Runs an application's tasks.
+
     :param concurrency: maximum concurrent tasks
     :param queues: queues to serve; default: all
     :param name: shown in worker lists and task history
@@ -98,8 +102,8 @@ class Worker:
         queues: Sequence[str] = (),
         name: str = "worker",
         labels: Sequence[str] = (),
-        stop_grace: float = 10.0,
-        lease: float | None = None,
+        stop_grace: Duration = 10.0,
+        lease: Duration | None = None,
         fast_takeover: bool = True,
         prefetch: bool = True,
         pool: Literal["thread", "process"] = "thread",
@@ -108,6 +112,9 @@ class Worker:
     ) -> None:
         if not app.tasks:
             raise invalid("app.tasks", "is empty: import the modules that declare tasks")
+        if not isinstance(concurrency, int) or concurrency < 1:
+            raise invalid("concurrency", f"must be a positive integer, not {concurrency!r}")
+        lease = None if lease is None else seconds_of(lease)
         if lease is not None and not (
             isinstance(lease, int | float) and MIN_LEASE_SECONDS <= lease <= MAX_LEASE_SECONDS
         ):
@@ -125,14 +132,14 @@ class Worker:
             if limit is not None and pool != "process":
                 raise invalid(field, 'requires pool="process" (--pool process)')
         self._app = app
-        self._grace = stop_grace
+        self._grace = seconds_of(stop_grace)
         self._identity = ExternalWorkerHello(
             name=name,
             session=secrets.token_hex(8),
             slots=concurrency,
             types=list(app.tasks),
-            labels=labels,
-            queues=queues,
+            labels=each(labels),
+            queues=each(queues),
             host=socket.gethostname(),
             pid=os.getpid(),
             version=version("taskmesh"),
@@ -160,6 +167,8 @@ class Worker:
         self._seen_index = 0
         self._mesh_id = ""
         self._welcome: WorkerWelcome | None = None
+        #: Resolved once the leader knows the worker and its task types.
+        self._registered: Future[None] = Future()
         self._stop_asked = asyncio.Event()
         self._changed = asyncio.Event()
         self._expiry: asyncio.TimerHandle | None = None
@@ -174,7 +183,7 @@ class Worker:
 
     @property
     def has_stuck_threads(self) -> bool:
-        """Functions go on that were told to stop: Python would wait for them before it ends."""
+        """Whether cancelled tasks still run in threads, which would keep Python from exiting."""
         return len(self._threads.running) > 0
 
     async def run(self) -> None:
@@ -344,6 +353,8 @@ class Worker:
                 "%s takes tasks through node %s", self._welcome.worker_id, self._welcome.node_id
             )
             self._welcome = None
+            if not self._registered.done():
+                self._registered.set_result(None)
         if not was_held:
             self._doubted_index = max(self._doubted_index, grant.index)
             self._send_reports(self._reports())
@@ -447,16 +458,14 @@ class Worker:
         if "handed_back" in outcome and attempt.is_returnable:
             self._return_prefetched()
             return
-        if "failure" in outcome:
-            error = outcome["failure"].error
-            logger.warning("%s failed: %s: %s", attempt, error.name, error.message)
         self._report(attempt.end(**outcome))
 
     def _timed_out(self, attempt: Attempt) -> None:
         if self._is_running(attempt) and attempt.outcome is None:
             self._abandon(attempt)
             message = f"the handler did not finish within {attempt.assigned.timeout_ms} ms"
-            self._report(attempt.end(failure=failure("timeout", message, timed_out=True)))
+            outcome = failed_outside_handler(attempt.assigned, "timeout", message, timed_out=True)
+            self._report(attempt.end(**outcome))
             self._start_waiting()
 
     def _is_running(self, attempt: Attempt) -> bool:

@@ -1,0 +1,148 @@
+"""Takes submissions through client middleware and the running parent to the mesh."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from collections.abc import Sequence
+from contextlib import ExitStack
+from contextvars import Context, copy_context
+from functools import partial
+from types import TracebackType
+from typing import Any, Self
+
+from .connection import Connection, within
+from .current_task import parent_link
+from .errors import TaskmeshError, invalid
+from .family import ResultTypes
+from .gen.task_service_pb2 import SubmitTaskResponse
+from .handle import Handle
+from .middleware import Chain
+from .options import Submission, child_key, submission_of
+
+logger = logging.getLogger(__package__)
+
+#: How many tasks of `submit_many` are in flight together.
+GROUP_SIZE = 4_000
+
+SubmissionOutcome = Handle[Any] | TaskmeshError
+
+
+class Outgoing:
+    """Enter it in the caller's context, and run `send` in the background loop."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        chain: Chain[Submission],
+        result_types: ResultTypes,
+        given: Submission,
+    ) -> None:
+        self._connection, self._chain, self._result_types = connection, chain, result_types
+        # Middleware may edit the options, which the task's declaration shares.
+        options = given.options.copy()
+        if isinstance(metadata := options.get("metadata"), dict):
+            options["metadata"] = metadata.copy()
+        self._submission = Submission(given.type, given.data, options)
+
+    def __enter__(self) -> Self:
+        task = self._submission
+        with ExitStack() as stack:
+            stack.enter_context(self._chain.around(task))
+            self._request = submission_of(task.type, task.data, task.options)
+            if not isinstance(task.options.get("child"), bool | None):
+                raise invalid("child", "must be True or False; use key to name a child")
+            link = parent_link(self._connection)
+            if link is not None:
+                stack.enter_context(link.run.working())
+            self._parent = None if task.options.get("child") is False else link
+            self._key = child_key(task.options, self._parent is not None)
+            if self._parent is not None:
+                self._place = self._parent.family.adopt(self._request, self._key)
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        self._stack.__exit__(kind, error, trace)
+
+    async def send(self) -> Handle[Any]:
+        request = self._request
+        if self._parent is None:
+            response = await self._connection.submit(request)
+            # A resent submission finds the task that its first try created.
+            created = response.created or response.task.id == request.id
+        else:
+            response = await self._parent.family.submit(self._connection, request, self._place)
+            created = response.created
+            if not created and self._key is None and not request.idempotency_key:
+                self._warn_if_changed(response)
+        id = self._submission.id = response.task.id or request.id
+        return Handle(self._connection, id, created, response.index, self._result_types)
+
+    def _warn_if_changed(self, response: SubmitTaskResponse) -> None:
+        old, new = response.task, self._request
+        if old.id != new.id or old.payload_hidden or old.unopened or old.data == new.data:
+            return
+        if json.loads(old.data or "null") != json.loads(new.data):
+            logger.warning(
+                "child %s (%s) exists from an earlier run with other data, and the new data is "
+                "ignored; set the key option if the order of children can change",
+                new.id,
+                new.type,
+            )
+
+
+class Group:
+    """Submissions that are sent together, and accepted or rejected independently."""
+
+    def __init__(self, tasks: Sequence[Outgoing], timeout: float) -> None:
+        self._tasks, self._timeout = tasks, timeout
+        #: By position. Separate contexts keep one task's middleware from affecting the next.
+        self._entered: dict[int, Context] = {}
+        self._outcomes: dict[int, SubmissionOutcome] = {}
+
+    def __enter__(self) -> Self:
+        with ExitStack() as stack:
+            for at, task in enumerate(self._tasks):
+                context = copy_context()
+                try:
+                    context.run(task.__enter__)
+                except TaskmeshError as error:
+                    self._outcomes[at] = error
+                else:
+                    self._entered[at] = context
+                    stack.push(partial(self._exit_one, at))
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        self._stack.__exit__(kind, error, trace)
+
+    async def send(self) -> list[SubmissionOutcome]:
+        await asyncio.gather(*map(self._send_one, self._entered))
+        return [self._outcomes[at] for at in range(len(self._tasks))]
+
+    async def _send_one(self, at: int) -> None:
+        try:
+            self._outcomes[at] = await within(self._timeout, self._tasks[at].send())
+        except TaskmeshError as error:
+            self._outcomes[at] = error
+
+    def _exit_one(self, at: int, *error: Any) -> None:
+        outcome = self._outcomes.get(at)
+        if isinstance(outcome, TaskmeshError):
+            error = (type(outcome), outcome, outcome.__traceback__)
+        elif outcome is not None:
+            error = (None, None, None)
+        self._entered[at].run(self._tasks[at].__exit__, *error)

@@ -1,0 +1,122 @@
+"""A real one-node mesh for integration tests.
+
+For the `taskmesh_mesh` fixture, add `pytest_plugins = ["taskmesh.testing"]` to conftest.py.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any, Self
+
+from .app import App
+from .cli import NODE_COMMAND
+from .worker import Worker
+
+START_SECONDS = 120
+STOP_SECONDS = 30
+
+
+class TemporaryMesh:
+    """Starts a mesh with its own Redis on free ports. `close` or `with` deletes it.
+
+    :param command: runs the Node.js package. Default: `taskmesh-js` from the nearest
+        node_modules or PATH
+    :param config: a config file with additional settings
+    """
+
+    def __init__(self, command: Sequence[str] = (), config: str | Path | None = None) -> None:
+        options = ["--temporary", *(["--config", str(config)] if config else [])]
+        with ExitStack() as stack:
+            log = stack.enter_context(tempfile.TemporaryFile())
+            process = subprocess.Popen(
+                [*(command or find_command()), "up", *options],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+            )
+            stack.enter_context(process)
+            stack.callback(stop, process)
+            assert process.stdout is not None
+            timeout = threading.Timer(START_SECONDS, stop, [process])
+            timeout.start()
+            try:
+                line = process.stdout.readline()
+            finally:
+                timeout.cancel()
+            if not line:
+                log.seek(0)
+                output = log.read().decode(errors="replace")
+                raise RuntimeError(f"the test mesh did not start:\n{output}")
+            addresses = json.loads(line)
+            #: URL of the HTTP API and the dashboard.
+            self.url: str = addresses["gateway"]
+            self.nodes: list[str] = [node["address"] for node in addresses["nodes"]]
+            self._cleanup = stack.pop_all()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._cleanup.close()
+
+    @contextmanager
+    def run(self, app: App, **worker_options: Any) -> Iterator[Worker]:
+        """Connects the app to this mesh, and runs its worker in a thread until the block exits."""
+        with app._redirected(self.nodes), ThreadPoolExecutor(1) as thread:
+            worker = Worker(app, **worker_options)
+            running = thread.submit(asyncio.run, worker.run())
+            try:
+                if not wait([running, worker._registered], START_SECONDS, FIRST_COMPLETED).done:
+                    raise TimeoutError("the worker did not register with the test mesh")
+                if running.done():
+                    running.result()
+                yield worker
+            finally:
+                worker.stop()
+            running.result()
+
+
+def stop(process: subprocess.Popen[bytes]) -> None:
+    process.terminate()
+    try:
+        process.wait(STOP_SECONDS)
+    except subprocess.TimeoutExpired:
+        process.kill()
+
+
+def find_command() -> list[str]:
+    local = [str(folder / "node_modules/.bin") for folder in (Path.cwd(), *Path.cwd().parents)]
+    program = shutil.which(NODE_COMMAND, path=os.pathsep.join([*local, *os.get_exec_path()]))
+    if program is None:
+        raise FileNotFoundError(
+            f"{NODE_COMMAND} is not in node_modules or on PATH: install the Node.js package "
+            "(see docs/guide/installation.md), or set taskmesh_command in pytest's configuration"
+        )
+    return [program]
+
+
+if "pytest" in sys.modules:
+    import pytest
+
+    def pytest_addoption(parser: pytest.Parser) -> None:
+        parser.addini("taskmesh_command", "command that runs the Node.js package", type="args")
+
+    @pytest.fixture(scope="session")
+    def taskmesh_mesh(pytestconfig: pytest.Config) -> Iterator[TemporaryMesh]:
+        """A one-node mesh that all tests share. Use it as `with taskmesh_mesh.run(app):`."""
+        with TemporaryMesh(pytestconfig.getini("taskmesh_command")) as mesh:
+            yield mesh

@@ -1,0 +1,133 @@
+"""Steps, children, middleware and client calls, on the mesh of the pytest fixture."""
+
+import asyncio
+from collections.abc import Iterator
+from decimal import Decimal
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import pytest
+import workflow_handlers as tasks
+from conftest import eventually
+from workflow_handlers import app
+
+from taskmesh import Backoff, Submission, TaskFailedError
+from taskmesh.family import child_id
+from taskmesh.testing import TemporaryMesh
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    return tmp_path / "effects"
+
+
+@pytest.mark.parametrize(
+    ("task", "pool"),
+    [(tasks.order, "thread"), (tasks.order, "process"), (tasks.async_order, "thread")],
+)
+def test_every_wait_frees_the_slot_and_no_step_repeats(
+    taskmesh_mesh: TemporaryMesh, task: Any, pool: str, file: Path
+) -> None:
+    with taskmesh_mesh.run(app, concurrency=1, pool=pool):
+        handle = task.with_options(metadata={"errors": str(file)}).submit(file)
+        handle.send_event("price", Decimal("0.10"))
+        assert not handle.send_event("price", 9)
+        reservation, total = handle.result(60)
+        steps = {step.name: step for step in handle.steps()}
+    assert total == Decimal("3.20")
+    assert (steps["reserve"].value, steps["never"].status) == (str(reservation), "timed_out")
+    assert file.read_text().split() == ["snooze", "reserve", "ship"]
+
+
+class TestWithWorker:
+    @pytest.fixture(scope="class", autouse=True)
+    @classmethod
+    def running(cls, taskmesh_mesh: TemporaryMesh) -> Iterator[None]:
+        with taskmesh_mesh.run(app):
+            yield
+
+    def test_a_suspension_waits_for_other_branches(self, file: Path) -> None:
+        handle = tasks.branches.submit(file)
+        assert sorted(eventually("suspended", lambda: handle.info().suspension).events) == [
+            "a",
+            "b",
+        ]
+        assert {step.name for step in handle.steps()} == {"a", "b", "first", "second"}
+        handle.send_event("a")
+        handle.send_event("b")
+        handle.result(60)
+        assert file.read_text().split() == ["first", "second"]
+
+    def test_a_suspension_cannot_be_swallowed(self, file: Path) -> None:
+        handle = tasks.swallow.submit(file)
+        eventually("suspended", lambda: handle.info().suspension)
+        handle.send_event("go", 1)
+        assert handle.result(60) == 1
+        assert not file.exists()
+
+    @pytest.mark.parametrize(
+        "how", ["used twice", "inside step", "astep", "1 MiB", "duration must"]
+    )
+    def test_misuse_is_not_retried(self, how: str) -> None:
+        task = tasks.misuse.submit(how).wait(60)
+        assert (task.status, task.attempts) == ("dead", 1)
+        assert how in task.error
+
+    def test_a_retry_submits_no_child_twice(self) -> None:
+        parent = tasks.flaky_parent.with_options(concurrency_key=7).submit()
+        identities = ['step "inner" #1', "#1", "key k"]
+        assert parent.result(60) == [child_id(parent.id, "double", one) for one in identities]
+        children = list(app.list(parent=parent.id))
+        assert sorted(child.data["amount"] for child in children) == [1, 2, 3, 4, 4]
+        assert {(c.concurrency_key, c.metadata["by"]) for c in children} == {("7", "flaky_parent")}
+
+    def test_a_replayed_wait_sees_retried_children_but_not_later_ones(self, file: Path) -> None:
+        parent = tasks.phases.submit(file)
+        assert parent.wait(60).error == "NonRetryableError: a child died"
+        file.touch()
+        (child,) = app.list(parent=parent.id, status="dead")
+        app.handle(child.id).retry()
+        parent.retry()
+        assert parent.result(60) == [1, {"total": 2, "completed": 2, "dead": 0, "cancelled": 0}]
+
+    def test_a_retried_dependant_reads_the_result(self, file: Path) -> None:
+        first = tasks.read.submit(file)
+        second = tasks.collect.with_options(after=[first]).submit()
+        assert second.wait(60).status == "cancelled"
+        file.write_text("paid")
+        first.retry(dependents=True)
+        assert second.result(60) == ["paid"]
+
+    def test_failures_reach_middleware_and_the_log(
+        self, file: Path, caplog: pytest.LogCaptureFixture
+    ) -> None:
+        read = tasks.read.with_options(max_attempts=2, backoff=Backoff(0.001))
+        handle = read.with_options(metadata={"errors": str(file)}).submit(file.with_name("missing"))
+        with pytest.raises(TaskFailedError, match="FileNotFoundError"):
+            handle.result(60)
+        assert file.read_text().split() == ["FileNotFoundError:False", "FileNotFoundError:True"]
+        records = [one for one in caplog.records if vars(one).get("task_id") == handle.id]
+        assert [one.levelname for one in records] == ["WARNING", "ERROR"]
+        assert all(one.exc_info[0] is FileNotFoundError for one in records)
+
+    def test_each_of_many_submissions_has_its_own_outcome(self) -> None:
+        batch = [Submission("double", object()), tasks.double.submission(1), Submission("nothing")]
+        unsent, handle, unknown = asyncio.run(app.asubmit_many(batch))
+        assert (unsent.field, handle.result(60), unknown.code) == (
+            "data",
+            Decimal(2),
+            "unknown_type",
+        )
+
+    def test_a_watch_resumes_after_a_change(self) -> None:
+        watch = app.watch(queue="watched").ready()
+        handle = tasks.double.with_options(queue="watched", delay=3600).submit(1)
+        handle.cancel()
+        first, second = islice(watch, 2)
+        assert (first.id, first.status, second.status) == (handle.id, "scheduled", "cancelled")
+
+        async def resume() -> Any:
+            return await anext(aiter(app.watch(ids=[handle.id], last_event_id=first.event_id)))
+
+        assert asyncio.run(resume()) == second

@@ -1,0 +1,148 @@
+"""Multi-step tasks. They record their effects in a file, which also works from a pool process."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+from uuid import UUID, uuid4
+
+from taskmesh import App, CurrentTask, NonRetryableError, RetryAfterError, Submission, current_task
+
+app = App()
+
+
+def note(file: Path, word: str) -> UUID:
+    with file.open("a") as output:
+        output.write(f"{word}\n")
+    return uuid4()
+
+
+@app.worker_middleware
+def report(task: CurrentTask) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        if file := task.metadata.get("errors"):
+            note(Path(file), f"{type(error).__name__}:{task.is_last_attempt}")
+
+
+@app.client_middleware
+def tag(task: Submission) -> Iterator[None]:
+    task.options["metadata"] = {
+        **task.options.get("metadata", {}),
+        "by": current_task().name or "test",
+    }
+    yield
+
+
+@app.task
+def double(amount: Decimal) -> Decimal:
+    return 2 * amount
+
+
+@app.task(max_attempts=1)
+def read(file: Path) -> str:
+    return file.read_text()
+
+
+@app.task(max_attempts=1)
+def order(file: Path) -> tuple[UUID, Decimal]:
+    ctx = current_task()
+    if not file.exists():
+        note(file, "snooze")
+        ctx.snooze(0.001)
+    reservation = ctx.step("reserve", note, file, "reserve")
+    assert isinstance(reservation, UUID)
+    ctx.sleep("pause", 0.001)
+    assert ctx.wait_for_event("never", 0.001, "late") == "late"
+    double.submit(ctx.wait_for_event("price", type=Decimal) + 1)
+    (child,) = ctx.wait_for_children().results()
+    ctx.step("ship", note, file, "ship")
+    return reservation, child.result + 1
+
+
+@app.task(max_attempts=1)
+async def async_order(file: Path) -> tuple[UUID, Decimal]:
+    ctx = current_task()
+    if not await asyncio.to_thread(file.exists):
+        note(file, "snooze")
+        await ctx.asnooze(0.001)
+    reservation = await ctx.astep("reserve", note, file, "reserve")
+    assert isinstance(reservation, UUID)
+    await ctx.asleep("pause", 0.001)
+    assert await ctx.await_for_event("never", 0.001, "late") == "late"
+    await double.asubmit(await ctx.await_for_event("price", type=Decimal) + 1)
+    (child,) = [one async for one in (await ctx.await_for_children()).results()]
+    await ctx.astep("ship", note, file, "ship")
+    return reservation, child.result + 1
+
+
+@app.task(max_attempts=1)
+async def branches(file: Path) -> None:
+    ctx = current_task()
+
+    async def slow(word: str) -> None:
+        note(file, word)
+        await asyncio.sleep(0.05)
+
+    async with asyncio.TaskGroup() as group:
+        group.create_task(ctx.await_for_event("a"))
+        group.create_task(ctx.await_for_event("b"))
+        await asyncio.gather(ctx.astep("first", slow, "first"))
+        await ctx.astep("second", slow, "second")
+
+
+@app.task(max_attempts=1)
+def swallow(file: Path) -> Any:
+    with suppress(BaseException):
+        return current_task().wait_for_event("go")
+    with suppress(BaseException):
+        current_task().step("wrong", note, file, "wrong")
+    return "swallowed"
+
+
+@app.task
+def flaky_parent() -> list[str]:
+    ctx = current_task()
+    ids = [
+        ctx.step("inner", lambda: double.submit(1).id),
+        double.submit(2).id,
+        double.with_options(key="k").submit(3).id,
+    ]
+    double.with_options(idempotency_key=f"{ctx.id}-{ctx.attempt}").submit(4)
+    double.with_options(child=False).submit(5)
+    if ctx.attempt == 1:
+        raise RetryAfterError(0.001)
+    return ids
+
+
+@app.task(max_attempts=1)
+def phases(file: Path) -> list[Any]:
+    ctx = current_task()
+    read.submit(file)
+    first = ctx.wait_for_children()
+    app.submit_many(double.submission(1) for _ in first.results())
+    second = ctx.wait_for_children()
+    if first.dead:
+        raise NonRetryableError("a child died")
+    return [first.completed, second]
+
+
+@app.task
+def collect() -> list[Any]:
+    return [one.result for one in current_task().results()]
+
+
+@app.task
+def misuse(how: str) -> None:
+    ctx = current_task()
+    ctx.step("once", int)
+    {
+        "used twice": lambda: ctx.step("once", int),
+        "inside step": lambda: ctx.step("outer", ctx.sleep, "inner", 1),
+        "astep": lambda: ctx.step("async", asyncio.sleep, 0),
+        "1 MiB": lambda: ctx.step("large", lambda: "x" * 2**20),
+        "duration must": lambda: ctx.sleep("long", float("inf")),
+    }[how]()
