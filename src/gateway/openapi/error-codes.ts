@@ -34,7 +34,10 @@ export const ERRORS = {
   },
   unknown_type: { status: 422, when: "No worker has declared this type." },
   invalid_cursor: { status: 422, when: "The cursor is invalid." },
-  too_many_items: { status: 422, when: "The batch exceeds its limit; no tasks were accepted." },
+  too_many_items: {
+    status: 422,
+    when: "A batch, or a task's events, would exceed the limit; nothing was accepted.",
+  },
   rate_limited: {
     status: 429,
     when: "The caller exceeded `access.callsPerSecond` or sent too many invalid tokens.",

@@ -23,10 +23,8 @@ const MAX_TEXT_IN_FLIGHT = 16 * 1_048_576;
 const RETRY = { retryAfterMs: 200 };
 const TASK_ID_LENGTH = 26;
 
-export interface StepRecorderParts extends Pick<
-  LeaderParts,
-  "table" | "committedLog" | "version" | "onStep"
-> {
+export interface StepRecorderParts extends Pick<LeaderParts, "table" | "version" | "onStep"> {
+  readonly committedLog: Pick<LeaderParts["committedLog"], "appliedIndex">;
   readonly proposer: Pick<EntryProposer, "recordSteps">;
   readonly progress: Pick<RedisProgress, "state" | "reached">;
   readonly admission: Pick<Admission, "admitSubmission" | "admitSteps">;

@@ -19,9 +19,13 @@ import {
 } from "../../contract/worker-protocol.js";
 import { SPOKEN_VERSION, STEPS_SINCE } from "../state/mesh-version.js";
 import { STEPS_NOT_SUPPORTED, suspensionFault } from "./step-rules.js";
+import type { Suspension } from "../../gen/mesh/v1/steps.js";
 
 /** Why the leader releases tasks before the lease has expired. */
 export const PROCESS_EXITED = "the worker's process exited or closed all its connections";
+
+/** Minimum wait of a task that asks to be suspended before the mesh supports it. */
+const UPGRADE_WAIT_MS = 1_000;
 
 /**
  * How the node was lost, as far as the leader can tell. "gone": its process ended, or may have. "lapsed":
@@ -74,18 +78,8 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
       // What ran may be what held the node up: it must not go round the nodes for ever.
       if (outcome.value === STALLED) return endingOfWorkerLoss(running, "lapsed", rules, STALLED);
       return release(running, AttemptOutcome.HANDED_BACK, outcome.value, 0);
-    case "suspended": {
-      const isSupported = (rules.version ?? SPOKEN_VERSION) >= STEPS_SINCE;
-      const message = isSupported ? suspensionFault(outcome.value) : STEPS_NOT_SUPPORTED;
-      if (message !== undefined) {
-        const error = { name: "SuspensionRejected", message, stack: "" };
-        const value = { error, retryable: !isSupported, timedOut: false };
-        return endingOf(running, { ...report, outcome: { $case: "failure", value } }, rules);
-      }
-      const ending = release(running, AttemptOutcome.SUSPENDED, "", 0);
-      ending.release.suspension = outcome.value;
-      return ending;
-    }
+    case "suspended":
+      return endingOfSuspension(running, report, outcome.value, rules);
     case "lost":
       return endingOfLoss(running, "gone", rules, outcome.value);
     case "failure": {
@@ -100,6 +94,27 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
       return finish(running, report, rules, { $case: "retry", value });
     }
   }
+}
+
+function endingOfSuspension(
+  running: RunningTask,
+  report: TaskReport,
+  suspension: Suspension,
+  rules: EndingRules,
+): Ending {
+  const message = suspensionFault(suspension);
+  if (message !== undefined) {
+    const error = { name: "SuspensionRejected", message, stack: "" };
+    return finish(running, report, rules, { $case: "dead", value: { error, timedOut: false } });
+  }
+  // Older nodes understand a delayed hand-back, which also uses no attempt.
+  if ((rules.version ?? SPOKEN_VERSION) < STEPS_SINCE) {
+    const runAtMs = rules.nowMs + Math.max(suspension.snoozeMs ?? 0, UPGRADE_WAIT_MS);
+    return release(running, AttemptOutcome.HANDED_BACK, STEPS_NOT_SUPPORTED, runAtMs);
+  }
+  const ending = release(running, AttemptOutcome.SUSPENDED, "", 0);
+  ending.release.suspension = suspension;
+  return ending;
 }
 
 /**

@@ -1,0 +1,266 @@
+// The step protocol without an SDK, on a mesh with scoped tokens, encryption and tracing.
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { credentials, Metadata } from "@grpc/grpc-js";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import type { StepPageJson } from "../../src/contract/resources/step.js";
+import type { TaskToRun } from "../../src/gen/mesh/v1/external_worker_service.js";
+import {
+  type ListTaskStepsResponse,
+  StepKind,
+  StepStatus,
+  type StepWrite,
+  type Suspension,
+} from "../../src/gen/mesh/v1/steps.js";
+import { type RecordStepsResponse, TaskServiceClient } from "../../src/gen/mesh/v1/task_service.js";
+import { RedisKeys } from "../../src/queue/redis/keys.js";
+import { STEPS_SINCE } from "../../src/queue/state/mesh-version.js";
+import { isOfTheMoment } from "../../src/rpc/transport/call-outcome.js";
+import { isServiceError, problemOf } from "../../src/rpc/transport/status.js";
+import { withTokenHeader } from "../../src/security/access/token-header.js";
+import { changeKeyFile, newKey } from "../../src/security/encryption/key-file.js";
+import { MeshHttp, type TaskView } from "../support/mesh-http.js";
+import { OtlpReceiver } from "../support/otlp-receiver.js";
+import { RawWorker } from "../support/raw-worker.js";
+import { startMesh, type TestMesh } from "../support/start-mesh.js";
+import { TestTokens } from "../support/tokens.js";
+import { waitFor } from "../support/wait-for.js";
+
+const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-steps-"));
+const tokens = new TestTokens();
+const workerToken = tokens.add("worker", "operate:orders");
+const otherToken = tokens.add("other", "operate:mail");
+const webhookToken = tokens.add("webhook", "submit:orders", "read:orders");
+const assigned: TaskToRun[] = [];
+let receiver: OtlpReceiver;
+let mesh: TestMesh;
+let worker: RawWorker;
+let client: TaskServiceClient;
+let webhook: MeshHttp;
+
+beforeAll(async () => {
+  const keysFile = path.join(folder, "keys.json");
+  changeKeyFile(keysFile, () => [newKey(Date.now())]);
+  receiver = await OtlpReceiver.start();
+  Object.assign(process.env, receiver.environment, {
+    OTEL_TRACES_SAMPLER: "parentbased_always_off",
+  });
+  mesh = await startMesh({
+    nodes: 1,
+    tokens,
+    access: { hidePayloads: true },
+    encryption: { keysFile },
+  });
+  await waitFor("the mesh supports steps", () => mesh.http.speaks(STEPS_SINCE));
+  webhook = new MeshHttp(
+    mesh.http.url,
+    withTokenHeader(fetch, () => Promise.resolve(webhookToken)),
+  );
+  client = new TaskServiceClient(mesh.addressOf("n1"), credentials.createInsecure());
+  worker = new RawWorker(mesh.addressOf("n1"), (task) => assigned.push(task), workerToken);
+  worker.hello({ types: ["order"], queues: ["orders"], slots: 1, longLeaseMs: 60_000 });
+  await waitFor("the worker is welcomed", () => worker.heard.length > 0);
+  worker.live();
+  await waitFor("the worker has a lease", () =>
+    worker.heard.some(({ $case }) => $case === "lease"),
+  );
+}, 60_000);
+
+afterAll(async () => {
+  worker.close();
+  client.close();
+  await mesh.close();
+  await receiver.close();
+  tokens.remove();
+  rmSync(folder, { recursive: true, force: true });
+}, 60_000);
+
+type Send<T> = (metadata: Metadata, done: (error: Error | null, response: T) => void) => void;
+
+/** Resends after transient errors, as a worker must. */
+async function call<T>(token: string, send: Send<T>): Promise<T> {
+  const metadata = new Metadata();
+  metadata.set("authorization", `Bearer ${token}`);
+  const [error, response] = await waitFor("a final response", async () => {
+    const result = await new Promise<[Error | null, T]>((resolve) =>
+      send(metadata, (...all) => resolve(all)),
+    );
+    const problem = isServiceError(result[0]) ? problemOf(result[0]) : undefined;
+    return !(problem !== undefined && isOfTheMoment(problem)) && result;
+  });
+  if (error !== null) throw error;
+  return response;
+}
+
+async function record(
+  { taskId, fence }: TaskToRun,
+  writes: Partial<StepWrite>[],
+  token = workerToken,
+): Promise<string[]> {
+  const steps = writes.map((write) => ({
+    taskId,
+    fence,
+    kind: StepKind.RUN,
+    name: "charge",
+    value: "",
+    ...write,
+  }));
+  const { rejected } = await call<RecordStepsResponse>(token, (metadata, done) =>
+    client.recordSteps({ steps, queues: [] }, metadata, done),
+  );
+  return rejected.map(({ position, problem }) => `${position} ${problem?.code} ${problem?.field}`);
+}
+
+function replay({ taskId: id, fence }: TaskToRun): Promise<ListTaskStepsResponse> {
+  return call(workerToken, (metadata, done) =>
+    client.listTaskSteps({ id, fence, cursor: "" }, metadata, done),
+  );
+}
+
+function nextRun(): Promise<TaskToRun> {
+  return waitFor("a task is assigned", () => assigned.shift());
+}
+
+async function start(headers: Record<string, string> = {}): Promise<TaskToRun> {
+  await mesh.http.call(
+    "POST",
+    "/tasks",
+    { type: "order", queue: "orders", maxAttempts: 1 },
+    headers,
+  );
+  return nextRun();
+}
+
+function suspend(run: TaskToRun, waits: Partial<Suspension>): void {
+  worker.report(run, {
+    $case: "suspended",
+    value: { sleeps: [], events: [], children: false, ...waits },
+  });
+}
+
+function complete(run: TaskToRun): Promise<TaskView> {
+  worker.report(run, { $case: "result", value: "null" });
+  return mesh.http.ended(run.taskId);
+}
+
+test("a waiting task frees its slot, and resumes with its steps after Redis is wiped", async () => {
+  const first = await start();
+  const url = `/tasks/${first.taskId}`;
+  expect(first.resumed).toBeUndefined();
+  expect(
+    await record(first, [{ value: '"secret card"' }, { kind: StepKind.EVENT, name: "ok" }]),
+  ).toEqual([]);
+  suspend(first, { events: ["ok"] });
+  await complete(await start());
+  expect(await mesh.http.task(first.taskId)).toMatchObject({
+    status: "scheduled",
+    attempts: 0,
+    suspension: { events: ["ok"], wakeAt: null },
+  });
+  await mesh.wipeRedis();
+  await waitFor(
+    "the event is accepted",
+    async () => (await webhook.call("POST", `${url}/events/ok`, ["secret yes"])).status === 200,
+  );
+
+  const second = await nextRun();
+  expect(second).toMatchObject({ attempt: 1, resumed: true });
+  expect((await replay(second)).steps).toMatchObject([
+    { value: '"secret card"' },
+    { value: '["secret yes"]' },
+  ]);
+  await expect(replay(first)).rejects.toThrow("no running attempt");
+  expect(await record(first, [{ name: "late" }])).toEqual(["0 already_ended fence"]);
+  expect(await complete(second)).toMatchObject({
+    history: [{ outcome: "suspended" }, { outcome: "completed" }],
+  });
+  expect(await webhook.expectOk("POST", `${url}/events/ok`, ["again"])).toEqual({ created: false });
+  expect((await webhook.call("POST", `${url}/events/other`)).status).toBe(409);
+
+  expect(await webhook.expectOk("GET", `${url}/steps`)).toMatchObject({
+    steps: [{ value: "(hidden)" }, { value: "(hidden)" }],
+    payloadHidden: true,
+  });
+  const key = `${new RedisKeys(mesh.config.mesh).prefix}steps:${first.taskId}`;
+  const stored = (await mesh.redis.ask((redis) => redis.hvals(key))).join();
+  expect(stored).toContain("charge");
+  expect(stored).not.toContain("secret");
+  expect(await mesh.contradictions()).toEqual([]);
+}, 60_000);
+
+test("sleeps, timeouts and snoozes resume a task, and are traced without errors", async () => {
+  const traceId = "ab".repeat(16);
+  let run = await start({ traceparent: `00-${traceId}-b7ad6b7169203331-01` });
+  await record(run, [
+    {},
+    { kind: StepKind.SLEEP, name: "nap", durationMs: 100 },
+    { kind: StepKind.EVENT, name: "ok", durationMs: 200 },
+  ]);
+  for (const waits of [{ sleeps: ["nap"] }, { events: ["ok"] }, { snoozeMs: 20 }]) {
+    suspend(run, waits);
+    run = await nextRun();
+  }
+  expect((await replay(run)).steps.map(({ status }) => status)).toEqual([
+    StepStatus.COMPLETED,
+    StepStatus.COMPLETED,
+    StepStatus.TIMED_OUT,
+  ]);
+  expect(await complete(run)).toMatchObject({ status: "completed", attempts: 1 });
+  await waitFor("the steps are traced", () =>
+    ["step charge", "sleep nap", "wait ok"].every((name) =>
+      receiver.of(traceId).some((span) => span.name === name),
+    ),
+  );
+  expect(receiver.of(traceId).filter(({ isError }) => isError)).toEqual([]);
+  expect((await mesh.http.workers()).find(({ id }) => id.startsWith("raw"))).toMatchObject({
+    failed: 0,
+  });
+}, 60_000);
+
+test("invalid writes are rejected one by one, and the valid ones are kept", async () => {
+  const run = await start();
+  const url = `/tasks/${run.taskId}`;
+  const largest = JSON.stringify("x".repeat(1_048_574));
+  const longName = "ü/".repeat(128);
+  expect(await record(run, [{}], otherToken)).toEqual(["0 already_ended fence"]);
+  expect(
+    await record(run, [
+      { name: "" },
+      { value: "{" },
+      { value: `${largest} ` },
+      { kind: StepKind.SLEEP },
+      { kind: StepKind.EVENT, fence: 0 },
+      { name: "large", value: largest },
+      { name: "small" },
+    ]),
+  ).toEqual([
+    "0 invalid_field name",
+    "1 invalid_field value",
+    "2 invalid_field value",
+    "3 invalid_field durationMs",
+    "4 already_ended fence",
+  ]);
+  await webhook.expectOk("POST", `${url}/events/${encodeURIComponent(longName)}`);
+  expect((await webhook.call("POST", `${url}/events/${"x".repeat(257)}`)).body).toMatchObject({
+    code: "invalid_field",
+  });
+  suspend(run, {});
+  expect(await mesh.http.ended(run.taskId)).toMatchObject({
+    status: "dead",
+    error: { name: "SuspensionRejected" },
+  });
+
+  const page = await mesh.http.expectOk<StepPageJson>("GET", `${url}/steps`);
+  expect(page.steps.map(({ name }) => name)).toEqual(["large"]);
+  expect(await mesh.http.expectOk("GET", `${url}/steps?cursor=${page.nextCursor}`)).toMatchObject({
+    steps: [
+      { name: "small", kind: "run" },
+      { name: longName, kind: "event", value: null },
+    ],
+    nextCursor: null,
+  });
+  expect((await mesh.http.call("GET", `${url}/steps?cursor=x`)).body).toMatchObject({
+    code: "invalid_cursor",
+  });
+}, 60_000);

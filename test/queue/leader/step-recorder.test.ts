@@ -1,0 +1,103 @@
+// The leader acknowledges a step only if it knows that the step took effect.
+import { expect, test } from "vitest";
+import { StepKind, type StepWrite } from "../../../src/gen/mesh/v1/steps.js";
+import type { TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
+import { Admission } from "../../../src/queue/leader/admission.js";
+import { StepRecorder, type StepRecorderParts } from "../../../src/queue/leader/step-recorder.js";
+import type { StepVerdict } from "../../../src/queue/redis/apply/apply-outcome.js";
+import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
+import { endingOf } from "../../../src/queue/task/attempt-ending.js";
+import { runningTask } from "../../support/queue-fixtures.js";
+import { emptyOutcome } from "../redis/applied-log.js";
+import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
+
+const STEP: StepWrite = { taskId: "a", fence: 1, kind: StepKind.RUN, name: "x", value: "1" };
+const REQUEST = { steps: [STEP], queues: [] };
+const EVENT = { id: "a", name: "ok", value: "" };
+
+function admission(fullReason?: string): Admission {
+  return new Admission({
+    log: { unappliedBytes: 0 },
+    memory: { fullReason },
+    proposer: { backlog: 0, waitingOperations: 0 },
+    foresight: { operationsUnderWay: 0 },
+    operations: { size: 0, sizeBytes: 0 },
+    maxUnappliedBytes: 1,
+  });
+}
+
+function recorderWith(
+  verdict: StepVerdict | undefined,
+  parts: Partial<StepRecorderParts> = {},
+): StepRecorder {
+  const table = new AssignmentTable();
+  table.restore([runningTask("a", 1)]);
+  const recorder: StepRecorder = new StepRecorder({
+    table,
+    committedLog: { appliedIndex: () => 1 },
+    admission: admission(),
+    progress: { state: { kind: "in-step" }, reached: () => Promise.resolve(true) },
+    proposer: {
+      recordSteps: (steps) => {
+        recorder.expect({ index: 2, tasks: [], steps });
+        if (verdict !== undefined) recorder.learn({ ...emptyOutcome(2), stepVerdicts: [verdict] });
+        return Promise.resolve(2);
+      },
+    },
+    ...parts,
+  });
+  return recorder;
+}
+
+test.each([
+  ["too-late", "already_ended"],
+  ["over-limit", "too_many_items"],
+] as const)("a committed step that is %s is rejected", async (verdict, code) => {
+  expect(await recorderWith(verdict).record(REQUEST)).toMatchObject([{ code }]);
+});
+
+test("a lost reply from Redis is not an acknowledgement", async () => {
+  await expect(recorderWith(undefined).record(REQUEST)).rejects.toMatchObject({
+    code: "outcome_unknown",
+  });
+});
+
+test("a full Redis accepts steps but not events", async () => {
+  const recorder = recorderWith("stored", { admission: admission("Redis is full") });
+  expect(await recorder.record(REQUEST)).toEqual([undefined]);
+  await expect(recorder.sendEvent(EVENT)).rejects.toMatchObject({ code: "overloaded" });
+});
+
+test("the writes in flight are limited in size", async () => {
+  const recorder = recorderWith("stored");
+  const large = { ...EVENT, value: JSON.stringify("x".repeat(1_048_574)) };
+  const results = await Promise.allSettled(
+    Array.from({ length: 17 }, () => recorder.sendEvent(large)),
+  );
+  expect(results.slice(15)).toMatchObject([
+    { status: "fulfilled" },
+    { reason: { code: "overloaded" } },
+  ]);
+  expect(await recorder.sendEvent(large)).toEqual({ created: true });
+});
+
+test("nothing new enters the log before mesh version 3", async () => {
+  const recorder = recorderWith("stored", { version: () => 2 });
+  await expect(recorder.record(REQUEST)).rejects.toMatchObject({ code: "not_upgraded" });
+  await expect(recorder.sendEvent(EVENT)).rejects.toMatchObject({ code: "not_upgraded" });
+
+  const value = { sleeps: [], events: [], children: false, snoozeMs: 5 };
+  const report: TaskReport = {
+    taskId: "a",
+    fence: 1,
+    startedAtMs: 0,
+    finishedAtMs: 0,
+    outcome: { $case: "suspended", value },
+  };
+  const losses = { maxLosses: 3, maxLapses: 3, delayMs: 0, maxDelayMs: 0 };
+  expect(
+    endingOf(runningTask("a", 1), report, { losses, nowMs: 0, random: () => 0, version: 2 }),
+  ).toMatchObject({
+    release: { reason: AttemptOutcome.HANDED_BACK, runAtMs: 1_000 },
+  });
+});
