@@ -212,6 +212,11 @@ test("sleeps, timeouts and snoozes resume a task, and are traced without errors"
       receiver.of(traceId).some((span) => span.name === name),
     ),
   );
+  const charge = receiver.of(traceId).find(({ name }) => name === "step charge");
+  const attempt = await waitFor("its attempt is traced", () =>
+    receiver.of(traceId).find(({ spanId }) => spanId === charge?.parentSpanId),
+  );
+  expect(attempt.attributes).toMatchObject({ "taskmesh.attempt.outcome": "suspended" });
   expect(receiver.of(traceId).filter(({ isError }) => isError)).toEqual([]);
   expect((await mesh.http.workers()).find(({ id }) => id.startsWith("raw"))).toMatchObject({
     failed: 0,

@@ -14,6 +14,7 @@ import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-
 import type { TracedTask, TracedTasks } from "./traced-tasks.js";
 import { contextOf } from "../../platform/tracing/propagation.js";
 import { StepKind, type StepWrite } from "../../gen/mesh/v1/steps.js";
+import { isExternalWorker } from "../../contract/input/identifiers.js";
 
 /** How an attempt ended, as its span tells it. */
 interface AttemptEnd {
@@ -93,7 +94,8 @@ export class AttemptSpans {
     if (running === undefined || task === undefined) return;
     const end = endOf(running);
     const isOurs = running.nodeId === this.#nodeId;
-    if (end.toldByLeader ? leads : isOurs) this.#record(running, task, end);
+    const isLeaders = end.toldByLeader || isExternalWorker(running.nodeId);
+    if (isLeaders ? leads : isOurs) this.#record(running, task, end);
     task.previousFence = running.fence;
   }
 
