@@ -77,12 +77,8 @@ export class QueueLeader {
     this.#parts = parts;
     const { settings, now, table, reader, committedLog, backlogReadLimit: readLimit } = parts;
     this.#monotonicMs = parts.monotonicMs ?? (() => performance.now());
-    const workers = new WorkerDirectory(
-      settings.leaseMs,
-      this.#monotonicMs(),
-      settings.handoverMs,
-      parts.drains,
-    );
+    const { leaseMs, handoverMs } = settings;
+    const workers = new WorkerDirectory(leaseMs, this.#monotonicMs(), handoverMs, parts.drains);
     const gates = new QueueGates(parts.queues, table.all());
     const policy = createPolicy(settings.balancer, parts.random);
     const pending = createPendingSet(parts, gates, workers);
