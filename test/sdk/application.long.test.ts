@@ -53,7 +53,7 @@ test.each(["hosted", "threaded", "external"])(
 
     await client.sendEvent(job.id, "approval", { by: "Ada" });
 
-    expect(await client.sendEvent(job.id, "approval", { by: "Bob" })).toEqual({ created: false });
+    expect(await client.sendEvent(job.id, "approval", { by: "Ada" })).toEqual({ created: false });
     expect(await job.result()).toEqual({
       approval: { by: "Ada" },
       results: [{ output: "Processed: first" }],

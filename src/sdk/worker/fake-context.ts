@@ -130,6 +130,9 @@ export function fakeContext({
       void lines.push({ level, message, fields });
   const store = new MemorySteps(stored, controller.signal);
   let steps = new Steps(store, TASK.type, () => undefined);
+  /** By identity, so that a second run does not count its children again. */
+  const distinct = new Map<string, string>();
+  const positions = new Map<string, number>();
   const context: FakeContext = {
     ...{ attempt, maxAttempts, fence, progressed, lines, submitted },
     isLastAttempt: attempt >= maxAttempts,
@@ -144,6 +147,10 @@ export function fakeContext({
     },
     submit: (type, data = null, options = {}) => {
       submitted.push({ type, data: throughJson(data), options });
+      const group = JSON.stringify([type, options.key ?? [steps.scope?.name]]);
+      const position = options.key === undefined ? (positions.get(group) ?? 0) + 1 : 0;
+      positions.set(group, position);
+      distinct.set(`${group} ${position}`, type);
       return Promise.resolve({ id: `child-${submitted.length}` });
     },
     results: () => Promise.resolve(results),
@@ -162,7 +169,9 @@ export function fakeContext({
     sleep: (name, ms) => steps.sleep(name, ms),
     waitForEvent: (name, options) => steps.waitForEvent(name, options),
     waitForChildren: () =>
-      steps.waitForChildren(() => Promise.resolve(finishedChildren(submitted, children))),
+      steps.waitForChildren(() =>
+        Promise.resolve(finishedChildren([...distinct.values()], children)),
+      ),
     snooze: (ms) => steps.snooze(ms),
   };
   runners.set(
@@ -173,6 +182,7 @@ export function fakeContext({
           reject(new TaskSnoozed(snoozeMs)),
         );
         steps = run;
+        positions.clear();
         new Promise((settle) => settle(code())).finally(() => run.drain()).then(resolve, reject);
       }),
   );
@@ -180,13 +190,13 @@ export function fakeContext({
 }
 
 function finishedChildren(
-  submitted: readonly SubmittedChild[],
+  types: readonly string[],
   outcomes: readonly Partial<TaskResult>[],
 ): FinishedChildren {
-  const total = Math.max(submitted.length, outcomes.length);
+  const total = Math.max(types.length, outcomes.length);
   const all = Array.from({ length: total }, (_, index): TaskResult => ({
     id: `child-${index + 1}`,
-    type: submitted[index]?.type ?? TASK.type,
+    type: types[index] ?? TASK.type,
     status: "completed",
     result: null,
     error: null,

@@ -74,6 +74,18 @@ describe("runHandler with steps", () => {
     expect(context.sleeps).toEqual({ "cool-off": 86_400_000 });
   });
 
+  test("counts the children of a repeated run once", async () => {
+    const context = fakeContext();
+    const parent: Handler = async (_, ctx) => {
+      await ctx.step("first", () => ctx.submit("child"));
+      await ctx.submit("child");
+      return (await ctx.waitForChildren()).total;
+    };
+
+    expect(await runHandler(parent, null, context)).toBe(2);
+    expect(await runHandler(parent, null, context)).toBe(2);
+  });
+
   test("rejects on a snooze, and on a wait that would never end", async () => {
     await expect(
       runHandler((_, ctx) => ctx.step("call", () => ctx.snooze(5)), null),
