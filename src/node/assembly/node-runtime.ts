@@ -116,8 +116,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   logger.info({ address: server.address, mesh: config.mesh }, "node is up");
   let stopping: Promise<void> | undefined;
   const stop = async (): Promise<void> => {
-    stage.draining = true;
-    stage.stopping = true;
+    stage.draining = stage.stopping = true;
     health.review();
     events.close();
     cluster.changes.close();

@@ -108,7 +108,7 @@ export function checkedHandlers<Types extends TaskTypes>(
     if (tasks !== undefined && !Object.hasOwn(tasks, type)) {
       throw new TypeError(`handlers.${type} is not defined in tasks`);
     }
-    checked.set(type, withChildDefaults(withSchemas(handler as Handler, tasks?.[type]), tasks));
+    checked.set(type, withChildDefaults(withSchemas(handler, tasks?.[type]), tasks));
   }
   if (checked.size === 0) throw new TypeError("handlers must have at least one type");
   return checked;

@@ -75,14 +75,11 @@ describe("ctx.submit with task types", () => {
         remind: async (_, ctx) => {
           expectTypeOf(ctx).toEqualTypeOf<ContextOf<typeof tasks>>();
           await ctx.submit("email", { to: "a@b.c" });
-          // @ts-expect-error -- swapped letters
-          await ctx.submit("emial", { nonsense: 1 });
-          // @ts-expect-error -- missing letter
-          await ctx.submit("emil", { to: "a@b.c" });
-          // @ts-expect-error -- extra letter
-          await ctx.submit("emmail", { to: "a@b.c" });
-          // @ts-expect-error -- wrong data
-          await ctx.submit("email", { nonsense: 1 });
+          type Accepted<Name extends string> = Parameters<typeof ctx.submit<Name, { nonsense: 1 }>>;
+          expectTypeOf<Accepted<"emial">[0]>().toEqualTypeOf<"email">();
+          expectTypeOf<Accepted<"emil">[0]>().toEqualTypeOf<"email">();
+          expectTypeOf<Accepted<"emmail">[0]>().toEqualTypeOf<"email">();
+          expectTypeOf<Accepted<"email">[1]>().toEqualTypeOf<{ to: string } | undefined>();
         },
       },
     });
