@@ -1,4 +1,4 @@
-// `taskmesh logs` as a shell sees it.
+// `taskmesh logs` and the commands for related tasks, as a shell sees them.
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -12,6 +12,8 @@ const log = {
   nextCursor: "5-9",
 };
 
+const results = { results: [{ id: "01CHILD", status: "completed", result: 7, error: null }] };
+
 const asked: (string | undefined)[] = [];
 let server: Server;
 let url = "";
@@ -19,7 +21,8 @@ beforeAll(async () => {
   buildCli();
   server = createServer((request, response) => {
     asked.push(request.url);
-    response.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(log));
+    const body = request.url?.includes("/results") === true ? results : log;
+    response.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(body));
   });
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
@@ -41,3 +44,15 @@ more: --cursor 5-9
     expect([json.code, JSON.parse(json.stdout)]).toEqual([0, log]);
   });
 });
+
+test("results, retry and cancel pass their flags to the gateway", async () => {
+  const { stdout } = await cli(["results", "01TASK", "--dependencies", "--url", url]);
+  await cli(["retry", "01TASK", "--dependents", "--url", url]);
+  await cli(["cancel", "01TASK", "--descendants", "--url", url]);
+  expect(stdout).toBe("01CHILD completed 7\n");
+  expect(asked.splice(-3)).toEqual([
+    "/tasks/01TASK/results?of=dependencies",
+    "/tasks/01TASK/retry?dependents=true",
+    "/tasks/01TASK?descendants=true",
+  ]);
+}, 60_000);

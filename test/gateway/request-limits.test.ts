@@ -28,7 +28,7 @@ const bounds: readonly (readonly [string, (past: number) => object])[] = [
   ["uniqueKey", (past) => ({ uniqueKey: "k".repeat(MAX.keyLength + past) })],
   ["requires", (past) => ({ requires: Array.from({ length: MAX.labels + past }, () => "l") })],
   ["requires", (past) => ({ requires: ["l".repeat(MAX.typeLength + past)] })],
-  ["after", (past) => ({ after: Array.from({ length: MAX.dependencies + past }, () => ulid()) })],
+  ["after", (past) => ({ after: Array<string>(MAX.dependencies + past).fill(ulid()) })],
   ["backoff", (past) => ({ backoff: { ...context.backoff, maxMs: MAX.attemptMs + past } })],
 ];
 

@@ -236,7 +236,7 @@ describe("a submission is refused with 422", () => {
   test.each([
     ["an unknown task in after", { after: [ulid()] }, "after"],
     ["what is no id in after", { after: ["x"] }, "after.0"],
-    ["too many in after", { after: Array.from({ length: 101 }, () => ulid()) }, "after"],
+    ["too many in after", { after: Array<string>(10_001).fill(ulid()) }, "after"],
     ["a policy without after", { onDependencyFailure: "run" }, "onDependencyFailure"],
     ["an unknown policy", { after: [ulid()], onDependencyFailure: "hope" }, "onDependencyFailure"],
     ["a deadline before its time", { delayMs: 500, deadlineMs: 500 }, "deadlineMs"],

@@ -69,3 +69,13 @@ export const QUEUE_LIMITS = {
 
 /** Range of the lease that a worker can ask for. */
 export const LEASE_LIMITS = { minMs: 100, maxMs: 3_600_000 } as const;
+
+const ENCODED_ID_BYTES = 29;
+
+/** The approximate size of the fields of a task that can be large, for limiting batches and pages. */
+export function bulkBytes(task: {
+  readonly data: { readonly length: number };
+  readonly after: readonly string[];
+}): number {
+  return task.data.length + task.after.length * ENCODED_ID_BYTES;
+}

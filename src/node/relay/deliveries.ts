@@ -1,5 +1,6 @@
 // What the log has assigned to an external worker and it has not been sent yet: the definition of the task
 // is still to come, or something else is being sent. One message goes at a time, so that leases get through.
+import { bulkBytes } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -41,7 +42,7 @@ export class Deliveries extends DefinitionQueue {
     const batch: TaskToRun[] = [];
     let length = 0;
     this.drain((running, known) => {
-      length += known.data.length;
+      length += bulkBytes(known);
       if (batch.length > 0 && (length > MESSAGE_LENGTH || batch.length >= MESSAGE_TASKS))
         return false;
       const definition = this.#opened(running, known);

@@ -57,7 +57,8 @@ export interface Known {
 
 /** What Redis knows of submissions. */
 export interface LookedUp {
-  readonly stored: ReadonlySet<string>;
+  /** Undefined if Redis was needed and did not respond. */
+  readonly stored: ReadonlySet<string> | undefined;
   /** Undefined where Redis is needed to know, and does not answer. */
   readonly keys: ReadonlyMap<string, string> | undefined;
   readonly holders: ReadonlyMap<string, string> | undefined;
@@ -177,7 +178,7 @@ export class KnownTasks {
     const recent = this.recent(definition);
     if (recent !== undefined) return recent;
     const { id, idempotencyKey, uniqueKey } = definition;
-    const known = stored.has(id) ? id : keys?.get(idempotencyKey);
+    const known = stored?.has(id) === true ? id : keys?.get(idempotencyKey);
     if (known !== undefined) {
       return { id: known, definition: undefined, committed: COMMITTED, isStored: true };
     }
@@ -193,10 +194,18 @@ export class KnownTasks {
    * @param before items of the same request that come first
    */
   refusalOf(
-    { idempotencyKey, uniqueKey, after }: TaskDefinition,
-    { keys, holders, awaited }: LookedUp,
+    { idempotencyKey, uniqueKey, after, parent, joinsParent }: TaskDefinition,
+    { stored, keys, holders, awaited }: LookedUp,
     before: ReadonlySet<string>,
   ): QueueError | undefined {
+    // A parent resubmits its children long afterwards. The cache has them only if it still has the parent.
+    if (
+      stored === undefined &&
+      joinsParent === true &&
+      this.#parts.definitions.get(parent) === undefined
+    ) {
+      return redisNeeded("look up the children of the parent");
+    }
     if (keys === undefined && idempotencyKey !== "") return redisNeeded("look up the key");
     if (holders === undefined && uniqueKey !== "") return redisNeeded("look up the uniqueKey");
     const unknown = after.find((id) => !before.has(id) && !this.#isKnown(id) && !awaited?.has(id));
@@ -221,9 +230,9 @@ export class KnownTasks {
    * The same ids may have been acknowledged by an earlier leader. Without Redis the log's recent
    * part must do: it holds far more than a client's retries span.
    */
-  async #storedIds(definitions: readonly TaskDefinition[]): Promise<ReadonlySet<string>> {
+  #storedIds(definitions: readonly TaskDefinition[]): Promise<ReadonlySet<string> | undefined> {
     const ids = definitions.map(({ id }) => id);
-    return (await this.#read(() => this.#parts.reader.existing(ids))) ?? new Set();
+    return this.#read(() => this.#parts.reader.existing(ids));
   }
 
   /** Undefined where Redis is needed to know, and does not answer. */

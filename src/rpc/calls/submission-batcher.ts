@@ -1,6 +1,7 @@
 // Submissions that arrive together share calls: a few are under way at a time, what comes meanwhile
 // makes the next one. A lone submission is sent at once; nothing waits for a timer. What came as a batch
 // stays together: it costs one promise, not one for each task.
+import { bulkBytes } from "../../contract/input/request-limits.js";
 import type {
   SubmitTaskRequest,
   SubmitTaskResponse,
@@ -57,7 +58,7 @@ export class SubmissionBatcher {
    * that was aborted before the item's turn came.
    */
   async submit(item: SubmitTaskRequest, signal?: GivenUp): Promise<SubmitTaskResponse> {
-    const [outcome] = await this.#enqueue([item], item.data.length, signal);
+    const [outcome] = await this.#enqueue([item], bulkBytes(item), signal);
     if (outcome?.$case === "submitted") return outcome.value;
     throw outcome?.error;
   }
@@ -157,7 +158,8 @@ function partFrom(
   let sizeBytes = 0;
   let end = from;
   for (; end < items.length && end - from < MAX_BATCH_ITEMS; end += 1) {
-    const ownBytes = items[end]?.data.length ?? 0;
+    const item = items[end];
+    const ownBytes = item === undefined ? 0 : bulkBytes(item);
     if (end > from && sizeBytes + ownBytes > MAX_BATCH_BYTES) break;
     sizeBytes += ownBytes;
   }

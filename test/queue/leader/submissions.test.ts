@@ -114,6 +114,16 @@ function receiptOf(outcome: SubmitTaskResult["outcome"]): number | undefined {
 const [A, B] = [ulid(1), ulid(2)];
 
 describe("a submission that is sent twice", () => {
+  test("by an old parent is rejected while Redis is unavailable, so that no child runs again", async () => {
+    const { submit, redis, proposed } = leader();
+    redis.down = true;
+
+    expect(await submit([submission({ id: B, parent: A })], true)).toEqual([
+      "refused redis_unavailable",
+    ]);
+    expect(proposed).toEqual([]);
+  });
+
   test("concurrently is proposed once, and both callers learn of the same task", async () => {
     const { submit, commit, proposed } = leader();
     const calls = [submit([submission({ id: A })]), submit([submission({ id: A })])];

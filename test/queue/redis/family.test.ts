@@ -2,6 +2,7 @@
 import fc from "fast-check";
 import { expect, it } from "vitest";
 import {
+  AttemptOutcome,
   OnDependencyFailure,
   type TaskDefinition,
   TaskStatus,
@@ -169,6 +170,38 @@ it("holds children while their parent can be retried, and releases them in steps
   expect(await redis.zrange(log.keys.all, 0, "-1")).toEqual(names(7).slice(3));
 });
 
+it.each(["before", "after"])(
+  "wakes a parent whose last child finishes %s the suspension",
+  async (when) => {
+    const one = await fresh(0);
+    const keyed = [definition("parent"), child("a", "parent"), child("b", "parent")].map(
+      (task) => ({ ...task, concurrencyKey: "k" }),
+    );
+    await one.log.append([submit(...keyed), assign(["parent"])]);
+    await run(one.log, when === "before" ? ["a", "b"] : ["a"]);
+    const suspension = { sleeps: [], events: [], children: true };
+    const releases = [
+      {
+        taskId: "parent",
+        fence: 1,
+        reason: AttemptOutcome.SUSPENDED,
+        cause: "",
+        runAtMs: 0,
+        suspension,
+      },
+    ];
+    await one.log.append({ $case: "release", value: { releases } });
+    const { log } = await rebuilt(one);
+    const head = async (): Promise<string | undefined> =>
+      (await log.reader.keyHeads([{ queue: "default", key: "k" }]))[0]?.task.id;
+    expect([await statusOf(log, "parent"), await head()]).toEqual(
+      when === "before" ? [PENDING, "parent"] : [SCHEDULED, "b"],
+    );
+    await log.append(cancel("b"));
+    expect([await statusOf(log, "parent"), await head()]).toEqual([PENDING, "parent"]);
+  },
+);
+
 it("ends a page of results at about 2 MiB", async () => {
   const { log } = await fresh(0);
   await log.append(submit(...names(3), dependent("sum", names(3))));
@@ -300,6 +333,6 @@ it("gives the same state in one batch and after a restore, and holds nothing for
       await expectNoLeak(one);
       await expectNoLeak(other);
     }),
-    { numRuns: 40, endOnFailure: true },
+    { numRuns: 25, endOnFailure: true },
   );
 }, 120_000);

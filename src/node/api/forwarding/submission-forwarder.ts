@@ -1,5 +1,6 @@
 // Submits tasks at the leader so that each stays one task however often it is sent: every item has
 // its id before it leaves this node.
+import { bulkBytes } from "../../../contract/input/request-limits.js";
 import { QueueError } from "../../../contract/errors.js";
 import type {
   SubmitTaskRequest,
@@ -169,7 +170,7 @@ class SubmissionJoiner {
     return new Promise((resolve, reject) => {
       const lane = resend ? this.#resent : this.#fresh;
       lane.waiting.push({ item, deadlineMs, resolve, reject });
-      lane.sizeBytes += item.data.length;
+      lane.sizeBytes += bulkBytes(item);
       if (lane.waiting.length >= MAX_JOINED_SUBMISSIONS || lane.sizeBytes >= MAX_JOINED_BYTES) {
         this.#send(lane);
       } else if (!this.#scheduled) {

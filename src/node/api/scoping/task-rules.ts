@@ -1,5 +1,6 @@
 // mesh.v1.TaskService for callers who reach some queues only.
 import { QueueError } from "../../../contract/errors.js";
+import { SUBMISSION_LIMITS } from "../../../contract/input/request-limits.js";
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import {
   type QueueScope,
@@ -225,6 +226,8 @@ async function takeDead(
 // it is asked with one in their place that there is none of: he is told what he would be told of an id that nobody has.
 
 const newId = taskIds();
+/** Each lookup reads a whole task. */
+const LOOKUPS_IN_FLIGHT = 100;
 
 export interface AskedWithout {
   readonly item: SubmitTaskRequest;
@@ -234,10 +237,13 @@ export interface AskedWithout {
 
 /** @throws QueueError "redis_unavailable" */
 async function withoutHidden(item: SubmitTaskRequest, caller: NarrowCaller): Promise<AskedWithout> {
-  const hidden =
-    caller.queues === undefined
-      ? []
-      : await Promise.all(item.after.map((id) => caller.isHidden(id)));
+  const hidden: boolean[] = [];
+  const ids =
+    caller.queues === undefined ? [] : item.after.slice(0, SUBMISSION_LIMITS.dependencies);
+  while (hidden.length < ids.length) {
+    const some = ids.slice(hidden.length, hidden.length + LOOKUPS_IN_FLIGHT);
+    hidden.push(...(await Promise.all(some.map((id) => caller.isHidden(id)))));
+  }
   const standIns = new Map(item.after.filter((_, at) => hidden[at]).map((id) => [id, newId()]));
   return {
     item: { ...item, after: item.after.map((id) => standIns.get(id) ?? id) },

@@ -1,5 +1,6 @@
 // Lists tasks page by page, filtered. A page costs the same with ten tasks as with a million.
 import type { Redis } from "ioredis";
+import { bulkBytes } from "../../../contract/input/request-limits.js";
 import { type Task, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { InvalidCursor } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
@@ -87,7 +88,7 @@ async function readPage(
   for (let start = 0; start < entries.length; start += READ_STEP) {
     const some = new Map(entries.slice(start, start + READ_STEP));
     for (const task of await store.tasks(some, "without-stacks")) {
-      text += task.data.length + (task.result?.length ?? 0);
+      text += bulkBytes(task) + (task.result?.length ?? 0);
       const last = tasks.at(-1);
       if (last !== undefined && text > MAX_PAGE_TEXT) {
         const sequence = states.get(last.id)?.sequence ?? 0;

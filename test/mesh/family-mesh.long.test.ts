@@ -1,0 +1,184 @@
+// Dependents, descendants and their results on a real node, over HTTP and gRPC.
+import { existsSync } from "node:fs";
+import { credentials, Metadata } from "@grpc/grpc-js";
+import { createWorker, type Worker } from "taskmesh/worker";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import type { TaskResultsJson } from "../../src/contract/resources/task.js";
+import { type SubmitTaskRequest, TaskServiceClient } from "../../src/gen/mesh/v1/task_service.js";
+import type { RaftNode } from "../../src/raft/index.js";
+import { withTokenHeader } from "../../src/security/access/token-header.js";
+import { MeshHttp, type TaskView } from "../support/mesh-http.js";
+import { submission } from "../support/queue-fixtures.js";
+import { startMesh, type TestMesh } from "../support/start-mesh.js";
+import { TestTokens } from "../support/tokens.js";
+import { waitFor } from "../support/wait-for.js";
+
+const LATER = { type: "process", delayMs: 3_600_000 };
+
+let tokens: TestTokens;
+let mesh: TestMesh;
+let mailToken: string;
+let mail: MeshHttp;
+let reader: MeshHttp;
+let worker: Worker;
+let isBankUp = false;
+const ran: unknown[] = [];
+
+beforeAll(async () => {
+  tokens = new TestTokens();
+  mailToken = tokens.add("mail", "operate:mail");
+  const readToken = tokens.add("reader", "read");
+  mesh = await startMesh({
+    nodes: 1,
+    access: { hidePayloads: true },
+    raft: { keepEntries: 0, segmentBytes: 65_536 },
+    tokens,
+    worker: { leaseMs: 30_000 },
+    gateway: { retryForMs: 20_000 },
+  });
+  const httpAs = (token: string): MeshHttp =>
+    new MeshHttp(
+      mesh.http.url,
+      withTokenHeader(fetch, () => Promise.resolve(token)),
+    );
+  [mail, reader] = [httpAs(mailToken), httpAs(readToken)];
+  await waitFor("version 3 is active", () => mesh.http.speaks(3));
+  worker = createWorker({
+    nodes: mesh.addressOf("n1"),
+    token: tokens.admin,
+    stopOnSignals: false,
+    log: () => undefined,
+    handlers: {
+      order: ({ data }) => {
+        if (!isBankUp) throw new Error("the bank is down");
+        ran.push(data);
+      },
+    },
+  });
+  await worker.start();
+}, 60_000);
+
+afterAll(async () => {
+  await worker.stop();
+  await mesh.close();
+  tokens.remove();
+}, 60_000);
+
+function submitAll(items: Partial<SubmitTaskRequest>[], token?: string): Promise<string[]> {
+  const client = new TaskServiceClient(mesh.addressOf("n1"), credentials.createInsecure());
+  const metadata = new Metadata();
+  metadata.set("authorization", `Bearer ${token ?? tokens.admin}`);
+  return new Promise((resolve, reject) => {
+    client.submitTasks(
+      { items: items.map(submission), resend: false },
+      metadata,
+      (error, response) => {
+        client.close();
+        if (error !== null) reject(error);
+        else
+          resolve(
+            response.results.flatMap(({ outcome }) =>
+              outcome?.$case === "submitted" ? (outcome.value.task?.id ?? []) : [],
+            ),
+          );
+      },
+    );
+  });
+}
+
+const current = (id: string): Promise<TaskView> =>
+  mesh.http.expectOk("GET", `/tasks/${id}?consistency=linearizable`);
+const resultsOf = (
+  id: string,
+  query: string,
+  http: MeshHttp = mesh.http,
+): Promise<TaskResultsJson> =>
+  waitFor("the results can be read", () =>
+    http.expectOk<TaskResultsJson>("GET", `/tasks/${id}/results?${query}`),
+  );
+
+test("one call retries a task with what its failure cancelled, in order", async () => {
+  const order = async (data: string, after: string[]): Promise<string> =>
+    (await mesh.http.submit({ type: "order", data, after, maxAttempts: 1 })).id;
+  const pay = await order("pay", []);
+  const ship = await order("ship", [pay]);
+  const notify = await order("notify", [ship]);
+  const other = await order("other", [await order("other payment", [])]);
+  await Promise.all([notify, other].map((id) => mesh.http.ended(id)));
+  isBankUp = true;
+
+  await mesh.http.expectOk("POST", `/tasks/${pay}/retry?dependents=true`);
+
+  expect(await mesh.http.ended(notify)).toMatchObject({ status: "completed" });
+  expect([...new Set(ran)]).toEqual(["pay", "ship", "notify"]);
+  expect(await current(other)).toMatchObject({ status: "cancelled" });
+  expect((await mesh.http.call("POST", `/tasks/${pay}/retry?dependents=true`)).status).toBe(409);
+});
+
+test("a result that the last snapshot omitted survives a wipe once a task depends on it", async () => {
+  const { id } = await mesh.http.submit({ type: "process", data: "x".repeat(600) });
+  const { result, fence } = await mesh.http.ended(id);
+  const raft = mesh.nodes.get("n1")?.raft as RaftNode | undefined;
+  await waitFor("a snapshot has replaced the start of the log", async () => {
+    await mesh.http.submit({ ...LATER, data: "x".repeat(70_000) });
+    await raft?.takeSnapshot();
+    return (
+      (raft?.snapshotIndex ?? 0) > (fence ?? 0) &&
+      !existsSync(`${mesh.config.nodes.dataDir}/nodes/n1/log-000000000001`)
+    );
+  });
+  const waiting = await mesh.http.submit({ ...LATER, after: [id] });
+
+  await mesh.wipeRedis();
+  await mesh.http.submit(LATER);
+
+  expect((await resultsOf(waiting.id, "of=dependencies")).results).toMatchObject([{ id, result }]);
+  expect(await current(waiting.id)).toMatchObject({ status: "scheduled" });
+});
+
+test("a scoped token neither sees nor changes relatives in other queues", async () => {
+  const { id: parent } = await mail.submit({ ...LATER, queue: "mail" });
+  const [own = "", foreign = ""] = await submitAll([
+    { parent, queue: "mail" },
+    { ...LATER, parent },
+  ]);
+  const dependent = await mesh.http.submit({ ...LATER, after: [parent] });
+  const { result } = await mesh.http.ended(own);
+
+  expect((await resultsOf(parent, "", mail)).results).toMatchObject([{ id: own, result }]);
+  expect((await resultsOf(parent, "", reader)).results[0]).toMatchObject({
+    result: "(hidden)",
+    payloadHidden: true,
+  });
+  expect(await submitAll([{ parent: foreign, queue: "mail" }], mailToken)).toHaveLength(1);
+  await mail.expectOk("DELETE", `/tasks/${parent}?descendants=true`);
+  await mail.expectOk("POST", `/tasks/${parent}/retry?dependents=true`);
+
+  expect(await current(foreign)).toMatchObject({ status: "scheduled", children: null });
+  expect(await current(dependent.id)).toMatchObject({ status: "cancelled" });
+});
+
+test("lists, pages and cancels more descendants than one entry takes", async () => {
+  const { id: parent } = await mesh.http.submit(LATER);
+  const children = await submitAll(Array.from({ length: 1_010 }, () => ({ ...LATER, parent })));
+  const [first = "", second = ""] = children;
+  const grandchildren = await submitAll([
+    { ...LATER, parent: first },
+    { ...LATER, parent: second },
+  ]);
+  for (const id of [parent, first]) await mesh.http.expectOk("DELETE", `/tasks/${id}`);
+
+  const cancelled = await mesh.http.expectOk("DELETE", `/tasks/${parent}?descendants=true`);
+
+  expect(cancelled).toMatchObject({ children: { total: 1_010, cancelled: 1_010 } });
+  for (const id of grandchildren) expect(await current(id)).toMatchObject({ status: "cancelled" });
+  expect(await mesh.http.expectOk("GET", `/tasks?parent=${first}`)).toMatchObject({
+    tasks: [{ id: grandchildren[0] }],
+    searched: 1,
+  });
+  const page = await resultsOf(parent, "");
+  const rest = await resultsOf(parent, `cursor=${page.nextCursor}`);
+  expect([...page.results, ...rest.results].map(({ id }) => id)).toEqual(children);
+  expect(rest.nextCursor).toBeNull();
+  expect(await mesh.contradictions()).toEqual([]);
+}, 60_000);
