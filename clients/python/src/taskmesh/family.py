@@ -6,6 +6,7 @@ import hashlib
 import json
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Any, Literal
@@ -138,7 +139,11 @@ class Family:
         self, connection: Connection, task: SubmitTaskRequest, place: Place
     ) -> SubmitTaskResponse:
         """The response is empty for a child that is known to come from an earlier run."""
-        stored = await self._steps.lookup(place.checkpoint) if self._run.assigned.resumed else None
+        stored = None
+        # Another App has its own loop. Without the checkpoint, the mesh deduplicates the child.
+        if self._run.assigned.resumed and connection is self._run.connection:
+            with suppress(RefusedError):
+                stored = await self._steps.lookup(place.checkpoint)
         existing = json.loads(stored).get("positions", {}).get(task.type, 0) if stored else 0
         response = SubmitTaskResponse()
         if place.position is None or place.position > existing:

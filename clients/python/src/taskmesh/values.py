@@ -273,7 +273,11 @@ def annotation_of(function: Any, name: str) -> Any:
         return annotation_of(function.func, name)
     if isinstance(function, type):
         return function if name == "return" else Any
-    annotation = getattr(function, "__annotations__", {}).get(name, Any)
+    try:
+        annotation = getattr(function, "__annotations__", {}).get(name, Any)
+    except NameError as error:  # Python 3.14 evaluates annotations on first access.
+        _warn_unresolved(f"in {function.__qualname__}", str(error))
+        return Any
     return _resolve(annotation, getattr(function, "__globals__", {}))
 
 
