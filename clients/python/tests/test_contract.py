@@ -56,7 +56,11 @@ def test_task_info_equals_the_http_response() -> None:
     second.result(timeout=60)
 
     def matches(id: str) -> bool:
-        expected = {"payload_hidden": False, **pythonic(http("GET", f"/tasks/{id}"))}
+        expected = {
+            "payload_hidden": False,
+            "suspension": None,
+            **pythonic(http("GET", f"/tasks/{id}")),
+        }
         return expected["status"] == "completed" and asdict(app.handle(id).info()) == expected
 
     # The two reads may reach different nodes, and one of them may lag.
