@@ -206,6 +206,7 @@ export class TaskStates {
       case "drainNode":
       case "configureQueue":
       case "recordSteps":
+      case "keep":
       case "declareTypes":
       case "activateVersion":
       case "transfer":

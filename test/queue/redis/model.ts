@@ -68,6 +68,7 @@ export class TaskModel {
       case "configureQueue":
       case "drainNode":
       case "recordSteps":
+      case "keep":
       case "declareTypes":
       case "activateVersion":
       case "transfer":
