@@ -36,6 +36,7 @@ import { scenarioCommand } from "./scenario/command.js";
 import { queueCommand, queuesCommand } from "./commands/tasks/queues.js";
 import { scheduleCommand, schedulesCommand } from "./commands/tasks/schedules.js";
 import { statusCommand, workersCommand } from "./commands/cluster/status.js";
+import { sendEventCommand, stepsCommand } from "./commands/tasks/steps.js";
 import { submitCommand } from "./commands/tasks/submit.js";
 import { tasksCommand } from "./commands/tasks/tasks.js";
 import { upCommand } from "./commands/cluster/up.js";
@@ -88,6 +89,8 @@ export function program(): Command {
     retryCommand(),
     deadLettersCommand(),
     whyCommand(),
+    stepsCommand(),
+    sendEventCommand(),
     logsCommand(),
     resultsCommand(),
     eventsCommand(),

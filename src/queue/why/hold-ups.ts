@@ -54,6 +54,8 @@ type Waiting = Pick<
   | "schedule"
   | "history"
   | "concurrencyKey"
+  | "suspension"
+  | "children"
 >;
 
 export class HoldUps {
@@ -86,7 +88,10 @@ export class HoldUps {
       const message = `it is waiting for ${listed(task.waitsFor, (id) => id)} to finish`;
       reasons.push(reason("waiting_for_tasks", message, { taskIds: [...task.waitsFor] }));
     }
-    if (task.runAtMs > this.#parts.now()) reasons.push(notDue(task));
+    const nowMs = this.#parts.now();
+    if (task.suspension !== undefined)
+      reasons.push(...suspensionReasons(task.suspension, task.children, nowMs));
+    else if (task.runAtMs > nowMs) reasons.push(notDue(task));
     if (reasons.length > 0) return reasons;
     const behind = this.#redisReasons(task.id, standing);
     const message = "it is due and is about to become pending";
@@ -162,6 +167,34 @@ function aheadReasons(queue: string, ahead: number | undefined): Reason[] {
   const tasks = ahead === 1 ? "1 task" : `${ahead} tasks`;
   const message = `it is behind ${tasks} with a higher priority or an earlier position in queue ${queue}`;
   return [reason("tasks_ahead", message, { count: ahead })];
+}
+
+/** One reason per kind of open wait; none once the task is due. */
+function suspensionReasons(
+  { sleeps, events, children, wakeAtMs: atMs }: NonNullable<Task["suspension"]>,
+  counts: Task["children"],
+  nowMs: number,
+): Reason[] {
+  if (atMs !== undefined && atMs <= nowMs) return [];
+  // With parallel waits, this is the earliest of their timers.
+  const wakes = atMs === undefined ? "" : ` and resumes by ${timeText(atMs)}`;
+  const quoted = (names: readonly string[]): string =>
+    listed(names, (name) => JSON.stringify(name));
+  const reasons: Reason[] = [];
+  if (events.length > 0) {
+    const message = `it is waiting for the event${events.length === 1 ? "" : "s"} ${quoted(events)}${wakes}`;
+    reasons.push(reason("waiting_for_event", message, { atMs }));
+  }
+  if (sleeps.length > 0) {
+    reasons.push(reason("sleeping", `it is sleeping in ${quoted(sleeps)}${wakes}`, { atMs }));
+  }
+  if (children && counts !== undefined) {
+    const { total, completed, dead, cancelled } = counts;
+    const count = total - completed - dead - cancelled;
+    const message = `it is waiting for its children: ${count} of ${total} unfinished`;
+    reasons.push(reason("waiting_for_children", message, { count, limit: total }));
+  }
+  return reasons.length > 0 ? reasons : [reason("snoozed", `it was snoozed${wakes}`, { atMs })];
 }
 
 /** Ends of attempts after which the next one may have to wait. */

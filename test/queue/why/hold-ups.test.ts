@@ -234,3 +234,27 @@ describe("a scheduled task", () => {
     expect(codes(scheduled)).toEqual(["redis_behind"]);
   });
 });
+
+test.each([
+  [{ events: ["approval"] }, { waiting_for_event: /the event "approval"$/ }],
+  [{ sleeps: ["nap"], wakeAtMs: NOW_MS + 1 }, { sleeping: /"nap" and resumes by \d{4}-/ }],
+  [
+    { events: ["a", "b"], children: true },
+    { waiting_for_event: /events "a", "b"/, waiting_for_children: /4 of 10 unfinished/ },
+  ],
+  [{ wakeAtMs: NOW_MS + 1 }, { snoozed: /resumes by/ }],
+  [{ sleeps: ["nap"], wakeAtMs: NOW_MS }, { due: /is due/ }],
+])("a suspended task reports what it waits for: %j", (waits, expected) => {
+  const reasons = leader().told({
+    status: TaskStatus.SCHEDULED,
+    suspension: { sleeps: [], events: [], children: false, ...waits },
+    children: { total: 10, completed: 3, dead: 2, cancelled: 1 },
+  });
+
+  expect(reasons).toMatchObject(
+    Object.entries(expected).map(([code, pattern]) => ({
+      code,
+      message: expect.stringMatching(pattern) as unknown,
+    })),
+  );
+});

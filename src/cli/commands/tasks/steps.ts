@@ -1,0 +1,75 @@
+// `taskmesh steps` and `taskmesh send-event`: inspect and wake a multi-step task.
+import type { Command } from "commander";
+import type { StepJson, StepPageJson } from "../../../contract/resources/step.js";
+import { objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
+import { askGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
+import { cut, print, printJson, printMore, status } from "../../terminal/output.js";
+import { type Column, relativeTime, table } from "../../terminal/table.js";
+import { parseData } from "./submit.js";
+
+interface StepsOptions extends ClientOptions {
+  readonly cursor?: string;
+}
+
+const MAX_VALUE_CHARS = 60;
+const COLUMNS: readonly (string | Column)[] = [
+  { title: "NAME", min: 10 },
+  "KIND",
+  "STATUS",
+  { title: "STARTED", narrow: { title: "AGE", cell: relativeTime } },
+  { title: "VALUE", min: 10 },
+];
+
+export function stepsCommand(): Command {
+  return clientCommand("steps", "show a task's steps, sleeps and events, oldest first")
+    .argument("<id>", "task ID")
+    .option("--cursor <cursor>", "continue from a previous page")
+    .action(showSteps);
+}
+
+async function showSteps(id: string, options: StepsOptions): Promise<void> {
+  const path = `/tasks/${encodeURIComponent(id)}/steps${searchOf({ cursor: options.cursor })}`;
+  const page = await askGateway<StepPageJson>(gatewayOf(options), path);
+  if (options.json === true) {
+    printJson(page);
+    return;
+  }
+  const rows = objectsOf(page.steps).map((step) => [
+    textOf(step.name),
+    textOf(step.kind),
+    status(textOf(step.status)),
+    textOf(step.startedAt),
+    cut(valueText(step), MAX_VALUE_CHARS),
+  ]);
+  for (const line of rows.length === 0 ? ["no steps"] : table(COLUMNS, rows)) print(line);
+  printMore(textOf(page.nextCursor));
+}
+
+function valueText(step: StepJson): string {
+  if (step.status === "waiting" && step.wakeAt !== null) return `(until ${textOf(step.wakeAt)})`;
+  return step.value === null ? "" : textOf(JSON.stringify(step.value));
+}
+
+export function sendEventCommand(): Command {
+  return clientCommand("send-event", "send an event to a task, which may wait for it now or later")
+    .argument("<id>", "task ID")
+    .argument("<event>", "event name")
+    .argument("[data]", "event value as JSON; anything else is sent as a string", "null")
+    .action(sendEvent);
+}
+
+async function sendEvent(
+  id: string,
+  name: string,
+  data: string,
+  options: ClientOptions,
+): Promise<void> {
+  const path = `/tasks/${encodeURIComponent(id)}/events/${encodeURIComponent(name)}`;
+  const response = await askGateway<{ readonly created: boolean }>(gatewayOf(options), path, {
+    method: "POST",
+    body: parseData(data),
+  });
+  if (options.json === true) printJson(response);
+  else if (response.created) print(`sent ${name} to ${id}`);
+  else print(`ignored: ${id} already has the event ${name}, or its wait has timed out`);
+}
