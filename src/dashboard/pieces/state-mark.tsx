@@ -24,6 +24,8 @@ export type MarkName = keyof typeof MARKS;
 const OF_STATE: Readonly<Record<string, MarkName>> = {
   pending: "waiting",
   completed: "done",
+  timed_out: "failed",
+  abandoned: "cancelled",
   active: "done",
   draining: "waiting",
   drained: "cancelled",
@@ -41,6 +43,10 @@ const OF_STATE: Readonly<Record<string, MarkName>> = {
 /** The mark of a state or role, by the name that the gateway gives it. */
 export function markOf(state: string): MarkName {
   return OF_STATE[state] ?? (state in MARKS ? (state as MarkName) : "lost");
+}
+
+export function toneOf(state: string): string {
+  return MARKS[markOf(state)].tone;
 }
 
 export interface StateMarkProps {

@@ -79,7 +79,8 @@ export type TaskFilter = Readonly<
       | "to"
       | "q"
       | "error"
-      | "group",
+      | "group"
+      | "parent",
       string
     >
   >

@@ -27,7 +27,7 @@ export function Filters({ frame }: { readonly frame: Frame }) {
   }).data;
   // On a phone the list would be below the end of the screen.
   const isOpen = useSignal(
-    Object.keys(filter).some((name) => !["status", "q", "group"].includes(name)),
+    Object.keys(filter).some((name) => !["status", "q", "group", "parent"].includes(name)),
   );
   return (
     <form class="filters" aria-label="Filters" onSubmit={(event) => event.preventDefault()}>
@@ -134,12 +134,17 @@ function Choice({ name, title, options }: ChoiceProps) {
 
 /** What was searched for, and what the group of a link is: both are chosen elsewhere. */
 function TextFound() {
-  const { q, group } = chosenFilter();
+  const { q, group, parent } = chosenFilter();
   return (
     <>
       {q === undefined ? null : (
         <button type="button" onClick={() => setParams({ q: null })}>
           “{q}” ✕<span class="unseen"> clear this search</span>
+        </button>
+      )}
+      {parent === undefined ? null : (
+        <button type="button" onClick={() => setParams({ parent: null })}>
+          children of {parent} ✕<span class="unseen"> show all</span>
         </button>
       )}
       {group === undefined ? null : (
@@ -168,6 +173,7 @@ const NAMES = [
   "q",
   "error",
   "group",
+  "parent",
 ] as const;
 
 /** What the address narrows the list down to. */

@@ -1,15 +1,13 @@
 // One task: why it stands where it does, its story, and everything that is known of it.
-import { useSignal } from "@preact/signals";
 import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
 import type { Moment } from "../../state/history.js";
 import { formatClock, formatSpan } from "../../pieces/age.js";
 import { changeMany } from "../../pieces/change-many.js";
-import { doAndTell } from "../../pieces/confirm.js";
+import { confirmed, doAndTell } from "../../pieces/confirm.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { Empty } from "../../pieces/empty.js";
 import { Fact, Facts } from "../../pieces/facts.js";
-import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useAnswer } from "../../state/answers.js";
 import { call } from "../../state/calls.js";
@@ -17,7 +15,8 @@ import { hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { Attempts } from "./attempts.js";
 import { Dependencies } from "./dependencies.js";
-import { Part } from "./part.js";
+import { JsonText, Part } from "./part.js";
+import { StepTimeline } from "./step-timeline.js";
 import { storyOf, Story, sentence } from "./story.js";
 
 export interface OneTaskProps {
@@ -45,6 +44,7 @@ export function OneTask({ id, moment }: OneTaskProps) {
         ))}
         {why.data === undefined && why.problem !== null ? <p>{why.problem}</p> : null}
       </div>
+      <StepTimeline task={task} nowMs={moment.nowMs} />
       <Story chapters={storyOf(task, why.data, moment.nowMs)} />
       <div class="parts">
         <Part title="Data">
@@ -69,25 +69,53 @@ function Payload({ task, value }: { readonly task: TaskJson; readonly value: unk
   return <p class="aside">Hidden: requires the operate role for this queue.</p>;
 }
 
-function Actions({ task: { id, type, status } }: { readonly task: TaskJson }) {
+function Actions({ task: { id, type, status, children } }: { readonly task: TaskJson }) {
   const canRetry = status === "dead" || status === "cancelled";
   const hasEnded = canRetry || status === "completed";
-  const retry = (): Promise<void> =>
-    doAndTell(call("POST", `tasks/${id}/retry`), () => "Task retried.");
+  const retry = (query: string, notice: string): void =>
+    void doAndTell(call("POST", `tasks/${id}/retry${query}`), () => notice);
   return (
     <div class="task-actions">
       {canRetry ? (
-        <button type="button" onClick={() => void retry()}>
-          Retry
-        </button>
+        <>
+          <button type="button" onClick={() => retry("", "Task retried.")}>
+            Retry
+          </button>
+          <button
+            type="button"
+            title="Also retry the tasks that were cancelled because this one failed"
+            onClick={() => retry("?dependents=true", "Task retried with its dependents.")}
+          >
+            Retry with dependents
+          </button>
+        </>
       ) : null}
       {hasEnded ? null : (
         <button type="button" onClick={() => void changeMany("cancel", { ids: new Set([id]) })}>
           Cancel…
         </button>
       )}
+      {children ? (
+        <button type="button" onClick={() => void cancelDescendants(id, hasEnded)}>
+          {hasEnded ? "Cancel descendants…" : "Cancel with descendants…"}
+        </button>
+      ) : null}
       <a href={hrefOf("tasks", "new", { type, like: id })}>Submit a copy</a>
     </div>
+  );
+}
+
+async function cancelDescendants(id: string, hasEnded: boolean): Promise<void> {
+  const isConfirmed = await confirmed({
+    title: hasEnded ? "Cancel this task's descendants?" : "Cancel this task and its descendants?",
+    consequence:
+      "Unfinished children are cancelled at every depth, and running handlers are aborted. Finished tasks are not affected.",
+    action: "Cancel all",
+  });
+  if (!isConfirmed) return;
+  await doAndTell(
+    call("DELETE", `tasks/${id}?descendants=true`),
+    () => "Unfinished tasks cancelled.",
   );
 }
 
@@ -110,30 +138,6 @@ function NoTask({ id, problem, isPast }: NoTaskProps) {
         </Empty>
       )}
     </section>
-  );
-}
-
-// A JSON value to be read, and to be copied whole.
-
-/** Shown at first: data may have a million characters. */
-const FIRST_CHARS = 4_000;
-
-function JsonText({ value }: { readonly value: unknown }) {
-  const isWhole = useSignal(false);
-  const text = JSON.stringify(value, null, 2);
-  const isCut = text.length > FIRST_CHARS && !isWhole.value;
-  return (
-    <>
-      {/* A region that scrolls is reached by keyboard. */}
-      <pre class="json" tabIndex={0}>
-        {isCut ? text.slice(0, FIRST_CHARS) : text}
-      </pre>
-      {isCut ? (
-        <button type="button" onClick={() => (isWhole.value = true)}>
-          Show all {formatNumber(text.length)} characters
-        </button>
-      ) : null}
-    </>
   );
 }
 

@@ -1,5 +1,7 @@
 // A part of what is known of a task, under a heading of its own.
+import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
+import { formatNumber } from "../../pieces/figure.js";
 
 export interface PartProps {
   readonly title: string;
@@ -12,5 +14,29 @@ export function Part({ title, children }: PartProps) {
       <h2>{title}</h2>
       {children}
     </section>
+  );
+}
+
+// A JSON value to be read, and to be copied whole.
+
+/** Shown at first: data may have a million characters. */
+const FIRST_CHARS = 4_000;
+
+export function JsonText({ value }: { readonly value: unknown }) {
+  const isWhole = useSignal(false);
+  const text = JSON.stringify(value, null, 2);
+  const isCut = text.length > FIRST_CHARS && !isWhole.value;
+  return (
+    <>
+      {/* A region that scrolls is reached by keyboard. */}
+      <pre class="json" tabIndex={0}>
+        {isCut ? text.slice(0, FIRST_CHARS) : text}
+      </pre>
+      {isCut ? (
+        <button type="button" onClick={() => (isWhole.value = true)}>
+          Show all {formatNumber(text.length)} characters
+        </button>
+      ) : null}
+    </>
   );
 }

@@ -22,6 +22,7 @@ const STATE_OF_OUTCOME: Readonly<Record<string, string>> = {
   timed_out: "failed",
   lost: "lost",
   lapsed: "lost",
+  suspended: "waiting",
 };
 
 /** Shorter waits are no part of a story. */

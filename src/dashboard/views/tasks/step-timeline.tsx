@@ -1,0 +1,179 @@
+// A task's steps, waits and children on one time axis.
+import { useSignal } from "@preact/signals";
+import type { ComponentChildren } from "preact";
+import type { TaskPage } from "../../../contract/resources/responses.js";
+import type { StepJson, StepPageJson } from "../../../contract/resources/step.js";
+import type { TaskJson } from "../../../contract/resources/task.js";
+import { formatClock, formatSpan } from "../../pieces/age.js";
+import { formatNumber } from "../../pieces/figure.js";
+import { StateMark, toneOf } from "../../pieces/state-mark.js";
+import { useAnswer } from "../../state/answers.js";
+import { hrefOf } from "../../state/route.js";
+import { JsonText, Part } from "./part.js";
+
+const MAX_CHILDREN = 20;
+const MAX_PREVIEW_CHARS = 80;
+
+interface Row {
+  readonly key: string;
+  readonly name: ComponentChildren;
+  readonly kind: string;
+  readonly status: string;
+  readonly startMs: number;
+  /** Null until it finishes. */
+  readonly endMs: number | null;
+  readonly detail: ComponentChildren;
+}
+
+interface Axis {
+  readonly fromMs: number;
+  readonly toMs: number;
+}
+
+export interface StepTimelineProps {
+  readonly task: TaskJson;
+  readonly nowMs: number;
+}
+
+export function StepTimeline({ task, nowMs }: StepTimelineProps) {
+  // The cursors that lead to the current page.
+  const cursors = useSignal<readonly string[]>([]);
+  const cursor = cursors.value.at(-1);
+  const query = cursor === undefined ? "" : `?cursor=${encodeURIComponent(cursor)}`;
+  const page = useAnswer<StepPageJson>(`tasks/${task.id}/steps${query}`).data;
+  const childPage = useAnswer<TaskPage>(
+    task.children ? `tasks?parent=${task.id}&order=oldest&limit=${MAX_CHILDREN}` : null,
+  ).data;
+  const rows = [
+    ...(page?.steps ?? []).map((step) => stepRow(step, task, nowMs)),
+    ...(childPage?.tasks ?? []).map(childRow),
+  ].sort((a, b) => a.startMs - b.startMs);
+  if (rows.length === 0 && cursor === undefined && !task.children) return null;
+  const axis = {
+    fromMs: rows[0]?.startMs ?? nowMs,
+    toMs: Math.max(...rows.map(({ startMs, endMs }) => endMs ?? Math.max(startMs, nowMs))),
+  };
+  const nextCursor = page?.nextCursor ?? null;
+  return (
+    <Part title="Steps and children">
+      <ol class="step-rows" tabIndex={0}>
+        {rows.map((row) => (
+          <TimelineRow key={row.key} row={row} axis={axis} />
+        ))}
+      </ol>
+      <div class="task-actions">
+        {cursor === undefined ? null : (
+          <button type="button" onClick={() => (cursors.value = cursors.value.slice(0, -1))}>
+            Earlier steps
+          </button>
+        )}
+        {nextCursor === null ? null : (
+          <button type="button" onClick={() => (cursors.value = [...cursors.value, nextCursor])}>
+            Later steps
+          </button>
+        )}
+        <ChildCounts task={task} shown={childPage?.tasks.length ?? 0} />
+      </div>
+    </Part>
+  );
+}
+
+function ChildCounts({ task, shown }: { readonly task: TaskJson; readonly shown: number }) {
+  if (!task.children) return null;
+  const { total, completed, dead, cancelled } = task.children;
+  const unfinished = total - completed - dead - cancelled;
+  const counts = Object.entries({ completed, dead, cancelled, unfinished })
+    .filter(([, count]) => count > 0)
+    .map(([status, count]) => `${formatNumber(count)} ${status}`);
+  return (
+    <>
+      <p class="aside">
+        Children: {counts.join(", ")}.{shown < total ? ` Showing ${shown}.` : ""}
+      </p>
+      <a href={hrefOf("tasks", null, { parent: task.id })}>List all children</a>
+    </>
+  );
+}
+
+function TimelineRow({ row, axis }: { readonly row: Row; readonly axis: Axis }) {
+  const { name, kind, status, startMs, endMs, detail } = row;
+  const durationMs = Math.max(0, (endMs ?? axis.toMs) - startMs);
+  const percent = (ms: number): string => `${(100 * ms) / Math.max(1, axis.toMs - axis.fromMs)}%`;
+  const start = new Date(startMs).toISOString();
+  return (
+    <li>
+      <span>
+        {name} <span class="aside">{kind}</span>
+      </span>
+      <StateMark state={status}>{status.replaceAll("_", " ")}</StateMark>
+      <time dateTime={start} title={start}>
+        {formatClock(startMs)}
+      </time>
+      <span class="step-track" aria-hidden="true">
+        <span
+          class={`tone-${toneOf(status)}`}
+          style={{ left: percent(startMs - axis.fromMs), width: percent(durationMs) }}
+        />
+      </span>
+      <span class="figure">{formatSpan(durationMs)}</span>
+      <div class="data-text">{detail}</div>
+    </li>
+  );
+}
+
+function stepRow(step: StepJson, task: TaskJson, nowMs: number): Row {
+  const { name, kind, wakeAt } = step;
+  // A wait stays open in the record if its task finishes first.
+  const status = step.status === "waiting" && task.finishedAt !== null ? "abandoned" : step.status;
+  const wakes = kind === "sleep" ? "wakes" : "times out";
+  return {
+    key: `${kind} ${name}`,
+    name,
+    kind: kind === "run" ? "step" : kind,
+    status,
+    startMs: Date.parse(step.startedAt),
+    endMs: parseTime(step.finishedAt ?? task.finishedAt),
+    detail:
+      status === "waiting" && wakeAt !== null ? (
+        `${wakes} in ${formatSpan(Date.parse(wakeAt) - nowMs)}`
+      ) : (
+        <Value task={task} value={step.value} />
+      ),
+  };
+}
+
+function childRow(child: TaskJson): Row {
+  const { id, type, status, error } = child;
+  return {
+    key: id,
+    name: <a href={hrefOf("tasks", id)}>{type}</a>,
+    kind: "child",
+    status,
+    startMs: Date.parse(child.createdAt),
+    endMs: parseTime(child.finishedAt),
+    detail:
+      status === "completed" ? (
+        <Value task={child} value={child.result} />
+      ) : (
+        error?.message.slice(0, MAX_PREVIEW_CHARS)
+      ),
+  };
+}
+
+function Value({ task, value }: { readonly task: TaskJson; readonly value: unknown }) {
+  const isOpen = useSignal(false);
+  if (value === null || value === undefined) return null;
+  if (task.payloadHidden === true) return <>hidden</>;
+  const text = JSON.stringify(value);
+  if (text.length <= MAX_PREVIEW_CHARS) return <>{text}</>;
+  return (
+    <details onToggle={({ currentTarget }) => (isOpen.value = currentTarget.open)}>
+      <summary>{text.slice(0, MAX_PREVIEW_CHARS)}…</summary>
+      {isOpen.value ? <JsonText value={value} /> : null}
+    </details>
+  );
+}
+
+function parseTime(time: string | null): number | null {
+  return time === null ? null : Date.parse(time);
+}

@@ -1,0 +1,65 @@
+// A multi-step task on the dashboard: its timeline, its children, and actions on related tasks.
+import { describe, expect, onTestFinished, test } from "vitest";
+import { createWorker } from "taskmesh/worker";
+import { chromiumPath, showMesh } from "./dashboard-page.js";
+
+const HOUR_MS = 3_600_000;
+
+describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)", () => {
+  const shown = showMesh({ nodes: 1 });
+
+  test("shows steps, waits and children, and cancels and retries related tasks", async () => {
+    const { http, ports } = shown.mesh;
+    const worker = createWorker({
+      nodes: `127.0.0.1:${String(ports[1])}`,
+      stopOnSignals: false,
+      handlers: {
+        order: async (_, ctx) => {
+          await ctx.step("reserve", () => ({ shelf: 7 }));
+          await ctx.step("charge", () => ({ receipt: "0123456789".repeat(10), currency: "EUR" }));
+          await ctx.sleep("settle", 200);
+          await ctx.waitForEvent("coupon", { timeoutMs: 200 });
+          await ctx.submit("process", "invoice");
+          await ctx.submit("sleep", { ms: HOUR_MS });
+          await ctx.waitForEvent("approval", { timeoutMs: HOUR_MS });
+        },
+      },
+    });
+    await worker.start();
+    onTestFinished(() => worker.stop());
+    const { id } = await http.submit({ type: "order" });
+    const dependent = await http.submit({ type: "process", data: "survey", after: [id] });
+    const window = await shown.browser.open(`tasks/${id}`);
+    const { page } = window;
+    const timeline = page.getByRole("region", { name: "Steps and children" });
+    const seeRow = (hasText: RegExp) =>
+      timeline.getByRole("listitem").filter({ hasText }).waitFor();
+
+    await page.getByLabel("Status explanation").getByText('the event "approval"').waitFor();
+    await seeRow(/reserve step.*completed.*"shelf":7/);
+    await seeRow(/settle sleep.*completed/);
+    await seeRow(/coupon event.*timed out/);
+    await seeRow(/sleep child.*running/);
+    await seeRow(/approval event.*waiting.*times out in/);
+    await timeline.getByText("1 completed, 1 unfinished").waitFor();
+    await timeline.getByText("receipt").click();
+    await timeline.getByText('"currency": "EUR"').waitFor();
+    expect(await window.breaches()).toEqual([]);
+
+    await page.getByRole("button", { name: "Cancel with descendants" }).click();
+    await page.getByRole("dialog").getByRole("button", { name: "Cancel all" }).click();
+    await seeRow(/sleep child.*cancelled/);
+    await seeRow(/approval event.*abandoned/);
+    expect(await http.ended(dependent.id)).toMatchObject({ status: "cancelled" });
+    await page.getByRole("button", { name: "Retry with dependents" }).click();
+    await expect.poll(() => http.task(dependent.id)).toMatchObject({ status: "scheduled" });
+
+    await timeline.getByRole("link", { name: "List all children" }).click();
+    await page.getByRole("row").filter({ hasText: "invoice" }).waitFor();
+    const unrelated = page.getByRole("row").filter({ hasText: "survey" });
+    expect(await unrelated.count()).toBe(0);
+    await page.getByRole("button", { name: `children of ${id}` }).click();
+    await unrelated.waitFor();
+    await window.close();
+  });
+});
