@@ -33,6 +33,10 @@ export class PythonPackage {
     beforeAll(() => this.#install(), INSTALL_MS);
   }
 
+  get interpreter(): string {
+    return this.#python;
+  }
+
   skipIfMissing(context: TestContext): void {
     if (this.#missing !== undefined) context.skip(`${this.#missing} is missing`);
   }

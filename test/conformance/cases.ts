@@ -1,0 +1,216 @@
+// The behavior that every SDK must have. Each case runs against each driver.
+import { expect } from "vitest";
+import type { TaskJson } from "../../src/contract/resources/task.js";
+import type { MeshHttp } from "../support/mesh-http.js";
+import type { Driver, Instruction } from "./driver.js";
+
+const HOUR_MS = 3_600_000;
+const VALUES = [null, false, 0, "", 1.5, "größe 📦", [], { nested: [1, { empty: {} }] }];
+const FAIL_ONCE: Instruction = ["once", ["fail"]];
+
+/** A step that traces and returns its name. */
+const step = (name: string): Instruction => ["step", name, ["trace", name]];
+const child = (value: unknown): Instruction => ["submit", [["value", value]]];
+
+export const CASES: Readonly<Record<string, (sdk: Driver, http: MeshHttp) => Promise<void>>> = {
+  async "a task has every field of the HTTP API"(sdk, http) {
+    const options = { queue: "mail", priority: 7, maxAttempts: 2, metadata: { user_id: "7" } };
+    const id = await sdk.submit([["value", VALUES]], options);
+    await sdk.result(id);
+    const task = await sdk.call<TaskJson>("get", id);
+    expect(task).toMatchObject({ ...options, status: "completed", result: [VALUES] });
+    // Python has durations in seconds.
+    const fields = (one: object): string[] => Object.keys(one).map((key) => key.replace(/Ms$/, ""));
+    expect(fields(task)).toEqual(expect.arrayContaining(fields(await http.task(id))));
+  },
+
+  async "an idempotency key returns the first task"(sdk) {
+    const options = { idempotencyKey: sdk.type };
+    expect(await sdk.submit([], options)).toBe(await sdk.submit([], options));
+  },
+
+  async "errors have a class, a code and a field"(sdk) {
+    const invalid = { name: "RefusedError", code: "invalid_field", field: "queue" };
+    await expect(sdk.submit([], { queue: "no spaces" })).rejects.toMatchObject(invalid);
+    const id = await sdk.submit([["die"]]);
+    await expect(sdk.result(id)).rejects.toMatchObject({ name: "TaskFailedError", code: "dead" });
+    await expect(sdk.call("cancel", id, {})).rejects.toMatchObject({ code: "already_ended" });
+  },
+
+  async "a handler sees its metadata and its last attempt"(sdk) {
+    const options = { maxAttempts: 2, metadata: { tenant: "a" }, concurrencyKey: "a" };
+    const id = await sdk.submit([["step", "first", ["context"]], FAIL_ONCE, ["context"]], options);
+    expect(await sdk.result(id)).toEqual([
+      { ...options, attempt: 1, isLastAttempt: false },
+      null,
+      { ...options, attempt: 2, isLastAttempt: true },
+    ]);
+  },
+
+  async "a retry skips committed steps and repeats the code between them"(sdk) {
+    const id = await sdk.submit([step("a"), ["trace", "between"], ["step", "b", FAIL_ONCE]]);
+    expect(await sdk.result(id)).toEqual(["a", "between", null]);
+    expect(await sdk.call("trace", id)).toEqual(["a", "between", "between"]);
+    expect(await sdk.call("steps", id)).toMatchObject([
+      { name: "a", kind: "run", status: "completed", value: "a", attempt: 1 },
+      { name: "b", kind: "run", status: "completed", attempt: 2 },
+    ]);
+  },
+
+  async "replay returns every kind of JSON value"(sdk) {
+    const steps = VALUES.map((value, at): Instruction => [
+      "step",
+      `${at}`,
+      ["once", ["value", value]],
+    ]);
+    const id = await sdk.submit([["parallel", steps], FAIL_ONCE]);
+    expect(await sdk.result(id)).toEqual([VALUES, null]);
+  },
+
+  async "steps are matched by name when their order changes"(sdk) {
+    const id = await sdk.submit([["once", step("b")], FAIL_ONCE, step("a"), step("b")]);
+    expect(await sdk.result(id)).toEqual([null, null, "a", "b"]);
+    expect(await sdk.call("trace", id)).toEqual(["b", "a"]);
+  },
+
+  async "a repeated step name is a final error"(sdk) {
+    const id = await sdk.submit([step("charge"), step("charge")]);
+    await expect(sdk.result(id)).rejects.toThrow(/charge/);
+    expect(await sdk.call("get", id)).toMatchObject({ status: "dead", attempts: 1 });
+  },
+
+  async "a step that throws can be tried again in the same run"(sdk) {
+    const id = await sdk.submit([["catch", ["step", "a", ["die"]]], step("a")]);
+    expect(await sdk.result(id)).toEqual(["caught", "a"]);
+  },
+
+  async "waiting inside a step is a final error"(sdk) {
+    const id = await sdk.submit([["step", "outer", ["sleep", "nap", 1]]]);
+    await expect(sdk.result(id)).rejects.toThrow(/outer/);
+    expect(await sdk.call("get", id)).toMatchObject({ status: "dead", attempts: 1 });
+  },
+
+  async "a sleep until a past time returns"(sdk) {
+    expect(await sdk.result(await sdk.submit([["sleep", "overdue", -1.5]]))).toEqual([null]);
+  },
+
+  async "sleeping and snoozing use no attempt"(sdk) {
+    const id = await sdk.submit(
+      [["trace", "run"], ["once", ["snooze", 20]], ["sleep", "nap", 20], ["context"]],
+      { maxAttempts: 1 },
+    );
+    expect((await sdk.result(id)).at(-1)).toMatchObject({ attempt: 1 });
+    expect(await sdk.call("trace", id)).toEqual(["run", "run", "run"]);
+  },
+
+  async "a waiting task frees its slot, and the first early event wins"(sdk) {
+    const id = await sdk.submit([
+      ["event", "go"],
+      ["event", "early"],
+    ]);
+    expect(await sdk.awaiting(id, "go")).toMatchObject({ status: "scheduled" });
+    await sdk.result(await sdk.submit([]));
+    await sdk.call("sendEvent", id, "early", VALUES);
+    await sdk.call("sendEvent", id, "early", "second");
+    await sdk.call("sendEvent", id, "go", null);
+    expect(await sdk.result(id)).toEqual([null, VALUES]);
+    await expect(sdk.call("sendEvent", id, "new", 1)).rejects.toMatchObject({
+      code: "already_ended",
+    });
+  },
+
+  async "a late event does not undo a timeout"(sdk, http) {
+    const id = await sdk.submit([
+      ["event", "late", 20],
+      ["event", "go", HOUR_MS],
+    ]);
+    await sdk.awaiting(id, "go");
+    await http.call("POST", `/tasks/${id}/events/late`, 1);
+    await sdk.call("sendEvent", id, "go", 2);
+    expect(await sdk.result(id)).toEqual(["timed out", 2]);
+  },
+
+  async "a handler cannot swallow a suspension"(sdk) {
+    const id = await sdk.submit([
+      ["catch", ["event", "go"]],
+      ["catch", step("ship")],
+    ]);
+    await sdk.awaiting(id, "go");
+    expect(await sdk.call("trace", id)).toEqual([]);
+    await sdk.call("sendEvent", id, "go", true);
+    expect(await sdk.result(id)).toEqual([true, "ship"]);
+  },
+
+  async "a suspension lets parallel steps commit"(sdk) {
+    const id = await sdk.submit([
+      ["parallel", [step("a"), ["once", ["snooze", 1]], ["sleep", "nap", 1], step("b")]],
+    ]);
+    expect(await sdk.result(id)).toEqual([["a", null, null, "b"]]);
+    expect(await sdk.call("trace", id)).toEqual(["a", "b"]);
+  },
+
+  async "a retried parent creates each child once, inside and outside steps"(sdk) {
+    const id = await sdk.submit([
+      ["step", "first", child(1)],
+      child(2),
+      ["submit", [], "named"],
+      FAIL_ONCE,
+    ]);
+    const ids = (await sdk.result(id)).slice(0, 3);
+    const children = await sdk.call<TaskJson[]>("list", { parent: id });
+    expect(children.map((one) => one.id).sort()).toEqual(ids.sort());
+  },
+
+  async "a parent gets the counts and results of its children, which inherit its key"(sdk) {
+    const id = await sdk.submit([["submit", [["context"]]], ["submit", [["die"]]], ["children"]], {
+      concurrencyKey: "tenant",
+      maxAttempts: 1,
+    });
+    const [first, second, children] = await sdk.result(id);
+    expect(children).toMatchObject({
+      total: 2,
+      completed: 1,
+      dead: 1,
+      cancelled: 0,
+      results: [
+        { id: first, status: "completed", result: [{ concurrencyKey: "tenant" }] },
+        { id: second, status: "dead" },
+      ],
+    });
+  },
+
+  async "each wait for children covers those submitted before it"(sdk) {
+    const id = await sdk.submit([["children"], child(1), ["children"], child(2), ["children"]]);
+    const [none, , one, , two] = await sdk.result(id);
+    expect([none, one, two]).toMatchObject([
+      { total: 0, results: [] },
+      { total: 1, results: [{ result: [1] }] },
+      { total: 2, results: [{ result: [1] }, { result: [2] }] },
+    ]);
+  },
+
+  async "cancelling with descendants reaches a grandchild"(sdk) {
+    const id = await sdk.submit([
+      ["submit", [["submit", [["sleep", "long", HOUR_MS]]]]],
+      ["children"],
+      ["event", "never"],
+    ]);
+    await sdk.awaiting(id, "never");
+    const [middle] = await sdk.call<TaskJson[]>("list", { parent: id });
+    const [grandchild] = await sdk.result(middle?.id ?? "");
+    await sdk.call("cancel", id, { descendants: true });
+    await expect(sdk.result(String(grandchild))).rejects.toMatchObject({ code: "cancelled" });
+  },
+
+  async "retrying with dependents keeps the steps and the order"(sdk) {
+    const pay = await sdk.submit([step("reserve"), ["once", ["die"]], ["event", "paid"]]);
+    const ship = await sdk.submit([["results"]], { after: [pay] });
+    await expect(sdk.result(ship)).rejects.toMatchObject({ code: "cancelled" });
+    await sdk.call("retry", pay, { dependents: true });
+    await sdk.awaiting(pay, "paid");
+    expect(await sdk.call("get", ship)).toMatchObject({ status: "scheduled", waitsFor: [pay] });
+    await sdk.call("sendEvent", pay, "paid", 5);
+    expect(await sdk.result(ship)).toMatchObject([[{ id: pay, result: ["reserve", null, 5] }]]);
+    expect(await sdk.call("trace", pay)).toEqual(["reserve"]);
+  },
+};

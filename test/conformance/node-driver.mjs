@@ -1,0 +1,104 @@
+// The conformance driver of the TypeScript SDK. See driver.ts for the protocol.
+import { createInterface } from "node:readline";
+import { connect, TaskmeshError } from "taskmesh/client";
+import { createWorker, NonRetryableError } from "taskmesh/worker";
+
+/** @typedef {import("./driver.js").Script} Script */
+
+const [nodes = "", type = ""] = process.argv.slice(2);
+/** @type {Map<string, string[]>} */
+const traces = new Map();
+
+const worker = createWorker({
+  nodes,
+  concurrency: 1,
+  handlers: {
+    [type]: async (task, ctx) => {
+      const isFirstRun = !traces.has(task.id);
+      const trace = traces.get(task.id) ?? [];
+      traces.set(task.id, trace);
+      /** @type {(op: Script[number]) => Promise<unknown>} */
+      const run = async (op) => {
+        switch (op[0]) {
+          case "value":
+            return op[1];
+          case "trace":
+            trace.push(op[1]);
+            return op[1];
+          case "step":
+            return ctx.step(op[1], () => run(op[2]));
+          case "sleep":
+            return ctx.sleep(op[1], op[2]);
+          case "event": {
+            const value = await ctx.waitForEvent(op[1], { timeoutMs: op[2] });
+            return value === undefined ? "timed out" : value;
+          }
+          case "snooze":
+            return ctx.snooze(op[1]);
+          case "submit":
+            return (await ctx.submit(type, { script: op[1] }, { key: op[2] })).id;
+          case "children": {
+            const children = await ctx.waitForChildren();
+            const { total, completed, dead, cancelled } = children;
+            return { total, completed, dead, cancelled, results: await all(children.results()) };
+          }
+          case "results":
+            return ctx.results();
+          case "context": {
+            const { attempt, maxAttempts, isLastAttempt } = ctx;
+            const { metadata, concurrencyKey } = task;
+            return { attempt, maxAttempts, isLastAttempt, metadata, concurrencyKey };
+          }
+          case "fail":
+            return ctx.retryAfter(1, "failed on purpose");
+          case "die":
+            throw new NonRetryableError("died on purpose");
+          case "once":
+            return isFirstRun ? run(op[1]) : null;
+          case "catch":
+            return run(op[1]).catch(() => "caught");
+          case "parallel":
+            return Promise.all(op[1].map(run));
+        }
+      };
+      const values = [];
+      for (const op of /** @type {{script: Script}} */ (task.data).script)
+        values.push(await run(op));
+      return values;
+    },
+  },
+});
+await worker.start();
+const client = await connect({ nodes });
+
+/** @type {Record<string, (first: never, second: never, third: never) => unknown>} */
+const methods = {
+  submit: async (script, options) => (await client.submit(type, { script }, options)).id,
+  result: (id) => client.handle(type, id).result({ timeoutMs: 30_000 }),
+  get: (id) => client.get(id),
+  cancel: (id, options) => client.cancel(id, options),
+  retry: (id, options) => client.retry(id, options),
+  list: (filter) => all(client.list(filter)),
+  sendEvent: (id, name, value) => client.sendEvent(id, name, value),
+  steps: (id) => client.steps(id),
+  trace: (id) => traces.get(id) ?? [],
+};
+
+for await (const line of createInterface(process.stdin)) {
+  const [method, ...args] = /** @type {[string, never, never, never]} */ (JSON.parse(line));
+  try {
+    console.log(JSON.stringify({ value: await methods[method]?.(...args) }));
+  } catch (error) {
+    if (!(error instanceof TaskmeshError)) throw error;
+    const { name, code, field, message } = error;
+    console.log(JSON.stringify({ error: { name, code, field, message } }));
+  }
+}
+process.exit();
+
+/** @param {AsyncIterable<unknown>} items */
+async function all(items) {
+  const list = [];
+  for await (const item of items) list.push(item);
+  return list;
+}

@@ -1,0 +1,154 @@
+"""The conformance driver of the Python SDK. See driver.ts for the protocol."""
+
+import asyncio
+import dataclasses
+import json
+import os
+import re
+import sys
+from collections.abc import Coroutine
+from typing import Any
+
+from taskmesh import App, NonRetryableError, RetryAfterError, TaskmeshError, Worker, current_task
+
+STYLE, NODES, TYPE = sys.argv[1:]
+IS_ASYNC = STYLE == "async"
+app = App(NODES)
+traces: dict[str, list[str]] = {}
+
+
+async def invoke(target: Any, method: str, *args: Any, **kwargs: Any) -> Any:
+    """Calls the asyncio or the blocking variant of a method."""
+    if IS_ASYNC:
+        return await getattr(target, f"a{method}")(*args, **kwargs)
+    return getattr(target, method)(*args, **kwargs)
+
+
+async def collect(items: Any) -> list[Any]:
+    return [item async for item in items] if IS_ASYNC else list(items)
+
+
+def blocking(coroutine: Coroutine[Any, Any, Any]) -> Any:
+    """Runs a coroutine that only makes blocking calls, without an event loop."""
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        return stop.value
+    raise AssertionError("the coroutine yielded")
+
+
+def to_json(value: Any) -> Any:
+    def convert(item: Any) -> Any:
+        if not dataclasses.is_dataclass(item):
+            return item.isoformat()
+        names = [field.name for field in dataclasses.fields(item)]
+        return {re.sub("_(.)", lambda m: m[1].upper(), name): getattr(item, name) for name in names}
+
+    return json.loads(json.dumps(value, default=convert))
+
+
+def keywords(options: dict[str, Any]) -> dict[str, Any]:
+    return {re.sub("([A-Z])", r"_\1", name).lower(): value for name, value in options.items()}
+
+
+async def run(op: list[Any], is_first_run: bool) -> Any:
+    ctx = current_task()
+    match op:
+        case ["value", value]:
+            return value
+        case ["trace", text]:
+            traces[ctx.id].append(text)
+            return text
+        case ["step", name, body] if IS_ASYNC:
+            return await ctx.astep(name, run, body, is_first_run)
+        case ["step", name, body]:
+            return ctx.step(name, lambda: blocking(run(body, is_first_run)))
+        case ["sleep", name, ms]:
+            return await invoke(ctx, "sleep", name, ms / 1000)
+        case ["event", name, *ms]:
+            timeout = ms[0] / 1000 if ms else None
+            return await invoke(ctx, "wait_for_event", name, timeout=timeout, default="timed out")
+        case ["snooze", ms]:
+            return ctx.snooze(ms / 1000)
+        case ["submit", script, *key]:
+            options = {"key": key[0]} if key else {}
+            return (await invoke(app, "submit", TYPE, {"script": script}, **options)).id
+        case ["children"]:
+            children = await invoke(ctx, "wait_for_children")
+            names = ("total", "completed", "dead", "cancelled")
+            counts = {name: getattr(children, name) for name in names}
+            return counts | {"results": to_json(await collect(children.results()))}
+        case ["results"]:
+            return to_json(await invoke(ctx, "results"))
+        case ["context"]:
+            return {
+                "attempt": ctx.attempt,
+                "maxAttempts": ctx.max_attempts,
+                "isLastAttempt": ctx.is_last_attempt,
+                "metadata": dict(ctx.metadata),
+                "concurrencyKey": ctx.concurrency_key,
+            }
+        case ["fail"]:
+            raise RetryAfterError(0.001, "failed on purpose")
+        case ["die"]:
+            raise NonRetryableError("died on purpose")
+        case ["once", body]:
+            return await run(body, is_first_run) if is_first_run else None
+        case ["catch", body]:
+            try:
+                return await run(body, is_first_run)
+            except BaseException:
+                return "caught"
+        case ["parallel", script] if IS_ASYNC:
+            return await asyncio.gather(*(run(one, is_first_run) for one in script))
+        case ["parallel", script]:
+            return [await run(one, is_first_run) for one in script]
+    raise ValueError(f"unknown instruction {op}")
+
+
+async def interpret(script: list[Any]) -> list[Any]:
+    is_first_run = current_task().id not in traces
+    traces.setdefault(current_task().id, [])
+    return [await run(op, is_first_run) for op in script]
+
+
+async def call(request: list[Any]) -> Any:
+    match request:
+        case ["submit", script, options]:
+            return (await invoke(app, "submit", TYPE, {"script": script}, **keywords(options))).id
+        case ["result", id]:
+            return await invoke(app.handle(id), "result", timeout=30)
+        case ["get", id]:
+            return await invoke(app.handle(id), "info")
+        case ["cancel" | "retry" as method, id, options]:
+            return await invoke(app.handle(id), method, **options)
+        case ["list", filters]:
+            return await collect(app.list(**keywords(filters)))
+        case ["sendEvent", id, name, value]:
+            return await invoke(app.handle(id), "send_event", name, value)
+        case ["steps", id]:
+            return await collect(app.handle(id).steps())
+        case ["trace", id]:
+            return traces.get(id, [])
+    raise ValueError(f"unknown call {request}")
+
+
+async def serve() -> None:
+    while line := await asyncio.to_thread(sys.stdin.readline):
+        try:
+            pending = call(json.loads(line))
+            value = await (pending if IS_ASYNC else asyncio.to_thread(blocking, pending))
+            response = {"value": to_json(value)}
+        except TaskmeshError as error:
+            details = {"code": error.code, "field": error.field, "message": str(error)}
+            response = {"error": {"name": type(error).__name__, **details}}
+        print(json.dumps(response), flush=True)
+    os._exit(0)
+
+
+async def main() -> None:
+    app.task(name=TYPE)(interpret if IS_ASYNC else lambda script: blocking(interpret(script)))
+    await asyncio.gather(Worker(app, concurrency=1).run(), serve())
+
+
+asyncio.run(main())

@@ -1,0 +1,87 @@
+// Runs the conformance cases and the guide's order example against both SDKs.
+import { spawn } from "node:child_process";
+import { readFileSync } from "node:fs";
+import path from "node:path";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { cli, ended, packageRoot, plainEnvironment } from "../cli/built-cli.js";
+import { PythonPackage } from "../languages/python-package.js";
+import { MeshProcess } from "../support/mesh-process.js";
+import { waitFor } from "../support/wait-for.js";
+import { CASES } from "./cases.js";
+import { Driver } from "./driver.js";
+
+const HERE = path.join(packageRoot, "test/conformance");
+const EXAMPLES = path.join(packageRoot, "docs/examples");
+const python = new PythonPackage("conformance");
+let mesh: MeshProcess;
+let address: string;
+
+beforeAll(async () => {
+  mesh = await MeshProcess.start({ nodes: 1 });
+  await waitFor("the mesh supports steps", () => mesh.http.speaks(SPOKEN_VERSION));
+  address = `127.0.0.1:${String(mesh.ports[1])}`;
+});
+afterAll(() => mesh.close());
+
+describe.for([
+  ["typescript", process.execPath, path.join(HERE, "node-driver.mjs")],
+  ["python-async", python.interpreter, path.join(HERE, "python_driver.py"), "async"],
+  ["python-blocking", python.interpreter, path.join(HERE, "python_driver.py"), "blocking"],
+] as const)("%s", ([name, ...command]) => {
+  let driver: Driver | undefined;
+  afterAll(() => driver?.close());
+
+  test.for(Object.entries(CASES))("%s", async ([, run], context) => {
+    if (command[0] === python.interpreter) python.skipIfMissing(context);
+    if (driver === undefined) {
+      driver = new Driver(command, address, name);
+      await waitFor("the type is declared", () => driver?.submit([]));
+    }
+    await run(driver, mesh.http);
+  });
+});
+
+test.for([
+  ["order.ts", process.execPath, "--import", "taskmesh/typescript", "order.ts"],
+  ["order.py", python.interpreter, "-B", "-m", "taskmesh", "worker", "-A", "order"],
+] as const)("%s runs as printed in the guide", async ([file, program, ...args], context) => {
+  const guide = readFileSync(path.join(packageRoot, "docs/guide/steps.md"), "utf8");
+  expect(guide).toContain(readFileSync(path.join(EXAMPLES, file), "utf8"));
+  if (program === python.interpreter) python.skipIfMissing(context);
+  const env = plainEnvironment({ TASKMESH_NODES: address });
+  const worker = spawn(program, args, { cwd: EXAMPLES, env });
+  const exit = ended(worker);
+  onTestFinished(() => void worker.kill("SIGKILL"));
+  const taskmesh = async (...words: string[]): Promise<string> => {
+    const { code, stdout, stderr } = await cli([...words, "--url", mesh.http.url]);
+    expect(code, stderr).toBe(0);
+    return stdout;
+  };
+  const order = async (item: string): Promise<string> => {
+    const submit = () => mesh.http.submit({ type: "order", data: { item } });
+    const { id } = await waitFor("the type is declared", submit);
+    await expect
+      .poll(() => mesh.http.expectOk("GET", `/tasks/${id}/why`))
+      .toMatchObject({ reasons: [{ code: "waiting_for_event" }] });
+    return id;
+  };
+
+  const book = await order("book");
+  expect(await taskmesh("steps", book)).toMatch(
+    /reserve +run +completed.*\ncharge .*\napproval +event +waiting/,
+  );
+  expect(await taskmesh("send-event", book, "approval", "true")).toContain("sent");
+  expect((await mesh.http.ended(book)).result).toEqual({
+    payment: `charge-${book}`,
+    parcel: `ship-${book}`,
+  });
+  const lamp = await order("lamp");
+  await mesh.http.expectOk("POST", `/tasks/${lamp}/events/approval`, false);
+  expect((await mesh.http.ended(lamp)).result).toMatchObject({ refund: `refund-${lamp}` });
+
+  worker.kill("SIGTERM");
+  expect((await exit).stdout).toBe(
+    "reserve book\ncharge book\nship book\nreserve lamp\ncharge lamp\nrefund lamp\n",
+  );
+});
