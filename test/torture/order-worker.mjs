@@ -1,0 +1,34 @@
+// A worker for the order torture. It appends every execution and commit of a step to a shared journal.
+import { randomUUID } from "node:crypto";
+import { appendFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { createWorker } from "taskmesh/worker";
+
+/** Long enough that a fault finds steps in flight. */
+const STEP_MS = 40;
+const [nodes = "", journal = ""] = process.argv.slice(2);
+
+await createWorker({
+  nodes: nodes.split(","),
+  concurrency: 15,
+  handlers: {
+    order: async ({ id }, ctx) => {
+      const step = async (/** @type {string} */ name) => {
+        const record = (/** @type {string | null} */ committed) =>
+          appendFileSync(journal, `${JSON.stringify({ id, name, fence: ctx.fence, committed })}\n`);
+        const value = await ctx.step(name, () => {
+          record(null);
+          return sleep(STEP_MS, randomUUID());
+        });
+        record(value);
+        return value;
+      };
+      const reserve = await step("reserve");
+      const charge = await step("charge");
+      const approval = await ctx.waitForEvent("approval");
+      return { reserve, charge, approval, ship: await step("ship") };
+    },
+    audit: (_, ctx) => ctx.results(),
+  },
+}).start();
+process.stdout.write("attached\n");
