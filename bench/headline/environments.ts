@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { ExitError } from "../../src/cli/exit.js";
 
 const HERE = fileURLToPath(new URL(".", import.meta.url));
-const CACHE = path.join(HERE, "../../node_modules/.cache/bench");
+export const CACHE = path.join(HERE, "../../node_modules/.cache/bench");
 
 export const HARDWARE = {
   local: { label: "local disk", delays: undefined },
@@ -46,7 +46,8 @@ export function installPython(): string {
   return python;
 }
 
-function build(needs: string, program: string, args: readonly string[]): void {
+/** @throws MissingTool */
+export function build(needs: string, program: string, args: readonly string[]): void {
   mkdirSync(CACHE, { recursive: true });
   const { status, error, stderr } = spawnSync(program, args, { cwd: HERE, encoding: "utf8" });
   if (status !== 0) throw new MissingTool(`requires ${needs}: ${error?.message ?? stderr.trim()}`);

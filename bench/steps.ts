@@ -1,0 +1,149 @@
+// Durable steps: throughput compared with DBOS on PostgreSQL, a parent with many children, and node memory
+// with many sleeping jobs. npm run bench -- steps
+import { spawn } from "node:child_process";
+import { fileURLToPath } from "node:url";
+import { Argument } from "commander";
+import { integer } from "../src/cli/context.js";
+import { print, printError } from "../src/cli/terminal/output.js";
+import { ended } from "../test/cli/built-cli.js";
+import { MissingTool } from "./headline/environments.js";
+import { benchmark, type OutputOptions, run } from "./measuring/command.js";
+import { killed } from "./measuring/ended-process.js";
+import { forget, remember } from "./measuring/interrupted.js";
+import { wholeNumbers } from "./measuring/number-list.js";
+import { requireProc, residentMemory } from "./measuring/process-memory.js";
+import { Results } from "./measuring/results.js";
+import { DBOS, installDbos, withPostgres } from "./steps/dbos.js";
+import { Taskmesh } from "./systems/taskmesh.js";
+
+interface Options extends OutputOptions {
+  readonly nodes: number;
+  readonly rounds: number;
+  readonly seconds: number;
+  readonly steps: number;
+  readonly concurrency: readonly number[];
+  readonly dbosPool: number;
+  readonly children: readonly number[];
+  readonly sleepers: number;
+}
+
+const TASKMESH = "taskmesh";
+const APPLICATION = fileURLToPath(new URL("steps/application.mjs", import.meta.url));
+const CASES = { throughput, children, sleepers };
+type Case = keyof typeof CASES;
+
+const command = benchmark("steps", "Durable steps. DBOS needs initdb and postgres on PATH.")
+  .addArgument(
+    new Argument("[cases...]", "what to measure; all by default").choices(Object.keys(CASES)),
+  )
+  .option("--nodes <count>", "nodes of the mesh", integer("--nodes", 1, 9), 3)
+  .option("--rounds <count>", "throughput measurements", integer("--rounds", 1, 100), 3)
+  .option(
+    "--seconds <count>",
+    "length of each, and of its warm-up",
+    integer("--seconds", 1, 600),
+    4,
+  )
+  .option("--steps <count>", "sequential steps per job", integer("--steps", 1, 1_000), 10)
+  .option(
+    "--concurrency <counts>",
+    "jobs in flight",
+    wholeNumbers("--concurrency", 1, 1_000),
+    [100, 1],
+  )
+  .option("--dbos-pool <count>", "PostgreSQL connections", integer("--dbos-pool", 2, 90), 10)
+  .option(
+    "--children <counts>",
+    "children of a parent",
+    wholeNumbers("--children", 1, 1e6),
+    [10_000, 100_000],
+  )
+  .option("--sleepers <count>", "sleeping jobs", integer("--sleepers", 1, 1e7), 100_000)
+  .action(async (chosen: readonly Case[], options: Options) => {
+    const cases = chosen.length > 0 ? chosen : (Object.keys(CASES) as Case[]);
+    const systems = cases.includes("throughput") ? [TASKMESH, DBOS] : [TASKMESH];
+    const results = new Results("Durable steps", systems);
+    for (const name of cases) await CASES[name](results, options);
+    results.print();
+    results.write(options);
+  });
+await run(command);
+
+/** Each system starts afresh for its turn, and the order alternates between rounds. */
+async function throughput(results: Results, options: Options): Promise<void> {
+  const { rounds, steps, seconds, concurrency, dbosPool } = options;
+  const measure = async (system: string, target: object): Promise<void> => {
+    for (const jobs of concurrency) {
+      const work = `jobs of ${steps} steps, ${jobs} at a time`;
+      await runApplication(results, system, work, { ...target, jobs, steps, seconds });
+    }
+  };
+  const turns = [() => withMesh(options, (nodes) => measure(TASKMESH, { mode: "steps", nodes }))];
+  try {
+    const dbos = { mode: "dbos", folder: installDbos(), poolSize: dbosPool };
+    turns.push(() => withPostgres((url) => measure(DBOS, { ...dbos, url })));
+  } catch (error) {
+    if (!(error instanceof MissingTool)) throw error;
+    printError(`skipping ${DBOS}, which ${error.message}`);
+  }
+  for (let round = 0; round < rounds; round += 1) {
+    for (const turn of round % 2 === 0 ? turns : turns.toReversed()) await turn();
+  }
+}
+
+async function children(results: Results, options: Options): Promise<void> {
+  for (const count of options.children) {
+    const work = `${count.toLocaleString("en")} children on a one-slot worker`;
+    await withMesh(options, (nodes) =>
+      runApplication(results, TASKMESH, work, { mode: "children", nodes, count }),
+    );
+  }
+}
+
+async function sleepers(results: Results, options: Options): Promise<void> {
+  requireProc();
+  const count = options.sleepers;
+  const work = `${count.toLocaleString("en")} sleeping jobs`;
+  await withMesh(options, async (nodes, { mesh }) => {
+    const record = (figure: string, field: "now" | "peak"): void => {
+      const sizes = mesh.nodeIds.map((id) => residentMemory(mesh.nodePid(id))[field]);
+      results.add(TASKMESH, work, `largest node, ${figure}, MB`, Math.max(...sizes));
+    };
+    record("empty", "now");
+    await runApplication(results, TASKMESH, work, { mode: "sleepers", nodes, count });
+    record("all asleep", "now");
+    record("peak", "peak");
+  });
+}
+
+async function withMesh(
+  { nodes }: Options,
+  use: (addresses: readonly string[], system: Taskmesh) => Promise<void>,
+): Promise<void> {
+  const system = await Taskmesh.start({ workers: nodes, concurrency: 1, redisSync: "everysec" });
+  try {
+    const addresses = (await system.mesh.http.workers()).map(({ address }) => address);
+    await use(addresses, system);
+  } finally {
+    await system.stop();
+  }
+}
+
+async function runApplication(
+  results: Results,
+  system: string,
+  work: string,
+  settings: object,
+): Promise<void> {
+  print(`${system}: ${work}`);
+  const child = spawn(process.execPath, [APPLICATION, JSON.stringify(settings)], {
+    stdio: ["ignore", "pipe", "inherit"],
+  });
+  const running = { stop: () => killed(child) };
+  remember(running);
+  const { code, stdout } = await ended(child);
+  forget(running);
+  if (code !== 0) throw new Error(`the application exited with ${String(code)}: ${stdout}`);
+  const figures = JSON.parse(stdout.trim().split("\n").at(-1) ?? "") as Record<string, number>;
+  for (const [figure, value] of Object.entries(figures)) results.add(system, work, figure, value);
+}

@@ -1,0 +1,168 @@
+// The measured application: one process that submits and runs jobs, checks their results and prints its
+// figures as JSON.
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import { setTimeout as sleep } from "node:timers/promises";
+import { connect } from "taskmesh/client";
+import { createWorker, defineTasks, task } from "taskmesh/worker";
+
+/**
+ * @typedef {Record<string, number>} Figures
+ * @typedef {(name: string, run: () => Promise<number>) => Promise<number>} Step
+ * @typedef {object} Dbos The part of DBOS that is used; the package is installed on demand.
+ * @property {(config: object) => void} setConfig
+ * @property {() => Promise<void>} launch
+ * @property {() => Promise<void>} shutdown
+ * @property {<Job>(job: Job, config: {name: string}) => Job} registerWorkflow
+ * @property {(run: () => Promise<number>, config: {name: string}) => Promise<number>} runStep
+ */
+
+const BATCH = 1_000;
+const DAY_MS = 86_400_000;
+const WARM_UP_CHILDREN = 2_000;
+const SLEEPER_SLOTS = 500;
+const MODES = {
+  steps: measureSteps,
+  dbos: measureDbos,
+  children: measureChildren,
+  sleepers: startSleepers,
+};
+
+const { mode, nodes, url, folder, poolSize, jobs, steps, seconds, count } =
+  /** @type {{mode: keyof typeof MODES, nodes: string[], url: string, folder: string} & Record<"poolSize" | "jobs" | "steps" | "seconds" | "count", number>} */ (
+    JSON.parse(process.argv[2] ?? "")
+  );
+process.stdout.write(`${JSON.stringify(await MODES[mode]())}\n`);
+
+/** @param {Step} step */
+async function runSteps(step) {
+  let sum = 0;
+  for (let index = 0; index < steps; index += 1) {
+    sum += await step(`step-${index}`, () => Promise.resolve(1));
+  }
+  return sum;
+}
+
+/**
+ * Keeps `jobs` jobs in flight, each from its submission to its result.
+ * @param {() => Promise<unknown>} runJob
+ * @returns {Promise<Figures>}
+ */
+async function measureRate(runJob) {
+  const measure = async () => {
+    const startMs = performance.now();
+    let finished = 0;
+    const loop = async () => {
+      while (performance.now() - startMs < seconds * 1_000) {
+        assert.equal(await runJob(), steps);
+        finished += 1;
+      }
+    };
+    await Promise.all(Array.from({ length: jobs }, loop));
+    return (1_000 * finished * steps) / (performance.now() - startMs);
+  };
+  await measure(); // Warm-up.
+  return { "steps per s": await measure() };
+}
+
+/** Calls the workflow directly, which spares DBOS the polling of a queue. */
+async function measureDbos() {
+  const { DBOS } = /** @type {{DBOS: Dbos}} */ (createRequire(`${folder}/`)("@dbos-inc/dbos-sdk"));
+  const job = DBOS.registerWorkflow(() => runSteps((name, run) => DBOS.runStep(run, { name })), {
+    name: "job",
+  });
+  DBOS.setConfig({
+    name: "bench",
+    systemDatabaseUrl: url,
+    systemDatabasePoolSize: poolSize,
+    runAdminServer: false,
+    logLevel: "error",
+  });
+  await DBOS.launch();
+  const figures = await measureRate(job);
+  await DBOS.shutdown();
+  return figures;
+}
+
+function measureSteps() {
+  return withWorker(jobs, (client) =>
+    measureRate(async () => (await client.submit("job", null)).result()),
+  );
+}
+
+function measureChildren() {
+  return withWorker(1, async (client) => {
+    const runParent = async (/** @type {number} */ size) => {
+      const startMs = performance.now();
+      const parent = await client.submit("parent", size, { maxAttempts: 1 });
+      assert.equal(await parent.result(), (size * (size - 1)) / 2);
+      return performance.now() - startMs;
+    };
+    await runParent(Math.min(count, WARM_UP_CHILDREN));
+    const elapsedMs = await runParent(count);
+    return { "total, s": elapsedMs / 1_000, "per child, µs": (1_000 * elapsedMs) / count };
+  });
+}
+
+function startSleepers() {
+  return withWorker(SLEEPER_SLOTS, async (client) => {
+    const startMs = performance.now();
+    const untilAsleep = async (/** @type {number} */ wanted) => {
+      for (;;) {
+        const { counts } = await client.queues.get("default");
+        assert.equal(counts?.dead ?? 0, 0);
+        if ((counts?.scheduled ?? 0) >= wanted) return;
+        await sleep(50);
+      }
+    };
+    // With a single attempt, a scheduled task cannot be one that waits for a retry.
+    await inBatches(count, () => client.submit("sleeper", null, { maxAttempts: 1 }));
+    await untilAsleep(count);
+    return { "until all sleep, s": (performance.now() - startMs) / 1_000 };
+  });
+}
+
+/**
+ * @param {number} concurrency
+ * @param {(client: import("taskmesh/client").Client) => Promise<Figures>} measure
+ */
+async function withWorker(concurrency, measure) {
+  const worker = createWorker({
+    nodes,
+    concurrency,
+    tasks: defineTasks({ job: task(), parent: task(), child: task(), sleeper: task() }),
+    handlers: {
+      job: (_, ctx) => runSteps((name, run) => ctx.step(name, run)),
+      child: ({ data }) => data,
+      // The submissions are outside a step, so the time includes replaying them.
+      parent: async ({ data }, ctx) => {
+        await inBatches(Number(data), (index) => ctx.submit("child", index));
+        const children = await ctx.waitForChildren();
+        let sum = 0;
+        for await (const { result } of children.results()) sum += Number(result);
+        return sum;
+      },
+      sleeper: async ({ id }, ctx) => {
+        await ctx.step("reserve", () => ({ reservation: id }));
+        await ctx.sleep("pause", DAY_MS);
+      },
+    },
+  });
+  await worker.start();
+  const client = await connect({ nodes, timeoutMs: 60_000 });
+  const figures = await measure(client);
+  await client.close();
+  await worker.stop();
+  return figures;
+}
+
+/**
+ * @param {number} total
+ * @param {(index: number) => Promise<unknown>} submit
+ */
+async function inBatches(total, submit) {
+  for (let first = 0; first < total; first += BATCH) {
+    const length = Math.min(BATCH, total - first);
+    await Promise.all(Array.from({ length }, (_, offset) => submit(first + offset)));
+  }
+}
