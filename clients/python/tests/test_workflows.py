@@ -40,6 +40,11 @@ def test_every_wait_frees_the_slot_and_no_step_repeats(
     assert file.read_text().split() == ["snooze", "reserve", "ship"]
 
 
+def test_a_child_has_the_id_that_typescript_gives_it() -> None:
+    id = child_id("01MAP091JF9HRV25KHJ2Y60QTE", "charge", 'step "é" #1')
+    assert id == "01MAP091JF83VRYMZ79BK07011"
+
+
 class TestWithWorker:
     @pytest.fixture(scope="class", autouse=True)
     @classmethod

@@ -269,6 +269,8 @@ class Task(Generic[P, R]):
         self._signature = inspect.signature(function)
         # Resolved on first use, because they may name classes that are defined later.
         self._annotation = functools.cache(functools.partial(annotation_of, function))
+        #: Annotations by key of the last data. Binding is slow, and the keys rarely change.
+        self._last_types: dict[str, Any] | None = None
         for parameter in self._signature.parameters.values():
             if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL):
                 raise TypeError(
@@ -313,20 +315,23 @@ class Task(Generic[P, R]):
 
         :raises NonRetryableError: if the data does not match the signature
         """
-        args = () if data is None or isinstance(data, dict) else (data,)
-        kwargs = data if isinstance(data, dict) else {}
         try:
-            bound = self._signature.bind(*args, **kwargs)
-            restored: dict[str, Any] = {}
-            for name, value in bound.arguments.items():
-                is_rest = self._signature.parameters[name].kind is inspect.Parameter.VAR_KEYWORD
-                for key, item in value.items() if is_rest else [(name, value)]:
-                    restored[key] = restore(item, self._annotation(name), key)
+            if data is None or isinstance(data, dict):
+                return functools.partial(self.function, **self._keywords_of(data or {}))
+            (name,) = self._signature.bind(data).arguments
+            return functools.partial(self.function, restore(data, self._annotation(name), name))
         except (TypeError, MismatchError) as error:
             raise NonRetryableError(f"the task's data does not fit {self.name}: {error}") from None
-        if args:
-            return functools.partial(self.function, *restored.values())
-        return functools.partial(self.function, **restored)
+
+    def _keywords_of(self, data: dict[str, Any]) -> dict[str, Any]:
+        types = self._last_types
+        if types is None or types.keys() != data.keys():
+            self._signature.bind(**data)
+            names = list(self._signature.parameters)
+            # Any other key belongs to **kwargs, which is the last parameter.
+            types = {key: self._annotation(key if key in names else names[-1]) for key in data}
+            self._last_types = types
+        return {key: restore(value, types[key], key) for key, value in data.items()}
 
     def _data_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         self._signature.bind(*args, **kwargs)

@@ -157,8 +157,8 @@ def current_of(assigned: TaskToRun) -> ObservedTask:
         concurrency_key=assigned.concurrency_key or None,
         max_attempts=assigned.max_attempts,
         priority=assigned.priority,
-        metadata=dict(assigned.metadata),
-        after=tuple(assigned.after),
+        metadata=dict(assigned.metadata) if assigned.metadata else {},
+        after=tuple(assigned.after) if assigned.after else (),
         deadline_at=time_of(assigned.deadline_at_ms) if assigned.deadline_at_ms else None,
     )
 

@@ -32,12 +32,25 @@ MOST_CHARACTERS = 4_096
 
 
 class Link:
-    """Connects a task's context to the mesh."""
+    """Connects a task's context to the mesh. Its parts are created on first use."""
 
     def __init__(self, run: Run, result_types: ResultTypes) -> None:
         self.run = run
-        self.steps = Steps(run)
-        self.family = Family(run, self.steps, result_types)
+        self._result_types = result_types
+        self._steps: Steps | None = None
+        self._family: Family | None = None
+
+    @property
+    def steps(self) -> Steps:
+        with self.run.lock:
+            self._steps = self._steps or Steps(self.run)
+            return self._steps
+
+    @property
+    def family(self) -> Family:
+        with self.run.lock:
+            self._family = self._family or Family(self.run, self.steps, self._result_types)
+            return self._family
 
 
 @dataclass
