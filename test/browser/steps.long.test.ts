@@ -1,6 +1,7 @@
 // A multi-step task on the dashboard: its timeline, its children, and actions on related tasks.
 import { describe, expect, onTestFinished, test } from "vitest";
 import { createWorker } from "taskmesh/worker";
+import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
 import { chromiumPath, showMesh } from "./dashboard-page.js";
 
 const HOUR_MS = 3_600_000;
@@ -10,6 +11,7 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
 
   test("shows steps, waits and children, and cancels and retries related tasks", async () => {
     const { http, ports } = shown.mesh;
+    await expect.poll(() => http.speaks(SPOKEN_VERSION)).toBe(true);
     const worker = createWorker({
       nodes: `127.0.0.1:${String(ports[1])}`,
       stopOnSignals: false,

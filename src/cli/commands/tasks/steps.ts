@@ -71,5 +71,5 @@ async function sendEvent(
   });
   if (options.json === true) printJson(response);
   else if (response.created) print(`sent ${name} to ${id}`);
-  else print(`ignored: ${id} already has the event ${name}, or its wait has timed out`);
+  else print(`ignored: ${id} already has the event ${name}, and keeps its first value`);
 }
