@@ -30,7 +30,7 @@ def main() -> None:
         worker = Worker(
             find_app(options.app),
             concurrency=options.concurrency,
-            queues=(options.queues or "").replace(",", " ").split(),
+            queues=[one.strip() for one in options.queues.split(",")] if options.queues else (),
             name=options.name,
             stop_grace=options.stop_grace,
             lease=options.lease,
