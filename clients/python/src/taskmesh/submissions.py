@@ -108,7 +108,7 @@ class Submissions:
         for task, _ in self._waiting[:ITEMS_OF_A_CALL]:
             if task.concurrency_key in self._keys_in_flight:
                 break
-            size += len(task.data)
+            size += task.ByteSize()
             if count > 0 and size > BYTES_OF_A_CALL:
                 break
             count += 1
