@@ -167,6 +167,11 @@ test("an aborted attempt starts no further step", async () => {
 test.each<[string, TaskHandler]>([
   ["called twice", (_, ctx) => Promise.all([ctx.step("a", () => 1), ctx.step("a", () => 2)])],
   ['inside step "a"', (_, ctx) => ctx.step("a", () => ctx.sleep("nap", 1))],
+  ["timeoutMs", (_, ctx) => Promise.race([ctx.waitForEvent("e"), ctx.sleep("nap", 1)])],
+  [
+    "Promise.any",
+    (_, ctx) => Promise.any([ctx.step("a", () => 1), ctx.sleep("nap", 1).then(() => 2)]),
+  ],
   ["1 to 256 characters", (_, ctx) => ctx.step("", () => 1)],
   ["number of milliseconds", (_, ctx) => ctx.sleep("nap", NaN)],
   ["options must be", (_, ctx) => ctx.waitForEvent("e", { timeout: 1 } as object)],
@@ -200,4 +205,15 @@ test("children that are not awaited are all sent, in call order", async () => {
   await task.run((_, ctx) => expected.forEach(() => void ctx.submit("child")));
 
   expect(task.sent).toEqual(expected);
+});
+
+test("a rejected race leaves no wait open", async () => {
+  const result = await new ScriptedTask().run(async (_, ctx) => {
+    await Promise.race(["a", "b", "c"].map((name) => ctx.waitForEvent(name))).catch(() =>
+      turns(50),
+    );
+    return 1;
+  });
+
+  expect(result).toMatchObject({ json: "1" });
 });

@@ -45,6 +45,11 @@ def test_a_child_has_the_id_that_typescript_gives_it() -> None:
     assert id == "01MAP091JF83VRYMZ79BK07011"
 
 
+def test_random_children_do_not_replay_forever(taskmesh_mesh: TemporaryMesh) -> None:
+    with taskmesh_mesh.run(app, concurrency=1):
+        assert "different children" in tasks.random_parent.submit().wait(60).error
+
+
 class TestWithWorker:
     @pytest.fixture(scope="class", autouse=True)
     @classmethod
@@ -81,11 +86,24 @@ class TestWithWorker:
 
     def test_a_retry_submits_no_child_twice(self) -> None:
         parent = tasks.flaky_parent.with_options(concurrency_key=7).submit()
-        identities = ['step "inner" #1', "#1", "key k"]
-        assert parent.result(60) == [child_id(parent.id, "double", one) for one in identities]
+        ids = parent.result(60)
         children = list(app.list(parent=parent.id))
+        assert set(ids) < {child.id for child in children}
+        assert ids[2] == child_id(parent.id, "double", "key k")
         assert sorted(child.data["amount"] for child in children) == [1, 2, 3, 4, 4]
         assert {(c.concurrency_key, c.metadata["by"]) for c in children} == {("7", "flaky_parent")}
+
+    @pytest.mark.parametrize("waits", [False, True])
+    def test_a_retry_matches_children_by_their_arguments(self, waits: bool) -> None:
+        parent = tasks.changing_parent.submit(waits)
+        parent.result(60)
+        amounts = [child.data["amount"] for child in app.list(parent=parent.id)]
+        assert sorted(amounts) == [1, 2, 2, 2, 3, 4]
+
+    def test_racing_waits_fails_at_once(self) -> None:
+        task = tasks.race.submit().wait(20)
+        assert (task.status, task.attempts) == ("dead", 1)
+        assert "timeout=" in task.error
 
     def test_a_replayed_wait_sees_retried_children_but_not_later_ones(self, file: Path) -> None:
         parent = tasks.phases.submit(file)

@@ -146,3 +146,27 @@ def misuse(how: str) -> None:
         "1 MiB": lambda: ctx.step("large", lambda: "x" * 2**20),
         "duration must": lambda: ctx.sleep("long", float("inf")),
     }[how]()
+
+
+@app.task
+def changing_parent(waits: bool) -> None:
+    ctx = current_task()
+    for amount in [1, 2, 2] if ctx.attempt == 1 else [3, 2, 4, 2, 2, 1]:
+        double.submit(amount)
+    if waits:
+        ctx.wait_for_children()
+    if ctx.attempt == 1:
+        raise RetryAfterError(0.001)
+
+
+@app.task
+def random_parent() -> None:
+    double.submit(str(uuid4().int))
+    current_task().wait_for_children()
+
+
+@app.task
+async def race() -> None:
+    ctx = current_task()
+    waits = map(asyncio.create_task, [ctx.await_for_event("go"), ctx.asleep("nap", 3600)])
+    await asyncio.wait(list(waits), return_when=asyncio.FIRST_COMPLETED)

@@ -16,6 +16,7 @@ import {
 import { type AsJson, type EventOptions, NonRetryableError } from "./handler.js";
 import { resultOf } from "./outcome.js";
 import { own } from "./own-builtins.js";
+import { guardRace } from "./race-guard.js";
 
 export type StoredStep = Pick<Step, "kind" | "name" | "status" | "value">;
 export type NewStep = Omit<StepWrite, "taskId" | "fence">;
@@ -59,7 +60,7 @@ export class Steps {
   readonly #taskType: string;
   readonly #onSuspended: (suspension: Suspension) => void;
   readonly #usedNames = new Set<string>();
-  #waits: Suspension | undefined;
+  readonly #waits = new Set<Partial<Suspension>>();
   #snoozeMs: number | undefined;
   #inFlight = 0;
   /** Set while the handler has finished and some of its steps have not. */
@@ -81,7 +82,7 @@ export class Steps {
   }
 
   step<Result>(name: string, run: () => Result): Promise<AsJson<Awaited<Result>>> {
-    return this.#start(async () => {
+    const result = this.#start(async () => {
       if (typeof run !== "function")
         throw new NonRetryableError("ctx.step takes a name and a function");
       const key = this.#claim("step", name);
@@ -89,35 +90,33 @@ export class Steps {
       const json = stored === undefined ? await this.#execute(name, key, run) : stored.value;
       return valueOf(json) as AsJson<Awaited<Result>>;
     });
+    return guardRace(result);
   }
 
   sleep(name: string, ms: number): Promise<void> {
-    return this.#wait("sleep", async () => {
+    return this.#wait("sleep", { sleeps: [name] }, async () => {
       this.#claim("sleep", name);
       const step = await this.#outcome(StepKind.SLEEP, name, checkedDuration("ctx.sleep: ms", ms));
       if (step !== undefined) return undefined;
-      this.#openWaits().sleeps.push(name);
       return OPEN;
     });
   }
 
   waitForEvent<Value>(name: string, options: EventOptions = {}): Promise<Value | undefined> {
-    return this.#wait<Value | undefined>("waitForEvent", async () => {
+    return this.#wait<Value | undefined>("waitForEvent", { events: [name] }, async () => {
       this.#claim("waitForEvent", name);
       const step = await this.#outcome(StepKind.EVENT, name, checkedTimeout(options));
       if (step?.status === StepStatus.TIMED_OUT) return undefined;
       if (step !== undefined) return (valueOf(step.value) ?? null) as Value;
-      this.#openWaits().events.push(name);
       return OPEN;
     });
   }
 
   /** @param check returns undefined while a child is unfinished */
   waitForChildren<Children>(check: () => Promise<Children | undefined>): Promise<Children> {
-    return this.#wait<Children>("waitForChildren", async () => {
+    return this.#wait<Children>("waitForChildren", { children: true }, async () => {
       const children = await check();
       if (children !== undefined) return children;
-      this.#openWaits().children = true;
       return OPEN;
     });
   }
@@ -157,7 +156,7 @@ export class Steps {
       this.#onDrained = undefined;
     }
     // Nothing depends on a wait that the handler has left behind.
-    if (!this.#isSuspended) this.#waits = undefined;
+    if (!this.#isSuspended) this.#waits.clear();
   }
 
   close(): void {
@@ -176,11 +175,26 @@ export class Steps {
     return never();
   }
 
-  #wait<Value>(method: string, work: () => Promise<Value | typeof OPEN>): Promise<Value> {
+  #wait<Value>(
+    method: string,
+    wait: Partial<Suspension>,
+    work: () => Promise<Value | typeof OPEN>,
+  ): Promise<Value> {
     const { scope } = this;
-    if (scope?.isRunning !== true) return this.#start(work);
-    const message = `ctx.${method} cannot be called inside step "${scope.name}"; call it between steps`;
-    return Promise.reject(new NonRetryableError(message));
+    if (scope?.isRunning === true) {
+      const message = `ctx.${method} cannot be called inside step "${scope.name}"; call it between steps`;
+      return Promise.reject(new NonRetryableError(message));
+    }
+    let isAbandoned = false;
+    const outcome = this.#start<Value>(async () => {
+      const value = await work();
+      if (value === OPEN && !isAbandoned) this.#waits.add(wait);
+      return value;
+    });
+    return guardRace(outcome, () => {
+      isAbandoned = true;
+      this.#waits.delete(wait);
+    });
   }
 
   async #execute(name: string, key: string, run: () => unknown): Promise<string> {
@@ -234,12 +248,11 @@ export class Steps {
     return key;
   }
 
-  #openWaits(): Suspension {
-    return (this.#waits ??= { sleeps: [], events: [], children: false });
-  }
-
   #checkIdle(): void {
-    if (this.#inFlight > 0 || (this.#waits ?? this.#snoozeMs ?? this.#onDrained) === undefined)
+    if (
+      this.#inFlight > 0 ||
+      (this.#waits.size === 0 && (this.#snoozeMs ?? this.#onDrained) === undefined)
+    )
       return;
     if (this.#isCheckScheduled) return;
     this.#isCheckScheduled = true;
@@ -260,7 +273,13 @@ export class Steps {
     const snoozeMs = this.#snoozeMs;
     // Other waits must not cut a snooze short.
     if (snoozeMs !== undefined) return { sleeps: [], events: [], children: false, snoozeMs };
-    return this.#onDrained === undefined ? this.#waits : undefined;
+    if (this.#onDrained !== undefined || this.#waits.size === 0) return undefined;
+    const waits = [...this.#waits];
+    return {
+      sleeps: waits.flatMap((wait) => wait.sleeps ?? []),
+      events: waits.flatMap((wait) => wait.events ?? []),
+      children: waits.some((wait) => wait.children === true),
+    };
   }
 }
 

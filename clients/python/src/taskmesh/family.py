@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, Literal
 
 from .connection import Connection
-from .errors import RefusedError, require_readable
+from .errors import NonRetryableError, RefusedError, require_readable
 from .gen import task_pb2
 from .gen.steps_pb2 import Suspension
 from .gen.task_family_pb2 import (
@@ -31,6 +31,12 @@ from .values import json_of, restore
 
 #: Returns the result annotation of a task type.
 ResultTypes = Callable[[str], Any]
+
+#: Checkpoints list children within the size limits of steps. The mesh deduplicates the rest.
+MAX_LISTED_PER_WAIT = 50_000
+MAX_LISTED_PER_TASK = 100_000
+#: A child's ID starts with the timestamp of its parent's.
+TIMESTAMP_LENGTH = 10
 
 
 @dataclass(frozen=True)
@@ -65,14 +71,21 @@ class Place:
 
     #: The step that the next wait for children records.
     checkpoint: str
-    #: Set if the position outside of steps is all that identifies the child.
-    position: int | None
+    #: Whether the child is outside of steps and identified only by its input.
+    is_unnamed: bool
 
 
 def child_id(parent: str, type: str, identity: str) -> str:
-    """The TypeScript SDK derives the same ID, so any worker can run the next attempt."""
+    """The TypeScript SDK derives the same ID from the same identity."""
     digest = hashlib.sha256(json_of([parent, type, identity]).encode()).digest()
-    return parent[:10] + "".join(CROCKFORD[byte % 32] for byte in digest[:16])
+    return parent[:TIMESTAMP_LENGTH] + "".join(CROCKFORD[byte % 32] for byte in digest[:16])
+
+
+def input_digest(task: SubmitTaskRequest) -> str:
+    """Omits times, metadata and trace context, which often differ between attempts."""
+    routing = [task.queue, sorted(task.requires), task.concurrency_key, task.unique_key]
+    parts = [task.type, json.loads(task.data or "null"), sorted(task.after), routing]
+    return hashlib.sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()[:32]
 
 
 class Family:
@@ -81,34 +94,33 @@ class Family:
         #: A read at this log index sees every child submitted so far.
         self._index = run.assigned.fence
         self._waits = 0
-        #: How many positions outside of steps are known to have a child.
-        self._confirmed = 0
+        #: Unnamed children since the last wait: their ID suffixes, and whether any is new.
+        self._confirmed: list[str] = []
+        self._has_created = False
+        self._listing_budget = MAX_LISTED_PER_TASK
+        #: The ID suffixes that earlier runs recorded, by checkpoint.
+        self._listed: dict[str, set[str]] = {}
 
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> Place:
         """Makes the submission a child, with an ID that is the same in every attempt."""
         parent = self._run.assigned
         with self._run.lock:
-            identity, position = self._identity(task, key)
+            identity, is_unnamed = self._identity(task, key)
         task.parent = parent.task_id
         task.id = child_id(parent.task_id, task.type, identity)
         if parent.concurrency_key and not task.HasField("concurrency_key"):
             task.concurrency_key = parent.concurrency_key
-        return Place(self._checkpoint, position)
+        return Place(self._checkpoint, is_unnamed)
 
-    def _identity(self, task: SubmitTaskRequest, key: str | None) -> tuple[str, int | None]:
+    def _identity(self, task: SubmitTaskRequest, key: str | None) -> tuple[str, bool]:
         if key is not None:
-            return f"key {key}", None
-        scope = step_scope.get() or self._run.scope
-        position = scope.positions[task.type] = scope.positions.get(task.type, 0) + 1
-        prefix = "" if scope.step is None else f"step {json_of(scope.step)} "
-        # Tasks with different deduplication keys are different, whatever their position.
+            return f"key {key}", False
         if task.idempotency_key:
-            return f"idempotency {task.idempotency_key}", None
-        if task.unique_key:
-            unique = (task.type, task.unique_key)
-            count = scope.unique_positions[unique] = scope.unique_positions.get(unique, 0) + 1
-            return f"{prefix}unique {task.unique_key} #{count}", None
-        return f"{prefix}#{position}", None if prefix else position
+            return f"idempotency {task.idempotency_key}", False
+        scope, digest = step_scope.get() or self._run.scope, input_digest(task)
+        count = scope.occurrences[digest] = scope.occurrences.get(digest, 0) + 1
+        prefix = "" if scope.step is None else f"step {json_of(scope.step)} "
+        return f"{prefix}input {digest} #{count}", not prefix and not task.unique_key
 
     def wait(self) -> Children:
         children = self._run.run(self._finished(*self._next_wait()))
@@ -125,13 +137,16 @@ class Family:
     def _checkpoint(self) -> str:
         return f"{RESERVED_PREFIX}children:{self._waits + 1}"
 
-    def _next_wait(self) -> tuple[str, dict[str, int]]:
+    def _next_wait(self) -> tuple[str, list[str], bool]:
         self._run.check()
         self._run.require_outside_step("wait for children")
         with self._run.lock:
-            name, positions = self._checkpoint, self._run.scope.positions.copy()
+            name, has_created = self._checkpoint, self._has_created
+            listed = self._confirmed[: min(MAX_LISTED_PER_WAIT, self._listing_budget)]
+            self._listing_budget -= len(listed)
+            self._confirmed, self._has_created = [], False
             self._waits += 1
-        return name, positions if sum(positions.values()) == self._confirmed else {}
+        return name, listed, has_created
 
     # The remaining methods run in the background loop.
 
@@ -144,19 +159,22 @@ class Family:
         if self._run.assigned.resumed and connection is self._run.connection:
             with suppress(RefusedError):
                 stored = await self._steps.lookup(place.checkpoint)
-        existing = json.loads(stored).get("positions", {}).get(task.type, 0) if stored else 0
-        response = SubmitTaskResponse()
-        if place.position is None or place.position > existing:
+        if stored and place.checkpoint not in self._listed:
+            self._listed[place.checkpoint] = set(json.loads(stored).get("ids", ()))
+        response, suffix = SubmitTaskResponse(), task.id[TIMESTAMP_LENGTH:]
+        if suffix not in self._listed.get(place.checkpoint, ()):
             try:
                 response = await connection.submit(task)
             except RefusedError as error:
                 if error.code != "gone":
                     raise
         self._index = max(self._index, response.index)
-        self._confirmed += place.position is not None
+        if place.is_unnamed:
+            self._confirmed.append(suffix)
+            self._has_created |= response.created
         return response
 
-    async def _finished(self, name: str, positions: dict[str, int]) -> Children | None:
+    async def _finished(self, name: str, listed: list[str], has_created: bool) -> Children | None:
         """Records a checkpoint, so that a replay neither sends the same children again nor sees
         those submitted after the wait."""
         if stored := await self._steps.lookup(name):
@@ -164,11 +182,23 @@ class Family:
         else:
             counts = ChildCounts.of((await self._list(limit=1)).children)
         if counts.completed + counts.dead + counts.cancelled < counts.total:
+            if has_created and self._run.assigned.resumed:
+                await self._require_stable_children(name)
             return None
         if not stored:
-            await self._steps.store(name, json_of(asdict(counts) | {"positions": positions}))
+            await self._steps.store(name, json_of(asdict(counts) | {"ids": listed}))
         results = Listing(self._run, self._children_page, limit=counts.total)
         return Children(counts, results)
+
+    async def _require_stable_children(self, checkpoint: str) -> None:
+        """A handler that submits a new child on every replay would never get past the wait."""
+        marker = f"{checkpoint}:attempt:{self._run.assigned.attempt}"
+        if await self._steps.lookup(marker):
+            raise NonRetryableError(
+                "each replay submits different children before wait_for_children; "
+                "compute their arguments in a step, or set the key option"
+            )
+        await self._steps.store(marker, "true")
 
     async def _recount(self, stored: ChildCounts) -> ChildCounts:
         """Dead and cancelled children may have been retried since the checkpoint."""

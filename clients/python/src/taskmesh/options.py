@@ -57,7 +57,7 @@ class Options(TypedDict, total=False):
     traceparent: str
     #: W3C tracestate. It is inherited from the current task unless `traceparent` is given.
     tracestate: str
-    #: Identifies a child among those of its type, in place of its position. Only in a handler.
+    #: Identifies a child among those of its type, in place of its arguments. Only in a handler.
     key: Key
     #: If false, a handler submits an independent task each time it runs.
     child: bool

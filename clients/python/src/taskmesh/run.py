@@ -33,12 +33,23 @@ class Scope:
     """The handler or one of its steps. Each numbers its children, as a replay skips steps."""
 
     step: str | None = None
-    #: The number of children without a `key`, by type, and by type and unique key.
-    positions: dict[str, int] = field(default_factory=dict)
-    unique_positions: dict[tuple[str, str], int] = field(default_factory=dict)
+    #: The number of children without a `key`, by the digest of their input.
+    occurrences: dict[str, int] = field(default_factory=dict)
 
 
 step_scope: ContextVar[Scope | None] = ContextVar("taskmesh_step", default=None)
+
+
+def is_raced_by(owner: asyncio.Task[Any] | None) -> bool:
+    """Whether `owner` is waiting for the first of several tasks, including the current one."""
+    call: Any = owner and owner.get_coro()
+    while frame := getattr(call, "cr_frame", None):
+        if frame.f_code is asyncio.wait.__code__:
+            tasks, until = frame.f_locals["fs"], frame.f_locals["return_when"]
+            is_race = until == asyncio.FIRST_COMPLETED and len(tasks) > 1
+            return is_race and asyncio.current_task() in tasks
+        call = call.cr_await
+    return False
 
 
 class Run:
@@ -59,7 +70,7 @@ class Run:
         #: Whether the mesh has rejected the attempt's fence.
         self.is_superseded = False
         self._is_stopped = is_stopped
-        self._has_returned = False
+        self._has_returned = self._has_raced = False
         self._in_flight = self._changes = 0
         self._parked: dict[asyncio.Future[NoReturn], Suspension] = {}
 
@@ -74,6 +85,12 @@ class Run:
         with self.lock:
             self._has_returned, self.owner = True, None
             self._cancel_parked()
+        if self._has_raced:
+            self.suspension = None
+            raise NonRetryableError(
+                "a wait cannot be part of asyncio.wait(FIRST_COMPLETED), because a replay could "
+                "pick another winner; use await_for_event(name, timeout=...)"
+            )
         if self.suspension is not None:
             raise Interrupted("the task is suspended")
 
@@ -153,6 +170,10 @@ class Run:
         parked: asyncio.Future[NoReturn] = asyncio.get_running_loop().create_future()
         with self.lock:
             self.check()
+            if not wait.HasField("snooze_ms") and is_raced_by(self.owner):
+                # An error in this branch alone would make it look like the winner.
+                self._has_raced = True
+                self._cancel_owner()
             self._parked[parked] = wait
             self._changed()
         try:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import logging
 from collections.abc import Sequence
 from contextlib import ExitStack
 from contextvars import Context, copy_context
@@ -16,12 +14,9 @@ from .connection import Connection, within
 from .current_task import parent_link
 from .errors import TaskmeshError, invalid
 from .family import ResultTypes
-from .gen.task_service_pb2 import SubmitTaskResponse
 from .handle import Handle
 from .middleware import Chain
 from .options import Submission, child_key, submission_of
-
-logger = logging.getLogger(__package__)
 
 #: How many tasks of `submit_many` are in flight together.
 GROUP_SIZE = 4_000
@@ -57,9 +52,9 @@ class Outgoing:
             if link is not None:
                 stack.enter_context(link.run.working())
             self._parent = None if task.options.get("child") is False else link
-            self._key = child_key(task.options, self._parent is not None)
+            key = child_key(task.options, self._parent is not None)
             if self._parent is not None:
-                self._place = self._parent.family.adopt(self._request, self._key)
+                self._place = self._parent.family.adopt(self._request, key)
             self._stack = stack.pop_all()
         return self
 
@@ -80,22 +75,8 @@ class Outgoing:
         else:
             response = await self._parent.family.submit(self._connection, request, self._place)
             created = response.created
-            if not created and self._key is None and not request.idempotency_key:
-                self._warn_if_changed(response)
         id = self._submission.id = response.task.id or request.id
         return Handle(self._connection, id, created, response.index, self._result_types)
-
-    def _warn_if_changed(self, response: SubmitTaskResponse) -> None:
-        old, new = response.task, self._request
-        if old.id != new.id or old.payload_hidden or old.unopened or old.data == new.data:
-            return
-        if json.loads(old.data or "null") != json.loads(new.data):
-            logger.warning(
-                "child %s (%s) exists from an earlier run with other data, and the new data is "
-                "ignored; set the key option if the order of children can change",
-                new.id,
-                new.type,
-            )
 
 
 class Group:
