@@ -39,7 +39,7 @@ export function percentile(values: readonly number[], share: number): number {
 
 /** Round by round, as what slows a machine down for a while slows both: `ours` by `theirs`. */
 export function ratiosOf(ours: readonly number[], theirs: readonly number[]): readonly number[] {
-  return ours.slice(0, theirs.length).map((value, round) => value / (theirs[round] ?? Number.NaN));
+  return ours.map((value, round) => value / (theirs[round] ?? Number.NaN)).filter(Number.isFinite);
 }
 
 /**
