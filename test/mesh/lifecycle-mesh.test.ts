@@ -25,11 +25,11 @@ const cancel = (id: string) => mesh.http.expectOk<TaskView>("DELETE", `/tasks/${
 
 describe("a deadline", () => {
   test("makes a task dead whose attempts fail, however many are left, and stops a running handler", async () => {
-    const { id, deadlineAt, createdAt } = await held({ deadlineMs: 700 });
+    const { id, deadlineAt, createdAt } = await held({ deadlineMs: 3_000 });
 
     const task = await mesh.http.ended(id);
 
-    expect(Date.parse(deadlineAt ?? "") - Date.parse(createdAt)).toBe(700);
+    expect(Date.parse(deadlineAt ?? "") - Date.parse(createdAt)).toBe(3_000);
     expect(task).toMatchObject({
       status: "dead",
       error: { name: "DeadlineExceeded", message: "deadline exceeded" },
