@@ -100,7 +100,7 @@ export function grpcMethods(): ReadonlyMap<string, GrpcMethod> {
     .filter(isService)
     .flatMap((service) => Object.values(service))
     .map((method) => [method.path.slice(1), method] as const);
-  return new Map(methods.sort(([one], [other]) => one.localeCompare(other)));
+  return new Map(methods.sort(([one], [other]) => (one < other ? -1 : 1)));
 }
 
 /** @throws ExitError where there is none, or it takes a stream */
