@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { credentials, Metadata } from "@grpc/grpc-js";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import type { StepPageJson } from "../../src/contract/resources/step.js";
 import type { TaskToRun } from "../../src/gen/mesh/v1/external_worker_service.js";
 import {
@@ -43,9 +43,8 @@ beforeAll(async () => {
   const keysFile = path.join(folder, "keys.json");
   changeKeyFile(keysFile, () => [newKey(Date.now())]);
   receiver = await OtlpReceiver.start();
-  Object.assign(process.env, receiver.environment, {
-    OTEL_TRACES_SAMPLER: "parentbased_always_off",
-  });
+  vi.stubEnv("OTEL_TRACES_SAMPLER", "parentbased_always_off");
+  for (const [name, value] of Object.entries(receiver.environment)) vi.stubEnv(name, value);
   mesh = await startMesh({
     nodes: 1,
     tokens,
@@ -68,6 +67,7 @@ beforeAll(async () => {
 }, 60_000);
 
 afterAll(async () => {
+  vi.unstubAllEnvs();
   worker.close();
   client.close();
   await mesh.close();

@@ -1,7 +1,7 @@
 // Traces of a real mesh, as an OTLP receiver gets them: which tasks have one, and what hangs in it.
 import { Metadata } from "@grpc/grpc-js";
 import { fileURLToPath } from "node:url";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { SubmitTaskRequest } from "../../src/gen/mesh/v1/task_service.js";
 import type { TaskView } from "../support/mesh-http.js";
 import { drawn, OtlpReceiver, type ReceivedSpan } from "../support/otlp-receiver.js";
@@ -18,8 +18,8 @@ let traces = 0;
 beforeAll(async () => {
   receiver = await OtlpReceiver.start();
   // Where nobody asks for a trace there is none.
-  const sampler = { OTEL_TRACES_SAMPLER: "parentbased_always_off" };
-  Object.assign(process.env, receiver.environment, sampler);
+  vi.stubEnv("OTEL_TRACES_SAMPLER", "parentbased_always_off");
+  for (const [name, value] of Object.entries(receiver.environment)) vi.stubEnv(name, value);
   mesh = await startMesh({ nodes: 1 });
   const worker = { ...mesh.config.worker, handlers };
   await mesh.stopNode("n1");
@@ -27,6 +27,7 @@ beforeAll(async () => {
   await mesh.whole(1);
 }, 120_000);
 afterAll(async () => {
+  vi.unstubAllEnvs();
   await mesh.close();
   await receiver.close();
 }, 60_000);
