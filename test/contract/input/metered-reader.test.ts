@@ -43,8 +43,12 @@ test.each([
   expect(read).toThrow(new TooManyRecords(MESSAGE));
 });
 
-test("10,000 submissions with as much to each as it may have are read", () => {
-  const { dependencies, labels, metadata } = SUBMISSION_LIMITS;
+// Both maximums together would exceed the size limit of a message.
+test.each([
+  [10_000, 100],
+  [100, SUBMISSION_LIMITS.dependencies],
+])("%i full submissions with %i dependencies each are read", (length, dependencies) => {
+  const { labels, metadata } = SUBMISSION_LIMITS;
   const names = (count: number): string[] => Array.from({ length: count }, (_, at) => `n${at}`);
   const item = {
     ...submissionOf("process", "1", {}),
@@ -52,7 +56,7 @@ test("10,000 submissions with as much to each as it may have are read", () => {
     requires: names(labels),
     metadata: Object.fromEntries(names(metadata).map((name) => [name, name])),
   };
-  const items = Array.from({ length: 10_000 }, () => item);
+  const items = Array.from({ length }, () => item);
   const bytes = SubmitTasksRequest.encode({ ...NOTHING, items }).finish();
 
   expect(SubmitTasksRequest.decode(new MeteredReader(bytes)).items).toHaveLength(items.length);
