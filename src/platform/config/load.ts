@@ -241,7 +241,7 @@ export interface DataDirectory {
 /**
  * Chooses `preferred`, unless the only existing mesh is in `legacy`.
  * @param preferred the default, resolved against the working directory
- * @param legacy the default, resolved against the package as release 0.1.0 did
+ * @param legacy the default, resolved against the package as releases before mesh version 3 did
  */
 function chooseDataDirectory(preferred: string, legacy: string): DataDirectory {
   if (preferred === legacy || !holdsMesh(legacy)) return { directory: preferred };

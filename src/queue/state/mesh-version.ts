@@ -7,7 +7,7 @@ import type { CommandBatch } from "../../gen/mesh/v1/command.js";
  * The latest version that this program understands. Counted up with anything in the log, in a snapshot, in
  * Redis or on the wire that a program of before would misread; what is new then asks `MeshVersion.active`.
  */
-export const SPOKEN_VERSION = 3;
+export const SPOKEN_VERSION = 4;
 /** That of a mesh which has decided none, and of a node that does not say. */
 export const FIRST_VERSION = 1;
 /** From here on the definitions of tasks have a parent and metadata. */
