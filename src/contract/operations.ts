@@ -36,6 +36,8 @@ export type NamesWith<Table, Shape> = {
   [Name in keyof Table]: Table[Name] extends Shape ? Name : never;
 }[keyof Table];
 export type UnaryName = NamesWith<Methods, { responseStream: false }>;
+/** The streams that carry calls of a unary operation. */
+export type CarrierName = NamesWith<Methods, { requestStream: true }>;
 
 interface OperationRow {
   /** Omitted if only gRPC offers the operation. */
@@ -68,6 +70,8 @@ export interface RpcRow extends OperationRow {
   readonly requiresId?: true;
   /** The deadline of a client's first try, if the default is too short. */
   readonly tryMs?: number;
+  /** Each message of this stream is a call of that operation, with its scoping and forwarding. */
+  readonly carries?: UnaryName;
 }
 
 type IfField<Name extends RpcName, Field, Then, Else = never> = Field extends keyof RequestOf<Name>
@@ -91,6 +95,9 @@ const SLOW_TRY_MS = 4_000;
 /** Verification reads every task. */
 const VERIFY_TRY_MS = 600_000;
 
+/** The mesh version from which every node serves the streams that carry calls. */
+export const CALL_STREAMS_SINCE = 4;
+
 /** Operations that nodes serve, by RPC name. */
 export const RPCS = {
   submitTask: { route: "POST /tasks", right: "submit", scope: "custom", runsOn: "leader-batched" },
@@ -100,6 +107,7 @@ export const RPCS = {
     scope: "custom",
     runsOn: "leader-batched",
   },
+  streamSubmissions: { right: "submit", scope: "none", runsOn: "any", carries: "submitTasks" },
   getTask: {
     route: "GET /tasks/:id",
     right: "read",
@@ -137,6 +145,7 @@ export const RPCS = {
     idempotentWrite: true,
     tryMs: SLOW_TRY_MS,
   },
+  streamSteps: { right: "operate", scope: "none", runsOn: "any", carries: "recordSteps" },
   sendEvent: {
     route: "POST /tasks/:id/events/:name",
     right: "submit",

@@ -162,7 +162,8 @@ describe("concurrent submissions", () => {
 
     expect(body["results"]).toHaveLength(2_500);
     const sizes = target.node("n1").submissions.map((call) => call.items.length);
-    expect(Math.max(...sizes)).toBe(1_000);
+    // The first calls keep to the initial credit.
+    expect([sizes[0], Math.max(...sizes)]).toEqual([127, 893]);
     expect(target.tasks.size).toBe(2_500);
   });
 
@@ -172,7 +173,7 @@ describe("concurrent submissions", () => {
 
     await target.app.inject({ method: "POST", url: "/tasks/batch", payload: items });
 
-    expect(target.node("n1").submissions.map((call) => call.items.length)).toEqual([2, 2, 2]);
+    expect(target.node("n1").submissions.map((call) => call.items.length)).toEqual([1, 1, 2, 2]);
   });
 });
 

@@ -2,6 +2,7 @@
 import type { SubmitTaskResult, SubmitTasksRequest } from "../../src/gen/mesh/v1/task_service.js";
 import type { Task, TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { problemFrom } from "../../src/rpc/transport/status.js";
+import { Intake } from "../../src/queue/leader/intake.js";
 import { Submissions } from "../../src/queue/leader/submissions.js";
 import { UniqueDecisions } from "../../src/queue/leader/unique-decisions.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
@@ -52,6 +53,7 @@ export function submissionsLeader(eager: string): {
       command: () => Promise.reject(new Error("unexpected command")),
       submit: commit,
     },
+    intake: new Intake({ monotonicMs: () => 0, redisLagMs: () => 0 }),
     admission: { admitSubmission: () => undefined },
     committedLog: { appliedIndex: () => index },
     reader: {

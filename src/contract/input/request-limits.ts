@@ -82,3 +82,6 @@ export function bulkBytes(task: {
 }): number {
   return task.data.length + task.after.length * ENCODED_ID_BYTES;
 }
+
+/** What a task or step counts against a sender's credit, in addition to its data. */
+export const ITEM_CREDIT_BYTES = 1_024;

@@ -1,6 +1,8 @@
 // POST /tasks/batch: many submissions, each kept or refused on its own.
+import { setImmediate as nextTurn } from "node:timers/promises";
 import type { FastifyInstance } from "fastify";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import type { SubmitOutcome } from "../../rpc/calls/submission-outcome.js";
 import { type BatchBody, type BatchItem, batchItems } from "../http/batch-body.js";
 import { rejectSubmissionQuery } from "../http/validated.js";
 import type { CallerMesh } from "../mesh.js";
@@ -12,6 +14,11 @@ import { submissionFrom, type SubmissionContext } from "../submissions/submissio
 import { submittedJson } from "../submissions/submission-json.js";
 import { toProblem } from "../http/to-problem.js";
 import { routeOf } from "./endpoint.js";
+
+/** A longer body waits for its turn behind other large batches, before it is parsed. */
+const SMALL_BATCH_LENGTH = 4_096;
+/** Items that are parsed or formatted before other requests get the event loop. */
+const ITEMS_PER_TURN = 250;
 
 interface Refused {
   readonly kind: "error";
@@ -59,7 +66,8 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
           throw new HttpProblem(422, "invalid_field", detail, { field: "Idempotency-Key" });
         }
         const mesh = context.meshOf(request);
-        const results = await submitItems(items, shared, mesh);
+        const isSmall = request.body.text.length <= SMALL_BATCH_LENGTH;
+        const results = await submitItems(items, shared, mesh, isSmall);
         refuseWhereNothingWasTaken(results);
         return sendJson(reply, resultsJson(results));
       },
@@ -72,20 +80,30 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
 async function submitItems(
   items: Iterable<BatchItem>,
   shared: SubmissionContext,
-  mesh: Pick<CallerMesh, "submitAll">,
+  mesh: Pick<CallerMesh, "submitAll" | "submitBulk">,
+  isSmall: boolean,
 ): Promise<readonly ItemResult[]> {
-  const read = Array.from(items, (item) => readItem(item, shared));
-  const asked = read.flatMap((item) => (item.kind === "asked" ? item.submission : []));
-  const outcomes = (await mesh.submitAll(asked)).values();
-  return read.map((item) => {
-    if (item.kind === "invalid") return item;
-    const outcome = outcomes.next().value;
-    if (outcome?.$case !== "submitted") return { kind: "error", error: outcome?.error };
-    return readable(() => ({
-      kind: "task",
-      json: submittedJson(outcome.value, item.submission),
-    }));
-  });
+  let read: readonly ReadItem[] = [];
+  const readAll = async (): Promise<SubmitTaskRequest[]> => {
+    read = await mapInTurns(items, (item) => readItem(item, shared));
+    return read.flatMap((item) => (item.kind === "asked" ? item.submission : []));
+  };
+  const outcomes = await (isSmall ? mesh.submitAll(await readAll()) : mesh.submitBulk(readAll));
+  const remaining = outcomes.values();
+  return mapInTurns(read, (item) =>
+    item.kind === "invalid" ? item : resultOf(item.submission, remaining.next().value),
+  );
+}
+
+function resultOf(submission: SubmitTaskRequest, outcome: SubmitOutcome | undefined): ItemResult {
+  if (outcome?.$case !== "submitted") return { kind: "error", error: outcome?.error };
+  return readable(() => ({ kind: "task", json: submittedJson(outcome.value, submission) }));
+}
+
+async function mapInTurns<From, To>(all: Iterable<From>, map: (one: From) => To): Promise<To[]> {
+  const mapped: To[] = [];
+  for (const one of all) if (mapped.push(map(one)) % ITEMS_PER_TURN === 0) await nextTurn();
+  return mapped;
 }
 
 function readItem(item: BatchItem, shared: SubmissionContext): ReadItem {

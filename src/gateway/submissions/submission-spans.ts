@@ -34,15 +34,15 @@ export class SubmissionSpans {
 
   /** The same, with a span of the call in the trace of each task that it carries. */
   calling(send: SendBatch): SendBatch {
-    return async (items) => {
+    return async (items, sender) => {
       const spans: Span[] = [];
       for (const item of items) {
         if (isSampled(item.traceparent)) spans.push(this.#beginCall(item));
       }
       try {
-        const results = await send(items);
+        const response = await send(items, sender);
         for (const span of spans) span.setAttribute(spanAttribute.rpcStatus, "OK").end();
-        return results;
+        return response;
       } catch (error) {
         for (const span of spans) failSpan(span, errorTypeOf(error));
         throw error;

@@ -42,6 +42,7 @@ import type {
 import type { ListTaskLogsRequest, ListTaskLogsResponse } from "../../gen/mesh/v1/task_log.js";
 import type { WhyTaskRequest, WhyTaskResponse } from "../../gen/mesh/v1/task_why.js";
 import type {
+  CarrierName,
   RequestOf,
   ResponseOf,
   RpcName,
@@ -49,7 +50,7 @@ import type {
   SERVICES,
   UnaryName,
 } from "../../contract/operations.js";
-import type { CallContext, UnaryMethod } from "./server/unary-call.js";
+import { type CallContext, timeLeftMs, type UnaryMethod } from "./server/unary-call.js";
 import { requireThat } from "../../contract/errors.js";
 
 type Handler<Name extends RpcName> = Name extends UnaryName
@@ -58,7 +59,9 @@ type Handler<Name extends RpcName> = Name extends UnaryName
 
 /** The logic of every RPC of a service. `serveOperations` adds scoping and forwarding. */
 export type Handlers<Service extends ServiceName> = {
-  readonly [Name in keyof (typeof SERVICES)[Service] & RpcName]: Handler<Name>;
+  readonly [
+    Name in Exclude<keyof (typeof SERVICES)[Service] & RpcName, CarrierName>
+  ]: Handler<Name>;
 };
 
 /** Where the leader is, as this node knows it. */
@@ -78,13 +81,21 @@ export interface LeadershipView {
 
 /** Done by the leader; on another node these throw QueueError "not_leader". */
 export interface LeaderTaskOperations {
-  /** A refused item is refused alone; results in the order of the items. */
-  submit(request: SubmitTasksRequest): Promise<SubmitTaskResult[]>;
+  /**
+   * Returns a result for each item, in order.
+   * @param timeoutMs how long the call may wait for the leader's intake
+   */
+  submit(request: SubmitTasksRequest, timeoutMs: number): Promise<SubmitTaskResult[]>;
+  /** How much a sender should keep in flight; undefined if this node does not lead. */
+  creditBytes(sender: string | undefined): number | undefined;
   cancel(request: CancelTaskRequest): Promise<Task>;
   retry(request: RetryTaskRequest): Promise<Task>;
   /** Why a task stands where it does. Throws QueueError "not_found". */
   why(request: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse>;
-  recordSteps(request: RequestOf<"recordSteps">): Promise<ResponseOf<"recordSteps">>;
+  recordSteps(
+    request: RequestOf<"recordSteps">,
+    timeoutMs: number,
+  ): Promise<ResponseOf<"recordSteps">>;
   sendEvent(request: RequestOf<"sendEvent">): Promise<ResponseOf<"sendEvent">>;
   readonly deadLetters: DeadLetters;
   readonly bulk: BulkTaskOperations;
@@ -159,7 +170,7 @@ export interface TracedSubmissions {
 
 interface Submissions {
   readonly one: SubmitOne;
-  readonly many: UnaryMethod<SubmitTasksRequest, SubmitTaskResult[]>;
+  readonly many: SubmitMany;
 }
 
 export function taskHandlers(
@@ -169,9 +180,7 @@ export function taskHandlers(
   traced?: TracedSubmissions,
 ): Handlers<"tasks"> {
   const one: SubmitOne = (request, context) => submissions.one(request, context);
-  const many: SubmitMany = async (request, context) => ({
-    results: await submissions.many(request, context),
-  });
+  const many: SubmitMany = (request, context) => submissions.many(request, context);
   return {
     submitTask: traced?.one(one) ?? one,
     submitTasks: traced?.many(many) ?? many,
@@ -179,7 +188,7 @@ export function taskHandlers(
     listTasks: (request) => reads.list(request),
     listTaskLogs: (request) => reads.logs(request),
     listTaskSteps: (request) => reads.steps(request),
-    recordSteps: (request) => leader.recordSteps(request),
+    recordSteps: (request, context) => leader.recordSteps(request, timeLeftMs(context)),
     sendEvent: (request) => leader.sendEvent(request),
     listTaskResults: (request) => reads.results(request),
     whyTask: (request, { signal }) => leader.why(request, signal),

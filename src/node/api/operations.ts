@@ -3,7 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { MethodDefinition, ServiceDefinition, UntypedHandleCall } from "@grpc/grpc-js";
-import { QueueError } from "../../contract/errors.js";
+import { QueueError, requireThat } from "../../contract/errors.js";
 import {
   type RpcName,
   type RpcRow,
@@ -24,8 +24,9 @@ import { type FindTask, NarrowCaller, type ScopeRules } from "./scoping/caller.j
 import { TASK_RULES } from "./scoping/task-rules.js";
 import { serializedOnce } from "./server/once-per-object.js";
 import { reachIn } from "./server/caller-reach.js";
+import { carrierHandler } from "./server/carried-calls.js";
 import { streamHandler } from "./server/stream-call.js";
-import { type CallContext, unaryHandler } from "./server/unary-call.js";
+import { type CallContext, unaryHandler, type UnaryMethod } from "./server/unary-call.js";
 import type { Handlers, TaskReads } from "./handlers.js";
 
 /** The request fields that a row can refer to. The table's type checks that the request has them. */
@@ -34,6 +35,7 @@ interface Request {
   readonly name: string;
   readonly filter: TaskFilter | undefined;
   readonly operation?: Operation | undefined;
+  readonly sender?: string | undefined;
 }
 
 // Handlers and rules are checked against their messages where they are defined.
@@ -55,6 +57,10 @@ const DEFINITIONS: Readonly<Record<ServiceName, ServiceDefinition>> = {
   tasks: { ...SERVICES.tasks, watchTasks: serializedOnce(SERVICES.tasks.watchTasks) },
 };
 
+/** The operations under flow control. */
+const CARRIED = new Set(Object.values<RpcRow>(RPCS).map(({ carries }) => carries));
+const MAX_SENDER_LENGTH = 64;
+
 const NEVER_ABORTED = new AbortController().signal;
 
 export interface OperationParts {
@@ -74,12 +80,16 @@ export function serveOperations<Service extends ServiceName>(
     reads.get({ id, waitMs: 0, linearizable: false, minIndex: 0 }, NEVER_ABORTED);
   const unscoped = {} as Record<UnaryName, Unary>;
 
-  function serveUnary(name: UnaryName, method: Method, handler: Unary): UntypedHandleCall {
+  function unaryMethod(name: UnaryName): UnaryMethod<Request, unknown> {
+    const method = definition[name] as Method;
+    const handler = Reflect.get(handlers, name) as Unary;
     const { runsOn, requiresId }: RpcRow = RPCS[name];
     const routed = runsOn === "leader" ? onLeader(name, method, handler, forwarder) : handler;
     unscoped[name] = requiresId === true ? requiringId(routed) : routed;
     const rule = scopeRule(name, method);
-    return unaryHandler((request: Request, context) => {
+    const hasSender = CARRIED.has(name);
+    return (given, context) => {
+      const request = hasSender ? withSender(given, context) : given;
       const reach = reachIn(context.metadata);
       if (rule === undefined || reach === undefined)
         return Promise.resolve(unscoped[name](request, context));
@@ -87,7 +97,7 @@ export function serveOperations<Service extends ServiceName>(
       const ask: Ask = async (other, scoped) =>
         await unscoped[other](caller.asHisOwn(scoped) as Request, context);
       return rule(request, caller, ask).then((response) => caller.shown(response));
-    }, log);
+    };
   }
 
   function serveStream(name: RpcName, handler: Stream): UntypedHandleCall {
@@ -102,12 +112,24 @@ export function serveOperations<Service extends ServiceName>(
 
   const implementation: Record<string, UntypedHandleCall> = {};
   for (const [name, method] of Object.entries<Method>(definition)) {
-    const handler: unknown = Reflect.get(handlers, name);
-    implementation[name] = method.responseStream
-      ? serveStream(name as RpcName, handler as Stream)
-      : serveUnary(name as UnaryName, method, handler as Unary);
+    const { carries }: RpcRow = RPCS[name as RpcName];
+    if (carries !== undefined) {
+      implementation[name] = carrierHandler(unaryMethod(carries), log);
+    } else if (method.responseStream) {
+      implementation[name] = serveStream(name as RpcName, Reflect.get(handlers, name) as Stream);
+    } else {
+      implementation[name] = unaryHandler(unaryMethod(name as UnaryName), log);
+    }
   }
   return { definition, implementation };
+}
+
+/** Names the sender before the call is forwarded, so that the leader can tell senders apart. */
+function withSender(request: Request, { peer }: CallContext): Request {
+  const { sender = peer?.() } = request;
+  const rule = `must have at most ${MAX_SENDER_LENGTH} characters`;
+  requireThat((sender?.length ?? 0) <= MAX_SENDER_LENGTH, "sender", rule);
+  return { ...request, sender };
 }
 
 function requiringId(handler: Unary): Unary {

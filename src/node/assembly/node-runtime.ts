@@ -60,7 +60,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const feed = new TaskFeed();
   const agent = createAgent(parts, machine, stalls, account.leaseChanged, {
     get: (request, signal) => reads.get(request, signal),
-    recordSteps: (request, signal) => server.recordSteps(request, signal),
+    recordSteps: (request) => server.recordSteps(request),
     listSteps: (request) => reads.steps(request),
     listResults: (request) => reads.results(request),
     submit: (item, signal) =>

@@ -54,6 +54,7 @@ import type { Incarnations } from "../membership/incarnations.js";
 import { receivedExchange } from "../transport/raft-codec.js";
 import { serveOperations } from "../api/operations.js";
 import type { RecordStepsRequest, RecordStepsResponse } from "../../gen/mesh/v1/task_service.js";
+import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-bounds.js";
 import { stubOf } from "../../rpc/transport/unary-client.js";
 
 export interface NodeServerOptions {
@@ -111,10 +112,7 @@ export interface NodeServer extends GrpcServer {
   /** Hands submissions of this node's own handlers to the leader. */
   readonly submissions: SubmissionForwarder;
   /** The same for their steps. */
-  readonly recordSteps: (
-    request: RecordStepsRequest,
-    signal: AbortSignal,
-  ) => Promise<RecordStepsResponse>;
+  readonly recordSteps: (request: RecordStepsRequest) => Promise<RecordStepsResponse>;
 }
 
 /** Listens; throws PortTaken or BindFailed. */
@@ -182,15 +180,15 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
     ...server,
     clients,
     submissions,
-    recordSteps: (request, signal) =>
+    recordSteps: (request) =>
       forwarder.run(
         {
           request,
           repeat: "same",
-          local: (own) => operations.recordSteps(own),
+          local: (own) => operations.recordSteps(own, DEFAULT_CALL_TIMEOUT_MS),
           stub: stubOf("recordSteps"),
         },
-        { ...detachedContext(Infinity), signal },
+        detachedContext(Infinity),
       ),
     close: (graceMs) => {
       chaos?.close();

@@ -89,12 +89,16 @@ export class LeaderOperations
    * Results in the order of the items, each taken or refused alone.
    * @throws QueueError "not_leader"
    */
-  async submit(request: SubmitTasksRequest): Promise<SubmitTaskResult[]> {
+  async submit(request: SubmitTasksRequest, timeoutMs: number): Promise<SubmitTaskResult[]> {
     const { leadership, onAcknowledged } = this.#options;
     const startedAtMs = performance.now();
-    const results = await leadership.requireLeader().submissions.submit(request);
+    const results = await leadership.requireLeader().submissions.submit(request, timeoutMs);
     onAcknowledged(performance.now() - startedAtMs);
     return results;
+  }
+
+  creditBytes(sender: string | undefined): number | undefined {
+    return this.#options.leadership.leader?.intake.creditBytes(sender);
   }
 
   /**
@@ -121,12 +125,12 @@ export class LeaderOperations
     return this.#options.taskWhy.answer(request, signal);
   }
 
-  async recordSteps(request: RecordStepsRequest): Promise<RecordStepsResponse> {
-    const errors = await this.#options.leadership.requireLeader().steps.record(request);
+  async recordSteps(request: RecordStepsRequest, timeoutMs: number): Promise<RecordStepsResponse> {
+    const errors = await this.#options.leadership.requireLeader().steps.record(request, timeoutMs);
     const rejected = errors.flatMap((error, position) =>
       error === undefined ? [] : { position, problem: problemFrom(error) },
     );
-    return { rejected };
+    return { rejected, creditBytes: this.creditBytes(request.sender) };
   }
 
   async sendEvent(request: SendEventRequest): Promise<SendEventResponse> {

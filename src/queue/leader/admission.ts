@@ -10,8 +10,6 @@ import {
   type OperationTable,
 } from "../state/operation-table.js";
 
-/** Submitted tasks that wait for an entry; past it a submission is refused. */
-const MAX_WAITING_SUBMISSIONS = 50_000;
 /** Operations of clients that wait for the log or for Redis; past it one is refused. */
 const MAX_OPERATIONS_UNDER_WAY = 20_000;
 const RETRY_AFTER_MS = 1_000;
@@ -19,7 +17,7 @@ const RETRY_AFTER_MS = 1_000;
 export interface AdmissionParts {
   readonly log: Pick<CountedLog, "unappliedBytes">;
   readonly memory: Pick<MemoryMonitor, "fullReason">;
-  readonly proposer: Pick<EntryProposer, "backlog" | "waitingOperations">;
+  readonly proposer: Pick<EntryProposer, "waitingOperations">;
   readonly foresight: Pick<Foresight, "operationsUnderWay">;
   /** The calls that are remembered until their expiry. */
   readonly operations: Pick<OperationTable, "size" | "sizeBytes">;
@@ -36,10 +34,6 @@ export class Admission {
 
   /** @throws QueueError "overloaded" */
   admitSubmission(): void {
-    const waiting = this.#parts.proposer.backlog;
-    if (waiting >= MAX_WAITING_SUBMISSIONS) {
-      throw overloaded(`${waiting} submissions are waiting for the log`);
-    }
     const { fullReason } = this.#parts.memory;
     if (fullReason !== undefined) throw overloaded(fullReason);
     this.#refuseUnapplied();

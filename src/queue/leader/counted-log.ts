@@ -5,7 +5,8 @@ import type { CommandLog, LogProposal } from "./entry-proposer.js";
 export class CountedLog implements CommandLog {
   readonly #log: CommandLog;
   /** Bytes by entry, in the order of the log. The leader takes nothing new past a number of bytes. */
-  readonly #unapplied: { readonly index: number; readonly bytes: number }[] = [];
+  readonly #unapplied: { readonly index: number; readonly bytes: number; readonly atMs: number }[] =
+    [];
   #unappliedBytes = 0;
   #appliedBytes = 0;
 
@@ -16,6 +17,11 @@ export class CountedLog implements CommandLog {
   /** What was proposed and is not in Redis yet. */
   get unappliedBytes(): number {
     return this.#unappliedBytes;
+  }
+
+  /** Log time of the oldest entry that is not in Redis yet. */
+  get oldestUnappliedAtMs(): number | undefined {
+    return this.#unapplied[0]?.atMs;
   }
 
   /** Total size of this leader's entries that Redis has applied. */
@@ -34,7 +40,7 @@ export class CountedLog implements CommandLog {
   propose(data: Uint8Array, batch: CommandBatch): LogProposal {
     const proposal = this.#log.propose(data, batch);
     if (proposal.kind === "accepted") {
-      this.#unapplied.push({ index: proposal.index, bytes: data.length });
+      this.#unapplied.push({ index: proposal.index, bytes: data.length, atMs: batch.atMs });
       this.#unappliedBytes += data.length;
     }
     return proposal;

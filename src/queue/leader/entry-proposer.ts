@@ -107,11 +107,6 @@ export class EntryProposer {
     return this.#closed;
   }
 
-  /** Submitted tasks that are not in an entry yet. */
-  get backlog(): number {
-    return this.#outgoing.submitCount;
-  }
-
   /** Operations that are not in an entry yet. */
   get waitingOperations(): number {
     return this.#outgoing.operationCount;

@@ -15,6 +15,7 @@ import { Dependents } from "./dependents.js";
 import { CountedLog } from "./counted-log.js";
 import { EndOfTurn } from "./end-of-turn.js";
 import { Foresight } from "./foresight.js";
+import { Intake } from "./intake.js";
 import { KnownTypes, TypeRecorder } from "./known-types.js";
 import type { LeaderParts } from "./leader-parts.js";
 import { EntryProposer } from "./entry-proposer.js";
@@ -47,6 +48,7 @@ export class QueueLeader {
   readonly queues: QueueControls;
   readonly attempts: RunningAttempts;
   readonly submissions: Submissions;
+  readonly intake: Intake;
   readonly operations: Operations;
   readonly steps: StepRecorder;
   readonly placements = new Placements();
@@ -124,13 +126,14 @@ export class QueueLeader {
       operations: parts.operations,
     });
     const operations = new Operations({ table: parts.operations, proposer, admission, now });
+    const intake = (this.intake = createIntake(parts, log, progress, this.#monotonicMs));
     this.submissions = new Submissions({
       ...parts,
-      ...{ admission, proposer, types, foresight, progress },
+      ...{ admission, intake, proposer, types, foresight, progress },
       decisions: dependents.decisions,
       defaults: settings.defaults,
     });
-    this.steps = new StepRecorder({ ...parts, proposer, progress, admission });
+    this.steps = new StepRecorder({ ...parts, proposer, progress, admission, intake });
     this.#sync = new RedisSync(committedLog, parts.applier, progress, parts.snapshots);
     this.attempts = new RunningAttempts({ ...parts, workers, proposer, credit });
     this.recall = createRecall(parts, gates, this.#monotonicMs);
@@ -171,6 +174,7 @@ export class QueueLeader {
     this.#sweep = setInterval(() => {
       this.#releaseSilent();
       this.recall.sweep();
+      this.intake.sweep();
       // Scans and listings become due without a log entry.
       if (this.#backlog.needsRead) this.#sync.requestRead();
     }, SWEEP_MS);
@@ -191,6 +195,7 @@ export class QueueLeader {
     this.#types.close();
     this.recall.close();
     this.#progress.close();
+    this.intake.close();
     this.#proposer.close(noLongerLeading());
     await this.#sync.stop();
   }
@@ -306,6 +311,19 @@ function createPendingSet(
   workers: WorkerDirectory,
 ): PendingSet {
   return new PendingSet({ limits, gate, agingMs, isServed: (need) => workers.serves(need) });
+}
+
+function createIntake(
+  { now }: LeaderParts,
+  log: CountedLog,
+  progress: RedisProgress,
+  monotonicMs: () => number,
+): Intake {
+  const redisLagMs = (): number => {
+    const atMs = log.oldestUnappliedAtMs;
+    return atMs === undefined || progress.state.kind !== "in-step" ? 0 : now() - atMs;
+  };
+  return new Intake({ monotonicMs, redisLagMs });
 }
 
 function createCredit({ settings, version, now }: LeaderParts, gates: QueueGates): PrefetchCredit {

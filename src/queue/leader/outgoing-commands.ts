@@ -35,12 +35,12 @@ export interface Outgoing {
 
 export class OutgoingCommands {
   readonly #submissions = new WaitingItems<TaskDefinition>();
-  /** Bounded by StepRecorder. */
+  /** Submissions and steps are limited by the intake. */
   readonly #steps = new WaitingItems<StepWrite>();
   /** Endings are bounded by the slots of the mesh: each ends a running attempt, once. */
   #finishes: Finish[] = [];
   #releases: Release[] = [];
-  /** Submissions and operations are bounded by the leader, which refuses more. */
+  /** Limited by `Admission`. */
   #operations: Waiter<OperateCommand>[] = [];
   /** Whoever proposes these has a bound of its own: a few, or 256, at a time. */
   #others: Waiter<Command>[] = [];
@@ -63,11 +63,6 @@ export class OutgoingCommands {
   get hasResultBacklog(): boolean {
     const text = this.#finishes.reduce((sum, finish) => sum + textOfFinish(finish), 0);
     return text > MAX_WAITING_RESULT_TEXT;
-  }
-
-  /** Submitted tasks that wait for an entry. */
-  get submitCount(): number {
-    return this.#submissions.count;
   }
 
   /** Operations that wait for an entry. */

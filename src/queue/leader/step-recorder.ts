@@ -1,7 +1,9 @@
-// Commits steps and events. Only Redis knows a task's earlier steps, so a write is acknowledged
-// when Redis has applied its entry and returned a verdict. The leader keeps nothing per task.
+// Commits steps and events. Only Redis knows a task's earlier steps, so in general a write is
+// acknowledged when Redis has applied its entry and returned a verdict. If the leader has seen every
+// step of a task, it knows that the limits hold and acknowledges at the commit.
 import { attemptEnded, QueueError } from "../../contract/errors.js";
-import { STEP_LIMITS } from "../../contract/input/request-limits.js";
+import { ITEM_CREDIT_BYTES, STEP_LIMITS } from "../../contract/input/request-limits.js";
+import type { RunningTask } from "../../contract/worker-protocol.js";
 import {
   type SendEventRequest,
   type SendEventResponse,
@@ -14,28 +16,40 @@ import { SPOKEN_VERSION, STEPS_SINCE } from "../state/mesh-version.js";
 import { checkNameAndValue, checkStep, STEPS_NOT_SUPPORTED } from "../task/step-rules.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer, ProposedEntry } from "./entry-proposer.js";
+import type { Intake } from "./intake.js";
 import type { LeaderParts } from "./leader-parts.js";
 import { textOfStep } from "./outgoing-commands.js";
 import type { RedisProgress } from "./redis-progress.js";
 
-/** Text of the writes that wait for the log or for Redis. Above it, calls are rejected. */
-const MAX_TEXT_IN_FLIGHT = 16 * 1_048_576;
+/** An upper limit on what encryption makes of a value: base64, and a header. */
+const SEALED_GROWTH = 2;
+const SEALED_HEADER_BYTES = 512;
 const RETRY = { retryAfterMs: 200 };
 const TASK_ID_LENGTH = 26;
 
-export interface StepRecorderParts extends Pick<LeaderParts, "table" | "version" | "onStep"> {
+export interface StepRecorderParts extends Pick<
+  LeaderParts,
+  "table" | "version" | "onStep" | "startIndex"
+> {
+  readonly intake: Pick<Intake, "enqueue">;
   readonly committedLog: Pick<LeaderParts["committedLog"], "appliedIndex">;
   readonly proposer: Pick<EntryProposer, "recordSteps">;
   readonly progress: Pick<RedisProgress, "state" | "reached">;
   readonly admission: Pick<Admission, "admitSubmission" | "admitSteps">;
 }
 
+/** An upper limit on what an attempt has stored. */
+interface Usage {
+  steps: number;
+  bytes: number;
+}
+
 export class StepRecorder {
   readonly #parts: StepRecorderParts;
-  /** The writes of each entry that a caller waits for, by log index. */
+  /** The writes of each entry whose verdicts have not arrived, by log index. */
   readonly #proposed = new Map<number, readonly StepWrite[]>();
   readonly #verdicts = new WeakMap<StepWrite, StepVerdict | undefined>();
-  #textInFlight = 0;
+  readonly #usage = new WeakMap<RunningTask, Usage>();
 
   constructor(parts: StepRecorderParts) {
     this.#parts = parts;
@@ -43,10 +57,14 @@ export class StepRecorder {
 
   /**
    * Returns, for each step, why it was rejected or undefined if it is durable.
+   * @param timeoutMs how long the call may wait before it starts
    * @throws QueueError if the whole call failed. Sending it again is safe.
    */
-  async record({ steps, queues }: RecordStepsRequest): Promise<(QueueError | undefined)[]> {
-    const { admission, committedLog, progress, onStep } = this.#parts;
+  async record(
+    { steps, queues, sender }: RecordStepsRequest,
+    timeoutMs?: number,
+  ): Promise<(QueueError | undefined)[]> {
+    const { admission, committedLog, progress, intake } = this.#parts;
     if (steps.length > STEP_LIMITS.stepsPerCall) {
       const message = `steps has ${steps.length} items: send at most ${STEP_LIMITS.stepsPerCall} per call`;
       throw new QueueError("too_many_items", message, { field: "steps" });
@@ -62,17 +80,14 @@ export class StepRecorder {
         RETRY,
       );
     }
-    const rejections = steps.map((step) => this.#rejection(step, queues));
-    await this.#commit(steps.filter((_, at) => rejections[at] === undefined));
-    return steps.map((step, at) => {
-      if (rejections[at] !== undefined) return rejections[at];
-      const verdict = this.#verdictOf(step);
-      if (verdict === "stored") onStep?.(step);
-      if (verdict === "stored" || verdict === "repeated") return undefined;
-      if (verdict !== "over-limit") return attemptEnded(step.taskId, step.fence);
-      const limit = `${STEP_LIMITS.steps} steps and ${STEP_LIMITS.stepBytes} bytes of results`;
-      return overLimit(step.name, `${limit}: move work into child tasks, or return less`);
-    });
+    const release = await intake.enqueue({ sender, timeoutMs }, [creditBytesOf(steps)])[0];
+    try {
+      const rejections = steps.map((step) => this.#rejection(step, queues));
+      await this.#commit(steps.filter((_, at) => rejections[at] === undefined));
+      return steps.map((step, at) => rejections[at] ?? this.#rejectionAfterCommit(step));
+    } finally {
+      release?.();
+    }
   }
 
   /** @throws QueueError "invalid_field", "not_found", "already_ended", "too_many_items", or a transient one */
@@ -82,7 +97,8 @@ export class StepRecorder {
     this.#requireReady();
     this.#parts.admission.admitSubmission();
     const event = { taskId: id, fence: 0, kind: StepKind.EVENT, name, value: value || "null" };
-    await this.#commit([event]);
+    const release = await this.#parts.intake.enqueue({}, [creditBytesOf([event])])[0];
+    await this.#commit([event]).finally(release);
     switch (this.#verdictOf(event)) {
       case "stored":
         return { created: true };
@@ -109,6 +125,11 @@ export class StepRecorder {
 
   learn({ index, stepVerdicts }: ApplyOutcome): void {
     this.#proposed.get(index)?.forEach((step, at) => this.#verdicts.set(step, stepVerdicts?.[at]));
+    // Outcomes arrive in log order. One that was skipped is lost.
+    for (const earlier of this.#proposed.keys()) {
+      if (earlier > index) break;
+      this.#proposed.delete(earlier);
+    }
   }
 
   #requireReady(): void {
@@ -145,23 +166,38 @@ export class StepRecorder {
 
   async #commit(steps: readonly StepWrite[]): Promise<void> {
     if (steps.length === 0) return;
-    if (this.#textInFlight >= MAX_TEXT_IN_FLIGHT) {
-      throw new QueueError(
-        "overloaded",
-        "too many steps and events are waiting for the log",
-        RETRY,
-      );
-    }
-    const text = steps.reduce((sum, step) => sum + textOfStep(step), 0);
-    this.#textInFlight += text;
-    try {
-      const lastIndex = await this.#parts.proposer.recordSteps(steps);
-      await this.#parts.progress.reached(lastIndex);
-      for (const index of this.#proposed.keys())
-        if (index <= lastIndex) this.#proposed.delete(index);
-    } finally {
-      this.#textInFlight -= text;
-    }
+    const { proposer, progress, table, onStep } = this.#parts;
+    const isWithinLimits = steps.map((step) => this.#charge(step)).every(Boolean);
+    const lastIndex = await proposer.recordSteps(steps);
+    // An attempt that is still running was running when its step was applied.
+    const isStored =
+      isWithinLimits && steps.every(({ taskId, fence }) => table.get(taskId)?.fence === fence);
+    // Only Redis can tell a new step from a repeated one, which `onStep` must not see.
+    if (!isStored || onStep !== undefined) await progress.reached(lastIndex);
+    else for (const step of steps) this.#verdicts.set(step, "stored");
+  }
+
+  /** Counts a step, and returns whether its task is certain to stay within the limits. */
+  #charge({ taskId, fence, name, value }: StepWrite): boolean {
+    const running = this.#parts.table.get(taskId);
+    // An earlier attempt or an earlier leader may have stored more.
+    if (running?.fence !== fence || running.assignment.resumed === true) return false;
+    if (fence <= this.#parts.startIndex) return false;
+    const usage = this.#usage.get(running) ?? { steps: 0, bytes: 0 };
+    this.#usage.set(running, usage);
+    usage.steps += 1;
+    usage.bytes +=
+      Buffer.byteLength(name) + SEALED_GROWTH * Buffer.byteLength(value) + SEALED_HEADER_BYTES;
+    return usage.steps <= STEP_LIMITS.steps && usage.bytes <= STEP_LIMITS.stepBytes;
+  }
+
+  #rejectionAfterCommit(step: StepWrite): QueueError | undefined {
+    const verdict = this.#verdictOf(step);
+    if (verdict === "stored") this.#parts.onStep?.(step);
+    if (verdict === "stored" || verdict === "repeated") return undefined;
+    if (verdict !== "over-limit") return attemptEnded(step.taskId, step.fence);
+    const limit = `${STEP_LIMITS.steps} steps and ${STEP_LIMITS.stepBytes} bytes of results`;
+    return overLimit(step.name, `${limit}: move work into child tasks, or return less`);
   }
 
   #verdictOf(step: StepWrite): StepVerdict {
@@ -173,6 +209,10 @@ export class StepRecorder {
       RETRY,
     );
   }
+}
+
+function creditBytesOf(steps: readonly StepWrite[]): number {
+  return steps.reduce((sum, step) => sum + ITEM_CREDIT_BYTES + textOfStep(step), 0);
 }
 
 function noTask(id: string): QueueError {

@@ -59,13 +59,21 @@ export class SubmissionAnswers {
     return this.#ofOther(definition, index, { id, definition: undefined });
   }
 
-  /** Of a task that was known. @throws QueueError "gone", "redis_unavailable", "outcome_unknown" */
-  async ofKnown(asked: TaskDefinition, known: Known): Promise<SubmitTaskResult> {
+  /**
+   * The result for a task that already exists.
+   * @param isResend the caller only missed the first response, which the log can reproduce
+   * @throws QueueError "gone", "redis_unavailable", "outcome_unknown"
+   */
+  async ofKnown(asked: TaskDefinition, known: Known, isResend: boolean): Promise<SubmitTaskResult> {
     const { id, definition, isStored, committed } = known;
     const itsOwn = await committed;
     const standsFor = taskDecided(id, itsOwn?.decided);
     // What was committed long since was so by what is applied by now.
     const index = itsOwn?.index ?? this.#parts.committedLog.appliedIndex();
+    if (isResend && standsFor === asked.id && definition !== undefined) {
+      const task = this.#fromLog(definition);
+      return { outcome: { $case: "submitted", value: { task, created: false, index } } };
+    }
     return this.#ofOther(asked, index, {
       id: standsFor,
       definition: standsFor === id ? definition : undefined,
@@ -83,7 +91,7 @@ export class SubmissionAnswers {
     index: number,
     known: Pick<Known, "id" | "definition" | "isStored">,
   ): Promise<SubmitTaskResult> {
-    const { table, definitions, now, seals = NO_SEALS } = this.#parts;
+    const { definitions } = this.#parts;
     const stored = await this.#storedOrGone(known);
     // Its record in Redis is older than its key there, and is removed long after its end.
     if (stored === undefined && (known.isStored || definitions.hasEnded(known.id))) {
@@ -93,9 +101,7 @@ export class SubmissionAnswers {
         { field: asked.id === known.id ? "id" : "idempotencyKey" },
       );
     }
-    const fromLog =
-      known.definition &&
-      openedTask(taskFromLog(known.definition, table.get(known.id), now()), seals);
+    const fromLog = known.definition && this.#fromLog(known.definition);
     const task = stored === "away" || stored === undefined ? fromLog : stored;
     if (task === undefined || (stored === "away" && definitions.hasEnded(known.id))) {
       throw new QueueError("redis_unavailable", "the task exists but is not visible in Redis", {
@@ -103,6 +109,11 @@ export class SubmissionAnswers {
       });
     }
     return { outcome: { $case: "submitted", value: { task, created: false, index } } };
+  }
+
+  #fromLog(definition: TaskDefinition): Task {
+    const { table, now, seals = NO_SEALS } = this.#parts;
+    return openedTask(taskFromLog(definition, table.get(definition.id), now()), seals);
   }
 
   /** What has ended in the log may have to get to Redis yet: only behind that it is gone. */

@@ -8,12 +8,14 @@ import type {
   SubmitTasksRequest,
 } from "../../gen/mesh/v1/task_service.js";
 import { expired, QueueError } from "../../contract/errors.js";
+import { bulkBytes, ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import { isUnserved } from "../redis/errors.js";
 import { asSpoken } from "../state/definition-rules.js";
 import { SPOKEN_VERSION } from "../state/mesh-version.js";
 import { defineTask, type SubmissionDefaults } from "../task/define-task.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "./entry-proposer.js";
+import { type Intake, type Release, SLICE_BYTES } from "./intake.js";
 import {
   type Known,
   KnownTasks,
@@ -28,6 +30,7 @@ import { undecided, type UniqueDecisions } from "./unique-decisions.js";
 export interface SubmissionParts extends KnownTasksParts, SubmissionAnswersParts {
   readonly reader: KnownTasksParts["reader"];
   readonly admission: Pick<Admission, "admitSubmission">;
+  readonly intake: Pick<Intake, "enqueue">;
   readonly proposer: Pick<EntryProposer, "submit" | "command" | "isClosed">;
   readonly decisions: UniqueDecisions;
   readonly defaults: SubmissionDefaults;
@@ -42,6 +45,23 @@ interface Item {
   readonly position: number;
   readonly definition: TaskDefinition;
   known: Known | undefined;
+}
+
+/** The items of a request from position `from` up to, but not including, `to`. */
+interface Slice {
+  readonly from: number;
+  readonly to: number;
+  readonly bytes: number;
+}
+
+/** What the slices of one request share. */
+interface Call {
+  readonly request: SubmitTasksRequest;
+  readonly results: SubmitTaskResult[];
+  /** IDs of the items accepted so far, which later items may depend on. */
+  readonly acceptedIds: Set<string>;
+  /** Resolves once the slices so far have been proposed. */
+  proposed: Promise<void> | undefined;
 }
 
 /** Stands in the place of each until it is there. */
@@ -66,50 +86,85 @@ export class Submissions {
   }
 
   /**
-   * Results in the order of the items; a refused item is refused alone.
+   * Returns a result for each item, in order. Items are accepted or rejected independently.
+   * @param timeoutMs how long the call may wait before it starts
    * @throws QueueError "overloaded", "not_leader", "outcome_unknown"
    */
-  async submit(request: SubmitTasksRequest): Promise<SubmitTaskResult[]> {
-    const { admission, types, refusal } = this.#parts;
+  async submit(request: SubmitTasksRequest, timeoutMs?: number): Promise<SubmitTaskResult[]> {
+    const { admission, intake, types, proposer } = this.#parts;
     admission.admitSubmission();
     this.#refuseExpired(request);
     await types.settled(request.items);
     const results: SubmitTaskResult[] = request.items.map(() => NO_RESULT);
+    const call: Call = { request, results, acceptedIds: new Set(), proposed: undefined };
+    const slices = slicesOf(request.items);
+    const sizes = slices.map(({ bytes }) => bytes);
+    const starts = intake.enqueue({ sender: request.sender, timeoutMs }, sizes);
+    try {
+      await Promise.all(slices.map((slice, at) => this.#submitSlice(call, slice, starts[at])));
+    } catch (error) {
+      // "not_leader" would claim that no slice was committed.
+      const isPartial = slices.length > 1 && call.acceptedIds.size > 0 && proposer.isClosed;
+      throw isPartial ? leadershipLost() : error;
+    }
+    // Every client resends a failed call, whole and in order. None resends a rejected item.
+    if (proposer.isClosed && results.some(isInterrupted)) throw leadershipLost();
+    return results;
+  }
+
+  async #submitSlice(call: Call, slice: Slice, start: Promise<Release> | undefined): Promise<void> {
+    const { resend } = call.request;
+    const previous = call.proposed;
+    let markProposed = (): void => undefined;
+    call.proposed = new Promise((resolve) => (markProposed = resolve));
+    const release = await start;
+    try {
+      const items = this.#defineAll(call, slice);
+      const definitions = items.map(({ definition }) => definition);
+      await this.#knownTasks.ready(definitions, resend);
+      const unprotect = definitions.some(({ holdsDependencies }) => holdsDependencies === true)
+        ? await this.#knownTasks.protectDependencies(definitions, (value) =>
+            this.#parts.proposer.command({ $case: "keep", value }),
+          )
+        : undefined;
+      const found = await this.#knownTasks.lookUp(definitions, resend);
+      await previous;
+      // From here to the proposal nothing waits, so that no other submission comes in between.
+      const taken = this.#refuseUnseen(items, found, call);
+      const fresh = this.#reserveFresh(taken);
+      markProposed();
+      const proposed = await fresh.proposed;
+      unprotect?.(proposed.index);
+      await this.#answerAll(taken, proposed, call);
+    } finally {
+      markProposed();
+      release?.();
+    }
+  }
+
+  #defineAll({ request, results }: Call, { from, to }: Slice): Item[] {
     const items: Item[] = [];
     const nowMs = this.#parts.now();
-    request.items.forEach((asked, position) => {
+    request.items.slice(from, to).forEach((asked, at) => {
+      const position = from + at;
       try {
         items.push({ position, definition: this.#define(asked, nowMs), known: undefined });
       } catch (error) {
-        results[position] = refusal(error);
+        results[position] = this.#parts.refusal(error);
       }
     });
-    const definitions = items.map(({ definition }) => definition);
-    await this.#knownTasks.ready(definitions, request.resend);
-    const release = definitions.some(({ holdsDependencies }) => holdsDependencies === true)
-      ? await this.#knownTasks.protectDependencies(definitions, (value) =>
-          this.#parts.proposer.command({ $case: "keep", value }),
-        )
-      : undefined;
-    const found = await this.#knownTasks.lookUp(definitions, request.resend);
-    // From here to the proposal nothing waits, so that no other submission comes in between.
-    const taken = this.#refuseUnseen(items, found, results);
-    const fresh = this.#reserveFresh(taken);
-    const proposed = await fresh.proposed;
-    release?.(proposed.index);
+    return items;
+  }
+
+  async #answerAll(items: readonly Item[], proposed: Proposed, call: Call): Promise<void> {
     const others: Promise<void>[] = [];
-    const brief = request.brief === true ? new LikeTasks() : undefined;
-    for (const item of taken) {
+    const brief = call.request.brief === true ? new LikeTasks() : undefined;
+    for (const item of items) {
       const own = item.known === undefined ? this.#answers.ofOwn(item, proposed, brief) : undefined;
-      if (own === undefined) others.push(this.#answerOther(item, proposed, results));
-      else results[item.position] = own;
+      if (own === undefined) others.push(this.#answerOther(item, proposed, call));
+      else call.results[item.position] = own;
     }
-    await Promise.all(others);
-    // Every client resends a failed call, whole and in order. None resends a rejected item.
-    if (this.#parts.proposer.isClosed && results.some(isInterrupted)) {
-      throw new QueueError("outcome_unknown", "leadership was lost during the call");
-    }
-    return results;
+    if (others.length > 0) await Promise.all(others);
   }
 
   /** A copy that comes late: what it was told apart by may be forgotten. */
@@ -140,9 +195,9 @@ export class Submissions {
    *
    * @returns the others
    */
-  #refuseUnseen(items: readonly Item[], found: LookedUp, results: SubmitTaskResult[]): Item[] {
+  #refuseUnseen(items: readonly Item[], found: LookedUp, call: Call): Item[] {
     const known = this.#knownTasks;
-    const before = new Set<string>();
+    const { results, acceptedIds: before } = call;
     return items.filter((item) => {
       const { definition } = item;
       item.known = known.known(definition, found);
@@ -206,14 +261,35 @@ export class Submissions {
   async #answerOther(
     { position, definition, known }: Item,
     proposed: Proposed,
-    results: SubmitTaskResult[],
+    { request, results }: Call,
   ): Promise<void> {
+    // A parent submits its children again in later attempts, and then needs their current state.
+    const isResend = request.resend && request.brief === true && definition.parent === "";
     const answer =
       known === undefined
         ? this.#answers.ofDecided(definition, proposed)
-        : this.#answers.ofKnown(definition, known);
+        : this.#answers.ofKnown(definition, known, isResend);
     results[position] = await answer.catch(this.#parts.refusal);
   }
+}
+
+/** Every slice but the last reaches `SLICE_BYTES`, so the intake starts them in separate turns. */
+function slicesOf(items: readonly SubmitTaskRequest[]): Slice[] {
+  const slices: Slice[] = [];
+  let from = 0;
+  let bytes = 0;
+  items.forEach((item, at) => {
+    bytes += ITEM_CREDIT_BYTES + bulkBytes(item);
+    if (bytes < SLICE_BYTES && at < items.length - 1) return;
+    slices.push({ from, to: at + 1, bytes });
+    from = at + 1;
+    bytes = 0;
+  });
+  return slices;
+}
+
+function leadershipLost(): QueueError {
+  return new QueueError("outcome_unknown", "leadership was lost during the call");
 }
 
 /** Whether the end of the term can have caused this result. */

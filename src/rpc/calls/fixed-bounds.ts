@@ -1,18 +1,9 @@
 // Bounds of calls to the mesh from outside, in one place.
 
-/** SubmitTasks calls under way at a time; more wait and so make larger batches. */
-export const MAX_BATCHES_IN_FLIGHT = 4;
-/** Submissions of one call. */
-export const MAX_BATCH_ITEMS = 1_000;
-/** Size of the data of the submissions of one call; a larger one goes alone. */
-export const MAX_BATCH_BYTES = 1_048_576;
-/** Submissions that wait for a call; past it 503. */
-export const MAX_QUEUED_SUBMISSIONS = 50_000;
-/** Bytes of data that wait for a call; past it 503. */
-export const MAX_QUEUED_BYTES = 134_217_728;
+/** The shortest time that a write may wait for credit before it is rejected as "overloaded". */
+export const CREDIT_WAIT_MS = 3_000;
 
-/** First deadline of a submission's try; doubled with each, so that an overloaded leader is not
- * asked for the same again and again. */
+/** Deadline of a submission's first attempt if the mesh has no streams. It doubles with each. */
 export const SUBMIT_TRY_MS = 1_500;
 /** Deadline of another call's try. */
 export const CALL_TRY_MS = 2_000;
@@ -37,6 +28,8 @@ export const WATCH_RETRY_MS = 100;
 /** How often the leader is looked for although calls succeed: one that handed leadership over goes
  * on answering, at the price of a hop. */
 export const LEADER_REFRESH_MS = 2_000;
+/** While a streamed call is unanswered, the leader is looked for this often. */
+export const SLOW_CALL_MS = 750;
 /** Deadline of one look for the leader. */
 export const LEADER_LOOK_MS = 500;
 /** Nodes asked in one look. */

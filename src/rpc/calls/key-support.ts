@@ -28,12 +28,13 @@ export function keyFieldOf(request: object): string | undefined {
 
 /** Rejects the keyed items of a batch if the mesh does not support keys, and sends the others. */
 export function checkingKeys(send: SendBatch, supportsKeys: () => Promise<boolean>): SendBatch {
-  return async (items) => {
-    if (items.every(hasNoKey) || (await supportsKeys())) return send(items);
+  return async (items, sender) => {
+    if (items.every(hasNoKey) || (await supportsKeys())) return send(items, sender);
     const value = problemFrom(keysNotSupported("concurrencyKey"));
     const results = items.map((): SubmitTaskResult => ({ outcome: { $case: "refused", value } }));
     const positions = items.flatMap((item, position) => (hasNoKey(item) ? [position] : []));
-    const sent = positions.length === 0 ? [] : await send(items.filter(hasNoKey));
+    if (positions.length === 0) return { results };
+    const { results: sent } = await send(items.filter(hasNoKey), sender);
     for (const [index, position] of positions.entries()) {
       const outcome = sent[index]?.outcome;
       results[position] =
@@ -41,7 +42,7 @@ export function checkingKeys(send: SendBatch, supportsKeys: () => Promise<boolea
           ? { outcome: { $case: "like", value: positions[outcome.value] ?? position } }
           : { outcome };
     }
-    return results;
+    return { results };
   };
 }
 

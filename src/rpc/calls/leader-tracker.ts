@@ -7,6 +7,7 @@ import {
   LEADER_LOOK_MS,
   LEADER_LOOK_PEERS,
   LEADER_REFRESH_MS,
+  SLOW_CALL_MS,
 } from "./fixed-bounds.js";
 import type { Peers } from "./peers.js";
 
@@ -19,6 +20,9 @@ export class LeaderTracker {
   #address: string | undefined;
   /** Term in which `address` led; an answer of an earlier one is old news. */
   #term = 0;
+  /** The term of the last leader that was named. Unlike `#term`, it survives a doubt. */
+  #lastTerm: number | undefined;
+  readonly #listeners = new Set<() => void>();
   #meshId: string | undefined;
   #version = 0;
   #looking: Promise<void> | undefined;
@@ -78,6 +82,22 @@ export class LeaderTracker {
     if (cluster.leaderAddress === "" || cluster.term < this.#term) return;
     this.#term = cluster.term;
     this.#address = cluster.leaderAddress;
+    const isNew = cluster.term > (this.#lastTerm ?? Infinity);
+    this.#lastTerm = cluster.term;
+    if (isNew) for (const listener of [...this.#listeners]) listener();
+  }
+
+  /**
+   * For a call in flight: reports a new leader, and looks for one more often if the call is slow.
+   * @returns the function that stops watching
+   */
+  onNewLeader(listener: () => void): () => void {
+    const timer = setInterval(() => void this.look(), SLOW_CALL_MS).unref();
+    this.#listeners.add(listener);
+    return () => {
+      clearInterval(timer);
+      this.#listeners.delete(listener);
+    };
   }
 
   /** Asks the nodes; resolves with the first that names a leader, or when all have answered. */

@@ -1,27 +1,16 @@
-// Gets a call answered: picks the node, fails over to another, tries again within a bound, and tells
-// a call that surely was not done from one whose answer was lost.
-import pRetry from "p-retry";
+// Calls the mesh from outside: picks a node, fails over to another, and converts expiry times.
 import type { PeerPool } from "../transport/client-pool.js";
-import {
-  type CallFailure,
-  type CallOutcome,
-  isOfTheMoment,
-  type RepeatEffect,
-} from "../transport/call-outcome.js";
+import type { CallFailure, CallOutcome, RepeatEffect } from "../transport/call-outcome.js";
+import { RESPONSE_GRACE_MS } from "../transport/call-stream.js";
 import { type PeerStub, stubOf, tryPeer } from "../transport/unary-client.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
-import type { Problem } from "../../gen/mesh/v1/task_service.js";
 import type { LeaderTracker } from "./leader-tracker.js";
-import {
-  BACKOFF_MAX_MS,
-  BACKOFF_MIN_MS,
-  CALL_TRY_MS,
-  CONNECT_MS,
-  MAX_TRY_MS,
-} from "./fixed-bounds.js";
+import { CALL_TRY_MS, CONNECT_MS, MAX_TRY_MS } from "./fixed-bounds.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 import type { Peers } from "./peers.js";
+import { type Attempts, retryCall } from "./retry.js";
 import {
+  CALL_STREAMS_SINCE,
   type RequestOf,
   type ResponseOf,
   type RpcRow,
@@ -39,6 +28,8 @@ export interface CallLimits {
 
 export interface MeshOperation<Request, Response> extends CallLimits {
   readonly stub: PeerStub<Request, Response>;
+  /** The same call on a stream, for a mesh that supports it. */
+  readonly streamStub?: PeerStub<Request, Response>;
   /** @param sentBefore whether an earlier try reached a node */
   readonly request: (sentBefore: boolean) => Request;
   /** Who may answer; default: the leader. */
@@ -49,15 +40,10 @@ export interface MeshOperation<Request, Response> extends CallLimits {
 }
 
 /** Limits for one call, and exceptions to its row in the contract. */
-export type CallOverrides = CallLimits & Pick<MeshOperation<unknown, unknown>, "target" | "tryMs">;
+export type CallOverrides<Request, Response> = CallLimits &
+  Pick<MeshOperation<Request, Response>, "target" | "tryMs" | "streamStub">;
 
-/** A try failed in a way that another try may not. */
-class TryFailed extends Error {
-  override readonly name = "TryFailed";
-  constructor(readonly outcome: CallFailure | undefined) {
-    super("no node responded", { cause: outcome?.error });
-  }
-}
+const NO_NODE_KNOWN: CallFailure = { kind: "not-done", problem: undefined, error: undefined };
 
 export class MeshCaller {
   readonly #pool: PeerPool;
@@ -87,7 +73,7 @@ export class MeshCaller {
   invoke<Name extends UnaryName>(
     name: Name,
     request: RequestOf<Name>,
-    overrides?: CallOverrides,
+    overrides?: CallOverrides<RequestOf<Name>, ResponseOf<Name>>,
   ): Promise<ResponseOf<Name>> {
     const { runsOn, changes, tryMs = CALL_TRY_MS }: RpcRow = RPCS[name];
     const target = runsOn === "any" ? "any" : "leader";
@@ -125,59 +111,79 @@ export class MeshCaller {
    * where the time ran out; the reason of the signal where it is aborted
    */
   async call<Request, Response>(operation: MeshOperation<Request, Response>): Promise<Response> {
-    const { repeat, tryMs = CALL_TRY_MS, retryForMs = this.#retryForMs } = operation;
-    const attempts = new Attempts({ repeat, tryMs, retryForMs });
-    try {
-      // The first try is made outside: a call that succeeds pays nothing for the retries.
-      return await this.#attempt(operation, attempts);
-    } catch (error) {
-      if (!attempts.mayGoOn(error)) throw attempts.refusal(error);
-    }
-    try {
-      return await pRetry(() => this.#attempt(operation, attempts), {
-        retries: Infinity,
-        minTimeout: BACKOFF_MIN_MS,
-        maxTimeout: BACKOFF_MAX_MS,
-        factor: 2,
-        randomize: true,
-        maxRetryTime: retryForMs,
-        shouldRetry: ({ error }) => attempts.mayGoOn(error),
-        ...(operation.signal === undefined ? {} : { signal: operation.signal }),
-      });
-    } catch (error) {
-      throw attempts.refusal(error);
+    const { repeat, signal, retryForMs = this.#retryForMs } = operation;
+    const progress = { sentBefore: false };
+    const outcome = await retryCall({
+      repeat,
+      retryForMs: () => retryForMs,
+      signal,
+      attempt: (attempts) => this.#attempt(operation, attempts, progress),
+    });
+    switch (outcome.kind) {
+      case "answered":
+        return outcome.response;
+      case "refused":
+        throw new MeshRefusal(outcome.problem, outcome.error);
+      case "unknown": {
+        const message = "the response was lost: the call may or may not have taken effect";
+        throw unavailable("outcome_unknown", message, outcome.error);
+      }
+      case "gave-up":
+        throw gaveUp(outcome.last);
     }
   }
 
   async #attempt<Request, Response>(
     operation: MeshOperation<Request, Response>,
     attempts: Attempts,
-  ): Promise<Response> {
+    progress: { sentBefore: boolean },
+  ): Promise<CallOutcome<Response>> {
     const { target = "leader", signal } = operation;
-    if (this.#leaders.leader === undefined && (target === "leader" || attempts.number > 0)) {
+    if (this.#leaders.leader === undefined && (target === "leader" || attempts.count > 0)) {
       await this.#leaders.look();
     }
-    attempts.number += 1;
-    let last: CallFailure | undefined;
+    const { stub, timeoutMs } = this.#transport(operation, attempts);
+    let last: CallFailure = NO_NODE_KNOWN;
     for (const address of this.#candidates(target)) {
-      const bounds = { connectMs: CONNECT_MS, timeoutMs: attempts.tryMs(), signal };
-      const request = operation.request(attempts.sentBefore);
+      const request = operation.request(progress.sentBefore);
       const node = { peer: this.#pool.at(address), address };
-      const outcome = await tryPeer(node, operation.stub, request, bounds);
+      const bounds = { connectMs: CONNECT_MS, timeoutMs, signal };
+      const outcome = await tryPeer(node, stub, request, bounds);
       this.#peers.noteReach(address, !isOutOfReach(outcome));
-      if (outcome.kind === "answered") return outcome.response;
-      if (outcome.kind === "refused") throw attempts.refusedWith(outcome.problem, outcome.error);
+      if (outcome.kind === "answered" || outcome.kind === "refused") return outcome;
       last = outcome;
-      if (outcome.kind === "lost") attempts.mayBeDone = true;
       this.#leaders.doubt(address);
       this.#peers.avoid(address);
-      // A node that was not reached, or is none of the mesh's, costs nothing: on to the next. What was
-      // lost, or refused for want of a leader, is tried again after a pause, with a new look for it.
+      // A node that is unreachable or belongs to another mesh did nothing, so the next one is tried
+      // immediately. Other failures wait for the backoff and a new search for the leader.
       if (isElsewhere(outcome)) continue;
-      attempts.sentBefore = true;
+      progress.sentBefore = true;
       break;
     }
-    throw new TryFailed(last);
+    return last;
+  }
+
+  /**
+   * A streamed call is resent only if its connection or the leader changes: resending to a slow
+   * leader would make it slower. A unary call gets twice as long with each attempt.
+   */
+  #transport<Request, Response>(
+    { stub, streamStub, tryMs = CALL_TRY_MS }: MeshOperation<Request, Response>,
+    { count, leftMs }: Attempts,
+  ): { readonly stub: PeerStub<Request, Response>; readonly timeoutMs: number } {
+    if (streamStub === undefined || this.#leaders.version < CALL_STREAMS_SINCE) {
+      return { stub, timeoutMs: Math.max(tryMs, Math.min(tryMs * 2 ** count, leftMs, MAX_TRY_MS)) };
+    }
+    const untilNewLeader: PeerStub<Request, Response> =
+      (peer) => (request, metadata, options, callback) => {
+        const call = streamStub(peer)(request, metadata, options, (error, response) => {
+          stopWatching();
+          callback(error, response);
+        });
+        const stopWatching = this.#leaders.onNewLeader(() => call.cancel());
+        return call;
+      };
+    return { stub: untilNewLeader, timeoutMs: Math.max(tryMs, leftMs) + RESPONSE_GRACE_MS };
   }
 
   #candidates(target: "leader" | "any"): readonly string[] {
@@ -198,62 +204,12 @@ function isElsewhere(outcome: CallFailure): boolean {
   return isWrongNode || isOutOfReach(outcome);
 }
 
-/** The tries of one call. */
-class Attempts {
-  readonly #operation: Required<
-    Pick<MeshOperation<unknown, unknown>, "repeat" | "tryMs" | "retryForMs">
-  >;
-  number = 0;
-  sentBefore = false;
-  /** An answer was lost. Implies sentBefore. */
-  mayBeDone = false;
-  readonly #endsAtMs: number;
-
-  constructor(
-    operation: Required<Pick<MeshOperation<unknown, unknown>, "repeat" | "tryMs" | "retryForMs">>,
-  ) {
-    this.#operation = operation;
-    this.#endsAtMs = performance.now() + operation.retryForMs;
+function gaveUp(last: CallFailure): MeshRefusal {
+  if (last.kind === "not-done" && last.problem !== undefined) {
+    const { code, message } = last.problem;
+    if (code === "wrong_node") return unavailable(code, message, last.error);
+    return unavailable("no_leader", "no leader with a quorum was found in time", last.error);
   }
-
-  /** Longer from try to try, so that a leader that is slow rather than dead is waited for. */
-  tryMs(): number {
-    const { tryMs } = this.#operation;
-    const leftMs = this.#endsAtMs - performance.now();
-    const grownMs = tryMs * 2 ** (this.number - 1);
-    return Math.max(tryMs, Math.min(grownMs, leftMs, MAX_TRY_MS));
-  }
-
-  mayGoOn(error: unknown): boolean {
-    return error instanceof TryFailed && this.#operation.retryForMs > 0;
-  }
-
-  /** What the caller is told where a node refuses it. */
-  refusedWith(problem: Problem, error: unknown): MeshRefusal {
-    const mayStand = this.#mayHaveChanged() && isOfTheMoment(problem);
-    return mayStand ? answerLost(error) : new MeshRefusal(problem, error);
-  }
-
-  /** What the caller is told after the last try. */
-  refusal(error: unknown): unknown {
-    if (!(error instanceof TryFailed)) return error;
-    if (this.#mayHaveChanged()) return answerLost(error);
-    const { outcome } = error;
-    if (outcome?.kind === "not-done" && outcome.problem !== undefined) {
-      const { code, message } = outcome.problem;
-      if (code === "wrong_node") return unavailable(code, message, error);
-      return unavailable("no_leader", "no leader with a quorum was found in time", error);
-    }
-    const what = outcome?.kind === "lost" ? "responded" : "could be reached";
-    return unavailable("no_node", `no node of the mesh ${what} in time`, error);
-  }
-
-  #mayHaveChanged(): boolean {
-    return this.mayBeDone && this.#operation.repeat !== "none";
-  }
-}
-
-function answerLost(cause: unknown): MeshRefusal {
-  const message = "the response was lost: the call may or may not have taken effect";
-  return unavailable("outcome_unknown", message, cause);
+  const what = last.kind === "lost" ? "responded" : "could be reached";
+  return unavailable("no_node", `no node of the mesh ${what} in time`, last.error);
 }

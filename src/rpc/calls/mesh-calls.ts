@@ -17,11 +17,18 @@ import type {
   SubmitTaskResponse,
 } from "../../gen/mesh/v1/task_service.js";
 import type { GivenUp, Submit } from "../../platform/tracing/send-spans.js";
+import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
 import type { LeaderTracker } from "./leader-tracker.js";
-import { CALL_TRY_MS, HEALTH_RETRY_MS, HEALTH_TRY_MS, WAIT_SLACK_MS } from "./fixed-bounds.js";
+import {
+  CALL_TRY_MS,
+  CREDIT_WAIT_MS,
+  HEALTH_RETRY_MS,
+  HEALTH_TRY_MS,
+  WAIT_SLACK_MS,
+} from "./fixed-bounds.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
 import { checkingKeys, keyFieldOf } from "./key-support.js";
-import { MeshRefusal } from "./mesh-refusal.js";
+import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 import { problemFrom } from "../transport/status.js";
 import type { Peers } from "./peers.js";
 import { present } from "./answers.js";
@@ -46,27 +53,47 @@ export interface MeshParts {
   readonly spans?: SubmissionTracing | undefined;
 }
 
+/** One sender of submissions. */
+interface Lane {
+  readonly submit: Submit;
+  readonly submitAll: SubmitAll;
+  readonly hasRoom: () => Promise<void>;
+}
+
 export class MeshCalls {
   readonly #parts: MeshParts;
   readonly #caller: MeshCaller;
   readonly #taskWatch: TaskWatch;
   readonly #newId = taskIds();
-  readonly #submit: Submit;
-  readonly #submitAll: SubmitAll;
+  /** The leader lets senders take turns, so large batches cannot hold up small writes. */
+  readonly #interactive: Lane;
+  readonly #bulk: Lane;
+  /** Lets large batches in one at a time, as the leader accepts the earlier ones. */
+  readonly #bulkTurn = new WeightedSemaphore(1);
 
   constructor(parts: MeshParts) {
-    const { pool, peers, leaders, recent, retryForMs, spans } = parts;
+    const { pool, peers, leaders, retryForMs } = parts;
     this.#parts = parts;
     this.#caller = new MeshCaller(pool, peers, leaders, retryForMs);
+    this.#interactive = this.#openLane(Math.max(CREDIT_WAIT_MS, retryForMs));
+    this.#bulk = this.#openLane(Infinity);
+    this.#taskWatch = new TaskWatch(pool, peers, leaders);
+  }
+
+  #openLane(maxWaitMs: number): Lane {
+    const { recent, spans } = this.#parts;
     const send = checkingKeys(batchSender(this.#caller), () => this.#supportsKeys());
-    const batcher = new SubmissionBatcher(spans?.calling(send) ?? send);
+    const batcher = new SubmissionBatcher(spans?.calling(send) ?? send, { maxWaitMs });
     const submit: Submit = (item, signal) => batcher.submit(item, signal);
     const traced = spans?.submitting(submit);
-    this.#submit = recent.remembering(traced ?? submit);
-    this.#submitAll = recent.rememberingAll(
-      traced === undefined ? (items) => batcher.submitAll(items) : eachBy(traced),
+    const submitAll = recent.rememberingAll(
+      traced === undefined ? (items) => batcher.add(items) : eachBy(traced),
     );
-    this.#taskWatch = new TaskWatch(pool, peers, leaders);
+    return {
+      submit: recent.remembering(traced ?? submit),
+      submitAll: (items) => submitAll(items.map((item) => this.#named(item))),
+      hasRoom: () => batcher.hasRoom(),
+    };
   }
 
   /**
@@ -99,12 +126,38 @@ export class MeshCalls {
    * @throws MeshRefusal with the item's own refusal, "overloaded", "no_leader" or "outcome_unknown"
    */
   submit(item: SubmitTaskRequest, signal?: GivenUp): Promise<SubmitTaskResponse> {
-    return this.#submit(this.#named(item), signal);
+    return this.#interactive.submit(this.#named(item), signal);
   }
 
-  /** The same for many, each with an outcome of its own. */
+  /** Submits a few tasks, each with an outcome of its own. */
   submitAll(items: readonly SubmitTaskRequest[]): Promise<readonly SubmitOutcome[]> {
-    return this.#submitAll(items.map((item) => this.#named(item)));
+    return this.#interactive.submitAll(items);
+  }
+
+  /**
+   * Submits a large batch. `read` is called only once the mesh has capacity for it, so a batch that
+   * waits or is rejected is never parsed.
+   * @throws MeshRefusal "overloaded" if it waits too long; whatever `read` throws
+   */
+  async submitBulk(
+    read: () => Promise<readonly SubmitTaskRequest[]>,
+  ): Promise<readonly SubmitOutcome[]> {
+    if (!(await this.#bulkTurn.acquire(1, CREDIT_WAIT_MS))) {
+      const message = `not accepted: the mesh had no capacity for ${CREDIT_WAIT_MS} ms`;
+      throw unavailable("overloaded", message);
+    }
+    let outcomes: Promise<readonly SubmitOutcome[]>;
+    try {
+      outcomes = this.#bulk.submitAll(await read());
+    } finally {
+      void this.#bulk.hasRoom().then(() => this.#bulkTurn.release(1));
+    }
+    return outcomes;
+  }
+
+  /** @throws MeshRefusal */
+  recordSteps(request: RequestOf<"recordSteps">): Promise<ResponseOf<"recordSteps">> {
+    return this.#caller.invoke("recordSteps", request, { streamStub: (peer) => peer.steps.call });
   }
 
   #named(item: SubmitTaskRequest): SubmitTaskRequest {

@@ -16,7 +16,15 @@ import { MembershipServiceClient } from "../../gen/mesh/v1/membership_service.js
 import { PresenceServiceClient } from "../../gen/mesh/v1/presence_service.js";
 import { QueueServiceClient } from "../../gen/mesh/v1/queue_service.js";
 import { ScheduleServiceClient } from "../../gen/mesh/v1/schedule_service.js";
-import { TaskServiceClient } from "../../gen/mesh/v1/task_service.js";
+import {
+  type RecordStepsRequest,
+  type RecordStepsResponse,
+  type SubmitTasksRequest,
+  type SubmitTasksResponse,
+  TaskServiceClient,
+  TaskServiceService,
+} from "../../gen/mesh/v1/task_service.js";
+import { CallStream } from "./call-stream.js";
 import { callingFor, type Caller, introducing } from "./caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "./channel-options.js";
 
@@ -33,6 +41,9 @@ export interface PeerClients {
   readonly liveness: LivenessServiceClient;
   readonly presence: PresenceServiceClient;
   readonly chaos: ChaosServiceClient;
+  /** These require `CALL_STREAMS_SINCE`. */
+  readonly submissions: CallStream<SubmitTasksRequest, SubmitTasksResponse>;
+  readonly steps: CallStream<RecordStepsRequest, RecordStepsResponse>;
 }
 
 export interface ClientPoolOptions {
@@ -79,11 +90,10 @@ export class ClientPool implements PeerPool {
     const peer = this.#peers.get(address) ?? this.#open(address);
     this.#peers.delete(address);
     this.#peers.set(address, peer);
-    for (const [oldest, { tasks }] of this.#peers) {
+    for (const [oldest, unused] of this.#peers) {
       if (this.#peers.size <= this.#maxPeers) break;
       this.#peers.delete(oldest);
-      // Calls under way go on to their end.
-      tasks.close();
+      closePeer(unused);
     }
     return peer;
   }
@@ -107,7 +117,7 @@ export class ClientPool implements PeerPool {
 
   /** Closes every channel; calls under way go on to their end. */
   close(): void {
-    for (const { tasks } of this.#peers.values()) tasks.close();
+    for (const peer of this.#peers.values()) closePeer(peer);
     this.#peers.clear();
   }
 
@@ -130,8 +140,19 @@ export class ClientPool implements PeerPool {
     const liveness = new LivenessServiceClient(address, this.#credentials, shared);
     const presence = new PresenceServiceClient(address, this.#credentials, shared);
     const chaos = new ChaosServiceClient(address, this.#credentials, shared);
-    return { tasks, cluster, schedules, queues, membership, liveness, presence, chaos };
+    return {
+      ...{ tasks, cluster, schedules, queues, membership, liveness, presence, chaos },
+      submissions: new CallStream(tasks, TaskServiceService.streamSubmissions),
+      steps: new CallStream(tasks, TaskServiceService.streamSteps),
+    };
   }
+}
+
+/** Calls in flight still finish. */
+function closePeer({ tasks, submissions, steps }: PeerClients): void {
+  submissions.close();
+  steps.close();
+  tasks.close();
 }
 
 /**

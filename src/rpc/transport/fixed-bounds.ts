@@ -20,16 +20,10 @@ export const MAX_WORK_MESSAGE_BYTES = 4 * 1_048_576;
 export const MAX_REFLECTION_REQUEST_BYTES = 64 * 1_024;
 /** Submissions of one call. */
 export const MAX_SUBMIT_ITEMS = 10_000;
-/** Single submissions that share one call to the leader. */
-export const MAX_JOINED_SUBMISSIONS = 1_000;
-/** Size of the data of submissions that share one call. */
-export const MAX_JOINED_BYTES = 8 * 1_048_576;
 /** How often a call may be handed on from node to node. */
 export const MAX_FORWARD_HOPS = 2;
 /** How often a call whose answer was lost is sent again. */
 export const MAX_RESENDS = 2;
-/** Wait before a leader is asked again that said it does not lead, unless news comes earlier. */
-export const STALE_LEADER_WAIT_MS = 100;
 /** How long a node that was handed a call waits to lead itself, or to learn who does. */
 export const FORWARDED_LEADER_WAIT_MS = 500;
 /** Calls to the leader under way or waiting for one; past it a call is refused as overloaded. */

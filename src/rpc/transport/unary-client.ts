@@ -1,7 +1,8 @@
 // The one way in which a unary call to a node is made: by the gateway, by other nodes, by the CLI.
-import { type CallOptions, type ClientUnaryCall, Metadata, type ServiceError } from "@grpc/grpc-js";
+import { Metadata, type ServiceError } from "@grpc/grpc-js";
 
 import { type CallOutcome, failureOf } from "./call-outcome.js";
+import type { UnaryStub } from "./call-stream.js";
 import { isConnected, type PeerClients } from "./client-pool.js";
 import {
   type RequestOf,
@@ -11,13 +12,7 @@ import {
   type UnaryName,
 } from "../../contract/operations.js";
 
-/** A unary method of a generated client, bound to it. */
-export type UnaryStub<Request, Response> = (
-  request: Request,
-  metadata: Metadata,
-  options: Partial<CallOptions>,
-  callback: (error: ServiceError | null, response: Response) => void,
-) => Pick<ClientUnaryCall, "cancel">;
+export type { UnaryStub };
 
 /** A unary method of one of a node's services. */
 export type PeerStub<Request, Response> = (peer: PeerClients) => UnaryStub<Request, Response>;

@@ -5,6 +5,7 @@ import { setMaxListeners } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
 import type { SubmitOptions } from "../../contract/task-types/index.js";
 import type { RequestOf, ResponseOf } from "../../contract/operations.js";
+import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { TaskRelation } from "../../gen/mesh/v1/task_family.js";
 import type {
@@ -14,6 +15,8 @@ import type {
   SubmitTaskResponse,
 } from "../../gen/mesh/v1/task_service.js";
 import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-context.js";
+import { present } from "../../rpc/calls/answers.js";
+import { Batcher, type Failed } from "../../rpc/calls/batcher.js";
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
 import { statusName } from "../../contract/resources/task.js";
 import { isOfTheMoment } from "../../rpc/transport/call-outcome.js";
@@ -31,7 +34,6 @@ import {
   type StoredResult,
 } from "../attempts/mesh-requests.js";
 import type { StoredStep } from "../attempts/step-log.js";
-import { StepBatcher } from "./step-batcher.js";
 
 /** For how long new tries are begun. */
 const RETRY_FOR_MS = 30_000;
@@ -49,10 +51,8 @@ export interface MeshAccess {
   submit(request: SubmitTaskRequest, signal: AbortSignal): Promise<SubmitTaskResponse>;
   /** A task as it stands. */
   get(request: GetTaskRequest, signal: AbortSignal): Promise<Task>;
-  recordSteps(
-    request: RequestOf<"recordSteps">,
-    signal: AbortSignal,
-  ): Promise<ResponseOf<"recordSteps">>;
+  /** A batch is shared, so no single attempt may abort it. */
+  recordSteps(request: RequestOf<"recordSteps">): Promise<ResponseOf<"recordSteps">>;
   listSteps(
     request: RequestOf<"listTaskSteps">,
     signal: AbortSignal,
@@ -70,16 +70,23 @@ type AskingTask = Pick<
 
 export class HandlerCalls {
   readonly #mesh: MeshAccess;
-  readonly #steps: StepBatcher;
+  readonly #steps: Batcher<StepWrite, undefined>;
   /** Log index of each attempt's newest child. A count that missed it would end a wait early. */
   readonly #childIndexes = new WeakMap<AskingTask, number>();
 
   constructor(mesh: MeshAccess) {
     this.#mesh = mesh;
-    // A batch is shared, so no single attempt may abort it.
-    this.#steps = new StepBatcher((request) =>
-      mesh.recordSteps(request, AbortSignal.timeout(RETRY_FOR_MS)),
-    );
+    this.#steps = new Batcher({
+      dataBytesOf: ({ value }) => Buffer.byteLength(value),
+      send: async (steps, sender) => {
+        const { rejected, creditBytes } = await mesh.recordSteps({ steps, queues: [], sender });
+        const outcomes = steps.map((): Failed | undefined => undefined);
+        for (const { position, problem } of rejected) {
+          outcomes[position] = { $case: "failed", error: new MeshRefusal(present(problem)) };
+        }
+        return { outcomes, creditBytes };
+      },
+    });
   }
 
   /** Never rejects. @param signal nobody waits for the answer any more */
@@ -113,7 +120,10 @@ export class HandlerCalls {
       case "record": {
         const step = { ...asked.step, taskId: task.taskId, fence: task.fence };
         // Giving up would repeat the step's work, so this lasts as long as the attempt.
-        await retrying(signal, Infinity, () => this.#steps.write(step));
+        await retrying(signal, Infinity, async () => {
+          const [failure] = await this.#steps.add([step]);
+          if (failure !== undefined) throw failure.error;
+        });
         return { kind: "recorded" };
       }
     }

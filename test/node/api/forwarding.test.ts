@@ -1,3 +1,5 @@
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
 import { Metadata, status } from "@grpc/grpc-js";
 import { describe, expect, test, vi } from "vitest";
 
@@ -324,8 +326,12 @@ describe("a leader that changes under a call", () => {
       startNode({ leaderWaitMs: 60_000 }),
     ]);
     next.leadership.become({ kind: "self" });
-    // Nothing routes there: the connection neither comes nor fails for long.
-    follower.leadership.become({ kind: "other", id: gone.address, address: "192.0.2.1:50051" });
+    // This server never completes the HTTP/2 handshake.
+    const silent = createServer((socket) => afterTest(() => void socket.destroy()));
+    afterTest(() => void silent.close());
+    await once(silent.listen(0, "127.0.0.1"), "listening");
+    const address = `127.0.0.1:${(silent.address() as AddressInfo).port}`;
+    follower.leadership.become({ kind: "other", id: gone.address, address });
     const submitted = submit(follower, {}, { deadline: Date.now() + 30_000 });
     await vi.waitFor(() => expect(follower.leadership.listenerCount).toBe(1));
     follow(follower, next);

@@ -96,6 +96,8 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
     return Promise.resolve(request.items.map((item) => this.keep(item)));
   }
 
+  creditBytes: LeaderTaskOperations["creditBytes"] = () => undefined;
+
   keep(item: SubmitTaskRequest): SubmitTaskResult {
     if (item.type === "refused") {
       const value = { code: "unknown_type", message: "no node", field: "type", httpStatus: 422 };

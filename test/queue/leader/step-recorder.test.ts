@@ -1,8 +1,9 @@
 // The leader acknowledges a step only if it knows that the step took effect.
-import { expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { StepKind, type StepWrite } from "../../../src/gen/mesh/v1/steps.js";
 import type { TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
 import { Admission } from "../../../src/queue/leader/admission.js";
+import { Intake } from "../../../src/queue/leader/intake.js";
 import { StepRecorder, type StepRecorderParts } from "../../../src/queue/leader/step-recorder.js";
 import type { StepVerdict } from "../../../src/queue/redis/apply/apply-outcome.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
@@ -19,7 +20,7 @@ function admission(fullReason?: string): Admission {
   return new Admission({
     log: { unappliedBytes: 0 },
     memory: { fullReason },
-    proposer: { backlog: 0, waitingOperations: 0 },
+    proposer: { waitingOperations: 0 },
     foresight: { operationsUnderWay: 0 },
     operations: { size: 0, sizeBytes: 0 },
     maxUnappliedBytes: 1,
@@ -34,6 +35,8 @@ function recorderWith(
   table.restore([runningTask("a", 1)]);
   const recorder: StepRecorder = new StepRecorder({
     table,
+    startIndex: 1,
+    intake: new Intake({ monotonicMs: () => 0, redisLagMs: () => 0 }),
     committedLog: { appliedIndex: () => 1 },
     admission: admission(),
     progress: { state: { kind: "in-step" }, reached: () => Promise.resolve(true) },
@@ -62,6 +65,38 @@ test("a lost reply from Redis is not an acknowledgement", async () => {
   });
 });
 
+describe("a step is acknowledged without Redis", () => {
+  const seenFromStart = { startIndex: 0 };
+  const unknown = { code: "outcome_unknown" };
+
+  test("if this leader has seen every step of the task", async () => {
+    expect(await recorderWith(undefined, seenFromStart).record(REQUEST)).toEqual([undefined]);
+  });
+
+  test("unless an earlier attempt may have stored steps", async () => {
+    const table = new AssignmentTable();
+    table.restore([runningTask("a", 1, { resumed: true })]);
+    const recorder = recorderWith(undefined, { ...seenFromStart, table });
+    await expect(recorder.record(REQUEST)).rejects.toMatchObject(unknown);
+  });
+
+  test("unless the attempt ended before the commit", async () => {
+    const table = new AssignmentTable();
+    table.restore([runningTask("a", 1)]);
+    const proposer = { recordSteps: async () => (table.restore([]), 2) };
+    const recorder = recorderWith(undefined, { ...seenFromStart, table, proposer });
+    await expect(recorder.record(REQUEST)).rejects.toMatchObject(unknown);
+  });
+
+  test("unless the task may exceed its limit once the values are encrypted", async () => {
+    const recorder = recorderWith(undefined, seenFromStart);
+    const value = JSON.stringify("x".repeat(1_000_000));
+    const large = () => ({ steps: [{ ...STEP, value }], queues: [] });
+    for (let count = 0; count < 4; count += 1) await recorder.record(large());
+    await expect(recorder.record(large())).rejects.toMatchObject(unknown);
+  });
+});
+
 test("a full Redis accepts steps but not events", async () => {
   const recorder = recorderWith("stored", { admission: admission("Redis is full") });
   expect(await recorder.record(REQUEST)).toEqual([undefined]);
@@ -72,9 +107,9 @@ test("the writes in flight are limited in size", async () => {
   const recorder = recorderWith("stored");
   const large = { ...EVENT, value: JSON.stringify("x".repeat(1_048_574)) };
   const results = await Promise.allSettled(
-    Array.from({ length: 17 }, () => recorder.sendEvent(large)),
+    Array.from({ length: 67 }, () => recorder.sendEvent(large)),
   );
-  expect(results.slice(15)).toMatchObject([
+  expect(results.slice(64, 66)).toMatchObject([
     { status: "fulfilled" },
     { reason: { code: "overloaded" } },
   ]);

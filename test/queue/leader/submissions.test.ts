@@ -8,6 +8,7 @@ import { UniqueDecisions } from "../../../src/queue/leader/unique-decisions.js";
 import { DefinitionCache } from "../../../src/queue/state/definition-cache.js";
 import { QueueError } from "../../../src/contract/errors.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
+import { Intake } from "../../../src/queue/leader/intake.js";
 import { Submissions } from "../../../src/queue/leader/submissions.js";
 import { taskFromLog } from "../../../src/queue/task/task-from-log.js";
 import {
@@ -56,6 +57,7 @@ function leader() {
         });
       },
     },
+    intake: new Intake({ monotonicMs: () => 0, redisLagMs: () => 0 }),
     admission: { admitSubmission: () => undefined },
     table: new AssignmentTable(),
     committedLog: { appliedIndex: () => applied.index },

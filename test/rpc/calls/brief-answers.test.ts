@@ -102,7 +102,7 @@ async function shown(way: Way): Promise<{ readonly texts: string[]; readonly bri
   const items = submissions();
   // Half of them under their id, the others as new ones, which their keys may tell.
   const again = items.map((item, at) => (at % 2 === 0 ? item : { ...item, id: IDS.at(-at) ?? "" }));
-  const outcomes = [...(await batcher.submitAll(items)), ...(await batcher.submitAll(again))];
+  const outcomes = [...(await batcher.add(items)), ...(await batcher.add(again))];
   const texts = outcomes.map((outcome, at) =>
     outcome.$case === "submitted"
       ? `${outcome.value.created} ${submittedJson(outcome.value, [...items, ...again][at] as never)}`

@@ -16,7 +16,7 @@ test("a key is in one call at a time, even if that call fails", async () => {
     return new Promise((_, reject) => void rejections.push(reject));
   });
   for (const turn of [["a1"], ["b1", "a2"], ["a3"]]) {
-    for (const name of turn) void batcher.submitAll([item(name, name[0])]);
+    for (const name of turn) void batcher.add([item(name, name[0])]);
     await nextTurn();
   }
   expect(calls).toEqual([["a1"], ["b1"]]);
@@ -29,12 +29,12 @@ test("an older mesh receives only the items without a key", async () => {
   const whole = { $case: "submitted", value: SubmitTaskResponse.decode(new Uint8Array()) } as const;
   const send = vi
     .fn<SendBatch>()
-    .mockResolvedValue([{ outcome: whole }, { outcome: { $case: "like", value: 0 } }]);
+    .mockResolvedValue({ results: [{ outcome: whole }, { outcome: { $case: "like", value: 0 } }] });
   const items = [item("keyed", "a"), item("first"), item("second")];
 
-  const results = await checkingKeys(send, () => Promise.resolve(false))(items);
+  const { results } = await checkingKeys(send, () => Promise.resolve(false))(items, "me");
 
-  expect(send.mock.calls).toEqual([[items.slice(1)]]);
+  expect(send.mock.calls).toEqual([[items.slice(1), "me"]]);
   expect(results.map(({ outcome }) => outcome)).toMatchObject([
     { $case: "refused", value: { code: "not_upgraded", field: "concurrencyKey" } },
     whole,

@@ -25,8 +25,8 @@ const refused: Outcome = {
 /** The ids of the tasks that callers are told of, or why there is none. */
 async function told(outcomes: readonly Outcome[]): Promise<readonly (string | undefined)[]> {
   const results = outcomes.map((outcome) => ({ outcome }));
-  const batcher = new SubmissionBatcher(() => Promise.resolve(results));
-  const all = await batcher.submitAll(ITEMS);
+  const batcher = new SubmissionBatcher(() => Promise.resolve({ results }));
+  const all = await batcher.add(ITEMS);
   return all.map((one) => {
     if (one.$case === "submitted") return one.value.task?.id;
     return one.error instanceof MeshRefusal ? one.error.problem.code : String(one.error);

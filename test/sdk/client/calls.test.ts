@@ -138,7 +138,8 @@ describe("submissions at the same time", () => {
     );
 
     expect(new Set(handles.map(({ id }) => id)).size).toBe(500);
-    expect(callSizes().length).toBeLessThanOrEqual(2);
+    // The initial credit allows calls of 127.
+    expect(callSizes().length).toBeLessThanOrEqual(4);
   });
 
   test("are refused each by itself", async () => {

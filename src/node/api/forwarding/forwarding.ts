@@ -5,20 +5,12 @@ import { Metadata } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
 import {
   type CallFailure,
-  isOfTheMoment,
+  failureOf,
   type RepeatEffect,
 } from "../../../rpc/transport/call-outcome.js";
+import { retryCall } from "../../../rpc/calls/retry.js";
 import type { ClientPool } from "../../../rpc/transport/client-pool.js";
-import {
-  findLeader,
-  hasMoved,
-  leadershipChange,
-  noLeader,
-  deadlineOf,
-  hopsOf,
-  type LeaderOperation,
-  LeaderTries,
-} from "./leader-try.js";
+import { findLeader, noLeader, hopsOf, type LeaderOperation, LeaderTries } from "./leader-try.js";
 import {
   DEFAULT_LEADER_WAIT_MS,
   FORWARDED_LEADER_WAIT_MS,
@@ -26,11 +18,10 @@ import {
   MAX_FORWARD_HOPS,
   MAX_LEADER_CALLS,
   MAX_RESENDS,
-  STALE_LEADER_WAIT_MS,
 } from "../../../rpc/transport/fixed-bounds.js";
 import { queueErrorFrom } from "../../../rpc/transport/status.js";
 import type { LeadershipView } from "../handlers.js";
-import type { CallContext } from "../server/unary-call.js";
+import { type CallContext, timeLeftMs } from "../server/unary-call.js";
 
 const OVERLOADED_RETRY_AFTER_MS = 500;
 const OUTCOME_UNKNOWN_RETRY_AFTER_MS = 500;
@@ -98,60 +89,36 @@ export class Forwarder {
     }
   }
 
-  /**
-   * For a client's own call. What was surely not done is tried again until the time for finding a
-   * leader is up; what may have been done a bounded number of times, each with that time anew.
-   */
+  /** For a client's own call: waits for a leader, and follows it when it changes. */
   async #runPatiently<Request, Response>(
     operation: LeaderOperation<Request, Response>,
     context: CallContext,
   ): Promise<Response> {
-    // By the monotonic clock, as all waits are: the other one may be set meanwhile.
-    const deadlineMs = performance.now() + deadlineOf(context) - Date.now();
-    const searchEnd = (): number => {
-      const now = performance.now();
-      return now + Math.min(this.#leaderWaitMs, (deadlineMs - now) * LEADER_WAIT_SHARE);
-    };
-    let { request } = operation;
-    let searchEndsAtMs = searchEnd();
-    let lostAnswers = 0;
-    const giveUp = (cause: unknown): QueueError =>
-      lostAnswers > 0 ? lostAnswer(operation.repeat, cause) : noLeader(cause);
-    for (;;) {
-      const leader = await findLeader(
-        this.#leadership,
-        searchEndsAtMs - performance.now(),
-        context.signal,
-      ).catch((error: unknown) => {
-        throw giveUp(error);
-      });
-      const tried = await this.#tries.run(operation, request, leader, context, 0);
-      switch (tried.kind) {
-        case "answered":
-          return tried.response;
-        case "refused":
-          if (lostAnswers > 0 && isOfTheMoment(tried.problem)) throw giveUp(tried.error);
-          throw refusal(tried);
-        case "lost":
-          lostAnswers += 1;
-          if (lostAnswers > MAX_RESENDS) throw giveUp(tried.error);
-          request = operation.again?.(request) ?? request;
-          searchEndsAtMs = searchEnd();
-          break;
-        case "not-done":
-          // Who was asked has waited for a leader itself.
-          if (tried.problem?.code === "no_leader") {
-            throw lostAnswers > 0 ? giveUp(tried.error) : refusal(tried);
-          }
-          break;
-      }
-      const leftMs = searchEndsAtMs - performance.now();
-      if (leftMs <= 0 || context.signal.aborted) throw giveUp(tried.error);
-      // The same leader would answer the same, unless it has only just been elected.
-      if (!hasMoved(this.#leadership, leader)) {
-        const waitMs = Math.min(leftMs, STALE_LEADER_WAIT_MS);
-        await leadershipChange(this.#leadership, waitMs, context.signal);
-      }
+    const { request, again, repeat } = operation;
+    // The wall clock may be set while the call waits.
+    const deadlineMs = performance.now() + timeLeftMs(context);
+    const outcome = await retryCall({
+      repeat,
+      retryForMs: () =>
+        Math.min(this.#leaderWaitMs, (deadlineMs - performance.now()) * LEADER_WAIT_SHARE),
+      maxResends: MAX_RESENDS,
+      isFinal: (failure) => context.signal.aborted || foundNoLeader(failure),
+      attempt: async ({ leftMs, lostResponses }) => {
+        const leader = await findLeader(this.#leadership, leftMs, context.signal).catch(failureOf);
+        if ("error" in leader) return leader;
+        const sent = lostResponses > 0 ? (again?.(request) ?? request) : request;
+        return this.#tries.run(operation, sent, leader, context, 0);
+      },
+    });
+    switch (outcome.kind) {
+      case "answered":
+        return outcome.response;
+      case "refused":
+        throw refusal(outcome);
+      case "unknown":
+        throw lostAnswer(repeat, outcome.error);
+      case "gave-up":
+        throw noLeader(outcome.last.error);
     }
   }
 
@@ -186,6 +153,10 @@ export class Forwarder {
 /** Context of a call that nobody hangs up on, such as one made for several callers. */
 export function detachedContext(deadlineMs: number): CallContext {
   return { signal: new AbortController().signal, deadlineMs, metadata: new Metadata() };
+}
+
+function foundNoLeader(failure: CallFailure): boolean {
+  return failure.kind === "not-done" && failure.problem?.code === "no_leader";
 }
 
 /** What the node refused it with, as the error that it was. */

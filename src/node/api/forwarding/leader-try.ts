@@ -12,9 +12,9 @@ import {
   isConnected,
   type PeerClients,
 } from "../../../rpc/transport/client-pool.js";
-import { DEFAULT_CALL_TIMEOUT_MS, MAX_FORWARD_HOPS } from "../../../rpc/transport/fixed-bounds.js";
+import { MAX_FORWARD_HOPS } from "../../../rpc/transport/fixed-bounds.js";
 import { type Answer, callUnary, type PeerStub } from "../../../rpc/transport/unary-client.js";
-import type { CallContext } from "../server/unary-call.js";
+import { type CallContext, timeLeftMs } from "../server/unary-call.js";
 import type { LeadershipView, Leadership } from "../handlers.js";
 
 /** How many nodes handed the call on before; absent on a client's call. */
@@ -55,7 +55,7 @@ export class LeaderTries {
       if (leader.kind === "self") {
         return { kind: "answered", response: await operation.local(request) };
       }
-      const deadlineMs = deadlineOf(context);
+      const deadlineMs = Date.now() + timeLeftMs(context);
       const peer = this.#options.clients.at(leader.address);
       if (!(await this.#isConnected(peer, leader, deadlineMs))) {
         const error = new Error(`no connection to ${leader.address}`);
@@ -127,13 +127,6 @@ export function hopsOf(metadata: Metadata): number {
   return Number.isInteger(hops) && hops > 0 ? hops : MAX_FORWARD_HOPS;
 }
 
-/** Milliseconds since the epoch, of a call that sets no deadline as well. */
-export function deadlineOf(context: CallContext): number {
-  return Number.isFinite(context.deadlineMs)
-    ? context.deadlineMs
-    : Date.now() + DEFAULT_CALL_TIMEOUT_MS;
-}
-
 // Waits for a leader: by event, within a bound, and not longer than the caller does.
 
 export type KnownLeader = Exclude<Leadership, { kind: "unknown" }>;
@@ -164,7 +157,7 @@ export async function findLeader(
 }
 
 /** Resolves at the next change of leadership, after `waitMs`, or when `signal` is aborted. */
-export function leadershipChange(
+function leadershipChange(
   view: LeadershipView,
   waitMs: number,
   signal: AbortSignal,
@@ -187,7 +180,7 @@ export function leadershipChange(
 }
 
 /** True where another leader than `leader` is known, or none. */
-export function hasMoved(view: LeadershipView, leader: KnownLeader): boolean {
+function hasMoved(view: LeadershipView, leader: KnownLeader): boolean {
   const now = view.leadership();
   if (now.kind !== leader.kind) return true;
   return now.kind === "other" && leader.kind === "other" && now.id !== leader.id;

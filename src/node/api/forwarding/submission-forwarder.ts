@@ -9,27 +9,33 @@ import type {
   SubmitTasksRequest,
   SubmitTasksResponse,
 } from "../../../gen/mesh/v1/task_service.js";
-import {
-  MAX_SUBMIT_ITEMS,
-  MAX_JOINED_BYTES,
-  MAX_JOINED_SUBMISSIONS,
-} from "../../../rpc/transport/fixed-bounds.js";
+import { MeshRefusal } from "../../../rpc/calls/mesh-refusal.js";
+import { Batcher } from "../../../rpc/calls/batcher.js";
+import { MAX_SUBMIT_ITEMS } from "../../../rpc/transport/fixed-bounds.js";
 import { OPERATION_LIFETIME_MS } from "../../../rpc/transport/operation-id.js";
 import { queueErrorFrom } from "../../../rpc/transport/status.js";
 import { taskIds } from "../../../rpc/transport/task-ids.js";
-import type { CallContext } from "../server/unary-call.js";
+import { type CallContext, timeLeftMs } from "../server/unary-call.js";
 import type { LeaderTaskOperations } from "../handlers.js";
 import { detachedContext, type Forwarder } from "./forwarding.js";
 import { hopsOf } from "./leader-try.js";
+
+/** Single submissions come from unrelated callers, so a few slow calls must not block the rest. */
+const MAX_JOINED_CALLS = 64;
+
+interface Single {
+  readonly item: SubmitTaskRequest;
+  readonly deadlineMs: number;
+}
 
 export class SubmissionForwarder {
   readonly #operations: LeaderTaskOperations;
   readonly #forwarder: Forwarder;
   readonly #maxItems: number;
   readonly #newId = taskIds();
-  readonly #joiner = new SubmissionJoiner((items, resend, deadlineMs) =>
-    this.#submit([...items], resend, detachedContext(deadlineMs)),
-  );
+  /** Items that share a call must agree on whether they may have been sent before. */
+  readonly #fresh = this.#joiner(false);
+  readonly #resent = this.#joiner(true);
 
   constructor(operations: LeaderTaskOperations, forwarder: Forwarder, maxItems = MAX_SUBMIT_ITEMS) {
     this.#operations = operations;
@@ -44,8 +50,8 @@ export class SubmissionForwarder {
     // Whether a unique key is free is told by Redis: no others have to wait for that.
     const result =
       hopsOf(context.metadata) === 0 && item.uniqueKey === ""
-        ? await this.#joiner.join(item, resend, context.deadlineMs)
-        : (await this.#submit([item], resend, context))[0];
+        ? await this.#join(item, resend ? this.#resent : this.#fresh, context)
+        : (await this.#submit({ items: [item], resend }, context)).results[0];
     const outcome = result?.outcome;
     if (outcome === undefined) throw new Error("the leader's response has no outcome");
     switch (outcome.$case) {
@@ -61,7 +67,7 @@ export class SubmissionForwarder {
   }
 
   /** Several submissions; a refused one is refused alone. Throws "too_many_items" past the bound. */
-  async many(request: SubmitTasksRequest, context: CallContext): Promise<SubmitTaskResult[]> {
+  async many(request: SubmitTasksRequest, context: CallContext): Promise<SubmitTasksResponse> {
     if (request.items.length > this.#maxItems) {
       throw new QueueError(
         "too_many_items",
@@ -69,16 +75,41 @@ export class SubmissionForwarder {
         { field: "items" },
       );
     }
-    if (request.items.length === 0) return [];
-    return this.#submit(request.items, request.resend, context, request);
+    if (request.items.length === 0) return { results: [] };
+    return this.#submit(request, context);
+  }
+
+  /** Joins single submissions into calls. On its own, each costs the leader twice the CPU time. */
+  #joiner(resend: boolean): Batcher<Single, SubmitTaskResult> {
+    return new Batcher({
+      dataBytesOf: ({ item }) => bulkBytes(item),
+      keyOf: ({ item }) => item.concurrencyKey,
+      maxCallsInFlight: MAX_JOINED_CALLS,
+      send: async (singles, sender) => {
+        // The latest deadline applies. gRPC ends the other callers' calls at their own.
+        const deadlineMs = singles.reduce((latest, one) => Math.max(latest, one.deadlineMs), 0);
+        const request = { items: singles.map(({ item }) => item), resend, sender };
+        const { results, creditBytes } = await this.#submit(request, detachedContext(deadlineMs));
+        return { outcomes: results, creditBytes };
+      },
+    });
+  }
+
+  async #join(
+    item: SubmitTaskRequest,
+    joiner: Batcher<Single, SubmitTaskResult>,
+    { deadlineMs, signal }: CallContext,
+  ): Promise<SubmitTaskResult | undefined> {
+    const [result] = await joiner.add([{ item, deadlineMs }], signal);
+    if (result === undefined || !("error" in result)) return result;
+    const { error } = result;
+    throw error instanceof MeshRefusal ? (queueErrorFrom(error.problem) ?? error) : error;
   }
 
   async #submit(
-    items: readonly SubmitTaskRequest[],
-    resend: boolean,
+    { items, resend, expiresAtMs, brief, sender }: SubmitTasksRequest,
     context: CallContext,
-    { expiresAtMs, brief }: Pick<SubmitTasksRequest, "expiresAtMs" | "brief"> = {},
-  ): Promise<SubmitTaskResult[]> {
+  ): Promise<SubmitTasksResponse> {
     const chosenHere = new Set<string>();
     const named = items.map((item) => {
       if (item.id !== "") return item;
@@ -95,10 +126,14 @@ export class SubmissionForwarder {
             resend,
             expiresAtMs: untilMs,
             brief: brief && chosenHere.size === 0,
+            sender,
           },
           again: (request) => ({ ...request, resend: true }),
           repeat: "same",
-          local: async (request) => ({ results: await this.#operations.submit(request) }),
+          local: async (request) => ({
+            results: await this.#operations.submit(request, timeLeftMs(context)),
+            creditBytes: this.#operations.creditBytes(sender),
+          }),
           stub: (peer) => (request, metadata, callOptions, callback) => {
             // What came with ids may have lain here, while its sender has asked another node.
             const again = request.resend || chosenHere.size < items.length;
@@ -108,14 +143,14 @@ export class SubmissionForwarder {
         },
         context,
       );
-    const { results } = await (expiresAtMs === undefined
+    const { results, creditBytes } = await (expiresAtMs === undefined
       ? this.#forwarder.inLogTime((nowMs) => run(nowMs + OPERATION_LIFETIME_MS))
       : run(expiresAtMs));
     if (results.length !== items.length) {
       throw new Error(`${items.length} submissions got ${results.length} results`);
     }
-    if (chosenHere.size === 0) return results;
-    return results.map((result) => asCreatedHere(result, chosenHere));
+    if (chosenHere.size === 0) return { results, creditBytes };
+    return { results: results.map((result) => asCreatedHere(result, chosenHere)), creditBytes };
   }
 }
 
@@ -128,81 +163,4 @@ function asCreatedHere(
   const { value } = result.outcome;
   if (value.created || value.task === undefined || !chosenHere.has(value.task.id)) return result;
   return { outcome: { $case: "submitted", value: { ...value, created: true } } };
-}
-
-// Joins single submissions that arrive in one turn of the event loop: they share one call to the
-// leader, one entry of the log and one fsync. Where this node leads they would share the entry anyhow, and
-// yet each alone costs it twice the CPU there (16 instead of 8 us): its own look-up, its own answer.
-
-/** Submits `items` together; resolves with one result per item, in order. */
-export type SubmitTogether = (
-  items: readonly SubmitTaskRequest[],
-  resend: boolean,
-  deadlineMs: number,
-) => Promise<readonly SubmitTaskResult[]>;
-
-interface Waiting {
-  readonly item: SubmitTaskRequest;
-  readonly deadlineMs: number;
-  readonly resolve: (result: SubmitTaskResult) => void;
-  readonly reject: (error: unknown) => void;
-}
-
-/** Submissions that share a call must agree on whether they may have been sent before. */
-interface Lane {
-  readonly resend: boolean;
-  waiting: Waiting[];
-  sizeBytes: number;
-}
-
-class SubmissionJoiner {
-  readonly #submit: SubmitTogether;
-  readonly #fresh: Lane = { resend: false, waiting: [], sizeBytes: 0 };
-  readonly #resent: Lane = { resend: true, waiting: [], sizeBytes: 0 };
-  #scheduled = false;
-
-  constructor(submit: SubmitTogether) {
-    this.#submit = submit;
-  }
-
-  /** Resolves with the item's own result; rejects where the whole call failed. */
-  join(item: SubmitTaskRequest, resend: boolean, deadlineMs: number): Promise<SubmitTaskResult> {
-    return new Promise((resolve, reject) => {
-      const lane = resend ? this.#resent : this.#fresh;
-      lane.waiting.push({ item, deadlineMs, resolve, reject });
-      lane.sizeBytes += bulkBytes(item);
-      if (lane.waiting.length >= MAX_JOINED_SUBMISSIONS || lane.sizeBytes >= MAX_JOINED_BYTES) {
-        this.#send(lane);
-      } else if (!this.#scheduled) {
-        this.#scheduled = true;
-        setImmediate(() => {
-          this.#scheduled = false;
-          this.#send(this.#fresh);
-          this.#send(this.#resent);
-        });
-      }
-    });
-  }
-
-  #send(lane: Lane): void {
-    const { waiting } = lane;
-    if (waiting.length === 0) return;
-    lane.waiting = [];
-    lane.sizeBytes = 0;
-    // The most patient caller decides; the others are answered by their own deadline.
-    const deadlineMs = waiting.reduce((latest, one) => Math.max(latest, one.deadlineMs), 0);
-    const items = waiting.map(({ item }) => item);
-    this.#submit(items, lane.resend, deadlineMs).then(
-      (results) => {
-        for (const [index, one] of waiting.entries()) {
-          const result = results[index];
-          if (result === undefined) one.reject(new Error("a submission got no result"));
-          else one.resolve(result);
-        }
-      },
-      (error: unknown) => {
-        for (const one of waiting) one.reject(error);
-      },
-    );
-  }
 }

@@ -40,9 +40,10 @@ export const TASK_RULES = {
     const asked = held.filter((one) => "item" in one);
     const items = asked.map(({ item }) => item);
     // What he may know of a task is told by the whole of it.
-    const { results } = await ask("submitTasks", { ...request, items, brief: false });
+    const { results, creditBytes } = await ask("submitTasks", { ...request, items, brief: false });
     const answers = results.map((result, at) => shownResult(result, asked[at], caller));
-    return { results: held.map((one) => ("item" in one ? (answers.shift() ?? NO_RESULT) : one)) };
+    const all = held.map((one) => ("item" in one ? (answers.shift() ?? NO_RESULT) : one));
+    return { results: all, creditBytes };
   },
   listTaskSteps: async (request, caller, ask) => {
     const isOpen = request.id === "" || (await caller.opensTask(request.id));

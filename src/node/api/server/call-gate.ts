@@ -10,6 +10,7 @@ import {
   status,
 } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
+import type { CarriedResponse } from "../../../rpc/transport/call-stream.js";
 import { CALLER_KEY, claimedSender, isOfMesh } from "../../../rpc/transport/caller-identity.js";
 import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
 import { type AuditLog, isAudited } from "../../../security/access/audit-log.js";
@@ -36,6 +37,7 @@ import {
 import type { CallRates } from "../../../security/access/rate-limits.js";
 import { StandingCalls } from "../../../security/access/standing-calls.js";
 import { markReach } from "./caller-reach.js";
+import { CARRIED_PATHS, carriedStatus } from "./carried-calls.js";
 
 /** Set here and never taken from outside: the node whose certificate the caller has. */
 const CERTIFIED_NODE_KEY = "taskmesh-certified-node";
@@ -65,6 +67,15 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
     // What the table does not know is for nobody but nodes.
     const right = GRPC_RIGHTS.get(path) ?? "mesh";
     const isWrittenDown = audit !== undefined && isAudited(right);
+    // Rate limits and the audit log apply to each call that a stream carries.
+    const carriedPath = CARRIED_PATHS.get(path);
+    let messages = 0;
+    let takeRate = (): number => 0;
+    const writeAudit = (outcome: string): void => {
+      if (who === undefined) return;
+      const name = (carriedPath ?? path).slice(1);
+      audit?.write({ who, call: name, target, from: call.getPeer(), outcome });
+    };
     let who: string | undefined;
     let target = "";
     let leave: (() => void) | undefined;
@@ -85,7 +96,8 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
         const { code, message, retryAfterMs } = refusal;
         return new QueueError(code, message, { retryAfterMs });
       }
-      const retryAfterMs = rates.take(sender);
+      takeRate = () => rates.take(sender);
+      const retryAfterMs = takeRate();
       if (retryAfterMs > 0) return tooMany(retryAfterMs);
       // Nothing behind the gate has a use for it.
       metadata.remove("authorization");
@@ -116,16 +128,22 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
             if (judging === undefined) decide();
             else void judging.then(decide);
           },
-          onReceiveMessage: (message: unknown, goOn) => {
+          onReceiveMessage: (message: object, goOn) => {
             if (who !== undefined) target ||= targetOf(message);
-            goOn(message);
+            messages += 1;
+            // Opening the stream has paid for its first call.
+            const retryAfterMs = carriedPath !== undefined && messages > 1 ? takeRate() : 0;
+            goOn(retryAfterMs > 0 ? { ...message, rejection: tooMany(retryAfterMs) } : message);
           },
         }),
-      sendStatus: (answer, next) => {
-        if (who !== undefined) {
-          const from = call.getPeer();
-          audit?.write({ who, call: path.slice(1), target, from, outcome: status[answer.code] });
+      sendMessage: (message: unknown, next) => {
+        if (carriedPath !== undefined) {
+          writeAudit(carriedStatus(message as CarriedResponse<unknown>));
         }
+        next(message);
+      },
+      sendStatus: (answer, next) => {
+        if (carriedPath === undefined || answer.code !== status.OK) writeAudit(status[answer.code]);
         next(answer);
       },
     });

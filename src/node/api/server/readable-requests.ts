@@ -8,7 +8,11 @@ import type { ServedService } from "../../../rpc/transport/caller-identity.js";
 import { problemFrom, statusOf } from "../../../rpc/transport/status.js";
 
 /** Calls whose payloads go into the log as the bytes that arrived. */
-const SUBMISSIONS: ReadonlySet<string> = new Set(["submitTask", "submitTasks"]);
+const SUBMISSIONS: ReadonlySet<string> = new Set([
+  "submitTask",
+  "submitTasks",
+  "streamSubmissions",
+]);
 
 /** Stands in the place of a request that could not be decoded. */
 class Unreadable {

@@ -9,6 +9,7 @@ import {
   status,
 } from "@grpc/grpc-js";
 import { joinHostPort } from "../../../contract/input/host-port.js";
+import type { CarriedResponse } from "../../../rpc/transport/call-stream.js";
 import { BindFailed, PortTaken } from "../../../rpc/transport/errors.js";
 import {
   DEFAULT_SHUTDOWN_GRACE_MS,
@@ -18,6 +19,7 @@ import {
 import type { CertificateWatch } from "../../../security/tls/certificate-watch.js";
 import { NodeServerCredentials } from "../../../security/tls/grpc-credentials.js";
 import { type CallGateOptions, gateOfCalls } from "./call-gate.js";
+import { CARRIED_PATHS, carriedStatus } from "./carried-calls.js";
 import { readable } from "./readable-requests.js";
 import type { ServedService } from "../../../rpc/transport/caller-identity.js";
 
@@ -154,6 +156,7 @@ export type CallListener = (path: string, code: string) => void;
 /** Tells `ended` of each call once: as it was answered, or CANCELLED where its caller was gone before. */
 function countingCalls(ended: CallListener): ServerInterceptor {
   return ({ path }, call) => {
+    const carriedPath = CARRIED_PATHS.get(path);
     let isOver = false;
     const over = (code: status): void => {
       if (!isOver) ended(path, status[code]);
@@ -162,6 +165,12 @@ function countingCalls(ended: CallListener): ServerInterceptor {
     return new ServerInterceptingCall(call, {
       // Comes after every end of a call, too.
       start: (next) => next({ onCancel: () => over(status.CANCELLED) }),
+      sendMessage: (message: unknown, next) => {
+        if (carriedPath !== undefined) {
+          ended(carriedPath, carriedStatus(message as CarriedResponse<unknown>));
+        }
+        next(message);
+      },
       sendStatus: (answer, next) => {
         over(answer.code);
         next(answer);

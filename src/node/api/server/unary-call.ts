@@ -2,6 +2,7 @@
 // an AbortSignal, what is thrown becomes a status, and a call is answered at most once.
 import type { handleUnaryCall, Metadata, ServerUnaryCall } from "@grpc/grpc-js";
 
+import { DEFAULT_CALL_TIMEOUT_MS } from "../../../rpc/transport/fixed-bounds.js";
 import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
 
 /** One for all calls: a reason of its own would have its stack traced at the end of each. */
@@ -14,12 +15,19 @@ export interface CallContext {
   /** Epoch milliseconds; Infinity where the caller set none. */
   readonly deadlineMs: number;
   readonly metadata: Metadata;
+  /** The caller's address and port. Absent for calls that the node makes itself. */
+  readonly peer?: () => string;
+}
+
+/** The time until a call's deadline, or the default timeout if it has none. */
+export function timeLeftMs({ deadlineMs }: Pick<CallContext, "deadlineMs">): number {
+  return Number.isFinite(deadlineMs) ? deadlineMs - Date.now() : DEFAULT_CALL_TIMEOUT_MS;
 }
 
 /** What every kind of server call has. */
 export type AnyServerCall = Pick<
   ServerUnaryCall<unknown, unknown>,
-  "cancelled" | "metadata" | "getDeadline" | "getPath"
+  "cancelled" | "metadata" | "getDeadline" | "getPath" | "getPeer"
 > & { once(event: "cancelled", listener: () => void): unknown };
 
 export type UnaryMethod<Request, Response> = (
@@ -64,5 +72,6 @@ export function contextOf(call: AnyServerCall): CallContext {
     signal: controller.signal,
     deadlineMs: typeof deadline === "number" ? deadline : deadline.getTime(),
     metadata: call.metadata,
+    peer: () => call.getPeer(),
   };
 }

@@ -332,8 +332,7 @@ class ChildSubmissions implements MeshAccess {
 
   submit: MeshAccess["submit"] = (request, signal) => this.#open().submit(request, signal);
 
-  recordSteps: MeshAccess["recordSteps"] = (request, signal) =>
-    this.#open().call("recordSteps", request, { signal });
+  recordSteps: MeshAccess["recordSteps"] = (request) => this.#open().recordSteps(request);
 
   listSteps: MeshAccess["listSteps"] = (request, signal) =>
     this.#open().call("listTaskSteps", request, { signal });

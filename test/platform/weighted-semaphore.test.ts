@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { WeightedSemaphore } from "../../src/gateway/http/body-budget.js";
+import { WeightedSemaphore } from "../../src/platform/collections/weighted-semaphore.js";
 
 const LONG_MS = 60_000;
 

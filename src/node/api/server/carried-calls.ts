@@ -1,0 +1,78 @@
+// Serves a stream whose messages are independent calls of one unary operation. A message on an open
+// stream costs about a third of a unary call.
+import { setMaxListeners } from "node:events";
+import { type handleBidiStreamingCall, Metadata, status } from "@grpc/grpc-js";
+import { QueueError } from "../../../contract/errors.js";
+import { type CarrierName, RPCS, SERVICES } from "../../../contract/operations.js";
+import type { CarriedRequest, CarriedResponse } from "../../../rpc/transport/call-stream.js";
+import { type EdgeLog, problemFrom, statusOf } from "../../../rpc/transport/status.js";
+import { contextOf, type UnaryMethod } from "./unary-call.js";
+
+/** Calls that one stream may have unanswered or unread. Further messages stay in the socket. */
+const MAX_OPEN_CALLS = 16;
+
+const CARRIERS: readonly CarrierName[] = ["streamSubmissions", "streamSteps"];
+
+/** The path of the unary method that each stream carries, by the stream's path. */
+export const CARRIED_PATHS: ReadonlyMap<string, string> = new Map(
+  CARRIERS.map((name) => [SERVICES.tasks[name].path, SERVICES.tasks[RPCS[name].carries].path]),
+);
+
+/** The server's access check sets `rejection` to fail one call and keep the stream. */
+export type GatedRequest<Request> = CarriedRequest<Request> & { readonly rejection?: QueueError };
+
+/** The name of the gRPC status that the call would have had on its own. */
+export function carriedStatus({ outcome }: CarriedResponse<unknown>): string {
+  return status[outcome?.$case === "problem" ? statusOf(outcome.value).code : status.OK];
+}
+
+export function carrierHandler<Request, Response>(
+  method: UnaryMethod<Request, Response>,
+  log: EdgeLog,
+): handleBidiStreamingCall<GatedRequest<Request>, CarriedResponse<Response>> {
+  return (call) => {
+    const shared = contextOf(call);
+    setMaxListeners(0, shared.signal);
+    let openCalls = 0;
+    let isHalfClosed = false;
+
+    const run = async ({ request, timeoutMs, rejection }: GatedRequest<Request>) => {
+      try {
+        if (rejection !== undefined) throw rejection;
+        if (request === undefined) {
+          throw new QueueError("invalid_field", "request is required", { field: "request" });
+        }
+        const deadlineMs = timeoutMs === 0 ? Infinity : Date.now() + timeoutMs;
+        const value = await method(request, { ...shared, deadlineMs });
+        return { $case: "response", value } as const;
+      } catch (error) {
+        if (!(error instanceof QueueError) && !shared.signal.aborted) {
+          log.error({ err: error, method: call.getPath() }, "a call failed");
+        }
+        return { $case: "problem", value: problemFrom(error) } as const;
+      }
+    };
+    const onWritten = (): void => {
+      openCalls -= 1;
+      if (openCalls === MAX_OPEN_CALLS - 1) call.resume();
+      if (openCalls === 0 && isHalfClosed) call.end();
+    };
+
+    call.on("data", (message: GatedRequest<Request>) => {
+      openCalls += 1;
+      if (openCalls === MAX_OPEN_CALLS) call.pause();
+      void run(message).then((outcome) => {
+        if (call.writable && !call.cancelled) call.write({ id: message.id, outcome }, onWritten);
+      });
+    });
+    call.on("end", () => {
+      isHalfClosed = true;
+      if (openCalls === 0) call.end();
+    });
+    call.on("error", (error: unknown) => {
+      log.debug({ err: error, method: call.getPath() }, "a stream of calls ended");
+    });
+    // The headers tell the client that its calls may take effect, whatever status follows.
+    call.sendMetadata(new Metadata());
+  };
+}

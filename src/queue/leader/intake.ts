@@ -1,0 +1,205 @@
+// Flow control for submissions and steps. The leader works on a limited window of them at a time,
+// sized from the measured commit delay. Heartbeats, leases and reports bypass the window, so they
+// never wait behind more than that. See docs/internals/decisions/0029-flow-control.md.
+import { noLongerLeading, QueueError } from "../../contract/errors.js";
+import { EndOfTurn } from "./end-of-turn.js";
+
+const KIB = 1_024;
+/** Work that starts in one iteration of the event loop: a few milliseconds of CPU time. */
+export const SLICE_BYTES = 128 * KIB;
+/** Below one slice, the fixed cost of a commit would dominate. */
+const MIN_WINDOW_BYTES = SLICE_BYTES;
+const MAX_WINDOW_BYTES = 8 * KIB * KIB;
+const MIN_CREDIT_BYTES = 32 * KIB;
+/** Calls are rejected while this much waits for the window. */
+const MAX_WAITING_BYTES = 64 * KIB * KIB;
+/** The queueing delay that the window may add to a commit. */
+const QUEUEING_MS = 50;
+const MAX_TARGET_MS = 500;
+/** Redis may trail the log by this much before the window shrinks for it. */
+const REDIS_LAG_MS = 400;
+const RETRY = { retryAfterMs: 1_000 };
+
+/** Identifies a call to the intake. */
+export interface IntakeCall {
+  readonly sender?: string | undefined;
+  /** The call is rejected if it has not started within this time. Default: no limit. */
+  readonly timeoutMs?: number | undefined;
+}
+
+/** Returns a slice's share of the window. Call it exactly once. */
+export type Release = () => void;
+
+export interface IntakeParts {
+  readonly monotonicMs: () => number;
+  /** Age of the oldest entry that Redis has not applied; 0 while Redis is unavailable. */
+  readonly redisLagMs: () => number;
+}
+
+interface Slice {
+  readonly bytes: number;
+  /** Shared by the slices of a call. Infinity once it has started: a call is never split. */
+  readonly call: { startByMs: number };
+  readonly resolve: (release: Release) => void;
+  readonly reject: (error: QueueError) => void;
+}
+
+interface Sender {
+  readonly id: string;
+  waiting: Slice[];
+  inFlightBytes: number;
+}
+
+export class Intake {
+  readonly #parts: IntakeParts;
+  /** Senders with work that is waiting or in flight. */
+  readonly #senders = new Map<string, Sender>();
+  /** Senders with waiting work, in round-robin order. */
+  readonly #turns = new Set<Sender>();
+  readonly #nextTurn = new EndOfTurn(() => {
+    this.#turnBytes = 0;
+    this.#start();
+  });
+  #windowBytes = MIN_WINDOW_BYTES;
+  #inFlightBytes = 0;
+  #waitingBytes = 0;
+  /** Started since the intake last yielded to the event loop. */
+  #turnBytes = 0;
+  /** The delay of a slice that has the window to itself: network, disk and CPU, but no queueing. */
+  #baseDelayMs = 0;
+  #isClosed = false;
+
+  constructor(parts: IntakeParts) {
+    this.#parts = parts;
+  }
+
+  get windowBytes(): number {
+    return this.#windowBytes;
+  }
+
+  /**
+   * Queues the slices of a call. Each promise resolves, in order, when its slice may start. They
+   * all reject with "overloaded" if the call times out first, or with "not_leader".
+   * @throws QueueError "overloaded" if too much is already waiting
+   */
+  enqueue(
+    { sender: id = "", timeoutMs = Infinity }: IntakeCall,
+    sliceBytes: readonly number[],
+  ): Promise<Release>[] {
+    if (this.#isClosed) throw noLongerLeading();
+    if (this.#waitingBytes >= MAX_WAITING_BYTES) {
+      throw new QueueError("overloaded", "not accepted: too many writes are waiting", RETRY);
+    }
+    if (sliceBytes.length === 0) return [];
+    const sender = this.#senders.get(id) ?? { id, waiting: [], inFlightBytes: 0 };
+    this.#senders.set(id, sender);
+    this.#turns.add(sender);
+    const call = { startByMs: this.#parts.monotonicMs() + timeoutMs };
+    const starts = sliceBytes.map((bytes) => {
+      this.#waitingBytes += bytes;
+      return new Promise<Release>((resolve, reject) => {
+        sender.waiting.push({ bytes, call, resolve, reject });
+      });
+    });
+    this.#start();
+    return starts;
+  }
+
+  /**
+   * How much a sender should keep in flight: an equal share of the window, or all that the others
+   * leave unused. It is doubled, so that the sender's next call arrives before the window empties.
+   */
+  creditBytes(id = ""): number {
+    const own = this.#senders.get(id);
+    const others = this.#senders.size - (own === undefined ? 0 : 1);
+    const unusedBytes = this.#windowBytes - this.#inFlightBytes + (own?.inFlightBytes ?? 0);
+    const shareBytes = this.#windowBytes / (others + 1);
+    const isContended = this.#turns.size > (own !== undefined && this.#turns.has(own) ? 1 : 0);
+    const bytes = isContended ? shareBytes : Math.max(shareBytes, unusedBytes);
+    return Math.max(MIN_CREDIT_BYTES, Math.round(2 * bytes));
+  }
+
+  /** Rejects the calls that have timed out. */
+  sweep(): void {
+    const nowMs = this.#parts.monotonicMs();
+    this.#reject(({ call }) => call.startByMs < nowMs, timedOut);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#nextTurn.stop();
+    this.#reject(() => true, noLongerLeading);
+  }
+
+  #reject(matches: (slice: Slice) => boolean, errorOf: () => QueueError): void {
+    for (const sender of this.#turns) {
+      const rejected = sender.waiting.filter(matches);
+      if (rejected.length === 0) continue;
+      sender.waiting = sender.waiting.filter((slice) => !matches(slice));
+      const error = errorOf();
+      for (const { bytes, reject } of rejected) {
+        this.#waitingBytes -= bytes;
+        reject(error);
+      }
+      this.#forgetIfIdle(sender);
+    }
+  }
+
+  #start(): void {
+    // A sender that is added again is visited again, after the others.
+    for (const sender of this.#turns) {
+      if (this.#inFlightBytes >= this.#windowBytes) return;
+      if (this.#turnBytes >= SLICE_BYTES) return;
+      this.#turns.delete(sender);
+      const slice = sender.waiting.shift();
+      if (sender.waiting.length > 0) this.#turns.add(sender);
+      if (slice !== undefined) this.#startSlice(sender, slice);
+    }
+  }
+
+  #startSlice(sender: Sender, { bytes, call, resolve, reject }: Slice): void {
+    const startedAtMs = this.#parts.monotonicMs();
+    this.#waitingBytes -= bytes;
+    if (call.startByMs < startedAtMs) {
+      reject(timedOut());
+      this.#forgetIfIdle(sender);
+      return;
+    }
+    call.startByMs = Infinity;
+    const isAlone = this.#inFlightBytes === 0;
+    sender.inFlightBytes += bytes;
+    this.#inFlightBytes += bytes;
+    this.#turnBytes += bytes;
+    if (this.#turnBytes >= SLICE_BYTES) this.#nextTurn.request();
+    resolve(() => {
+      this.#resize(bytes, this.#parts.monotonicMs() - startedAtMs, isAlone);
+      sender.inFlightBytes -= bytes;
+      this.#inFlightBytes -= bytes;
+      this.#forgetIfIdle(sender);
+      this.#start();
+    });
+  }
+
+  /** Over one round trip, scales the window by target / delay: at most doubling or halving it. */
+  #resize(bytes: number, delayMs: number, wasAlone: boolean): void {
+    if (wasAlone) this.#baseDelayMs += (delayMs - this.#baseDelayMs) / 4;
+    const targetMs = Math.min(MAX_TARGET_MS, QUEUEING_MS + 2 * this.#baseDelayMs);
+    const observedMs = Math.max(1, delayMs, this.#parts.redisLagMs() - REDIS_LAG_MS);
+    const change = Math.min(1, Math.max(-0.5, targetMs / observedMs - 1));
+    // A window that is mostly empty says nothing about a larger one.
+    if (change > 0 && 2 * this.#inFlightBytes < this.#windowBytes) return;
+    const resized = this.#windowBytes + change * bytes;
+    this.#windowBytes = Math.min(MAX_WINDOW_BYTES, Math.max(MIN_WINDOW_BYTES, resized));
+  }
+
+  #forgetIfIdle(sender: Sender): void {
+    if (sender.waiting.length > 0) return;
+    this.#turns.delete(sender);
+    if (sender.inFlightBytes === 0) this.#senders.delete(sender.id);
+  }
+}
+
+function timedOut(): QueueError {
+  const message = "not accepted: the call timed out while it waited behind other writes";
+  return new QueueError("overloaded", message, RETRY);
+}

@@ -1,0 +1,244 @@
+// Combines writes into calls, and keeps them within the credit that the leader grants. A lone write
+// is sent at the end of the event loop iteration; the rest waits here, where it costs the mesh nothing.
+import { randomUUID } from "node:crypto";
+import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
+import type { GivenUp } from "../../platform/tracing/send-spans.js";
+import { isOfTheMoment } from "../transport/call-outcome.js";
+import { MeshRefusal, unavailable } from "./mesh-refusal.js";
+
+const KIB = 1_024;
+/** Until the first response. */
+const INITIAL_CREDIT_BYTES = 256 * KIB;
+/** For a mesh that predates credit. */
+const DEFAULT_CREDIT_BYTES = 4_096 * KIB;
+/** Keeps a call below 1,000 items and nginx's default body limit. A larger item is sent alone. */
+const MAX_CALL_BYTES = 896 * KIB;
+const MAX_CALLS_IN_FLIGHT = 4;
+/** Writes that may wait for credit. Further ones are rejected as "overloaded". */
+const MAX_WAITING_ITEMS = 50_000;
+const MAX_WAITING_DATA_BYTES = 128 * KIB * KIB;
+
+export interface Failed {
+  readonly $case: "failed";
+  readonly error: unknown;
+}
+
+export interface BatchResponse<Outcome> {
+  /** One for each item, in order. */
+  readonly outcomes: readonly (Outcome | Failed)[];
+  readonly creditBytes?: number | undefined;
+}
+
+export interface BatcherOptions<Item, Outcome> {
+  /** @param sender identifies this batcher to the leader */
+  readonly send: (items: Item[], sender: string) => Promise<BatchResponse<Outcome>>;
+  readonly dataBytesOf: (item: Item) => number;
+  /** Concurrent calls can overtake each other, so each key is in at most one. */
+  readonly keyOf?: (item: Item) => string | undefined;
+  /** How long items may wait before the first of them is sent. Default: no limit. */
+  readonly maxWaitMs?: number;
+  readonly maxCallsInFlight?: number;
+}
+
+/** The items of one `add`. They may be spread over several calls. */
+interface Group<Item, Outcome> {
+  readonly items: readonly Item[];
+  readonly outcomes: (Outcome | Failed)[];
+  readonly caller: GivenUp | undefined;
+  readonly addedAtMs: number;
+  readonly resolve: (outcomes: readonly (Outcome | Failed)[]) => void;
+  /** Items that have left the queue, and those of them that have an outcome. */
+  taken: number;
+  settled: number;
+  next: Group<Item, Outcome> | undefined;
+}
+
+interface Call<Item, Outcome> {
+  readonly items: Item[];
+  readonly parts: { readonly group: Group<Item, Outcome>; readonly from: number; to: number }[];
+  readonly keys: string[];
+  bytes: number;
+}
+
+export class Batcher<Item, Outcome> {
+  readonly #options: BatcherOptions<Item, Outcome>;
+  readonly #sender = randomUUID();
+  readonly #keysInFlight = new Set<string>();
+  #first: Group<Item, Outcome> | undefined;
+  #last: Group<Item, Outcome> | undefined;
+  #waitingItems = 0;
+  #waitingDataBytes = 0;
+  #creditBytes = INITIAL_CREDIT_BYTES;
+  #inFlightBytes = 0;
+  #callsInFlight = 0;
+  #isScheduled = false;
+  #onRoom: (() => void) | undefined;
+
+  constructor(options: BatcherOptions<Item, Outcome>) {
+    this.#options = options;
+  }
+
+  /**
+   * Resolves with an outcome for each item, in order, and never rejects.
+   * @param caller if it is aborted, items that are still waiting fail with its reason
+   */
+  add(items: readonly Item[], caller?: GivenUp): Promise<readonly (Outcome | Failed)[]> {
+    if (items.length === 0) return Promise.resolve([]);
+    if (
+      this.#waitingItems >= MAX_WAITING_ITEMS ||
+      this.#waitingDataBytes >= MAX_WAITING_DATA_BYTES
+    ) {
+      const error = unavailable("overloaded", "not accepted: too many writes are waiting");
+      return Promise.resolve(items.map(() => ({ $case: "failed", error })));
+    }
+    return new Promise((resolve) => {
+      const group: Group<Item, Outcome> = {
+        items,
+        outcomes: [],
+        caller,
+        addedAtMs: performance.now(),
+        resolve,
+        taken: 0,
+        settled: 0,
+        next: undefined,
+      };
+      if (this.#last === undefined) this.#first = group;
+      else this.#last.next = group;
+      this.#last = group;
+      this.#waitingItems += items.length;
+      for (const item of items) this.#waitingDataBytes += this.#options.dataBytesOf(item);
+      this.#schedule();
+    });
+  }
+
+  /** Resolves when the waiting items fit into the credit. Only one caller may wait at a time. */
+  async hasRoom(): Promise<void> {
+    if (!this.#fitsCredit()) await new Promise<void>((resolve) => (this.#onRoom = resolve));
+  }
+
+  #fitsCredit(): boolean {
+    return this.#waitingItems * ITEM_CREDIT_BYTES + this.#waitingDataBytes <= this.#creditBytes;
+  }
+
+  /** Waits for the end of the iteration, so that writes that arrive together share a call. */
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    setImmediate(() => {
+      this.#isScheduled = false;
+      this.#flush();
+    });
+  }
+
+  #flush(): void {
+    const { maxCallsInFlight = MAX_CALLS_IN_FLIGHT } = this.#options;
+    while (this.#callsInFlight < maxCallsInFlight && this.#inFlightBytes < this.#creditBytes) {
+      const call = this.#take();
+      if (call.items.length === 0) break;
+      void this.#send(call);
+    }
+    if (this.#onRoom === undefined || !this.#fitsCredit()) return;
+    this.#onRoom();
+    this.#onRoom = undefined;
+  }
+
+  /** A call takes half of the credit, so that the next one can follow before it is answered. */
+  #take(): Call<Item, Outcome> {
+    const { dataBytesOf, keyOf, maxWaitMs = Infinity } = this.#options;
+    const maxBytes = Math.min(MAX_CALL_BYTES, this.#creditBytes / 2);
+    const call: Call<Item, Outcome> = { items: [], parts: [], keys: [], bytes: 0 };
+    const expiredBeforeMs = performance.now() - maxWaitMs;
+    let expiry: MeshRefusal | undefined;
+    for (let group = this.#first; group !== undefined; group = this.#first) {
+      if (group.caller?.aborted === true) {
+        this.#failFirst(group, group.caller.reason);
+        continue;
+      }
+      if (group.taken === 0 && group.addedAtMs < expiredBeforeMs) {
+        const message = `not accepted: the mesh had no capacity for ${maxWaitMs} ms`;
+        this.#failFirst(group, (expiry ??= unavailable("overloaded", message)));
+        continue;
+      }
+      const part = { group, from: group.taken, to: group.taken };
+      for (; part.to < group.items.length; part.to += 1) {
+        const item = group.items[part.to] as Item;
+        const bytes = ITEM_CREDIT_BYTES + dataBytesOf(item);
+        const key = keyOf?.(item);
+        if (call.items.length > 0 && call.bytes + bytes > maxBytes) break;
+        if (key !== undefined && this.#keysInFlight.has(key)) break;
+        if (key !== undefined) call.keys.push(key);
+        call.items.push(item);
+        call.bytes += bytes;
+      }
+      if (part.to > part.from) call.parts.push(part);
+      this.#dequeue(group, part.to);
+      if (part.to < group.items.length) break;
+    }
+    return call;
+  }
+
+  async #send({ items, parts, keys, bytes }: Call<Item, Outcome>): Promise<void> {
+    const sentAtMs = performance.now();
+    this.#callsInFlight += 1;
+    this.#inFlightBytes += bytes;
+    for (const key of keys) this.#keysInFlight.add(key);
+    let outcomes: readonly (Outcome | Failed)[];
+    try {
+      const response = await this.#options.send(items, this.#sender);
+      this.#creditBytes = response.creditBytes ?? DEFAULT_CREDIT_BYTES;
+      ({ outcomes } = response);
+    } catch (error) {
+      outcomes = items.map(() => ({ $case: "failed", error }));
+      this.#failWaiting(error, sentAtMs);
+    }
+    this.#callsInFlight -= 1;
+    this.#inFlightBytes -= bytes;
+    for (const key of keys) this.#keysInFlight.delete(key);
+    let at = 0;
+    for (const { group, from, to } of parts) {
+      for (let index = from; index < to; index += 1, at += 1) {
+        group.outcomes[index] = outcomes[at] as Outcome | Failed;
+      }
+      settle(group, to - from);
+    }
+    // Callers that were just answered often write again in this iteration.
+    if (this.#first !== undefined) this.#schedule();
+  }
+
+  /** Items that waited through all the retries of a failed call would only fail in turn. */
+  #failWaiting(cause: unknown, addedByMs: number): void {
+    if (!(cause instanceof MeshRefusal) || !isOfTheMoment(cause.problem)) return;
+    const error =
+      cause.problem.code === "outcome_unknown"
+        ? unavailable("no_leader", "not accepted: the leader did not respond to an earlier call")
+        : cause;
+    while (this.#first !== undefined && this.#first.addedAtMs <= addedByMs) {
+      this.#failFirst(this.#first, error);
+    }
+    this.#schedule();
+  }
+
+  #failFirst(group: Group<Item, Outcome>, error: unknown): void {
+    const { taken, items, outcomes } = group;
+    this.#dequeue(group, items.length);
+    for (let at = taken; at < items.length; at += 1) outcomes[at] = { $case: "failed", error };
+    settle(group, items.length - taken);
+  }
+
+  /** Removes the items of the first group up to, but not including, `to`. */
+  #dequeue(group: Group<Item, Outcome>, to: number): void {
+    for (; group.taken < to; group.taken += 1) {
+      this.#waitingItems -= 1;
+      this.#waitingDataBytes -= this.#options.dataBytesOf(group.items[group.taken] as Item);
+    }
+    if (to < group.items.length) return;
+    this.#first = group.next;
+    group.next = undefined;
+    if (this.#first === undefined) this.#last = undefined;
+  }
+}
+
+function settle<Item, Outcome>(group: Group<Item, Outcome>, count: number): void {
+  group.settled += count;
+  if (group.settled === group.items.length) group.resolve(group.outcomes);
+}

@@ -1,0 +1,93 @@
+// The retry loop of every call to the mesh, for clients and for nodes that forward to the leader.
+// It keeps apart a call that had no effect and one whose response was lost.
+import pRetry from "p-retry";
+import {
+  type CallFailure,
+  type CallOutcome,
+  isOfTheMoment,
+  type RepeatEffect,
+} from "../transport/call-outcome.js";
+import { BACKOFF_MAX_MS, BACKOFF_MIN_MS } from "./fixed-bounds.js";
+
+/** What the earlier attempts of a call have found. */
+export interface Attempts {
+  readonly count: number;
+  readonly lostResponses: number;
+  /** The time in which further attempts may begin, in milliseconds. */
+  readonly leftMs: number;
+}
+
+export interface RetriedCall<Response> {
+  readonly repeat: RepeatEffect;
+  /** How long attempts may begin, from now. */
+  readonly retryForMs: () => number;
+  /**
+   * Limits how often a call is resent after a lost response, and restarts `retryForMs` each time.
+   * Default: any number of times, until `retryForMs` has passed.
+   */
+  readonly maxResends?: number | undefined;
+  /** Whether the attempt has already waited for a leader, so that another would be pointless. */
+  readonly isFinal?: (failure: CallFailure) => boolean;
+  readonly signal?: AbortSignal | undefined;
+  readonly attempt: (attempts: Attempts) => Promise<CallOutcome<Response>>;
+}
+
+export type RetryOutcome<Response> =
+  | Extract<CallOutcome<Response>, { readonly kind: "answered" | "refused" }>
+  /** An attempt may have taken effect. */
+  | { readonly kind: "unknown"; readonly error: unknown }
+  /** No attempt changed anything. */
+  | { readonly kind: "gave-up"; readonly last: CallFailure };
+
+/** Makes p-retry try again. */
+const AGAIN = new Error("the call is retried");
+
+/** Rejects only with what `attempt` throws, or with the reason of the signal. */
+export async function retryCall<Response>(
+  call: RetriedCall<Response>,
+): Promise<RetryOutcome<Response>> {
+  const { repeat, retryForMs, maxResends, isFinal, signal } = call;
+  let endsAtMs = performance.now() + retryForMs();
+  let count = 0;
+  let lostResponses = 0;
+
+  const attempt = async (): Promise<RetryOutcome<Response> | undefined> => {
+    const leftMs = endsAtMs - performance.now();
+    const outcome = await call.attempt({ count, lostResponses, leftMs });
+    if (outcome.kind === "answered") return outcome;
+    count += 1;
+    if (outcome.kind === "lost") {
+      lostResponses += 1;
+      if (maxResends !== undefined) endsAtMs = performance.now() + retryForMs();
+    }
+    const mayHaveChanged = lostResponses > 0 && repeat !== "none";
+    const unknown = { kind: "unknown", error: outcome.error } as const;
+    if (outcome.kind === "refused") {
+      return mayHaveChanged && isOfTheMoment(outcome.problem) ? unknown : outcome;
+    }
+    const mayContinue =
+      performance.now() < endsAtMs &&
+      lostResponses <= (maxResends ?? Infinity) &&
+      isFinal?.(outcome) !== true;
+    if (mayContinue) return undefined;
+    return mayHaveChanged ? unknown : { kind: "gave-up", last: outcome };
+  };
+
+  // The first attempt is made directly, so that a call that succeeds pays nothing for p-retry.
+  const first = await attempt();
+  if (first !== undefined) return first;
+  const again = async (): Promise<RetryOutcome<Response>> => {
+    const outcome = await attempt();
+    if (outcome === undefined) throw AGAIN;
+    return outcome;
+  };
+  return pRetry(again, {
+    retries: Infinity,
+    minTimeout: BACKOFF_MIN_MS,
+    maxTimeout: BACKOFF_MAX_MS,
+    factor: 2,
+    randomize: true,
+    shouldRetry: ({ error }) => error === AGAIN,
+    ...(signal === undefined ? {} : { signal }),
+  });
+}

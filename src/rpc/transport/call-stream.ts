@@ -1,0 +1,172 @@
+// Sends calls of one unary operation as messages on a stream. Streams are short-lived, so that they
+// stay within what proxies allow by default: a body of 1 MiB (nginx) and 15 s (Envoy).
+import {
+  type CallOptions,
+  type Client,
+  type ClientDuplexStream,
+  type ClientUnaryCall,
+  Metadata,
+  type MethodDefinition,
+  type ServiceError,
+  status,
+  type StatusObject,
+} from "@grpc/grpc-js";
+import type { Problem } from "../../gen/mesh/v1/task_service.js";
+import { statusOf } from "./status.js";
+
+const MAX_STREAM_BYTES = 1_000_000;
+const MAX_STREAM_AGE_MS = 5_000;
+/** An open stream keeps the process alive, so a script that is done must not wait longer. */
+const IDLE_MS = 500;
+/** The last part of a call's time is for the commit and the response, not for waiting to start. */
+export const RESPONSE_GRACE_MS = 10_000;
+
+/** A unary method of a generated client, bound to it. */
+export type UnaryStub<Request, Response> = (
+  request: Request,
+  metadata: Metadata,
+  options: Partial<CallOptions>,
+  callback: (error: ServiceError | null, response: Response) => void,
+) => Pick<ClientUnaryCall, "cancel">;
+
+export interface CarriedRequest<Request> {
+  readonly id: number;
+  readonly request: Request | undefined;
+  readonly timeoutMs: number;
+}
+
+export interface CarriedResponse<Response> {
+  readonly id: number;
+  readonly outcome:
+    | { readonly $case: "response"; readonly value: Response }
+    | { readonly $case: "problem"; readonly value: Problem }
+    | undefined;
+}
+
+type Carrier<Request, Response> = Pick<
+  MethodDefinition<CarriedRequest<Request>, CarriedResponse<Response>>,
+  "path" | "requestSerialize" | "responseDeserialize"
+>;
+type Settle<Response> = (error: ServiceError | null, response?: Response) => void;
+
+export class CallStream<Request, Response> {
+  readonly #client: Client;
+  readonly #method: Carrier<Request, Response>;
+  #stream: OpenStream<Response> | undefined;
+  #lastId = 0;
+
+  constructor(client: Client, method: Carrier<Request, Response>) {
+    this.#client = client;
+    this.#method = method;
+  }
+
+  /** Works like a generated unary method, but has no metadata of its own and needs a deadline. */
+  readonly call: UnaryStub<Request, Response> = (request, _metadata, { deadline }, callback) => {
+    const leftMs = Number(deadline) - Date.now();
+    const id = (this.#lastId = (this.#lastId % 2 ** 31) + 1);
+    const timeoutMs = Math.max(1, Math.round(leftMs - RESPONSE_GRACE_MS));
+    const message = this.#method.requestSerialize({ id, request, timeoutMs });
+    const stream = this.#streamFor(message.length);
+    const timer = setTimeout(() => {
+      stream.abandon(id, status.DEADLINE_EXCEEDED, "Deadline exceeded");
+    }, leftMs);
+    stream.send(id, message, (error, response) => {
+      clearTimeout(timer);
+      callback(error, response as Response);
+    });
+    return { cancel: () => stream.abandon(id, status.CANCELLED, "Cancelled on client") };
+  };
+
+  /** Closes the stream once its calls have finished. */
+  close(): void {
+    this.#stream?.retire();
+  }
+
+  #streamFor(bytes: number): OpenStream<Response> {
+    if (this.#stream?.accepts(bytes) === true) return this.#stream;
+    this.close();
+    const { path, responseDeserialize } = this.#method;
+    const asIs = (message: Buffer): Buffer => message;
+    const call = this.#client.makeBidiStreamRequest(path, asIs, responseDeserialize);
+    return (this.#stream = new OpenStream(call));
+  }
+}
+
+class OpenStream<Response> {
+  readonly #call: ClientDuplexStream<Buffer, CarriedResponse<Response>>;
+  readonly #pending = new Map<number, Settle<Response>>();
+  readonly #openedAtMs = performance.now();
+  readonly #idle = setTimeout(() => this.retire(), IDLE_MS).unref();
+  #sentBytes = 0;
+  #isRetired = false;
+
+  constructor(call: ClientDuplexStream<Buffer, CarriedResponse<Response>>) {
+    this.#call = call;
+    let wasAccepted = false;
+    call.on("metadata", () => (wasAccepted = true));
+    call.on("data", ({ id, outcome }: CarriedResponse<Response>) => {
+      if (outcome?.$case === "response") this.#settle(id, null, outcome.value);
+      else if (outcome !== undefined) this.#settle(id, errorOf(statusOf(outcome.value)));
+    });
+    call.on("error", (error: ServiceError) => {
+      // A rejection of a stream that was already in use says nothing about the calls on it.
+      this.#failAll(wasAccepted ? lost(error.details) : error);
+    });
+    call.on("end", () => {
+      // An error that ends the stream is emitted in the same turn, and takes precedence.
+      this.#isRetired = true;
+      if (this.#pending.size > 0) setImmediate(() => this.#failAll(lost("the stream ended")));
+    });
+  }
+
+  accepts(bytes: number): boolean {
+    return (
+      !this.#isRetired &&
+      this.#sentBytes + bytes <= MAX_STREAM_BYTES &&
+      performance.now() - this.#openedAtMs < MAX_STREAM_AGE_MS
+    );
+  }
+
+  send(id: number, message: Buffer, settle: Settle<Response>): void {
+    this.#pending.set(id, settle);
+    this.#sentBytes += message.length;
+    this.#idle.refresh();
+    this.#call.write(message);
+  }
+
+  /** Stops waiting for a call. The node may be unresponsive, so the stream is not used again. */
+  abandon(id: number, code: status, details: string): void {
+    if (!this.#pending.has(id)) return;
+    this.retire();
+    this.#settle(id, errorOf({ code, details, metadata: new Metadata() }));
+    if (this.#pending.size === 0) this.#call.cancel();
+  }
+
+  /** The node ends a half-closed stream after its last response. */
+  retire(): void {
+    if (this.#isRetired) return;
+    this.#isRetired = true;
+    clearTimeout(this.#idle);
+    this.#call.end();
+  }
+
+  #settle(id: number, error: ServiceError | null, response?: Response): void {
+    const settle = this.#pending.get(id);
+    this.#pending.delete(id);
+    settle?.(error, response);
+  }
+
+  #failAll(error: ServiceError): void {
+    this.#isRetired = true;
+    clearTimeout(this.#idle);
+    for (const id of this.#pending.keys()) this.#settle(id, error);
+  }
+}
+
+function lost(details: string): ServiceError {
+  return errorOf({ code: status.UNAVAILABLE, details, metadata: new Metadata() });
+}
+
+function errorOf(result: StatusObject): ServiceError {
+  return Object.assign(new Error(`${status[result.code]}: ${result.details}`), result);
+}
