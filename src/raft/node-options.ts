@@ -60,6 +60,11 @@ export interface RaftNodeOptions {
   readonly onSnapshotFailed?: (error: unknown) => void;
   /** Told after each write that appended entries: the disk has the log up to there. */
   readonly onPersisted?: (index: LogIndex) => void;
+  /**
+   * Called on each tick while this server leads only because of slack, without a recent response
+   * from a quorum. Another leader may exist, so anything that relies on check-quorum must pause.
+   */
+  readonly onQuorumOverdue?: () => void;
   /** Told what this server did in elections, and why, in order. */
   readonly onHappenings?: (happenings: readonly Happening[]) => void;
 }
@@ -83,6 +88,7 @@ const DEFAULTS = {
   random: Math.random,
   onSnapshotFailed: () => undefined,
   onPersisted: () => undefined,
+  onQuorumOverdue: () => undefined,
   onHappenings: () => undefined,
 } as const;
 

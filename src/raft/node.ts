@@ -27,6 +27,7 @@ import { Listeners, SoftStates } from "./soft-states.js";
 import { PendingProposals, type Proposal, PendingReads } from "./pending-requests.js";
 import { SnapshotTaker } from "./snapshot-taker.js";
 import { TickClock } from "./tick-clock.js";
+import { TimeoutSlack } from "./timeout-slack.js";
 
 /** One server of a Raft cluster. */
 export class RaftNode {
@@ -39,6 +40,7 @@ export class RaftNode {
   readonly #reads = new PendingReads();
   readonly #softStates: SoftStates;
   readonly #membershipListeners = new Listeners<Membership>();
+  readonly #slack: TimeoutSlack;
   #yieldsLeadership = false;
   #ticker: NodeJS.Timeout | undefined;
 
@@ -46,6 +48,7 @@ export class RaftNode {
     const config = resolveNodeOptions(options);
     const { log, stateMachine, transport, onPersisted, onHappenings } = config;
     this.#config = config;
+    this.#slack = new TimeoutSlack(config.tickMs, config.electionTicks);
     const core = new RaftCore(coreOptionsOf(config));
     this.#core = core;
     const onFatal = (error: unknown) => {
@@ -86,11 +89,14 @@ export class RaftNode {
       const nowMs = performance.now();
       this.#reads.expire(nowMs);
       this.#softStates.expire(nowMs);
+      this.#slack.tick(nowMs);
       this.#driver.input(() => {
         // A leader whose state machine is not there yet could apply nothing.
         const yields = this.#applier.isRestoring || this.#yieldsLeadership;
         this.#core.setLeadershipPriority(yields ? 0 : MAX_LEADERSHIP_PRIORITY);
+        this.#core.setSlack(Math.floor(this.#slack.slackMs / this.#config.tickMs));
         this.#core.tick(clock.passed(nowMs));
+        if (this.#core.isQuorumOverdue()) this.#config.onQuorumOverdue();
         this.#snapshots.tick();
       });
     }, this.#config.tickMs);
@@ -167,7 +173,7 @@ export class RaftNode {
     if (this.#driver.isStopped) throw new NodeStopped();
     const read = this.#reads.add(
       (requestId) => this.#driver.guard(() => this.#core.readIndex(requestId)),
-      performance.now() + this.#config.patienceMs,
+      performance.now() + this.#config.patienceMs + this.#slack.slackMs,
     );
     this.#driver.schedule();
     return read;
@@ -223,6 +229,21 @@ export class RaftNode {
    */
   reportGone(peer: NodeId): void {
     this.#driver.input(() => this.#core.reportGone(peer));
+  }
+
+  /** How late this server's ticks have recently been. The transport sends it to the peers. */
+  get loopDelayMs(): number {
+    return this.#slack.delayMs;
+  }
+
+  /** A peer has sent its `loopDelayMs`. */
+  reportLoopDelay(peer: NodeId, delayMs: number): void {
+    this.#slack.reported(peer, delayMs);
+  }
+
+  /** What is currently added to timeouts because this server or a peer is short of CPU time. */
+  get slackMs(): number {
+    return this.#slack.slackMs;
   }
 
   status(): RaftStatus {

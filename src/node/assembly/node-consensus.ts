@@ -7,7 +7,7 @@ import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.j
 import { MeshMismatch } from "../../platform/discovery/errors.js";
 import { QueueLeader } from "../../queue/leader/leader.js";
 import { QueueMachine } from "../../queue/state/queue-machine.js";
-import { logIndex, nodeId, RaftNode } from "../../raft/index.js";
+import { logIndex, nodeId, RaftNode, type RaftNodeOptions } from "../../raft/index.js";
 import type { Caller } from "../../rpc/transport/caller-identity.js";
 import type { ClientPool } from "../../rpc/transport/client-pool.js";
 import { problemFrom } from "../../rpc/transport/status.js";
@@ -108,12 +108,17 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
     credentials: own?.credentials("messages", nameOf, channel) ?? channel,
     surviving: own && ((peer, messages) => own.surviving(peer, messages)),
     clockFor: (peer) => logTime.exchange.toSend(peer),
+    loopDelayMs: () => raft.loopDelayMs,
   });
-  const raft: RaftNode = createRaft(parts, machine, links, account.raftDid);
+  const raft: RaftNode = createRaft(parts, machine, {
+    transport: links,
+    onHappenings: account.raftDid,
+    onQuorumOverdue: () => sessions.quorumOverdue(),
+  });
   takeRequestedSnapshots(machine, raft);
   incarnations.follow(raft.status().membership);
   raft.onMembership((membership) => incarnations.follow(membership));
-  const sessions = new LeaderSessions({
+  const sessions: LeaderSessions = new LeaderSessions({
     term: () => raft.softState.term,
     lastIndex: () => raft.lastIndex,
     confirmLeadership: () => raft.readIndex(),
@@ -292,15 +297,14 @@ function electionMs({ config }: NodeParts): number {
 function createRaft(
   parts: NodeParts,
   machine: QueueMachine,
-  links: PeerLinks,
-  onHappenings: OwnAccount["raftDid"],
+  wiring: Pick<RaftNodeOptions, "transport" | "onHappenings" | "onQuorumOverdue">,
 ): RaftNode {
   const { config, id, storage, logger, spans } = parts;
   const { raft } = config;
   return new RaftNode({
     id: nodeId(id),
     log: storage,
-    transport: links,
+    ...wiring,
     stateMachine: machine,
     tickMs: raft.tickMs,
     electionTicks: raft.electionTicks,
@@ -309,7 +313,6 @@ function createRaft(
     maxInflightMessages: raft.maxInflightAppends,
     maxUncommittedBytes: raft.maxUncommittedBytes,
     random: Math.random,
-    onHappenings,
     snapshots: {
       everyEntries: raft.snapshotEveryEntries,
       everyBytes: raft.snapshotEveryBytes,

@@ -44,7 +44,7 @@ import {
   type Introduction,
   RaftServiceService,
 } from "../../gen/raft/v1/raft.js";
-import type { RaftNode } from "../../raft/index.js";
+import { nodeId, type RaftNode } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
 import type { LeaderOperations } from "../leader/leader-operations.js";
@@ -158,6 +158,7 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
         meshId: () => options.meshId,
         introduced: options.introduced,
         clock: options.clock,
+        loopDelay: (peer, delayMs) => options.raft.reportLoopDelay(nodeId(peer.nodeId), delayMs),
         receive: (messages, sender) => {
           options.raft.receive(incarnations.counting(sender, receivedExchange(messages)));
         },

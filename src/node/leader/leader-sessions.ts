@@ -110,6 +110,11 @@ export class LeaderSessions implements WorkerSessions {
     void this.#confirm(this.#leader);
   }
 
+  /** Check-quorum has failed, and only slack keeps this node from stepping down. */
+  quorumOverdue(): void {
+    if (this.#unanswered === undefined) this.doubt();
+  }
+
   /**
    * Whether this node stood still so long that another one may lead by now, and no quorum has said
    * otherwise yet.

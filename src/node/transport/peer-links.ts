@@ -45,6 +45,8 @@ export interface PeerLinksOptions {
     ((nodeId: string, messages: readonly Message[]) => readonly Message[]) | undefined;
   /** What the peer is told of this node's clock along with the next messages. Default: nothing. */
   readonly clockFor?: (nodeId: string) => ClockReading | undefined;
+  /** Sent with every request; see `RaftNode.loopDelayMs`. */
+  readonly loopDelayMs?: () => number;
 }
 
 export interface LinkStatus {
@@ -148,6 +150,7 @@ class PeerLink {
     const { meshId, clockFor } = this.#options;
     const clock = clockFor?.(this.#peer);
     const request = encodeExchange(meshId, messages, this.#introduction(), clock);
+    request.loopDelayMs = this.#options.loopDelayMs?.() || undefined;
     const bytes = sizeOf(messages);
     const queue = this.#queue;
     queue.bytes += bytes;

@@ -29,7 +29,8 @@ export function hearFromLeader(state: RaftState, leader: NodeId): void {
  */
 export function standsByLeader(state: RaftState): boolean {
   if (!state.config.checkQuorum && !state.config.preVote) return false;
-  return state.role === "leader" || state.leaderContactElapsed < state.config.electionTicks;
+  const timeoutTicks = state.config.electionTicks + state.slackTicks;
+  return state.role === "leader" || state.leaderContactElapsed < timeoutTicks;
 }
 
 /**

@@ -67,6 +67,7 @@ export class RaftCore {
       electionElapsed: 0,
       electionTimeout: 0,
       hastenedElections: 0,
+      slackTicks: 0,
       leaderContactElapsed: Infinity,
       leadershipPriority: config.leadershipPriority,
       takeover: { failures: 0, declinesForTicks: 0 },
@@ -143,6 +144,16 @@ export class RaftCore {
       `leadership priority ${priority} is out of range`,
     );
     this.#state.leadershipPriority = priority;
+  }
+
+  /** Lengthens the timeouts for silence. Like them, it affects liveness and never safety. */
+  setSlack(ticks: number): void {
+    this.#state.slackTicks = ticks;
+  }
+
+  /** Whether this server would have stepped down by now (§6.2) if it had no slack. */
+  isQuorumOverdue(): boolean {
+    return (this.#state.leadership?.quorumOverdueTicks ?? 0) > 0;
   }
 
   /** True where `ready` is worth a call; it may then still turn out empty. */

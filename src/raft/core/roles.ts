@@ -95,6 +95,7 @@ export function becomeLeader(state: RaftState): void {
     replicationDue: true,
     heartbeatElapsed: 0,
     quorumElapsed: 0,
+    quorumOverdueTicks: 0,
     transfer: undefined,
     uncommitted: { batches: [], bytes: 0 },
     reads: { waiting: [], rounds: [], lastRound: 0, pending: 0 },

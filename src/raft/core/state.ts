@@ -34,6 +34,8 @@ export interface RaftState {
   electionTimeout: number;
   /** Elections that need no whole timeout: the leader is known to be gone, and no other was heard. */
   hastenedElections: number;
+  /** Added to the timeouts for silence while servers are short of CPU time. */
+  slackTicks: number;
   /** Ticks since a leader was heard from; Infinity before the first time (§4.2.3). */
   leaderContactElapsed: number;
   leadershipPriority: number;
@@ -110,6 +112,8 @@ export interface Leadership {
   replicationDue: boolean;
   heartbeatElapsed: number;
   quorumElapsed: number;
+  /** Ticks of slack that check-quorum has used since a quorum last responded. */
+  quorumOverdueTicks: number;
   transfer: LeadershipTransfer | undefined;
   readonly uncommitted: UncommittedProposals;
   readonly reads: ReadRounds;

@@ -22,7 +22,9 @@ function tickFollower(state: RaftState): void {
   state.electionElapsed += 1;
   state.leaderContactElapsed += 1;
   tickForwardedReads(state);
-  if (state.electionElapsed >= state.electionTimeout) maybeCampaign(state);
+  // Slack is for a slow leader, not for one that was never heard or is known to be gone.
+  const slackTicks = Number.isFinite(state.leaderContactElapsed) ? state.slackTicks : 0;
+  if (state.electionElapsed >= state.electionTimeout + slackTicks) maybeCampaign(state);
 }
 
 function tickLeader(state: RaftState, leadership: Leadership, passed: number): void {
@@ -30,15 +32,13 @@ function tickLeader(state: RaftState, leadership: Leadership, passed: number): v
   // At most half a period at once, so that answers that wait to be read are heard before the next look.
   leadership.quorumElapsed += Math.min(passed, state.config.electionTicks / 2);
   if (leadership.quorumElapsed >= state.config.electionTicks) {
-    leadership.quorumElapsed = 0;
-    if (!hasQuorum(state, leadership)) {
+    if (hasQuorum(state, leadership)) {
+      startQuorumPeriod(state, leadership);
+    } else if (leadership.quorumOverdueTicks < state.slackTicks) {
+      leadership.quorumOverdueTicks += 1;
+    } else {
       becomeFollower(state, state.term, undefined);
       return;
-    }
-    maybeHandOver(state);
-    for (const progress of leadership.peers.values()) {
-      progress.recentActive = false;
-      progress.isNewcomer = false;
     }
   }
   tickTransfer(state);
@@ -46,6 +46,16 @@ function tickLeader(state: RaftState, leadership: Leadership, passed: number): v
   tickDeparted(state);
   leadership.heartbeatElapsed += 1;
   if (leadership.heartbeatElapsed >= state.config.heartbeatTicks) broadcastHeartbeat(state);
+}
+
+function startQuorumPeriod(state: RaftState, leadership: Leadership): void {
+  leadership.quorumElapsed = 0;
+  leadership.quorumOverdueTicks = 0;
+  maybeHandOver(state);
+  for (const progress of leadership.peers.values()) {
+    progress.recentActive = false;
+    progress.isNewcomer = false;
+  }
 }
 
 /** Check-quorum (§6.2): only answers count, since a link may work in one direction alone. */

@@ -19,8 +19,8 @@ export function willingness(state: RaftState): number {
   return isDeclining ? 0 : state.leadershipPriority;
 }
 
-function isDiskStanding({ disk, config }: RaftState): boolean {
-  return disk.standingTicks >= STANDING_TIMEOUTS * config.electionTicks;
+function isDiskStanding({ disk, config, slackTicks }: RaftState): boolean {
+  return disk.standingTicks >= STANDING_TIMEOUTS * config.electionTicks + slackTicks;
 }
 
 /** A campaign is over that did not make this server the leader. */

@@ -25,6 +25,8 @@ export interface RaftServiceOptions {
   readonly introduced?: (peer: Introduction) => void;
   /** A peer that has introduced itself says what its clock shows. */
   readonly clock?: (peer: Introduction, reading: ClockReading) => void;
+  /** A peer that has introduced itself reports the delay of its event loop. */
+  readonly loopDelay?: (peer: Introduction, delayMs: number) => void;
   readonly log: EdgeLog;
 }
 
@@ -68,6 +70,7 @@ export function createRaftService(options: RaftServiceOptions): RaftServiceServe
           options.introduced?.(introduction);
         }
         if (clock !== undefined && sender !== undefined) options.clock?.(sender, clock);
+        if (sender !== undefined) options.loopDelay?.(sender, batch.loopDelayMs ?? 0);
         try {
           receive(batch.messages, sender);
         } catch (error) {

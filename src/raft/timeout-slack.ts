@@ -1,0 +1,61 @@
+// Lengthens election timeouts while servers are short of CPU time. A starved server is slow, not
+// dead, and an election would make the cluster slower still. Each server measures how late its own
+// ticks are and tells its peers. A partition delays no ticks, so it is detected as fast as ever.
+import type { NodeId } from "./core/index.js";
+
+/** Timers are this late on any machine. */
+const NOISE_MS = 10;
+const HALF_LIFE_MS = 5_000;
+/** One late tick can raise the estimate only so far: a single pause does not predict another. */
+const MAX_GROWTH = 4;
+const MAX_FIRST_DELAY_MS = 50;
+/** The longest stalls, such as garbage collections, are several times the usual ones. */
+const SLACK_PER_DELAY = 8;
+const MAX_SLACK_TIMEOUTS = 10;
+/** A report does not decay, because a peer that has fallen silent may just be in a longer stall. */
+const REPORT_LIFETIME_MS = 15_000;
+
+export class TimeoutSlack {
+  readonly #tickMs: number;
+  readonly #maxSlackMs: number;
+  readonly #reports = new Map<NodeId, { readonly delayMs: number; readonly atMs: number }>();
+  #peakMs = 0;
+  #tickedAtMs: number | undefined;
+  #slackMs = 0;
+
+  constructor(tickMs: number, electionTicks: number) {
+    this.#tickMs = tickMs;
+    this.#maxSlackMs = MAX_SLACK_TIMEOUTS * electionTicks * tickMs;
+  }
+
+  /** How late this server's ticks have recently been; 0 on an idle machine. */
+  get delayMs(): number {
+    return Math.max(0, Math.round(this.#peakMs - NOISE_MS));
+  }
+
+  /** What to add to timeouts, as of the last tick. */
+  get slackMs(): number {
+    return this.#slackMs;
+  }
+
+  /** @param nowMs of a monotonic clock */
+  tick(nowMs: number): void {
+    const elapsedMs = nowMs - (this.#tickedAtMs ?? nowMs);
+    this.#tickedAtMs = nowMs;
+    const limitMs = MAX_GROWTH * this.#peakMs + MAX_FIRST_DELAY_MS;
+    const lateMs = Math.min(limitMs, elapsedMs - this.#tickMs);
+    this.#peakMs = Math.max(lateMs, this.#peakMs * 2 ** (-elapsedMs / HALF_LIFE_MS));
+    let { delayMs } = this;
+    for (const [peer, report] of this.#reports) {
+      if (nowMs - report.atMs > REPORT_LIFETIME_MS) this.#reports.delete(peer);
+      else delayMs = Math.max(delayMs, report.delayMs);
+    }
+    this.#slackMs = Math.min(this.#maxSlackMs, SLACK_PER_DELAY * delayMs);
+  }
+
+  /** A peer has sent its `delayMs`. */
+  reported(peer: NodeId, delayMs: number): void {
+    if (delayMs === 0) this.#reports.delete(peer);
+    else this.#reports.set(peer, { delayMs, atMs: this.#tickedAtMs ?? 0 });
+  }
+}
