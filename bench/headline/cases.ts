@@ -1,4 +1,6 @@
 // The workloads of the headline benchmarks.
+import type { Setting } from "../systems/queue-system.js";
+import { BATCH, BATCHES_UNDER_WAY } from "../systems/workloads.js";
 import type { Hardware } from "./environments.js";
 
 /** `embedded` is the worker inside each of three nodes, or three BullMQ worker processes. */
@@ -12,11 +14,19 @@ export interface Case {
   readonly bytes: number;
   /** Whether the tasks are submitted before the clock starts. */
   readonly isBacklog: boolean;
+  /** Tasks per call. With 1, the producer calls `submit` or `add`. */
+  readonly batch: number;
+  /** Concurrent calls. */
+  readonly inFlight: number;
+  /** Reports the time from each submission to this event, instead of throughput. */
+  readonly latency?: "acknowledged" | "started";
 }
 
 export interface Suite {
   readonly title: string;
   readonly rival: "BullMQ" | "Celery";
+  /** For the peers. taskmesh syncs its logs, so its Redis always uses `everysec`. */
+  readonly redisSync?: Setting["redisSync"];
   readonly hardware: readonly Hardware[];
   /** By the name that `--cases` accepts. */
   readonly cases: Readonly<Record<string, Case>>;
@@ -25,12 +35,26 @@ export interface Suite {
 function drain(concurrency: number, type: Case["type"], runtime: Runtime = "node"): Case {
   const pool = runtime === "node" ? "" : `Python ${runtime}, `;
   const label = `${pool}concurrency ${concurrency}, ${type === "noop" ? "no-op" : "sleeps 10 ms"}`;
-  return { label, runtime, concurrency, type, bytes: 10, isBacklog: true };
+  return {
+    label,
+    runtime,
+    concurrency,
+    type,
+    bytes: 10,
+    isBacklog: true,
+    batch: BATCH,
+    inFlight: BATCHES_UNDER_WAY,
+  };
 }
 
 function payload(kilobytes: number): Case {
   const label = `${kilobytes} KB payloads`;
-  return { ...drain(100, "noop"), label, bytes: kilobytes * 1_024, isBacklog: false };
+  return { ...drain(100, "noop"), label, bytes: kilobytes * 1_024, isBacklog: false, batch: 100 };
+}
+
+/** The worker has the default concurrency of `createWorker`. */
+function single(label: string, inFlight: number): Case {
+  return { ...drain(10, "noop"), label, isBacklog: false, batch: 1, inFlight };
 }
 
 export const DRAIN: Suite = {
@@ -54,6 +78,24 @@ export const PAYLOADS: Suite = {
     "1kb": payload(1),
     "10kb": payload(10),
   },
+};
+
+export const SINGLE_LATENCY: Suite = {
+  title: "Sequential submissions",
+  rival: "BullMQ",
+  redisSync: "always",
+  hardware: ["local"],
+  cases: {
+    acknowledged: { ...single("sequential submissions", 1), latency: "acknowledged" },
+    started: { ...single("submission to an idle worker", 1), latency: "started" },
+  },
+};
+
+export const SINGLE_THROUGHPUT: Suite = {
+  title: "Concurrent single submissions",
+  rival: "BullMQ",
+  hardware: ["local"],
+  cases: { "64": single("64 single submissions in flight", 64) },
 };
 
 export const PYTHON: Suite = {

@@ -7,10 +7,11 @@ import { benchmark, type OutputOptions } from "../measuring/command.js";
 import { amountText } from "../measuring/figure-text.js";
 import { profile, profilingEnv } from "../measuring/profiles.js";
 import { Results } from "../measuring/results.js";
-import type { Suite } from "./cases.js";
+import { percentile } from "../measuring/statistics.js";
+import type { Case, Suite } from "./cases.js";
 import { type Contender, CONTENDERS, type Host } from "./contenders.js";
 import { HARDWARE, type Hardware, installPython, MissingTool, simulate } from "./environments.js";
-import { Trial } from "./trial.js";
+import { type Sample, Trial } from "./trial.js";
 
 /** A new mesh keeps getting faster for its first tens of thousands of tasks. */
 const COLD_FACTOR = 4;
@@ -29,7 +30,12 @@ interface Options extends OutputOptions {
   readonly python?: string;
 }
 
-export function comparisonOf(name: string, title: string, suites: readonly Suite[]): Command {
+export function comparisonOf(
+  name: string,
+  title: string,
+  suites: readonly Suite[],
+  defaults = { rounds: 3, warmUpMs: 1_500 },
+): Command {
   const systems: readonly SystemName[] = ["taskmesh", ...new Set(suites.map(({ rival }) => rival))];
   const cases = suites.flatMap((suite) => Object.keys(suite.cases));
   const command = benchmark(name, `${title}.`)
@@ -38,7 +44,12 @@ export function comparisonOf(name: string, title: string, suites: readonly Suite
       new Option("--hardware <names...>", "simulated hardware").choices(Object.keys(HARDWARE)),
     )
     .addOption(new Option("--only <names...>", "measure only these systems").choices(systems))
-    .option("--rounds <count>", "measurements per case", integer("--rounds", 1, 100), 3)
+    .option(
+      "--rounds <count>",
+      "measurements per case",
+      integer("--rounds", 1, 100),
+      defaults.rounds,
+    )
     .option(
       "--duration-ms <ms>",
       "target length of a measurement",
@@ -49,7 +60,7 @@ export function comparisonOf(name: string, title: string, suites: readonly Suite
       "--warm-up-ms <ms>",
       `warm-up per case; ${COLD_FACTOR} times as long on new servers`,
       integer("--warm-up-ms", 0, 600_000),
-      1_500,
+      defaults.warmUpMs,
     )
     .option("--cpu", "also report CPU time per task for each process")
     .option("--profile <directory>", "profile taskmesh's Node.js processes in an extra round");
@@ -97,7 +108,9 @@ async function runSuite(
       ...(options.profile !== undefined && profilingEnv(options.profile)),
     },
     python: suite.rival === "Celery" ? (options.python ?? installPython()) : "",
+    redisSync: suite.redisSync ?? "everysec",
   };
+  const sync = host.redisSync === "always" ? ", peers with appendfsync always" : "";
   const systems: Contender[] = [];
   try {
     for (const name of names) systems.push(await CONTENDERS[name](host));
@@ -105,7 +118,12 @@ async function runSuite(
       const trials = systems.map((system) => new Trial(system, work, options.durationMs));
       for (const trial of trials)
         await trial.warmUp(options.warmUpMs * (at === 0 ? COLD_FACTOR : 1));
-      await runRounds(trials, `${work.label}, ${HARDWARE[hardware].label}`, results, options);
+      await runRounds(
+        trials,
+        `${work.label}, ${HARDWARE[hardware].label}${sync}`,
+        results,
+        options,
+      );
       const ours = trials.find(({ system }) => system.name === "taskmesh");
       if (ours !== undefined && options.profile !== undefined) {
         await runProfiled(ours, options.profile, `${name}-${hardware}`);
@@ -123,17 +141,29 @@ async function runRounds(
   options: Options,
 ): Promise<void> {
   for (let round = 0; round < options.rounds; round += 1) {
-    const rates: string[] = [];
+    const summaries: string[] = [];
     for (const trial of round % 2 === 0 ? trials : trials.toReversed()) {
       const { name } = trial.system;
-      const { tasks, elapsedMs, cpu } = await trial.measure();
-      const rate = (1_000 * tasks) / elapsedMs;
-      results.add(name, label, "completed/s", rate);
-      if (options.cpu) results.addCpu(name, label, cpu, tasks);
-      rates.push(`${name} ${amountText(rate)}/s`);
+      const sample = await trial.measure();
+      const figures = figuresOf(trial.work, sample);
+      for (const [figure, value] of figures) results.add(name, label, figure, value);
+      if (options.cpu) results.addCpu(name, label, sample.cpu, sample.tasks);
+      const unit = trial.work.latency === undefined ? "/s" : " ms";
+      summaries.push(`${name} ${amountText(figures[0][1])}${unit}`);
     }
-    print(`${label}, round ${round + 1}: ${rates.join(", ")}`);
+    print(`${label}, round ${round + 1}: ${summaries.join(", ")}`);
   }
+}
+
+type Figure = readonly [name: string, value: number];
+
+/** The main figure comes first. */
+function figuresOf({ latency }: Case, sample: Sample): readonly [Figure, ...Figure[]] {
+  if (latency === undefined) return [["completed/s", (1_000 * sample.tasks) / sample.elapsedMs]];
+  return [
+    [`${latency}, p50 ms`, percentile(sample.latenciesMs, 0.5)],
+    [`${latency}, p99 ms`, percentile(sample.latenciesMs, 0.99)],
+  ];
 }
 
 async function runProfiled(trial: Trial, folder: string, prefix: string): Promise<void> {

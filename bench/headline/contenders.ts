@@ -1,35 +1,34 @@
 // Each system with its servers, a producer process and a replaceable worker process.
-import { type ChildProcessByStdio, spawn } from "node:child_process";
-import { createInterface } from "node:readline";
-import type { Readable, Writable } from "node:stream";
-import { fileURLToPath } from "node:url";
 import { Redis } from "ioredis";
-import { descendantsOf } from "../../test/support/process-tree.js";
 import { waitFor } from "../../test/support/wait-for.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { forget, remember } from "../measuring/interrupted.js";
+import { Program } from "../measuring/program.js";
 import { BullMq } from "../systems/bullmq.js";
-import { QUEUE } from "../systems/queue-system.js";
+import { QUEUE, type Setting } from "../systems/queue-system.js";
 import { startRedis } from "../systems/redis.js";
 import { Taskmesh } from "../systems/taskmesh.js";
-import { BATCH, BATCHES_UNDER_WAY, submitInBatches } from "../systems/workloads.js";
+import { submitInBatches } from "../systems/workloads.js";
 import type { Case } from "./cases.js";
 
-const HERE = fileURLToPath(new URL(".", import.meta.url));
+const folder = new URL(".", import.meta.url);
 const SETTING = { redisSync: "everysec", concurrency: 50, workers: 3 } as const;
 
 /** A request to a producer process. */
-export interface Load {
+export interface Load extends Pick<Case, "bytes" | "batch" | "inFlight" | "latency"> {
   readonly type: string;
   readonly tasks: number;
-  readonly bytes: number;
-  readonly batch: number;
-  readonly inFlight: number;
+}
+
+/** The latencies that a producer or worker process has recorded since its last response. */
+interface Recorded {
+  readonly latenciesMs?: readonly number[];
 }
 
 export interface Host {
   readonly env: NodeJS.ProcessEnv;
   readonly python: string;
+  readonly redisSync: Setting["redisSync"];
 }
 
 export interface Contender {
@@ -37,6 +36,8 @@ export interface Contender {
   /** Starts the worker for a case, unless it is already running. */
   prepare(work: Case): Promise<void>;
   submit(work: Case, tasks: number): Promise<void>;
+  /** Returns and clears the latencies of the tasks that were submitted for this case. */
+  latenciesMs(work: Case): Promise<readonly number[]>;
   pause(): Promise<void>;
   resume(): Promise<void>;
   /** Tasks without a result in Redis; Infinity until Redis has every submission. */
@@ -45,69 +46,25 @@ export interface Contender {
   stop(): Promise<void>;
 }
 
-/** Runs one command at a time, in its own process group so that pool processes stop with it. */
-class Program {
-  #command = "";
-  #child: ChildProcessByStdio<Writable, Readable, null> | undefined;
-  #lines: AsyncIterator<string> | undefined;
-  #exited: Promise<unknown> | undefined;
+async function produce(producer: Program, work: Case, tasks: number, prefix = ""): Promise<void> {
+  await producer.ask({ ...work, type: prefix + work.type, tasks } satisfies Load);
+}
 
-  constructor(
-    readonly name: string,
-    readonly env: NodeJS.ProcessEnv,
-  ) {}
-
-  async run(program: string, ...args: readonly string[]): Promise<void> {
-    const command = [program, ...args].join(" ");
-    if (command === this.#command) return;
-    await this.stop();
-    const child = spawn(program, args, {
-      cwd: HERE,
-      env: { ...process.env, ...this.env },
-      stdio: ["pipe", "pipe", "inherit"],
-      detached: true,
-    });
-    this.#command = command;
-    this.#child = child;
-    this.#lines = createInterface(child.stdout)[Symbol.asyncIterator]();
-    this.#exited = new Promise((resolve) => child.once("exit", resolve));
-    remember(this);
-  }
-
-  async produce({ type, bytes, isBacklog }: Case, tasks: number, prefix = ""): Promise<void> {
-    const batch = isBacklog ? BATCH : 100;
-    const load: Load = { type: prefix + type, tasks, bytes, batch, inFlight: BATCHES_UNDER_WAY };
-    this.#child?.stdin.write(`${JSON.stringify(load)}\n`);
-    if ((await this.#lines?.next())?.done !== false) throw new Error(`${this.#command} exited`);
-  }
-
-  get pid(): number | undefined {
-    return this.#child?.pid;
-  }
-
-  parts(): readonly Part[] {
-    const { pid } = this;
-    if (pid === undefined) return [];
-    return [{ name: this.name, processes: [[pid, ...descendantsOf(pid).map((one) => one.pid)]] }];
-  }
-
-  async stop(): Promise<void> {
-    const child = this.#child;
-    this.#child = undefined;
-    this.#command = "";
-    if (child?.pid !== undefined && child.exitCode === null && child.signalCode === null) {
-      process.kill(-child.pid, "SIGKILL");
-    }
-    await this.#exited;
-    forget(this);
-  }
+async function latenciesOf(
+  work: Case,
+  producer: Program,
+  worker: Program,
+): Promise<readonly number[]> {
+  if (work.latency === undefined) return [];
+  const recorder = work.latency === "started" ? worker : producer;
+  return (await recorder.ask<Recorded>()).latenciesMs ?? [];
 }
 
 async function startTaskmesh({ env, python }: Host): Promise<Contender> {
   const system = await Taskmesh.start({ ...SETTING, env });
   const nodes = (await system.mesh.http.workers()).map(({ address }) => address).join();
-  const worker = new Program("worker", { ...env, TASKMESH_NODES: nodes });
-  const producer = new Program("producer", env);
+  const worker = new Program("worker", { folder, env: { ...env, TASKMESH_NODES: nodes } });
+  const producer = new Program("producer", { folder, env });
   const program = [process.execPath, "program.mjs", "taskmesh", nodes, QUEUE] as const;
   await producer.run(...program);
   return {
@@ -136,10 +93,11 @@ async function startTaskmesh({ env, python }: Host): Promise<Contender> {
     },
     async submit(work, tasks) {
       if (work.runtime === "embedded") return submitInBatches(system, tasks);
-      await producer.produce(work, tasks, work.runtime === "asyncio" ? "async_" : "");
+      await produce(producer, work, tasks, work.runtime === "asyncio" ? "async_" : "");
       // The index of this task tells `unfinished` when Redis has all of the producer's tasks.
       await system.submit(1);
     },
+    latenciesMs: (work) => latenciesOf(work, producer, worker),
     pause: () => system.pause(),
     resume: () => system.resume(),
     unfinished: () => system.unfinished(),
@@ -151,10 +109,10 @@ async function startTaskmesh({ env, python }: Host): Promise<Contender> {
   };
 }
 
-async function startBullMq({ env }: Host): Promise<Contender> {
-  const system = await BullMq.start({ ...SETTING, workers: 0, env });
-  const worker = new Program("worker", env);
-  const producer = new Program("producer", env);
+async function startBullMq({ env, redisSync }: Host): Promise<Contender> {
+  const system = await BullMq.start({ ...SETTING, workers: 0, env, redisSync });
+  const worker = new Program("worker", { folder, env });
+  const producer = new Program("producer", { folder, env });
   const program = [process.execPath, "program.mjs", "BullMQ", system.redisUrl, QUEUE] as const;
   await producer.run(...program);
   return {
@@ -164,7 +122,8 @@ async function startBullMq({ env }: Host): Promise<Contender> {
       await (runtime === "embedded" ? worker.stop() : worker.run(...program, String(concurrency)));
     },
     submit: (work, tasks) =>
-      work.runtime === "embedded" ? submitInBatches(system, tasks) : producer.produce(work, tasks),
+      work.runtime === "embedded" ? submitInBatches(system, tasks) : produce(producer, work, tasks),
+    latenciesMs: (work) => latenciesOf(work, producer, worker),
     pause: () => system.pause(),
     resume: () => system.resume(),
     unfinished: () => system.unfinished(),
@@ -181,8 +140,12 @@ async function startCelery({ env, python }: Host): Promise<Contender> {
   const server = await startRedis({ ...SETTING, env });
   const [brokerUrl, resultsUrl] = [`${server.url}/0`, `${server.url}/1`];
   const [broker, results] = [new Redis(brokerUrl), new Redis(resultsUrl)];
-  const producer = new Program("producer", { ...env, CELERY_BROKER_URL: brokerUrl });
-  const worker = new Program("worker", { ...producer.env, CELERY_RESULT_BACKEND: resultsUrl });
+  const brokerEnv = { ...env, CELERY_BROKER_URL: brokerUrl };
+  const producer = new Program("producer", { folder, env: brokerEnv });
+  const worker = new Program("worker", {
+    folder,
+    env: { ...brokerEnv, CELERY_RESULT_BACKEND: resultsUrl },
+  });
   await producer.run(python, "celery_tasks.py", "backlog");
   let submitted = 0;
   const celery: Contender = {
@@ -193,8 +156,9 @@ async function startCelery({ env, python }: Host): Promise<Contender> {
     },
     submit(work, tasks) {
       submitted += tasks;
-      return producer.produce(work, tasks);
+      return produce(producer, work, tasks);
     },
+    latenciesMs: () => Promise.resolve([]),
     pause: () => Promise.resolve(),
     async resume() {
       await broker.rename("backlog", QUEUE);

@@ -17,6 +17,8 @@ export interface Sample {
   readonly tasks: number;
   readonly elapsedMs: number;
   readonly cpu: CpuTime | undefined;
+  /** Empty unless the case measures latency. */
+  readonly latenciesMs: readonly number[];
 }
 
 /** Wraps the timed part of a run. */
@@ -72,7 +74,7 @@ export class Trial {
       const used = await cpuTimeOf(parts, () => sleep(SETTLE.windowMs));
       if ((used?.allMs ?? 0) <= SETTLE.maxCpuMs) break;
     }
-    return { tasks, elapsedMs, cpu };
+    return { tasks, elapsedMs, cpu, latenciesMs: await system.latenciesMs(work) };
   }
 
   /** Polls rarely at first and often near the predicted end, because polling costs CPU time. */
