@@ -71,10 +71,7 @@ export function comparisonOf(
     );
   }
   return command.action(async (options: Options) => {
-    const results = new Results(
-      title,
-      systems.filter((one) => options.only?.includes(one) ?? true),
-    );
+    const results = new Results(title, systems);
     for (const suite of suites) {
       for (const hardware of options.hardware ?? suite.hardware) {
         try {
@@ -100,7 +97,9 @@ async function runSuite(
   const cases = Object.entries(suite.cases).filter(
     ([name]) => options.cases?.includes(name) ?? true,
   );
-  const names = (["taskmesh", suite.rival] as const).filter((one) => results.systems.includes(one));
+  const names = (["taskmesh", suite.rival] as const).filter(
+    (one) => options.only?.includes(one) ?? true,
+  );
   if (cases.length === 0 || names.length === 0) return;
   const host: Host = {
     env: {

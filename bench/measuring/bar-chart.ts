@@ -1,9 +1,8 @@
 // Results as a picture: bars of the systems below each other, each figure on a scale of its own.
 import { amountText } from "./figure-text.js";
 import { type Row, spreadOf } from "./statistics.js";
+import { legend, LEGEND_BOTTOM, MARGIN, svgDocument, text, WIDTH } from "./svg.js";
 
-const WIDTH = 760;
-const MARGIN = 24;
 const LABEL_WIDTH = 210;
 const VALUE_WIDTH = 76;
 const BAR_WIDTH = WIDTH - 2 * MARGIN - LABEL_WIDTH - VALUE_WIDTH;
@@ -15,26 +14,13 @@ const HEAD_HEIGHT = 34;
 const NOTE =
   "Higher is better for rates, lower for times and CPU. Bars show medians; lines show ranges.";
 
-const STYLE = `
-  text { font: 12px system-ui, sans-serif; fill: #24292f }
-  .title { font-size: 17px; font-weight: 600 }
-  .work { font-size: 13px; font-weight: 600 }
-  .quiet { fill: #57606a }
-  .s0 { fill: #0f7b6c } .s1 { fill: #a8b1bb } .s2 { fill: #c98a1b } .s3 { fill: #6e5bb8 }
-  .range { stroke: #24292f; stroke-width: 1.2; opacity: 0.65 }
-  .paper { fill: #ffffff }
-  @media (prefers-color-scheme: dark) {
-    text { fill: #e6edf3 } .quiet { fill: #9aa4af } .paper { fill: #0d1117 }
-    .s0 { fill: #2fb5a0 } .s1 { fill: #6b7480 } .range { stroke: #e6edf3 }
-  }`;
-
 /**
  * An SVG of its own, light or dark as its reader has it. Bars end at the median; a line goes from the least
  * to the most of all rounds.
  */
 export function barChart(title: string, systems: readonly string[], rows: readonly Row[]): string {
-  const shapes: string[] = [text(MARGIN, MARGIN + 10, title, "title"), ...legend(systems)];
-  let y = MARGIN + 20;
+  const shapes: string[] = legend(systems);
+  let y = LEGEND_BOTTOM;
   let work = "";
   for (const row of rows) {
     if (row.work !== work) {
@@ -47,24 +33,7 @@ export function barChart(title: string, systems: readonly string[], rows: readon
     y += bars.height + FIGURE_GAP;
   }
   shapes.push(text(MARGIN, y + MARGIN, NOTE, "quiet"));
-  const height = y + 2 * MARGIN;
-  return [
-    `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${height}" role="img">`,
-    `<title>${escaped(title)}</title>`,
-    `<style>${STYLE}</style>`,
-    `<rect class="paper" width="${WIDTH}" height="${height}" rx="8"/>`,
-    ...shapes,
-    "</svg>\n",
-  ].join("\n");
-}
-
-function legend(systems: readonly string[]): string[] {
-  const step = 90;
-  const left = WIDTH - MARGIN - step * systems.length;
-  return systems.flatMap((system, at) => [
-    `<rect class="s${at}" x="${left + step * at}" y="${MARGIN}" width="11" height="11" rx="2"/>`,
-    text(left + step * at + 16, MARGIN + 10, system, "quiet"),
-  ]);
+  return svgDocument(title, y + 2 * MARGIN, shapes);
 }
 
 function barsOf(
@@ -93,12 +62,4 @@ function barsOf(
     ];
   });
   return { shapes, height: measured.length * (BAR_HEIGHT + BAR_GAP) };
-}
-
-function text(x: number, y: number, content: string, style = ""): string {
-  return `<text x="${x}" y="${y}" class="${style}">${escaped(content)}</text>`;
-}
-
-function escaped(content: string): string {
-  return content.replaceAll("&", "&amp;").replaceAll("<", "&lt;");
 }

@@ -9,7 +9,7 @@ export function spreadText({ median, min, max }: Spread, text: (value: number) =
 
 /** Three digits are all that a measurement is good for. */
 export function amountText(value: number): string {
-  if (value >= 100) return Math.round(value).toLocaleString("en");
+  if (value >= 100 || Number.isInteger(value)) return Math.round(value).toLocaleString("en");
   return value >= 10 ? value.toFixed(1) : value.toFixed(2);
 }
 

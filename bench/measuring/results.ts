@@ -15,11 +15,20 @@ const CPU_ALL = `${CPU}, total`;
 export class Results {
   readonly #rows: (Row & { readonly samples: Map<string, number[]> })[] = [];
 
-  /** @param systems what is measured; the table tells the ratio of the first to each other one */
+  readonly #systems: readonly string[];
+
+  /** @param systems the table has the ratio of the first system to each of the others */
   constructor(
     readonly title: string,
-    readonly systems: readonly string[],
-  ) {}
+    systems: readonly string[],
+  ) {
+    this.#systems = systems;
+  }
+
+  /** The systems that have results. */
+  get systems(): readonly string[] {
+    return this.#systems.filter((name) => this.#rows.some(({ samples }) => samples.has(name)));
+  }
 
   get rows(): readonly Row[] {
     return this.#rows;
