@@ -1,6 +1,7 @@
 // Batched, concurrent and sequential submissions, compared with BullMQ and Asynq.
 // npm run bench -- queues
 import { run } from "./measuring/command.js";
+import { withApplications } from "./systems/applications.js";
 import {
   chosen,
   comparison,
@@ -8,6 +9,7 @@ import {
   ofTasks,
   type WorkOptions,
 } from "./systems/options.js";
+import type { LoadedSystem } from "./systems/queue-system.js";
 import { compare } from "./systems/workloads.js";
 
 const command = ofTasks(
@@ -16,5 +18,7 @@ const command = ofTasks(
 await run(command);
 
 async function measure(options: ComparisonOptions & WorkOptions): Promise<void> {
-  await compare("Queue comparison", await chosen(options), options);
+  const systems = new Map<string, () => Promise<LoadedSystem>>(await chosen(options));
+  if (systems.has("taskmesh")) systems.set("taskmesh", () => withApplications(options));
+  await compare("Queue comparison", systems, options);
 }

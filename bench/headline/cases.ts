@@ -3,8 +3,7 @@ import type { Setting } from "../systems/queue-system.js";
 import { BATCH, BATCHES_UNDER_WAY } from "../systems/workloads.js";
 import type { Hardware } from "./environments.js";
 
-/** `embedded` is the worker inside each of three nodes, or three BullMQ worker processes. */
-export type Runtime = "node" | "embedded" | "thread" | "asyncio" | "process";
+export type Runtime = "node" | "thread" | "asyncio" | "process";
 
 export interface Case {
   readonly label: string;
@@ -74,7 +73,7 @@ export const PAYLOADS: Suite = {
   rival: "BullMQ",
   hardware: ["local"],
   cases: {
-    batch: { ...drain(50, "noop", "embedded"), label: "small tasks, 3 workers", isBacklog: false },
+    batch: { ...drain(100, "noop"), label: "small tasks", isBacklog: false },
     "1kb": payload(1),
     "10kb": payload(10),
   },

@@ -8,7 +8,6 @@ import { BullMq } from "../systems/bullmq.js";
 import { QUEUE, type Setting } from "../systems/queue-system.js";
 import { startRedis } from "../systems/redis.js";
 import { Taskmesh } from "../systems/taskmesh.js";
-import { submitInBatches } from "../systems/workloads.js";
 import type { Case } from "./cases.js";
 
 const folder = new URL(".", import.meta.url);
@@ -70,7 +69,6 @@ async function startTaskmesh({ env, python }: Host): Promise<Contender> {
   return {
     name: system.name,
     async prepare({ runtime, concurrency }) {
-      if (runtime === "embedded") return worker.stop();
       const pool = runtime === "process" ? "process" : "thread";
       const options = [
         "-A",
@@ -92,7 +90,6 @@ async function startTaskmesh({ env, python }: Host): Promise<Contender> {
       });
     },
     async submit(work, tasks) {
-      if (work.runtime === "embedded") return submitInBatches(system, tasks);
       await produce(producer, work, tasks, work.runtime === "asyncio" ? "async_" : "");
       // The index of this task tells `unfinished` when Redis has all of the producer's tasks.
       await system.submit(1);
@@ -117,12 +114,8 @@ async function startBullMq({ env, redisSync }: Host): Promise<Contender> {
   await producer.run(...program);
   return {
     name: system.name,
-    async prepare({ runtime, concurrency }) {
-      await system.setWorkers(runtime === "embedded" ? SETTING.workers : 0);
-      await (runtime === "embedded" ? worker.stop() : worker.run(...program, String(concurrency)));
-    },
-    submit: (work, tasks) =>
-      work.runtime === "embedded" ? submitInBatches(system, tasks) : produce(producer, work, tasks),
+    prepare: ({ concurrency }) => worker.run(...program, String(concurrency)),
+    submit: (work, tasks) => produce(producer, work, tasks),
     latenciesMs: (work) => latenciesOf(work, producer, worker),
     pause: () => system.pause(),
     resume: () => system.resume(),

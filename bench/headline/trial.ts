@@ -1,7 +1,6 @@
 // Times one case on one system, with as many tasks as fill the requested duration.
 import { setTimeout as sleep } from "node:timers/promises";
 import { type CpuTime, cpuTimeOf } from "../measuring/cpu-time.js";
-import { BATCH } from "../systems/workloads.js";
 import type { Case } from "./cases.js";
 import type { Contender } from "./contenders.js";
 
@@ -51,8 +50,7 @@ export class Trial {
 
   async #run(atLeast: number, observe: Observer = (timed) => timed()): Promise<Sample> {
     const { system, work } = this;
-    const unit = work.runtime === "embedded" ? BATCH : work.concurrency;
-    const tasks = Math.ceil(atLeast / unit) * unit;
+    const tasks = Math.ceil(atLeast / work.concurrency) * work.concurrency;
     if (work.isBacklog) {
       await system.pause();
       await system.submit(work, tasks);

@@ -4,7 +4,8 @@ import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
 import type { Part } from "../measuring/cpu-time.js";
-import type { Taskmesh } from "./taskmesh.js";
+import { type LoadedSystem, NOTHING, type Setting, type Task } from "./queue-system.js";
+import { Taskmesh } from "./taskmesh.js";
 
 const PROGRAM = fileURLToPath(new URL("./application.mjs", import.meta.url));
 /** Of many, so many start at a time. */
@@ -54,4 +55,29 @@ export class Applications {
         }),
     );
   }
+}
+
+/** Starts three nodes whose tasks all run in worker processes, like those of the other systems. */
+export async function withApplications(setting: Setting): Promise<LoadedSystem> {
+  const system = await Taskmesh.start({ ...setting, workers: 3 });
+  const applications = await Applications.start(system, setting.workers, setting.concurrency).catch(
+    async (error: unknown) => {
+      await system.stop();
+      throw error;
+    },
+  );
+  const external = (task: Task = NOTHING): Task => ({ ...task, requires: ["application"] });
+  return {
+    name: system.name,
+    submit: (tasks, task) => system.submit(tasks, external(task)),
+    run: (task) => system.run(external(task)),
+    idle: () => system.idle(),
+    pause: () => system.pause(),
+    resume: () => system.resume(),
+    parts: async () => [{ ...applications.part, name: "each worker" }, ...(await system.parts())],
+    async stop() {
+      await applications.stop();
+      await system.stop();
+    },
+  };
 }

@@ -84,13 +84,6 @@ export class BullMq implements QueueSystem {
     return this.#redis.url;
   }
 
-  /** Replaces the worker processes with `count` new ones. */
-  async setWorkers(count: number): Promise<void> {
-    await Promise.all(this.#workers.splice(0).map(killed));
-    this.#workers.push(...Array.from({ length: count }, () => this.#worker()));
-    await Promise.all(this.#workers.map(ready));
-  }
-
   running(): Promise<number> {
     return this.#queue.getActiveCount();
   }
