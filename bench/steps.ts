@@ -13,7 +13,8 @@ import { forget, remember } from "./measuring/interrupted.js";
 import { wholeNumbers } from "./measuring/number-list.js";
 import { requireProc, residentMemory } from "./measuring/process-memory.js";
 import { Results } from "./measuring/results.js";
-import { DBOS, installDbos, withPostgres } from "./steps/dbos.js";
+import { DBOS, installDbos } from "./steps/dbos.js";
+import { withPostgres } from "./systems/postgres.js";
 import { Taskmesh } from "./systems/taskmesh.js";
 
 interface Options extends OutputOptions {
@@ -32,7 +33,7 @@ const APPLICATION = fileURLToPath(new URL("steps/application.mjs", import.meta.u
 const CASES = { throughput, children, sleepers };
 type Case = keyof typeof CASES;
 
-const command = benchmark("steps", "Durable steps. DBOS needs initdb and postgres on PATH.")
+const command = benchmark("steps", "Durable steps. DBOS needs PostgreSQL.")
   .addArgument(
     new Argument("[cases...]", "what to measure; all by default").choices(Object.keys(CASES)),
   )

@@ -5,6 +5,10 @@ import type { Hardware } from "./environments.js";
 
 export type Runtime = "node" | "thread" | "asyncio" | "process";
 
+const BULLMQ = ["BullMQ", "BullMQ-replicated", "BullMQ-PostgreSQL"] as const;
+
+type Peer = (typeof BULLMQ)[number] | "Celery";
+
 export interface Case {
   readonly label: string;
   readonly runtime: Runtime;
@@ -23,7 +27,7 @@ export interface Case {
 
 export interface Suite {
   readonly title: string;
-  readonly rival: "BullMQ" | "Celery";
+  readonly peers: readonly Peer[];
   /** For the peers. taskmesh syncs its logs, so its Redis always uses `everysec`. */
   readonly redisSync?: Setting["redisSync"];
   readonly hardware: readonly Hardware[];
@@ -58,7 +62,7 @@ function single(label: string, inFlight: number): Case {
 
 export const DRAIN: Suite = {
   title: "One worker drains a backlog",
-  rival: "BullMQ",
+  peers: BULLMQ,
   hardware: ["local", "slow-disk", "links"],
   cases: {
     "1": drain(1, "noop"),
@@ -70,7 +74,7 @@ export const DRAIN: Suite = {
 
 export const PAYLOADS: Suite = {
   title: "Tasks are submitted in batches while workers run them",
-  rival: "BullMQ",
+  peers: BULLMQ,
   hardware: ["local"],
   cases: {
     batch: { ...drain(100, "noop"), label: "small tasks", isBacklog: false },
@@ -81,7 +85,7 @@ export const PAYLOADS: Suite = {
 
 export const SINGLE_LATENCY: Suite = {
   title: "Sequential submissions",
-  rival: "BullMQ",
+  peers: BULLMQ,
   redisSync: "always",
   hardware: ["local"],
   cases: {
@@ -92,14 +96,14 @@ export const SINGLE_LATENCY: Suite = {
 
 export const SINGLE_THROUGHPUT: Suite = {
   title: "Concurrent single submissions",
-  rival: "BullMQ",
+  peers: BULLMQ,
   hardware: ["local"],
   cases: { "64": single("64 single submissions in flight", 64) },
 };
 
 export const PYTHON: Suite = {
   title: "One Python worker drains a backlog",
-  rival: "Celery",
+  peers: ["Celery"],
   hardware: ["local"],
   cases: {
     thread: drain(10, "noop", "thread"),

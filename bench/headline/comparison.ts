@@ -22,6 +22,7 @@ interface Options extends OutputOptions {
   readonly cases?: readonly string[];
   readonly hardware?: readonly Hardware[];
   readonly only?: readonly SystemName[];
+  readonly redisSync?: Host["redisSync"];
   readonly rounds: number;
   readonly durationMs: number;
   readonly warmUpMs: number;
@@ -36,7 +37,10 @@ export function comparisonOf(
   suites: readonly Suite[],
   defaults = { rounds: 3, warmUpMs: 1_500 },
 ): Command {
-  const systems: readonly SystemName[] = ["taskmesh", ...new Set(suites.map(({ rival }) => rival))];
+  const systems: readonly SystemName[] = [
+    "taskmesh",
+    ...new Set(suites.flatMap(({ peers }) => peers)),
+  ];
   const cases = suites.flatMap((suite) => Object.keys(suite.cases));
   const command = benchmark(name, `${title}.`)
     .addOption(new Option("--cases <names...>", "run only these cases").choices(cases))
@@ -61,6 +65,12 @@ export function comparisonOf(
       `warm-up per case; ${COLD_FACTOR} times as long on new servers`,
       integer("--warm-up-ms", 0, 600_000),
       defaults.warmUpMs,
+    )
+    .addOption(
+      new Option("--redis-sync <when>", "when the Redis servers of the peers sync").choices([
+        "everysec",
+        "always",
+      ]),
     )
     .option("--cpu", "also report CPU time per task for each process")
     .option("--profile <directory>", "profile taskmesh's Node.js processes in an extra round");
@@ -97,7 +107,7 @@ async function runSuite(
   const cases = Object.entries(suite.cases).filter(
     ([name]) => options.cases?.includes(name) ?? true,
   );
-  const names = (["taskmesh", suite.rival] as const).filter(
+  const names = (["taskmesh", ...suite.peers] as const).filter(
     (one) => options.only?.includes(one) ?? true,
   );
   if (cases.length === 0 || names.length === 0) return;
@@ -106,13 +116,20 @@ async function runSuite(
       ...simulate(hardware),
       ...(options.profile !== undefined && profilingEnv(options.profile)),
     },
-    python: suite.rival === "Celery" ? (options.python ?? installPython()) : "",
-    redisSync: suite.redisSync ?? "everysec",
+    python: suite.peers.includes("Celery") ? (options.python ?? installPython()) : "",
+    redisSync: options.redisSync ?? suite.redisSync ?? "everysec",
   };
   const sync = host.redisSync === "always" ? ", peers with appendfsync always" : "";
   const systems: Contender[] = [];
   try {
-    for (const name of names) systems.push(await CONTENDERS[name](host));
+    for (const name of names) {
+      try {
+        systems.push(await CONTENDERS[name](host));
+      } catch (error) {
+        if (!(error instanceof MissingTool)) throw error;
+        printError(`Skipped ${name}, which ${error.message}`);
+      }
+    }
     for (const [at, [name, work]] of cases.entries()) {
       const trials = systems.map((system) => new Trial(system, work, options.durationMs));
       for (const trial of trials)

@@ -4,11 +4,11 @@ import { waitFor } from "../../test/support/wait-for.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { forget, remember } from "../measuring/interrupted.js";
 import { Program } from "../measuring/program.js";
-import { BullMq } from "../systems/bullmq.js";
 import { QUEUE, type Setting } from "../systems/queue-system.js";
 import { startRedis } from "../systems/redis.js";
 import { Taskmesh } from "../systems/taskmesh.js";
 import type { Case } from "./cases.js";
+import { postgresStore, redisStore, type Store } from "./stores.js";
 
 const folder = new URL(".", import.meta.url);
 const SETTING = { redisSync: "everysec", concurrency: 50, workers: 3 } as const;
@@ -39,7 +39,7 @@ export interface Contender {
   latenciesMs(work: Case): Promise<readonly number[]>;
   pause(): Promise<void>;
   resume(): Promise<void>;
-  /** Tasks without a result in Redis; Infinity until Redis has every submission. */
+  /** Tasks without a stored result; Infinity until the store has every submission. */
   unfinished(): Promise<number>;
   parts(): Promise<readonly Part[]>;
   stop(): Promise<void>;
@@ -106,31 +106,40 @@ async function startTaskmesh({ env, python }: Host): Promise<Contender> {
   };
 }
 
-async function startBullMq({ env, redisSync }: Host): Promise<Contender> {
-  const system = await BullMq.start({ ...SETTING, workers: 0, env, redisSync });
+async function startBullMq(name: string, store: Store, { env }: Host): Promise<Contender> {
+  const { queue } = store;
   const worker = new Program("worker", { folder, env });
   const producer = new Program("producer", { folder, env });
-  const program = [process.execPath, "program.mjs", "BullMQ", system.redisUrl, QUEUE] as const;
-  await producer.run(...program);
-  return {
-    name: system.name,
+  const program = [process.execPath, "program.mjs", store.kind, store.url, QUEUE] as const;
+  const bullMq: Contender = {
+    name,
     prepare: ({ concurrency }) => worker.run(...program, String(concurrency)),
     submit: (work, tasks) => produce(producer, work, tasks),
     latenciesMs: (work) => latenciesOf(work, producer, worker),
-    pause: () => system.pause(),
-    resume: () => system.resume(),
-    unfinished: () => system.unfinished(),
-    parts: async () => [...worker.parts(), ...producer.parts(), ...(await system.parts())],
+    pause: () => queue.pause(),
+    resume: () => queue.resume(),
+    unfinished: () => queue.getJobCountByTypes("waiting", "active"),
+    parts: () =>
+      Promise.resolve([
+        ...worker.parts(),
+        ...producer.parts(),
+        ...store.parts(),
+        { name: "client", processes: [[process.pid]] },
+      ]),
     async stop() {
-      await Promise.all([worker.stop(), producer.stop()]);
-      await system.stop();
+      await Promise.all([worker.stop(), producer.stop(), queue.close()]);
+      await store.stop();
+      forget(bullMq);
     },
   };
+  remember(bullMq);
+  await producer.run(...program);
+  return bullMq;
 }
 
 /** Celery cannot pause a queue, so the backlog is built in another list and then renamed. */
-async function startCelery({ env, python }: Host): Promise<Contender> {
-  const server = await startRedis({ ...SETTING, env });
+async function startCelery({ env, python, redisSync }: Host): Promise<Contender> {
+  const server = await startRedis({ redisSync, env });
   const [brokerUrl, resultsUrl] = [`${server.url}/0`, `${server.url}/1`];
   const [broker, results] = [new Redis(brokerUrl), new Redis(resultsUrl)];
   const brokerEnv = { ...env, CELERY_BROKER_URL: brokerUrl };
@@ -170,4 +179,12 @@ async function startCelery({ env, python }: Host): Promise<Contender> {
   return celery;
 }
 
-export const CONTENDERS = { taskmesh: startTaskmesh, BullMQ: startBullMq, Celery: startCelery };
+export const CONTENDERS = {
+  taskmesh: startTaskmesh,
+  BullMQ: async (host) => startBullMq("BullMQ", await redisStore(host, 0), host),
+  "BullMQ-replicated": async (host) =>
+    startBullMq("BullMQ-replicated", await redisStore(host, 2), host),
+  "BullMQ-PostgreSQL": async (host) =>
+    startBullMq("BullMQ-PostgreSQL", await postgresStore(host), host),
+  Celery: startCelery,
+} satisfies Record<string, (host: Host) => Promise<Contender>>;

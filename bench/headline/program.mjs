@@ -1,4 +1,5 @@
 // A worker or producer as an application would write it: SYSTEM ADDRESSES QUEUE [CONCURRENCY]
+// SYSTEM is taskmesh, or what BullMQ runs on: redis, replicated or postgres.
 // A producer reads one Load per line, and prints a line once all of its tasks are acknowledged.
 // Both respond to an empty request with the latencies recorded since the previous one.
 import { randomBytes } from "node:crypto";
@@ -17,7 +18,6 @@ const IDLE_GAP_MS = 10;
 
 const [system, addresses = "", queue = "", slots] = process.argv.slice(2);
 const nodes = addresses.split(",");
-const connection = { url: addresses };
 /** @type {number[]} */
 const latenciesMs = [];
 /** @type {Record<string, (task: { data: any }) => Promise<null>>} */
@@ -41,10 +41,16 @@ async function startWorker(concurrency) {
     await createWorker({ nodes, handlers, concurrency }).start();
     return;
   }
-  const { Worker } = await import("bullmq");
-  // Retains as many results as taskmesh does by default.
-  const options = { connection, concurrency, removeOnComplete: { count: 100_000 } };
-  await new Worker(queue, async (job) => handlers[job.name]?.(job), options).waitUntilReady();
+  const { createPostgresBackend, Worker } = await import("bullmq");
+  // Retains as many results as taskmesh does by default. On PostgreSQL, a limit by count makes the
+  // worker several times slower, so there it retains all of them.
+  const options = { concurrency, removeOnComplete: { count: 100_000 } };
+  const run = async (/** @type {{ name: string, data: any }} */ job) => handlers[job.name]?.(job);
+  const worker =
+    system === "postgres"
+      ? new Worker(queue, run, { concurrency, connection: addresses }, createPostgresBackend)
+      : new Worker(queue, run, { ...options, connection: { url: addresses } });
+  await worker.waitUntilReady();
 }
 
 /** @returns {Promise<Producer>} */
@@ -60,8 +66,28 @@ async function startProducer() {
       },
     };
   }
-  const { Queue } = await import("bullmq");
-  const jobs = new Queue(queue, { connection });
+  const { createPostgresBackend, Queue } = await import("bullmq");
+  if (system === "postgres") {
+    return producerOf(new Queue(queue, { connection: addresses }, createPostgresBackend));
+  }
+  if (system === "redis") return producerOf(new Queue(queue, { connection: { url: addresses } }));
+  // WAIT only covers the writes of its own connection, so the queue has to share this one.
+  const { Redis } = await import("ioredis");
+  const connection = new Redis(addresses);
+  const { one, many } = producerOf(new Queue(queue, { connection }));
+  // The primary and one of its two replicas are a majority.
+  const waitForMajority = () => connection.wait(1, 0);
+  return {
+    one: (name, data) => one(name, data).then(waitForMajority),
+    many: (name, payloads) => many(name, payloads).then(waitForMajority),
+  };
+}
+
+/**
+ * @param {Pick<import("bullmq").Queue, "add" | "addBulk">} jobs
+ * @returns {Producer}
+ */
+function producerOf(jobs) {
   return {
     one: (name, data) => jobs.add(name, data),
     many: (name, payloads) => jobs.addBulk(payloads.map((data) => ({ name, data }))),

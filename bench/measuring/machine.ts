@@ -45,7 +45,7 @@ export function thisMachine(): Machine {
 export function machineLines(machine: Machine, systems: readonly string[]): readonly string[] {
   const { processor, processors, memoryGb, platform, node, redis, bullmq, asynq } = machine;
   const versions = Object.entries({ BullMQ: bullmq, Asynq: asynq })
-    .filter(([system]) => systems.includes(system))
+    .filter(([system]) => systems.some((name) => name.startsWith(system)))
     .map(([system, version]) => `, ${system} ${version}`);
   return [
     `${processor}, ${processors} cores, ${memoryGb} GB, ${platform}`,

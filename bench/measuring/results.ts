@@ -7,7 +7,7 @@ import type { OutputOptions } from "./command.js";
 import type { CpuTime } from "./cpu-time.js";
 import { amountText, ratioText, spreadText } from "./figure-text.js";
 import { machineLines, thisMachine } from "./machine.js";
-import { ratiosOf, type Row, spreadOf } from "./statistics.js";
+import { ratioSpreadOf, type Row, spreadOf } from "./statistics.js";
 
 const CPU = "CPU µs per task";
 const CPU_ALL = `${CPU}, total`;
@@ -61,7 +61,7 @@ export class Results {
     const cells = this.#rows.map(({ figure, samples }) => {
       const of = (system: string) => samples.get(system) ?? [];
       const told = this.systems.map((system) => spreadText(spreadOf(of(system)), amountText));
-      const ratios = others.map((theirs) => spreadOf(ratiosOf(of(ours), of(theirs))));
+      const ratios = others.map((theirs) => ratioSpreadOf(of(ours), of(theirs)));
       return [`  ${figure}`, ...told, ...ratios.map((ratio) => spreadText(ratio, ratioText))];
     });
     const titles = ["", ...this.systems, ...others.map((theirs) => `ratio to ${theirs}`)];

@@ -43,6 +43,18 @@ export function ratiosOf(ours: readonly number[], theirs: readonly number[]): re
 }
 
 /**
+ * The ratio of the two medians, so that it agrees with the medians printed next to it, and the range
+ * of the ratios within each round.
+ */
+export function ratioSpreadOf(ours: readonly number[], theirs: readonly number[]): Spread {
+  const ratio = spreadOf(ours).median / spreadOf(theirs).median;
+  return {
+    ...spreadOf(ratiosOf(ours, theirs)),
+    median: Number.isFinite(ratio) ? ratio : Number.NaN,
+  };
+}
+
+/**
  * How much higher the last quarter of a long run is than its second one; in the first, caches fill.
  * @param values in the order in which they were measured
  */

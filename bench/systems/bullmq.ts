@@ -80,10 +80,6 @@ export class BullMq implements QueueSystem {
     return this.#queue.getJobCountByTypes(...UNFINISHED);
   }
 
-  get redisUrl(): string {
-    return this.#redis.url;
-  }
-
   running(): Promise<number> {
     return this.#queue.getActiveCount();
   }

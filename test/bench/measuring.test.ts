@@ -7,6 +7,7 @@ import {
   growthOf,
   percentile,
   ratiosOf,
+  ratioSpreadOf,
   type Row,
   spreadOf,
 } from "../../bench/measuring/statistics.js";
@@ -16,6 +17,7 @@ describe("processor time of /proc/PID/stat", () => {
     const stat = "42 (node) S 1 42 42 0 -1 4194560 900 0 0 0 150 25 7 8 20 0 11 0 4000 1 2 3";
 
     expect(cpuMsOf(stat)).toBe(1_750);
+    expect(cpuMsOf(stat, "exited children")).toBe(150);
   });
 
   test("is found behind a name with spaces and parentheses", () => {
@@ -48,6 +50,11 @@ describe("statistics", () => {
   test("growth is that since the second quarter: what the first one fills is none", () => {
     expect(growthOf([1, 2, 10, 10, 11, 19, 20, 20])).toBe(2);
     expect(growthOf([1, 2, 10, 10, 30, 30, 10, 10])).toBe(1);
+  });
+
+  test("the reported ratio is that of the medians, with the range of the rounds", () => {
+    expect(ratioSpreadOf([10, 20, 90], [20, 40, 10])).toEqual({ median: 1, min: 0.5, max: 9 });
+    expect(ratioSpreadOf([1], [0]).median).toBeNaN();
   });
 
   test("ratios are taken round by round, as far as both have been measured", () => {

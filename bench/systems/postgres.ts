@@ -1,0 +1,98 @@
+// A temporary PostgreSQL server with default settings: it syncs every commit and has no replica.
+import { execFileSync, spawn } from "node:child_process";
+import { chownSync, copyFileSync, existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { ended } from "../../test/cli/built-cli.js";
+import { freePorts } from "../../test/support/free-ports.js";
+import { runProgram } from "../../test/support/run-program.js";
+import { waitFor } from "../../test/support/wait-for.js";
+import { MissingTool } from "../headline/environments.js";
+import { forget, remember } from "../measuring/interrupted.js";
+
+/** Debian and Ubuntu install each version here, outside PATH. */
+const VERSIONS = "/usr/lib/postgresql";
+/** PostgreSQL does not run as root. */
+const NOBODY = { uid: 65_534, gid: 65_534 };
+
+export interface Postgres {
+  /** Without a database name. */
+  readonly url: string;
+  readonly pid: number;
+  stop(): Promise<void>;
+}
+
+/**
+ * Returns the directory of the server programs.
+ * @throws MissingTool
+ */
+export function findPostgres(): string {
+  const versions = existsSync(VERSIONS) ? readdirSync(VERSIONS) : [];
+  const found = [
+    ...(process.env["PATH"] ?? "").split(path.delimiter),
+    ...versions
+      .toSorted((a, b) => Number(b) - Number(a))
+      .map((one) => path.join(VERSIONS, one, "bin")),
+  ].find((folder) =>
+    ["initdb", "postgres", "pg_isready"].every((name) => existsSync(path.join(folder, name))),
+  );
+  if (found === undefined) throw new MissingTool(`requires PostgreSQL on PATH or in ${VERSIONS}`);
+  return found;
+}
+
+/** @throws MissingTool */
+export async function startPostgres(env: NodeJS.ProcessEnv = {}): Promise<Postgres> {
+  const bin = findPostgres();
+  const [port = 0] = await freePorts(1);
+  const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-postgres-"));
+  const isRoot = process.getuid?.() === 0;
+  if (isRoot) chownSync(folder, NOBODY.uid, NOBODY.gid);
+  const options = { cwd: folder, ...(isRoot && NOBODY) };
+  const settings = ["-U", "postgres", "-A", "trust", "-E", "UTF8"];
+  execFileSync(path.join(bin, "initdb"), ["-D", folder, ...settings], options);
+  const address = ["-h", "127.0.0.1", "-p", String(port)];
+  const child = spawn(path.join(bin, "postgres"), ["-D", folder, "-k", folder, ...address], {
+    ...options,
+    env: { ...process.env, ...env, ...preloadFrom(folder, env) },
+  });
+  const exit = ended(child);
+  const server: Postgres = {
+    url: `postgresql://postgres@127.0.0.1:${port}`,
+    pid: child.pid ?? Number.NaN,
+    async stop() {
+      child.kill("SIGQUIT");
+      await exit;
+      rmSync(folder, { recursive: true, force: true });
+      forget(server);
+    },
+  };
+  remember(server);
+  try {
+    const isReady = path.join(bin, "pg_isready");
+    await waitFor("PostgreSQL is ready", async () => (await runProgram(isReady, address)).ok);
+    return server;
+  } catch (error) {
+    await server.stop();
+    throw error;
+  }
+}
+
+/** The server's user may be unable to read the checkout, and would then run without the delays. */
+function preloadFrom(
+  folder: string,
+  { LD_PRELOAD: library }: NodeJS.ProcessEnv,
+): NodeJS.ProcessEnv {
+  if (library === undefined) return {};
+  const copy = path.join(folder, path.basename(library));
+  copyFileSync(library, copy);
+  return { LD_PRELOAD: copy };
+}
+
+export async function withPostgres(use: (url: string) => Promise<void>): Promise<void> {
+  const server = await startPostgres();
+  try {
+    await use(`${server.url}/bench`);
+  } finally {
+    await server.stop();
+  }
+}
