@@ -1,10 +1,10 @@
 // Runs a node or a gateway as a process: starts it, tells `up` over IPC how that went, and stops it
 // once, within a bound, when asked to or when the parent is gone.
-import { setFlagsFromString } from "node:v8";
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import { exitLineOf, reasonLineOf } from "../exit.js";
 import type { ChildMessage } from "./child-message.js";
 import { keepHeapHeadroom } from "./heap-headroom.js";
+import { tuneOptimizer } from "./optimizer.js";
 
 /** Something that runs until it is stopped. */
 export interface Running {
@@ -21,7 +21,7 @@ export interface HostOptions {
 /** Starts it and returns once it runs; the process ends when it has been told to. */
 export async function host(options: HostOptions): Promise<void> {
   const { logger } = options;
-  optimizeEarly();
+  tuneOptimizer();
   keepHeapHeadroom();
   const supervised = process.send !== undefined;
   // The parent may have gone while this process loaded its code, before anybody listened.
@@ -70,24 +70,4 @@ function tell(message: ChildMessage): Promise<void> {
     if (process.send === undefined || !process.connected) resolve();
     else process.send(message, () => resolve());
   });
-}
-
-// Has V8 optimize code sooner than it does by itself. A task runs through much code, and through most of it once:
-// V8 would wait for thousands of tasks, each of which takes up to twice the processor time until then.
-
-/** By V8's major version. From 13 on (Node.js 24) a quick compiler comes before the thorough one, and this would cost. */
-const FLAGS: ReadonlyMap<string, string> = new Map([
-  ["11", "--interrupt-budget=10000"],
-  ["12", "--invocation-count-for-turbofan=600"],
-]);
-
-/** Undefined where V8 is left alone. */
-export function optimizationFlag(v8Version = process.versions.v8): string | undefined {
-  return FLAGS.get(v8Version.split(".", 1)[0] ?? "");
-}
-
-/** For processes that live long; of all their threads. */
-function optimizeEarly(): void {
-  const flag = optimizationFlag();
-  if (flag !== undefined) setFlagsFromString(flag);
 }

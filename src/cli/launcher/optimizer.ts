@@ -1,0 +1,48 @@
+// Decides how soon V8 optimizes code. A task runs through a lot of code once, so V8 would wait for
+// thousands of tasks, each at up to twice the CPU time. Compiling early pays if there is CPU time to
+// spare. On a starved machine, it would take over half of the little that a new process gets.
+import { setFlagsFromString } from "node:v8";
+
+const CHECK_EVERY_MS = 250;
+/** A check that is this late counts as a sign of starvation. */
+const LATE_MS = 40;
+/** Starvation begins when the share of late checks reaches the first and ends below the second. */
+const STARVED_SHARE = 0.3;
+const RECOVERED_SHARE = 0.1;
+const CHECK_WEIGHT = 0.2;
+
+interface Threshold {
+  readonly flag: string;
+  readonly eager: number;
+  readonly starved: number;
+}
+
+/** By V8's major version. From 13 (Node.js 24), a cheap compiler runs first and V8 is left alone. */
+const THRESHOLDS: ReadonlyMap<string, Threshold> = new Map([
+  ["11", { flag: "--interrupt-budget", eager: 10_000, starved: 1_000_000 }],
+  ["12", { flag: "--invocation-count-for-turbofan", eager: 600, starved: 20_000 }],
+]);
+
+export function optimizerThreshold(v8Version = process.versions.v8): Threshold | undefined {
+  return THRESHOLDS.get(v8Version.split(".", 1)[0] ?? "");
+}
+
+/** For long-lived processes. It applies to all their threads. */
+export function tuneOptimizer(): void {
+  const threshold = optimizerThreshold();
+  if (threshold === undefined) return;
+  const { flag, eager, starved } = threshold;
+  let isStarved = false;
+  let lateShare = 0;
+  let checkedAtMs = performance.now();
+  setFlagsFromString(`${flag}=${eager}`);
+  setInterval(() => {
+    const nowMs = performance.now();
+    const isLate = nowMs - checkedAtMs > CHECK_EVERY_MS + LATE_MS;
+    checkedAtMs = nowMs;
+    lateShare += CHECK_WEIGHT * (Number(isLate) - lateShare);
+    if (isStarved ? lateShare >= RECOVERED_SHARE : lateShare < STARVED_SHARE) return;
+    isStarved = !isStarved;
+    setFlagsFromString(`${flag}=${isStarved ? starved : eager}`);
+  }, CHECK_EVERY_MS).unref();
+}
