@@ -9,7 +9,7 @@ import { members } from "./raft-members.js";
 /** Serves external workers once the node's server hands their streams over. */
 export function createExternalWorkers(
   { config, id, meshId, port, redis, seals, spans, logger }: NodeParts,
-  { machine, raft, leadership, addressOf, peerCredentials, caller }: Consensus,
+  { machine, raft, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,
 ): ExternalWorkers {
   const address = advertisedAddress(config, port);
   return new ExternalWorkers({
@@ -27,8 +27,7 @@ export function createExternalWorkers(
     },
     link: (agent, hello) =>
       new LeaderLink({
-        ...{ agent, hello, caller },
-        ownAddress: address,
+        ...{ agent, hello, caller, sessions },
         leadership: () => leadership.leadership(),
         credentials: peerCredentials,
         sharesConnection: true,

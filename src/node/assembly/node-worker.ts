@@ -85,13 +85,13 @@ export function createLeaderLink(
     access,
     keys,
   }: NodeParts,
-  { leadership, peerCredentials, caller }: Consensus,
+  { leadership, sessions, peerCredentials, caller }: Consensus,
   agent: WorkerAgent,
   state: () => Pick<WorkerHello, "draining" | "stalls" | "longestStallMs">,
 ): LeaderLink {
   const link = new LeaderLink({
     agent,
-    ownAddress: description.address,
+    sessions,
     leadership: () => leadership.leadership(),
     credentials: peerCredentials,
     caller,

@@ -1,7 +1,8 @@
-// A worker, this node's own or an external one that is attached to it, tied to whoever leads by one stream;
-// to this very node, too, where it leads: no worker is nearer to the leader than another. When the leader
-// changes, or the stream breaks, it ties anew.
-import { type ChannelCredentials, type ClientDuplexStream, credentials } from "@grpc/grpc-js";
+// Connects a worker, the node's own or an external one attached to it, to the current leader: by a
+// stream to another node, or directly if this node leads. It reconnects when the leader changes or
+// the stream breaks.
+import { type ChannelCredentials, credentials } from "@grpc/grpc-js";
+import { QueueError } from "../../contract/errors.js";
 import {
   type AttachRequest,
   type AttachResponse,
@@ -12,6 +13,11 @@ import {
 import { type Caller, introducedTo } from "../../rpc/transport/caller-identity.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
 import type { Leadership } from "../api/handlers.js";
+import {
+  deliverToSession,
+  type WorkerSession,
+  type WorkerSessions,
+} from "../api/workers/worker-attach-service.js";
 import { reportMessages } from "../../worker/agent/outboxes.js";
 import type { LeaderChannel } from "../../worker/agent/worker-agent.js";
 
@@ -34,8 +40,8 @@ export interface LinkedAgent {
 
 export interface LeaderLinkOptions {
   readonly agent: LinkedAgent;
-  /** host:port of this node's own server. */
-  readonly ownAddress: string;
+  /** Serves the worker while this node leads. */
+  readonly sessions: WorkerSessions;
   readonly leadership: () => Leadership;
   readonly hello: () => WorkerHello;
   /** This node's mesh, told with each stream. */
@@ -44,6 +50,20 @@ export interface LeaderLinkOptions {
   readonly credentials?: ChannelCredentials | undefined;
   /** With every other link of this process that does so. Default: the link has a connection of its own. */
   readonly sharesConnection?: boolean;
+}
+
+type LinkMessage = NonNullable<AttachRequest["kind"]>;
+
+interface Connection {
+  isFull(): boolean;
+  send(message: LinkMessage): void;
+  close(): void;
+}
+
+interface ConnectionListener {
+  leaseGranted(lease: LeaseGrant): void;
+  drained(): void;
+  ended(): void;
 }
 
 interface Tie {
@@ -71,12 +91,9 @@ export class LeaderLink {
     if (this.#tie !== undefined && this.#tie.leader === leader) return;
     this.#cut();
     if (leadership.kind === "unknown") return;
-    const { ownAddress, agent } = this.#options;
-    const address = leadership.kind === "self" ? ownAddress : leadership.address;
-    const leaderId = leadership.kind === "self" ? undefined : leadership.id;
-    const tie = this.#tieTo(leader, leaderId, address);
+    const tie = this.#tieTo(leader, leadership);
     this.#tie = tie;
-    agent.attached(tie.channel);
+    this.#options.agent.attached(tie.channel);
   }
 
   /** What the node says of itself has changed. */
@@ -99,29 +116,26 @@ export class LeaderLink {
     tie.cut();
   }
 
-  #tieTo(leader: string, leaderId: string | undefined, address: string): Tie {
-    const secured = this.#options.credentials ?? credentials.createInsecure();
-    const client = new WorkerServiceClient(address, secured, {
-      ...NODE_CHANNEL_OPTIONS,
-      "grpc.use_local_subchannel_pool": this.#options.sharesConnection === true ? 0 : 1,
-      interceptors: introducedTo(this.#options.caller, leaderId),
-    });
-    const stream = client.attach();
-    stream.on("data", ({ kind }: AttachResponse) => {
-      if (kind !== undefined) this.#options.agent.leaseGranted(kind.value);
-    });
-    const ended = (): void => {
-      if (this.#tie?.channel === channel) this.#breakAndRetry();
+  #tieTo(leader: string, target: Exclude<Leadership, { kind: "unknown" }>): Tie {
+    const { agent, sessions } = this.#options;
+    const isCurrent = (): boolean => this.#tie?.channel === channel;
+    const listener: ConnectionListener = {
+      leaseGranted: (lease) => agent.leaseGranted(lease),
+      drained: () => {
+        if (isCurrent()) agent.leaderReads?.();
+      },
+      ended: () => {
+        if (isCurrent()) this.#breakAndRetry();
+      },
     };
-    stream.on("drain", () => {
-      if (this.#tie?.channel === channel) this.#options.agent.leaderReads?.();
-    });
-    stream.on("error", ended);
-    stream.on("end", ended);
-    const send = (kind: NonNullable<AttachRequest["kind"]>): void => write(stream, kind);
+    const connection =
+      target.kind === "self"
+        ? connectLocally(sessions, listener)
+        : connectByStream(this.#options, target, listener);
+    const send = (message: LinkMessage): void => connection.send(message);
     const channel: LinkChannel = {
       get isFull() {
-        return stream.writableNeedDrain;
+        return connection.isFull();
       },
       keepalive: (sequence, recalledIndex) =>
         send({ $case: "keepalive", value: { sequence, recalledIndex } }),
@@ -138,11 +152,7 @@ export class LeaderLink {
       leader,
       channel,
       sayHello: (hello) => send({ $case: "hello", value: hello }),
-      cut: () => {
-        stream.end();
-        stream.cancel();
-        client.close();
-      },
+      cut: () => connection.close(),
     };
   }
 
@@ -153,11 +163,74 @@ export class LeaderLink {
   }
 }
 
-function write(
-  stream: ClientDuplexStream<AttachRequest, AttachResponse>,
-  kind: NonNullable<AttachRequest["kind"]>,
-): void {
-  if (stream.writable) stream.write({ kind });
+function connectByStream(
+  options: LeaderLinkOptions,
+  { id, address }: { readonly id: string; readonly address: string },
+  listener: ConnectionListener,
+): Connection {
+  const secured = options.credentials ?? credentials.createInsecure();
+  const client = new WorkerServiceClient(address, secured, {
+    ...NODE_CHANNEL_OPTIONS,
+    "grpc.use_local_subchannel_pool": options.sharesConnection === true ? 0 : 1,
+    interceptors: introducedTo(options.caller, id),
+  });
+  const stream = client.attach();
+  stream.on("data", ({ kind }: AttachResponse) => {
+    if (kind !== undefined) listener.leaseGranted(kind.value);
+  });
+  stream.on("drain", () => listener.drained());
+  stream.on("error", () => listener.ended());
+  stream.on("end", () => listener.ended());
+  return {
+    isFull: () => stream.writableNeedDrain,
+    send: (kind) => {
+      if (stream.writable) stream.write({ kind });
+    },
+    close: () => {
+      stream.end();
+      stream.cancel();
+      client.close();
+    },
+  };
+}
+
+/** Each message is delivered in a microtask, so that neither side is re-entered, as with a stream. */
+function connectLocally(sessions: WorkerSessions, listener: ConnectionListener): Connection {
+  let session: WorkerSession | undefined;
+  let isOpen = true;
+  const later = (action: () => void): void =>
+    queueMicrotask(() => {
+      if (isOpen) action();
+    });
+  const end = (): void => {
+    isOpen = false;
+    if (session !== undefined) sessions.detached(session);
+    listener.ended();
+  };
+  const attach = (hello: WorkerHello): void => {
+    const opened: WorkerSession = {
+      nodeId: hello.nodeId,
+      hello,
+      sendLease: (sequence, lease) => later(() => listener.leaseGranted({ sequence, ...lease })),
+      close: () => later(end),
+    };
+    try {
+      sessions.attached(opened);
+      session = opened;
+    } catch (error) {
+      if (!(error instanceof QueueError)) throw error;
+      end();
+    }
+  };
+  return {
+    isFull: () => false,
+    send: (message) =>
+      later(() => {
+        if (session !== undefined) deliverToSession(sessions, session, message);
+        else if (message.$case === "hello") attach(message.value);
+      }),
+    close: () => later(end),
+  };
 }
 
 function leaderKey(leadership: Leadership): string {

@@ -72,6 +72,31 @@ export function createWorkerAttachService(options: WorkerAttachOptions): ServedS
   return { definition: boundedRequests(WorkerServiceService, maxBytes), implementation };
 }
 
+/** Passes on a message that follows a worker's first hello. */
+export function deliverToSession(
+  sessions: WorkerSessions,
+  session: WorkerSession,
+  message: NonNullable<AttachRequest["kind"]>,
+): void {
+  switch (message.$case) {
+    case "hello":
+      sessions.hello(session, message.value);
+      return;
+    case "keepalive":
+      sessions.keepalive(session, message.value.sequence, message.value.recalledIndex);
+      return;
+    case "reports":
+      sessions.reports(session, message.value.reports);
+      return;
+    case "progress":
+      sessions.progress(session, message.value.tasks);
+      return;
+    case "logs":
+      sessions.lines(session, message.value.tasks);
+      return;
+  }
+}
+
 class AttachedStream {
   readonly #call: ServerDuplexStream<AttachRequest, AttachResponse>;
   readonly #stream: TwoWayStream<AttachRequest, AttachResponse>;
@@ -126,28 +151,12 @@ class AttachedStream {
       else this.#session = opened;
       return;
     }
-    switch (kind.$case) {
-      case "hello":
-        if (kind.value.nodeId !== session.nodeId) {
-          throw new QueueError("invalid_field", "a stream cannot change its node id", {
-            field: "hello.node_id",
-          });
-        }
-        sessions.hello(session, kind.value);
-        return;
-      case "keepalive":
-        sessions.keepalive(session, kind.value.sequence, kind.value.recalledIndex);
-        return;
-      case "reports":
-        sessions.reports(session, kind.value.reports);
-        return;
-      case "progress":
-        sessions.progress(session, kind.value.tasks);
-        return;
-      case "logs":
-        sessions.lines(session, kind.value.tasks);
-        return;
+    if (kind.$case === "hello" && kind.value.nodeId !== session.nodeId) {
+      throw new QueueError("invalid_field", "a stream cannot change its node id", {
+        field: "hello.node_id",
+      });
     }
+    deliverToSession(sessions, session, kind);
   }
 
   #open(hello: WorkerHello): WorkerSession {
