@@ -156,7 +156,7 @@ const BALANCER = table<{ policy: string }>()({ policy: text.example("least-loade
 
 export const CLUSTER = table<
   wire.GetClusterResponse,
-  LeaderFields | "meshName" | "balancerPolicy" | "contradictions"
+  LeaderFields | "meshName" | "balancerPolicy" | "contradictions" | "slackMs"
 >()({
   mesh: text.example("taskmesh").from((cluster) => cluster.meshName),
   meshId: taskId,

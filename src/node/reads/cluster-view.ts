@@ -75,6 +75,7 @@ export class ClusterView implements ClusterReads {
       contradictions:
         machine.table.contradiction === undefined ? [] : [machine.table.contradiction],
       version: machine.version.active,
+      slackMs: Math.round(raft.slackMs) || undefined,
       balancerPolicy: this.#options.balancerPolicy,
     };
   }

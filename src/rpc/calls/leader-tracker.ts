@@ -3,6 +3,7 @@ import type { GetClusterRequest, GetClusterResponse } from "../../gen/mesh/v1/cl
 import type { ClientPool } from "../transport/client-pool.js";
 import { type PeerStub, tryPeer } from "../transport/unary-client.js";
 import {
+  CALL_TRY_MS,
   CONNECT_MS,
   LEADER_LOOK_MS,
   LEADER_LOOK_PEERS,
@@ -25,6 +26,7 @@ export class LeaderTracker {
   readonly #listeners = new Set<() => void>();
   #meshId: string | undefined;
   #version = 0;
+  #slackMs = 0;
   #looking: Promise<void> | undefined;
   #timer: NodeJS.Timeout | undefined;
 
@@ -36,7 +38,7 @@ export class LeaderTracker {
   /** Looks for the leader now, and again at a steady pace until `stop`. */
   start(): void {
     // A client that has nothing else to do may end.
-    this.#timer ??= setInterval(() => void this.look(), LEADER_REFRESH_MS).unref();
+    this.#timer ??= setInterval(() => this.#refresh(), LEADER_REFRESH_MS).unref();
     void this.look();
   }
 
@@ -53,6 +55,11 @@ export class LeaderTracker {
   /** The mesh version that a node last reported; 0 before that. */
   get version(): number {
     return this.#version;
+  }
+
+  /** What to add to timeouts, because the nodes last reported that they are short of CPU time. */
+  get slackMs(): number {
+    return this.#slackMs;
   }
 
   /** Address of the leader, as far as is known. */
@@ -73,12 +80,13 @@ export class LeaderTracker {
    */
   learn(
     cluster: Pick<GetClusterResponse, "leaderAddress" | "term"> &
-      Partial<Pick<GetClusterResponse, "meshId" | "version">> &
+      Partial<Pick<GetClusterResponse, "meshId" | "version" | "slackMs">> &
       Parameters<Peers["learn"]>[0],
   ): void {
     this.#peers.learn(cluster);
     this.#meshId = cluster.meshId ?? this.#meshId;
     this.#version = cluster.version ?? this.#version;
+    if ("slackMs" in cluster) this.#slackMs = cluster.slackMs ?? 0;
     if (cluster.leaderAddress === "" || cluster.term < this.#term) return;
     this.#term = cluster.term;
     this.#address = cluster.leaderAddress;
@@ -92,7 +100,7 @@ export class LeaderTracker {
    * @returns the function that stops watching
    */
   onNewLeader(listener: () => void): () => void {
-    const timer = setInterval(() => void this.look(), SLOW_CALL_MS).unref();
+    const timer = setInterval(() => void this.look(), SLOW_CALL_MS + this.#slackMs).unref();
     this.#listeners.add(listener);
     return () => {
       clearInterval(timer);
@@ -106,17 +114,35 @@ export class LeaderTracker {
     return this.#looking;
   }
 
+  /** While there is a leader, one node's word is enough. */
+  #refresh(): void {
+    const [address] = this.#peers.inTurn();
+    if (this.#address === undefined || address === undefined) void this.look();
+    else this.#askNode(address).catch(() => this.look());
+  }
+
   async #ask(): Promise<void> {
     const candidates = this.#peers.inTurn().slice(0, LEADER_LOOK_PEERS);
-    const asked = candidates.map(async (address) => {
-      const bounds = { connectMs: CONNECT_MS, timeoutMs: LEADER_LOOK_MS };
-      const node = { peer: this.#pool.at(address), address };
-      const outcome = await tryPeer(node, getCluster, { withoutCounts: true }, bounds);
-      if (outcome.kind !== "answered") throw new Error(`${address} did not respond`);
-      this.learn(outcome.response);
-      if (outcome.response.leaderAddress === "") throw new Error(`${address} knows no leader`);
-    });
     // No node knows a leader: `leader` stays unset.
-    await Promise.any(asked).catch(() => this.#peers.missLeader());
+    await Promise.any(candidates.map((address) => this.#askNode(address))).catch(() =>
+      this.#peers.missLeader(),
+    );
+  }
+
+  /** Rejects unless the node names a leader in time. A late response still counts, for its slack. */
+  #askNode(address: string): Promise<void> {
+    const node = { peer: this.#pool.at(address), address };
+    const timeoutMs = LEADER_LOOK_MS + this.#slackMs;
+    const bounds = { connectMs: CONNECT_MS + this.#slackMs, timeoutMs: timeoutMs + CALL_TRY_MS };
+    return new Promise((resolve, reject) => {
+      const fail = (): void => reject(new Error(`${address} named no leader`));
+      const timer = setTimeout(fail, timeoutMs);
+      void tryPeer(node, getCluster, { withoutCounts: true }, bounds).then((outcome) => {
+        clearTimeout(timer);
+        if (outcome.kind === "answered") this.learn(outcome.response);
+        if (outcome.kind === "answered" && outcome.response.leaderAddress !== "") resolve();
+        else fail();
+      });
+    });
   }
 }

@@ -147,7 +147,8 @@ export class MeshCaller {
     for (const address of this.#candidates(target)) {
       const request = operation.request(progress.sentBefore);
       const node = { peer: this.#pool.at(address), address };
-      const bounds = { connectMs: CONNECT_MS, timeoutMs, signal };
+      const { slackMs } = this.#leaders;
+      const bounds = { connectMs: CONNECT_MS + slackMs, timeoutMs: timeoutMs + slackMs, signal };
       const outcome = await tryPeer(node, stub, request, bounds);
       this.#peers.noteReach(address, !isOutOfReach(outcome));
       if (outcome.kind === "answered" || outcome.kind === "refused") return outcome;
