@@ -6,6 +6,7 @@ import type { Introduction } from "../../gen/raft/v1/raft.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import { MeshMismatch } from "../../platform/discovery/errors.js";
 import { QueueLeader } from "../../queue/leader/leader.js";
+import { isDeferrable } from "../../queue/state/deferral.js";
 import { QueueMachine } from "../../queue/state/queue-machine.js";
 import { logIndex, nodeId, RaftNode, type RaftNodeOptions } from "../../raft/index.js";
 import type { Caller } from "../../rpc/transport/caller-identity.js";
@@ -27,6 +28,7 @@ import {
   takeRequestedSnapshots,
   RedisRestore,
 } from "../snapshots/queue-snapshots.js";
+import { CommitNotices } from "../transport/commit-notices.js";
 import { PeerLinks } from "../transport/peer-links.js";
 import { committedLog } from "./committed-log.js";
 import { endProcess } from "./errors.js";
@@ -43,6 +45,7 @@ export interface Consensus {
   readonly raft: RaftNode;
   readonly machine: QueueMachine;
   readonly links: PeerLinks;
+  readonly notices: CommitNotices;
   readonly sessions: LeaderSessions;
   readonly leadership: LeadershipTracker;
   /** Where a node is reached: as it says itself, else as the membership says. */
@@ -110,8 +113,9 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
     clockFor: (peer) => logTime.exchange.toSend(peer),
     loopDelayMs: () => raft.loopDelayMs,
   });
+  const notices = new CommitNotices(links);
   const raft: RaftNode = createRaft(parts, machine, {
-    transport: links,
+    transport: notices,
     onHappenings: account.raftDid,
     onQuorumOverdue: () => sessions.quorumOverdue(),
   });
@@ -134,7 +138,12 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
     emptyCommand: () => CommandBatch.encode({ atMs: now(), commands: [] }).finish(),
     open: (startIndex, onLost) => {
       logTime.clock.begin();
-      return openLeader(parts, { raft, machine, sessions, settings, now }, startIndex, onLost);
+      return openLeader(
+        parts,
+        { raft, machine, sessions, notices, settings, now },
+        startIndex,
+        onLost,
+      );
     },
   });
   leadership.onChange(() => {
@@ -156,7 +165,7 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
     if (raft.softState.leader === undefined) links.introduce(members(raft).map(({ id }) => id));
   };
   return {
-    ...{ raft, machine, links, sessions, leadership, addressOf, peerCredentials },
+    ...{ raft, machine, links, notices, sessions, leadership, addressOf, peerCredentials },
     ...{ logTime, introduced, introduce, caller, incarnations },
     knownNodes: () => addresses.all(),
   };
@@ -208,6 +217,7 @@ export function createProbes(
     meshId,
     leaseMs: shortLeaseMs(config.worker),
     longLeaseMs: longLeaseMs(config.worker),
+    slackMs: () => raft.slackMs,
     // One that stood still itself hears of nobody for a moment.
     leader: () => (sessions.isDoubted ? undefined : leadership.leader),
     term: () => raft.softState.term,
@@ -219,14 +229,14 @@ export function createProbes(
   });
 }
 
-type LeaderSurroundings = Pick<Consensus, "raft" | "machine" | "sessions"> & {
+type LeaderSurroundings = Pick<Consensus, "raft" | "machine" | "sessions" | "notices"> & {
   readonly settings: SettingsMirror;
   readonly now: () => number;
 };
 
 function openLeader(
   { config, clocks, storage, redis, instruments, logger, seals, spans }: NodeParts,
-  { raft, machine, sessions, settings, now }: LeaderSurroundings,
+  { raft, machine, sessions, notices, settings, now }: LeaderSurroundings,
   startIndex: number,
   onLost: (reason: string) => void,
 ): QueueLeader {
@@ -237,7 +247,13 @@ function openLeader(
   };
   const own = wary(redis.applier, ownLog, endProcess);
   const applier = spans?.watched(own) ?? own;
-  return new QueueLeader({
+  /** The nodes that run or relay the tasks that an entry assigns. */
+  const assigneesOf = ({ commands }: CommandBatch): string[] =>
+    commands.flatMap(({ kind }) => {
+      if (kind?.$case !== "assign") return [];
+      return leader.workers.get(kind.value.nodeId)?.hello.attachedBy || kind.value.nodeId;
+    });
+  const leader: QueueLeader = new QueueLeader({
     settings: leaderSettings(config),
     startIndex,
     log: {
@@ -251,6 +267,7 @@ function openLeader(
           const { index, term } = proposal;
           machine.proposed({ index, term, batch });
           spans?.proposed({ index, term, batch });
+          if (isDeferrable(batch)) notices.mayDefer(index, assigneesOf(batch));
         }
         return proposal;
       },
@@ -276,6 +293,7 @@ function openLeader(
     definitions: machine.definitions,
     now,
     monotonicMs: () => clocks.monotonicMs(),
+    slackMs: () => raft.slackMs,
     mayRelease: () => !sessions.isDoubted,
     traceOf: spans && ((task) => spans.scheduled(task)),
     onStep: spans && ((step) => spans.stepStored(step)),
@@ -286,6 +304,7 @@ function openLeader(
     logger,
     onLost,
   });
+  return leader;
 }
 
 function electionMs({ config }: NodeParts): number {

@@ -205,12 +205,13 @@ async function handOver({ raft }: Consensus): Promise<void> {
 /** The worker is done: the rest is taken down, from what others see to what is on disk. */
 async function leave(
   { writer, registry, redis, storage, spans, certificates, access, keys }: NodeParts,
-  { leadership, raft, links }: Consensus,
+  { leadership, raft, links, notices }: Consensus,
   server: NodeServer,
 ): Promise<void> {
   await writer.stop();
   await leadership.stop();
   await raft.stop();
+  notices.stop();
   links.close();
   await server.close(CLOSE_GRACE_MS);
   server.clients.close();

@@ -43,6 +43,8 @@ export interface WorkerProbesOptions {
   readonly leaseMs: number;
   /** A node is not told to give up before this lease has nearly expired. Default: the short one. */
   readonly longLeaseMs?: number;
+  /** Further silence to tolerate while the nodes are short of CPU time. Default: none. */
+  readonly slackMs?: () => number;
   /** Undefined while this node does not lead, or may not. */
   readonly leader: () => ProbingLeader | undefined;
   readonly term: () => number;
@@ -111,7 +113,8 @@ export class WorkerProbes {
     // A node that begins to lead meanwhile hears of the others from then on.
     let share = SUSPECT_AFTER / 2;
     for (const worker of this.#options.leader()?.workers.all() ?? []) {
-      if (this.#isProbed(worker)) share = Math.min(share, SUSPECT_AFTER - this.#silentFor(worker));
+      if (this.#isProbed(worker))
+        share = Math.min(share, this.#suspectAfter() - this.#silentFor(worker));
     }
     return Math.max(LOOK_EVERY, share);
   }
@@ -123,11 +126,16 @@ export class WorkerProbes {
 
   #isDue(worker: AttachedWorker): boolean {
     if (!this.#isProbed(worker) || this.#busy.has(worker.id)) return false;
-    if (this.#silentFor(worker) < SUSPECT_AFTER) {
+    if (this.#silentFor(worker) < this.#suspectAfter()) {
       this.#notBeforeMs.delete(worker.id);
       return false;
     }
     return this.#options.monotonicMs() >= (this.#notBeforeMs.get(worker.id) ?? 0);
+  }
+
+  #suspectAfter(): number {
+    const { slackMs, leaseMs } = this.#options;
+    return SUSPECT_AFTER + (slackMs?.() ?? 0) / leaseMs;
   }
 
   /** Time since the last grant, as a multiple of the lease. */

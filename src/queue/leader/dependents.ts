@@ -30,11 +30,12 @@ export interface DependentsParts {
   readonly table: AssignmentTable;
   readonly proposer: Pick<EntryProposer, "command">;
   readonly promotions: Pick<PromotionClock, "expect">;
+  readonly slackMs?: (() => number) | undefined;
 }
 
 export class Dependents {
   readonly #parts: DependentsParts;
-  readonly decisions = new UniqueDecisions();
+  readonly decisions: UniqueDecisions;
   readonly #deadlines: Deadlines;
   #isSettling = false;
   /** Entry of the Settle that Redis has not applied yet; Infinity while it is being proposed. */
@@ -45,6 +46,7 @@ export class Dependents {
 
   constructor(parts: DependentsParts) {
     this.#parts = parts;
+    this.decisions = new UniqueDecisions(parts.slackMs);
     this.#deadlines = new Deadlines({
       now: parts.now,
       stored: (nowMs, limit) => this.#read((reader) => reader.deadlines(nowMs, limit)),

@@ -23,6 +23,7 @@ import { commandsOf, type Outgoing, OutgoingCommands } from "./outgoing-commands
 import type { PromotionClock } from "./promotion-clock.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
+import { isDeferrable } from "../state/deferral.js";
 import { encodeBatch } from "../state/entry-codec.js";
 import { SPOKEN_VERSION } from "../state/mesh-version.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
@@ -38,6 +39,8 @@ const SUBMITS_PER_RUNNING = 2;
 const LEAST_SUBMITS_IN_FLIGHT = 100;
 /** Entries behind one that ends a task in which others are likely to end soon. */
 const ENTRIES_BESIDE_ENDS = 16;
+/** The time for a nearby client to receive a response and submit again. */
+const NEXT_SUBMISSION_MS = 3;
 const MAX_ASSIGNMENTS_PER_ENTRY = 1_000;
 const MAX_PROMOTIONS_PER_ENTRY = 1_000;
 
@@ -86,6 +89,7 @@ export interface ProposedTasks {
 
 export interface ProposedEntry extends ProposedTasks {
   readonly steps: readonly StepWrite[];
+  readonly isDeferrable?: boolean;
 }
 
 export class EntryProposer {
@@ -96,6 +100,8 @@ export class EntryProposer {
   #submitsInFlight = 0;
   /** Entries since an attempt ended. */
   #entriesSinceEnd = ENTRIES_BESIDE_ENDS;
+  /** What held results wait for: the submissions in flight to commit, and then a timer. */
+  #resultWait: "none" | "commit" | "over" | NodeJS.Timeout = "none";
   #closed = false;
 
   constructor(parts: EntryProposerParts) {
@@ -176,6 +182,8 @@ export class EntryProposer {
     if (this.#closed || this.#inFlight >= MAX_ENTRIES_IN_FLIGHT || !log.writable()) {
       return undefined;
     }
+    if (this.#holdsResults()) return undefined;
+    this.#endResultWait("none");
     const index = log.nextIndex();
     const atMs = this.#parts.now();
     const taken = this.#outgoing.take(this.#roomForSubmits());
@@ -184,16 +192,47 @@ export class EntryProposer {
     foresight.entryMade(outgoing, index, atMs);
     commands.push(...this.#promote(index, atMs), ...this.#assign(index, atMs));
     if (commands.length === 0) return undefined;
-    this.#append(index, { atMs, commands }, outgoing);
+    const batch = { atMs, commands };
+    this.#append(index, batch, outgoing);
     if (!this.#outgoing.empty) turn.request();
-    return { index, tasks: outgoing.submits, steps: outgoing.steps };
+    return {
+      index,
+      tasks: outgoing.submits,
+      steps: outgoing.steps,
+      isDeferrable: isDeferrable(batch),
+    };
   }
 
   close(error: unknown): void {
     if (this.#closed) return;
     this.#closed = true;
     this.#alarm.stop();
+    this.#endResultWait("none");
     this.#outgoing.rejectAll(error);
+  }
+
+  /**
+   * A client that submits one task after another would find the disk busy with an entry of results.
+   * So results that arrive during a submission share the next one's entry, unless tasks are pending.
+   */
+  #holdsResults(): boolean {
+    const { pending, turn } = this.#parts;
+    if (this.#resultWait === "over" || !this.#outgoing.hasOnlyFinishes || pending.size > 0) {
+      return false;
+    }
+    if (this.#resultWait === "none" && this.#submitsInFlight > 0) this.#resultWait = "commit";
+    if (this.#resultWait === "commit" && this.#submitsInFlight === 0) {
+      this.#resultWait = setTimeout(() => {
+        this.#endResultWait("over");
+        turn.request();
+      }, NEXT_SUBMISSION_MS);
+    }
+    return this.#resultWait !== "none";
+  }
+
+  #endResultWait(next: "none" | "over"): void {
+    if (typeof this.#resultWait !== "string") clearTimeout(this.#resultWait);
+    this.#resultWait = next;
   }
 
   /** Submitted tasks that the next entry may have, as far as it does not hold up others. */

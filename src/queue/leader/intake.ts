@@ -5,17 +5,17 @@ import { noLongerLeading, QueueError } from "../../contract/errors.js";
 import { EndOfTurn } from "./end-of-turn.js";
 
 const KIB = 1_024;
+/** Below this, the fixed cost of a commit would dominate. */
+const MIN_WINDOW_BYTES = 128 * KIB;
 /** Work that starts in one iteration of the event loop: a few milliseconds of CPU time. */
-export const SLICE_BYTES = 128 * KIB;
-/** Below one slice, the fixed cost of a commit would dominate. */
-const MIN_WINDOW_BYTES = SLICE_BYTES;
+const MAX_SLICE_BYTES = 512 * KIB;
 const MAX_WINDOW_BYTES = 8 * KIB * KIB;
 const MIN_CREDIT_BYTES = 32 * KIB;
 /** Calls are rejected while this much waits for the window. */
 const MAX_WAITING_BYTES = 64 * KIB * KIB;
 /** The queueing delay that the window may add to a commit. */
 const QUEUEING_MS = 50;
-const MAX_TARGET_MS = 500;
+const MAX_TARGET_MS = 3_000;
 /** Redis may trail the log by this much before the window shrinks for it. */
 const REDIS_LAG_MS = 400;
 const RETRY = { retryAfterMs: 1_000 };
@@ -58,6 +58,7 @@ export class Intake {
   readonly #turns = new Set<Sender>();
   readonly #nextTurn = new EndOfTurn(() => {
     this.#turnBytes = 0;
+    this.#isTurnOver = false;
     this.#start();
   });
   #windowBytes = MIN_WINDOW_BYTES;
@@ -65,6 +66,7 @@ export class Intake {
   #waitingBytes = 0;
   /** Started since the intake last yielded to the event loop. */
   #turnBytes = 0;
+  #isTurnOver = false;
   /** The delay of a slice that has the window to itself: network, disk and CPU, but no queueing. */
   #baseDelayMs = 0;
   #isClosed = false;
@@ -75,6 +77,11 @@ export class Intake {
 
   get windowBytes(): number {
     return this.#windowBytes;
+  }
+
+  /** The size into which to split a large call. A slow leader has a small window and small slices. */
+  get sliceBytes(): number {
+    return Math.min(MAX_SLICE_BYTES, Math.max(MIN_WINDOW_BYTES, this.#windowBytes / 2));
   }
 
   /**
@@ -149,7 +156,7 @@ export class Intake {
     // A sender that is added again is visited again, after the others.
     for (const sender of this.#turns) {
       if (this.#inFlightBytes >= this.#windowBytes) return;
-      if (this.#turnBytes >= SLICE_BYTES) return;
+      if (this.#isTurnOver) return;
       this.#turns.delete(sender);
       const slice = sender.waiting.shift();
       if (sender.waiting.length > 0) this.#turns.add(sender);
@@ -170,7 +177,11 @@ export class Intake {
     sender.inFlightBytes += bytes;
     this.#inFlightBytes += bytes;
     this.#turnBytes += bytes;
-    if (this.#turnBytes >= SLICE_BYTES) this.#nextTurn.request();
+    // One slice of a call per iteration, so that no later call can overtake the next slice.
+    if (this.#turnBytes >= this.sliceBytes || sender.waiting[0]?.call === call) {
+      this.#isTurnOver = true;
+      this.#nextTurn.request();
+    }
     resolve(() => {
       this.#resize(bytes, this.#parts.monotonicMs() - startedAtMs, isAlone);
       sender.inFlightBytes -= bytes;

@@ -80,6 +80,8 @@ export interface LeaderParts {
   readonly now: () => number;
   /** Milliseconds of a clock that never jumps, for leases. Default: that of the process. */
   readonly monotonicMs?: () => number;
+  /** Added to timeouts for silence while the nodes are short of CPU time. Default: none. */
+  readonly slackMs?: (() => number) | undefined;
   /** For what handlers are given and give back. Default: it is kept as it is. */
   readonly seals?: Seals | undefined;
   /** Smaller in tests. */

@@ -62,6 +62,8 @@ export class QueueLeader {
   readonly #turn = new EndOfTurn(() => this.#propose());
   /** Redis comes last: who waits for an entry is answered before, and the news of its commit handed on. */
   readonly #redisTurn = new EndOfTurn(() => this.#sync.wake());
+  /** Indexes of the uncommitted entries whose write to Redis may wait. */
+  readonly #deferrable = new Set<number>();
   readonly #promotions: PromotionClock;
   readonly #foresight: Foresight;
   readonly #proposer: EntryProposer;
@@ -80,6 +82,7 @@ export class QueueLeader {
     const { settings, now, table, reader, committedLog, backlogReadLimit: readLimit } = parts;
     this.#monotonicMs = parts.monotonicMs ?? (() => performance.now());
     const { leaseMs, handoverMs } = settings;
+    const { slackMs } = parts;
     const workers = new WorkerDirectory(leaseMs, this.#monotonicMs(), handoverMs, parts.drains);
     const gates = new QueueGates(parts.queues, table.all());
     const policy = createPolicy(settings.balancer, parts.random);
@@ -100,7 +103,7 @@ export class QueueLeader {
       version: parts.version,
     });
     const backlog = new Backlog({ pending, reader, foresight, turn, now, readLimit });
-    const dependents = new Dependents({ now, reader, table, proposer, promotions });
+    const dependents = new Dependents({ now, reader, table, proposer, promotions, slackMs });
     const memory = new MemoryMonitor(reader, log);
     const retention = new Retention({
       ...{ now, reader, proposer, memory },
@@ -110,7 +113,8 @@ export class QueueLeader {
     const progress = new RedisProgress({
       ...{ log, pending, backlog, foresight, promotions, dependents, retention, memory, turn },
       ...{ startIndex: parts.startIndex, definitions: parts.definitions },
-      ...{ committedLog, reader, logger: parts.logger },
+      ...{ committedLog, reader, slackMs, logger: parts.logger },
+      onAwaited: () => this.#sync.wake(),
       onOutcome: (outcome) => this.steps.learn(outcome),
     });
     this.#recorder = createRecorder(parts, proposer);
@@ -267,8 +271,9 @@ export class QueueLeader {
     this.attempts.committed();
     if (this.#configuredVersion !== undefined) this.#followConfiguration();
     this.#recorder?.flush();
-    // Behind what this turn has yet to put off, the news of the commit.
-    queueMicrotask(() => this.#redisTurn.request());
+    // The microtask puts Redis behind the commit notices of this turn.
+    if (this.#deferrable.delete(this.#parts.committedLog.appliedIndex())) this.#sync.defer();
+    else queueMicrotask(() => this.#redisTurn.request());
   }
 
   /** Redis may answer again. */
@@ -281,6 +286,7 @@ export class QueueLeader {
     if (proposed !== undefined) {
       this.#dependents.expect(proposed);
       this.steps.expect(proposed);
+      if (proposed.isDeferrable) this.#deferrable.add(proposed.index);
     } else if (this.#backlog.needsRead) {
       // A turn that found only blocked keys has made room for others.
       this.#sync.requestRead();
@@ -300,7 +306,7 @@ export class QueueLeader {
 
   #releaseSilent(): void {
     if (this.#parts.mayRelease?.() === false) return;
-    this.attempts.releaseLost(this.#monotonicMs());
+    this.attempts.releaseLost(this.#monotonicMs(), this.#parts.slackMs?.());
     this.#turn.request();
   }
 }

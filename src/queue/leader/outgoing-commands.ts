@@ -48,10 +48,17 @@ export class OutgoingCommands {
   #fires: Fire[] = [];
 
   get empty(): boolean {
+    return this.#finishes.length === 0 && this.#isEmptyButForFinishes;
+  }
+
+  get hasOnlyFinishes(): boolean {
+    return this.#finishes.length > 0 && this.#isEmptyButForFinishes;
+  }
+
+  get #isEmptyButForFinishes(): boolean {
     return (
       this.#submissions.count === 0 &&
       this.#steps.count === 0 &&
-      this.#finishes.length === 0 &&
       this.#releases.length === 0 &&
       this.#operations.length === 0 &&
       this.#fires.length === 0 &&

@@ -42,6 +42,9 @@ export interface RedisProgressParts {
   readonly turn: EndOfTurn;
   /** Receives each new outcome. */
   readonly onOutcome?: (outcome: ApplyOutcome) => void;
+  /** Something has begun to wait for Redis, so nothing may be deferred. */
+  readonly onAwaited?: () => void;
+  readonly slackMs?: (() => number) | undefined;
   readonly logger: LeaderLogger;
 }
 
@@ -86,13 +89,15 @@ export class RedisProgress implements RedisSyncEvents {
   /** True once Redis reflects the log up to `index`; false where it does not in two seconds. */
   reached(index: number): Promise<boolean> {
     if (this.#redisIndex >= index || this.#closed) return Promise.resolve(!this.#closed);
+    const { onAwaited, slackMs } = this.#parts;
+    onAwaited?.();
     return new Promise((resolve) => {
       const settle = (isReached: boolean): void => {
         clearTimeout(timer);
         this.#waiting.delete(waiting);
         resolve(isReached);
       };
-      const timer = setTimeout(() => settle(false), REACH_MS);
+      const timer = setTimeout(() => settle(false), REACH_MS + (slackMs?.() ?? 0));
       const waiting = { index, settle };
       this.#waiting.add(waiting);
     });

@@ -12,6 +12,7 @@ import {
   LaterLayout,
 } from "../redis/errors.js";
 import type { CommittedEntry } from "../state/committed-entry.js";
+import { DEFER_MS } from "../state/deferral.js";
 
 /** Entries read from the log at a time. */
 const MAX_ENTRIES_PER_READ = 256;
@@ -74,6 +75,8 @@ export class RedisSync {
   #redisIndex: number | undefined;
   #stopped = false;
   #isReadRequested = false;
+  /** Entries from `index` on wait for the timer, or until something else wakes the loop. */
+  #deferred: { readonly index: number; readonly timer: NodeJS.Timeout } | undefined;
   #wake: (() => void) | undefined;
   #retry: (() => void) | undefined;
   #loop: Promise<void> | undefined;
@@ -111,7 +114,17 @@ export class RedisSync {
 
   /** There may be more to apply. No reason to try a Redis that does not answer: see `retryNow`. */
   wake(): void {
+    clearTimeout(this.#deferred?.timer);
+    this.#deferred = undefined;
     this.#wake?.();
+  }
+
+  /** The newest entry may wait a moment, to share a call with those that follow. */
+  defer(): void {
+    this.#deferred ??= {
+      index: this.#log.appliedIndex(),
+      timer: setTimeout(() => this.wake(), DEFER_MS),
+    };
   }
 
   /** Calls `onProgress` even if there is nothing to apply. */
@@ -150,7 +163,7 @@ export class RedisSync {
       this.#redisIndex = found;
       return this.#progress("read", []);
     }
-    if (next > last)
+    if (next > last || next >= (this.#deferred?.index ?? Infinity))
       return this.#isReadRequested ? this.#progress("read", []) : this.#watchOver(found);
     const entries = this.#log.read(next, MAX_ENTRIES_PER_READ);
     const through = entries.at(-1)?.index ?? found;

@@ -161,11 +161,11 @@ export class RunningAttempts {
   }
 
   /** Takes their tasks from nodes whose lease has surely run out. */
-  releaseLost(nowMs: number): void {
+  releaseLost(nowMs: number, slackMs = 0): void {
     const { table, workers } = this.#parts;
     workers.review();
     // First, so that what is released is not given to a silent node once more.
-    workers.noteSilent(nowMs);
+    workers.noteSilent(nowMs, slackMs);
     for (const nodeId of [...table.nodes()]) {
       if ((this.#leaseLeftMs(nodeId, nowMs) ?? 0) < 0) {
         this.#releaseAll(nodeId, workers.lossOf(nodeId), LEASE_HAD_RUN_OUT);

@@ -15,7 +15,7 @@ import { SPOKEN_VERSION } from "../state/mesh-version.js";
 import { defineTask, type SubmissionDefaults } from "../task/define-task.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "./entry-proposer.js";
-import { type Intake, type Release, SLICE_BYTES } from "./intake.js";
+import { type Intake, type Release } from "./intake.js";
 import {
   type Known,
   KnownTasks,
@@ -30,7 +30,7 @@ import { undecided, type UniqueDecisions } from "./unique-decisions.js";
 export interface SubmissionParts extends KnownTasksParts, SubmissionAnswersParts {
   readonly reader: KnownTasksParts["reader"];
   readonly admission: Pick<Admission, "admitSubmission">;
-  readonly intake: Pick<Intake, "enqueue">;
+  readonly intake: Pick<Intake, "enqueue" | "sliceBytes">;
   readonly proposer: Pick<EntryProposer, "submit" | "command" | "isClosed">;
   readonly decisions: UniqueDecisions;
   readonly defaults: SubmissionDefaults;
@@ -97,7 +97,7 @@ export class Submissions {
     await types.settled(request.items);
     const results: SubmitTaskResult[] = request.items.map(() => NO_RESULT);
     const call: Call = { request, results, acceptedIds: new Set(), proposed: undefined };
-    const slices = slicesOf(request.items);
+    const slices = slicesOf(request.items, intake.sliceBytes);
     const sizes = slices.map(({ bytes }) => bytes);
     const starts = intake.enqueue({ sender: request.sender, timeoutMs }, sizes);
     try {
@@ -273,14 +273,13 @@ export class Submissions {
   }
 }
 
-/** Every slice but the last reaches `SLICE_BYTES`, so the intake starts them in separate turns. */
-function slicesOf(items: readonly SubmitTaskRequest[]): Slice[] {
+function slicesOf(items: readonly SubmitTaskRequest[], sliceBytes: number): Slice[] {
   const slices: Slice[] = [];
   let from = 0;
   let bytes = 0;
   items.forEach((item, at) => {
     bytes += ITEM_CREDIT_BYTES + bulkBytes(item);
-    if (bytes < SLICE_BYTES && at < items.length - 1) return;
+    if (bytes < sliceBytes && at < items.length - 1) return;
     slices.push({ from, to: at + 1, bytes });
     from = at + 1;
     bytes = 0;

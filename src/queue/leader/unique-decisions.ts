@@ -33,6 +33,11 @@ export class UniqueDecisions {
   readonly #open = new Map<string, Open>();
   #reached = 0;
   #closed = false;
+  readonly #slackMs: () => number;
+
+  constructor(slackMs = (): number => 0) {
+    this.#slackMs = slackMs;
+  }
 
   isOpen(id: string): boolean {
     return this.#open.has(id);
@@ -72,7 +77,7 @@ export class UniqueDecisions {
     open.index = index;
     if (this.#reached < index && !this.#closed) {
       await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, DECIDE_MS);
+        const timer = setTimeout(resolve, DECIDE_MS + this.#slackMs());
         open.settle = () => {
           clearTimeout(timer);
           resolve();

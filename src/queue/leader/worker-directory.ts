@@ -168,10 +168,11 @@ export class WorkerDirectory {
    * Passes over the nodes that are lost by now, until they ask for a lease again. An external worker that
    * has left does not come back: each of its processes has an id of its own.
    */
-  noteSilent(nowMs: number): void {
+  noteSilent(nowMs: number, slackMs = 0): void {
     for (const worker of this.#workers.values()) {
       const hasExpired = this.isLost(worker.id, nowMs, worker.leaseMs);
-      const isLate = worker.hello.leaseMs !== undefined && nowMs - worker.lastGrantMs > OVERDUE_MS;
+      const isLate =
+        worker.hello.leaseMs !== undefined && nowMs - worker.lastGrantMs > OVERDUE_MS + slackMs;
       worker.overdue = hasExpired || isLate;
       worker.silent = hasExpired || (isLate && this.isLost(worker.id, nowMs));
       worker.stalled ||= worker.silent && worker.connected;

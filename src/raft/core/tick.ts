@@ -10,6 +10,8 @@ import { tickSnapshots } from "./snapshot-sending.js";
 import { tickWillingness } from "./willingness.js";
 import type { Leadership, RaftState } from "./state.js";
 
+const SLACK_PER_HEARTBEAT = 4;
+
 /** Units of time have passed since the last call: one, or more where it comes late. */
 export function tick(state: RaftState, passed: number): void {
   tickWillingness(state);
@@ -45,7 +47,13 @@ function tickLeader(state: RaftState, leadership: Leadership, passed: number): v
   tickSnapshots(state);
   tickDeparted(state);
   leadership.heartbeatElapsed += 1;
-  if (leadership.heartbeatElapsed >= state.config.heartbeatTicks) broadcastHeartbeat(state);
+  if (leadership.heartbeatElapsed >= heartbeatInterval(state)) broadcastHeartbeat(state);
+}
+
+/** Heartbeats cost CPU time too. They stay within half a timeout, for followers without slack. */
+function heartbeatInterval({ config, slackTicks }: RaftState): number {
+  const stretched = Math.min(slackTicks / SLACK_PER_HEARTBEAT, config.electionTicks / 2);
+  return Math.max(config.heartbeatTicks, Math.floor(stretched));
 }
 
 function startQuorumPeriod(state: RaftState, leadership: Leadership): void {

@@ -1,0 +1,35 @@
+// Which log entries let their follow-up work wait. Once a plain submission or a step is committed,
+// its caller has its response and only the assignee needs to hear. The write to Redis and the commit
+// notices to other nodes can then share a call with the next entry. Reads wait for them as usual.
+import type { Command, CommandBatch } from "../../gen/mesh/v1/command.js";
+import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+
+/** The longest that such work waits. */
+export const DEFER_MS = 5;
+
+/** Results alone do not qualify, because a client may be waiting for one. */
+export function isDeferrable({ commands }: CommandBatch): boolean {
+  return commands.some(isWrite) && commands.every(needsNoFollowUp);
+}
+
+function isWrite({ kind }: Command): boolean {
+  return kind?.$case === "submit" || kind?.$case === "recordSteps";
+}
+
+function needsNoFollowUp({ kind }: Command): boolean {
+  switch (kind?.$case) {
+    case "submit":
+      return kind.value.tasks.every(isPlain);
+    case "recordSteps":
+    case "assign":
+    case "finish":
+      return true;
+    default:
+      return false;
+  }
+}
+
+/** For other tasks, Redis decides whether they are created or when they may start. */
+function isPlain({ uniqueKey, after, concurrencyKey, parent }: TaskDefinition): boolean {
+  return uniqueKey === "" && after.length === 0 && concurrencyKey === undefined && parent === "";
+}
