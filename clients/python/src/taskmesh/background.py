@@ -35,6 +35,11 @@ class BackgroundLoop:
             self._closed.set_result(None)
 
         if uses_gevent():
+            from gevent import get_hub
+
+            # The first hub imports modules. If both threads did that together, one could block on
+            # the import lock, which gevent has patched to work within one thread.
+            get_hub()
             # In a greenlet, the loop would appear to be running in every other greenlet too.
             sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(serve, ())
         else:
