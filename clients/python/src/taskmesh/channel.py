@@ -141,21 +141,32 @@ class Channel(client.Channel):
         await isolated(exchange())
 
     async def duplex(
-        self, method: Any, outbox: asyncio.Queue[Any], receive: Callable[[Any], None]
+        self,
+        method: Any,
+        outbox: asyncio.Queue[Any],
+        receive: Callable[[Any], None],
+        on_headers: Callable[[], None] = lambda: None,
     ) -> None:
-        """Streams in both directions until the node ends the call."""
+        """Streams in both directions until the node ends the call.
+
+        :param outbox: messages to send. None half-closes the stream.
+        :param on_headers: called when the node has accepted the call
+        """
 
         async def write(stream: Stream) -> None:
             # The reading side reports why the stream broke.
             with suppress(Exception):
-                while True:
-                    await stream.send_message(await outbox.get())
+                while (message := await outbox.get()) is not None:
+                    await stream.send_message(message)
+                await stream.end()
 
         async def exchange() -> None:
             async with self._call(method) as stream:
                 await stream.send_request()
                 writing = asyncio.create_task(write(stream))
                 try:
+                    await stream.recv_initial_metadata()
+                    on_headers()
                     async for message in stream:
                         receive(message)
                 except StreamTerminatedError:

@@ -13,8 +13,7 @@ from .forks import PerProcess
 from .gen.steps_pb2 import StepWrite
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from .mesh import Mesh, Method, not_upgraded
-from .step_writer import StepWriter
-from .submissions import Submissions
+from .writes import Writes
 
 T = TypeVar("T")
 
@@ -26,8 +25,7 @@ class Connection:
         self.timeout = timeout
         #: Time in which new tries are begun: the last one is left time to say why nobody answers.
         self.retry_for = timeout - min(2.0, timeout / 2)
-        self._submissions = PerProcess(lambda: Submissions(self.mesh))
-        self._steps = PerProcess(lambda: StepWriter(self.mesh, self.retry_for))
+        self._writes = PerProcess(lambda: Writes(self.mesh, self.retry_for))
         self.seeds = frozenset(seeds)
 
     @property
@@ -43,8 +41,7 @@ class Connection:
         """The next call connects again."""
 
         def release() -> None:
-            self._submissions.pop()
-            self._steps.pop()
+            self._writes.pop()
             if mesh := self._mesh.pop():
                 mesh.close()
 
@@ -52,10 +49,10 @@ class Connection:
             background.close(release)
 
     async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
-        return await self._submissions.get().submit(task, self.retry_for)
+        return await self._writes.get().submit(task)
 
     async def record_step(self, step: StepWrite) -> None:
-        await self._steps.get().record(step)
+        await self._writes.get().record_step(step)
 
     async def is_upgraded(self) -> bool:
         return await self.mesh.is_upgraded(self.retry_for)

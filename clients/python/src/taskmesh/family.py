@@ -26,9 +26,9 @@ from .listing import Listing, Page
 from .run import Run, current_branch, step_scope
 from .step_log import RESERVED_PREFIX
 from .steps import Steps, stored_value
-from .submissions import CROCKFORD
 from .task_info import ChildCounts, Status, status_of
 from .values import json_of, restore
+from .writes import CROCKFORD
 
 #: Returns the result annotation of a task type.
 ResultTypes = Callable[[str], Any]

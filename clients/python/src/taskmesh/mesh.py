@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 from grpclib.const import Status
 
+from .call_stream import CallStream
 from .channel import Channels, RpcError, Service
 from .dial import seeds_of
 from .errors import RefusedError, TaskmeshError, UnavailableError
@@ -25,6 +26,8 @@ T = TypeVar("T")
 
 #: The mesh version that introduced concurrency keys, steps and calls on related tasks.
 REQUIRED_VERSION = 3
+#: The mesh version that introduced streams of submissions and steps.
+STREAMS_VERSION = 4
 
 #: All times are in seconds.
 CONNECT = 0.5
@@ -33,6 +36,10 @@ LONGEST_TRY = 10.0
 LOOK = 0.5
 #: How often the leader is looked for although calls succeed: a node that has handed over passes on.
 LEADER_IS_FRESH = 2.0
+#: While a streamed call has no response, the leader is looked for this often.
+SLOW_CALL = 0.75
+#: How long the commit and the response of a streamed call may take after its latest start.
+RESPONSE_GRACE = 10.0
 OUT_OF_REACH = 10.0
 FIRST_PAUSE, LONGEST_PAUSE = 0.025, 0.1
 #: How long a change may be on its way: far longer than it is sent again.
@@ -72,6 +79,7 @@ class Node:
         self.schedules = Service(schedule_service_pb2)
         #: Others come first until then, by the monotonic clock.
         self.away_until = 0.0
+        self._streams: dict[str, CallStream] = {}
 
     def shows(self, channels: Channels) -> bool:
         """Whether it was opened with what the files hold now; those that cannot be read change nothing."""
@@ -89,6 +97,16 @@ class Node:
         """:raises RpcError: as the call does"""
         return await self.channel.unary(method(self), request, timeout)
 
+    def stream_for(self, method: Method, size_bytes: int) -> CallStream:
+        """A stream that has room for a request of this size."""
+        descriptor = method(self)
+        stream = self._streams.get(descriptor.name)
+        if stream is None or not stream.accepts(size_bytes):
+            if stream is not None:
+                stream.retire()
+            stream = self._streams[descriptor.name] = CallStream(self.channel, descriptor)
+        return stream
+
 
 Method = Callable[[Node], Any]
 
@@ -101,6 +119,8 @@ class Mesh:
         self._leader: str | None = None
         self._term = 0
         self._version = 0
+        #: Streamed calls in flight, with their stream and the address of its node.
+        self._streamed: dict[asyncio.Future[Any], tuple[CallStream, str]] = {}
         self._looked_at = 0.0
         self._look: asyncio.Task[None] | None = None
         #: How far log time is ahead of this machine's clock, where a refusal has told.
@@ -114,6 +134,7 @@ class Mesh:
         retry_for: float,
         changes: bool = False,
         first_try: float = TRY,
+        stream: Method | None = None,
     ) -> Any:
         """The answer of a node.
 
@@ -121,6 +142,7 @@ class Mesh:
         :param retry_for: how long new tries are begun
         :param changes: whether it changes something: the leader then has it first, and a lost answer
             leaves open whether it was done
+        :param stream: the stream that carries `method`, used if the mesh supports it
         """
         ends_at = time.monotonic() + retry_for
         pause, within, sent, may_be_done = FIRST_PAUSE, first_try, False, False
@@ -131,6 +153,8 @@ class Mesh:
                 if not await node.is_in_reach():
                     continue
                 try:
+                    if stream is not None and self._version >= STREAMS_VERSION:
+                        return await self._ask_on_stream(node, stream, request(sent), ends_at)
                     return await node.ask(method, request(sent), within)
                 except RpcError as failure:
                     fate, error = judged(failure)
@@ -195,6 +219,35 @@ class Mesh:
                 return node
         return None
 
+    async def _ask_on_stream(self, node: Node, method: Method, request: Any, ends_at: float) -> Any:
+        """Waits until the connection or the leader changes: a resend would slow a slow leader.
+
+        :raises RpcError: as a unary call does
+        """
+        size_bytes, start_within = request.ByteSize(), max(0.0, ends_at - time.monotonic())
+        gives_up_at = time.monotonic() + start_within + RESPONSE_GRACE
+        stream = node.stream_for(method, size_bytes)
+        response = stream.send(request, size_bytes, start_within)
+        self._streamed[response] = stream, node.address
+        try:
+            while True:
+                await asyncio.wait({response}, timeout=SLOW_CALL)
+                if response.cancelled():
+                    raise RpcError(Status.CANCELLED, "the leader changed")
+                if response.done():
+                    return response.result()
+                if time.monotonic() >= gives_up_at:
+                    raise RpcError(Status.DEADLINE_EXCEEDED, "no response in time")
+                if self._look is None and time.monotonic() - self._looked_at >= SLOW_CALL / 2:
+                    self._look = asyncio.create_task(self._ask_for_leader(waits_for_all=True))
+        finally:
+            del self._streamed[response]
+            if not response.done():
+                stream.abandon(response)
+            elif not response.cancelled():
+                # If this task was cancelled, asyncio would log the error as never retrieved.
+                response.exception()
+
     def _in_order(self, changes: bool) -> list[Node]:
         """Those in reach first; the leader before others for changes, and after them for reads."""
         now = time.monotonic()
@@ -211,13 +264,16 @@ class Mesh:
         if self._look is not None and self._leader is None:
             await asyncio.shield(self._look)
 
-    async def _ask_for_leader(self) -> None:
-        """Asks all nodes at once, until one of them names a leader."""
+    async def _ask_for_leader(self, waits_for_all: bool = False) -> None:
+        """Asks all nodes at once, until one of them names a leader.
+
+        :param waits_for_all: a deposed leader may respond first, and still name itself
+        """
         self._looked_at = time.monotonic()
         asked = [asyncio.create_task(self._ask(node)) for node in self._nodes.values()]
         try:
             for told in asyncio.as_completed(asked):
-                if await told:
+                if await told and not waits_for_all:
                     return
         finally:
             for task in asked:
@@ -242,6 +298,11 @@ class Mesh:
         self._nodes = {address: self._node(address) for address in known}
         if cluster.leader_address == "" or (self._leader and cluster.term < self._term):
             return False
+        self._version = cluster.version
+        if 0 < self._term < cluster.term:
+            for response, (stream, address) in self._streamed.items():
+                if address != cluster.leader_address and not response.done():
+                    stream.abandon(response)
         self._leader, self._term = cluster.leader_address, cluster.term
         return True
 

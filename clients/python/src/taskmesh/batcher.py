@@ -1,0 +1,193 @@
+"""Combines writes into calls, and keeps them within the credit that the leader grants.
+
+A lone write is sent in the next iteration of the loop. The excess waits here, where it costs the
+mesh nothing. Used only in the background loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import uuid
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from google.protobuf.message import Message
+
+from .errors import UnavailableError
+
+Item = TypeVar("Item", bound=Message)
+Result = TypeVar("Result")
+
+KIB = 1_024
+#: What an item counts against the credit, in addition to its size.
+ITEM_CREDIT_BYTES = KIB
+#: Until the first response.
+INITIAL_CREDIT_BYTES = 256 * KIB
+#: For a mesh that predates credit.
+DEFAULT_CREDIT_BYTES = 4_096 * KIB
+#: Keeps a call below 1,000 items and nginx's default body limit. A larger item is sent alone.
+MAX_CALL_BYTES = 896 * KIB
+MAX_CALLS_IN_FLIGHT = 4
+#: Writes that may wait for credit. Further ones are rejected as "overloaded".
+MAX_WAITING_ITEMS = 50_000
+MAX_WAITING_BYTES = 128 * KIB * KIB
+#: The part of its time that a write may spend waiting here. The rest is for the leader's queue.
+MAX_WAIT_SHARE = 0.75
+#: A call has the deadline of its oldest write, so much younger ones go into the next call.
+MAX_AGE_GAP_SECONDS = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Batch(Generic[Item]):
+    items: list[Item]
+    #: Identifies the batcher to the leader, which lets senders take turns.
+    sender: str
+    #: The seconds within which the leader must start on the call.
+    retry_for: float
+
+
+@dataclass(frozen=True, slots=True)
+class BatchResponse(Generic[Result]):
+    #: One for each item, in order.
+    outcomes: Sequence[Result | Exception]
+    #: 0 if the response has no credit.
+    credit_bytes: int = 0
+
+
+@dataclass(slots=True)
+class Write(Generic[Item, Result]):
+    item: Item
+    key: str
+    size_bytes: int
+    added_at: float
+    result: asyncio.Future[Result]
+
+    def settle(self, outcome: Result | Exception) -> None:
+        if self.result.done():
+            return
+        if isinstance(outcome, Exception):
+            self.result.set_exception(outcome)
+        else:
+            self.result.set_result(outcome)
+
+
+class Batcher(Generic[Item, Result]):
+    """
+    :param retry_for: the seconds within which the leader must start on a write
+    :param expires: whether that time includes the wait for credit. If not, a write can wait
+        indefinitely.
+    """
+
+    def __init__(
+        self,
+        send: Callable[[Batch[Item]], Awaitable[BatchResponse[Result]]],
+        retry_for: float,
+        *,
+        expires: bool,
+    ) -> None:
+        self._send, self._retry_for, self._expires = send, retry_for, expires
+        self._max_wait = MAX_WAIT_SHARE * retry_for
+        self._loop = asyncio.get_running_loop()
+        self._sender = str(uuid.uuid4())
+        self._waiting: deque[Write[Item, Result]] = deque()
+        self._waiting_bytes = 0
+        self._credit_bytes = INITIAL_CREDIT_BYTES
+        #: The calls in flight, with the credit that each one uses.
+        self._calls: dict[asyncio.Task[None], int] = {}
+        self._keys_in_flight: set[str] = set()
+        self._is_scheduled = False
+        self._expiry: asyncio.TimerHandle | None = None
+
+    def add(self, item: Item, key: str = "") -> asyncio.Future[Result]:
+        """:param key: concurrent calls can overtake each other, so each key is in at most one"""
+        if len(self._waiting) >= MAX_WAITING_ITEMS or self._waiting_bytes >= MAX_WAITING_BYTES:
+            raise overloaded("too many writes are waiting")
+        result: asyncio.Future[Result] = self._loop.create_future()
+        write = Write(item, key, item.ByteSize(), self._loop.time(), result)
+        self._waiting.append(write)
+        self._waiting_bytes += write.size_bytes
+        self._schedule()
+        return result
+
+    def _schedule(self) -> None:
+        """Waits for the next iteration, so that writes that arrive together share a call."""
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._loop.call_soon(self._flush)
+
+    def _flush(self) -> None:
+        self._is_scheduled = False
+        if self._expires:
+            self._reject_expired()
+        while self._waiting and len(self._calls) < MAX_CALLS_IN_FLIGHT:
+            writes, credit_bytes = self._take()
+            if not writes:
+                break
+            keys = {write.key for write in writes if write.key}
+            self._keys_in_flight |= keys
+            self._calls[asyncio.create_task(self._call(writes, keys))] = credit_bytes
+        if self._expires and self._waiting and self._expiry is None:
+            expires_at = self._waiting[0].added_at + self._max_wait
+            self._expiry = self._loop.call_at(expires_at, self._on_expiry)
+
+    def _on_expiry(self) -> None:
+        self._expiry = None
+        self._schedule()
+
+    def _reject_expired(self) -> None:
+        """The caller learns that nothing was sent, which its own timeout could not tell it."""
+        added_by = self._loop.time() - self._max_wait
+        while self._waiting and self._waiting[0].added_at <= added_by:
+            self._pop().settle(overloaded(f"it waited {self._max_wait:g} s behind other writes"))
+
+    def _take(self) -> tuple[list[Write[Item, Result]], int]:
+        """A call takes half of the credit, so that the next one can follow before its response."""
+        max_bytes = min(MAX_CALL_BYTES, self._credit_bytes // 2)
+        free_bytes = self._credit_bytes - sum(self._calls.values())
+        writes: list[Write[Item, Result]] = []
+        taken_bytes = 0
+        while self._waiting:
+            write = self._waiting[0]
+            if write.result.cancelled():
+                self._pop()
+                continue
+            total_bytes = taken_bytes + ITEM_CREDIT_BYTES + write.size_bytes
+            # One item may always be in flight, however large it is.
+            if write.key in self._keys_in_flight or (self._calls and total_bytes > free_bytes):
+                break
+            if writes and (
+                total_bytes > max_bytes or write.added_at - writes[0].added_at > MAX_AGE_GAP_SECONDS
+            ):
+                break
+            writes.append(self._pop())
+            taken_bytes = total_bytes
+        return writes, taken_bytes
+
+    def _pop(self) -> Write[Item, Result]:
+        write = self._waiting.popleft()
+        self._waiting_bytes -= write.size_bytes
+        return write
+
+    async def _call(self, writes: list[Write[Item, Result]], keys: set[str]) -> None:
+        waited = self._loop.time() - writes[0].added_at if self._expires else 0.0
+        batch = Batch([write.item for write in writes], self._sender, self._retry_for - waited)
+        try:
+            response = await self._send(batch)
+            self._credit_bytes = response.credit_bytes or DEFAULT_CREDIT_BYTES
+            for write, outcome in zip(writes, response.outcomes, strict=True):
+                write.settle(outcome)
+        except Exception as error:
+            for write in writes:
+                write.settle(error)
+        finally:
+            self._keys_in_flight -= keys
+            if call := asyncio.current_task():
+                del self._calls[call]
+        if self._waiting:
+            self._schedule()
+
+
+def overloaded(reason: str) -> UnavailableError:
+    return UnavailableError("overloaded", f"not accepted: {reason}", retry_after=1.0)

@@ -1,0 +1,130 @@
+"""Sends submissions and steps to the leader in batches. Used only in the background loop."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Sequence
+
+from .batcher import Batch, Batcher, BatchResponse
+from .gen.steps_pb2 import StepWrite
+from .gen.task_service_pb2 import (
+    RecordStepsRequest,
+    SubmitTaskRequest,
+    SubmitTaskResponse,
+    SubmitTaskResult,
+    SubmitTasksRequest,
+    SubmitTasksResponse,
+)
+from .mesh import Mesh, error_of, not_upgraded, outcome_unknown
+
+#: The timeout of a submission's first attempt if the mesh has no streams. It doubles with each.
+FIRST_TRY_SECONDS = 1.5
+
+CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
+#: The two digits of every 10-bit number, which halves the work of encoding an ID.
+DIGIT_PAIRS = [high + low for high in CROCKFORD for low in CROCKFORD]
+
+
+class Writes:
+    def __init__(self, mesh: Mesh, retry_for: float) -> None:
+        self._mesh = mesh
+        self._submissions = Batcher(self._send_submissions, retry_for, expires=True)
+        # Giving up on a step would repeat its work.
+        self._steps = Batcher(self._send_steps, retry_for, expires=False)
+        self._last_id = 0
+
+    def submit(self, task: SubmitTaskRequest) -> asyncio.Future[SubmitTaskResponse]:
+        """The ID is fixed before the first attempt, so a resent submission stays one task.
+
+        Of the task in the response, only the ID is always set.
+        """
+        task.id = task.id or self._new_ulid()
+        return self._submissions.add(task, task.concurrency_key)
+
+    async def record_step(self, step: StepWrite) -> None:
+        """Returns once the step is durable. The steps of a task are committed in order."""
+        await self._steps.add(step, step.task_id)
+
+    async def _send_submissions(
+        self, batch: Batch[SubmitTaskRequest]
+    ) -> BatchResponse[SubmitTaskResponse]:
+        ends_at = time.monotonic() + batch.retry_for
+        tasks = batch.items
+        has_keys = any(task.concurrency_key for task in tasks)
+        rejects_keys = has_keys and not await self._mesh.is_upgraded(batch.retry_for)
+        if rejects_keys:
+            tasks = [task for task in tasks if not task.concurrency_key]
+        # An earlier attempt of the parent may have submitted a child.
+        has_children = any(task.parent for task in tasks)
+
+        async def send(expires_at_ms: int) -> SubmitTasksResponse:
+            response: SubmitTasksResponse = await self._mesh.call(
+                lambda node: node.tasks.SubmitTasks,
+                lambda sent_before: SubmitTasksRequest(
+                    items=tasks,
+                    resend=sent_before or has_children,
+                    expires_at_ms=expires_at_ms,
+                    brief=True,
+                    sender=batch.sender,
+                ),
+                retry_for=ends_at - time.monotonic(),
+                changes=True,
+                first_try=FIRST_TRY_SECONDS,
+                stream=lambda node: node.tasks.StreamSubmissions,
+            )
+            return response
+
+        response = await self._mesh.in_log_time(send) if tasks else SubmitTasksResponse()
+        outcomes = outcomes_of(tasks, response.results)
+        if rejects_keys:
+            of_sent = iter(outcomes)
+            outcomes = [
+                not_upgraded("concurrency_key") if task.concurrency_key else next(of_sent)
+                for task in batch.items
+            ]
+        return BatchResponse(outcomes, response.credit_bytes)
+
+    async def _send_steps(self, batch: Batch[StepWrite]) -> BatchResponse[None]:
+        request = RecordStepsRequest(steps=batch.items, sender=batch.sender)
+        response = await self._mesh.call(
+            lambda node: node.tasks.RecordSteps,
+            lambda _: request,
+            retry_for=batch.retry_for,
+            changes=True,
+            stream=lambda node: node.tasks.StreamSteps,
+        )
+        errors = {step.position: error_of(step.problem) for step in response.rejected}
+        outcomes = [errors.get(position) for position in range(len(batch.items))]
+        return BatchResponse(outcomes, response.credit_bytes)
+
+    def _new_ulid(self) -> str:
+        """48 bits of time in milliseconds and 80 random bits (https://github.com/ulid/spec).
+
+        Each is greater than the previous one, because tasks run in the order of their IDs.
+        """
+        drawn = (time.time_ns() // 1_000_000) << 80 | secrets.randbits(80)
+        number = self._last_id = max(drawn, self._last_id + 1)
+        return "".join([DIGIT_PAIRS[number >> shift & 1023] for shift in range(120, -1, -10)])
+
+
+def outcomes_of(
+    tasks: Sequence[SubmitTaskRequest], results: Sequence[SubmitTaskResult]
+) -> list[SubmitTaskResponse | Exception]:
+    """Expands a brief response. A missing or malformed result leaves the outcome unknown."""
+    outcomes: list[SubmitTaskResponse | Exception] = []
+    for task, result in zip(tasks, results, strict=False):
+        kind = result.WhichOneof("outcome")
+        like = outcomes[result.like] if kind == "like" and result.like < len(outcomes) else None
+        if kind == "submitted":
+            outcomes.append(result.submitted)
+        elif kind == "refused":
+            outcomes.append(error_of(result.refused))
+        elif isinstance(like, SubmitTaskResponse) and like.created:
+            response = SubmitTaskResponse(created=True, index=like.index)
+            response.task.id = task.id
+            outcomes.append(response)
+        else:
+            outcomes.append(outcome_unknown())
+    return outcomes + [outcome_unknown() for _ in tasks[len(outcomes) :]]

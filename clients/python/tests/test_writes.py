@@ -1,0 +1,299 @@
+"""Batching, flow control and resending of submissions and steps."""
+
+import asyncio
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import ExitStack
+
+import grpc
+import pytest
+from conftest import eventually
+from scripted_leader import Leader
+
+from taskmesh import App, RefusedError, UnavailableError
+from taskmesh.batcher import ITEM_CREDIT_BYTES, MAX_CALLS_IN_FLIGHT
+from taskmesh.channel import Channels
+from taskmesh.connection import Connection, within
+from taskmesh.gen.steps_pb2 import StepWrite
+from taskmesh.gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResult
+from taskmesh.writes import outcomes_of
+
+WAIT_SECONDS = 30
+
+Connect = Callable[..., Connection]
+
+
+@pytest.fixture
+def leader() -> Iterator[Leader]:
+    yield (leader := Leader())
+    leader.stop()
+
+
+@pytest.fixture
+def successor() -> Iterator[Leader]:
+    yield (successor := Leader())
+    successor.stop()
+
+
+@pytest.fixture
+def connect(leader: Leader) -> Iterator[Connect]:
+    with ExitStack() as stack:
+
+        def connect(*others: Leader, timeout: float = WAIT_SECONDS) -> Connection:
+            addresses = [node.address for node in (leader, *others)]
+            connection = Connection(addresses, Channels(), timeout)
+            stack.callback(connection.close)
+            return connection
+
+        yield connect
+
+
+def task(data: object = 0, **fields: object) -> SubmitTaskRequest:
+    return SubmitTaskRequest(type="test", data=str(data), **fields)
+
+
+def write(connection: Connection, *items: SubmitTaskRequest | StepWrite) -> Future[list]:
+    """Starts the writes together. Each outcome is a response or an error."""
+
+    async def write_all() -> list:
+        calls = (
+            connection.record_step(item) if isinstance(item, StepWrite) else connection.submit(item)
+            for item in items
+        )
+        timed = (within(connection.timeout, call) for call in calls)
+        return await asyncio.gather(*timed, return_exceptions=True)
+
+    return connection.background.start(write_all())
+
+
+def await_slow_call(leader: Leader, looks: int = 1) -> None:
+    """Waits until the client, which has no response yet, has looked for a new leader."""
+    eventually("a call arrives", lambda: leader.held)
+    expected = leader.looks + looks
+    eventually("the client looks for a new leader", lambda: leader.looks >= expected)
+
+
+def test_a_slow_leader_receives_a_call_once(leader: Leader, connect: Connect) -> None:
+    leader.holds = True
+    outcomes = write(connect(), item := task())
+
+    # Longer than the timeout of a unary attempt.
+    await_slow_call(leader, looks=3)
+    leader.release()
+
+    assert outcomes.result(WAIT_SECONDS)[0].task.id == item.id
+    assert leader.items == [item]
+
+
+def test_a_new_leader_receives_the_same_task(leader: Leader, successor: Leader) -> None:
+    leader.holds, successor.leader_address = True, leader.address
+    app = App(nodes=[leader.address, successor.address], timeout=WAIT_SECONDS)
+
+    async def submit_during_election():
+        submission = asyncio.create_task(app.asubmit("test", {}))
+        await asyncio.to_thread(eventually, "the call arrives", lambda: leader.held)
+        # The deposed leader still names itself.
+        successor.leader_address, successor.term = successor.address, 2
+        return await submission
+
+    try:
+        handle = asyncio.run(submit_during_election())
+    finally:
+        app.close()
+
+    (first,), (second,) = leader.calls, successor.calls
+    assert (first.request.resend, second.request.resend) == (False, True)
+    assert first.request.expires_at_ms == second.request.expires_at_ms
+    assert [item.id for item in leader.items + successor.items] == [handle.id] * 2
+    assert handle.created
+
+
+@pytest.mark.parametrize("status", [grpc.StatusCode.UNAUTHENTICATED, None])
+def test_a_call_is_resent_if_its_stream_ends(
+    leader: Leader, connect: Connect, status: grpc.StatusCode | None
+) -> None:
+    leader.holds = True
+    outcomes = write(connect(), item := task())
+    eventually("the call arrives", lambda: leader.held)
+
+    leader.holds = False
+    leader.streams[0].outbox.put(status)
+
+    assert outcomes.result(WAIT_SECONDS)[0].task.id == item.id
+    assert leader.items == [item, item]
+    assert leader.calls[1].request.resend
+
+
+def test_a_rejected_call_fails_with_its_problem(leader: Leader, connect: Connect) -> None:
+    leader.holds = True
+    outcomes = write(connect(), task())
+    (call,) = eventually("the call arrives", lambda: leader.held)
+
+    leader.respond(call, problem={"code": "overloaded", "http_status": 503, "retry_after_ms": 500})
+
+    (error,) = outcomes.result(WAIT_SECONDS)
+    assert (type(error), error.code, error.retry_after) == (UnavailableError, "overloaded", 0.5)
+    assert len(leader.calls) == 1
+
+
+@pytest.mark.parametrize("kind", ["items", "steps"])
+def test_writes_in_flight_stay_within_the_credit(
+    leader: Leader, connect: Connect, kind: str
+) -> None:
+    def item(number: int) -> SubmitTaskRequest | StepWrite:
+        return task(number) if kind == "items" else StepWrite(task_id=str(number))
+
+    leader.credit_bytes, connection = 32 * 1024, connect()
+    write(connection, item(0)).result(WAIT_SECONDS)
+    leader.holds = True
+
+    outcomes = write(connection, *map(item, range(200)))
+    await_slow_call(leader)
+
+    in_flight = [one for call in leader.held for one in getattr(call.request, kind)]
+    used_bytes = sum(ITEM_CREDIT_BYTES + one.ByteSize() for one in in_flight)
+    assert 0.9 * leader.credit_bytes < used_bytes <= leader.credit_bytes
+    leader.release()
+    assert not any(isinstance(one, Exception) for one in outcomes.result(WAIT_SECONDS))
+    assert sum(len(getattr(call.request, kind)) for call in leader.calls) == 201
+    assert len({call.request.sender for call in leader.calls} - {""}) == 1
+
+
+def test_a_write_that_waits_too_long_is_not_accepted(leader: Leader, connect: Connect) -> None:
+    leader.holds, connection = True, connect(timeout=3)
+    # It exceeds the credit, so it is sent alone.
+    large = task("1" * 300_000)
+
+    sent, unsent = write(connection, large, task()).result(WAIT_SECONDS)
+
+    assert (sent.code, unsent.code) == ("timed_out", "overloaded")
+    assert str(unsent).startswith("not accepted")
+    assert 0 < leader.calls[0].timeout_ms <= 1000 * connection.retry_for
+    leader.release()
+    write(connection, later := task()).result(WAIT_SECONDS)
+    assert leader.items == [large, later]
+
+
+def test_a_cancelled_write_is_not_sent(leader: Leader, connect: Connect) -> None:
+    leader.holds, connection = True, connect()
+    write(connection, first := task(concurrency_key="a"))
+    eventually("the call arrives", lambda: leader.held)
+
+    with pytest.raises(TimeoutError):
+        connection.run(within(0.01, connection.submit(task(concurrency_key="a"))))
+    leader.release()
+
+    write(connection, last := task(concurrency_key="a")).result(WAIT_SECONDS)
+    assert leader.items == [first, last]
+
+
+@pytest.mark.parametrize("kind", ["items", "steps"])
+def test_a_key_or_a_task_is_in_one_call_at_a_time(
+    leader: Leader, connect: Connect, kind: str
+) -> None:
+    leader.holds = True
+    items = [
+        task(n, concurrency_key="a") if kind == "items" else StepWrite(task_id="a", name=str(n))
+        for n in range(1_000)
+    ]
+
+    outcomes = write(connect(), *items)
+    await_slow_call(leader)
+
+    assert len(leader.calls) == 1
+    leader.release()
+    outcomes.result(WAIT_SECONDS)
+    assert [one for call in leader.calls for one in getattr(call.request, kind)] == items
+
+
+def test_large_writes_are_spread_over_small_streams(leader: Leader, connect: Connect) -> None:
+    leader.credit_bytes = 16 * 1024 * 1024
+    items = [task(after=["0" * 26] * 10_000) for _ in range(5 * MAX_CALLS_IN_FLIGHT)]
+
+    responses = write(connect(), *items).result(WAIT_SECONDS)
+
+    assert [response.task.id for response in responses] == [item.id for item in items]
+    assert max(stream.size_bytes for stream in leader.streams) < 1_000_000
+    eventually("idle streams close", lambda: all(one.is_half_closed for one in leader.streams))
+
+
+def test_a_busy_stream_is_replaced(
+    leader: Leader, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("taskmesh.call_stream.MAX_STREAM_AGE_SECONDS", 0.5)
+    monkeypatch.setattr("taskmesh.call_stream.IDLE_SECONDS", 600)
+    connection = connect()
+
+    def submit_until_replaced() -> bool:
+        connection.run(connection.submit(task()))
+        return leader.streams[0].is_half_closed
+
+    eventually("the first stream closes", submit_until_replaced)
+
+    assert len(leader.calls) > len(leader.streams) > 1
+    assert not any(call.request.resend for call in leader.calls)
+
+
+@pytest.mark.parametrize("version", [3, 4])
+def test_streams_require_mesh_version_4(leader: Leader, connect: Connect, version: int) -> None:
+    leader.version = version
+    items, steps = [task(), task()], [StepWrite(task_id="ended"), StepWrite(task_id="running")]
+
+    *responses, rejected, recorded = write(connect(), *items, *steps).result(WAIT_SECONDS)
+
+    assert [call.stream is not None for call in leader.calls] == [version == 4] * 2
+    assert [(one.task.id, one.created, one.index) for one in responses] == [
+        (item.id, True, 7) for item in items
+    ]
+    assert (type(rejected), rejected.code, recorded) == (RefusedError, "already_ended", None)
+
+
+def test_an_older_mesh_receives_only_tasks_without_a_key(leader: Leader, connect: Connect) -> None:
+    leader.version = 2
+
+    outcomes = write(connect(), task(concurrency_key="a"), plain := task())
+
+    error, response = outcomes.result(WAIT_SECONDS)
+    assert (error.code, error.field) == ("not_upgraded", "concurrency_key")
+    assert response.task.id == plain.id
+    assert leader.items == [plain]
+
+
+def test_a_malformed_result_leaves_the_outcome_unknown() -> None:
+    results = [SubmitTaskResult(like=0), SubmitTaskResult(like=0), SubmitTaskResult()]
+
+    outcomes = outcomes_of([task()] * 4, results)
+
+    assert [error.code for error in outcomes] == ["outcome_unknown"] * 4
+
+
+EXIT = """
+import os, sys
+import taskmesh.call_stream
+taskmesh.call_stream.IDLE_SECONDS = 600
+app = taskmesh.App(nodes=[sys.argv[1]])
+app.submit("test", {})
+if os.fork() == 0:
+    app.submit("test", {})
+    sys.exit()
+assert os.wait()[1] == 0
+app.submit("test", {})
+"""
+
+
+@pytest.mark.parametrize(
+    "prelude", ["", "from gevent import monkey; monkey.patch_all()"], ids=["threads", "gevent"]
+)
+def test_a_process_forks_and_exits_with_an_open_stream(leader: Leader, prelude: str) -> None:
+    command = [sys.executable, "-Wignore::DeprecationWarning", "-c", prelude + EXIT, leader.address]
+
+    ended = subprocess.run(
+        command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False
+    )
+
+    assert (ended.returncode, ended.stderr) == (0, "")
+    parent, child, _ = senders = [call.request.sender for call in leader.calls]
+    assert senders == [parent, child, parent] != [parent] * 3
+    assert not any(call.request.resend for call in leader.calls)
