@@ -1,14 +1,24 @@
-// A producer and a worker written against the released SDK. It prints each acknowledged task, and
-// checks every result, until standard input closes.
+// A producer and a worker for any build of the SDK. It prints each acknowledged task, and checks
+// every result, until standard input closes. Arguments: the task type, and "steps" to use steps.
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "taskmesh/client";
 import { createWorker } from "taskmesh/worker";
 
+const [type = "", mode] = process.argv.slice(2);
 const nodes = String(process.env["TASKMESH_NODES"]).split(",");
 const worker = createWorker({
   nodes,
-  handlers: { double: ({ data }) => sleep(50, Number(data) * 2) },
+  handlers: {
+    [type]: async ({ data }, ctx) => {
+      const double = () => sleep(50, Number(data) * 2);
+      if (mode !== "steps") return double();
+      const result = await ctx.step("multiply", double);
+      // Suspends the task, so that a replay reads the step.
+      await ctx.sleep("pause", 100);
+      return result;
+    },
+  },
 });
 await worker.start();
 const mesh = await connect({ nodes });
@@ -17,7 +27,7 @@ const mesh = await connect({ nodes });
 const handles = [];
 process.stdin.resume();
 while (!process.stdin.readableEnded) {
-  const handle = await mesh.submit("double", handles.length);
+  const handle = await mesh.submit(type, handles.length);
   handles.push(handle);
   console.log(handle.id);
   await sleep(50);

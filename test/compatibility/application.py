@@ -1,18 +1,28 @@
 """The Python counterpart of application.mjs; its worker runs as a separate process."""
 
+import os
 import select
 import sys
 import time
 
-from taskmesh import App
+import taskmesh
 
-app = App()
+app = taskmesh.App()
+
+
+def multiply(number):
+    time.sleep(0.05)
+    return number * 3
 
 
 @app.task
 def triple(number):
-    time.sleep(0.05)
-    return number * 3
+    if os.environ["MODE"] != "steps":
+        return multiply(number)
+    ctx = taskmesh.current_task()
+    result = ctx.step("multiply", multiply, number)
+    ctx.sleep("pause", 0.1)
+    return result
 
 
 if __name__ == "__main__":

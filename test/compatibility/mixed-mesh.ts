@@ -1,6 +1,6 @@
 // Three nodes, a gateway and applications as separate processes, each from a build of the test's choice.
 import { type ChildProcess, spawn } from "node:child_process";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { type Ended, ended, plainEnvironment } from "../cli/built-cli.js";
@@ -57,6 +57,16 @@ export class MixedMesh {
     child.stdout.on("data", (chunk: Buffer) => (started.stdout += chunk.toString()));
     this.#processes.set(name, started);
     return started;
+  }
+
+  /** Starts a program of this directory, with `build` as its "taskmesh" package. */
+  startProgram(name: string, build: string, file: string, args: readonly string[]): Started {
+    const project = mkdtempSync(path.join(this.folder, "program-"));
+    mkdirSync(path.join(project, "node_modules"));
+    symlinkSync(build, path.join(project, "node_modules/taskmesh"));
+    cpSync(new URL(file, import.meta.url), path.join(project, file));
+    const env = { TASKMESH_NODES: this.addresses.join() };
+    return this.start(name, process.execPath, [path.join(project, file), ...args], env);
   }
 
   startNode(id: string, build: string): Started {

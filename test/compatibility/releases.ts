@@ -16,7 +16,6 @@ export interface Release {
 export const RELEASES = JSON.parse(
   readFileSync(new URL("releases.json", import.meta.url), "utf8"),
 ) as readonly Release[];
-export const LATEST = RELEASES.reduce((_, later) => later);
 
 /** False in a shallow clone or a source archive. */
 export const hasHistory = RELEASES.every(

@@ -1,5 +1,5 @@
-// The latest release is upgraded to this build, node by node, under load from its own SDKs.
-import { cpSync, mkdirSync, symlinkSync } from "node:fs";
+// Each release is upgraded to this build, node by node, under load from its own SDKs.
+import { cpSync } from "node:fs";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
@@ -7,74 +7,84 @@ import { connect } from "../../src/sdk/client/index.js";
 import { buildCli, packageRoot } from "../cli/built-cli.js";
 import { waitFor } from "../support/wait-for.js";
 import { MixedMesh, NODE_IDS, type Started, WAIT_MS } from "./mixed-mesh.js";
-import { BUILD_MS, builtRelease, hasHistory, LATEST, releasedPython } from "./releases.js";
+import { BUILD_MS, builtRelease, hasHistory, releasedPython, RELEASES } from "./releases.js";
 
 const acknowledged = ({ stdout }: Started) => stdout.split("\n").slice(0, -1);
 
-test.skipIf(!hasHistory)(
-  "a rolling upgrade loses no task of released clients and workers (needs the git history)",
+test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersion >= 2))(
+  "a rolling upgrade from format $formatVersion loses no task of released clients and workers (needs the git history)",
   { timeout: BUILD_MS },
-  async () => {
+  async (release) => {
+    // Format 3 introduced steps and concurrency keys.
+    const hasFormat3 = release.formatVersion >= 3;
+    const mode = hasFormat3 ? "steps" : "plain";
     buildCli();
-    const old = await builtRelease(LATEST);
-    const python = await releasedPython(LATEST);
+    const old = await builtRelease(release);
+    const python = await releasedPython(release);
     const mesh = await MixedMesh.create();
     onTestFinished(() => mesh.close());
     const { http, folder } = mesh;
-    mkdirSync(path.join(folder, "node_modules"));
-    symlinkSync(old, path.join(folder, "node_modules/taskmesh"));
-    for (const file of ["application.mjs", "application.py"]) {
-      cpSync(new URL(file, import.meta.url), path.join(folder, file));
-    }
+    cpSync(new URL("application.py", import.meta.url), path.join(folder, "application.py"));
     // The release rejects a type while its worker moves to another node.
     mesh.configure({ tasks: { acceptUnknownTypes: true } });
     await mesh.startAll(old);
-    await waitFor("the released format is active", () => http.speaks(LATEST.formatVersion));
-    const env = { TASKMESH_NODES: mesh.addresses.join() };
+    await waitFor("the released format is active", () => http.speaks(release.formatVersion));
+    const env = { TASKMESH_NODES: mesh.addresses.join(), MODE: mode };
     mesh.start("worker", python, ["-m", "taskmesh", "worker", "-A", "application"], env);
     const producers = [
-      mesh.start("typescript", process.execPath, ["application.mjs"], env),
+      mesh.startProgram("typescript", old, "application.mjs", ["released", mode]),
       mesh.start("python", python, ["application.py"], env),
     ];
-    const expectProgress = async () => {
-      for (const producer of producers) {
-        const next = acknowledged(producer).length + 10;
-        const id = await Promise.race([
-          waitFor("more tasks are acknowledged", () => acknowledged(producer)[next], WAIT_MS),
-          producer.end.then(({ stderr }) => expect.fail(stderr)),
-        ]);
-        expect((await http.ended(id)).status).toBe("completed");
-      }
+    if (hasFormat3) {
+      // It must use unary calls until every node has streams. Only its own worker runs its type.
+      producers.push(
+        mesh.startProgram("current", packageRoot, "application.mjs", ["current", mode]),
+      );
+    }
+    const expectProgressOf = async (producer: Started) => {
+      const next = acknowledged(producer).length + 10;
+      const id = await Promise.race([
+        waitFor("more tasks are acknowledged", () => acknowledged(producer)[next], WAIT_MS),
+        producer.end.then(({ stderr }) => expect.fail(stderr)),
+      ]);
+      expect((await http.ended(id)).status).toBe("completed");
+      if (!hasFormat3) return;
+      expect(await http.expectOk("GET", `/tasks/${id}/steps`)).toMatchObject({
+        steps: [{ name: "multiply" }, { name: "pause" }],
+      });
     };
+    const expectProgress = () => Promise.all(producers.map(expectProgressOf));
     const lead = (id: string) =>
       waitFor(`${id} leads`, async () => {
         await http.call("POST", "/cluster/transfer", { to: id });
         return (await http.cluster()).leader?.id === id;
       });
 
-    // Released nodes would ignore these fields.
     const client = await connect({ nodes: mesh.addresses, timeoutMs: WAIT_MS });
     onTestFinished(() => client.close());
     const keyed = { concurrencyKey: "tenant" };
     const setRule = () => client.queues.limit("keyed", { perKey: { ordered: true } });
-    for (const call of [
-      setRule,
-      () => client.submit("process", "", keyed),
-      () => client.list(keyed)[Symbol.asyncIterator]().next(),
-      () =>
-        client.schedules.put("keyed", {
-          cron: "@yearly",
-          task: { type: "process", data: "", ...keyed },
-        }),
-    ]) {
-      await expect(call()).rejects.toMatchObject({ code: "not_upgraded" });
+    if (!hasFormat3) {
+      // Nodes of format 2 would ignore these fields.
+      for (const call of [
+        setRule,
+        () => client.submit("process", "", keyed),
+        () => client.list(keyed)[Symbol.asyncIterator]().next(),
+        () =>
+          client.schedules.put("keyed", {
+            cron: "@yearly",
+            task: { type: "process", data: "", ...keyed },
+          }),
+      ]) {
+        await expect(call()).rejects.toMatchObject({ code: "not_upgraded" });
+      }
     }
 
     for (const id of NODE_IDS) {
       // Both builds lead the mixed mesh in turn.
       await lead(id);
       await expectProgress();
-      expect((await http.cluster()).version).toBe(LATEST.formatVersion);
+      expect((await http.cluster()).version).toBe(release.formatVersion);
       await mesh.stop(id);
       mesh.startNode(id, packageRoot);
       await mesh.ready();
