@@ -7,6 +7,7 @@ import { COMPACTING } from "../support/compacting.js";
 import { waitFor } from "../support/wait-for.js";
 import { MixedMesh, NODE_IDS, WAIT_MS } from "./mixed-mesh.js";
 import { BUILD_MS, builtRelease, hasHistory, RELEASES } from "./releases.js";
+import { expectNapFinished, startNap, startWorker, StoredWorkflows } from "./stored-workflows.js";
 
 const SECRET = "Zoë 注文 🧾 ".repeat(100);
 const DAY_MS = 86_400_000;
@@ -17,6 +18,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
   (release) => {
     // Format 1 had no encryption, metadata or backups.
     const isFormat2 = release.formatVersion >= 2;
+    const isFormat3 = release.formatVersion >= 3;
     const encryption = isFormat2 ? { encryption: { keysFile: "keys.json" } } : {};
     let mesh: MixedMesh;
     let redisKeys: (readonly [string, Buffer])[];
@@ -27,6 +29,8 @@ describe.skipIf(!hasHistory).each(RELEASES)(
     const paused: string[] = [];
     const keyed = { type: "process", data: 1, delayMs: DAY_MS, idempotencyKey: "order-1" };
     let keyedId: string;
+    const workflows: StoredWorkflows[] = [];
+    let napId: string | undefined;
     const saved = () => path.join(mesh.folder, "saved");
 
     /** Leaves a task in every state that lasts. Returns their paths, the completed task's first. */
@@ -41,6 +45,15 @@ describe.skipIf(!hasHistory).each(RELEASES)(
       await Promise.all([http.ended(completed.id), http.ended(dead.id)]);
       paused.push(pending.id, dependant.id);
       return [completed, dead, delayed, pending, dependant].map(({ id }) => `/tasks/${id}`);
+    }
+
+    /** Returns the paths of the suspended tasks. */
+    async function writeWorkflows(old: string, key: string): Promise<string[]> {
+      if (!isFormat3) return [];
+      await startWorker(mesh, old, "released");
+      const written = await StoredWorkflows.write(mesh, key);
+      workflows.push(written);
+      return written.routes;
     }
 
     const hasSnapshot = (id: string) =>
@@ -66,22 +79,23 @@ describe.skipIf(!hasHistory).each(RELEASES)(
         task: { type: "process", data: SECRET, maxAttempts: 4 },
       });
       keyedId = (await http.submit(keyed)).id;
-      const inSnapshot = await writeTasks();
+      const inSnapshot = [...(await writeTasks()), ...(await writeWorkflows(old, "snapshot"))];
       onlyInRedis.add(inSnapshot[0] ?? "");
       // Several segments, so that the beginning of the log is deleted.
       for (let count = 0; count < 100 || !NODE_IDS.every(hasSnapshot); count++) {
         await http.submit({ type: "process", data: SECRET });
       }
-      await waitFor("only the paused task waits", async () => {
+      await waitFor("only paused and ordered tasks wait", async () => {
         const { pending, running } = await http.counts();
-        return pending === 1 && running === 0;
+        return pending === 1 + (isFormat3 ? StoredWorkflows.PENDING_TASKS : 0) && running === 0;
       });
 
       // With the default snapshot interval, what follows is only in the log.
       await mesh.killAll();
       mesh.configure(encryption);
       await mesh.startAll(old);
-      const inLog = await writeTasks();
+      const inLog = [...(await writeTasks()), ...(await writeWorkflows(old, "log"))];
+      if (isFormat3) napId = await startNap(mesh);
       const { commitIndex } = await http.cluster();
       await waitFor("Redis and every node have the whole log", async () => {
         const { redisAppliedIndex, members } = await http.cluster();
@@ -123,11 +137,14 @@ describe.skipIf(!hasHistory).each(RELEASES)(
         if (except.has(route)) continue;
         await expect.poll(() => http.expectOk("GET", route)).toMatchObject(response);
       }
+      if (isFormat3) await startWorker(mesh, packageRoot, "current");
       expect((await http.submit(keyed)).id).toBe(keyedId);
       await http.expectOk("POST", "/queues/paused/resume");
       for (const id of paused) {
         expect((await http.ended(id)).result).toEqual({ output: `Processed: ${SECRET}` });
       }
+      for (const written of workflows) await written.expectToContinue();
+      if (napId !== undefined) expectNapFinished(await http.ended(napId));
       await mesh.cli(packageRoot, "verify");
     }
 
