@@ -5,14 +5,14 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "election.ts",
     "votes for candidates whose log is behind",
-    "const granted = isComplete && (state.vote === message.from || isFree);",
-    "const granted = state.vote === message.from || isFree;",
+    "return isUpToDate(request, voter.log) && (voter.vote === request.from || isFree);",
+    "return voter.vote === request.from || isFree;",
   ),
   mutation(
     "election.ts",
     "votes for several candidates in a term",
-    "const isFree = state.vote === undefined && state.leader === undefined;",
-    "const isFree = state.leader === undefined;",
+    "const isFree = voter.vote === undefined && voter.leader === undefined;",
+    "const isFree = voter.leader === undefined;",
   ),
   mutation(
     "election.ts",
@@ -41,8 +41,8 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "election.ts",
     "grants pre-votes while it hears from its leader",
-    "isNewTerm && isComplete && !standsByLeader(state)",
-    "isNewTerm && isComplete",
+    " && !hearsLeader;",
+    ";",
   ),
   mutation(
     "election.ts",

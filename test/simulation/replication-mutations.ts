@@ -5,8 +5,8 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "append-entries.ts",
     "skips the consistency check",
-    "if (prevLogIndex > log.commit && !log.matches(prevLogIndex, prevLogTerm)) {",
-    "if (prevLogIndex > log.lastIndex) {",
+    "if (!has(request.prevLogIndex, request.prevLogTerm))",
+    "if (request.prevLogIndex > log.commit && log.term(request.prevLogIndex) === undefined)",
   ),
   mutation(
     "append-entries.ts",
@@ -17,14 +17,14 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "append-entries.ts",
     "keeps an entry that conflicts with the leader's",
-    "index > log.commit && !log.matches(index, term),",
-    "index > log.lastIndex && !log.matches(index, term),",
+    "!has(index, term));",
+    "!has(index, term) && log.term(index) === undefined);",
   ),
   mutation(
     "append-entries.ts",
     "drops entries that match when an old append comes late",
-    "const conflict = entries.findIndex(",
-    "const conflict = entries.length > 0 && lastNew < log.lastIndex ? entries.findIndex(({ index }) => index > log.commit) : entries.findIndex(",
+    "if (present < entries.length) replaceFrom(state, entries.slice(present));",
+    "const kept = lastNew < log.lastIndex ? Math.max(0, log.commit - prevLogIndex) : present;\n  if (kept < entries.length) replaceFrom(state, entries.slice(kept));",
   ),
   mutation(
     "append-entries.ts",
@@ -35,8 +35,8 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "commit.ts",
     "commits entries of former terms by counting",
-    "if (index <= log.commit || log.term(logIndex(index)) !== state.term) return;",
-    "if (index <= log.commit) return;",
+    "stored > log.commit && log.term(stored) === currentTerm",
+    "stored > log.commit",
   ),
   mutation(
     "commit.ts",
@@ -82,10 +82,10 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
     "",
   ),
   mutation(
-    "raft-log.ts",
+    "election.ts",
     "compares logs by length alone",
-    "return lastTerm > own || (lastTerm === own && lastIndex >= this.lastIndex);",
-    "return lastIndex >= this.lastIndex;",
+    "return lastLogTerm === own.lastTerm ? lastLogIndex >= own.lastIndex : lastLogTerm > own.lastTerm;",
+    "return lastLogIndex >= own.lastIndex;",
   ),
   mutation(
     "raft-log.ts",
@@ -103,14 +103,14 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "read-index.ts",
     "answers reads before its first commit of the term",
-    "    state.log.commit >= leadership.termStart\n",
-    "    leadership.termStart > 0\n",
+    "return commit >= termStart;",
+    "return termStart > 0;",
   ),
   mutation(
     "read-index.ts",
     "answers reads without a quorum",
-    "while (oldest !== undefined && oldest.round <= confirmed) {",
-    "while (oldest !== undefined && oldest.round <= Math.max(confirmed, reads.lastRound)) {",
+    "return quorumIndex(quorum, acked) >= round;",
+    "return round > 0;",
   ),
   mutation(
     "read-index.ts",

@@ -5,6 +5,21 @@ import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { RunningTask, QueueChange } from "../../contract/worker-protocol.js";
 import { LONG_LEASES_SINCE, SPOKEN_VERSION } from "./mesh-version.js";
 
+interface Attempt {
+  /** The fencing token: the index of the log entry that assigned the task. */
+  readonly fence: number;
+}
+
+/**
+ * Whether a result or release that carries `fence` takes effect. It may be a duplicate, or arrive after
+ * the task was reassigned. Only the attempt that owns the task now may end it.
+ *
+ * @param running the task's current attempt; undefined if the task is not assigned
+ */
+export function acceptsFence(running: Attempt | undefined, fence: number): boolean {
+  return running?.fence === fence;
+}
+
 export class AssignmentTable {
   readonly #byTask = new Map<string, RunningTask>();
   readonly #byNode = new Map<string, Map<string, RunningTask>>();
@@ -180,7 +195,7 @@ export class AssignmentTable {
   /** Removes the assignment if `fence` is that of the running attempt: an old fence changes nothing. */
   #remove(taskId: string, fence: number): RunningTask | undefined {
     const running = this.#byTask.get(taskId);
-    if (running?.fence !== fence) return undefined;
+    if (!acceptsFence(running, fence) || running === undefined) return undefined;
     this.#byTask.delete(taskId);
     const ofNode = this.#byNode.get(running.nodeId);
     ofNode?.delete(taskId);

@@ -5,7 +5,36 @@ import { hearFromLeader } from "./leader-contact.js";
 import { logIndex } from "./types.js";
 import type { AppendRequest, AppendResponse } from "./message.js";
 import type { RaftState, Sender } from "./state.js";
-import type { Entry, LogIndex } from "./types.js";
+import type { Entry, LogIndex, Term } from "./types.js";
+
+interface FollowerLog {
+  /** Entries up to this index are committed, so they match the leader's. They may be compacted. */
+  readonly commit: LogIndex;
+  /** The term of an entry. Undefined if the entry is compacted or the log ends before `index`. */
+  term(index: LogIndex): Term | undefined;
+}
+
+/** Consecutive entries of the leader's log. */
+interface Append {
+  /** The index and term of the entry before `entries`. Both are 0 at the start of the log. */
+  readonly prevLogIndex: LogIndex;
+  readonly prevLogTerm: Term;
+  /** May be empty. */
+  readonly entries: readonly { readonly index: LogIndex; readonly term: Term }[];
+}
+
+/**
+ * The log consistency check (§3.5). Returns "reject" unless the follower has the entry that precedes
+ * the request's entries. Otherwise returns how many of those entries, counted from the first, it
+ * already has. The caller writes the rest, first deleting its own entries from that position onward.
+ */
+export function checkConsistency(log: FollowerLog, request: Append): number | "reject" {
+  const has = (index: LogIndex, term: Term): boolean =>
+    index <= log.commit || log.term(index) === term;
+  if (!has(request.prevLogIndex, request.prevLogTerm)) return "reject";
+  const firstNew = request.entries.findIndex(({ index, term }) => !has(index, term));
+  return firstNew < 0 ? request.entries.length : firstNew;
+}
 
 export function handleAppendRequest(state: RaftState, message: AppendRequest): void {
   hearFromLeader(state, message.from);
@@ -14,20 +43,18 @@ export function handleAppendRequest(state: RaftState, message: AppendRequest): v
   const { log } = state;
   checkForm(message);
   checkCommitted(state, message);
-  const { prevLogIndex, prevLogTerm, entries } = message;
+  const { prevLogIndex, entries } = message;
   const lastNew = logIndex(prevLogIndex + entries.length);
   if (lastNew <= log.commit) {
     acknowledge(state, message, log.commit);
     return;
   }
-  if (prevLogIndex > log.commit && !log.matches(prevLogIndex, prevLogTerm)) {
+  const present = checkConsistency(log, message);
+  if (present === "reject") {
     reject(state, message);
     return;
   }
-  const conflict = entries.findIndex(
-    ({ index, term }) => index > log.commit && !log.matches(index, term),
-  );
-  if (conflict >= 0) replaceFrom(state, entries.slice(conflict));
+  if (present < entries.length) replaceFrom(state, entries.slice(present));
   const isCommitNews = log.commitTo(logIndex(Math.min(message.leaderCommit, lastNew)));
   // Acknowledged before. Was that lost, the leader asks again, with no news then.
   if (isCommitNews && entries.length === 0 && wasAcknowledged(state, message, lastNew)) return;

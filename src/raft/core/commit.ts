@@ -5,6 +5,24 @@ import { maybeAdvanceMembership } from "./membership-change.js";
 import { quorumIndex } from "./quorum/joint.js";
 import { logIndex } from "./types.js";
 import type { RaftState } from "./state.js";
+import type { LogIndex, Term } from "./types.js";
+
+interface LeaderLog {
+  /** The current commit index. */
+  readonly commit: LogIndex;
+  /** The term of an entry. Defined for every entry after `commit`. */
+  term(index: LogIndex): Term | undefined;
+}
+
+/**
+ * The commit rule (§3.6.2): the highest index that the leader of `currentTerm` may treat as committed.
+ * No future leader may be able to overwrite that entry, and the commit index never decreases.
+ *
+ * @param stored the highest index that a quorum is known to have on disk
+ */
+export function nextCommitIndex(log: LeaderLog, currentTerm: Term, stored: LogIndex): LogIndex {
+  return stored > log.commit && log.term(stored) === currentTerm ? stored : log.commit;
+}
 
 /** Commits what a quorum has. Entries of former terms are committed along, never counted alone. */
 export function maybeCommit(state: RaftState): void {
@@ -12,12 +30,12 @@ export function maybeCommit(state: RaftState): void {
   if (leadership === undefined) return;
   const { peers, uncommitted } = leadership;
   // The leader counts itself, where it votes, by its own disk (§10.2.1).
-  const index = quorumIndex(state.memberships.current.quorum, (id) =>
+  const stored = quorumIndex(state.memberships.current.quorum, (id) =>
     id === state.id ? log.persisted : (peers.get(id)?.match ?? 0),
   );
-  invariant(Number.isFinite(index), "a leader leads voters");
-  if (index <= log.commit || log.term(logIndex(index)) !== state.term) return;
-  log.commitTo(logIndex(index));
+  invariant(Number.isFinite(stored), "a leader leads voters");
+  const index = nextCommitIndex(log, state.term, logIndex(stored));
+  if (!log.commitTo(index)) return;
   leadership.replicationDue = true;
   let batch = uncommitted.batches[0];
   while (batch !== undefined && batch.lastIndex <= index) {

@@ -14,7 +14,33 @@ import { isPromotable } from "./state.js";
 import type { VoteRefusal } from "./happening.js";
 import type { VoteRequest, VoteResponse } from "./message.js";
 import type { RaftState } from "./state.js";
-import type { NodeId } from "./types.js";
+import type { LogIndex, NodeId, Term } from "./types.js";
+
+/** The position of a log's last entry. Both fields are 0 if the log is empty. */
+interface LogEnd {
+  readonly lastIndex: LogIndex;
+  readonly lastTerm: Term;
+}
+
+/** The server that is asked for its vote. */
+interface Voter {
+  readonly term: Term;
+  /** The candidate that it has voted for in `term`, if any. */
+  readonly vote: NodeId | undefined;
+  /** The leader of `term`, if it knows one. */
+  readonly leader: NodeId | undefined;
+  readonly log: LogEnd;
+}
+
+/** A candidate's request for a vote. */
+interface Candidacy {
+  readonly from: NodeId;
+  /** The term that the candidate wants to lead. */
+  readonly term: Term;
+  /** The index and term of the candidate's last entry. Both are 0 if its log is empty. */
+  readonly lastLogIndex: LogIndex;
+  readonly lastLogTerm: Term;
+}
 
 /** Campaigns, on trial first unless pre-votes are off. Does nothing where it may not lead. */
 export function maybeCampaign(state: RaftState): void {
@@ -64,17 +90,48 @@ export function handleTimeoutNow(state: RaftState): void {
   if (isWaiting && isPromotable(state)) campaign(state, true);
 }
 
+/** Whether the candidate's log is at least as up to date as the voter's (§3.6.1). */
+function isUpToDate({ lastLogIndex, lastLogTerm }: Candidacy, own: LogEnd): boolean {
+  return lastLogTerm === own.lastTerm ? lastLogIndex >= own.lastIndex : lastLogTerm > own.lastTerm;
+}
+
+/**
+ * Whether to grant a vote (§3.4, §3.6.1). The caller has made the two terms equal, and saves the vote.
+ *
+ * A voter supports one candidate per term, and that candidate may ask again. A voter that knows the
+ * term's leader casts no new vote. No vote goes to a candidate whose log is less up to date.
+ */
+export function shouldGrantVote(voter: Voter, request: Candidacy): boolean {
+  const isFree = voter.vote === undefined && voter.leader === undefined;
+  return isUpToDate(request, voter.log) && (voter.vote === request.from || isFree);
+}
+
+/**
+ * Whether to grant a pre-vote (§9.6), which says that the voter would support the candidate in a term
+ * later than the voter's own. It promises nothing, so an earlier vote does not matter.
+ *
+ * The candidate's log must qualify as it does for a vote, and a working leader must not be disrupted.
+ *
+ * @param hearsLeader the voter is the leader, or heard from one within the minimum election timeout
+ */
+export function shouldGrantPreVote(
+  voter: Voter,
+  request: Candidacy,
+  hearsLeader: boolean,
+): boolean {
+  return request.term > voter.term && isUpToDate(request, voter.log) && !hearsLeader;
+}
+
 /**
  * A vote or a pre-vote is asked for. Granted whoever asks, member or not: the asker may be ahead in
  * its configuration (§4.1).
  */
 export function handleVoteRequest(state: RaftState, message: VoteRequest): void {
-  const isComplete = state.log.isUpToDate(message.lastLogIndex, message.lastLogTerm);
+  const isComplete = isUpToDate(message, state.log);
   const offersLog = !isComplete && mayOfferLog(state);
   const note = (granted: boolean): void => noteVote(state, message, { granted, isComplete });
   if (message.preVote) {
-    const isNewTerm = message.term > state.term;
-    const granted = isNewTerm && isComplete && !standsByLeader(state);
+    const granted = shouldGrantPreVote(state, message, standsByLeader(state));
     note(granted);
     state.outbox.send({
       kind: "vote-response",
@@ -87,8 +144,7 @@ export function handleVoteRequest(state: RaftState, message: VoteRequest): void 
     });
     return;
   }
-  const isFree = state.vote === undefined && state.leader === undefined;
-  const granted = isComplete && (state.vote === message.from || isFree);
+  const granted = shouldGrantVote(state, message);
   note(granted);
   if (granted) grantVote(state, message.from);
   const response: VoteResponse = {

@@ -94,12 +94,6 @@ export class RaftLog {
     return this.term(index) === entryTerm;
   }
 
-  /** The other log is at least as complete as this one (§3.6.1). */
-  isUpToDate(lastIndex: LogIndex, lastTerm: Term): boolean {
-    const own = this.lastTerm;
-    return lastTerm > own || (lastTerm === own && lastIndex >= this.lastIndex);
-  }
-
   /**
    * Entries of [from, to), about `maxBytes`; fewer where the tail begins. Empty where `from` is
    * compacted.

@@ -4,7 +4,33 @@ import { broadcastHeartbeat } from "./heartbeat.js";
 import { quorumIndex } from "./quorum/joint.js";
 import { answerRead } from "./read-answers.js";
 import type { ReadIndexRequest, ReadIndexResponse } from "./message.js";
+import type { Quorum } from "./quorum/joint.js";
 import type { RaftState, ReadRequest } from "./state.js";
+import type { LogIndex, NodeId } from "./types.js";
+
+/**
+ * Whether the leader's commit index covers everything that earlier leaders committed (§6.4). Reads
+ * wait until it does.
+ *
+ * @param termStart the index of the no-op entry that this leader appended when it was elected
+ */
+export function isCommitCurrent(commit: LogIndex, termStart: LogIndex): boolean {
+  return commit >= termStart;
+}
+
+/**
+ * Whether a quorum has confirmed that this server was still the leader when `round` began (§6.4).
+ * Rounds are numbered upward, and acknowledging a round also acknowledges all earlier ones.
+ *
+ * @param acked the latest round that a server has acknowledged, or 0; the leader acknowledges its own
+ */
+export function isRoundConfirmed(
+  round: number,
+  quorum: Quorum,
+  acked: (id: NodeId) => number,
+): boolean {
+  return quorumIndex(quorum, acked) >= round;
+}
 
 /** A read of the own driver. */
 export function requestRead(state: RaftState, requestId: number): void {
@@ -73,7 +99,7 @@ export function canStartReadRound(state: RaftState): boolean {
   return (
     leadership !== undefined &&
     leadership.reads.waiting.length > 0 &&
-    state.log.commit >= leadership.termStart
+    isCommitCurrent(state.log.commit, leadership.termStart)
   );
 }
 
@@ -99,10 +125,10 @@ export function maybeConfirmReads(state: RaftState): void {
   const { reads, peers } = leadership;
   let oldest = reads.rounds[0];
   if (oldest === undefined) return;
-  const confirmed = quorumIndex(state.memberships.current.quorum, (id) =>
-    id === state.id ? reads.lastRound : (peers.get(id)?.ackedRound ?? 0),
-  );
-  while (oldest !== undefined && oldest.round <= confirmed) {
+  const { quorum } = state.memberships.current;
+  const acked = (id: NodeId): number =>
+    id === state.id ? reads.lastRound : (peers.get(id)?.ackedRound ?? 0);
+  while (oldest !== undefined && isRoundConfirmed(oldest.round, quorum, acked)) {
     for (const request of oldest.requests) answerRead(state, request, oldest.readIndex);
     reads.pending -= oldest.requests.length;
     reads.rounds.shift();

@@ -13,13 +13,13 @@ export function keepaliveIntervalMs(leaseMs: number): number {
 }
 
 /**
- * The lease that the leader grants by answering keepalives.
+ * A worker's view of its lease. The worker sends numbered keepalives, and the leader grants the lease by
+ * responding to them. Responses can be late, lost, duplicated or reordered.
  *
- * A grant counts from when its keepalive was SENT: the leader counts from when it answered, which is
- * later, so this node always gives up first, however long the answer travelled. All times come from
- * one monotonic clock: the wall clock may jump.
+ * The leader counts from when it responded. The worker must stop first, however long the response took,
+ * so it counts from when it sent that keepalive. All times come from one monotonic clock.
  *
- * Invariant: `expiresAtMs()` never goes back, except by `revoke()`.
+ * Invariant: `expiresAtMs()` never decreases, except through `revoke()`.
  */
 export class WorkerLease {
   /** In the order of sending; sequences ascend. */
@@ -27,7 +27,7 @@ export class WorkerLease {
   #expiresAtMs = Number.NEGATIVE_INFINITY;
   #renewedAtMs = Number.NEGATIVE_INFINITY;
 
-  /** A keepalive leaves. `sequence` must be greater than every one before. */
+  /** Records that a keepalive was sent. Each `sequence` is greater than all earlier ones. */
   sent(sequence: number, nowMs: number): void {
     this.#sentAtMs.set(sequence, nowMs);
     if (this.#sentAtMs.size > MAX_OUTSTANDING_KEEPALIVES) {
@@ -37,8 +37,8 @@ export class WorkerLease {
   }
 
   /**
-   * The leader answered. False where the sequence is unknown: answered before, forgotten, or sent
-   * before `revoke()`; the lease is then left as it was.
+   * Records the leader's response to a keepalive. Returns false and changes nothing if this keepalive or
+   * a later one was already granted, or if it was sent before `revoke()`.
    */
   granted(sequence: number, leaseMs: number): boolean {
     const sentAtMs = this.#sentAtMs.get(sequence);
@@ -53,22 +53,23 @@ export class WorkerLease {
     return true;
   }
 
-  /** Gives the lease up at once; grants of keepalives sent before no longer count. */
+  /** Gives up the lease immediately. Responses to earlier keepalives no longer count. */
   revoke(): void {
     this.#sentAtMs.clear();
     this.#expiresAtMs = Number.NEGATIVE_INFINITY;
   }
 
-  /** First moment at which the lease is not held; -Infinity before the first grant. */
+  /** The first moment at which the lease is not held; -Infinity before a grant or after `revoke()`. */
   expiresAtMs(): number {
     return this.#expiresAtMs;
   }
 
-  /** When the latest answered keepalive was sent; -Infinity before the first grant. */
+  /** When the latest granted keepalive was sent, even after `revoke()`; -Infinity before any grant. */
   renewedAtMs(): number {
     return this.#renewedAtMs;
   }
 
+  /** Whether the worker may run its tasks at this time. */
   isHeld(nowMs: number): boolean {
     return nowMs < this.#expiresAtMs;
   }

@@ -3,7 +3,10 @@ import { majorityIndex, majorityVote } from "./majority.js";
 import type { VoteResult } from "./majority.js";
 import type { NodeId } from "../types.js";
 
-/** `outgoing` is empty unless the configuration is joint. */
+/**
+ * The voters. A quorum is a majority of `incoming`. During a membership change `outgoing` is not empty,
+ * and a quorum also needs a majority of it.
+ */
 export interface Quorum {
   readonly incoming: readonly NodeId[];
   readonly outgoing: readonly NodeId[];

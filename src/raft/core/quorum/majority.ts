@@ -9,8 +9,10 @@ export function majorityOf(voters: number): number {
 }
 
 /**
- * Largest value that a majority of `voters` has reached. Infinity for the empty set, which agrees
- * to everything, so that a joint quorum with one empty half is the other half's.
+ * The largest value that a majority of `voters` has reached or passed. Returns Infinity if there are
+ * no voters, so that the empty half of a joint quorum imposes no limit.
+ *
+ * @param reached a voter's progress, such as the index of the last entry that it has stored
  */
 export function majorityIndex(voters: readonly NodeId[], reached: (id: NodeId) => number): number {
   if (voters.length === 0) return Infinity;
@@ -18,7 +20,13 @@ export function majorityIndex(voters: readonly NodeId[], reached: (id: NodeId) =
   return descending[majorityOf(voters.length) - 1] ?? 0;
 }
 
-/** Where a vote stands; the empty set has won. `vote` is undefined while it is awaited. */
+/**
+ * The state of an election: "won" once a majority of `voters` has granted its vote, "lost" once that
+ * has become impossible, and otherwise "pending". Returns "won" if there are no voters, so that the
+ * empty half of a joint quorum imposes no limit.
+ *
+ * @param vote true if the voter granted its vote, false if it denied it, undefined before it responds
+ */
 export function majorityVote(
   voters: readonly NodeId[],
   vote: (id: NodeId) => boolean | undefined,
