@@ -133,7 +133,7 @@ export class Invariants {
   /** A read index may not miss what was known as committed when the read was asked for (§6.4). */
   readAnswered(id: string, readIndex: number, commitWhenAsked: number): void {
     if (readIndex < commitWhenAsked) {
-      const detail = `${id} got ${readIndex}, ${commitWhenAsked} was committed when it asked`;
+      const detail = `${id} read at index ${readIndex}, but ${commitWhenAsked} was already committed`;
       this.#fail("read index freshness", detail);
     }
   }
@@ -246,9 +246,10 @@ export class Invariants {
     if (index < node.log.firstIndex) return;
     const committed = this.global.committedTerm(index);
     if (node.log.term(index) !== committed) {
-      const held = node.log.term(index) ?? "none";
+      const held = node.log.term(index);
       const what = `committed entry ${index} of term ${committed ?? 0}`;
-      this.#fail("leader completeness", `${node.id} leads ${term}, lacks ${what} (has ${held})`);
+      const instead = held === undefined ? "" : ` (its entry is of term ${held})`;
+      this.#fail("leader completeness", `${node.id} leads term ${term} without ${what}${instead}`);
     }
   }
 
@@ -265,7 +266,7 @@ export class Invariants {
   #commitTo(leader: Observed, commit: number, ledTerm: number): void {
     const term = leader.log.term(commit);
     if (term !== ledTerm) {
-      const detail = `${leader.id} of ${ledTerm} commits ${commit} of ${term ?? 0} (§3.6.2)`;
+      const detail = `${leader.id} leads term ${ledTerm} and commits entry ${commit} of term ${term ?? 0}`;
       this.#fail("commit needs a quorum on disk", detail);
     }
     // A change that this commit is the first to reach decided it, though the log may hold the next one by
@@ -276,7 +277,7 @@ export class Invariants {
     const holds = (id: string): boolean =>
       this.#nodes.get(id)?.disk.holds(commit, ledTerm) === true;
     if (!isQuorum(membership, holds)) {
-      const detail = `${leader.id} commits ${commit}; ${describeMembership(membership)}`;
+      const detail = `${leader.id} commits entry ${commit}, which no quorum of ${describeMembership(membership)} has on disk`;
       this.#fail("commit needs a quorum on disk", detail);
     }
     for (let index = this.global.commit + 1; index <= commit; index += 1) {

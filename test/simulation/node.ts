@@ -204,6 +204,7 @@ export class SimNode {
   /** Asks for a read index and waits until it is applied; undefined where that was given up. */
   readIndex(done: (index: number | undefined) => void): boolean {
     const isAsked = this.call((core) => {
+      this.#world.trace.say(this.id, () => "asks for a read index");
       core.readIndex(this.#open.addRead(this.#world.invariants.global.commit, done));
       return true;
     });
@@ -283,6 +284,7 @@ export class SimNode {
     if (ready.restore !== undefined) this.#applier.restore(core, ready.restore);
     this.#applier.apply(core, ready.committed);
     for (const { requestId, readIndex } of ready.reads) {
+      trace.say(this.id, () => `gets read index ${readIndex ?? "none"}`);
       const commitWhenAsked = this.#open.noteReadIndex(requestId, readIndex);
       if (readIndex !== undefined) invariants.readAnswered(this.id, readIndex, commitWhenAsked);
     }

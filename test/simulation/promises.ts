@@ -76,8 +76,8 @@ export class Promises {
  */
 const checkOnDisk = (message: Message, disk: DurableLog, matchIndex: number): void => {
   if (disk.hardState.term >= message.term && disk.lastIndex() >= matchIndex) return;
-  const has = `${disk.lastIndex()} of ${disk.hardState.term}`;
-  const detail = `${message.from} acknowledges ${matchIndex} of ${message.term}; on disk: ${has}`;
+  const has = `last index ${disk.lastIndex()}, term ${disk.hardState.term}`;
+  const detail = `${message.from} acknowledges index ${matchIndex} in term ${message.term}; on disk: ${has}`;
   throw new Violation("persist before answering", detail);
 };
 

@@ -124,7 +124,7 @@ const runUntilServed = (events: EventQueue, cluster: Cluster, clients: Clients):
 const whatIsLacking = (cluster: Cluster, clients: Clients): string | undefined => {
   const leader = cluster.leader();
   if (leader === undefined) return "there is no leader";
-  if (!clients.hasProgressed()) return "a client got nothing through";
+  if (!clients.hasProgressed()) return "a client cannot complete both a read and a write";
   const membership = cluster.invariants.membershipOf(leader.id);
   if (membership.outgoing.length > 0) return "the configuration stays joint";
   const { commit } = cluster.invariants.global;
