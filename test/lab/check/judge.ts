@@ -1,0 +1,87 @@
+// Searches an exercise's runs for a failure, then replays the failing run to record its trace.
+import { format } from "node:util";
+import { Violation } from "../../simulation/violation.js";
+import type { Exercise } from "../exercises.js";
+import type { Observer, Run } from "../scenarios/run.js";
+import { SCENARIOS } from "../scenarios/scenarios.js";
+import { describeCall } from "./describe-call.js";
+import { excerpt, parseEvent, type TraceLine } from "./excerpt.js";
+import { LearnerError, probe } from "./probe.js";
+import { property, propertyOf, PropertyViolation } from "./properties.js";
+import { type Failure, failure, type Verdict } from "./verdict.js";
+
+const NO_VIOLATION = "No other property broke in these runs, but a result was wrong.";
+const CONSOLE_METHODS = ["log", "info", "debug", "warn", "error"] as const;
+
+/**
+ * Prefers a broken property to a merely wrong result, because it shows why the rule exists.
+ *
+ * @param file the learner's file, to locate exceptions
+ * @param onProgress called before each run
+ */
+export function judge(exercise: Exercise, file: string, onProgress: () => void): Verdict {
+  const runs = SCENARIOS[exercise.scenario];
+  let firstWrong: Run | undefined;
+  redirectConsole(() => undefined);
+  for (const run of runs) {
+    onProgress();
+    probe.onMismatch = () => {
+      firstWrong ??= run;
+    };
+    if (attempt(run) !== undefined) return explain(exercise, file, run);
+  }
+  if (firstWrong !== undefined) return explain(exercise, file, firstWrong);
+  return { kind: "passed", runs: runs.length, calls: probe.calls };
+}
+
+function attempt(run: Run, observer?: Observer): LearnerError | PropertyViolation | undefined {
+  try {
+    run(observer);
+    return undefined;
+  } catch (error) {
+    if (error instanceof LearnerError || error instanceof PropertyViolation) return error;
+    if (!(error instanceof Violation)) throw error;
+    if (error.cause instanceof LearnerError) return error.cause;
+    return new PropertyViolation(propertyOf(error), error.detail);
+  }
+}
+
+function explain({ relevant }: Exercise, file: string, run: Run): Failure {
+  const lines: TraceLine[] = [];
+  let node = "";
+  probe.onMismatch = (mismatch) => {
+    lines.push({ kind: "wrong", time: "", node, text: describeCall(mismatch) });
+  };
+  redirectConsole((...args) => lines.push({ kind: "log", time: "", node, text: format(...args) }));
+  const error = attempt(run, {
+    onLine: (line) => {
+      const event = parseEvent(line);
+      if (event !== undefined) lines.push(event);
+    },
+    onEnter: (id) => {
+      node = id;
+    },
+  });
+  if (error instanceof LearnerError) {
+    const history = lines.filter(({ kind }) => kind !== "wrong");
+    const trace = excerpt(history, relevant, node);
+    return failure(property("exception"), describeException(error, file), trace);
+  }
+  if (error === undefined) {
+    return failure(property("contract"), NO_VIOLATION, excerpt(lines, relevant, undefined));
+  }
+  const violation = error.property === "liveness" ? undefined : error.message;
+  return failure(property(error.property), error.message, excerpt(lines, relevant, violation));
+}
+
+function describeException({ message: name, cause }: LearnerError, file: string): string {
+  const stack = cause instanceof Error ? (cause.stack ?? "") : "";
+  const frame = stack.split("\n").find((line) => /^\s+at /.test(line) && line.includes(file));
+  const position = frame?.match(/(:\d+:\d+)\)?$/)?.[1];
+  return `${name} threw ${String(cause)}${position === undefined ? "" : `\nat ${file}${position}`}`;
+}
+
+/** Debug output would otherwise be printed for thousands of calls. */
+function redirectConsole(write: (...args: unknown[]) => unknown): void {
+  Object.assign(console, Object.fromEntries(CONSOLE_METHODS.map((name) => [name, write])));
+}

@@ -1,0 +1,118 @@
+// A simulated worker that runs one task at a time under the real WorkerLease, on a skewed clock.
+import { WorkerLease } from "../../../src/worker/agent/lease.js";
+import { US_PER_MS } from "../../simulation/event-queue.js";
+import {
+  type Attempt,
+  describePacket,
+  LEADER,
+  type Outcome,
+  type Packet,
+  type World,
+} from "./ownership-world.js";
+
+/** Within the leader's margin. */
+const MAX_CLOCK_SKEW = 0.1;
+const MEAN_TASK_US = 600 * US_PER_MS;
+
+export class SimWorker {
+  readonly #world: World;
+  readonly #lease = new WorkerLease();
+  readonly #clockRate: number;
+  #sequence = 0;
+  #frozenUntilUs = 0;
+  #running: Attempt | undefined;
+  #lastOutcome: Outcome | undefined;
+
+  constructor(
+    readonly id: string,
+    world: World,
+  ) {
+    this.#world = world;
+    this.#clockRate = 1 + (world.prng.float() * 2 - 1) * MAX_CLOCK_SKEW;
+  }
+
+  holdsLease(): boolean {
+    this.#world.onEnter(this.id);
+    return this.#lease.isHeld(this.#nowMs());
+  }
+
+  /** Aborts the task if the lease has expired, and sends a keepalive. */
+  beat(): void {
+    if (this.#world.events.now < this.#frozenUntilUs) return;
+    if (!this.holdsLease()) this.#end("release");
+    const nowMs = this.#nowMs();
+    this.#sequence += 1;
+    this.#say(`sends keepalive #${this.#sequence} at ${nowMs} on its clock`);
+    this.#lease.sent(this.#sequence, nowMs);
+    this.#world.send(this.id, LEADER, { kind: "keepalive", sequence: this.#sequence });
+  }
+
+  freeze(forUs: number): void {
+    this.#say(`freezes for ${Math.round(forUs / US_PER_MS)} ms`);
+    this.#frozenUntilUs = Math.max(this.#frozenUntilUs, this.#world.events.now + forUs);
+  }
+
+  revoke(): void {
+    this.#whenAwake(() => {
+      this.#say("revokes its lease");
+      this.#lease.revoke();
+      this.#readLease();
+      this.#end("release");
+    });
+  }
+
+  receive(packet: Packet): void {
+    this.#whenAwake(() => {
+      this.#say(`got ${LEADER} → ${this.id} ${describePacket(packet)}`);
+      if (packet.kind === "assign") this.#start(packet);
+      if (packet.kind !== "grant") return;
+      this.#lease.granted(packet.sequence, packet.leaseMs);
+      this.#readLease();
+    });
+  }
+
+  /** The leader repeats an assignment until it has the outcome. */
+  #start(attempt: Attempt): void {
+    const last = this.#lastOutcome;
+    if (last?.fence === attempt.fence) this.#world.send(this.id, LEADER, last);
+    if (attempt.fence <= (this.#running?.fence ?? last?.fence ?? 0) || !this.holdsLease()) return;
+    this.#running = attempt;
+    this.#world.events.after(this.#world.prng.exponential(MEAN_TASK_US), () => {
+      this.#whenAwake(() => {
+        if (this.#running === attempt) this.#end("result");
+      });
+    });
+  }
+
+  #end(kind: Outcome["kind"]): void {
+    if (this.#running === undefined) return;
+    this.#lastOutcome = { ...this.#running, kind };
+    this.#running = undefined;
+    this.#world.send(this.id, LEADER, this.#lastOutcome);
+  }
+
+  /** The real worker sets its timers from these values. Here the probe checks them. */
+  #readLease(): void {
+    this.#lease.renewedAtMs();
+    const expiresAtMs = this.#lease.expiresAtMs();
+    if (Number.isFinite(expiresAtMs)) this.#lease.isHeld(expiresAtMs);
+  }
+
+  #whenAwake(action: () => void): void {
+    const { events, onEnter } = this.#world;
+    if (events.now < this.#frozenUntilUs) {
+      events.after(this.#frozenUntilUs - events.now, () => this.#whenAwake(action));
+      return;
+    }
+    onEnter(this.id);
+    action();
+  }
+
+  #nowMs(): number {
+    return Math.floor((this.#world.events.now / US_PER_MS) * this.#clockRate);
+  }
+
+  #say(text: string): void {
+    this.#world.trace.say(this.id, () => text);
+  }
+}

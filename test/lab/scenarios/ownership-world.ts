@@ -1,0 +1,35 @@
+// What the leader and the workers of the ownership scenario share.
+import type { EventQueue } from "../../simulation/event-queue.js";
+import type { Prng } from "../../simulation/prng.js";
+import type { Trace } from "../../simulation/trace.js";
+
+export const LEADER = "leader";
+export const LEASE_MS = 1_000;
+
+export interface Attempt {
+  readonly taskId: string;
+  readonly fence: number;
+}
+
+/** A "result" completes the task, and a "release" returns it to the queue. */
+export type Outcome = { readonly kind: "result" | "release" } & Attempt;
+
+export type Packet =
+  | { readonly kind: "keepalive"; readonly sequence: number }
+  | { readonly kind: "grant"; readonly sequence: number; readonly leaseMs: number }
+  | ({ readonly kind: "assign" } & Attempt)
+  | Outcome;
+
+export interface World {
+  readonly events: EventQueue;
+  readonly prng: Prng;
+  readonly trace: Trace;
+  readonly send: (from: string, to: string, packet: Packet) => void;
+  readonly onEnter: (node: string) => void;
+}
+
+export function describePacket(packet: Packet): string {
+  if (packet.kind === "keepalive") return `keepalive #${packet.sequence}`;
+  if (packet.kind === "grant") return `grant #${packet.sequence} for ${packet.leaseMs} ms`;
+  return `${packet.kind} ${packet.taskId} fence=${packet.fence}`;
+}

@@ -1,0 +1,27 @@
+// The Raft simulator, as `npm run simulate` runs it.
+import { RaftCore } from "../../../src/raft/core/index.js";
+import type { CoreFactory } from "../../simulation/node.js";
+import { simulate } from "../../simulation/simulation.js";
+import type { Observer, Run } from "./run.js";
+
+export function raftRun(seed: number, nodes: number): Run {
+  return (observer) => {
+    const listener = observer === undefined ? {} : { onLine: observer.onLine };
+    const { violation } = simulate({ seed, nodes, createCore: coresFor(observer), ...listener });
+    if (violation !== undefined) throw violation;
+  };
+}
+
+/** Creates real cores that tell the observer, if any, which one is running. */
+export function coresFor(observer: Observer | undefined): CoreFactory {
+  return (options) => {
+    const core = new RaftCore(options);
+    if (observer === undefined) return core;
+    return new Proxy(core, {
+      get: (target, key: keyof RaftCore) => {
+        observer.onEnter(options.id);
+        return target[key].bind(target);
+      },
+    });
+  };
+}

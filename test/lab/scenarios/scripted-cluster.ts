@@ -1,0 +1,104 @@
+// A simulated cluster whose only faults are those that a script injects. The simulator's safety checks
+// still run at every step.
+import { Cluster } from "../../simulation/cluster.js";
+import { EventQueue, US_PER_S } from "../../simulation/event-queue.js";
+import type { SimNode } from "../../simulation/node.js";
+import { Prng } from "../../simulation/prng.js";
+import { encodeWrite } from "../../simulation/state-machine.js";
+import { chooseSwarm, type Swarm } from "../../simulation/swarm.js";
+import { Trace } from "../../simulation/trace.js";
+import { PropertyViolation } from "../check/properties.js";
+import { coresFor } from "./raft.js";
+import type { Observer } from "./run.js";
+
+/** Several election timeouts. */
+const SETTLE_US = 4 * US_PER_S;
+const PROGRESS_WITHIN_US = 60 * US_PER_S;
+
+export interface ClusterOptions extends Partial<Swarm["core"]> {
+  readonly nodes: number;
+  /** Entries between snapshots, each of which compacts the whole log. Default: no snapshots. */
+  readonly snapshotEvery?: number;
+}
+
+export class ScriptedCluster {
+  readonly #events = new EventQueue();
+  readonly #trace: Trace;
+  readonly #cluster: Cluster;
+
+  constructor(seed: number, options: ClusterOptions, observer?: Observer) {
+    const { nodes, snapshotEvery = Infinity, ...overrides } = options;
+    const prng = new Prng(seed);
+    const chosen = chooseSwarm(prng.fork("swarm"), { nodes });
+    const core = { ...chosen.core, preVote: true, checkQuorum: true, catchUp: false, ...overrides };
+    const swarm = { ...chosen, learners: 0, snapshotEvery, keepEntries: 0, core };
+    this.#trace = new Trace(this.#events, observer?.onLine);
+    this.#cluster = new Cluster(this.#events, prng, swarm, this.#trace, coresFor(observer));
+    this.#cluster.heal();
+  }
+
+  get nodes(): readonly SimNode[] {
+    return this.#cluster.nodes;
+  }
+
+  others(node: SimNode): SimNode[] {
+    return this.nodes.filter((other) => other !== node);
+  }
+
+  /** Cuts every link between two groups, and returns a function that restores them. */
+  cut(left: readonly SimNode[], right: readonly SimNode[]): () => void {
+    const { network } = this.#cluster;
+    const [leftIds, rightIds] = [left, right].map((group) => group.map(({ id }) => id).join(","));
+    this.#trace.say("net", () => `${leftIds} disconnected from ${rightIds}`);
+    const repairs = left.flatMap((a) =>
+      right.flatMap((b) => [network.cut(a.id, b.id), network.cut(b.id, a.id)]),
+    );
+    return () => {
+      this.#trace.say("net", () => `${leftIds} reconnected to ${rightIds}`);
+      for (const repair of repairs) repair();
+    };
+  }
+
+  /** Drops the messages in one direction only. */
+  cutOneWay(from: SimNode, to: SimNode): () => void {
+    this.#trace.say("net", () => `the link from ${from.id} to ${to.id} fails`);
+    return this.#cluster.network.cut(from.id, to.id);
+  }
+
+  isolate(node: SimNode): () => void {
+    return this.cut([node], this.others(node));
+  }
+
+  /** Runs for several election timeouts. */
+  settle(afterEachEvent?: () => void): void {
+    const until = this.#events.now + SETTLE_US;
+    while (this.#events.runNext(until)) afterEachEvent?.();
+  }
+
+  /** Runs until the moment that one of the nodes is elected. */
+  elect(among: readonly SimNode[] = this.nodes): SimNode {
+    return this.#runUntil("no leader was elected", () => among.find((node) => node.leads));
+  }
+
+  propose(leader: SimNode, count: number): void {
+    const commands = Array.from({ length: count }, (_, value) => encodeWrite(0, value, 0));
+    leader.propose(commands, () => undefined);
+  }
+
+  /** Proposes an entry, and runs until the moment that the leader commits it. */
+  commit(leader: SimNode): void {
+    this.propose(leader, 1);
+    const index = leader.call((core) => core.lastIndex()) ?? Infinity;
+    const { global } = this.#cluster.invariants;
+    this.#runUntil(`entry ${index} was not committed`, () => global.commit >= index || undefined);
+  }
+
+  #runUntil<Found>(failure: string, find: () => Found | undefined): Found {
+    const deadline = this.#events.now + PROGRESS_WITHIN_US;
+    do {
+      const found = find();
+      if (found !== undefined) return found;
+    } while (this.#events.runNext(deadline));
+    throw new PropertyViolation("liveness", `${failure}, although a majority was connected`);
+  }
+}
