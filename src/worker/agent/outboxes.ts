@@ -12,12 +12,24 @@ import { failure } from "../attempts/outcome.js";
 
 /** Each batch of reports costs a log entry, and so a sync on every node. */
 const LINGER_MS = 10;
+/**
+ * Large results that may be sent and not yet in the log, in characters. Keepalives share their
+ * stream, and a worker whose keepalives wait too long reconnects and sends everything again.
+ */
+const MAX_UNACKNOWLEDGED_LENGTH = 1_048_576;
+/** Smaller reports are never held back. */
+const LARGE_REPORT_LENGTH = 2_048;
 
 export class ReportOutbox {
   readonly #send: (reports: readonly TaskReport[]) => void;
   readonly #reports = new PassingMap<string, TaskReport>();
   /** Of this turn, not sent yet; a replayed log ends many of them in the same turn. */
   #fresh: TaskReport[] = [];
+  /** Large reports that wait for room, oldest first. */
+  readonly #held = new Set<TaskReport>();
+  /** Large reports that were sent. */
+  readonly #inFlight = new Set<TaskReport>();
+  #inFlightLength = 0;
   #linger: NodeJS.Timeout | undefined;
   #endOfTurn: NodeJS.Immediate | undefined;
   #onEmpty: (() => void) | undefined;
@@ -45,8 +57,7 @@ export class ReportOutbox {
   /** Drops reports on attempts that are no longer there, as after a snapshot was restored. */
   keepOnly(isCurrent: (taskId: string, fence: number) => boolean): void {
     for (const { taskId, fence } of this.#reports.values()) {
-      if (isCurrent(taskId, fence)) continue;
-      this.#reports.delete(taskId);
+      if (!isCurrent(taskId, fence)) this.#remove(taskId);
     }
     if (this.#reports.size === 0) this.#onEmpty?.();
   }
@@ -57,6 +68,7 @@ export class ReportOutbox {
    * @param mayLinger no slot is waiting for this report, so it can wait for a larger batch
    */
   add(report: TaskReport, mayLinger = false): void {
+    this.#remove(report.taskId);
     this.#reports.set(report.taskId, report);
     this.#fresh.push(report);
     if (mayLinger) this.#linger ??= setTimeout(() => this.#sendFresh(), LINGER_MS);
@@ -70,12 +82,41 @@ export class ReportOutbox {
     this.#endOfTurn = undefined;
     const fresh = this.#fresh.filter((report) => this.#reports.get(report.taskId) === report);
     this.#fresh = [];
-    if (fresh.length > 0) this.#send(fresh);
+    this.#sendWithinLimit(fresh);
+  }
+
+  #sendWithinLimit(reports: readonly TaskReport[]): void {
+    const sent: TaskReport[] = [];
+    for (const report of reports) {
+      if (lengthOf(report) < LARGE_REPORT_LENGTH) sent.push(report);
+      else if (!this.#inFlight.has(report)) this.#held.add(report);
+    }
+    for (const report of this.#held) {
+      if (this.#inFlightLength >= MAX_UNACKNOWLEDGED_LENGTH) break;
+      this.#held.delete(report);
+      this.#inFlight.add(report);
+      this.#inFlightLength += lengthOf(report);
+      sent.push(report);
+    }
+    if (sent.length > 0) this.#send(sent);
+  }
+
+  #remove(taskId: string): void {
+    const report = this.#reports.get(taskId);
+    if (report === undefined) return;
+    this.#reports.delete(taskId);
+    this.#held.delete(report);
+    if (!this.#inFlight.delete(report)) return;
+    this.#inFlightLength -= lengthOf(report);
+    if (this.#held.size > 0) this.#endOfTurn ??= setImmediate(() => this.#sendFresh());
   }
 
   /** A leader was found: it may know none of them. */
   resend(): void {
-    if (this.#reports.size > 0) this.#send([...this.#reports.values()]);
+    this.#held.clear();
+    this.#inFlight.clear();
+    this.#inFlightLength = 0;
+    this.#sendWithinLimit(this.all());
   }
 
   /** The log has ended these attempts, by our reports or otherwise. */
@@ -83,9 +124,7 @@ export class ReportOutbox {
     const running = "running" in change ? change.running : undefined;
     if (running === undefined || change.kind === "assigned") return;
     const { taskId } = running.assignment;
-    if (this.#reports.get(taskId)?.fence === running.fence) {
-      this.#reports.delete(taskId);
-    }
+    if (this.#reports.get(taskId)?.fence === running.fence) this.#remove(taskId);
     if (this.#reports.size === 0) this.#onEmpty?.();
   }
 
