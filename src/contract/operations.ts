@@ -70,6 +70,8 @@ export interface RpcRow extends OperationRow {
   readonly requiresId?: true;
   /** The deadline of a client's first try, if the default is too short. */
   readonly tryMs?: number;
+  /** A call can read many records, so a node runs only a few at a time. */
+  readonly scans?: true;
   /** Each message of this stream is a call of that operation, with its scoping and forwarding. */
   readonly carries?: UnaryName;
 }
@@ -115,7 +117,7 @@ export const RPCS = {
     runsOn: "any",
     requiresId: true,
   },
-  listTasks: { route: "GET /tasks", right: "read", scope: "custom", runsOn: "any" },
+  listTasks: { route: "GET /tasks", right: "read", scope: "custom", runsOn: "any", scans: true },
   listTaskLogs: {
     route: "GET /tasks/:id/logs",
     right: "read",
@@ -181,7 +183,7 @@ export const RPCS = {
     requiresId: true,
     tryMs: SLOW_TRY_MS,
   },
-  countTasks: { right: "read", scope: "filter", runsOn: "any" },
+  countTasks: { right: "read", scope: "filter", runsOn: "any", scans: true },
   changeTasks: {
     route: "POST /tasks/actions",
     right: "operate",
@@ -194,6 +196,7 @@ export const RPCS = {
 
   groupDeadLetters: {
     route: "GET /dead-letters/groups",
+    scans: true,
     right: "read",
     scope: "filter",
     runsOn: "any",

@@ -14,6 +14,8 @@ import {
 } from "../../contract/operations.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
+import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
+import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-bounds.js";
 import type { ServedService } from "../../rpc/transport/caller-identity.js";
 import type { EdgeLog } from "../../rpc/transport/status.js";
 import { identified, newOperation } from "../../rpc/transport/operation-id.js";
@@ -26,7 +28,12 @@ import { serializedOnce } from "./server/once-per-object.js";
 import { reachIn } from "./server/caller-reach.js";
 import { carrierHandler } from "./server/carried-calls.js";
 import { streamHandler } from "./server/stream-call.js";
-import { type CallContext, unaryHandler, type UnaryMethod } from "./server/unary-call.js";
+import {
+  type CallContext,
+  timeLeftMs,
+  unaryHandler,
+  type UnaryMethod,
+} from "./server/unary-call.js";
 import type { Handlers, TaskReads } from "./handlers.js";
 
 /** The request fields that a row can refer to. The table's type checks that the request has them. */
@@ -60,6 +67,10 @@ const DEFINITIONS: Readonly<Record<ServiceName, ServiceDefinition>> = {
 /** The operations under flow control. */
 const CARRIED = new Set(Object.values<RpcRow>(RPCS).map(({ carries }) => carries));
 const MAX_SENDER_LENGTH = 64;
+/** More would only interleave, and delay everything else on the node and in Redis. */
+const MAX_SCANS = 8;
+/** The share of its time that a call may wait. The rest is for the work, or for the rejection to arrive. */
+const SCAN_WAIT_SHARE = 0.75;
 
 const NEVER_ABORTED = new AbortController().signal;
 
@@ -78,13 +89,15 @@ export function serveOperations<Service extends ServiceName>(
   const definition: ServiceDefinition = DEFINITIONS[service];
   const findTask: FindTask = (id) =>
     reads.get({ id, waitMs: 0, linearizable: false, minIndex: 0 }, NEVER_ABORTED);
+  const scanSlots = new WeightedSemaphore(MAX_SCANS);
   const unscoped = {} as Record<UnaryName, Unary>;
 
   function unaryMethod(name: UnaryName): UnaryMethod<Request, unknown> {
     const method = definition[name] as Method;
     const handler = Reflect.get(handlers, name) as Unary;
-    const { runsOn, requiresId }: RpcRow = RPCS[name];
-    const routed = runsOn === "leader" ? onLeader(name, method, handler, forwarder) : handler;
+    const { runsOn, requiresId, scans }: RpcRow = RPCS[name];
+    const limited = scans === true ? takingTurns(handler, scanSlots) : handler;
+    const routed = runsOn === "leader" ? onLeader(name, method, limited, forwarder) : limited;
     unscoped[name] = requiresId === true ? requiringId(routed) : routed;
     const rule = scopeRule(name, method);
     const hasSender = CARRIED.has(name);
@@ -130,6 +143,25 @@ function withSender(request: Request, { peer }: CallContext): Request {
   const rule = `must have at most ${MAX_SENDER_LENGTH} characters`;
   requireThat((sender?.length ?? 0) <= MAX_SENDER_LENGTH, "sender", rule);
   return { ...request, sender };
+}
+
+function takingTurns(handler: Unary, slots: WeightedSemaphore): Unary {
+  return async (request, context) => {
+    if (
+      !(await slots.acquire(
+        1,
+        Math.min(timeLeftMs(context), DEFAULT_CALL_TIMEOUT_MS) * SCAN_WAIT_SHARE,
+      ))
+    ) {
+      throw new QueueError("overloaded", "too many searches are waiting", { retryAfterMs: 1_000 });
+    }
+    try {
+      context.signal.throwIfAborted();
+      return await handler(request, context);
+    } finally {
+      slots.release(1);
+    }
+  };
 }
 
 function requiringId(handler: Unary): Unary {

@@ -79,7 +79,7 @@ export class LeaderOperations
 
   constructor(options: LeaderOperationsOptions) {
     this.#options = options;
-    this.#changes = new TaskChanges(options);
+    this.#changes = new TaskChanges({ ...options, slackMs: () => options.raft.slackMs });
     this.#family = new FamilyChanges({ ...options, changes: this.#changes });
     this.bulk = new BulkChanges({ ...options, changes: this.#changes });
     this.deadLetters = new LeaderDeadLetters(this.bulk);

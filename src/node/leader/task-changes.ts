@@ -22,6 +22,8 @@ export interface TaskChangesOptions {
   /** Of the same connection as `reader`. */
   readonly operationReader: OperationReader;
   readonly appliedWatch: AppliedIndexWatch;
+  /** Added to the wait for Redis while the nodes are short of CPU time. Default: none. */
+  readonly slackMs?: () => number;
   /** The active mesh version. */
   readonly version: () => number;
 }
@@ -77,7 +79,10 @@ export class TaskChanges {
 
   /** Waits until Redis has the entry at `index`. @throws QueueError "redis_unavailable", with the message */
   async reflected(index: number, otherwise: string): Promise<void> {
-    if (await this.#options.appliedWatch.waitFor(index, APPLY_MS)) return;
+    if (
+      await this.#options.appliedWatch.waitFor(index, APPLY_MS + (this.#options.slackMs?.() ?? 0))
+    )
+      return;
     throw new QueueError("redis_unavailable", otherwise, { retryAfterMs: RETRY_AFTER_MS });
   }
 

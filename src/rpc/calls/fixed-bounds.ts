@@ -1,7 +1,10 @@
 // Bounds of calls to the mesh from outside, in one place.
 
-/** The shortest time that a write may wait for credit before it is rejected as "overloaded". */
+/** The shortest time that a call may wait to be sent before it is rejected as "overloaded". */
 export const CREDIT_WAIT_MS = 3_000;
+/** Reads that one caller has in flight, and separately its listings and searches. */
+export const MAX_READS_IN_FLIGHT = 128;
+export const MAX_SCANS_IN_FLIGHT = 16;
 
 /** Deadline of a submission's first attempt if the mesh has no streams. It doubles with each. */
 export const SUBMIT_TRY_MS = 1_500;

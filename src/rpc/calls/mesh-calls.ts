@@ -13,6 +13,7 @@ import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type {
   GetTaskRequest,
+  GetTaskResponse,
   SubmitTaskRequest,
   SubmitTaskResponse,
 } from "../../gen/mesh/v1/task_service.js";
@@ -24,6 +25,8 @@ import {
   CREDIT_WAIT_MS,
   HEALTH_RETRY_MS,
   HEALTH_TRY_MS,
+  MAX_READS_IN_FLIGHT,
+  MAX_SCANS_IN_FLIGHT,
   WAIT_SLACK_MS,
 } from "./fixed-bounds.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
@@ -36,7 +39,13 @@ import { batchSender, SubmissionBatcher, type SubmissionTracing } from "./submis
 import type { RecentSubmissions } from "./recent-submissions.js";
 import { eachBy, type SubmitAll, type SubmitOutcome } from "./submission-outcome.js";
 import { type WatchRequest, type WatchStep, TaskWatch } from "./task-watch.js";
-import type { RequestOf, ResponseOf, UnaryName } from "../../contract/operations.js";
+import {
+  type RequestOf,
+  type ResponseOf,
+  type RpcRow,
+  RPCS,
+  type UnaryName,
+} from "../../contract/operations.js";
 
 /** "short" is for health checks, which tell of a missing leader rather than wait for one. */
 export type Patience = "normal" | "short";
@@ -70,6 +79,8 @@ export class MeshCalls {
   readonly #bulk: Lane;
   /** Lets large batches in one at a time, as the leader accepts the earlier ones. */
   readonly #bulkTurn = new WeightedSemaphore(1);
+  readonly #readSlots = new WeightedSemaphore(MAX_READS_IN_FLIGHT);
+  readonly #scanSlots = new WeightedSemaphore(MAX_SCANS_IN_FLIGHT);
 
   constructor(parts: MeshParts) {
     const { pool, peers, leaders, retryForMs } = parts;
@@ -109,7 +120,27 @@ export class MeshCalls {
     if (field !== undefined && !(await this.#supportsKeys(limits))) {
       throw new MeshRefusal(problemFrom(keysNotSupported(field)));
     }
-    return this.#caller.invoke(name, request, limits);
+    const invoke = (): Promise<ResponseOf<Name>> => this.#caller.invoke(name, request, limits);
+    const { right, scans }: RpcRow = RPCS[name];
+    if (right !== "read") return invoke();
+    return this.#inTurn(scans === true ? this.#scanSlots : this.#readSlots, limits, invoke);
+  }
+
+  /** Reads wait here, where they cost the mesh nothing and their deadline is not yet running. */
+  async #inTurn<T>(
+    slots: WeightedSemaphore,
+    { retryForMs = this.#parts.retryForMs, signal }: CallLimits = {},
+    read: () => Promise<T>,
+  ): Promise<T> {
+    if (!(await slots.acquire(1, Math.max(CREDIT_WAIT_MS, retryForMs)))) {
+      throw unavailable("overloaded", "too many reads are waiting for the mesh");
+    }
+    try {
+      signal?.throwIfAborted();
+      return await read();
+    } finally {
+      slots.release(1);
+    }
   }
 
   async #supportsKeys(limits?: CallLimits): Promise<boolean> {
@@ -174,19 +205,25 @@ export class MeshCalls {
     retryForMs = this.#parts.retryForMs,
   ): Promise<Task> {
     const endsAtMs = performance.now() + request.waitMs;
-    const { task } = await this.#caller.call({
-      stub: stubOf("getTask"),
-      request: () => ({
-        ...request,
-        minIndex: Math.max(request.minIndex, this.#parts.recent.indexOf(request.id)),
-        waitMs: request.waitMs && Math.max(0, Math.ceil(endsAtMs - performance.now())),
-      }),
-      target: request.linearizable ? "leader" : "any",
-      repeat: "none",
-      tryMs: request.waitMs + (request.waitMs === 0 ? CALL_TRY_MS : WAIT_SLACK_MS),
-      retryForMs: request.waitMs + retryForMs,
-      signal,
-    });
+    const read = (): Promise<GetTaskResponse> =>
+      this.#caller.call({
+        stub: stubOf("getTask"),
+        request: () => ({
+          ...request,
+          minIndex: Math.max(request.minIndex, this.#parts.recent.indexOf(request.id)),
+          waitMs: request.waitMs && Math.max(0, Math.ceil(endsAtMs - performance.now())),
+        }),
+        target: request.linearizable ? "leader" : "any",
+        repeat: "none",
+        tryMs: request.waitMs + (request.waitMs === 0 ? CALL_TRY_MS : WAIT_SLACK_MS),
+        retryForMs: request.waitMs + retryForMs,
+        signal,
+      });
+    // A read that waits for a result would hold its turn while it costs nothing.
+    const limits = { retryForMs, signal };
+    const { task } = await (request.waitMs > 0
+      ? read()
+      : this.#inTurn(this.#readSlots, limits, read));
     return present(task);
   }
 
