@@ -27,6 +27,11 @@ def add(a: int, b: int = 1) -> int:
 
 
 @app.task
+def repeat(count):
+    return "x" * count
+
+
+@app.task
 async def hold(seconds: float) -> int:
     """Says when it begins, and when it is told to stop."""
     task = current_task()

@@ -78,6 +78,19 @@ def test_holding_the_gil_past_the_lease_keeps_the_result_and_counts_as_a_stall(n
         )
 
 
+def test_large_results_wait_for_earlier_ones_to_be_confirmed(node, tmp_path):
+    with WorkerProcess(tmp_path / "worker.log", "-c", "1"):
+        for id in "abc":
+            node.assign(id, "repeat", count=600_000)
+        node.assign("small", "add", a=1)
+
+        node.report("small")
+        assert set(node.reports) == {"a", "b", "small"}
+
+        node.end("a")
+        assert len(node.report("c").result) == 600_002
+
+
 def test_lease_options(node, tmp_path):
     with WorkerProcess(tmp_path / "worker.log", "--lease", "90", "--no-fast-takeover"):
         node.assign("sum", "add", a=1)

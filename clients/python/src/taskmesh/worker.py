@@ -55,6 +55,7 @@ from .options import each
 from .pool import ProcessPool
 from .prefetch import MAX_TASKS, MAX_WAITING_BYTES, Permit
 from .presence import Presence
+from .report_window import ReportWindow
 from .runners import LoopRunner, ThreadRunner
 from .slots import Slots
 from .task_info import Duration, seconds_of
@@ -170,6 +171,7 @@ class Worker:
         self._last_returned: Attempt | None = None
         self._report_timer: asyncio.TimerHandle | None = None
         self._unsent: list[TaskReport] = []
+        self._window = ReportWindow()
         #: What was assigned up to here may have been given to others while no lease was held.
         self._doubted_index = 0
         self._seen_index = 0
@@ -336,7 +338,7 @@ class Worker:
                 self._check_lease,
             )
         self._beat()
-        self._send_reports(self._reports())
+        self._resend_reports()
 
     def _witnessed(self) -> None:
         self._awaits_witness = False
@@ -367,7 +369,7 @@ class Worker:
                 self._registered.set_result(None)
         if not was_held:
             self._doubted_index = max(self._doubted_index, grant.index)
-            self._send_reports(self._reports())
+            self._resend_reports()
         self._start_waiting()
 
     def _assigned(self, task: TaskToRun) -> None:
@@ -378,6 +380,8 @@ class Worker:
                 return
             self._abandon(known)
             del self._attempts[task.task_id]
+            self._window.forget(task.task_id)
+            self._send_reports()
         post: Callable[..., None] = self._mailbox.post
         attempt = Attempt(
             task, self._lease, partial(post, self._began), partial(post, self._finished)
@@ -493,7 +497,9 @@ class Worker:
             attempt = self._attempts.get(ending.task_id)
             if attempt is not None and attempt.assigned.fence == ending.fence:
                 del self._attempts[ending.task_id]
+                self._window.forget(ending.task_id)
                 self._abandon(attempt)
+        self._send_reports()
         self._start_waiting()
         self._changed.set()
 
@@ -546,13 +552,19 @@ class Worker:
             self._report_timer.cancel()
             self._report_timer = None
         unsent, self._unsent = self._unsent, []
-        self._send_reports(unsent)
+        self._send_reports(report for report in unsent if self._is_unconfirmed(report))
 
-    def _reports(self) -> list[TaskReport]:
-        return [one.report for one in self._attempts.values() if one.report is not None]
+    def _is_unconfirmed(self, report: TaskReport) -> bool:
+        attempt = self._attempts.get(report.task_id)
+        return attempt is not None and attempt.assigned.fence == report.fence
 
-    def _send_reports(self, reports: Sequence[TaskReport]) -> None:
+    def _resend_reports(self) -> None:
+        self._window.reset()
+        self._send_reports(one.report for one in self._attempts.values() if one.report is not None)
+
+    def _send_reports(self, fresh: Iterable[TaskReport] = ()) -> None:
         """Needs no lease: the leader accepts a report unless the log has ended its attempt."""
+        reports = self._window.admit(fresh)
         if reports:
             # What was said before the end: after it the mesh takes nothing more.
             self._say_words()
