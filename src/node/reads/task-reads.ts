@@ -169,12 +169,15 @@ export class NodeTaskReads implements TaskReads {
 
   /**
    * A page of a task's steps. Steps of earlier attempts precede the fence in the log, so a replay
-   * needs no round trip to the leader.
+   * needs no round trip to the leader. The steps of a first attempt are acknowledged before Redis
+   * has them, so any other read does.
    * @throws QueueError "not_found", "already_ended", "invalid_cursor", "no_leader", "redis_unavailable"
    */
   async steps({ id, fence, cursor }: ListTaskStepsRequest): Promise<ListTaskStepsResponse> {
-    const { reader, appliedWatch } = this.#options;
-    const shows = fence === 0 ? await this.#readIndex() : fence;
+    const { reader, appliedWatch, machine } = this.#options;
+    const running = machine.table.get(id);
+    const isReplay = running?.fence === fence && running.assignment.resumed === true;
+    const shows = isReplay ? fence : await this.#readIndex();
     await appliedWatch.waitFor(shows, FRESHNESS_MS);
     const stored = await reader
       .reflecting(shows, () => reader.getSteps(id, cursor))
