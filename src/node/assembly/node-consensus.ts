@@ -98,20 +98,10 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
     all: () => members(raft),
   });
   const now = (): number => logTime.clock.now();
-  const links: PeerLinks = new PeerLinks({
-    meshId,
-    // Who is called may be the one that is behind: its Raft judges this node by what it says.
-    caller: { ...caller, node: undefined },
-    incarnationOf: (peer) => incarnations.of(peer),
-    self: { ...self, address: parts.description.address },
-    addressOf,
-    onUnreachable: (peer) => raft.reportUnreachable(nodeId(peer)),
-    onGone: (peer) => raft.reportGone(nodeId(peer)),
-    onSuperseded: (found) => endProcess(new MeshMismatch(parts.id, meshId, found, true)),
+  const links = createLinks(parts, {
+    ...{ caller, self, incarnations, addressOf, logTime },
     credentials: own?.credentials("messages", nameOf, channel) ?? channel,
-    surviving: own && ((peer, messages) => own.surviving(peer, messages)),
-    clockFor: (peer) => logTime.exchange.toSend(peer),
-    loopDelayMs: () => raft.loopDelayMs,
+    raft: () => raft,
   });
   const notices = new CommitNotices(links);
   const raft: RaftNode = createRaft(parts, machine, {
@@ -169,6 +159,33 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
     ...{ logTime, introduced, introduce, caller, incarnations },
     knownNodes: () => addresses.all(),
   };
+}
+
+type LinkSurroundings = Pick<Consensus, "caller" | "incarnations" | "addressOf" | "logTime"> & {
+  readonly self: Omit<Introduction, "address">;
+  readonly credentials: ChannelCredentials | undefined;
+  readonly raft: () => RaftNode;
+};
+
+function createLinks(
+  { id, meshId, description, links: own }: NodeParts,
+  { caller, self, incarnations, addressOf, logTime, credentials, raft }: LinkSurroundings,
+): PeerLinks {
+  return new PeerLinks({
+    meshId,
+    // The peer may be the one that is behind, so its Raft identifies this node from the messages.
+    caller: { ...caller, node: undefined },
+    incarnationOf: (peer) => incarnations.of(peer),
+    self: { ...self, address: description.address },
+    addressOf,
+    onUnreachable: (peer) => raft().reportUnreachable(nodeId(peer)),
+    onGone: (peer) => raft().reportGone(nodeId(peer)),
+    onSuperseded: (found) => endProcess(new MeshMismatch(id, meshId, found, true)),
+    credentials,
+    surviving: own && ((peer, messages) => own.surviving(peer, messages)),
+    clockFor: (peer) => logTime.exchange.toSend(peer),
+    loopDelayMs: () => raft().loopDelayMs,
+  });
 }
 
 function mirrorSettings(

@@ -81,7 +81,7 @@ export class QueueLeader {
     this.#parts = parts;
     const { settings, now, table, reader, committedLog, backlogReadLimit: readLimit } = parts;
     this.#monotonicMs = parts.monotonicMs ?? (() => performance.now());
-    const { leaseMs, handoverMs } = settings;
+    const { leaseMs, handoverMs, maxUnappliedBytes } = settings;
     const { slackMs } = parts;
     const workers = new WorkerDirectory(leaseMs, this.#monotonicMs(), handoverMs, parts.drains);
     const gates = new QueueGates(parts.queues, table.all());
@@ -124,7 +124,6 @@ export class QueueLeader {
       acceptUnknown: settings.acceptUnknownTypes,
       monotonicMs: this.#monotonicMs,
     });
-    const { maxUnappliedBytes } = settings;
     const admission = new Admission({
       ...{ log, proposer, foresight, memory, maxUnappliedBytes },
       operations: parts.operations,
