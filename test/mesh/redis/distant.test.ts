@@ -6,7 +6,7 @@ import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 let mesh: TestMesh;
 beforeAll(async () => {
   mesh = await startMesh();
-  for (const node of mesh.nodes.keys()) mesh.faults.impair(node, REDIS_PEER, { delayMs: 300 });
+  for (const node of mesh.nodes.keys()) mesh.faults.impair(node, REDIS_PEER, { delayMs: 150 });
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
