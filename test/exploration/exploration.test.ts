@@ -72,6 +72,6 @@ describe("the explorer", { timeout: 120_000 }, () => {
     const { code, output } = await explore(["--scope", "membership"], bug);
 
     expect(code).toBe(1);
-    expect(output).toContain("breaks commit needs a quorum on disk: n1 commits 2");
+    expect(output).toContain("breaks commit needs a quorum on disk: n1 commits entry 2");
   });
 });

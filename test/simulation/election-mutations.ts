@@ -109,8 +109,8 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "tick.ts",
     "a leader never checks that it still has a quorum",
-    "if (!hasQuorum(state, leadership)) {",
-    "if (false as boolean) {",
+    "if (hasQuorum(state, leadership)) {",
+    "if (true as boolean) {",
   ),
   mutation(
     "tick.ts",

@@ -65,7 +65,7 @@ export const MEMBERSHIP_MUTATIONS: readonly Mutation[] = [
   mutation(
     "tick.ts",
     "waits for the first answer of a member that it added for ever",
-    "      progress.isNewcomer = false;\n",
+    "    progress.isNewcomer = false;\n",
     "",
   ),
   mutation(

@@ -22,6 +22,8 @@ import type { StateMachine } from "./state-machine.js";
 import { describeMessage, describeReady, describeWrite, type Trace } from "./trace.js";
 import { Violation } from "./violation.js";
 
+const MAX_SLACK_TICKS = 30;
+
 /** What the simulation needs of a core: the checkers' own tests put broken ones in its place. */
 export type Core = Pick<RaftCore, keyof RaftCore>;
 export type CoreFactory = (options: RaftCoreOptions) => Core;
@@ -214,6 +216,7 @@ export class SimNode {
   #scheduleTick(life: number): void {
     const { events, trace } = this.#world;
     let passed = 0;
+    let slackTicks = 0;
     const tick = (): void => {
       if (life !== this.#life || this.state !== "up") return;
       events.after(this.#settings.tickUs * this.clockRate, tick);
@@ -222,6 +225,9 @@ export class SimNode {
       if (this.#isPaused && passed > 1) return;
       this.#input((core) => {
         trace.note("tick", this.number, 0);
+        // Like a real node, it has slack after a pause. That must never affect safety.
+        slackTicks = Math.max(slackTicks - 1, Math.min(passed - 1, MAX_SLACK_TICKS));
+        core.setSlack(slackTicks);
         core.tick(passed);
         passed = 0;
       });

@@ -53,6 +53,23 @@ describe("a leader's sessions", () => {
     expect(calls).toEqual(["attach n1", "granted n1"]);
   });
 
+  test("grant no lease while the quorum is overdue, until it confirms the leader", async () => {
+    const confirmations: (() => void)[] = [];
+    const all = sessions(() => new Promise<void>((resolve) => confirmations.push(resolve)));
+    const { one, leases } = session("n1");
+    all.attached(one);
+    all.serve(fakeLeader().leader);
+
+    all.quorumOverdue();
+    all.quorumOverdue();
+    all.keepalive(one, 1);
+    await turns();
+    expect([leases, confirmations.length]).toEqual([[], 1]);
+
+    confirmations[0]?.();
+    await expect.poll(() => leases).toEqual([1]);
+  });
+
   test("count the newest of a node: an older one is closed, grants nothing and detaches nobody", () => {
     const all = sessions();
     const { leader, calls } = fakeLeader();

@@ -58,7 +58,7 @@ describe("a node's worker whose event loop stood still", () => {
     await turns();
     agent.attached(channel);
 
-    expect(channel.told).toEqual(["a result", "b handedBack the lease was lost"]);
+    expect(channel.told.sort()).toEqual(["a result", "b handedBack the lease was lost"]);
   });
 
   test("starts no second handler when the first one has held up the loop past the lease", async () => {

@@ -8,6 +8,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import type { Command } from "../../../src/gen/mesh/v1/command.js";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { QueueError } from "../../../src/contract/errors.js";
+import { DEFER_MS } from "../../../src/queue/state/deferral.js";
 import { submission, turns } from "../../support/queue-fixtures.js";
 import { LEASE_MS, QUEUES, SimulatedLeader } from "../../support/simulated-leader.js";
 import { ENDED } from "../../support/task-states.js";
@@ -279,7 +280,7 @@ describe("a leader's leader", () => {
     async function withTask() {
       const leader = new SimulatedLeader();
       const inStep = async () => {
-        while (leader.redis.index < leader.entries.length) await turns(1);
+        while (leader.redis.index < leader.entries.length) await leader.pass(DEFER_MS);
       };
       await inStep();
       const before = leader.redis.index;

@@ -83,7 +83,12 @@ describe("a step is acknowledged without Redis", () => {
   test("unless the attempt ended before the commit", async () => {
     const table = new AssignmentTable();
     table.restore([runningTask("a", 1)]);
-    const proposer = { recordSteps: async () => (table.restore([]), 2) };
+    const proposer = {
+      recordSteps: () => {
+        table.restore([]);
+        return Promise.resolve(2);
+      },
+    };
     const recorder = recorderWith(undefined, { ...seenFromStart, table, proposer });
     await expect(recorder.record(REQUEST)).rejects.toMatchObject(unknown);
   });

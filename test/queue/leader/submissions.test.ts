@@ -112,7 +112,18 @@ function leader() {
     for (const one of open.splice(0)) one();
     await turns();
   };
-  return { submit, receipts, applied, commit, proposed, redis, atHand, failures, definitions };
+  return {
+    submissions,
+    submit,
+    receipts,
+    applied,
+    commit,
+    proposed,
+    redis,
+    atHand,
+    failures,
+    definitions,
+  };
 }
 
 function told({ outcome }: SubmitTaskResult): string {
@@ -231,7 +242,43 @@ describe("a submission that is sent twice", () => {
   });
 });
 
+test("a resend is answered from the log, even after its task has finished", async () => {
+  const { submissions, submit, commit, definitions } = leader();
+  const items = [submission({ id: A })];
+  await Promise.all([submit(items), commit()]);
+  definitions.markEnded(A);
+
+  const results = await submissions.submit({ items, resend: true, brief: true });
+
+  expect(results.map(told)).toEqual([`known ${A}`]);
+});
+
 describe("a request of several items", () => {
+  const many = (count: number, from = 0) =>
+    Array.from({ length: count }, (_, at) => submission({ id: ulid(from + at + 1) }));
+
+  test("is proposed in slices, in order and before the sender's next request", async () => {
+    const { submit, commit, proposed } = leader();
+    const [large, small] = [many(1_000), many(1, 1_000)];
+    const calls = Promise.all([submit(large, true), submit(small, true)]);
+
+    await turns();
+    expect(proposed).toHaveLength(128);
+    while (proposed.length < 1_001) await commit();
+    await commit();
+
+    expect(proposed).toEqual([...large, ...small].map(({ id }) => id));
+    expect((await calls).flat()).toEqual(proposed.map((id) => `created ${id}`));
+  });
+
+  test("has an unknown outcome if the term ends between its slices", async () => {
+    const { submit, failures } = leader();
+    const call = submit(many(1_000));
+    await turns();
+    failures[0]();
+    await expect(call).rejects.toMatchObject({ code: "outcome_unknown" });
+  });
+
   test("keeps the good ones and refuses the bad alone, in order", async () => {
     const { submit, commit } = leader();
     const call = submit([

@@ -1,0 +1,157 @@
+// Submissions on a stream, from the client's retry loop to a node's handler.
+import { Client, Metadata } from "@grpc/grpc-js";
+import { expect, test, vi } from "vitest";
+import { QueueError } from "../../../src/contract/errors.js";
+import { GetClusterResponse } from "../../../src/gen/mesh/v1/cluster_service.js";
+import type {
+  SubmitTaskRequest,
+  SubmitTaskResult,
+  SubmitTasksRequest,
+} from "../../../src/gen/mesh/v1/task_service.js";
+import { MeshClient } from "../../../src/rpc/calls/mesh-client.js";
+import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
+import { problemOf } from "../../../src/rpc/transport/status.js";
+import {
+  afterTest,
+  call,
+  failureOf,
+  follow,
+  startNode,
+  submissionOf,
+  type TestNode,
+} from "./support.js";
+
+const typeOf = ({ outcome }: SubmitTaskResult) =>
+  outcome?.$case === "submitted" ? outcome.value.task?.type : undefined;
+
+async function startLeader() {
+  const node = await startNode();
+  node.leadership.become({ kind: "self" });
+  const pool = new ClientPool();
+  afterTest(() => pool.close());
+  const peer = pool.at(node.address);
+  const opened = vi.spyOn(Client.prototype, "makeBidiStreamRequest");
+  afterTest(() => opened.mockRestore());
+  const submit = (item: Partial<SubmitTaskRequest> = {}, more: Partial<SubmitTasksRequest> = {}) =>
+    call(
+      peer.submissions.call,
+      { items: [submissionOf(item)], resend: false, ...more },
+      { metadata: new Metadata(), deadline: Date.now() + 30_000 },
+    );
+  return { node, submit, opened };
+}
+
+/** A client of nodes that all report `mesh.leader` and `mesh.term`. */
+async function connectTo(nodes: TestNode[], mesh: { leader: TestNode; term: number }) {
+  for (const { queue } of nodes) {
+    queue.cluster = () =>
+      Promise.resolve({
+        ...GetClusterResponse.decode(new Uint8Array()),
+        leaderAddress: mesh.leader.address,
+        term: mesh.term,
+        version: 4,
+      });
+  }
+  const records = () => nodes.map(({ address }) => ({ id: address, address }));
+  const client = new MeshClient({
+    directory: { records, formation: undefined },
+    retryForMs: 5_000,
+  });
+  afterTest(() => client.stop());
+  await client.meet();
+  return client;
+}
+
+test("a slow or rejected call does not affect the others on its stream", async () => {
+  const { node, submit, opened } = await startLeader();
+  const accept = node.queue.submit.bind(node.queue);
+  let finishSlow = (): void => undefined;
+  node.queue.submit = async (request) => {
+    const type = request.items[0]?.type;
+    if (type === "slow") await new Promise<void>((resolve) => (finishSlow = resolve));
+    if (type === "rejected") throw new QueueError("overloaded", "full");
+    return accept(request);
+  };
+
+  const slow = submit({ type: "slow" });
+  const rejected = failureOf(submit({ type: "rejected" }));
+  const quick = await submit({ type: "quick" });
+  finishSlow();
+
+  expect(quick.results.map(typeOf)).toEqual(["quick"]);
+  expect(problemOf(await rejected)?.code).toBe("overloaded");
+  expect((await slow).results.map(typeOf)).toEqual(["slow"]);
+  expect(opened).toHaveBeenCalledOnce();
+});
+
+test("a stream is replaced before it reaches a proxy's 1 MiB limit", async () => {
+  const { submit, opened } = await startLeader();
+  const data = JSON.stringify("x".repeat(400_000));
+  const responses = await Promise.all(Array.from({ length: 6 }, () => submit({ data })));
+  expect(responses.flatMap(({ results }) => results.map(typeOf))).toEqual(Array(6).fill("process"));
+  expect(opened).toHaveBeenCalledTimes(3);
+});
+
+test("more calls than a node reads at once are all answered", async () => {
+  const { node, submit } = await startLeader();
+  await Promise.all(Array.from({ length: 200 }, () => submit()));
+  expect(node.queue.kept.size).toBe(200);
+});
+
+test("the sender is the connection unless the call names one", async () => {
+  const { node, submit } = await startLeader();
+  await submit();
+  await submit({}, { sender: "me" });
+  const tooLong = await failureOf(submit({}, { sender: "x".repeat(65) }));
+
+  const senders = node.queue.submitCalls.map(({ sender }) => sender);
+  expect(senders).toEqual([expect.stringMatching(/^127\.0\.0\.1:\d+$/), "me"]);
+  expect(problemOf(tooLong)).toMatchObject({ code: "invalid_field", field: "sender" });
+});
+
+test("the leader's credit reaches a sender behind a follower", async () => {
+  const { node: follower, submit } = await startLeader();
+  const leader = await startNode();
+  leader.leadership.become({ kind: "self" });
+  leader.queue.creditBytes = (sender) => (sender === "me" ? 12_345 : 0);
+  follow(follower, leader);
+  expect((await submit({}, { sender: "me" })).creditBytes).toBe(12_345);
+});
+
+test("a submission is not resent to a slow leader, but is to a new one", async () => {
+  const [old, next] = await Promise.all([startNode(), startNode()]);
+  for (const { leadership } of [old, next]) leadership.become({ kind: "self" });
+  const mesh = { leader: old, term: 1 };
+  const client = await connectTo([old, next], mesh);
+  const received = vi.fn<typeof old.queue.submit>(() => new Promise(() => undefined));
+  old.queue.submit = received;
+  const looks = vi.spyOn(next.queue, "cluster");
+
+  const submitted = client.submit(submissionOf());
+  // Three searches for the leader take longer than a unary call's first deadline.
+  await expect.poll(() => looks.mock.calls.length).toBeGreaterThanOrEqual(3);
+  Object.assign(mesh, { leader: next, term: 2 });
+
+  const { task } = await submitted;
+  expect(received).toHaveBeenCalledOnce();
+  expect(next.queue.submitCalls).toMatchObject([{ resend: true, items: [{ id: task?.id }] }]);
+  expect(received.mock.calls[0]?.[0].items[0]?.id).toBe(task?.id);
+});
+
+test("searches take turns, and are rejected if they wait too long", async () => {
+  const { node } = await startLeader();
+  const finish: (() => void)[] = [];
+  node.queue.count = () =>
+    new Promise((resolve) => finish.push(() => resolve({ count: 0, nextCursor: "", searched: 0 })));
+  const count = (options: { deadline?: number } = {}) =>
+    call(node.tasks.countTasks.bind(node.tasks), { action: 0, cursor: "" }, options);
+  const running = Array.from({ length: 8 }, () => count());
+  await expect.poll(() => finish.length).toBe(8);
+
+  const error = await failureOf(count({ deadline: Date.now() + 2_000 }));
+
+  expect(problemOf(error)).toMatchObject({ code: "overloaded", retryAfterMs: 1_000 });
+  expect(finish).toHaveLength(8);
+  for (const one of finish) one();
+  await Promise.all(running);
+});

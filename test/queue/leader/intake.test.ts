@@ -1,0 +1,138 @@
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { describe, expect, test } from "vitest";
+import type { QueueError } from "../../../src/contract/errors.js";
+import { Intake, type Release } from "../../../src/queue/leader/intake.js";
+
+const KIB = 1_024;
+const SLICE = 128 * KIB;
+
+type DelayOf = (slices: number) => number;
+
+function setUp() {
+  const clock = { nowMs: 0, redisLagMs: 0 };
+  const intake = new Intake({
+    monotonicMs: () => clock.nowMs,
+    redisLagMs: () => clock.redisLagMs,
+  });
+  const started: string[] = [];
+  const running: Release[] = [];
+  const errors: string[] = [];
+  const enqueue = (sender: string, sizes: number[], timeoutMs?: number) =>
+    intake.enqueue({ sender, timeoutMs }, sizes).forEach(
+      (start, at) =>
+        void start.then(
+          (release) => {
+            started.push(`${sender}${at}`);
+            running.push(release);
+          },
+          (error: unknown) => errors.push(`${sender}${at} ${(error as QueueError).code}`),
+        ),
+    );
+  /** Lets the window fill, and then commits all that is in it after `delayOf(slices)`. */
+  const roundTrip = async (delayOf: DelayOf) => {
+    for (let before = -1; before !== running.length;) {
+      before = running.length;
+      await nextTurn();
+      await nextTurn();
+    }
+    const slices = running.splice(0);
+    clock.nowMs += delayOf(slices.length);
+    for (const release of slices) release();
+    return slices.length;
+  };
+  const saturate = async (rounds: number, delayOf: DelayOf) => {
+    let slices = 0;
+    for (let round = 0; round < rounds; round += 1) {
+      enqueue("a", Array<number>(slices + 8).fill(SLICE));
+      slices = await roundTrip(delayOf);
+    }
+    return slices;
+  };
+  return { intake, clock, started, errors, enqueue, roundTrip, saturate };
+}
+
+describe("the window", () => {
+  test("settles where the commit delay meets its target", async () => {
+    const { saturate } = setUp();
+    const delayOf: DelayOf = (slices) => 10 * slices;
+
+    const delayMs = delayOf(await saturate(20, delayOf));
+
+    expect(delayMs).toBeGreaterThanOrEqual(50);
+    expect(delayMs).toBeLessThanOrEqual(250);
+  });
+
+  test("shrinks when the leader slows down", async () => {
+    const { intake, saturate } = setUp();
+    await saturate(15, (slices) => 3 * slices);
+    const before = intake.windowBytes;
+
+    await saturate(6, (slices) => 60 * slices);
+
+    expect(intake.windowBytes).toBeLessThan(before / 3);
+  });
+
+  test("grows over a slow link, whose delay it does not cause", async () => {
+    const { saturate } = setUp();
+    expect(await saturate(25, () => 200)).toBeGreaterThan(16);
+  });
+
+  test("stays small while Redis falls behind", async () => {
+    const { clock, intake, saturate } = setUp();
+    clock.redisLagMs = 2_000;
+    await saturate(10, () => 1);
+    expect(intake.windowBytes).toBe(SLICE);
+  });
+
+  test("does not grow while it is mostly empty", async () => {
+    const { intake, enqueue, roundTrip } = setUp();
+    for (let round = 0; round < 50; round += 1) {
+      enqueue("a", [KIB]);
+      await roundTrip(() => 1);
+    }
+    expect(intake.windowBytes).toBe(SLICE);
+  });
+});
+
+test("senders take turns, and each keeps its order", async () => {
+  const { started, enqueue, roundTrip } = setUp();
+  enqueue("heavy", [SLICE, SLICE, SLICE, SLICE]);
+  enqueue("light", [KIB]);
+  while (started.length < 5) await roundTrip(() => 1_000);
+  expect(started).toEqual(["heavy0", "heavy1", "light0", "heavy2", "heavy3"]);
+});
+
+test("senders that compete share the credit", () => {
+  const { intake, enqueue } = setUp();
+  const alone = intake.creditBytes("a");
+  for (const sender of ["a", "b", "c", "d"]) enqueue(sender, [SLICE, SLICE]);
+  expect([alone, intake.creditBytes("a")]).toEqual([2 * SLICE, SLICE / 2]);
+});
+
+test("a call that times out is rejected whole, unless it has started", async () => {
+  const { intake, clock, started, errors, enqueue, roundTrip } = setUp();
+  enqueue("started", [SLICE, SLICE], 100);
+  enqueue("waiting", [SLICE, SLICE], 100);
+  clock.nowMs = 101;
+  intake.sweep();
+  while (started.length < 2) await roundTrip(() => 1);
+
+  expect(started).toEqual(["started0", "started1"]);
+  expect(errors).toEqual(["waiting0 overloaded", "waiting1 overloaded"]);
+});
+
+test("calls are rejected once 64 MiB is waiting", () => {
+  const { enqueue } = setUp();
+  enqueue("a", Array<number>(513).fill(SLICE));
+  expect(() => enqueue("b", [KIB])).toThrow(
+    expect.objectContaining({ code: "overloaded", retryAfterMs: 1_000 }) as Error,
+  );
+});
+
+test("waiting calls fail when the term ends", async () => {
+  const { intake, errors, enqueue } = setUp();
+  enqueue("a", [SLICE]);
+  enqueue("b", [KIB]);
+  intake.close();
+  await expect.poll(() => errors).toEqual(["b0 not_leader"]);
+});
