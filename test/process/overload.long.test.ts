@@ -1,6 +1,5 @@
 // A cold mesh on default settings is flooded while it is short of CPU time. Speed is not checked.
-import { spawn } from "node:child_process";
-import { availableParallelism } from "node:os";
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
 import { MeshProcess } from "../support/mesh-process.js";
 
@@ -9,8 +8,27 @@ interface BatchResponse {
   results?: { task?: unknown; error?: { code: string } }[];
 }
 
-const BATCH = 500;
-const BUSY = "for (const end = Date.now() + 120_000; Date.now() < end; );";
+const BATCH = 1_000;
+
+/**
+ * Lets processes run for a quarter of each period, as a container's CPU limit does. Busy processes
+ * would starve the other tests too. Returns a function that lifts the limit.
+ */
+function throttle(pids: number[]) {
+  const lifted = new AbortController();
+  const done = (async () => {
+    while (!lifted.signal.aborted) {
+      for (const pid of pids) process.kill(pid, "SIGSTOP");
+      await sleep(150);
+      for (const pid of pids) process.kill(pid, "SIGCONT");
+      await sleep(50);
+    }
+  })();
+  return () => {
+    lifted.abort();
+    return done;
+  };
+}
 
 test(
   "a starved mesh keeps its leader and says what it accepted",
@@ -23,17 +41,14 @@ test(
     await http.expectOk("POST", "/queues/flood/pause");
     const long = await http.submit({ type: "sleep", data: { ms: 3_600_000 } });
     const { term } = await http.cluster();
-    const busy = Array.from({ length: 2 * availableParallelism() }, () =>
-      spawn(process.execPath, ["-e", BUSY], { detached: true, stdio: "ignore" }),
-    );
-    const stopBusy = () => busy.forEach((child) => child.kill("SIGKILL"));
-    onTestFinished(stopBusy);
+    const lift = throttle([mesh.gatewayPid(), ...mesh.nodeIds.map((id) => mesh.nodePid(id))]);
+    onTestFinished(lift);
 
     const items = Array.from({ length: BATCH }, () => ({ type: "process", queue: "flood" }));
     const problems = new Set();
     let accepted = 0;
     const flood = async () => {
-      while (accepted < 8 * BATCH) {
+      while (accepted < 16 * BATCH) {
         const { status, body } = await http.call<BatchResponse>("POST", "/tasks/batch", items);
         if (status !== 200) problems.add(body.code);
         for (const { task, error } of body.results ?? []) {
@@ -43,7 +58,7 @@ test(
       }
     };
     await Promise.all([...Array.from({ length: 8 }, flood), http.submit({ type: "process" })]);
-    stopBusy();
+    await lift();
 
     expect([...problems].filter((code) => code !== "overloaded")).toEqual([]);
     expect((await http.cluster()).term).toBe(term);

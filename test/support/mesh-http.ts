@@ -193,7 +193,7 @@ export class MeshHttp {
   }
 
   async speaks(version: number): Promise<boolean> {
-    return (await this.cluster()).version === version;
+    return (await this.cluster()).version >= version;
   }
 
   /** Tasks by state; throws while Redis cannot tell. */
