@@ -297,3 +297,15 @@ def test_a_process_forks_and_exits_with_an_open_stream(leader: Leader, prelude: 
     parent, child, _ = senders = [call.request.sender for call in leader.calls]
     assert senders == [parent, child, parent] != [parent] * 3
     assert not any(call.request.resend for call in leader.calls)
+
+
+def test_a_rate_limit_delays_the_calls_of_a_split_batch(leader, connect):
+    leader.holds = True
+    outcomes = write(connect(), *(task(number) for number in range(1_000)))
+    eventually("a call arrives", lambda: leader.held)
+
+    problem = {"code": "rate_limited", "http_status": 429, "retry_after_ms": 1}
+    leader.respond(leader.held[0], problem=problem)
+    leader.release()
+
+    assert [one for one in outcomes.result(WAIT_SECONDS) if isinstance(one, Exception)] == []

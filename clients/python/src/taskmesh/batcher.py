@@ -10,12 +10,12 @@ import asyncio
 import uuid
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
-from .errors import UnavailableError
+from .errors import TaskmeshError, UnavailableError
 
 Item = TypeVar("Item", bound=Message)
 Result = TypeVar("Result")
@@ -98,12 +98,14 @@ class Batcher(Generic[Item, Result]):
         self._calls: dict[asyncio.Task[None], int] = {}
         self._keys_in_flight: set[str] = set()
         self._is_scheduled = False
+        #: Whether the latest call had to leave writes for the next one.
+        self._left_more = False
         self._expiry: asyncio.TimerHandle | None = None
 
     def add(self, item: Item, key: str = "") -> asyncio.Future[Result]:
         """:param key: concurrent calls can overtake each other, so each key is in at most one"""
         if len(self._waiting) >= MAX_WAITING_ITEMS or self._waiting_bytes >= MAX_WAITING_BYTES:
-            raise overloaded("too many writes are waiting")
+            raise overloaded("too many submissions or steps are waiting")
         result: asyncio.Future[Result] = self._loop.create_future()
         write = Write(item, key, item.ByteSize(), self._loop.time(), result)
         self._waiting.append(write)
@@ -127,7 +129,9 @@ class Batcher(Generic[Item, Result]):
                 break
             keys = {write.key for write in writes if write.key}
             self._keys_in_flight |= keys
-            self._calls[asyncio.create_task(self._call(writes, keys))] = credit_bytes
+            is_split = self._left_more or bool(self._waiting)
+            self._left_more = bool(self._waiting)
+            self._calls[asyncio.create_task(self._call(writes, keys, is_split))] = credit_bytes
         if self._expires and self._waiting and self._expiry is None:
             expires_at = self._waiting[0].added_at + self._max_wait
             self._expiry = self._loop.call_at(expires_at, self._on_expiry)
@@ -170,11 +174,13 @@ class Batcher(Generic[Item, Result]):
         self._waiting_bytes -= write.size_bytes
         return write
 
-    async def _call(self, writes: list[Write[Item, Result]], keys: set[str]) -> None:
+    async def _call(
+        self, writes: list[Write[Item, Result]], keys: set[str], is_split: bool
+    ) -> None:
         waited = self._loop.time() - writes[0].added_at if self._expires else 0.0
         batch = Batch([write.item for write in writes], self._sender, self._retry_for - waited)
         try:
-            response = await self._send(batch)
+            response = await (self._send_paced(batch) if is_split else self._send(batch))
             self._credit_bytes = response.credit_bytes or DEFAULT_CREDIT_BYTES
             for write, outcome in zip(writes, response.outcomes, strict=True):
                 write.settle(outcome)
@@ -187,6 +193,18 @@ class Batcher(Generic[Item, Result]):
                 del self._calls[call]
         if self._waiting:
             self._schedule()
+
+    async def _send_paced(self, batch: Batch[Item]) -> BatchResponse[Result]:
+        """Rate limits count calls. The caller did not choose to make several, so these wait."""
+        while True:
+            try:
+                return await self._send(batch)
+            except TaskmeshError as error:
+                wait = error.retry_after
+                if error.code != "rate_limited" or not wait or wait >= batch.retry_for:
+                    raise
+                await asyncio.sleep(wait)
+                batch = replace(batch, retry_for=batch.retry_for - wait)
 
 
 def overloaded(reason: str) -> UnavailableError:

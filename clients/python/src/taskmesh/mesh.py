@@ -160,7 +160,8 @@ class Mesh:
                     fate, error = judged(failure)
                     if fate is Fate.REFUSED:
                         # One that tells of this moment tells nothing of an earlier try.
-                        if may_be_done and isinstance(error, UnavailableError):
+                        is_temporary = isinstance(error, UnavailableError)
+                        if may_be_done and (is_temporary or error.code == "rate_limited"):
                             error = outcome_unknown()
                         raise error from failure
                     sent = True
