@@ -77,6 +77,7 @@ export interface Counts {
 }
 
 export interface ClusterView {
+  readonly term: number;
   readonly meshId: string;
   readonly leader: { readonly id: string; readonly address: string; readonly term: number } | null;
   readonly mesh: string;

@@ -8,7 +8,10 @@ import { formatTraceparent } from "./trace-context.js";
 import { carrierOf, contextOf } from "./propagation.js";
 
 /** What tells that a caller has given up: an AbortSignal, or what costs less. */
-export type GivenUp = Pick<AbortSignal, "aborted" | "reason">;
+export interface GivenUp extends Pick<AbortSignal, "aborted" | "reason"> {
+  /** Called when the caller's items are queued, and when the first of them is sent. */
+  reached?(stage: "waiting" | "sent"): void;
+}
 
 /** Submits one task; not any more once its caller has given up, unless it is under way. */
 export type Submit = (item: SubmitTaskRequest, caller?: GivenUp) => Promise<SubmitTaskResponse>;

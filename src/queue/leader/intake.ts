@@ -95,7 +95,11 @@ export class Intake {
   ): Promise<Release>[] {
     if (this.#isClosed) throw noLongerLeading();
     if (this.#waitingBytes >= MAX_WAITING_BYTES) {
-      throw new QueueError("overloaded", "not accepted: too many writes are waiting", RETRY);
+      throw new QueueError(
+        "overloaded",
+        "not accepted: too many submissions or steps are waiting",
+        RETRY,
+      );
     }
     if (sliceBytes.length === 0) return [];
     const sender = this.#senders.get(id) ?? { id, waiting: [], inFlightBytes: 0 };
@@ -211,6 +215,6 @@ export class Intake {
 }
 
 function timedOut(): QueueError {
-  const message = "not accepted: the call timed out while it waited behind other writes";
+  const message = "not accepted: the call timed out while it waited behind earlier ones";
   return new QueueError("overloaded", message, RETRY);
 }

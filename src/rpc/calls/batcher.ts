@@ -1,9 +1,11 @@
 // Combines writes into calls, and keeps them within the credit that the leader grants. A lone write
 // is sent at the end of the event loop iteration; the rest waits here, where it costs the mesh nothing.
 import { randomUUID } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
 import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import type { GivenUp } from "../../platform/tracing/send-spans.js";
 import { isOfTheMoment } from "../transport/call-outcome.js";
+import { CREDIT_WAIT_MS } from "./fixed-bounds.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 
 const KIB = 1_024;
@@ -13,7 +15,7 @@ const INITIAL_CREDIT_BYTES = 256 * KIB;
 const DEFAULT_CREDIT_BYTES = 4_096 * KIB;
 /** Keeps a call below 1,000 items and nginx's default body limit. A larger item is sent alone. */
 const MAX_CALL_BYTES = 896 * KIB;
-const MAX_CALLS_IN_FLIGHT = 4;
+export const MAX_CALLS_IN_FLIGHT = 4;
 /** Writes that may wait for credit. Further ones are rejected as "overloaded". */
 const MAX_WAITING_ITEMS = 50_000;
 const MAX_WAITING_DATA_BYTES = 128 * KIB * KIB;
@@ -43,6 +45,7 @@ export interface BatcherOptions<Item, Outcome> {
 /** The items of one `add`. They may be spread over several calls. */
 interface Group<Item, Outcome> {
   readonly items: readonly Item[];
+  readonly dataBytes: readonly number[];
   readonly outcomes: (Outcome | Failed)[];
   readonly caller: GivenUp | undefined;
   readonly addedAtMs: number;
@@ -72,6 +75,8 @@ export class Batcher<Item, Outcome> {
   #inFlightBytes = 0;
   #callsInFlight = 0;
   #isScheduled = false;
+  /** Whether the latest call had to leave items for the next one. */
+  #leftMore = false;
   #onRoom: (() => void) | undefined;
 
   constructor(options: BatcherOptions<Item, Outcome>) {
@@ -88,12 +93,16 @@ export class Batcher<Item, Outcome> {
       this.#waitingItems >= MAX_WAITING_ITEMS ||
       this.#waitingDataBytes >= MAX_WAITING_DATA_BYTES
     ) {
-      const error = unavailable("overloaded", "not accepted: too many writes are waiting");
+      const error = unavailable(
+        "overloaded",
+        "not accepted: too many submissions or steps are waiting",
+      );
       return Promise.resolve(items.map(() => ({ $case: "failed", error })));
     }
     return new Promise((resolve) => {
       const group: Group<Item, Outcome> = {
         items,
+        dataBytes: items.map(this.#options.dataBytesOf),
         outcomes: [],
         caller,
         addedAtMs: performance.now(),
@@ -106,7 +115,8 @@ export class Batcher<Item, Outcome> {
       else this.#last.next = group;
       this.#last = group;
       this.#waitingItems += items.length;
-      for (const item of items) this.#waitingDataBytes += this.#options.dataBytesOf(item);
+      for (const bytes of group.dataBytes) this.#waitingDataBytes += bytes;
+      caller?.reached?.("waiting");
       this.#schedule();
     });
   }
@@ -135,7 +145,9 @@ export class Batcher<Item, Outcome> {
     while (this.#callsInFlight < maxCallsInFlight && this.#inFlightBytes < this.#creditBytes) {
       const call = this.#take();
       if (call.items.length === 0) break;
-      void this.#send(call);
+      const leavesMore = this.#first !== undefined;
+      void this.#send(call, this.#leftMore || leavesMore);
+      this.#leftMore = leavesMore;
     }
     if (this.#onRoom === undefined || !this.#fitsCredit()) return;
     this.#onRoom();
@@ -144,7 +156,7 @@ export class Batcher<Item, Outcome> {
 
   /** A call takes half of the credit, so that the next one can follow before it is answered. */
   #take(): Call<Item, Outcome> {
-    const { dataBytesOf, keyOf, maxWaitMs = Infinity } = this.#options;
+    const { keyOf, maxWaitMs = Infinity } = this.#options;
     const maxBytes = Math.min(MAX_CALL_BYTES, this.#creditBytes / 2);
     const call: Call<Item, Outcome> = { items: [], parts: [], keys: [], bytes: 0 };
     const expiredBeforeMs = performance.now() - maxWaitMs;
@@ -155,14 +167,14 @@ export class Batcher<Item, Outcome> {
         continue;
       }
       if (group.taken === 0 && group.addedAtMs < expiredBeforeMs) {
-        const message = `not accepted: the mesh had no capacity for ${maxWaitMs} ms`;
+        const message = `not accepted: waited ${maxWaitMs} ms for the overloaded mesh`;
         this.#failFirst(group, (expiry ??= unavailable("overloaded", message)));
         continue;
       }
       const part = { group, from: group.taken, to: group.taken };
       for (; part.to < group.items.length; part.to += 1) {
         const item = group.items[part.to] as Item;
-        const bytes = ITEM_CREDIT_BYTES + dataBytesOf(item);
+        const bytes = ITEM_CREDIT_BYTES + (group.dataBytes[part.to] ?? 0);
         const key = keyOf?.(item);
         if (call.items.length > 0 && call.bytes + bytes > maxBytes) break;
         if (key !== undefined && this.#keysInFlight.has(key)) break;
@@ -170,21 +182,26 @@ export class Batcher<Item, Outcome> {
         call.items.push(item);
         call.bytes += bytes;
       }
-      if (part.to > part.from) call.parts.push(part);
+      if (part.to > part.from) {
+        call.parts.push(part);
+        group.caller?.reached?.("sent");
+      }
       this.#dequeue(group, part.to);
       if (part.to < group.items.length) break;
     }
     return call;
   }
 
-  async #send({ items, parts, keys, bytes }: Call<Item, Outcome>): Promise<void> {
+  async #send({ items, parts, keys, bytes }: Call<Item, Outcome>, isSplit: boolean): Promise<void> {
     const sentAtMs = performance.now();
     this.#callsInFlight += 1;
     this.#inFlightBytes += bytes;
     for (const key of keys) this.#keysInFlight.add(key);
     let outcomes: readonly (Outcome | Failed)[];
     try {
-      const response = await this.#options.send(items, this.#sender);
+      const response = await (isSplit
+        ? this.#sendPaced(items)
+        : this.#options.send(items, this.#sender));
       this.#creditBytes = response.creditBytes ?? DEFAULT_CREDIT_BYTES;
       ({ outcomes } = response);
     } catch (error) {
@@ -203,6 +220,21 @@ export class Batcher<Item, Outcome> {
     }
     // Callers that were just answered often write again in this iteration.
     if (this.#first !== undefined) this.#schedule();
+  }
+
+  /** Rate limits count calls. The caller did not choose to make several, so these wait their turn. */
+  async #sendPaced(items: Item[]): Promise<BatchResponse<Outcome>> {
+    const untilMs = performance.now() + CREDIT_WAIT_MS;
+    for (;;) {
+      try {
+        return await this.#options.send(items, this.#sender);
+      } catch (error) {
+        if (!(error instanceof MeshRefusal) || error.problem.code !== "rate_limited") throw error;
+        const { retryAfterMs } = error.problem;
+        if (performance.now() + retryAfterMs > untilMs) throw error;
+        await sleep(retryAfterMs);
+      }
+    }
   }
 
   /** Items that waited through all the retries of a failed call would only fail in turn. */
@@ -229,7 +261,7 @@ export class Batcher<Item, Outcome> {
   #dequeue(group: Group<Item, Outcome>, to: number): void {
     for (; group.taken < to; group.taken += 1) {
       this.#waitingItems -= 1;
-      this.#waitingDataBytes -= this.#options.dataBytesOf(group.items[group.taken] as Item);
+      this.#waitingDataBytes -= group.dataBytes[group.taken] ?? 0;
     }
     if (to < group.items.length) return;
     this.#first = group.next;

@@ -19,7 +19,7 @@ const REMEDIES = {
   no_leader: "a majority of the nodes must be running and able to reach each other",
   no_node: "check that a node is running and reachable from this machine",
   wrong_node: "list only nodes of the same mesh",
-  overloaded: "await the calls in flight before making more",
+  overloaded: "retry later, or make fewer calls at a time",
   redis_unavailable: "try again when Redis is available",
   not_upgraded: "",
   /** The task is encrypted with a key that the node lacks. */

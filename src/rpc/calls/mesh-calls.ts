@@ -174,7 +174,7 @@ export class MeshCalls {
     read: () => Promise<readonly SubmitTaskRequest[]>,
   ): Promise<readonly SubmitOutcome[]> {
     if (!(await this.#bulkTurn.acquire(1, CREDIT_WAIT_MS))) {
-      const message = `not accepted: the mesh had no capacity for ${CREDIT_WAIT_MS} ms`;
+      const message = `not accepted: waited ${CREDIT_WAIT_MS} ms for the overloaded mesh`;
       throw unavailable("overloaded", message);
     }
     let outcomes: Promise<readonly SubmitOutcome[]>;

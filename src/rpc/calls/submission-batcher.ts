@@ -32,7 +32,7 @@ export class SubmissionBatcher extends Batcher<SubmitTaskRequest, SubmitOutcome>
   constructor(send: SendBatch, limits: Limits = {}) {
     super({
       ...limits,
-      dataBytesOf: bulkBytes,
+      dataBytesOf: encodedBytesOf,
       keyOf: ({ concurrencyKey }) => concurrencyKey,
       send: async (items, sender) => {
         const { results, creditBytes } = await send(items, sender);
@@ -47,6 +47,15 @@ export class SubmissionBatcher extends Batcher<SubmitTaskRequest, SubmitOutcome>
     if (outcome?.$case === "submitted") return outcome.value;
     throw outcome?.error;
   }
+}
+
+/** Counts UTF-8 bytes, because proxies limit those. The item's fixed credit covers the rest. */
+function encodedBytesOf(item: SubmitTaskRequest): number {
+  const { data, after, metadata, requires, idempotencyKey, uniqueKey, concurrencyKey = "" } = item;
+  let bytes = bulkBytes({ data: { length: Buffer.byteLength(data) }, after });
+  bytes += Buffer.byteLength(idempotencyKey + uniqueKey + concurrencyKey + requires.join());
+  for (const [key, value] of Object.entries(metadata)) bytes += Buffer.byteLength(key + value);
+  return bytes;
 }
 
 /** The returned function rejects with MeshRefusal if the whole call fails. */

@@ -21,7 +21,9 @@ import {
   RefusedError,
   TaskFailedError,
   TaskmeshError,
+  UnavailableError,
 } from "../../rpc/calls/client-errors.js";
+import { Delivery, notSentInTime } from "./delivery.js";
 import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-bounds.js";
 import { CALL_RULES, type CallOptions, type OpenCall, type OpenCalls } from "./open-calls.js";
 import { FLAG, holdTo, KEY, isArray, isObject, requireText } from "../../rpc/calls/option-rules.js";
@@ -130,19 +132,23 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     call: CallOptions = {},
   ): Promise<TaskHandle<ResultOf<Types[Name]>>> {
     const turn = this.#takeTurn(type, options);
+    let delivery: Delivery | undefined;
     try {
       return await this.#calls.run(
         call,
-        (open) => this.#send(type, data, options, open, turn),
+        (open) => this.#send(type, data, options, (delivery = new Delivery(open)), turn),
         LATE_SUBMISSION,
       );
+    } catch (error) {
+      throw delivery?.isUnsentAt(error) === true ? notSentInTime() : error;
     } finally {
       turn?.release();
     }
   }
 
   /**
-   * Submits several tasks. Each is accepted or rejected independently.
+   * Submits several tasks. Each is accepted or rejected independently, except that the order of a
+   * concurrency key has no gap: after a temporary failure, its remaining tasks are not sent.
    *
    * @returns the outcomes, in input order
    */
@@ -152,9 +158,16 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   ): Promise<SubmissionOutcome[]> {
     if (!isArray(tasks)) throw invalidField("tasks", "must be an array");
     const outcomes: SubmissionOutcome[] = [];
+    const failedKeys = new Set<string | undefined>();
     for (let from = 0; from < tasks.length; from += MAX_SUBMITTED_TOGETHER) {
       const together = tasks.slice(from, from + MAX_SUBMITTED_TOGETHER);
-      outcomes.push(...(await this.#submitTogether(together, call)));
+      const settled = await this.#submitTogether(together, call, failedKeys);
+      for (const [at, task] of together.entries()) {
+        if (!(settled[at]?.error instanceof UnavailableError) || !isObject(task)) continue;
+        failedKeys.add(this.#keyOf(task.type, task));
+      }
+      failedKeys.delete(undefined);
+      outcomes.push(...settled);
     }
     return outcomes;
   }
@@ -293,37 +306,41 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   #takeTurn(type: string, options: SubmitOptions): Turn | undefined {
     const mayReorder = this.#types !== undefined || this.#middleware.length > 0;
     if (!mayReorder || !isObject(options)) return undefined;
-    const key = options.concurrencyKey ?? this.#types?.[type]?.defaults?.concurrencyKey;
+    const key = this.#keyOf(type, options);
     return typeof key === "string" ? this.#keyOrder.take(key) : undefined;
+  }
+
+  #keyOf(type: string, options: SubmitOptions): string | undefined {
+    return options.concurrencyKey ?? this.#types?.[type]?.defaults?.concurrencyKey;
   }
 
   #send(
     type: string,
     data: unknown,
     given: SubmitOptions,
-    open: OpenCall,
+    delivery: Delivery,
     turn: Turn | undefined,
   ): Promise<TaskHandle> {
     const task = { type, data, options: withDefaults(this.#types?.[type], given) };
     return this.#middleware.length === 0
-      ? this.#transmit(task, open, turn)
-      : this.#intercept(0, task, open, turn);
+      ? this.#transmit(task, delivery, turn)
+      : this.#intercept(0, task, delivery, turn);
   }
 
   async #intercept(
     index: number,
     task: OutgoingTask,
-    open: OpenCall,
+    delivery: Delivery,
     turn: Turn | undefined,
   ): Promise<TaskHandle> {
     const middleware = this.#middleware[index];
     if (middleware === undefined) {
-      return this.#transmit(task, open, turn).catch((error: unknown) => {
+      return this.#transmit(task, delivery, turn).catch((error: unknown) => {
         throw errorFrom(error);
       });
     }
     const handle = await middleware(task, (changed = task) =>
-      this.#intercept(index + 1, changed, open, turn),
+      this.#intercept(index + 1, changed, delivery, turn),
     );
     if (!isObject(handle)) throw invalidField("middleware", "must return the result of next()");
     return handle;
@@ -331,12 +348,12 @@ export class Client<Types extends TaskTypes = TaskTypes> {
 
   async #transmit(
     { type, data, options }: OutgoingTask,
-    open: OpenCall,
+    delivery: Delivery,
     turn: Turn | undefined,
   ): Promise<TaskHandle> {
     const request = submissionOf(type, await dataTextOf(type, data, this.#types?.[type]), options);
     if (turn !== undefined) await turn.ready;
-    const response = this.#mesh.submit(request, open);
+    const response = this.#mesh.submit(request, delivery);
     turn?.release();
     return this.#handleOf(type, await response);
   }
@@ -345,7 +362,9 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   async #submitTogether(
     tasks: readonly Submission<Types>[],
     call: CallOptions,
+    failedKeys: ReadonlySet<string | undefined>,
   ): Promise<SubmissionOutcome[]> {
+    const deliveries: Delivery[] = [];
     const settled = tasks.map((): SubmissionOutcome | undefined => undefined);
     const turns = tasks.map((task) =>
       isObject(task) ? this.#takeTurn(task.type, task) : undefined,
@@ -358,7 +377,10 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       try {
         if (!isObject(task)) throw invalidField("task", "must be an object with type and data");
         const { type, data, ...options } = task;
-        return (settled[at] = { handle: await this.#send(type, data, options, open, turns[at]) });
+        if (failedKeys.has(this.#keyOf(type, options))) return (settled[at] = behindFailedTask());
+        const delivery = (deliveries[at] = new Delivery(open));
+        const handle = await this.#send(type, data, options, delivery, turns[at]);
+        return (settled[at] = { handle });
       } catch (error) {
         const isIntercepted = this.#middleware.length > 0 && !open.aborted;
         return (settled[at] = isIntercepted ? interceptedOutcome(error) : failedOutcome(error));
@@ -375,7 +397,10 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     } catch (error) {
       for (const turn of turns) turn?.release();
       const failed = failedOutcome(error);
-      return settled.map((outcome) => outcome ?? failed);
+      const unsent = { error: notSentInTime() };
+      return settled.map(
+        (outcome, at) => outcome ?? (deliveries[at]?.isUnsentAt(error) === true ? unsent : failed),
+      );
     }
   }
 
@@ -415,6 +440,11 @@ function failedOutcome(thrown: unknown): SubmissionOutcome {
   const error = errorFrom(thrown);
   if (error instanceof TaskmeshError) return { error };
   throw error;
+}
+
+function behindFailedTask(): SubmissionOutcome {
+  const message = "not accepted: an earlier task with the same concurrencyKey failed temporarily";
+  return { error: new UnavailableError("overloaded", message) };
 }
 
 /** Middleware that rejects one task must not hide the outcomes of the others. */

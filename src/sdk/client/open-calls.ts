@@ -1,6 +1,7 @@
 // A client's calls in flight. Each finishes by its timeout, its caller's signal or close().
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import { errorFrom, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
+import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-bounds.js";
 import { LAST_TRY_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-bounds.js";
 import { holdTo, type Rules } from "../../rpc/calls/option-rules.js";
 
@@ -84,6 +85,7 @@ export class OpenCalls {
       throw new UnavailableError(
         "overloaded",
         `this client already has ${MAX_OPEN_CALLS} calls in flight`,
+        { retryAfterMs: DEFAULT_RETRY_AFTER_MS },
       );
     }
     const retryForMs = retryTimeOf(timeoutMs ?? this.#defaultTimeoutMs);

@@ -1,7 +1,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Batcher, type BatcherOptions, type Failed } from "../../../src/rpc/calls/batcher.js";
-import { type MeshRefusal, unavailable } from "../../../src/rpc/calls/mesh-refusal.js";
+import { MeshRefusal, unavailable } from "../../../src/rpc/calls/mesh-refusal.js";
 
 const KIB = 1_024;
 const numbers = (count: number) => Array.from({ length: count }, (_, at) => at);
@@ -100,4 +100,19 @@ test("there is room again once the waiting items fit the credit", async () => {
   expect(hasRoom).not.toHaveBeenCalled();
   await settle(() => undefined);
   expect(hasRoom).toHaveBeenCalledOnce();
+});
+
+test("a rate limit delays the calls of a split batch, and rejects a lone call", async () => {
+  const problem = { code: "rate_limited", message: "", field: "", httpStatus: 429, logTimeMs: 0 };
+  let calls = 0;
+  const batcher = new Batcher<number, number>({
+    dataBytesOf: () => 0,
+    send: (outcomes) =>
+      (calls += 1) % 2 === 1
+        ? Promise.reject(new MeshRefusal({ ...problem, retryAfterMs: 1 }))
+        : Promise.resolve({ outcomes }),
+  });
+
+  expect(codes(await batcher.add([1]))).toEqual(new Set(["rate_limited"]));
+  expect(await batcher.add(numbers(1_000))).toEqual(numbers(1_000));
 });

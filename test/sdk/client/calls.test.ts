@@ -10,9 +10,10 @@ import {
   defineTasks,
   task,
 } from "../../../src/sdk/client/index.js";
-import { MAX_BATCHES_IN_FLIGHT } from "../../../src/rpc/calls/fixed-bounds.js";
-import { MAX_OPEN_CALLS } from "../../../src/sdk/client/fixed-bounds.js";
+import { MAX_CALLS_IN_FLIGHT } from "../../../src/rpc/calls/batcher.js";
+import { MAX_OPEN_CALLS, MAX_SUBMITTED_TOGETHER } from "../../../src/sdk/client/fixed-bounds.js";
 import type { Task } from "../../../src/gen/mesh/v1/task.js";
+import { SubmitTasksRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { FakeNode } from "../../gateway/fake-node.js";
 
 const problem = { field: "", httpStatus: 422, retryAfterMs: 0, logTimeMs: 0 };
@@ -187,7 +188,10 @@ describe("submissions at the same time", () => {
       client.submit("note", 1, {}, { signal: giveUp.signal }).catch(() => undefined),
     );
 
-    await expect(client.submit("note", 1)).rejects.toMatchObject({ code: "overloaded" });
+    await expect(client.submit("note", 1)).rejects.toMatchObject({
+      code: "overloaded",
+      retryAfterMs: 1_000,
+    });
     giveUp.abort();
     await Promise.all(waiting);
   });
@@ -220,7 +224,7 @@ describe("a submission whose leader does not answer", () => {
     leader.behaviour = "hang";
     const sent = () => leader.submissions.flatMap(({ items }) => items);
     const others: Promise<unknown>[] = [];
-    for (let count = 1; count <= MAX_BATCHES_IN_FLIGHT; count += 1) {
+    for (let count = 1; count <= MAX_CALLS_IN_FLIGHT; count += 1) {
       others.push(client.submit("other", count));
       await vi.waitFor(() => expect(new Set(sent().map(({ id }) => id)).size).toBe(count));
     }
@@ -235,6 +239,48 @@ describe("a submission whose leader does not answer", () => {
     await client.submit("last", 1);
     expect(sent().map(({ type }) => type)).not.toContain("given-up");
   });
+});
+
+describe("submissions that time out behind others", () => {
+  const sentIds = () =>
+    new Set(nodeAt(0).submissions.flatMap(({ items }) => items.map(({ id }) => id)));
+  const notes = (count: number) => Array.from({ length: count }, () => ({ type: "note", data: 1 }));
+
+  test("are reported as not accepted, unless they were sent", async () => {
+    nodeAt(0).behaviour = "hang";
+
+    const many = client.submitMany(notes(1_000), { timeoutMs: 500 });
+    const single = client.submit("note", 1, {}, { timeoutMs: 500 });
+
+    await expect(single).rejects.toMatchObject({ code: "overloaded", retryAfterMs: 1_000 });
+    const codes = (await many).map(({ error }) => error?.code);
+    const sent = codes.indexOf("overloaded");
+    expect(new Set(codes.slice(0, sent))).toEqual(new Set(["timed_out"]));
+    expect(new Set(codes.slice(sent))).toEqual(new Set(["overloaded"]));
+    await expect.poll(() => sentIds().size).toBe(sent);
+  });
+
+  test("leave no gap in the order of a concurrency key", async () => {
+    nodeAt(0).behaviour = "hang";
+    const keyed = notes(MAX_SUBMITTED_TOGETHER + 1).map((one) => ({ ...one, concurrencyKey: "k" }));
+
+    const outcomes = await client.submitMany(keyed, { timeoutMs: 500 });
+
+    expect(outcomes.at(-1)?.error?.message).toContain("an earlier task with the same");
+  });
+});
+
+test.each([
+  ["non-ASCII data", { data: "語".repeat(5_000) }],
+  ["metadata", { data: 1, metadata: { a: "語".repeat(300), b: "語".repeat(300) } }],
+])("a call with %s stays below a proxy's 1 MiB limit", async (_, fields) => {
+  await client.submitMany(Array.from({ length: 1_500 }, () => ({ type: "note", ...fields })));
+
+  const sizes = nodeAt(0).submissions.map(
+    (call) => SubmitTasksRequest.encode(call).finish().length,
+  );
+  expect(Math.max(...sizes)).toBeGreaterThan(500_000);
+  expect(Math.max(...sizes)).toBeLessThan(1_000_000);
 });
 
 describe("what was submitted", () => {
