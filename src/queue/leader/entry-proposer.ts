@@ -33,7 +33,7 @@ const MAX_ENTRIES_IN_FLIGHT = 4;
 /**
  * Submitted tasks that are under way for each that runs, while tasks end: reports wait behind them, and slots with
  * the reports. With more, hardly a task completes while clients submit as fast as they can; with fewer, clients
- * wait. `npm run bench -- flood`
+ * wait. `npm run bench -- overload`
  */
 const SUBMITS_PER_RUNNING = 2;
 const LEAST_SUBMITS_IN_FLIGHT = 100;
