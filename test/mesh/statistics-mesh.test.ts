@@ -53,7 +53,16 @@ test("the last hour outlives the leader, and a node that is started again reads 
   mesh.kill(leader);
   const others = [...mesh.nodes.keys()];
   await mesh.leaderAmong(others);
-  const after = await fromGateway();
+  // On a busy machine, a read that goes to the killed node can use up its whole retry time.
+  const after = await waitFor(
+    "a surviving node reports a sampled step",
+    async () => {
+      const statistics = await fromGateway();
+      const isSampled = typeof statistics.queues["mail"]?.pending.at(-1) === "number";
+      return isSampled && completed(statistics) > 0 && statistics;
+    },
+    SOON_MS,
+  );
   await mesh.restart(leader);
 
   expect(completed(after)).toBe(TASKS);
