@@ -16,8 +16,10 @@ const MAX_WAITING_BYTES = 64 * KIB * KIB;
 /** The queueing delay that the window may add to a commit. */
 const QUEUEING_MS = 50;
 const MAX_TARGET_MS = 3_000;
-/** Redis may trail the log by this much before the window shrinks for it. */
+/** Redis may trail the log by this much before the window shrinks and stops moving. */
 const REDIS_LAG_MS = 400;
+/** A slice keeps its share for at most this long, so that a stalled Redis does not stop the intake. */
+const MAX_HOLD_MS = 1_000;
 const RETRY = { retryAfterMs: 1_000 };
 
 /** Identifies a call to the intake. */
@@ -61,6 +63,9 @@ export class Intake {
     this.#isTurnOver = false;
     this.#start();
   });
+  /** Committed slices that keep their share of the window until Redis catches up, oldest first. */
+  readonly #held: { readonly sender: Sender; readonly bytes: number; readonly untilMs: number }[] =
+    [];
   #windowBytes = MIN_WINDOW_BYTES;
   #inFlightBytes = 0;
   #waitingBytes = 0;
@@ -130,10 +135,28 @@ export class Intake {
     return Math.max(MIN_CREDIT_BYTES, Math.round(2 * bytes));
   }
 
-  /** Rejects the calls that have timed out. */
+  /** Rejects the calls that have timed out, and ends the holds that have expired. */
   sweep(): void {
     const nowMs = this.#parts.monotonicMs();
     this.#reject(({ call }) => call.startByMs < nowMs, timedOut);
+    this.releaseHeld();
+  }
+
+  /**
+   * Frees the share of committed slices unless Redis is behind. Even the smallest window commits
+   * faster than a busy Redis applies, and reads and cancels wait for Redis.
+   */
+  releaseHeld(): void {
+    if (this.#held.length === 0) return;
+    const isBehind = this.#parts.redisLagMs() > REDIS_LAG_MS;
+    const nowMs = isBehind ? this.#parts.monotonicMs() : Infinity;
+    const kept = this.#held.findIndex(({ untilMs }) => untilMs > nowMs);
+    for (const { sender, bytes } of this.#held.splice(0, kept < 0 ? Infinity : kept)) {
+      sender.inFlightBytes -= bytes;
+      this.#inFlightBytes -= bytes;
+      this.#forgetIfIdle(sender);
+    }
+    this.#start();
   }
 
   close(): void {
@@ -187,11 +210,10 @@ export class Intake {
       this.#nextTurn.request();
     }
     resolve(() => {
-      this.#resize(bytes, this.#parts.monotonicMs() - startedAtMs, isAlone);
-      sender.inFlightBytes -= bytes;
-      this.#inFlightBytes -= bytes;
-      this.#forgetIfIdle(sender);
-      this.#start();
+      const nowMs = this.#parts.monotonicMs();
+      this.#resize(bytes, nowMs - startedAtMs, isAlone);
+      this.#held.push({ sender, bytes, untilMs: nowMs + MAX_HOLD_MS });
+      this.releaseHeld();
     });
   }
 

@@ -114,6 +114,7 @@ export class QueueLeader {
       ...{ log, pending, backlog, foresight, promotions, dependents, retention, memory, turn },
       ...{ startIndex: parts.startIndex, definitions: parts.definitions },
       ...{ committedLog, reader, slackMs, logger: parts.logger },
+      onApplied: () => this.intake.releaseHeld(),
       onAwaited: () => this.#sync.wake(),
       onOutcome: (outcome) => this.steps.learn(outcome),
     });

@@ -42,6 +42,8 @@ export interface RedisProgressParts {
   readonly turn: EndOfTurn;
   /** Receives each new outcome. */
   readonly onOutcome?: (outcome: ApplyOutcome) => void;
+  /** Redis has applied more entries. */
+  readonly onApplied?: () => void;
   /** Something has begun to wait for Redis, so nothing may be deferred. */
   readonly onAwaited?: () => void;
   readonly slackMs?: (() => number) | undefined;
@@ -139,6 +141,7 @@ export class RedisProgress implements RedisSyncEvents {
     this.#redisIndex = redisIndex;
     for (const { index, settle } of this.#waiting) if (index <= redisIndex) settle(true);
     log.redisReached(redisIndex);
+    this.#parts.onApplied?.();
     this.#parts.memory.entriesApplied();
     this.#learnAll(redisIndex, outcomes);
     // Only now: what an outcome tells may be overtaken by a later entry of the same batch.

@@ -84,6 +84,31 @@ describe("the window", () => {
     expect(intake.windowBytes).toBe(SLICE);
   });
 
+  test("does not move until Redis has caught up", async () => {
+    const { clock, intake, started, enqueue, roundTrip } = setUp();
+    clock.redisLagMs = 2_000;
+    enqueue("a", [SLICE, SLICE]);
+    await roundTrip(() => 1);
+    await roundTrip(() => 1);
+    expect(started).toEqual(["a0"]);
+
+    clock.redisLagMs = 0;
+    intake.releaseHeld();
+    await roundTrip(() => 1);
+    expect(started).toEqual(["a0", "a1"]);
+  });
+
+  test("moves once a second while Redis is stalled", async () => {
+    const { clock, intake, started, enqueue, roundTrip } = setUp();
+    clock.redisLagMs = 2_000;
+    enqueue("a", [SLICE, SLICE, SLICE]);
+    await roundTrip(() => 1);
+    clock.nowMs += 1_000;
+    intake.sweep();
+    await roundTrip(() => 1);
+    expect(started).toEqual(["a0", "a1"]);
+  });
+
   test("does not grow while it is mostly empty", async () => {
     const { intake, enqueue, roundTrip } = setUp();
     for (let round = 0; round < 50; round += 1) {
