@@ -115,7 +115,8 @@ export class MeshCaller {
     const progress = { sentBefore: false };
     const outcome = await retryCall({
       repeat,
-      retryForMs: () => retryForMs,
+      // The slack lengthens each attempt, and one at a silent node must not use up the time.
+      retryForMs: () => (retryForMs === 0 ? 0 : retryForMs + this.#leaders.slackMs),
       signal,
       attempt: (attempts) => this.#attempt(operation, attempts, progress),
     });
