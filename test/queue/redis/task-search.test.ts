@@ -178,3 +178,14 @@ it("looks at no task that has completed for one that failed", async () => {
   expect([page.tasks.length, page.searched]).toEqual([1, 1]);
   expect(await found({ statuses: [COMPLETED], error: "broke" })).toEqual([]);
 });
+
+it.each([63, 64, 65, 320])("a page with a limit of %i has that many tasks", async (limit) => {
+  const tasks = Array.from({ length: 400 }, (_, at) => definition(`task${at}`));
+  await log.append(submit(...tasks));
+
+  const first = await log.reader.listIds({ limit, order: "oldest", patienceMs: 60_000 });
+  const second = await log.reader.listIds({ limit: 1, order: "oldest", cursor: first.nextCursor });
+
+  expect(first.ids).toHaveLength(limit);
+  expect(second.ids).toEqual([`task${limit}`]);
+});

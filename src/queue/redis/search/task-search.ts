@@ -105,12 +105,12 @@ export class TaskSearch {
       const { tasks, exhausted } = await firstOf(this.#redis, sources, range, order, count);
       const judged = await this.#judge(tasks, matcher);
       const isLastStep = exhausted && judged.length === tasks.length;
-      const seen = show(judged, visit);
+      const { seen, isFull } = show(judged, visit);
       searched += seen;
       const last = judged[seen - 1]?.sequence;
       const isEnd = isLastStep && seen === judged.length;
       if (isEnd || last === undefined) return { next: undefined, searched };
-      if (seen < judged.length || performance.now() >= endsAtMs) return { next: last, searched };
+      if (isFull || performance.now() >= endsAtMs) return { next: last, searched };
       range = behind(range, last, order);
     }
   }
@@ -129,7 +129,7 @@ export class TaskSearch {
     }
     tasks.sort((a, b) => (order === "newest" ? b.sequence - a.sequence : a.sequence - b.sequence));
     const judged = await this.#judge(tasks, matcher);
-    const seen = show(judged, visit);
+    const { seen } = show(judged, visit);
     const next = seen < tasks.length ? judged[seen - 1]?.sequence : undefined;
     return { next, searched: seen };
   }
@@ -176,10 +176,10 @@ function isNamed(id: string, state: Buffer | undefined, text: string): boolean {
   return [id, idempotencyKey, uniqueKey].includes(text);
 }
 
-/** @returns how many the visitor has seen, or gone past */
-function show(tasks: readonly FoundTask[], visit: Visitor): number {
+/** @returns how many tasks were visited or skipped, and whether the visitor wants no more */
+function show(tasks: readonly FoundTask[], visit: Visitor): { seen: number; isFull: boolean } {
   const last = tasks.findIndex(({ id, state }) => state !== undefined && !visit(id, state));
-  return last < 0 ? tasks.length : last + 1;
+  return { seen: last < 0 ? tasks.length : last + 1, isFull: last >= 0 };
 }
 
 // Which sets hold the tasks that a filter asks for.
