@@ -53,7 +53,6 @@ test("the last hour outlives the leader, and a node that is started again reads 
   mesh.kill(leader);
   const others = [...mesh.nodes.keys()];
   await mesh.leaderAmong(others);
-  // On a busy machine, a read that goes to the killed node can use up its whole retry time.
   const after = await waitFor(
     "a surviving node reports a sampled step",
     async () => {

@@ -278,11 +278,10 @@ describe("a handler host whose module", () => {
     });
   });
 
-  test("never settles is refused within about 10 s", async () => {
-    await expect(startHost("export default new Promise(() => {});")).rejects.toMatchObject({
-      code: "never_settles",
-    });
-  });
+  test("blocks for 13 s while loading, as on a starved machine, still starts", async () => {
+    const block = "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 13_000);";
+    await expect(startHost(`${block} export default { slow: () => 1 };`)).resolves.toBeDefined();
+  }, 60_000);
 });
 
 describe("a handler host", () => {

@@ -12,8 +12,8 @@ import { describeThrown, failureOf } from "./outcome.js";
 
 /** Longest name of a task type. */
 export const MAX_TYPE_NAME_LENGTH = 128;
-/** How long the module may take to load, and its default export to settle where it is a promise. */
-export const LOAD_MS = 10_000;
+/** The time to load the module and settle its default export: a large application, on a starved machine. */
+export const LOAD_MS = 45_000;
 
 /**
  * Loads the user's task types. A default export that is a promise is awaited.
