@@ -36,6 +36,20 @@ test("a delayed task and a schedule", async () => {
   expect(await client.schedules.get("nightly")).toMatchObject({ task: { uniqueKey: "nightly" } });
 });
 
+test("an ordered key waits for its oldest task, and another key does not", async () => {
+  const posted: number[] = [];
+  const post: Handler = ({ data }, ctx) => {
+    const { amount } = data as { amount: number };
+    if (amount === 100 && !posted.includes(50)) ctx.snooze(20);
+    posted.push(amount);
+  };
+  await mesh.startWorker({ handlers: { post } });
+
+  await runBlock("concurrency-keys.md", "ledger", { mesh: client });
+
+  await vi.waitFor(() => expect(posted).toEqual([50, 100, -30]));
+});
+
 test("a fallback followed by a reminder loop", async () => {
   const chargeCard = vi
     .fn()
