@@ -1,0 +1,51 @@
+// Each recipe runs with its printed command against a real mesh, and prints what its page shows.
+import { readdirSync, readFileSync } from "node:fs";
+import path from "node:path";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { startTestMesh, type TestMesh } from "taskmesh/testing";
+import { buildCli, packageRoot } from "../cli/built-cli.js";
+import { codeBlocks } from "./code-blocks.js";
+import { ShellCommand } from "./shell-command.js";
+
+const programs = path.join(packageRoot, "docs/examples/recipes");
+const recipes = readdirSync(path.join(packageRoot, "docs/recipes")).map(
+  (page) => path.parse(page).name,
+);
+
+let mesh: TestMesh;
+beforeAll(async () => {
+  buildCli();
+  mesh = await startTestMesh();
+}, 120_000);
+afterAll(() => mesh.stop());
+
+const block = (recipe: string, language: string) =>
+  codeBlocks(`recipes/${recipe}.md`, language).join("");
+
+function run(recipe: string): Promise<string> {
+  return new ShellCommand(block(recipe, "sh"), programs, { TASKMESH_NODES: mesh.nodes[0] }).exits();
+}
+
+test.for(recipes)("%s: the page shows the program's file", (recipe) => {
+  expect(block(recipe, "ts")).toBe(readFileSync(path.join(programs, `${recipe}.ts`), "utf8"));
+});
+
+test.for(recipes.filter((recipe) => recipe !== "webhooks"))(
+  "%s: the program prints the page's output",
+  async (recipe) => {
+    expect(await run(recipe)).toBe(block(recipe, "text"));
+  },
+);
+
+test("webhooks: every event is delivered, within the customer's rate limit", async () => {
+  const lines = (await run("webhooks")).split("\n");
+
+  expect(lines.toSorted()).toEqual(block("webhooks", "text").split("\n").toSorted());
+  const client = await mesh.connect();
+  const startsMs = [];
+  for await (const { startedAt } of client.list({ queue: "webhooks", concurrencyKey: "acme" })) {
+    startsMs.push(Number(startedAt));
+  }
+  // Five starts at two per second span two seconds; the margin covers a late first start.
+  expect(Math.max(...startsMs) - Math.min(...startsMs)).toBeGreaterThan(1_500);
+});
