@@ -4,7 +4,6 @@
 export const MAX_MESSAGE_BYTES = 64 * 1_048_576;
 /**
  * A server's HTTP/2 receive window, per stream and connection. The default allows only 64 KiB per round trip.
- * Keepalive pings can wait behind a full window, so a larger one would time out on slow links.
  * Clients keep the default: Node.js stops reading a session while it writes, so both ends could block
  * if each were allowed to send more than the socket buffers hold.
  */

@@ -16,6 +16,7 @@ import {
   FLOW_WINDOW_BYTES,
   MAX_MESSAGE_BYTES,
 } from "../../../rpc/transport/fixed-bounds.js";
+import { acknowledgeUploads, PING_TIMEOUT_MS } from "../../../rpc/transport/keepalive.js";
 import type { CertificateWatch } from "../../../security/tls/certificate-watch.js";
 import { NodeServerCredentials } from "../../../security/tls/grpc-credentials.js";
 import { type CallGateOptions, gateOfCalls } from "./call-gate.js";
@@ -89,7 +90,7 @@ function serverOptions(maxMessageBytes: number): ServerOptions {
     "grpc.max_send_message_length": maxMessageBytes,
     // Frees what a peer left behind that vanished without closing its connection.
     "grpc.keepalive_time_ms": 10_000,
-    "grpc.keepalive_timeout_ms": 5_000,
+    "grpc.keepalive_timeout_ms": PING_TIMEOUT_MS,
     // A channel of one node to another carries long streams and calls side by side.
     "grpc.max_concurrent_streams": 10_000,
   };
@@ -107,7 +108,10 @@ function widenFlowWindow(server: Server): void {
   internals.createHttp2Server = (credentials) => {
     const http2 = create(credentials);
     http2.updateSettings({ initialWindowSize: FLOW_WINDOW_BYTES });
-    return http2.on("session", (session) => session.setLocalWindowSize(FLOW_WINDOW_BYTES));
+    return http2.on("session", (session) => {
+      session.setLocalWindowSize(FLOW_WINDOW_BYTES);
+      acknowledgeUploads(session, FLOW_WINDOW_BYTES);
+    });
   };
 }
 
