@@ -9,18 +9,23 @@ import { HEALTHY_MS, WITNESS_CONTACT_MS } from "../../worker/presence/timing.js"
 import { Witness } from "../presence/witness.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { Consensus } from "./node-consensus.js";
-import type { NodeParts } from "./node-parts.js";
+import { advertisedAddress, type NodeParts } from "./node-parts.js";
 import { members } from "./raft-members.js";
 
 /** An inquiry goes to every member. */
 const MAX_CONNECTIONS = 256;
 
 export function createPresenceService(
-  { logger }: NodeParts,
+  { config, port, logger }: NodeParts,
   { machine }: Consensus,
   agent: WorkerAgent,
 ): PresenceService {
+  // A different advertised port belongs to a proxy in front of this node.
+  const isPortOwn = (config.nodes.advertise.port ?? port) === port;
+  const own = advertisedAddress(config, port);
+  const aliases = own.startsWith("127.0.0.1:") ? [`localhost:${port}`] : [];
   return new PresenceService({
+    directAddresses: isPortOwn ? [own, ...aliases] : [],
     witness: new Witness(() => performance.now()),
     vouches: () => agent.leaseAgeMs < WITNESS_CONTACT_MS,
     maxSilenceMs: HEALTHY_MS,
@@ -33,6 +38,7 @@ export function createPresenceService(
 export function startCrashDetection(
   { config, id, clocks }: NodeParts,
   { raft, machine, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,
+  agent: WorkerAgent,
 ): () => void {
   if (!config.worker.fastTakeover) return () => undefined;
   const memberIds = (): string[] => members(raft).map((member) => member.id);
@@ -43,6 +49,7 @@ export function startCrashDetection(
       addresses: () => memberIds().flatMap((peer) => (peer === id ? [] : (addressOf(peer) ?? []))),
       dial: grpcDialer(peerCredentials, [introducing(caller)]),
       monotonicMs,
+      onUncovered: () => agent.disconnected(),
     });
   const clients = new ClientPool({
     credentials: peerCredentials,

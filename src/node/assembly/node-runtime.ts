@@ -103,7 +103,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     },
   );
   const probes = createProbes(parts, consensus, server.clients);
-  const stopCrashDetection = startCrashDetection(parts, consensus);
+  const stopCrashDetection = startCrashDetection(parts, consensus, agent);
   guardName(parts, stage);
   raft.start();
   stage.up = true;

@@ -3,9 +3,36 @@
 import type { InquiryResult } from "../api/workers/presence-service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { WorkerDirectory } from "../../queue/leader/worker-directory.js";
-import { IGNORE_WITNESS_MS, NODE_GRACE_MS, WORKER_GRACE_MS } from "../../worker/presence/timing.js";
+import {
+  IGNORE_WITNESS_MS,
+  LONG_GRACE,
+  NODE_GRACE_MS,
+  SHORT_GRACE,
+} from "../../worker/presence/timing.js";
 
 const ROUND_MS = 100;
+
+/** One way to prove that a worker no longer runs its tasks (decision 22). */
+interface Proof {
+  readonly evidence: "closed" | "closedWithLongGrace";
+  readonly graceMs: number;
+  /** A node's closed port shows that it is dead. Otherwise the worker is dead or has aborted. */
+  readonly byPort: boolean;
+}
+
+const PROXIED: Proof = {
+  evidence: "closedWithLongGrace",
+  graceMs: LONG_GRACE.releaseMs,
+  byPort: false,
+};
+const WORKER_PROOFS: readonly Proof[] = [
+  { evidence: "closed", graceMs: SHORT_GRACE.releaseMs, byPort: false },
+  PROXIED,
+];
+const NODE_PROOFS: readonly Proof[] = [
+  { evidence: "closed", graceMs: NODE_GRACE_MS, byPort: true },
+  PROXIED,
+];
 
 export interface CrashDetectorOptions {
   readonly workers: Pick<WorkerDirectory, "get" | "silentForMs">;
@@ -21,7 +48,7 @@ export interface CrashDetectorOptions {
 /** One per term of a leader. */
 export class CrashDetector {
   readonly #options: CrashDetectorOptions;
-  /** Since when every round has found the worker absent. */
+  /** Since when every round has found a worker absent, by the proof's evidence and the worker. */
   #absentSinceMs = new Map<string, number>();
   /** Members that responded in the previous round. */
   #responders: readonly string[] = [];
@@ -64,17 +91,21 @@ export class CrashDetector {
     const hasLostWitness = this.#responders.some((id) => !responders.includes(id));
     this.#responders = responders;
     for (const id of suspects) {
-      // A member that is gone cannot report the cover that it gave since the previous round.
-      if (hasLostWitness && isExternalWorker(id)) before.delete(id);
-      const absentForMs = absenceOf(id, results);
-      if (absentForMs === undefined) continue;
-      // The responses are not simultaneous: only the time from the end of one round to the start of a
-      // later one is known to be free of cover at every member.
       const lastAttachedMs = workers.get(id)?.lastGrantMs ?? -Infinity;
-      const sinceMs = Math.max(before.get(id) ?? endMs, endMs - absentForMs, lastAttachedMs);
-      this.#absentSinceMs.set(id, sinceMs);
-      const graceMs = isExternalWorker(id) ? WORKER_GRACE_MS : NODE_GRACE_MS;
-      if (startMs - sinceMs >= graceMs) onCrashed(id);
+      let isCrashed = false;
+      for (const proof of isExternalWorker(id) ? WORKER_PROOFS : NODE_PROOFS) {
+        const absentForMs = absenceOf(id, proof, results);
+        if (absentForMs === undefined) continue;
+        const key = `${proof.evidence} ${id}`;
+        // A member that is gone cannot report the cover that it gave since the previous round.
+        if (hasLostWitness && !proof.byPort) before.delete(key);
+        // The responses are not simultaneous: only the time from the end of one round to the start of a
+        // later one is known to be free of cover at every member.
+        const sinceMs = Math.max(before.get(key) ?? endMs, endMs - absentForMs, lastAttachedMs);
+        this.#absentSinceMs.set(key, sinceMs);
+        isCrashed ||= startMs - sinceMs >= proof.graceMs;
+      }
+      if (isCrashed) onCrashed(id);
     }
   }
 }
@@ -82,19 +113,20 @@ export class CrashDetector {
 /** Time since the worker's last stream closed; undefined unless the results point to a crash. */
 function absenceOf(
   workerId: string,
+  { evidence, byPort }: Proof,
   results: ReadonlyMap<string, InquiryResult>,
 ): number | undefined {
-  const isNode = !isExternalWorker(workerId);
-  if (isNode && results.get(workerId)?.kind !== "not-listening") return undefined;
+  const own = results.get(workerId)?.kind;
+  if (byPort ? own !== "not-listening" : own === "answered") return undefined;
   let isClosed = false;
   let absentForMs = Infinity;
-  for (const result of results.values()) {
-    // That member may be covering an external worker. A node relies on its own port instead.
-    if (result.kind === "unreachable" && !isNode) return undefined;
+  for (const [member, result] of results) {
+    // That member may be covering the worker.
+    if (result.kind === "unreachable" && member !== workerId && !byPort) return undefined;
     const testimony = result.kind === "answered" ? result.testimonies.get(workerId) : undefined;
     if (testimony === undefined) continue;
     if (testimony.present) return undefined;
-    isClosed ||= testimony.closed;
+    isClosed ||= testimony[evidence] === true;
     absentForMs = Math.min(absentForMs, testimony.absentForMs);
   }
   return isClosed ? absentForMs : undefined;

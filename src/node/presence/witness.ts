@@ -2,10 +2,12 @@
 import type { PresenceWitness } from "../api/workers/presence-service.js";
 import type { HoldRequest, Testimony } from "../../gen/mesh/v1/presence_service.js";
 import { QueueError, requireThat } from "../../contract/errors.js";
+import { isExternalWorker } from "../../contract/input/identifiers.js";
 import {
-  EXPOSURE_MS,
+  type Grace,
   HEALTHY_MS,
-  TESTIMONY_MS,
+  LONG_GRACE,
+  SHORT_GRACE,
   VOUCH_MS,
   WITNESSES,
 } from "../../worker/presence/timing.js";
@@ -16,6 +18,9 @@ const MAX_STREAMS_PER_WORKER = 64;
 interface Sighting {
   readonly stream: object;
   readonly slot: number;
+  readonly isProxied: boolean;
+  /** Whether the worker aborts its tasks under `LONG_GRACE`. */
+  readonly hasLongGrace: boolean;
   pingedAtMs: number;
   /**
    * When this node sent the last response that the worker provably received; -Infinity if there is none.
@@ -34,7 +39,7 @@ export class Witness implements PresenceWitness {
     this.#monotonicMs = monotonicMs;
   }
 
-  pinged({ workerId, slot }: HoldRequest, stream: object): void {
+  pinged({ workerId, slot, address }: HoldRequest, stream: object, isProxied = false): void {
     requireThat(slot < WITNESSES, "slot", `must be 0 to ${WITNESSES - 1}`);
     const nowMs = this.#monotonicMs();
     this.#forgetBefore(nowMs - VOUCH_MS);
@@ -55,6 +60,8 @@ export class Witness implements PresenceWitness {
       sightings.push({
         stream,
         slot,
+        isProxied,
+        hasLongGrace: isProxied || (address !== undefined && !isExternalWorker(workerId)),
         pingedAtMs: nowMs,
         confirmedAtMs: -Infinity,
         closedAtMs: undefined,
@@ -77,6 +84,7 @@ export class Witness implements PresenceWitness {
   testify(workerId: string): Testimony | undefined {
     const nowMs = this.#monotonicMs();
     let closed = false;
+    let closedWithLongGrace = false;
     let absentForMs = Infinity;
     for (const sighting of this.#workers.get(workerId) ?? []) {
       if (sighting.closedAtMs === undefined) {
@@ -84,11 +92,14 @@ export class Witness implements PresenceWitness {
         return { workerId, present: true, closed: false, absentForMs: 0 };
       }
       const agoMs = Math.floor(nowMs - sighting.closedAtMs);
-      if (agoMs >= TESTIMONY_MS) continue;
-      closed ||= nowMs - sighting.confirmedAtMs < EXPOSURE_MS;
+      const isEvidence = ({ testimonyMs, exposureMs }: Grace): boolean =>
+        agoMs < testimonyMs && nowMs - sighting.confirmedAtMs < exposureMs;
+      closed ||= !sighting.isProxied && isEvidence(SHORT_GRACE);
+      closedWithLongGrace ||= sighting.hasLongGrace && isEvidence(LONG_GRACE);
       absentForMs = Math.min(absentForMs, agoMs);
     }
-    return absentForMs === Infinity ? undefined : { workerId, present: false, closed, absentForMs };
+    if (absentForMs >= LONG_GRACE.testimonyMs) return undefined;
+    return { workerId, present: false, closed, closedWithLongGrace, absentForMs };
   }
 
   #forgetBefore(atMs: number): void {

@@ -12,20 +12,20 @@ import {
   PresenceServiceClient,
 } from "../../gen/mesh/v1/presence_service.js";
 import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
-import {
-  PING_EVERY_MS,
-  VOUCH_MS,
-  WITNESSES,
-  COVER_MS,
-  EXPOSURE_MS,
-  RECONNECT_MS,
-} from "./timing.js";
+import { isExternalWorker } from "../../contract/input/identifiers.js";
+import { Cover } from "./cover.js";
+import { LONG_GRACE, PING_EVERY_MS, SHORT_GRACE, VOUCH_MS, WITNESSES } from "./timing.js";
 
 const FIRST_RETRY_MS = 25;
 const MAX_RETRY_MS = 1_000;
 /** A longer backoff would sleep through the time that the worker has to reconnect. */
 const MAX_URGENT_RETRY_MS = 50;
 const CHECK_COVER_MS = 50;
+/** A balancer may have picked a backend that is gone. It doubles with each timeout, for slow links. */
+const FIRST_RESPONSE_MS = 1_000;
+
+/** "refused": the machine rejected the connection. */
+export type StreamEnd = "ok" | "broken" | "refused";
 
 export interface PresenceConnection {
   ping(request: HoldRequest): void;
@@ -34,7 +34,7 @@ export interface PresenceConnection {
 
 export interface PresenceListener {
   answered(response: HoldResponse): void;
-  ended(isOk: boolean): void;
+  ended(how: StreamEnd): void;
 }
 
 /** Opens a stream. The listener is never called synchronously. */
@@ -48,11 +48,8 @@ export interface PresenceStreamsOptions {
   readonly monotonicMs: () => number;
   /** A stream is established: from now on a crash is noticed. */
   readonly onEstablished?: () => void;
-  /**
-   * Called repeatedly while the leader may declare the worker dead. A node needs none: its listening port
-   * proves that it is alive.
-   */
-  readonly onUncovered?: () => void;
+  /** Called repeatedly while the leader may declare the worker dead. */
+  readonly onUncovered: () => void;
 }
 
 interface Slot {
@@ -60,8 +57,11 @@ interface Slot {
   address: string | undefined;
   connection: PresenceConnection | undefined;
   timer: NodeJS.Timeout | undefined;
-  /** Consecutive streams that were never established. */
+  /** Consecutive streams that were never established, and those of them that timed out. */
   failures: number;
+  timeouts: number;
+  /** The addresses of those streams. It is cleared when every address has been tried. */
+  readonly tried: Set<string>;
 }
 
 export class PresenceStreams {
@@ -73,7 +73,11 @@ export class PresenceStreams {
     connection: undefined,
     timer: undefined,
     failures: 0,
+    timeouts: 0,
+    tried: new Set(),
   }));
+  /** Addresses at which a stream has been established, and whether a proxy was in between. */
+  readonly #isProxied = new Map<string, boolean>();
   #check: NodeJS.Timeout | undefined;
 
   constructor(options: PresenceStreamsOptions) {
@@ -89,30 +93,36 @@ export class PresenceStreams {
 
   #open(slot: Slot): void {
     const { workerId, dial, monotonicMs, onEstablished } = this.#options;
-    slot.address = this.#nextAddress(slot);
-    if (slot.address === undefined) {
+    const address = (slot.address = this.#nextAddress(slot));
+    if (address === undefined) {
       schedule(slot, MAX_RETRY_MS, () => this.#open(slot));
       return;
     }
     let isEstablished = false;
     let sentAtMs = 0;
-    const end = (isAbrupt: boolean): void => {
+    const end = (how: StreamEnd): void => {
       close(slot);
-      this.#cover.ended(slot.number, isAbrupt, monotonicMs());
-      this.#checkCover();
-      slot.failures = isEstablished ? 0 : slot.failures + 1;
+      this.#noteEnd(slot.number, address, isEstablished, how);
+      if (!isEstablished) {
+        slot.failures += 1;
+        slot.tried.add(address);
+      }
       const maxMs = this.#cover.isReconnecting(monotonicMs()) ? MAX_URGENT_RETRY_MS : MAX_RETRY_MS;
       const waitMs = Math.min(maxMs, FIRST_RETRY_MS * (2 ** slot.failures - 1));
       schedule(slot, waitMs, () => this.#open(slot));
     };
     const ping = (): void => {
       sentAtMs = monotonicMs();
-      connection.ping({ workerId, slot: slot.number });
-      // By then the witness no longer counts the stream as healthy, so closing it is harmless.
-      schedule(slot, VOUCH_MS, () => end(false));
+      connection.ping({ workerId, slot: slot.number, address });
+      // A close is no evidence before the second ping, nor after a silence as long as VOUCH_MS.
+      const timeoutMs = isEstablished ? VOUCH_MS : FIRST_RESPONSE_MS * 2 ** slot.timeouts;
+      schedule(slot, Math.min(VOUCH_MS, timeoutMs), () => {
+        if (!isEstablished) slot.timeouts += 1;
+        end("ok");
+      });
     };
-    const connection = dial(slot.address, {
-      answered: ({ vouches }) => {
+    const connection = dial(address, {
+      answered: ({ vouches, proxied = false }) => {
         if (slot.connection !== connection) return;
         if (vouches) this.#cover.vouched(slot.number, sentAtMs);
         if (isEstablished) {
@@ -120,29 +130,59 @@ export class PresenceStreams {
           return;
         }
         isEstablished = true;
+        this.#isProxied.set(address, proxied);
+        slot.failures = slot.timeouts = 0;
+        slot.tried.clear();
         ping();
         onEstablished?.();
       },
-      ended: (isOk) => {
-        if (slot.connection === connection) end(isEstablished && !isOk);
+      ended: (how) => {
+        if (slot.connection === connection) end(how);
       },
     });
     slot.connection = connection;
     ping();
   }
 
-  /** The same address after a stream that worked, otherwise the next one that no other slot uses. */
+  #noteEnd(slot: number, address: string, wasEstablished: boolean, how: StreamEnd): void {
+    const nowMs = this.#options.monotonicMs();
+    const isNode = !isExternalWorker(this.#options.workerId);
+    const isProxied = this.#isProxied.get(address) === true;
+    this.#cover.ended(slot, nowMs);
+    if (wasEstablished && how !== "ok") {
+      this.#cover.expose(address, isNode || isProxied ? LONG_GRACE : SHORT_GRACE, nowMs);
+    } else if (how === "refused" && isNode && !isProxied) {
+      // The witness is dead, and what it saw is gone. So the last surviving node keeps its tasks.
+      this.#cover.withdraw(address);
+    }
+    this.#checkCover();
+  }
+
+  /**
+   * The same address after a stream that worked, otherwise the first untried one that no other slot uses.
+   * One slot always stays with the addresses that have worked: the others may be firewalled.
+   */
   #nextAddress(slot: Slot): string | undefined {
+    const all = this.#options.addresses();
+    for (const known of this.#isProxied.keys()) {
+      if (!all.includes(known) && !this.#slots.some(({ address }) => address === known)) {
+        this.#isProxied.delete(known);
+      }
+    }
+    const hasWorked = (address = ""): boolean => this.#isProxied.has(address);
     const taken = this.#slots.filter((other) => other !== slot).map(({ address }) => address);
-    const free = this.#options.addresses().filter((address) => !taken.includes(address));
-    const at = free.indexOf(slot.address ?? "");
-    return free[at >= 0 && slot.failures === 0 ? at : (at + 1) % free.length];
+    const free = all.filter((address) => !taken.includes(address));
+    const mustStay = !taken.some(hasWorked) && free.some(hasWorked);
+    const candidates = mustStay ? free.filter(hasWorked) : free;
+    if (slot.failures === 0 && candidates.includes(slot.address ?? "")) return slot.address;
+    if (candidates.every((address) => slot.tried.has(address))) slot.tried.clear();
+    return candidates.find((address) => !slot.tried.has(address));
   }
 
   #checkCover(): void {
     const { onUncovered, monotonicMs } = this.#options;
     clearTimeout(this.#check);
-    if (onUncovered === undefined || !this.#cover.isExposed(monotonicMs())) return;
+    if (!this.#cover.isExposed(monotonicMs())) return;
     this.#check = setTimeout(() => this.#checkCover(), CHECK_COVER_MS);
     if (this.#cover.mustAbort(monotonicMs())) onUncovered();
   }
@@ -173,7 +213,11 @@ export function grpcDialer(
     });
     const stream = client.hold();
     stream.on("data", (response: HoldResponse) => listener.answered(response));
-    stream.on("status", ({ code }: StatusObject) => listener.ended(code === status.OK));
+    stream.on("status", ({ code, details }: StatusObject) => {
+      if (code === status.OK) listener.ended("ok");
+      // gRPC keeps only the text of the system error.
+      else listener.ended(details.includes("ECONNREFUSED") ? "refused" : "broken");
+    });
     // The status follows.
     stream.on("error", () => undefined);
     return {
@@ -184,47 +228,4 @@ export function grpcDialer(
       },
     };
   };
-}
-
-// The worker's half of crash detection: it must abort before the leader can mistake it for dead.
-
-/**
- * A worker is *exposed* while a witness may report one of its streams as closed, and *covered* while
- * another would report it as present. All times are from one monotonic clock.
- */
-class Cover {
-  /** When the cover of each slot ends or ended. */
-  readonly #untilMs = new Map<number, number>();
-  #exposedSinceMs = -Infinity;
-  #exposedUntilMs = -Infinity;
-
-  /** A witness vouched in response to the ping that was sent at `sentAtMs`. */
-  vouched(slot: number, sentAtMs: number): void {
-    this.#untilMs.set(slot, sentAtMs + COVER_MS);
-  }
-
-  /** @param isAbrupt the stream had been established, and did not end with status OK */
-  ended(slot: number, isAbrupt: boolean, nowMs: number): void {
-    this.#untilMs.set(slot, Math.min(nowMs, this.#untilMs.get(slot) ?? -Infinity));
-    if (!isAbrupt) return;
-    if (!this.isExposed(nowMs)) this.#exposedSinceMs = nowMs;
-    this.#exposedUntilMs = nowMs + EXPOSURE_MS;
-  }
-
-  isExposed(nowMs: number): boolean {
-    return nowMs < this.#exposedUntilMs;
-  }
-
-  /** The worker has lost its cover, and can still save its tasks by reconnecting. */
-  isReconnecting(nowMs: number): boolean {
-    return this.isExposed(nowMs) && this.#uncoveredForMs(nowMs) >= 0 && !this.mustAbort(nowMs);
-  }
-
-  mustAbort(nowMs: number): boolean {
-    return this.isExposed(nowMs) && this.#uncoveredForMs(nowMs) >= RECONNECT_MS;
-  }
-
-  #uncoveredForMs(nowMs: number): number {
-    return nowMs - Math.max(this.#exposedSinceMs, ...this.#untilMs.values());
-  }
 }

@@ -16,15 +16,35 @@ export const COVER_MS = 8_000;
 /** The witness reports the worker as present for longer. */
 export const VOUCH_MS = 10_000;
 
-/** A witness reports a closed stream for at most this long, and never beyond the worker's exposure. */
-export const TESTIMONY_MS = 5_000;
-/** The worker expects that report for longer. */
-export const EXPOSURE_MS = 6_000;
+/** How the worker and the leader act on a closed stream. */
+export interface Grace {
+  /** A witness reports the close for at most this long, and never beyond the worker's exposure. */
+  readonly testimonyMs: number;
+  /** The worker expects that report for longer. */
+  readonly exposureMs: number;
+  /** An exposed worker that has had no cover for this long aborts its tasks. */
+  readonly reconnectMs: number;
+  /** The leader waits for longer before it releases them. */
+  readonly releaseMs: number;
+}
 
-/** An exposed worker that has had no cover for this long aborts its tasks. */
-export const RECONNECT_MS = 600;
-/** The leader waits for longer before it releases them. */
-export const WORKER_GRACE_MS = 900;
+/** For an external worker's direct stream. */
+export const SHORT_GRACE: Grace = {
+  testimonyMs: 5_000,
+  exposureMs: 6_000,
+  reconnectMs: 600,
+  releaseMs: 900,
+};
+/**
+ * For a stream through a proxy, which may be restarting, and for a node's stream. `releaseMs` must not
+ * exceed `SHORT_GRACE.testimonyMs`: after that, older witnesses forget the cover that they gave.
+ */
+export const LONG_GRACE: Grace = {
+  testimonyMs: 9_000,
+  exposureMs: 10_000,
+  reconnectMs: 4_500,
+  releaseMs: 5_000,
+};
 /** A node's port must reject connections for this long, which outlasts an error cached by gRPC. */
 export const NODE_GRACE_MS = 300;
 

@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { type SimulatedNode, SimulatedPresence } from "./simulated-presence.js";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -7,9 +7,13 @@ afterEach(() => void vi.useRealTimers());
 
 const pass = (ms: number) => vi.advanceTimersByTimeAsync(ms);
 
-async function started(delaysMs = [1, 5, 50], workerId?: string) {
+async function started(
+  delaysMs = [1, 5, 50],
+  workerId?: string,
+  setUp?: (node: SimulatedNode, at: number) => void,
+) {
   vi.clearAllTimers();
-  const mesh = new SimulatedPresence(delaysMs, workerId);
+  const mesh = new SimulatedPresence(delaysMs, workerId, setUp);
   await pass(500);
   return mesh;
 }
@@ -32,7 +36,10 @@ function unsafeVerdicts({ verdicts, aborts }: SimulatedPresence): number[] {
   return verdicts.filter((atMs) => !aborts.some((ms) => ms < atMs && ms > atMs - 900));
 }
 
-test("a live worker has always aborted before the leader declares it dead", async () => {
+test.for([
+  ["worker", undefined],
+  ["node", "n1"],
+] as const)("a live %s has always aborted before the leader declares it dead", async ([, id]) => {
   const step = fc.record({
     fault: fc.constantFrom(
       ...(Object.keys(FAULTS) as (keyof typeof FAULTS)[]),
@@ -48,11 +55,16 @@ test("a live worker has always aborted before the leader declares it dead", asyn
   await fc.assert(
     fc.asyncProperty(
       delays,
+      fc.subarray([0, 1, 2, 3]),
       fc.array(step, { minLength: 4, maxLength: 14 }),
-      async (delaysMs, steps) => {
-        const mesh = await started(delaysMs);
+      async (delaysMs, proxied, steps) => {
+        const mesh = await started(delaysMs, id, (node, at) => {
+          node.isProxied = node.hasSidecar = proxied.includes(at);
+        });
         for (const { fault, nodes, elects, waitMs } of steps) {
-          mesh.nodes.filter((_, at) => nodes.includes(at)).forEach(FAULTS[fault]);
+          mesh.nodes
+            .filter((node, at) => nodes.includes(at) && node.id !== id)
+            .forEach(FAULTS[fault]);
           if (elects) mesh.elect();
           await pass(waitMs);
         }
@@ -62,7 +74,7 @@ test("a live worker has always aborted before the leader declares it dead", asyn
     ),
     { seed: Number(process.env["SEED"] ?? 1), numRuns: Number(process.env["RUNS"] ?? 300) },
   );
-  expect(runsWithVerdict).toBeGreaterThan(30);
+  expect(runsWithVerdict).toBeGreaterThan(20);
 });
 
 test("a close that is noticed late is not reported after the worker's exposure", async () => {
@@ -199,17 +211,79 @@ test.for([0, 1])("a crash is detected within 1.2 s with %i nodes down", async (d
   expect(mesh.verdicts).not.toEqual([]);
 });
 
-test("a node is dead only if its streams closed and its port rejects connections", async () => {
-  const verdicts = async (closes: boolean, rejects: boolean) => {
+test("a node is dead within 600 ms only if its streams closed and its port rejects connections", async () => {
+  const verdicts = async (closes: boolean, rejects: boolean, ms: number) => {
     const mesh = await started([1, 1, 1], "n1");
     if (closes) mesh.worker.stop();
     else mesh.nodes.forEach(FAULTS.blackhole);
     if (rejects) mesh.node("n1").stop(false);
-    await pass(20_000);
+    await pass(ms);
     return mesh.verdicts.length;
   };
 
-  expect(await verdicts(true, false)).toBe(0);
-  expect(await verdicts(false, true)).toBe(0);
-  expect(await verdicts(true, true)).toBeGreaterThan(0);
+  expect(await verdicts(true, false, 4_900)).toBe(0);
+  expect(await verdicts(false, true, 20_000)).toBe(0);
+  expect(await verdicts(true, true, 600)).toBeGreaterThan(0);
+});
+
+test.for([true, false])(
+  "a killed node behind a sidecar (recognized: %s) is detected within 6 s",
+  async (isProxied) => {
+    const mesh = await started([1, 1, 1], "n1", (node) =>
+      Object.assign(node, { isProxied, hasSidecar: true }),
+    );
+    mesh.worker.stop();
+    FAULTS.kill(mesh.node("n1"));
+    await pass(6_000);
+
+    expect(mesh.verdicts).not.toEqual([]);
+  },
+);
+
+test("the last surviving node keeps its tasks", async () => {
+  const mesh = await started([1, 1, 1], "n1");
+  mesh.nodes.slice(1).forEach(FAULTS.kill);
+  await pass(20_000);
+
+  expect(mesh.aborts).toEqual([]);
+});
+
+describe("behind one balanced address", () => {
+  const behindBalancer = () =>
+    started([20, 1, 1, 1], undefined, (node, at) =>
+      Object.assign(node, { isProxied: true, isFirewalled: at > 0 }),
+    );
+
+  test.for([50, 3_000, 4_000])("repeated outages of %i ms interrupt nothing", async (ms) => {
+    const mesh = await behindBalancer();
+    for (let outages = 0; outages < 5; outages += 1) {
+      FAULTS.lockOut(mesh.node("n1"));
+      await pass(ms);
+      FAULTS.repair(mesh.node("n1"));
+      await pass(700);
+    }
+    await pass(15_000);
+
+    expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
+  });
+
+  test("a backend that never responds interrupts nothing", async () => {
+    const mesh = await behindBalancer();
+    const node = mesh.node("n1");
+    node.isFirewalled = true;
+    node.reset();
+    await pass(500);
+    node.isFirewalled = false;
+    await pass(15_000);
+
+    expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
+  });
+
+  test("a crash is detected within 6 s", async () => {
+    const mesh = await behindBalancer();
+    mesh.worker.stop();
+    await pass(6_000);
+
+    expect(mesh.verdicts).not.toEqual([]);
+  });
 });

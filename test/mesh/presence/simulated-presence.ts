@@ -18,6 +18,12 @@ export class SimulatedNode {
   witness: Witness | undefined = new Witness(now);
   /** A proxy rejects the worker's new connections. */
   rejects = false;
+  /** The node recognizes a proxy in front of it. */
+  isProxied = false;
+  /** Its port is held by a proxy, and so never rejects a connection. */
+  hasSidecar = false;
+  /** The worker's connections to it hang. */
+  isFirewalled = false;
   cutFromLeaderAtMs: number | undefined;
   /** How late the node notices a closed stream, as it does when it stalls. */
   closeLagMs = 0;
@@ -60,6 +66,9 @@ export class SimulatedNode {
   }
 
   readonly dial: DialWitness = (_, listener) => {
+    if (this.isFirewalled) return { ping: () => undefined, close: () => undefined };
+    const { isProxied } = this;
+    const isRefused = this.witness === undefined && !this.hasSidecar;
     let lastPing: HoldRequest | undefined;
     let silence: NodeJS.Timeout | undefined;
     const end = (isOk: boolean) => {
@@ -67,7 +76,7 @@ export class SimulatedNode {
       clearTimeout(silence);
       const ping = isOk ? undefined : lastPing;
       if (ping !== undefined) setTimeout(() => this.witness?.closed(ping, end), this.closeLagMs);
-      this.#send(() => listener.ended(isOk));
+      this.#send(() => listener.ended(isOk ? "ok" : isRefused ? "refused" : "broken"));
     };
     this.#streams.add(end);
     if (this.rejects || this.witness === undefined) end(false);
@@ -76,11 +85,11 @@ export class SimulatedNode {
         this.#send(() => {
           if (!this.#streams.has(end)) return;
           lastPing = ping;
-          this.witness?.pinged(ping, end);
+          this.witness?.pinged(ping, end, isProxied);
           clearTimeout(silence);
           silence = setTimeout(() => end(true), HEALTHY_MS);
           const vouches = this.silentForMs < WITNESS_CONTACT_MS;
-          this.#send(() => listener.answered({ vouches }));
+          this.#send(() => listener.answered({ vouches, proxied: isProxied }));
         }),
       close: () => this.#send(() => end(false)),
     };
@@ -90,7 +99,8 @@ export class SimulatedNode {
     const travel = () => new Promise((resolve) => setTimeout(resolve, this.delayMs));
     await travel();
     if (this.cutFromLeaderAtMs !== undefined) return { kind: "unreachable" };
-    if (this.witness === undefined) return { kind: "not-listening" };
+    if (this.witness === undefined)
+      return { kind: this.hasSidecar ? "unreachable" : "not-listening" };
     const testimony = this.witness.testify(workerId);
     await travel();
     return { kind: "answered", testimonies: new Map(testimony ? [[workerId, testimony]] : []) };
@@ -114,8 +124,10 @@ export class SimulatedPresence {
   constructor(
     delaysMs: readonly number[],
     readonly workerId = "worker~12345678",
+    setUp: (node: SimulatedNode, at: number) => void = () => undefined,
   ) {
     this.nodes = delaysMs.map((delayMs, at) => new SimulatedNode(`n${at + 1}`, delayMs));
+    this.nodes.forEach(setUp);
     this.worker = new PresenceStreams({
       workerId,
       addresses: () => this.nodes.map(({ id }) => id).filter((id) => id !== workerId),
@@ -139,7 +151,13 @@ export class SimulatedPresence {
       },
       owners: () => [this.workerId],
       members: () => this.nodes.map(({ id }) => id),
-      inquire: (member) => this.node(member).inquire(this.workerId),
+      // A node that responds is alive, so the interesting case is one that does not.
+      inquire: async (member) => {
+        const result = await this.node(member).inquire(this.workerId);
+        return member === this.workerId && result.kind === "answered"
+          ? { kind: "unreachable" }
+          : result;
+      },
       onCrashed: () => this.verdicts.push(now()),
       monotonicMs: now,
     });

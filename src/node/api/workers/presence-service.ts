@@ -23,10 +23,12 @@ import type { ServedService } from "../../../rpc/transport/caller-identity.js";
 
 const MAX_WORKER_ID_LENGTH = 128;
 const INQUIRY_TIMEOUT_MS = 1_000;
+/** These reveal a transparent proxy, such as the sidecar of a service mesh. */
+const PROXY_HEADERS = ["forwarded", "via", "x-forwarded-for", "x-forwarded-proto"];
 
 export interface PresenceWitness {
   /** @throws QueueError to reject the stream */
-  pinged(ping: HoldRequest, stream: object): void;
+  pinged(ping: HoldRequest, stream: object, isProxied: boolean): void;
   /** The stream ended, and this node did not end it. */
   closed(lastPing: HoldRequest, stream: object): void;
   testify(workerId: string): Testimony | undefined;
@@ -35,6 +37,8 @@ export interface PresenceWitness {
 export interface PresenceServiceOptions {
   readonly witness: PresenceWitness;
   readonly vouches: () => boolean;
+  /** The addresses that lead straight to this node's port. */
+  readonly directAddresses: readonly string[];
   /** A stream without a ping for this long is ended with status OK. */
   readonly maxSilenceMs: number;
   /** Queues of the tasks that the worker runs. */
@@ -71,9 +75,11 @@ export class PresenceService {
   }
 
   #hold(call: ServerDuplexStream<HoldRequest, HoldResponse>): void {
-    const { witness, vouches, maxSilenceMs, queuesOf, log } = this.#options;
+    const { witness, vouches, directAddresses, maxSilenceMs, queuesOf, log } = this.#options;
     const stream = new TwoWayStream(call, log);
     const scope = reachIn(call.metadata)?.queues ?? "all";
+    const isForwarded = PROXY_HEADERS.some((name) => call.metadata.get(name).length > 0);
+    let isProxied: boolean | undefined;
     let lastPing: HoldRequest | undefined;
     const dismiss = (): void => {
       lastPing = undefined;
@@ -89,7 +95,7 @@ export class PresenceService {
     });
     stream.listen("a presence", {
       received: (ping) => {
-        const { workerId, slot } = ping;
+        const { workerId, slot, address } = ping;
         const isSame = workerId === (lastPing?.workerId ?? workerId);
         const isSameSlot = slot === (lastPing?.slot ?? slot);
         // A rejected ping ends the stream from this side, which is no evidence of a crash.
@@ -103,10 +109,11 @@ export class PresenceService {
         }
         if (stream.isFull)
           throw new QueueError("overloaded", "read each response before the next ping");
-        witness.pinged(ping, stream);
+        isProxied ??= address !== undefined && (isForwarded || !directAddresses.includes(address));
+        witness.pinged(ping, stream, isProxied);
         lastPing = ping;
         silence.refresh();
-        stream.send({ vouches: vouches() });
+        stream.send({ vouches: vouches(), proxied: isProxied });
       },
       ended: () => {
         clearTimeout(silence);

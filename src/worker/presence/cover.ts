@@ -1,0 +1,68 @@
+// The worker's half of crash detection: it must abort before the leader can mistake it for dead.
+import { COVER_MS, type Grace } from "./timing.js";
+
+interface Exposure {
+  readonly address: string;
+  readonly grace: Grace;
+  /** Since when the worker has been exposed under this grace period without a break. */
+  readonly sinceMs: number;
+  readonly untilMs: number;
+}
+
+/**
+ * A worker is *exposed* while a witness may report one of its streams as closed, and *covered* while
+ * another would report it as present. All times are from one monotonic clock.
+ */
+export class Cover {
+  /** When the cover of each slot ends or ended. */
+  readonly #untilMs = new Map<number, number>();
+  /** The latest for each address and grace period. */
+  #exposures: readonly Exposure[] = [];
+
+  /** A witness vouched in response to the ping that was sent at `sentAtMs`. */
+  vouched(slot: number, sentAtMs: number): void {
+    this.#untilMs.set(slot, sentAtMs + COVER_MS);
+  }
+
+  ended(slot: number, nowMs: number): void {
+    this.#untilMs.set(slot, Math.min(nowMs, this.#untilMs.get(slot) ?? -Infinity));
+  }
+
+  /** An established stream to `address` ended with a status other than OK. */
+  expose(address: string, grace: Grace, nowMs: number): void {
+    const current = this.#current(nowMs);
+    const sinceMs = current.find((one) => one.grace === grace)?.sinceMs ?? nowMs;
+    this.#exposures = [
+      ...current.filter((one) => one.address !== address || one.grace !== grace),
+      { address, grace, sinceMs, untilMs: nowMs + grace.exposureMs },
+    ];
+  }
+
+  /** The witness at `address` can no longer report anything. */
+  withdraw(address: string): void {
+    this.#exposures = this.#exposures.filter((one) => one.address !== address);
+  }
+
+  isExposed(nowMs: number): boolean {
+    return this.#current(nowMs).length > 0;
+  }
+
+  /** The worker has lost its cover, and can still save its tasks by reconnecting. */
+  isReconnecting(nowMs: number): boolean {
+    return this.isExposed(nowMs) && nowMs >= this.#coveredUntilMs && !this.mustAbort(nowMs);
+  }
+
+  mustAbort(nowMs: number): boolean {
+    return this.#current(nowMs).some(
+      ({ grace, sinceMs }) => nowMs - Math.max(sinceMs, this.#coveredUntilMs) >= grace.reconnectMs,
+    );
+  }
+
+  get #coveredUntilMs(): number {
+    return Math.max(...this.#untilMs.values());
+  }
+
+  #current(nowMs: number): readonly Exposure[] {
+    return this.#exposures.filter(({ untilMs }) => nowMs < untilMs);
+  }
+}
