@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import type { GivenUp } from "../../platform/tracing/send-spans.js";
-import { isOfTheMoment } from "../transport/call-outcome.js";
+import { BODY_TOO_LARGE, isOfTheMoment } from "../transport/call-outcome.js";
 import { CREDIT_WAIT_MS } from "./fixed-bounds.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 
@@ -15,6 +15,8 @@ const INITIAL_CREDIT_BYTES = 256 * KIB;
 const DEFAULT_CREDIT_BYTES = 4_096 * KIB;
 /** Keeps a call below 1,000 items and nginx's default body limit. A larger item is sent alone. */
 const MAX_CALL_BYTES = 896 * KIB;
+const MIN_CALL_BYTES = 32 * KIB;
+const CALL_GROWTH = 1.02;
 export const MAX_CALLS_IN_FLIGHT = 4;
 /** Writes that may wait for credit. Further ones are rejected as "overloaded". */
 const MAX_WAITING_ITEMS = 50_000;
@@ -72,6 +74,8 @@ export class Batcher<Item, Outcome> {
   #waitingItems = 0;
   #waitingDataBytes = 0;
   #creditBytes = INITIAL_CREDIT_BYTES;
+  /** Lowered when a call may have been too large for a proxy. It recovers slowly. */
+  #maxCallBytes = MAX_CALL_BYTES;
   #inFlightBytes = 0;
   #callsInFlight = 0;
   #isScheduled = false;
@@ -157,7 +161,7 @@ export class Batcher<Item, Outcome> {
   /** A call takes half of the credit, so that the next one can follow before it is answered. */
   #take(): Call<Item, Outcome> {
     const { keyOf, maxWaitMs = Infinity } = this.#options;
-    const maxBytes = Math.min(MAX_CALL_BYTES, this.#creditBytes / 2);
+    const maxBytes = Math.min(this.#maxCallBytes, this.#creditBytes / 2);
     const call: Call<Item, Outcome> = { items: [], parts: [], keys: [], bytes: 0 };
     const expiredBeforeMs = performance.now() - maxWaitMs;
     let expiry: MeshRefusal | undefined;
@@ -199,11 +203,7 @@ export class Batcher<Item, Outcome> {
     for (const key of keys) this.#keysInFlight.add(key);
     let outcomes: readonly (Outcome | Failed)[];
     try {
-      const response = await (isSplit
-        ? this.#sendPaced(items)
-        : this.#options.send(items, this.#sender));
-      this.#creditBytes = response.creditBytes ?? DEFAULT_CREDIT_BYTES;
-      ({ outcomes } = response);
+      outcomes = await this.#sendFitting(items, isSplit);
     } catch (error) {
       outcomes = items.map(() => ({ $case: "failed", error }));
       this.#failWaiting(error, sentAtMs);
@@ -220,6 +220,31 @@ export class Batcher<Item, Outcome> {
     }
     // Callers that were just answered often write again in this iteration.
     if (this.#first !== undefined) this.#schedule();
+  }
+
+  /** Sends the items in halves, one after the other, if a proxy rejects them as too large. */
+  async #sendFitting(items: Item[], isSplit: boolean): Promise<readonly (Outcome | Failed)[]> {
+    const { send, dataBytesOf } = this.#options;
+    try {
+      const response = await (isSplit ? this.#sendPaced(items) : send(items, this.#sender));
+      this.#creditBytes = response.creditBytes ?? DEFAULT_CREDIT_BYTES;
+      this.#maxCallBytes = Math.min(MAX_CALL_BYTES, this.#maxCallBytes * CALL_GROWTH);
+      return response.outcomes;
+    } catch (error) {
+      const code = error instanceof MeshRefusal ? error.problem.code : undefined;
+      if (items.length > 1 && (code === BODY_TOO_LARGE || code === "outcome_unknown")) {
+        const bytes = items.reduce((sum, item) => sum + ITEM_CREDIT_BYTES + dataBytesOf(item), 0);
+        this.#maxCallBytes = Math.max(MIN_CALL_BYTES, Math.min(this.#maxCallBytes, bytes / 2));
+      }
+      if (code !== BODY_TOO_LARGE) throw error;
+      if (items.length === 1) return [{ $case: "failed", error }];
+    }
+    const [first, second] = [items.slice(0, items.length >> 1), items.slice(items.length >> 1)];
+    const accepted = await this.#sendFitting(first, true);
+    const rest = await this.#sendFitting(second, true).catch((error: unknown) =>
+      second.map((): Failed => ({ $case: "failed", error })),
+    );
+    return [...accepted, ...rest];
   }
 
   /** Rate limits count calls. The caller did not choose to make several, so these wait their turn. */

@@ -12,6 +12,8 @@ const REMEDIES = {
   not_retryable: "",
   invalid_cursor: "",
   too_many_items: "",
+  /** A proxy in front of the nodes rejected the request. */
+  body_too_large: "",
   key_reused: "use another key",
   unauthenticated: "connect with a valid token or certificate",
   forbidden: "",

@@ -39,8 +39,6 @@ export const LEADER_LOOK_MS = 500;
 export const LEADER_LOOK_PEERS = 5;
 /** How long a node that did not answer is passed over for reads, where another one may. */
 export const AVOID_MS = 2_000;
-/** The same at most, where no connection to it comes about again and again. */
-export const MAX_AVOID_MS = 60_000;
 /** Addresses that are remembered. */
 export const MAX_PEERS = 64;
 

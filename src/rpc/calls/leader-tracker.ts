@@ -1,5 +1,6 @@
 // Knows which node leads: asks the nodes when it does not know, when a call failed, and now and then.
 import type { GetClusterRequest, GetClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
+import { isOutOfReach } from "../transport/call-outcome.js";
 import type { ClientPool } from "../transport/client-pool.js";
 import { type PeerStub, tryPeer } from "../transport/unary-client.js";
 import {
@@ -114,15 +115,16 @@ export class LeaderTracker {
     return this.#looking;
   }
 
-  /** While there is a leader, one node's word is enough. */
+  /** While there is a leader, one node's word is enough. A leader that was unreachable is asked first. */
   #refresh(): void {
-    const [address] = this.#peers.inTurn();
+    const isLeaderLost = this.#address !== undefined && this.#peers.hasFailed(this.#address);
+    const address = isLeaderLost ? this.#address : this.#peers.inTurn()[0];
     if (this.#address === undefined || address === undefined) void this.look();
     else this.#askNode(address).catch(() => this.look());
   }
 
   async #ask(): Promise<void> {
-    const candidates = this.#peers.inTurn().slice(0, LEADER_LOOK_PEERS);
+    const candidates = this.#peers.reachableFirst(undefined).slice(0, LEADER_LOOK_PEERS);
     // No node knows a leader: `leader` stays unset.
     await Promise.any(candidates.map((address) => this.#askNode(address))).catch(() =>
       this.#peers.missLeader(),
@@ -139,6 +141,7 @@ export class LeaderTracker {
       const timer = setTimeout(fail, timeoutMs);
       void tryPeer(node, getCluster, { withoutCounts: true }, bounds).then((outcome) => {
         clearTimeout(timer);
+        this.#peers.noteReach(address, !isOutOfReach(outcome));
         if (outcome.kind === "answered") this.learn(outcome.response);
         if (outcome.kind === "answered" && outcome.response.leaderAddress !== "") resolve();
         else fail();

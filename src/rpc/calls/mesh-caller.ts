@@ -1,6 +1,11 @@
 // Calls the mesh from outside: picks a node, fails over to another, and converts expiry times.
 import type { PeerPool } from "../transport/client-pool.js";
-import type { CallFailure, CallOutcome, RepeatEffect } from "../transport/call-outcome.js";
+import {
+  type CallFailure,
+  type CallOutcome,
+  isOutOfReach,
+  type RepeatEffect,
+} from "../transport/call-outcome.js";
 import { RESPONSE_GRACE_MS } from "../transport/call-stream.js";
 import { type PeerStub, stubOf, tryPeer } from "../transport/unary-client.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
@@ -52,6 +57,8 @@ export class MeshCaller {
   readonly #retryForMs: number;
   /** How far log time is ahead of this process's clock, where a refusal has told. */
   #logTimeAheadMs = 0;
+  #lastResend: Promise<unknown> = Promise.resolve();
+
   constructor(
     pool: PeerPool,
     peers: Peers,
@@ -118,7 +125,14 @@ export class MeshCaller {
       // The slack lengthens each attempt, and one at a silent node must not use up the time.
       retryForMs: () => (retryForMs === 0 ? 0 : retryForMs + this.#leaders.slackMs),
       signal,
-      attempt: (attempts) => this.#attempt(operation, attempts, progress),
+      attempt: (attempts) => {
+        const attempt = () => this.#attempt(operation, attempts, progress);
+        if (operation.streamStub === undefined || attempts.lostResponses < 2) return attempt();
+        // A proxy may be closing the connection for its total size. One call at a time gets through.
+        const resend = this.#lastResend.then(attempt);
+        this.#lastResend = resend.catch(() => undefined);
+        return resend;
+      },
     });
     switch (outcome.kind) {
       case "answered":
@@ -167,18 +181,20 @@ export class MeshCaller {
 
   /**
    * A streamed call is resent only if its connection or the leader changes: resending to a slow
-   * leader would make it slower. A unary call gets twice as long with each attempt.
+   * leader would make it slower. It is resent on its own, because a proxy may have ended the stream
+   * for its total size. Any other call gets twice as long with each attempt.
    */
   #transport<Request, Response>(
     { stub, streamStub, tryMs = CALL_TRY_MS }: MeshOperation<Request, Response>,
-    { count, leftMs }: Attempts,
+    { count, lostResponses, leftMs }: Attempts,
   ): { readonly stub: PeerStub<Request, Response>; readonly timeoutMs: number } {
     if (streamStub === undefined || this.#leaders.version < CALL_STREAMS_SINCE) {
       return { stub, timeoutMs: Math.max(tryMs, Math.min(tryMs * 2 ** count, leftMs, MAX_TRY_MS)) };
     }
+    const send = lostResponses > 0 ? stub : streamStub;
     const untilNewLeader: PeerStub<Request, Response> =
       (peer) => (request, metadata, options, callback) => {
-        const call = streamStub(peer)(request, metadata, options, (error, response) => {
+        const call = send(peer)(request, metadata, options, (error, response) => {
           stopWatching();
           callback(error, response);
         });
@@ -191,14 +207,8 @@ export class MeshCaller {
   #candidates(target: "leader" | "any"): readonly string[] {
     const { leader } = this.#leaders;
     const first = target === "leader" ? leader : this.#peers.forReads(leader);
-    const others = this.#peers.inTurn();
-    const known = new Set(first === undefined ? others : [first, ...others]);
-    return this.#peers.reachableFirst([...known]);
+    return this.#peers.reachableFirst(first);
   }
-}
-
-function isOutOfReach(outcome: CallOutcome<unknown>): boolean {
-  return outcome.kind === "not-done" && outcome.problem === undefined;
 }
 
 function isElsewhere(outcome: CallFailure): boolean {

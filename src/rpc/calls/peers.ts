@@ -1,6 +1,6 @@
 // The addresses of the nodes that a caller knows: those that its directory has, and those that nodes have
 // named, kept while the directory cannot be read.
-import { AVOID_MS, MAX_AVOID_MS, MAX_PEERS } from "./fixed-bounds.js";
+import { AVOID_MS, MAX_PEERS } from "./fixed-bounds.js";
 
 interface NodeAddress {
   readonly id: string;
@@ -17,6 +17,10 @@ export interface NodeDirectory {
   lookAgain?(): void;
 }
 
+/** In the order of preference. "lost": it was reachable before the latest attempt. */
+const REACHES = ["reachable", "untried", "lost", "never"] as const;
+type Reach = (typeof REACHES)[number];
+
 export class Peers {
   readonly #directory: NodeDirectory;
   /** Address by id of the members that a node named last. */
@@ -29,8 +33,8 @@ export class Peers {
   /** Addresses that failed to answer of late, with the time when they may be tried again. */
   readonly #avoided = new Map<string, number>();
 
-  /** Addresses to which no connection came about, and when they are tried again before others. */
-  readonly #outOfReach = new Map<string, { readonly waitMs: number; readonly untilMs: number }>();
+  /** Addresses that have been tried, the latest last. */
+  readonly #reach = new Map<string, Reach>();
 
   constructor(directory: NodeDirectory) {
     this.#directory = directory;
@@ -82,32 +86,33 @@ export class Peers {
   }
 
   /**
-   * Nodes out of reach come last: those who name them may reach them, where this process cannot. A follower
-   * then hands on what is meant for the leader.
+   * Puts the addresses that have worked first. The nodes' own addresses may be firewalled, and any
+   * node that can be reached forwards to the leader. `first` keeps its place unless it has failed.
    */
-  reachableFirst(addresses: readonly string[]): readonly string[] {
-    if (this.#outOfReach.size === 0) return addresses;
-    const nowMs = performance.now();
-    const isAway = (address: string): boolean =>
-      (this.#outOfReach.get(address)?.untilMs ?? 0) > nowMs;
-    return [
-      ...addresses.filter((address) => !isAway(address)),
-      ...addresses.filter((address) => isAway(address)),
-    ];
+  reachableFirst(first: string | undefined): readonly string[] {
+    const others = this.inTurn().filter((address) => address !== first);
+    const rankOf = (address: string): number => {
+      const reach = this.#reach.get(address) ?? (address === first ? "reachable" : "untried");
+      return REACHES.indexOf(reach);
+    };
+    return (first === undefined ? others : [first, ...others]).toSorted(
+      (a, b) => rankOf(a) - rankOf(b),
+    );
   }
 
-  /** No connection came about, or one did: the more often it failed in a row, the later it is tried again. */
+  hasFailed(address: string): boolean {
+    return (this.#reach.get(address) ?? "reachable") !== "reachable";
+  }
+
+  /** Calls do not retry an address that has failed while another works. The leader tracker does. */
   noteReach(address: string, isReached: boolean): void {
-    if (isReached) {
-      this.#outOfReach.delete(address);
-      return;
-    }
-    const before = this.#outOfReach.get(address)?.waitMs ?? AVOID_MS / 2;
-    const waitMs = Math.min(2 * before, MAX_AVOID_MS);
-    this.#outOfReach.set(address, { waitMs, untilMs: performance.now() + waitMs });
-    for (const oldest of this.#outOfReach.keys()) {
-      if (this.#outOfReach.size <= MAX_PEERS) break;
-      this.#outOfReach.delete(oldest);
+    const before = this.#reach.get(address) ?? "never";
+    this.#reach.delete(address);
+    if (isReached) this.#reach.set(address, "reachable");
+    else this.#reach.set(address, before === "never" ? "never" : "lost");
+    for (const oldest of this.#reach.keys()) {
+      if (this.#reach.size <= 2 * MAX_PEERS) break;
+      this.#reach.delete(oldest);
     }
   }
 

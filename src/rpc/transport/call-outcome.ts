@@ -28,6 +28,14 @@ export function failureOf(error: unknown): CallFailure {
   const problem = error instanceof QueueError ? problemFrom(error) : problemOf(error);
   if (problem !== undefined) return refusalOf(problem, error);
   if (!isServiceError(error)) return { kind: "refused", problem: problemFrom(error), error };
+  if (error.details.includes("HTTP status code 413")) {
+    const message = `a proxy rejected the request as too large (HTTP 413); ${PROXY_LIMIT_HINT}`;
+    return {
+      kind: "refused",
+      problem: { ...unexpected(error), code: BODY_TOO_LARGE, message, httpStatus: 413 },
+      error,
+    };
+  }
   switch (error.code) {
     // What gRPC itself, or a proxy, says when the answer did not come; and what a node says with a
     // Problem that this version cannot read: an ABORTED is its "outcome_unknown".
@@ -60,8 +68,17 @@ export function isOfTheMoment({ httpStatus }: Problem): boolean {
   return httpStatus >= 500 || httpStatus === 429;
 }
 
+/** No connection could be made. */
+export function isOutOfReach(outcome: CallOutcome<unknown>): boolean {
+  return outcome.kind === "not-done" && outcome.problem === undefined;
+}
+
 /** What gRPC appends to a connection error when it knows no cause. */
 const EMPTY_DETAILS = / Last error: (undefined|null)\.?| Resolution note: $/g;
+
+export const BODY_TOO_LARGE = "body_too_large";
+export const PROXY_LIMIT_HINT =
+  "raise the proxy's limit on the size or duration of a request (in nginx, client_max_body_size)";
 
 export const TLS_HINT = "if the mesh uses TLS, set the tls option";
 

@@ -109,8 +109,11 @@ class OpenStream<Response> {
       else if (outcome !== undefined) this.#settle(id, errorOf(statusOf(outcome.value)));
     });
     call.on("error", (error: ServiceError) => {
-      // A rejection of a stream that was already in use says nothing about the calls on it.
-      this.#failAll(wasAccepted ? lost(error.details) : error);
+      // A rejection of a stream that was already in use says nothing about the calls on it. Neither
+      // does a proxy's HTTP status, which may be for the last of them.
+      const isFromProxy = error.details.includes("HTTP status code");
+      if (isFromProxy) this.#failAll(lost("a proxy ended the stream"));
+      else this.#failAll(wasAccepted ? lost(error.details) : error);
     });
     call.on("end", () => {
       // An error that ends the stream is emitted in the same turn, and takes precedence.

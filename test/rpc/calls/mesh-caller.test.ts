@@ -28,7 +28,7 @@ test("a call to a starved mesh tries a second node after a silent one", async ()
       });
       attempts += 1;
       if (attempts > 1) setTimeout(callback, 0, null, "response");
-      else setTimeout(callback, Number(deadline) - Date.now(), timeout);
+      else setTimeout(callback, Number(deadline) - Date.now(), timeout, "");
       return { cancel: () => undefined };
     };
 

@@ -35,28 +35,23 @@ describe("reads", () => {
   });
 });
 
-describe("nodes to which no connection comes about", () => {
-  const all = ["a:1", "b:1"];
-
-  it("come last for a while, which grows each time in a row", () => {
-    peers.noteReach("a:1", false);
-    expect(peers.reachableFirst(all)).toEqual(["b:1", "a:1"]);
-    vi.advanceTimersByTime(AVOID_MS);
-    expect(peers.reachableFirst(all)).toEqual(all);
+describe("the order of addresses", () => {
+  it("starts with the leader unless it is unreachable", () => {
+    peers.noteReach("b:1", true);
+    expect(peers.reachableFirst("a:1")).toEqual(["a:1", "b:1"]);
 
     peers.noteReach("a:1", false);
-    vi.advanceTimersByTime(AVOID_MS);
-
-    expect(peers.reachableFirst(all)).toEqual(["b:1", "a:1"]);
-    vi.advanceTimersByTime(AVOID_MS);
-    expect(peers.reachableFirst(all)).toEqual(all);
-  });
-
-  it("are as good as others once one has come about", () => {
-    peers.noteReach("a:1", false);
+    vi.advanceTimersByTime(3_600_000);
+    expect(peers.reachableFirst("a:1")).toEqual(["b:1", "a:1"]);
 
     peers.noteReach("a:1", true);
+    expect(peers.reachableFirst("a:1")).toEqual(["a:1", "b:1"]);
+  });
 
-    expect(peers.reachableFirst(all)).toEqual(all);
+  it("prefers one that has worked to one that never has, if both have failed", () => {
+    peers.noteReach("b:1", true);
+    for (const { address } of members) peers.noteReach(address, false);
+
+    expect(peers.reachableFirst("a:1")).toEqual(["b:1", "a:1"]);
   });
 });
