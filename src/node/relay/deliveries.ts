@@ -12,6 +12,8 @@ import { DefinitionQueue, type DefinitionSources } from "../../worker/agent/defi
 
 /** Text of one message, in characters: gRPC takes 4 MiB where nobody says otherwise. */
 const MESSAGE_LENGTH = 524_288;
+/** The limit starts here on each stream and doubles, so that a proxy's limit lets some tasks through. */
+const FIRST_MESSAGE_LENGTH = 32_768;
 /** Tasks in one message. Their metadata and dependencies take room too. */
 const MESSAGE_TASKS = 200;
 
@@ -30,6 +32,7 @@ export interface DeliveriesOptions extends DefinitionSources {
 
 export class Deliveries extends DefinitionQueue {
   readonly #options: DeliveriesOptions;
+  #maxLength = FIRST_MESSAGE_LENGTH;
 
   constructor(options: DeliveriesOptions) {
     super({ ...options, onReady: () => this.flush() });
@@ -43,12 +46,13 @@ export class Deliveries extends DefinitionQueue {
     let length = 0;
     this.drain((running, known) => {
       length += bulkBytes(known);
-      if (batch.length > 0 && (length > MESSAGE_LENGTH || batch.length >= MESSAGE_TASKS))
+      if (batch.length > 0 && (length > this.#maxLength || batch.length >= MESSAGE_TASKS))
         return false;
       const definition = this.#opened(running, known);
       if (definition !== undefined) batch.push(taskToRun(running, definition));
       return true;
     });
+    this.#maxLength = Math.min(MESSAGE_LENGTH, 2 * this.#maxLength);
     if (batch.length > 0) this.#options.send(batch);
   }
 

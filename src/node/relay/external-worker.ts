@@ -4,6 +4,7 @@
 // worker like any other; the lease is between those two alone, as the worker counts from when it asked, however
 // long the answer lies here.
 import { QueueError } from "../../contract/errors.js";
+import { bulkBytes } from "../../contract/input/request-limits.js";
 import type { WorkerConnection, WorkerRelay } from "../api/workers/external-worker-service.js";
 import {
   type FromWorker,
@@ -35,6 +36,8 @@ const CAUSES: Readonly<Record<Exclude<EndingChange["kind"], "assigned">, Attempt
 };
 /** A stream on which nothing comes for so long is cut: who holds it may be frozen, or gone behind a proxy. */
 const MAX_SILENCE_MS = 30_000;
+/** A message of this size is announced, so that a worker on a slow link waits for it. */
+const ANNOUNCED_BYTES = 32_768;
 
 export interface ExternalWorkerOptions extends Omit<
   DeliveriesOptions,
@@ -94,6 +97,8 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
         // Among them may be another attempt at the same task.
         this.#sendEndings();
         for (const { taskId, fence } of tasks) this.#held.set(taskId, fence);
+        const bytes = tasks.reduce((sum, task) => sum + bulkBytes(task), 0);
+        if (bytes >= ANNOUNCED_BYTES) connection.send({ $case: "incomingBytes", value: bytes });
         connection.send({ $case: "assignments", value: { tasks } });
       },
       refuse: (running, reason) => this.#refused.add(unopenedReport(running, reason)),

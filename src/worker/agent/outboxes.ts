@@ -3,6 +3,7 @@ import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { TaskReport, TaskProgress, TaskLog } from "../../gen/mesh/v1/worker_service.js";
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
+import { PROXY_LIMIT_HINT } from "../../rpc/transport/call-outcome.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../rpc/transport/fixed-bounds.js";
 import type { CannotOpen } from "../../security/encryption/seals.js";
 import { failure } from "../attempts/outcome.js";
@@ -19,6 +20,8 @@ const LINGER_MS = 10;
 const MAX_UNACKNOWLEDGED_LENGTH = 1_048_576;
 /** Smaller reports are never held back. */
 const LARGE_REPORT_LENGTH = 2_048;
+/** A report is undeliverable once so many streams were reset while it was the only large one on them. */
+const MAX_RESETS = 4;
 
 export class ReportOutbox {
   readonly #send: (reports: readonly TaskReport[]) => void;
@@ -30,6 +33,9 @@ export class ReportOutbox {
   /** Large reports that were sent. */
   readonly #inFlight = new Set<TaskReport>();
   #inFlightLength = 0;
+  /** Limits `#inFlightLength`, except that one report may always be sent. */
+  #windowLength = MAX_UNACKNOWLEDGED_LENGTH;
+  readonly #resets = new WeakMap<TaskReport, number>();
   #linger: NodeJS.Timeout | undefined;
   #endOfTurn: NodeJS.Immediate | undefined;
   #onEmpty: (() => void) | undefined;
@@ -92,10 +98,11 @@ export class ReportOutbox {
       else if (!this.#inFlight.has(report)) this.#held.add(report);
     }
     for (const report of this.#held) {
-      if (this.#inFlightLength >= MAX_UNACKNOWLEDGED_LENGTH) break;
+      const length = this.#inFlightLength + lengthOf(report);
+      if (this.#inFlight.size > 0 && length > this.#windowLength) break;
       this.#held.delete(report);
       this.#inFlight.add(report);
-      this.#inFlightLength += lengthOf(report);
+      this.#inFlightLength = length;
       sent.push(report);
     }
     if (sent.length > 0) this.#send(sent);
@@ -108,7 +115,21 @@ export class ReportOutbox {
     this.#held.delete(report);
     if (!this.#inFlight.delete(report)) return;
     this.#inFlightLength -= lengthOf(report);
+    this.#windowLength = Math.min(MAX_UNACKNOWLEDGED_LENGTH, this.#windowLength + lengthOf(report));
     if (this.#held.size > 0) this.#endOfTurn ??= setImmediate(() => this.#sendFresh());
+  }
+
+  /**
+   * The stream was reset, perhaps by a proxy that limits its size. The next one starts with one large
+   * report at a time. A report that can never pass is replaced by a failure.
+   */
+  streamReset(address: string): void {
+    this.#windowLength = 0;
+    const [report] = this.#inFlight;
+    if (report === undefined || this.#inFlight.size > 1) return;
+    const resets = (this.#resets.get(report) ?? 0) + 1;
+    this.#resets.set(report, resets);
+    if (resets >= MAX_RESETS) this.add(undeliverableReport(report, address));
   }
 
   /** A leader was found: it may know none of them. */
@@ -184,6 +205,17 @@ function lengthOf({ taskId, outcome }: TaskReport): number {
       return taskId.length + name.length + message.length + stack.length;
     }
   }
+}
+
+/** The attempt is retried: by then the limit may be higher, or another worker may run it. */
+function undeliverableReport(report: TaskReport, address: string): TaskReport {
+  const { outcome } = report;
+  const bytes = outcome?.$case === "result" ? Buffer.byteLength(outcome.value) : lengthOf(report);
+  const message = `the result (${bytes} bytes) cannot be sent: the stream to ${address} was reset ${MAX_RESETS} times; ${PROXY_LIMIT_HINT}`;
+  return {
+    ...report,
+    outcome: { $case: "failure", value: failure("ProxyLimitError", message, true) },
+  };
 }
 
 export function handBackReport(

@@ -143,6 +143,11 @@ export class WorkerAgent {
     if (this.#channel === channel) this.#channel = undefined;
   }
 
+  /** The stream to `address` was reset by something other than the node. */
+  streamReset(address: string): void {
+    this.#outbox.streamReset(address);
+  }
+
   /** A node that was frozen or cut off applies assignments that others have long since been given. */
   leaseGranted({ sequence, leaseMs, index, recallIndex }: LeaseGrant): void {
     this.#options.lookForStall?.();

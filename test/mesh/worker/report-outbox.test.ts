@@ -1,32 +1,75 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, test } from "vitest";
+import type { QueueChange } from "../../../src/contract/worker-protocol.js";
+import type { TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
 import { ReportOutbox } from "../../../src/worker/agent/outboxes.js";
 import { runningTask } from "../../support/queue-fixtures.js";
 
 async function setUp() {
-  const sent: string[] = [];
-  const outbox = new ReportOutbox((reports) => sent.push(...reports.map(({ taskId }) => taskId)));
-  const add = (taskId: string, length: number) =>
-    outbox.add({ taskId, fence: 1, outcome: { $case: "result", value: "x".repeat(length) } });
-  for (const id of ["a", "b", "c", "d"]) add(id, 600_000);
+  const reports: TaskReport[] = [];
+  const outbox = new ReportOutbox((some) => reports.push(...some));
+  const add = (taskId: string, length: number) => {
+    const outcome = { $case: "result", value: "x".repeat(length) } as const;
+    outbox.add({ taskId, fence: 1, startedAtMs: 0, finishedAtMs: 0, outcome });
+  };
+  for (const id of ["a", "b", "c", "d"]) add(id, 400_000);
   add("small", 10);
-  await nextTurn();
-  return { outbox, sent };
+  /** The IDs of the reports that were sent since the last call. */
+  const sent = async () => {
+    await nextTurn();
+    return reports.splice(0).map(({ taskId }) => taskId);
+  };
+  const confirm = (id: string) =>
+    outbox.acknowledge({ kind: "finished", running: runningTask(id, 1) } as QueueChange);
+  const reset = () => {
+    outbox.streamReset("proxy:443");
+    outbox.resend();
+  };
+  return { outbox, sent, confirm, reset };
 }
 
 test("large results wait for the log to record earlier ones, and small ones do not", async () => {
-  const { outbox, sent } = await setUp();
-  expect(sent.splice(0)).toEqual(["small", "a", "b"]);
+  const { sent, confirm } = await setUp();
+  expect(await sent()).toEqual(["small", "a", "b"]);
 
-  outbox.acknowledge({ kind: "finished", running: runningTask("a", 1) });
-  await nextTurn();
+  confirm("a");
 
-  expect(sent).toEqual(["c"]);
+  expect(await sent()).toEqual(["c"]);
 });
 
-test("a new leader is sent no more than the old one", async () => {
+test("a new leader is sent the reports again, within the same limit", async () => {
   const { outbox, sent } = await setUp();
-  sent.length = 0;
+  await sent();
+
   outbox.resend();
-  expect(sent).toEqual(["small", "a", "b"]);
+
+  expect(await sent()).toEqual(["small", "a", "b"]);
+});
+
+test("after a reset, large results go one at a time until some are confirmed", async () => {
+  const { sent, confirm, reset } = await setUp();
+  await sent();
+
+  reset();
+  expect(await sent()).toEqual(["small", "a"]);
+  confirm("a");
+  expect(await sent()).toEqual(["b"]);
+  confirm("b");
+  expect(await sent()).toEqual(["c", "d"]);
+});
+
+test("a result fails its attempt after four resets that nothing else explains", async () => {
+  const { outbox, sent, reset } = await setUp();
+  const outcomeOf = (id: string) => outbox.all().find(({ taskId }) => taskId === id)?.outcome;
+  await sent();
+
+  // Two results are in flight at the first reset.
+  for (let resets = 0; resets < 4; resets += 1) reset();
+  expect(outcomeOf("a")?.$case).toBe("result");
+  reset();
+
+  expect(outcomeOf("a")).toMatchObject({
+    value: { error: { name: "ProxyLimitError" }, retryable: true },
+  });
+  expect(outcomeOf("b")?.$case).toBe("result");
 });

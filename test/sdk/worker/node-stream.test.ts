@@ -96,6 +96,7 @@ function attach(
       channel?.keepalive(inARow + 1);
     },
     onBroken: () => undefined,
+    onReset: () => undefined,
     onRefused: () => undefined,
     onNone: () => undefined,
     onLeft: (node, why) => {

@@ -106,6 +106,7 @@ export class MeshWorker {
         this.#channel = undefined;
         this.#agent?.detached(channel);
       },
+      onReset: (node) => this.#agent?.streamReset(node),
       onRefused: (message) => this.#tell({ kind: "refused", message }),
       onNone: () => this.#say("warn", `no node was found: ${reasonOf(mesh.directory)}`),
       onLeft: (node, why) =>

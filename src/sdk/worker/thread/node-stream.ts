@@ -2,27 +2,28 @@
 // well within the lease.
 import {
   type ChannelCredentials,
+  Client,
   type ClientDuplexStream,
+  connectivityState,
   credentials,
   type ServiceError,
   status,
 } from "@grpc/grpc-js";
 import { reasonOf, TLS_HINT } from "../../../rpc/transport/call-outcome.js";
 import { NODE_CHANNEL_OPTIONS } from "../../../rpc/transport/channel-options.js";
-import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-bounds.js";
 import type { FromWorker, ToWorker } from "../../../contract/worker-protocol.js";
 import { problemOf } from "../../../rpc/transport/status.js";
 import { MAX_PEERS } from "../../../rpc/calls/fixed-bounds.js";
 import type { NodeDirectory } from "../../../rpc/calls/peers.js";
 import {
   type ExternalWorkerHello,
-  ExternalWorkerServiceClient,
+  ExternalWorkerServiceService,
   type WorkerWelcome,
-  type WorkRequest,
   type WorkResponse,
 } from "../../../gen/mesh/v1/external_worker_service.js";
 import { reportMessages } from "../../../worker/agent/outboxes.js";
 import type { LeaderChannel } from "../../../worker/agent/worker-agent.js";
+import { NodeRotation } from "./node-rotation.js";
 
 /** How long a node may take to answer before any has said how long a lease is. */
 const FIRST_PATIENCE_MS = 1_000;
@@ -47,6 +48,14 @@ const DELAYED = 1.5;
 const MAX_PATIENCE_MS = 5_000;
 /** Once a stream has lasted for so long the patience is the first again. */
 const CALM_MS = 30_000;
+/** Leases wait behind large messages, which are expected to travel at least this fast: 512 kbit/s. */
+const SLOW_LINK_BYTES_PER_MS = 64;
+/** A stream that has lasted this long counts as progress, even if it carried no task. */
+const STEADY_MS = 1_000;
+/** Reports travel in small messages, so that a stream that a proxy cuts short delivers some. */
+const REPORTS_MESSAGE_BYTES = 192 * 1_024;
+/** Streams that may be reset without progress before another node is tried. */
+const MAX_RESETS_AT_NODE = 6;
 /** Wait once every node has been tried in vain; doubles, too. */
 const FIRST_WAIT_MS = 50;
 const MAX_WAIT_MS = 2_000;
@@ -64,13 +73,15 @@ export interface ReachedMesh {
 export interface NodeStreamOptions extends ReachedMesh {
   readonly hello: (attachment: number) => ExternalWorkerHello;
   readonly onWelcome: (welcome: WorkerWelcome, channel: LeaderChannel) => void;
-  readonly onMessage: (message: Exclude<ToWorker, { readonly $case: "welcome" }>) => void;
+  readonly onMessage: (message: Exclude<ToWorker, { $case: "welcome" | "incomingBytes" }>) => void;
   readonly onBroken: (channel: LeaderChannel) => void;
+  /** A stream that had been welcomed was reset without a word from the node. */
+  readonly onReset: (node: string) => void;
   /** The mesh takes no such worker, on whichever node. */
   readonly onRefused: (message: string) => void;
   /** No node is known yet. */
   readonly onNone: () => void;
-  /** A node was left for the next one. */
+  /** A stream failed. A reset of a working stream is not reported: proxies do that routinely. */
   readonly onLeft: (node: string, why: string) => void;
   /** In [0, 1). */
   readonly random: () => number;
@@ -78,28 +89,36 @@ export interface NodeStreamOptions extends ReachedMesh {
 
 interface Tie {
   readonly node: string;
-  readonly stream: ClientDuplexStream<WorkRequest, WorkResponse>;
-  readonly client: ExternalWorkerServiceClient;
+  readonly stream: ClientDuplexStream<Buffer, WorkResponse>;
+  readonly client: Client;
   channel: LeaderChannel | undefined;
   readonly sinceMs: number;
+  /** Unanswered keepalives by sequence: when each was sent, and `sentBytes` at that time. */
+  readonly asked: Map<number, { readonly atMs: number; readonly sentBytes: number }>;
+  sentBytes: number;
+  /** What was sent before the latest keepalive that has been answered. */
+  deliveredBytes: number;
+  /** The size of the message that the node is sending, if it announced one. */
+  incomingBytes: number;
+  hasProgressed: boolean;
 }
 
 export class NodeStream {
   readonly #options: NodeStreamOptions;
   /** Of the last welcome. */
   #named: readonly string[] = [];
-  #at: number;
+  readonly #rotation: NodeRotation;
   #attachment = 0;
   #tie: Tie | undefined;
-  /** Nodes left in a row without a lease from any. */
+  /** Streams that have failed since one last made progress. */
   #failures = 0;
   /** Nodes left for their silence, and no calm time since. */
   #silences = 0;
   #patienceMs: number | undefined;
   /** The slowest answer of late. */
   #answerMs = 0;
-  /** When the keepalives left that are not answered, by their sequence; of this stream. */
-  readonly #asked = new Map<number, number>();
+  /** Of the last grant. */
+  #leaseMs = 0;
   #timer: NodeJS.Timeout | undefined;
   #searches = 0;
   #stopped = false;
@@ -107,7 +126,7 @@ export class NodeStream {
   constructor(options: NodeStreamOptions) {
     this.#options = options;
     // Workers that are started together spread over the nodes.
-    this.#at = Math.floor(options.random() * MAX_PEERS);
+    this.#rotation = new NodeRotation(Math.floor(options.random() * MAX_PEERS));
   }
 
   /** host:port of the nodes that are known, the one that serves the worker first. */
@@ -134,24 +153,35 @@ export class NodeStream {
     this.#untie()?.stream.end();
   }
 
-  #connect(): void {
-    const { nodes } = this;
-    const node = nodes[this.#at % nodes.length];
+  #connect(node = this.#rotation.next(this.nodes)): void {
     if (node === undefined) {
       this.#search();
       return;
     }
     const { channel = credentials.createInsecure() } = this.#options;
-    const client = new ExternalWorkerServiceClient(node, channel, NODE_CHANNEL_OPTIONS);
-    const sinceMs = performance.now();
-    const tie: Tie = { node, client, stream: client.work(), channel: undefined, sinceMs };
+    const client = new Client(node, channel, NODE_CHANNEL_OPTIONS);
+    const { path, responseDeserialize } = ExternalWorkerServiceService.work;
+    const asIs = (message: Buffer): Buffer => message;
+    const tie: Tie = {
+      node,
+      client,
+      stream: client.makeBidiStreamRequest(path, asIs, responseDeserialize),
+      channel: undefined,
+      sinceMs: performance.now(),
+      asked: new Map(),
+      sentBytes: 0,
+      deliveredBytes: 0,
+      incomingBytes: 0,
+      hasProgressed: false,
+    };
     this.#tie = tie;
     this.#attachment += 1;
     tie.stream.on("data", ({ kind }: WorkResponse) => {
       if (this.#tie === tie && kind !== undefined) this.#received(tie, kind);
     });
     tie.stream.on("error", (error: ServiceError) => this.#failed(tie, error));
-    tie.stream.on("end", () => this.#leave(tie, "it ended the stream"));
+    // An error that ends the stream is emitted in the same turn, and takes precedence.
+    tie.stream.on("end", () => setImmediate(() => this.#leave(tie, "it ended the stream")));
     this.#beginToWait(tie);
     send(tie, { $case: "hello", value: this.#options.hello(this.#attachment) });
   }
@@ -172,29 +202,45 @@ export class NodeStream {
       // The node names itself first, perhaps otherwise than here: it is not to be its own successor.
       const [itself = tie.node, ...others] = nodes;
       this.#named = [...new Set([tie.node, ...others, itself])];
-      this.#at = 0;
+      this.#rotation.reached(tie.node);
       if (tie.channel === undefined) {
         this.#noteAnswer(tie.sinceMs);
-        tie.channel = channelOf(tie, (sequence) => this.#asked.set(sequence, performance.now()));
+        tie.channel = channelOf(tie);
       }
+      this.#leaseMs ||= longLeaseMs;
       this.#beginToWait(tie);
       this.#options.onWelcome(message.value, tie.channel);
       return;
     }
-    if (message.$case === "lease") {
+    if (message.$case === "incomingBytes") {
+      tie.incomingBytes = message.value;
+      return;
+    }
+    const ageMs = performance.now() - tie.sinceMs;
+    if (message.$case !== "lease" || ageMs > STEADY_MS) {
+      tie.hasProgressed = true;
       this.#failures = 0;
-      this.#answered(message.value.sequence);
-      if (performance.now() - tie.sinceMs > CALM_MS) this.#silences = 0;
+    }
+    if (message.$case === "lease") {
+      this.#answered(tie, message.value.sequence);
+      this.#leaseMs = message.value.leaseMs;
+      if (ageMs > CALM_MS) this.#silences = 0;
+      this.#beginToWait(tie);
+    } else if (message.$case === "assignments" && tie.incomingBytes > 0) {
+      tie.incomingBytes = 0;
       this.#beginToWait(tie);
     }
     this.#options.onMessage(message);
   }
 
-  #answered(sequence: number): void {
-    const sentMs = this.#asked.get(sequence);
-    if (sentMs !== undefined) this.#noteAnswer(sentMs);
+  #answered(tie: Tie, sequence: number): void {
+    const asked = tie.asked.get(sequence);
+    if (asked !== undefined) {
+      this.#noteAnswer(asked.atMs);
+      tie.deliveredBytes = asked.sentBytes;
+    }
     // Those before it are answered by it, too.
-    for (const known of this.#asked.keys()) if (known <= sequence) this.#asked.delete(known);
+    for (const known of tie.asked.keys()) if (known <= sequence) tie.asked.delete(known);
   }
 
   #noteAnswer(sentMs: number): void {
@@ -207,8 +253,12 @@ export class NodeStream {
       this.#patienceMs === undefined
         ? FIRST_PATIENCE_MS
         : Math.max(this.#patienceMs, this.#answerMs * ANSWERS_TO_MOVE);
-    const patienceMs = Math.min(MAX_PATIENCE_MS, ms * 2 ** this.#silences);
-    this.#waitOn(tie, patienceMs / PATIENCE_STEPS, PATIENCE_STEPS);
+    // An address that has never worked may be firewalled, and must not delay the return to one that has.
+    const factor = this.#rotation.isDoubtful(tie.node)
+      ? 1 + this.#failures / 8
+      : 2 ** this.#silences;
+    const patienceMs = Math.min(MAX_PATIENCE_MS, ms * factor);
+    this.#waitOn(tie, patienceMs / PATIENCE_STEPS, 0);
   }
 
   /**
@@ -220,14 +270,23 @@ export class NodeStream {
     const sinceMs = performance.now();
     this.#timer = setTimeout(() => {
       const isDelayed = performance.now() - sinceMs > stepMs * DELAYED;
-      const left = isDelayed ? steps : steps - 1;
-      if (left > 0) {
-        this.#waitOn(tie, stepMs, left);
+      const counted = isDelayed ? steps : steps + 1;
+      if (counted < PATIENCE_STEPS + Math.round(this.#transferMs(tie) / stepMs)) {
+        this.#waitOn(tie, stepMs, counted);
         return;
       }
-      this.#silences += 1;
-      this.#leave(tie, "it did not grant a lease");
+      const isConnected =
+        tie.client.getChannel().getConnectivityState(false) === connectivityState.READY;
+      if (isConnected) this.#rotation.reached(tie.node);
+      if (!this.#rotation.isDoubtful(tie.node)) this.#silences += 1;
+      this.#leave(tie, isConnected ? "it did not grant a lease" : "the connection timed out");
     }, stepMs);
+  }
+
+  /** How long the messages ahead of the next lease may take. At first, half of the lease is kept to reconnect. */
+  #transferMs({ sentBytes, deliveredBytes, incomingBytes }: Tie): number {
+    const ms = (sentBytes - deliveredBytes + incomingBytes) / SLOW_LINK_BYTES_PER_MS;
+    return this.#silences === 0 ? Math.min(ms, this.#leaseMs / 2) : Math.min(2 * ms, this.#leaseMs);
   }
 
   #failed(tie: Tie, error: ServiceError): void {
@@ -239,6 +298,13 @@ export class NodeStream {
       this.#options.onRefused(error.details);
       return;
     }
+    const isReset = tie.channel !== undefined && problemOf(error) === undefined;
+    if (isReset) this.#options.onReset(tie.node);
+    if (isReset && tie.hasProgressed) {
+      this.#untie();
+      this.#connect(tie.node);
+      return;
+    }
     // A TLS listener accepts a plaintext connection and closes it without a response.
     const mayNeedTls =
       this.#options.channel?._isSecure() !== true &&
@@ -246,48 +312,54 @@ export class NodeStream {
       problemOf(error) === undefined &&
       !error.details.includes("ECONNREFUSED");
     const reason = reasonOf(error).replace(/\.$/, "");
-    this.#leave(tie, mayNeedTls ? `${reason}; ${TLS_HINT}` : reason);
+    this.#leave(tie, mayNeedTls ? `${reason}; ${TLS_HINT}` : reason, isReset);
   }
 
-  #leave(tie: Tie, why: string): void {
+  #leave(tie: Tie, why: string, isReset = false): void {
     if (this.#tie !== tie || this.#stopped) return;
     this.#untie()?.stream.cancel();
     this.#options.onLeft(tie.node, why);
     this.#failures += 1;
-    this.#at += 1;
     const rounds = Math.floor(this.#failures / Math.max(1, this.nodes.length));
     if (rounds > 0) this.#options.directory.lookAgain?.();
     const waitMs = rounds === 0 ? 0 : Math.min(MAX_WAIT_MS, FIRST_WAIT_MS * 2 ** rounds);
+    // A reset shows that the address is reachable, which the others may not be.
+    const next = isReset && this.#failures <= MAX_RESETS_AT_NODE ? tie.node : undefined;
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#connect(), waitMs * (0.5 + this.#options.random() / 2));
+    this.#timer = setTimeout(
+      () => this.#connect(next),
+      waitMs * (0.5 + this.#options.random() / 2),
+    );
   }
 
   #untie(): Tie | undefined {
     const tie = this.#tie;
     this.#tie = undefined;
-    this.#asked.clear();
     if (tie?.channel !== undefined) this.#options.onBroken(tie.channel);
     tie?.client.close();
     return tie;
   }
 }
 
-function channelOf(tie: Tie, onAsked: (sequence: number) => void): LeaderChannel {
+function channelOf(tie: Tie): LeaderChannel {
   return {
     keepalive: (sequence, recalledIndex) => {
-      onAsked(sequence);
+      tie.asked.set(sequence, { atMs: performance.now(), sentBytes: tie.sentBytes });
       send(tie, { $case: "keepalive", value: { sequence, recalledIndex } });
     },
     progress: (tasks) => send(tie, { $case: "progress", value: { tasks: [...tasks] } }),
     logs: (tasks) => send(tie, { $case: "logs", value: { tasks: [...tasks] } }),
     reports: (reports) => {
-      for (const part of reportMessages(reports, MAX_WORK_MESSAGE_BYTES)) {
+      for (const part of reportMessages(reports, REPORTS_MESSAGE_BYTES)) {
         send(tie, { $case: "reports", value: { reports: [...part] } });
       }
     },
   };
 }
 
-function send({ stream }: Tie, kind: FromWorker): void {
-  if (stream.writable) stream.write({ kind });
+function send(tie: Tie, kind: FromWorker): void {
+  if (!tie.stream.writable) return;
+  const message = ExternalWorkerServiceService.work.requestSerialize({ kind });
+  tie.sentBytes += message.length;
+  tie.stream.write(message);
 }
