@@ -38,8 +38,9 @@ export class Driver {
     [program = "", ...args]: readonly string[],
     address: string,
     readonly type: string,
+    env: NodeJS.ProcessEnv = {},
   ) {
-    this.#child = spawn(program, [...args, address, type], { env: plainEnvironment() });
+    this.#child = spawn(program, [...args, address, type], { env: plainEnvironment(env) });
     this.#child.stderr.on("data", (chunk: Buffer) => (this.#stderr += chunk.toString()));
     this.#child.stdin.on("error", (error) => (this.#stderr += error.message));
     this.#lines = createInterface(this.#child.stdout)[Symbol.asyncIterator]();

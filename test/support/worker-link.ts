@@ -15,11 +15,14 @@ export class WorkerLink {
   /** What happened under a cut, in order; undefined where there is none. */
   readonly #held: Record<Way, (() => void)[] | undefined> = { up: undefined, down: undefined };
   #isRejecting = false;
+  /** A firewall: connections to any other address hang. Default: none. */
+  allowedAddress: string | undefined;
 
   private constructor(server: Server) {
     this.#server = server;
     server.on("connect", (request: IncomingMessage, worker: Socket) => {
-      this.#keep(worker);
+      this.#keep(worker.setNoDelay());
+      if (request.url !== (this.allowedAddress ?? request.url)) return;
       if (this.#isRejecting) worker.resetAndDestroy();
       else this.#pass("up", () => this.#relay(request.url ?? "", worker));
     });
@@ -79,7 +82,7 @@ export class WorkerLink {
     if (worker.destroyed) return;
     const { hostname, port } = new URL(`http://${address}`);
     const node = connect(Number(port), hostname);
-    this.#keep(node);
+    this.#keep(node.setNoDelay());
     node.once("connect", () => {
       this.#pass("down", () => worker.write("HTTP/1.1 200 Connection established\r\n\r\n"));
     });

@@ -1,0 +1,219 @@
+// What a worker and a client of either SDK must survive behind a proxy. The nodes' own addresses are
+// firewalled throughout, so nothing can bypass it.
+import {
+  afterAll,
+  beforeAll,
+  describe,
+  expect,
+  onTestFinished,
+  test,
+  type TestContext,
+} from "vitest";
+import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
+import { PROCESS_EXITED } from "../../src/queue/task/attempt-ending.js";
+import { Driver } from "../conformance/driver.js";
+import { MeshProcess } from "../support/mesh-process.js";
+import { type BalancerLimits, TcpBalancer } from "../support/tcp-balancer.js";
+import { waitFor } from "../support/wait-for.js";
+import { WorkerLink } from "../support/worker-link.js";
+import { documented, isInstalled, nginxWith, type ProxyProgram, RealProxy } from "./real-proxy.js";
+
+const MIB = 1_048_576;
+const HOUR_MS = 3_600_000;
+
+interface Work {
+  readonly runMs?: number;
+  readonly stepBytes?: number;
+  readonly resultBytes?: number;
+}
+
+let mesh: MeshProcess;
+let command: readonly string[];
+let applications = 0;
+
+class Application extends Driver {
+  static async behind({ address }: { readonly address: string }): Promise<Application> {
+    const firewall = await WorkerLink.start();
+    firewall.allowedAddress = address;
+    const type = `type${(applications += 1)}`;
+    const application = new Application(command, address, type, firewall.environment);
+    onTestFinished(() => {
+      application.close();
+      firewall.close();
+    });
+    await waitFor("the worker is attached", async () => {
+      const workers = await mesh.http.expectOk("GET", "/workers");
+      return JSON.stringify(workers).includes(`"${type}"`);
+    });
+    return application;
+  }
+
+  start(work: Work, count = 1, dataBytes = 0): Promise<string[]> {
+    return this.call("submit", work, count, dataBytes);
+  }
+
+  /** The tasks have one attempt each, so this fails if any is interrupted. */
+  async completes(work: Work, count = 1, dataBytes = 0): Promise<void> {
+    const ids = await this.start(work, count, dataBytes);
+    expect(new Set(ids).size).toBe(count);
+    for (const id of ids) expect(await this.call("result", id)).toBe(work.resultBytes ?? 0);
+  }
+
+  /** Returns once the task runs, and the witnesses would notice a crash. */
+  async runsLongTask(): Promise<string> {
+    const [id = ""] = await this.start({ runMs: HOUR_MS });
+    await this.completes({ runMs: 300 });
+    return id;
+  }
+
+  async expectUninterrupted(id: string): Promise<void> {
+    await this.completes({});
+    expect(await this.call("aborts")).toEqual([]);
+    expect(await mesh.http.task(id)).toMatchObject({ status: "running", history: [] });
+  }
+}
+
+async function proxy(context: TestContext, program: ProxyProgram, configuration: string) {
+  if (!isInstalled(program)) context.skip(`${program} is not installed`);
+  const started = await RealProxy.start(program, configuration, mesh.ports.slice(1));
+  onTestFinished(() => started.stop());
+  return started;
+}
+
+async function balancer(limits?: BalancerLimits): Promise<TcpBalancer> {
+  const started = await TcpBalancer.start(mesh.ports.slice(1), limits);
+  onTestFinished(() => started.stop());
+  return started;
+}
+
+/** Waits until crash detection, and not the lease, has ended the first attempt. */
+async function releasedAtMs(id: string): Promise<number> {
+  const attempt = await waitFor(
+    "the task is released",
+    async () => (await mesh.http.task(id)).history[0],
+    60_000,
+  );
+  expect(attempt).toMatchObject({ outcome: "lost", error: PROCESS_EXITED });
+  return Date.parse(attempt.finishedAt ?? "");
+}
+
+/** @param application the command that starts an application such as application.mjs */
+export function proxyCases(application: readonly string[]): void {
+  command = application;
+  beforeAll(async () => {
+    mesh = await MeshProcess.start();
+    await waitFor("the mesh has its newest version", () => mesh.http.speaks(SPOKEN_VERSION));
+  }, 180_000);
+  afterAll(() => mesh.close());
+
+  describe("nginx on its defaults", () => {
+    test("carries several times its body limit in data, steps and results", async (context) => {
+      const nginx = await proxy(context, "nginx", nginxWith());
+      const app = await Application.behind(nginx);
+
+      await app.completes({ stepBytes: 200_000, resultBytes: 200_000 }, 10, 200_000);
+      await app.completes({ resultBytes: 900_000 }, 4);
+
+      expect(nginx.log).toContain("client intended to send too large");
+    });
+
+    test.for(["resultBytes", "stepBytes"])(
+      "%s that can never pass fail the attempt",
+      async (field, context) => {
+        const app = await Application.behind(await proxy(context, "nginx", nginxWith()));
+        const [id] = await app.start({ [field]: MIB - 10 });
+
+        await expect(app.call("result", id)).rejects.toThrow("client_max_body_size");
+        await app.completes({ resultBytes: 200_000 });
+      },
+    );
+
+    test("a submission that can never pass is rejected", async (context) => {
+      const app = await Application.behind(await proxy(context, "nginx", nginxWith()));
+
+      await expect(app.start({}, 1, MIB - 20)).rejects.toMatchObject({
+        code: "body_too_large",
+        message: expect.stringContaining("client_max_body_size") as unknown,
+      });
+    });
+  });
+
+  test("nginx with a small body limit, a short idle timeout and frequent GOAWAY", async (context) => {
+    const limits = `client_max_body_size 128k; grpc_read_timeout 2s; client_body_timeout 2s;
+      keepalive_time 1s; keepalive_requests 5;`;
+    const app = await Application.behind(await proxy(context, "nginx", nginxWith(limits)));
+
+    await app.completes({ stepBytes: 30_000, resultBytes: 30_000 }, 40, 30_000);
+    await app.completes({ runMs: 5_000 });
+  });
+
+  test("a balancer that limits the size and age of connections", async () => {
+    const limited = await balancer({ maxBytes: 1_500_000, maxAgeMs: 1_500 });
+    const app = await Application.behind(limited);
+
+    await app.completes({ runMs: 2_000, resultBytes: 200_000 }, 10, 200_000);
+
+    expect(limited.counts.limited).toBeGreaterThan(0);
+  });
+
+  test.for(["nginx", "haproxy"] as const)(
+    "%s as documented carries the largest task, and can be down for 3 s",
+    async (program, context) => {
+      const front = await proxy(context, program, documented(program));
+      const app = await Application.behind(front);
+      await app.completes({ stepBytes: MIB - 10, resultBytes: MIB - 10 }, 1, MIB - 100);
+      const id = await app.runsLongTask();
+
+      await front.restart(3_000);
+      await app.expectUninterrupted(id);
+
+      app.close();
+      await releasedAtMs(id);
+    },
+  );
+
+  describe("a TCP balancer", () => {
+    test("can restart and lose a backend without interrupting a task", async () => {
+      const front = await balancer();
+      const app = await Application.behind(front);
+      const id = await app.runsLongTask();
+
+      for (const downMs of [50, 3_000]) {
+        await front.restart(downMs);
+        await app.expectUninterrupted(id);
+      }
+      // A frozen supervisor does not restart the node.
+      process.kill(mesh.pid, "SIGSTOP");
+      onTestFinished(() => mesh.whole());
+      onTestFinished(() => void process.kill(mesh.pid, "SIGCONT"));
+      process.kill(mesh.nodePid(await mesh.followerId()), "SIGKILL");
+      for (let draws = 0; draws < 3; draws += 1) {
+        await front.restart(50);
+        await app.expectUninterrupted(id);
+      }
+    });
+
+    test("that stays down makes the worker abort before its task is released", async () => {
+      const front = await balancer();
+      const app = await Application.behind(front);
+      const id = await app.runsLongTask();
+
+      front.stop();
+
+      const releasedMs = await releasedAtMs(id);
+      const [abortedMs] = await app.call<number[]>("aborts");
+      expect(abortedMs).toBeLessThan(releasedMs);
+    });
+  });
+
+  test("a link of 2 Mbit/s carries 900 KB in each direction", async () => {
+    const link = await balancer({ bitsPerSecond: 2_000_000 });
+    const app = await Application.behind(link);
+    await app.completes({});
+    const connections = link.counts.accepted;
+
+    await app.completes({ resultBytes: 900_000 }, 1, 900_000);
+
+    expect(link.counts.accepted).toBe(connections);
+  });
+}
