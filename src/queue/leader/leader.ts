@@ -79,10 +79,9 @@ export class QueueLeader {
 
   constructor(parts: LeaderParts) {
     this.#parts = parts;
-    const { settings, now, table, reader, committedLog, backlogReadLimit: readLimit } = parts;
+    const { settings, now, table, reader, committedLog, slackMs } = parts;
     this.#monotonicMs = parts.monotonicMs ?? (() => performance.now());
     const { leaseMs, handoverMs, maxUnappliedBytes } = settings;
-    const { slackMs } = parts;
     const workers = new WorkerDirectory(leaseMs, this.#monotonicMs(), handoverMs, parts.drains);
     const gates = new QueueGates(parts.queues, table.all());
     const policy = createPolicy(settings.balancer, parts.random);
@@ -102,6 +101,7 @@ export class QueueLeader {
       seals: parts.seals,
       version: parts.version,
     });
+    const readLimit = parts.backlogReadLimit;
     const backlog = new Backlog({ pending, reader, foresight, turn, now, readLimit });
     const dependents = new Dependents({ now, reader, table, proposer, promotions, slackMs });
     const memory = new MemoryMonitor(reader, log);
@@ -111,9 +111,8 @@ export class QueueLeader {
       version: parts.version,
     });
     const progress = new RedisProgress({
+      ...parts,
       ...{ log, pending, backlog, foresight, promotions, dependents, retention, memory, turn },
-      ...{ startIndex: parts.startIndex, definitions: parts.definitions },
-      ...{ committedLog, reader, slackMs, logger: parts.logger },
       onApplied: () => this.intake.releaseHeld(),
       onAwaited: () => this.#sync.wake(),
       onOutcome: (outcome) => this.steps.learn(outcome),

@@ -144,7 +144,11 @@ test("searches take turns, and are rejected if they wait too long", async () => 
   node.queue.count = () =>
     new Promise((resolve) => finish.push(() => resolve({ count: 0, nextCursor: "", searched: 0 })));
   const count = (options: { deadline?: number } = {}) =>
-    call(node.tasks.countTasks.bind(node.tasks), { action: 0, cursor: "" }, options);
+    call(
+      node.tasks.countTasks.bind(node.tasks),
+      { action: 0, cursor: "", filter: undefined },
+      options,
+    );
   const running = Array.from({ length: 8 }, () => count());
   await expect.poll(() => finish.length).toBe(8);
 

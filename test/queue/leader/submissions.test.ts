@@ -275,7 +275,7 @@ describe("a request of several items", () => {
     const { submit, failures } = leader();
     const call = submit(many(1_000));
     await turns();
-    failures[0]();
+    failures[0]?.();
     await expect(call).rejects.toMatchObject({ code: "outcome_unknown" });
   });
 
