@@ -1,8 +1,10 @@
 // How whoever calls a node connects to it: other nodes, the gateway and the CLI.
-import { Channel, type ClientOptions } from "@grpc/grpc-js";
+import type { ClientOptions } from "@grpc/grpc-js";
 
 import { MAX_MESSAGE_BYTES } from "./fixed-bounds.js";
-import { PING_TIMEOUT_MS, WatchedCredentials } from "./keepalive.js";
+import { PING_TIMEOUT_MS, watchClientSessions } from "./keepalive.js";
+
+watchClientSessions();
 
 // Unlike https_proxy, grpc_proxy is set on purpose for gRPC.
 const { grpc_proxy = "", TASKMESH_USE_PROXY = String(grpc_proxy !== "") } = process.env;
@@ -16,8 +18,6 @@ export const NODE_CHANNEL_OPTIONS: Partial<ClientOptions> = {
   // A peer that is cut off without a word is noticed by a ping that goes unanswered.
   "grpc.keepalive_time_ms": 5_000,
   "grpc.keepalive_timeout_ms": PING_TIMEOUT_MS,
-  channelFactoryOverride: (address, secured, options) =>
-    new Channel(address, new WatchedCredentials(secured), options),
   // A node that comes back is a node again in a moment, not within gRPC's two minutes: calls wait for it.
   "grpc.initial_reconnect_backoff_ms": 100,
   "grpc.max_reconnect_backoff_ms": 250,

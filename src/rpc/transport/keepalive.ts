@@ -2,7 +2,7 @@
 // data, so any received byte counts as a sign of life. grpc-js has no such option.
 import type { Http2Session } from "node:http2";
 import type { Socket } from "node:net";
-import { ChannelCredentials } from "@grpc/grpc-js";
+import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
 
 /** A client closes the connection if a ping is unanswered and nothing else arrives for this long. */
 const SILENCE_MS = 2_000;
@@ -11,46 +11,29 @@ const RECEIPT_MS = 500;
 /** For grpc-js, which closes a connection after this time whatever arrives. */
 export const PING_TIMEOUT_MS = 120_000;
 
-type ConnectorArguments = Parameters<ChannelCredentials["_createSecureConnector"]>;
-type Connector = ReturnType<ChannelCredentials["_createSecureConnector"]>;
 type PingCallback = (error: Error | null, durationMs: number, payload: Buffer) => void;
+type CreateSession = (
+  connected: { readonly socket: Socket },
+  ...rest: readonly unknown[]
+) => Promise<{ readonly session: Http2Session }>;
 
-/** Credentials are the only part of a channel that sees its sockets. */
-export class WatchedCredentials extends ChannelCredentials {
-  readonly #inner: ChannelCredentials;
-
-  constructor(inner: ChannelCredentials) {
-    super();
-    this.#inner = inner;
-  }
-
-  override _isSecure(): boolean {
-    return this.#inner._isSecure();
-  }
-
-  override _equals(other: ChannelCredentials): boolean {
-    return other instanceof WatchedCredentials && this.#inner._equals(other.#inner);
-  }
-
-  override _createSecureConnector(...args: ConnectorArguments): Connector {
-    const inner = this.#inner._createSecureConnector(...args);
-    return {
-      connect: async (raw) => {
-        const connected = await inner.connect(raw);
-        // grpc-js starts the session as soon as this resolves.
-        setImmediate(closeIfSilent, connected.socket);
-        return connected;
-      },
-      waitForReady: () => inner.waitForReady(),
-      getCallCredentials: () => inner.getCallCredentials(),
-      destroy: () => inner.destroy(),
-    };
-  }
+/**
+ * The client's half. grpc-js does not expose its sessions, so this wraps a private method. The library
+ * is pinned and bundled, and a test checks the effect.
+ */
+export function watchClientSessions(): void {
+  const connector = Http2SubchannelConnector.prototype as unknown as {
+    createSession: CreateSession;
+  };
+  const create = connector.createSession;
+  connector.createSession = async function (connected, ...rest) {
+    const transport = await create.call(this, connected, ...rest);
+    closeIfSilent(transport.session, connected.socket);
+    return transport;
+  };
 }
 
-function closeIfSilent(socket: Socket): void {
-  const session = sessionOf(socket);
-  if (session === undefined) return;
+function closeIfSilent(session: Http2Session, socket: Socket): void {
   const ping = session.ping.bind(session) as (callback: PingCallback) => boolean;
   session.ping = ((callback: PingCallback): boolean => {
     let { bytesRead } = socket;
@@ -65,13 +48,6 @@ function closeIfSilent(socket: Socket): void {
       callback(...result);
     });
   }) as Http2Session["ping"];
-}
-
-/** Node.js keeps it under a private symbol, whose name differs between versions. A test checks this. */
-function sessionOf(socket: Socket): Http2Session | undefined {
-  return Object.getOwnPropertySymbols(socket)
-    .map((symbol) => Reflect.get(socket, symbol) as Partial<Http2Session> | null | undefined)
-    .find((value): value is Http2Session => typeof value?.goaway === "function");
 }
 
 /**
