@@ -20,17 +20,23 @@ export class ApplicationWorkers {
   /** Processes that ended without being killed. */
   readonly violations: Violation[] = [];
 
-  /** Starts so many, and resolves once the mesh has them. */
+  /**
+   * Starts so many, and resolves once the mesh has them.
+   * @param onlyAddress of a proxy; the nodes' own addresses are then firewalled
+   */
   static async start(
     count: number,
     mesh: MeshProcess,
     journal: Journal,
+    onlyAddress?: string,
   ): Promise<ApplicationWorkers> {
     const workers = new ApplicationWorkers();
     const { proofs } = mesh;
-    const nodes = (await mesh.http.workers()).map(({ address }) => address);
+    const own = (await mesh.http.workers()).map(({ address }) => address);
+    const nodes = onlyAddress === undefined ? own : [onlyAddress];
     for (let at = 1; at <= count; at += 1) {
       const link = await WorkerLink.start();
+      link.allowedAddress = onlyAddress;
       const name = `app${at}`;
       const env = link.environment;
       workers.#run(link, {

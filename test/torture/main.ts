@@ -4,6 +4,7 @@ import { print, readFlags, refuse } from "../support/command-flags.js";
 import { withProgress } from "../../src/cli/terminal/progress.js";
 import { type Fault, FAULTS } from "./faults.js";
 import { histories, HISTORY_FAULTS } from "./histories.js";
+import { PROXIES } from "./proxy-front.js";
 import { GROUP_FAULTS } from "./redis-faults.js";
 import { torture } from "./torture.js";
 
@@ -12,6 +13,7 @@ const MAX_SHOWN = 10;
 
 const USAGE =
   "npm run torture -- [--minutes N] [--seed S] [--nodes 1..5] [--rate tasks/s] [--faults a,b]\n" +
+  "  [--proxy nginx|tcp]: workers and clients go through a proxy that limits streams and restarts\n" +
   "npm run torture -- --histories [--minutes N] [--runs N] [--clients 1..64] [--seed S] [--nodes 1..5]\n" +
   "  [--faults a,b]: what clients were told of each task is checked for linearizability\n" +
   "both take --secured: the mesh has TLS on every connection, and tokens\n" +
@@ -24,6 +26,7 @@ const FLAGS = {
   nodes: { type: "string", default: "3" },
   rate: { type: "string", default: "300" },
   faults: { type: "string" },
+  proxy: { type: "string" },
   histories: { type: "boolean", default: false },
   clients: { type: "string", default: "8" },
   secured: { type: "boolean", default: false },
@@ -81,6 +84,8 @@ async function checkHistories(): Promise<void> {
 }
 
 if (values.help) print(USAGE);
+else if (values.histories && values.proxy !== undefined)
+  refuse("--histories takes no --proxy", USAGE);
 else if (values.histories) await checkHistories();
 else {
   const seed = number("seed", values.seed ?? String(Date.now() % 4_294_967_296), 0, 2 ** 32 - 1);
@@ -88,6 +93,11 @@ else {
   const minutes = number("minutes", values.minutes, 0.1, 600);
   const rate = number("rate", values.rate, 1, 5_000);
   const faults = faultsOf(FAULTS);
+  const proxy = PROXIES.find((kind) => kind === values.proxy);
+  if (proxy !== values.proxy) refuse(`--proxy ${values.proxy}: give nginx or tcp`, USAGE);
+  if (proxy === "nginx" && (values.secured || nodes !== 3)) {
+    refuse("--proxy nginx needs three nodes without --secured: use --proxy tcp", USAGE);
+  }
   print(`seed ${seed}: ${nodes} nodes, ${minutes} minutes`);
   const begunMs = performance.now();
   const report = await torture({
@@ -96,6 +106,7 @@ else {
     durationMs: minutes * 60_000,
     perSecond: rate,
     secured: values.secured,
+    proxy,
     faults,
     say: (line) => {
       print(`${((performance.now() - begunMs) / 1_000).toFixed(1).padStart(7)} s  ${line}`);
@@ -109,7 +120,8 @@ else {
   if (report.violations.length > 0) {
     const only = values.faults === undefined ? "" : ` --faults ${values.faults}`;
     const again = `--seed ${seed} --minutes ${minutes} --nodes ${nodes} --rate ${rate}${only}`;
-    print(`again: npm run torture -- ${again}${SECURED}`);
+    const behind = proxy === undefined ? "" : ` --proxy ${proxy}`;
+    print(`again: npm run torture -- ${again}${behind}${SECURED}`);
     process.exitCode = 1;
   }
 }

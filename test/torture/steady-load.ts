@@ -13,8 +13,21 @@ const LONG_RUN_MS = 4_000;
 
 export const QUEUE = "torture";
 
+/** Returns each item's task ID or error code. */
+export type SubmitBatch = (
+  items: readonly object[],
+) => Promise<readonly { readonly id?: string | undefined; readonly code?: string | undefined }[]>;
+
+export function overHttp(http: MeshHttp): SubmitBatch {
+  return async (items) => {
+    const { status, body } = await http.call<BatchView>("POST", "/tasks/batch", items);
+    if (status !== 200) return items.map(() => ({ code: String(status) }));
+    return body.results.map(({ task, error }) => ({ id: task?.id, code: error?.code }));
+  };
+}
+
 export class SteadyLoad {
-  readonly #http: MeshHttp;
+  readonly #submitters: readonly SubmitBatch[];
   readonly #random: Prng;
   readonly #perSecond: number;
   readonly acknowledged = new Set<string>();
@@ -24,8 +37,8 @@ export class SteadyLoad {
   #stopped = false;
   #running: Promise<void> | undefined;
 
-  constructor(http: MeshHttp, random: Prng, perSecond: number) {
-    this.#http = http;
+  constructor(submitters: readonly SubmitBatch[], random: Prng, perSecond: number) {
+    this.#submitters = submitters;
     this.#random = random;
     this.#perSecond = perSecond;
   }
@@ -66,11 +79,9 @@ export class SteadyLoad {
       backoff: { type: "fixed", delayMs: 100 },
     }));
     try {
-      const { status, body } = await this.#http.call<BatchView>("POST", "/tasks/batch", items);
-      if (status !== 200) this.#count(String(status), BATCH_ITEMS);
-      for (const { task, error } of status === 200 ? body.results : []) {
-        if (task !== undefined) this.acknowledged.add(task.id);
-        if (error !== undefined) this.#count(error.code);
+      for (const { id, code } of (await this.#random.pick(this.#submitters)?.(items)) ?? []) {
+        if (id !== undefined) this.acknowledged.add(id);
+        if (code !== undefined) this.#count(code);
       }
     } catch {
       this.#count("no answer", BATCH_ITEMS);

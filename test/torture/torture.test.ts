@@ -8,25 +8,30 @@ import { torture } from "./torture.js";
 const SECONDS = 8;
 const faults = FAULTS.filter((fault) => !isGroupFault(fault));
 
-test("what was acknowledged ends once, and one handler at a time has it, whatever is killed and frozen", async () => {
-  const seed = Date.now() % 2 ** 32;
-  const said: string[] = [];
+test.for([undefined, "tcp"] as const)(
+  "every acknowledged task finishes once and has one owner at a time (proxy: %s)",
+  { timeout: 240_000 },
+  async (proxy) => {
+    const seed = Date.now() % 2 ** 32;
+    const said: string[] = [];
 
-  const report = await torture({
-    seed,
-    durationMs: SECONDS * 1_000,
-    nodes: 3,
-    perSecond: 100,
-    faults,
-    say: (line) => said.push(line),
-  });
+    const report = await torture({
+      seed,
+      durationMs: SECONDS * 1_000,
+      nodes: 3,
+      perSecond: 100,
+      proxy,
+      faults,
+      say: (line) => said.push(line),
+    });
 
-  const stories = report.violations.slice(0, 3).map(({ id }) => report.story(id).join("\n"));
-  const minutes = SECONDS / 60;
-  const again =
-    `npm run torture -- --seed ${seed} --minutes ${minutes.toFixed(2)} --rate 100 ` +
-    `--faults ${faults.join()}`;
-  expect(report.violations, [again, ...said, ...stories].join("\n")).toEqual([]);
-  expect(report.acknowledged).toBeGreaterThan(0);
-  expect(report.byWorkers).toBeGreaterThan(0);
-}, 240_000);
+    const stories = report.violations.slice(0, 3).map(({ id }) => report.story(id).join("\n"));
+    const minutes = SECONDS / 60;
+    const again =
+      `npm run torture -- --seed ${seed} --minutes ${minutes.toFixed(2)} --rate 100 ` +
+      `--faults ${faults.join()}${proxy === undefined ? "" : ` --proxy ${proxy}`}`;
+    expect(report.violations, [again, ...said, ...stories].join("\n")).toEqual([]);
+    expect(report.acknowledged).toBeGreaterThan(0);
+    expect(report.byWorkers).toBeGreaterThan(0);
+  },
+);

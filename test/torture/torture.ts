@@ -15,8 +15,9 @@ import { GroupRedis } from "./group-redis.js";
 import { Journaled, type Violation } from "./journal-check.js";
 import { MachineFaults } from "./machine-faults.js";
 import { OwnRedis } from "./own-redis.js";
+import { ProxyFront, type ProxyKind } from "./proxy-front.js";
 import { type Failovers, isGroupFault } from "./redis-faults.js";
-import { QUEUE, SteadyLoad } from "./steady-load.js";
+import { overHttp, QUEUE, SteadyLoad } from "./steady-load.js";
 import { workedOff } from "./worked-off.js";
 
 /** Longest pause between two faults. */
@@ -25,6 +26,8 @@ const MAX_PAUSE_MS = 2_500;
 const SLOTS = 60;
 /** Applications that run some of the tasks. */
 const WORKERS = 2;
+/** From a quick restart, to an outage after which the leader releases the workers' tasks. */
+const PROXY_DOWN_MS = [50, 50, 1_000, 3_000, 7_000];
 
 export interface TortureOptions {
   readonly seed: number;
@@ -33,6 +36,8 @@ export interface TortureOptions {
   readonly perSecond: number;
   /** With TLS and tokens. Default: no. */
   readonly secured?: boolean;
+  /** Workers and clients go through it, and it restarts before every other fault. Default: none. */
+  readonly proxy?: ProxyKind | undefined;
   /** Where one of them needs a group of Redis servers, there is one. */
   readonly faults: readonly Fault[];
   /** Told as it goes. */
@@ -68,7 +73,7 @@ export async function torture(options: TortureOptions): Promise<TortureReport> {
 
 async function tortureWith(
   group: RedisGroup | undefined,
-  { seed, durationMs, nodes, perSecond, secured = false, faults, say }: TortureOptions,
+  { seed, durationMs, nodes, perSecond, secured = false, proxy, faults, say }: TortureOptions,
 ): Promise<TortureReport> {
   const random = new Prng(seed);
   const journal = new Journal();
@@ -92,17 +97,28 @@ async function tortureWith(
   });
   const client = new EventClient(`${mesh.http.url}/events?queue=${QUEUE}&only=task`, mesh.fetch);
   let workers: ApplicationWorkers | undefined;
+  let front: ProxyFront | undefined;
   try {
-    workers = await ApplicationWorkers.start(WORKERS, mesh, journal);
+    front = proxy && (await ProxyFront.start(proxy, mesh));
+    workers = await ApplicationWorkers.start(WORKERS, mesh, journal, front?.grpc.address);
     await waitFor("the events are open", () => client.isOpen);
     // Each draws from a stream of its own: how fast the load goes does not change the faults.
     const chance = random.fork("faults");
-    const load = new SteadyLoad(mesh.http, random.fork("load"), perSecond);
+    const load = new SteadyLoad(
+      front?.submitters ?? [overHttp(mesh.http)],
+      random.fork("load"),
+      perSecond,
+    );
     const redis = group === undefined ? new OwnRedis(mesh, chance) : new GroupRedis(group, chance);
     const hurting = new Hurting(mesh, workers, redis, machine, chance);
     load.start();
     const endsAtMs = performance.now() + durationMs;
-    while (performance.now() < endsAtMs) {
+    for (let round = 0; performance.now() < endsAtMs; round += 1) {
+      if (front !== undefined && round % 2 === 1) {
+        const downMs = chance.pick(PROXY_DOWN_MS) ?? 0;
+        say(`the proxy is down for ${downMs} ms`);
+        await front.restart(downMs);
+      }
       await pause(chance.below(MAX_PAUSE_MS));
       const fault = chance.pick(faults) ?? "kill-node";
       say(`${load.acknowledged.size} acknowledged, ${client.told.length} changes told: ${fault}`);
@@ -147,6 +163,7 @@ async function tortureWith(
   } finally {
     client.close();
     await workers?.close();
+    await front?.close();
     await mesh.close();
     machine.remove();
     journal.remove();
