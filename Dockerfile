@@ -22,8 +22,11 @@ RUN apt-get update \
   && apt-get install -y --no-install-recommends tini \
   && rm -rf /var/lib/apt/lists/*
 COPY --from=build /app /app
+# Node.js looks for packages in every parent directory, so a module anywhere can import taskmesh/worker.
+# /tasks belongs to the image's user, so that a derived image can install its own packages there.
 RUN ln -s /app/src/bootstrap/taskmesh.mjs /usr/local/bin/taskmesh \
-  && install -d -o node -g node /data /certificates
+  && mkdir /node_modules && ln -s /app /node_modules/taskmesh \
+  && install -d -o node -g node /data /certificates /tasks
 ENV NODE_ENV=production TASKMESH_DATA=/data
 WORKDIR /app
 # A numeric ID lets Kubernetes verify that the user is not root.
