@@ -8,12 +8,14 @@
 name: taskmesh
 
 x-taskmesh: &taskmesh
-  build: .
   image: taskmesh
+  pull_policy: never
   restart: unless-stopped
   # Must exceed worker.stopGraceMs plus the time that a node needs to shut down.
   stop_grace_period: 30s
   depends_on:
+    image:
+      condition: service_started
     redis:
       condition: service_healthy
   read_only: true
@@ -37,6 +39,14 @@ x-node: &node
   TASKMESH_METRICS_PORT: 9464
 
 services:
+  # Builds the image and runs no container. Compose builds services in parallel, and two builds of one image name can
+  # fail with "already exists".
+  image:
+    build: .
+    image: taskmesh
+    pull_policy: never
+    deploy: { replicas: 0 }
+
   redis:
     image: redis:7.4-bookworm
     command: redis-server --appendonly yes --maxmemory-policy noeviction

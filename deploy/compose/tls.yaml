@@ -16,8 +16,9 @@ x-secured: &secured
 
 services:
   certificates:
-    build: .
     image: taskmesh
+    pull_policy: never
+    depends_on: [image]
     entrypoint: [sh, -ec]
     # Anyone with the CA key could impersonate a node.
     command:

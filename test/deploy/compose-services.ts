@@ -11,6 +11,9 @@ import type { Network, Settings } from "./network.js";
 export const SERVICES = ["redis", "n1", "n2", "n3", "gateway"];
 
 interface Service {
+  readonly image?: string;
+  readonly build?: string;
+  readonly pull_policy?: string;
   readonly command?: string | readonly string[];
   readonly environment?: Readonly<Record<string, string | number>>;
 }
