@@ -7,6 +7,7 @@ import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js
 import { RedisDump, type RedisDumpOptions } from "../../queue/redis/dump.js";
 import { RedisUnavailable, RestoreInterrupted } from "../../queue/redis/errors.js";
 import type { RedisRestorer } from "../../queue/redis/restorer.js";
+import { DUMP_DEADLINE_SINCE } from "../../queue/state/mesh-version.js";
 import type { QueueMachine, SnapshotSource, TableImage } from "../../queue/state/queue-machine.js";
 import {
   encodeFrame,
@@ -49,7 +50,7 @@ export class QueueSnapshots implements SnapshotSource {
    * @throws RedisUnavailable; its content throws DumpLost too
    */
   async take(machine: QueueMachine, signal: AbortSignal): Promise<StateSnapshot | undefined> {
-    const dump = await this.#begin(signal);
+    const dump = await this.#begin(machine, signal);
     if (dump === undefined) return undefined;
     try {
       const newest = this.#options.storage.snapshot()?.index ?? 0;
@@ -72,9 +73,10 @@ export class QueueSnapshots implements SnapshotSource {
     return this.#options.appliedWatch.applied;
   }
 
-  async #begin(signal: AbortSignal): Promise<RedisDump | undefined> {
+  async #begin(machine: QueueMachine, signal: AbortSignal): Promise<RedisDump | undefined> {
     while (!signal.aborted) {
-      const dump = await RedisDump.begin(this.#options.dump);
+      const hasTtl = machine.version.active < DUMP_DEADLINE_SINCE;
+      const dump = await RedisDump.begin({ ...this.#options.dump, hasTtl });
       if (dump !== undefined) return dump;
       await sleep(BUSY_RETRY_MS, undefined, { signal }).catch(() => undefined);
     }

@@ -55,6 +55,8 @@ export interface RedisDumpOptions {
   readonly keys: RedisKeys;
   readonly maxImageBytes?: number;
   readonly leaseMs?: number;
+  /** Makes the lease a TTL. Redis may then evict the dump, but older releases can wait it out. */
+  readonly hasTtl?: boolean;
   /** Smaller in tests. */
   readonly maxItemsPerPiece?: number;
 }
@@ -82,7 +84,13 @@ export class RedisDump {
   static async begin(options: RedisDumpOptions): Promise<RedisDump | undefined> {
     const owner = randomUUID();
     const { leaseMs = LEASE_MS, maxImageBytes = DEFAULT_MAX_IMAGE_BYTES } = options;
-    const args = [owner, leaseMs, MAX_TASKS_PER_ENTRY, maxImageBytes];
+    const args = [
+      owner,
+      leaseMs,
+      MAX_TASKS_PER_ENTRY,
+      maxImageBytes,
+      options.hasTtl === true ? 1 : 0,
+    ];
     const reply = await call(options, beginScript, args);
     const applied = (reply as Buffer).toString("latin1");
     if (applied === "") return undefined;

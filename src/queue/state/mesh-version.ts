@@ -26,6 +26,8 @@ export const STEPS_SINCE = 3;
 export const TYPES_SINCE = 3;
 /** From this version on, children are counted, needed results are kept, and retried tasks wait for their dependencies. */
 export const FAMILY_SINCE = 3;
+/** From this version on, a dump has a deadline instead of a TTL. An older node would wait forever for an abandoned one. */
+export const DUMP_DEADLINE_SINCE = 4;
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 
 /** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */

@@ -112,10 +112,10 @@ describe("a dump", () => {
     expect(Buffer.from(found?.tasks.get("gone") ?? "", "hex").toString()).toContain(data);
   });
 
-  it("is one at a time, and that of an owner who is gone ends by itself", async () => {
+  it.each([false, true])("is exclusive until its lease expires (TTL: %s)", async (hasTtl) => {
     const { redis, log } = await fresh(0);
     await log.append(submit("a"));
-    const abandoned = await RedisDump.begin({ redis, keys: log.keys, leaseMs: 40 });
+    const abandoned = await RedisDump.begin({ redis, keys: log.keys, leaseMs: 40, hasTtl });
     expect(abandoned?.index).toBe(1);
     expect(await RedisDump.begin({ redis, keys: log.keys })).toBeUndefined();
 
@@ -124,6 +124,26 @@ describe("a dump", () => {
 
     expect((await read(dump, () => Promise.resolve())).tasks.size).toBe(1);
     await expect(abandoned?.pieces().next()).rejects.toThrow(DumpLost);
+  });
+
+  it("is removed by the next entry after its lease has expired", async () => {
+    const { redis, log } = await fresh(0);
+    await log.append(submit("a"));
+    await RedisDump.begin({ redis, keys: log.keys, leaseMs: 0 });
+
+    await log.append(assign(["a"]));
+
+    expect(await leftovers(redis)).toEqual([]);
+  });
+
+  it("has a TTL on every key if older releases need that", async () => {
+    const { redis, log } = await fresh(0);
+    await log.append(submit("a"));
+    await RedisDump.begin({ redis, keys: log.keys, hasTtl: true });
+    await log.append(assign(["a"]));
+
+    expect(await leftovers(redis)).toHaveLength(2);
+    for (const key of await leftovers(redis)) expect(await redis.pttl(key)).toBeGreaterThan(0);
   });
 
   it("is lost, and takes no more memory, where more changes meanwhile than Redis keeps", async () => {

@@ -4,6 +4,7 @@ import { afterEach, describe, expect, it, onTestFinished } from "vitest";
 import { configSchema } from "../../../src/platform/config/schema.js";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { byteLimit, Retention } from "../../../src/queue/leader/retention.js";
+import { auditCounts } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
 import {
@@ -30,7 +31,10 @@ withFreshRedis((freshRedis, freshLog) => {
   log = freshLog;
 });
 
-afterEach(() => redis.config("SET", "maxmemory", "0"));
+afterEach(async () => {
+  await redis.config("SET", "maxmemory", "0");
+  await redis.config("SET", "maxmemory-policy", "noeviction");
+});
 
 describe("a full Redis", () => {
   it("applies committed entries", async () => {
@@ -88,6 +92,59 @@ describe("a full Redis", () => {
       expect(await redis.xlen(log.keys.events)).toBe(events);
     },
   );
+});
+
+describe.each(["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"])(
+  "a full Redis with %s",
+  (policy) => {
+    async function fill(): Promise<void> {
+      await redis.config("SET", "maxmemory-policy", policy);
+      await redis.config("SET", "maxmemory", "1kb");
+    }
+
+    it("keeps a dump, its images and the reserved dependencies", async () => {
+      await log.append([submit("needed", "changed"), assign(["needed"])]);
+      await log.append(finish(completed("needed", 1)));
+      // Left by an older release.
+      await redis
+        .multi()
+        .zadd(log.keys.reserved, Date.now(), "old")
+        .expire(log.keys.reserved, 120)
+        .exec();
+      await log.reader.family.reserve(["needed"]);
+      await fill();
+
+      const dump = await RedisDump.begin({ redis, keys: log.keys });
+      await log.append(assign(["changed"]));
+      const ids: string[] = [];
+      for await (const piece of dump?.pieces() ?? []) {
+        if (piece.kind === "tasks") ids.push(...piece.tasks.map(({ id }) => id));
+      }
+
+      expect(ids.sort()).toEqual(["changed", "needed"]);
+    });
+
+    it("can be audited", async () => {
+      await log.append([submit("a", "b"), cancel("a", "b")]);
+      await fill();
+
+      const options = { redis, keys: log.keys, countedPerStep: 1 };
+      expect(await auditCounts(options, new AbortController().signal)).toEqual([]);
+    });
+  },
+);
+
+it("an abandoned audit is removed by the next entry after its lease has expired", async () => {
+  const counting = `${log.keys.prefix}counting`;
+  const abandoned = auditCounts({ redis, keys: log.keys }, AbortSignal.abort());
+  await expect(abandoned).rejects.toThrow("aborted");
+  await log.append(submit("a"));
+  expect(await redis.exists(counting)).toBe(1);
+  await redis.hincrby(counting, "deadline_ms", -30_000);
+
+  await log.append(submit("b"));
+
+  expect(await redis.exists(counting)).toBe(0);
 });
 
 describe("the size limit", () => {

@@ -1,6 +1,6 @@
 -- Applies committed log entries, in log order, in one atomic step with the applied index. Refuses a
--- gap and a repeat: whoever calls, Redis sees every committed entry once and in order. Reads no
--- clock and throws no dice; the outcome does not depend on how entries are cut into calls.
+-- gap and a repeat: whoever calls, Redis sees every committed entry once and in order. The outcome
+-- depends on no clock, no randomness, and not on how entries are cut into calls.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  index before the first entry   ARGV[2] index of the last entry   ARGV[3] its term
 -- ARGV[4]  entries in MessagePack: {index, at_ms, {command, …}}; a command: {kind, …}

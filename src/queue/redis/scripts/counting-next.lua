@@ -55,7 +55,6 @@ else
   end
   queue = names[#names]
 end
-redis.call("HSET", COUNTING, "step", tonumber(step) + 1, "after", after, "queue", queue)
-redis.call("PEXPIRE", COUNTING, lease_ms)
-redis.call("PEXPIRE", COUNTED, 2 * lease_ms)
+redis.call("HSET", COUNTING, "step", tonumber(step) + 1, "after", after, "queue", queue,
+  "deadline_ms", clock_ms() + lease_ms)
 return reply

@@ -4,13 +4,20 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner   ARGV[2] lease in ms   ARGV[3] tasks that one entry may submit
 -- ARGV[4]  most bytes that are kept for it
+-- ARGV[5]  "1" to make the lease a TTL, which older releases need; otherwise it is a deadline
 -- Returns  what is applied, "<index> <term>"; "" while another dump, or a restore, is under way or due,
 --          and while too many tasks are reserved or to be settled; error "LATERLAYOUT <layout>"
 --- @include "applied.lua"
+--- @include "clock.lua"
 --- @include "state.lua"
 local MAX_SETTLING = 1000
 local MAX_RESERVED = 50000
-if redis.call("EXISTS", RESTORING, DUMP) > 0 then return "" end
+local has_ttl = ARGV[5] == "1"
+if redis.call("EXISTS", RESTORING) == 1 then return "" end
+if redis.call("EXISTS", DUMP) == 1 then
+  local deadline_ms = tonumber(redis.call("HGET", DUMP, "deadline_ms"))
+  if not deadline_ms or deadline_ms > clock_ms() then return "" end
+end
 local refused = position.open("-")
 if refused then return refused end
 local index = position.index
@@ -35,14 +42,16 @@ for i, id in ipairs(ids) do
   if not state then return "" end
   images[2 * i - 1], images[2 * i], bytes = id, state, bytes + #id + #state
 end
-redis.call("UNLINK", DUMP_IMAGES, DUMP_DATA, DUMP_KEYS)
-if #images > 0 then
-  for i = 1, #images, 2 do redis.call("RPUSH", DUMP_IMAGES, images[i], images[i + 1]) end
-  redis.call("PEXPIRE", DUMP_IMAGES, 2 * ARGV[2])
-end
+redis.call("UNLINK", DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS)
+for i = 1, #images, 2 do redis.call("RPUSH", DUMP_IMAGES, images[i], images[i + 1]) end
 redis.call("HSET", DUMP, "owner", ARGV[1], "index", index, "lease_ms", ARGV[2], "step", 0,
   "max_sequence", string.format("%.0f", (tonumber(index) + 1) * ARGV[3] - 1), "max_bytes", ARGV[4],
   "stage", 1, "lane", "", "after", -1, "cursor", "0",
   "images", #ids, "keys", 0, "bytes", bytes, "read", 0)
-redis.call("PEXPIRE", DUMP, ARGV[2])
+if has_ttl then
+  redis.call("PEXPIRE", DUMP, ARGV[2])
+  redis.call("PEXPIRE", DUMP_IMAGES, 2 * ARGV[2])
+else
+  redis.call("HSET", DUMP, "deadline_ms", clock_ms() + ARGV[2])
+end
 return index .. " " .. position.term

@@ -10,7 +10,7 @@
 --- @include "steps.lua"
 local FIELDS = {
   "owner", "step", "index", "max_sequence", "lease_ms", "stage", "lane", "after", "cursor", "images",
-  "keys", "read",
+  "keys", "read", "deadline_ms",
 }
 local values, d = redis.call("HMGET", DUMP, unpack(FIELDS)), {}
 for i, field in ipairs(FIELDS) do d[field] = values[i] end
@@ -136,8 +136,10 @@ else
 end
 redis.call("HSET", DUMP, "step", tonumber(d.step) + 1, "stage", stage, "lane", d.lane,
   "after", d.after, "cursor", d.cursor, "read", read)
-redis.call("PEXPIRE", DUMP, d.lease_ms)
-for _, key in ipairs({ DUMP_IMAGES, DUMP_DATA, DUMP_KEYS }) do
-  redis.call("PEXPIRE", key, 2 * d.lease_ms)
+if d.deadline_ms then
+  redis.call("HSET", DUMP, "deadline_ms", clock_ms() + d.lease_ms)
+else
+  redis.call("PEXPIRE", DUMP, d.lease_ms)
+  expire_images(d.lease_ms)
 end
 return reply

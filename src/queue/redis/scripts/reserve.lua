@@ -9,4 +9,5 @@ redis.call("ZADD", reserved, now + LIFETIME_SECONDS, ARGV[1])
 for _, expired in ipairs(redis.call("ZRANGEBYSCORE", reserved, "-inf", now, "LIMIT", 0, 10)) do
   redis.call("ZREM", reserved, expired)
 end
-return redis.call("PEXPIRE", reserved, LIFETIME_SECONDS * 1000)
+-- Older releases set a TTL, which lets Redis evict the key. An ACL written for them may deny PERSIST.
+redis.pcall("PERSIST", reserved)

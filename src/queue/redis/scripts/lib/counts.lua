@@ -1,5 +1,6 @@
 -- How many tasks of each queue are scheduled or have ended. Those that are pending or running are
 -- not counted here: their lanes, and the table of assignments, have a size.
+--- @include "clock.lua"
 --- @include "state.lua"
 local HAS_COUNT = { [SCHEDULED] = true, [COMPLETED] = true, [DEAD] = true, [CANCELLED] = true }
 
@@ -49,5 +50,11 @@ do
       end
     end
     tallies, audit_tallies = {}, {}
+    -- An audit of an older release has a TTL instead of a deadline.
+    local deadline_ms = counted_to and tonumber(redis.call("HGET", COUNTING, "deadline_ms"))
+    if deadline_ms and deadline_ms <= clock_ms() then
+      redis.call("UNLINK", COUNTING, COUNTED)
+      counted_to = nil
+    end
   end
 end

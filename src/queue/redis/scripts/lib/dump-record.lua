@@ -1,5 +1,6 @@
 -- The record of the dump under way, as a batch of entries finds it and leaves it; dump-begin.lua makes
 -- it, dump-next.lua moves it on, stage by stage.
+--- @include "clock.lua"
 --- @include "state.lua"
 local STAGE = {
   KEYS = 1, KEPT_KEYS = 2, -- idempotency keys; those that changed meanwhile
@@ -17,7 +18,7 @@ local SET_OF_STAGE = {
   [STAGE.DEAD] = STATUS_INDEX[DEAD], [STAGE.CANCELLED] = STATUS_INDEX[CANCELLED], [STAGE.HELD] = HELD,
 }
 local DUMP_FIELDS = {
-  "index", "stage", "lane", "after", "images", "keys", "bytes", "max_bytes", "lease_ms",
+  "index", "stage", "lane", "after", "images", "keys", "bytes", "max_bytes", "lease_ms", "deadline_ms",
 }
 
 local dump -- fields of the dump under way, as numbers but for the lane
@@ -29,6 +30,13 @@ local function drop_dump()
   dump = nil
 end
 
+-- For a dump whose lease is a TTL: what is kept outlives the dump by a little.
+local function expire_images(lease_ms)
+  for _, key in ipairs({ DUMP_IMAGES, DUMP_DATA, DUMP_KEYS }) do
+    redis.call("PEXPIRE", key, 2 * lease_ms)
+  end
+end
+
 local function open_dump()
   local values = redis.call("HMGET", DUMP, unpack(DUMP_FIELDS))
   if not values[1] then return end
@@ -38,13 +46,12 @@ local function open_dump()
   end
 end
 
--- Writes what was counted. What is kept outlives the dump by a little, and is bounded: a dump that
--- would need more ends here, and is taken at another time.
+-- Writes what was counted. Ends a dump whose owner is gone, or that would need too much memory.
 local function close_dump()
-  if not dump or not is_dump_changed then return end
+  if not dump then return end
+  if dump.deadline_ms and dump.deadline_ms <= clock_ms() then return drop_dump() end
+  if not is_dump_changed then return end
   if dump.bytes > dump.max_bytes then return drop_dump() end
   redis.call("HSET", DUMP, "images", dump.images, "keys", dump.keys, "bytes", dump.bytes)
-  for _, key in ipairs({ DUMP_IMAGES, DUMP_DATA, DUMP_KEYS }) do
-    redis.call("PEXPIRE", key, 2 * dump.lease_ms)
-  end
+  if not dump.deadline_ms then expire_images(dump.lease_ms) end
 end
