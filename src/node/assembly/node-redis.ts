@@ -21,7 +21,7 @@ import { OperationReader } from "../../queue/redis/operation-reader.js";
 import { QueueReader } from "../../queue/redis/queue-reader.js";
 import { TaskReader } from "../../queue/redis/reader.js";
 import { RedisRestorer } from "../../queue/redis/restorer.js";
-import { deniedAccess, deniedChannel } from "../../platform/redis/access.js";
+import { deniedAccess, deniedChannel, describeDenial } from "../../platform/redis/access.js";
 import { warningOf } from "../../platform/redis/inspection.js";
 import {
   combinedState,
@@ -77,9 +77,11 @@ export class NodeRedis {
     const unusable = (redis: Redis) => whyUnusable(redis, keys, owner());
     this.#reader = connect("reader", unusable);
     this.#writer = connect("writer", async (redis) => {
-      return (await deniedAccess(redis, keys.prefix)) ?? unusable(redis);
+      return describeDenial(await deniedAccess(redis, keys.prefix)) ?? unusable(redis);
     });
-    this.#subscriber = connect("subscriber", (redis) => deniedChannel(redis, keys.appliedChannel));
+    this.#subscriber = connect("subscriber", async (redis) =>
+      describeDenial(await deniedChannel(redis, keys.appliedChannel)),
+    );
     this.#subscriber.followShardOf(this.#reader);
     const reading = { redis: this.#reader.client, keys, seals };
     this.reader = new TaskReader(reading);
@@ -138,7 +140,7 @@ export class NodeRedis {
     });
   }
 
-  /** Each time that a Redis is met that is too old, or would throw tasks away when it is full. */
+  /** Each time that a Redis is met that is too old, or that evicts keys when it is full. */
   onWarning(listener: (warning: string) => void): void {
     this.onConnected(() => {
       void warningOf(this.#writer.client).then((warning) => {

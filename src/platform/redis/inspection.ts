@@ -7,6 +7,7 @@ import { createClient } from "./client.js";
 import { connectToShard, isCluster } from "./cluster.js";
 import type { RedisEndpoint } from "./endpoint.js";
 import { errorCode, isErrorReply, selectFailureOf } from "./error-reply.js";
+import { evictionWarning } from "./eviction.js";
 
 export type RedisFinding =
   | { readonly kind: "usable"; readonly warning: string | undefined }
@@ -62,24 +63,13 @@ export async function inspectRedis(
     const finding = findingOf(await redis.info());
     if (finding.kind !== "usable" || prefix === undefined) return finding;
     const channel = `${prefix}access:channel`;
-    const reason = (await deniedAccess(redis, prefix)) ?? (await deniedChannel(redis, channel));
-    if (reason !== undefined) return { kind: "unusable", reason, remedy: ACCESS_REMEDY };
-    return finding;
+    const denial = (await deniedAccess(redis, prefix)) ?? (await deniedChannel(redis, channel));
+    return denial === undefined ? finding : { kind: "unusable", ...denial };
   } catch (error) {
     return failureOf(isErrorReply(error) ? error : (told ?? error));
   } finally {
     redis.disconnect();
   }
-}
-
-/** Says so where Redis would throw away tasks rather than refuse a write; `info` is what INFO says. */
-function evictionWarning(info: string): string | undefined {
-  const policy = /^maxmemory_policy:(\S+)/m.exec(info)?.[1] ?? "noeviction";
-  if (policy === "noeviction") return undefined;
-  return (
-    `Redis has maxmemory-policy ${policy}: when full, it evicts tasks instead of ` +
-    "rejecting writes; set maxmemory-policy to noeviction"
-  );
 }
 
 /**

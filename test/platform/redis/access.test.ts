@@ -1,6 +1,8 @@
 // What the user of a connection must be allowed, and that the database is the one that was asked for: said
 // before anything is written, and each time that the connection is made anew.
+import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
+import { type AddressInfo, connect as dial, createServer } from "node:net";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, describe, expect, it } from "vitest";
 import { configSchema } from "../../../src/platform/config/schema.js";
@@ -70,7 +72,8 @@ describe("the commands that are tried", () => {
     }
     expect(called.size).toBeGreaterThan(30);
     const tried = new Set([...ACCESS.matchAll(/\{ "([A-Z]+)"/g)].map(([, command]) => command));
-    expect([...called].filter((command) => !tried.has(command))).toEqual([]);
+    // reserve.lua works without PERSIST.
+    expect([...called].filter((command) => !tried.has(command))).toEqual(["PERSIST"]);
   });
 
   it("leave nothing behind", async () => {
@@ -122,6 +125,44 @@ describe("a user that may not do all", () => {
 
     await userWith();
     await expect.poll(() => redis.state).toMatchObject({ connected: true });
+  });
+});
+
+describe("a server that rejects undeclared script keys", () => {
+  const REMEDY = "--default_lua_flags=allow-undeclared-keys";
+
+  /** A proxy that makes the check's script run `onUndeclared` for a key that is not in KEYS. */
+  async function strictServer(onUndeclared: string): Promise<string> {
+    const strict = `local real = redis
+      local redis = { pcall = function(command, key, ...)
+        if key and key ~= KEYS[1] then ${onUndeclared} end
+        return real.pcall(command)
+      end }\n${ACCESS}`;
+    const bulk = (text: string): string => `$${Buffer.byteLength(text)}\r\n${text}`;
+    const proxy = createServer((client) => {
+      const upstream = dial(server.port, "127.0.0.1").on("error", () => client.destroy());
+      upstream.pipe(client);
+      client
+        .on("data", (data) => upstream.write(String(data).replace(bulk(ACCESS), bulk(strict))))
+        .on("error", () => undefined)
+        .on("close", () => upstream.destroy());
+    });
+    await once(proxy.listen(0, "127.0.0.1"), "listening");
+    cleanups.push(() => proxy.close());
+    return `redis://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+  }
+
+  it.each([
+    'return { err = "ERR script tried accessing undeclared key, key: " .. key }',
+    'error("script tried accessing undeclared key")',
+    'error("bad lua script for redis cluster, all the keys that the script uses should be passed using the KEYS array")',
+  ])("is reported with the remedy: %s", async (onUndeclared) => {
+    const url = await strictServer(onUndeclared);
+
+    const finding = await inspect(url);
+    expect(finding.kind === "unusable" && finding.remedy).toContain(REMEDY);
+    const redis = nodeRedis(url);
+    await expect.poll(() => redis.state.error).toContain(REMEDY);
   });
 });
 

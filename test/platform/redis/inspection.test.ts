@@ -69,6 +69,9 @@ it.each(["6.2.0", "7.2.4", "10.0.1"])("a newer one is taken: %s", async (version
 it.each([
   ["noeviction", []],
   ["allkeys-lru", [expect.stringContaining(`WARNING: ${EVICTS}`)]],
+  ["allkeys-random", [expect.stringContaining("it evicts tasks")]],
+  ["volatile-lru", [expect.stringContaining("it evicts only keys with a TTL. Tasks are safe")]],
+  ["volatile-ttl", [expect.stringContaining("it evicts only keys with a TTL. Tasks are safe")]],
 ])("up warns of a Redis that evicts keys: maxmemory-policy %s", async (policy, warnings) => {
   const started = await RedisServer.start({ args: ["--maxmemory-policy", policy] });
   server = started;

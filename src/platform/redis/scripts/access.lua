@@ -10,6 +10,7 @@ local sorted, stream, other = at .. "sorted", at .. "stream", at .. "other"
 -- As Redis 6.2, 7.0 and 7.2 say it; a command may be taken away altogether, too.
 local DENIED = {
   "noperm", "the user executing the script can't", "acl failure", "unknown redis command", "unknown command",
+  "undeclared key", -- Dragonfly, unless scripts may access keys that are not in KEYS
 }
 local denied = {}
 

@@ -95,7 +95,7 @@ export class RedisApplier {
    */
   async prove(): Promise<void> {
     const denied = await callRedis(() => deniedAccess(this.#redis, this.#keys.prefix));
-    if (denied !== undefined) throw new RedisRefused(new Error(denied));
+    if (denied !== undefined) throw new RedisRefused(new Error(denied.reason));
   }
 
   /** @throws RedisUnavailable */
