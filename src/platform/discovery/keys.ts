@@ -1,42 +1,39 @@
-// Names of the registry's keys in Redis: the one place for them.
+// Names of the registry's keys in Redis. scripts/leases.lua builds some of the same names.
 import { keyPrefix } from "../redis/endpoint.js";
 
 /** Key builder of one mesh's registry; all share the hash tag, hence one slot of a Redis Cluster. */
 export class RegistryKeys {
+  /** What every key of the registry starts with. */
+  readonly prefix: string;
   /** SET of the ids that have, or had a moment ago, a record. */
   readonly index: string;
-  /** What the key of a node's record starts with; its id follows. */
-  readonly nodePrefix: string;
   /** String: who formed the mesh, see formation-record.ts. */
   readonly formation: string;
   /** SET of the ids that have been seen with Raft state. */
   readonly stateful: string;
   /** String: when this registry was first asked to form a mesh, in milliseconds of Redis's clock. */
   readonly since: string;
-  /** What the key of a name's turn starts with, see start-turn.ts; the id follows. */
-  readonly #turnPrefix: string;
   /** Pub/sub channel of changes, see notification.ts. */
   readonly channel: string;
 
   constructor(mesh: string) {
     const prefix = `${keyPrefix(mesh)}registry:`;
+    this.prefix = prefix;
     this.index = `${prefix}index`;
-    this.nodePrefix = `${prefix}node:`;
     this.formation = `${prefix}formation`;
     this.stateful = `${prefix}stateful`;
     this.since = `${prefix}since`;
-    this.#turnPrefix = `${prefix}turn:`;
     this.channel = `${prefix}changes`;
   }
 
   /** String with expiry: the record of one node as JSON. */
   node(id: string): string {
-    return `${this.nodePrefix}${id}`;
+    return `${this.prefix}node:${id}`;
   }
 
   /** String with expiry: who starts under the name of a node. */
   turn(id: string): string {
-    return `${this.#turnPrefix}${id}`;
+    return `${this.prefix}turn:${id}`;
   }
 }
 
@@ -60,6 +57,12 @@ export function registryKeyKinds(mesh: string) {
       type: "string",
       holds: "the process starting with this node ID; expires",
     },
+    {
+      key: `${keys.prefix}copy:<key>`,
+      type: "string",
+      holds: "copy of an expiring key that has no TTL, so it is not evicted",
+    },
+    { key: `${keys.prefix}deadlines`, type: "zset", holds: "when each copy expires, in ms" },
     { key: keys.channel, type: "channel", holds: "announces nodes that join, change or leave" },
   ] as const;
 }

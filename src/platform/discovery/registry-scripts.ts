@@ -8,17 +8,20 @@ import type { RegistryKeys } from "./keys.js";
 const script = (file: string): string =>
   readFileSync(new URL(`./scripts/${file}`, import.meta.url), "utf8");
 
-const heartbeatSource = script("heartbeat.lua");
-const unregisterSource = script("unregister.lua");
-const readSource = script("read.lua");
-const formSource = script("form.lua");
-const turnSource = script("turn.lua");
+const leasesSource = script("leases.lua");
+const heartbeatSource = leasesSource + script("heartbeat.lua");
+const renewSource = leasesSource + script("renew.lua");
+const unregisterSource = leasesSource + script("unregister.lua");
+const readSource = leasesSource + script("read.lua");
+const formSource = leasesSource + script("form.lua");
+const turnSource = leasesSource + script("turn.lua");
 
 const heartbeatReply = z.tuple([
   z.enum(["registered", "mismatch", "replaced"]),
   z.string(),
   z.string(),
 ]);
+const renewReply = z.tuple([z.string().nullable(), z.string().nullable()]);
 const readReply = z.array(z.string()).min(1);
 const turnReply = z.string();
 const formReply = z.union([
@@ -79,13 +82,12 @@ export class RegistryScripts {
 
   async heartbeat(args: HeartbeatArguments): Promise<HeartbeatReply> {
     const { index, formation, stateful, channel } = this.#keys;
-    const reply = await this.#redis.eval(
+    const reply = await this.#run(
       heartbeatSource,
-      4,
-      ...[this.#keys.node(args.id), index, formation, stateful],
-      ...[args.id, args.record, String(args.ttlMs), channel],
+      [this.#keys.node(args.id), index, formation, stateful],
+      ...[args.id, args.record, args.ttlMs, channel],
       ...[args.meshId ?? "", args.formation ?? "", JSON.stringify(args.supersedes)],
-      String(args.incarnation),
+      args.incarnation,
     );
     const [kind, found, before] = parse(heartbeatReply, reply);
     const present = (text: string): string | undefined => (text === "" ? undefined : text);
@@ -97,36 +99,25 @@ export class RegistryScripts {
     id: string,
     ttlMs: number,
   ): Promise<{ readonly record: string | null; readonly formation: string | null }> {
-    const node = this.#keys.node(id);
-    const [[lifeError] = [], [recordError, record] = [], [formationError, formation] = []] =
-      (await this.#redis
-        .pipeline()
-        .pexpire(node, ttlMs)
-        .get(node)
-        .get(this.#keys.formation)
-        .exec()) ?? [];
-    const error = lifeError ?? recordError ?? formationError;
-    if (error) throw error;
-    return { record: record as string | null, formation: formation as string | null };
+    const keys = [this.#keys.node(id), this.#keys.formation];
+    const [record, formation] = parse(renewReply, await this.#run(renewSource, keys, ttlMs));
+    return { record, formation };
   }
 
   async unregister(id: string, record: string): Promise<void> {
     const keys = [this.#keys.node(id), this.#keys.index];
-    await this.#redis.eval(unregisterSource, 2, ...keys, id, record, this.#keys.channel);
+    await this.#run(unregisterSource, keys, id, record, this.#keys.channel);
   }
 
   /** Takes, extends or, with a life of 0, gives back the turn to start as a node; who has it then. */
   async turn(id: string, starter: string, ttlMs: number): Promise<string> {
     const key = this.#keys.turn(id);
-    return parse(turnReply, await this.#redis.eval(turnSource, 1, key, starter, String(ttlMs)));
+    return parse(turnReply, await this.#run(turnSource, [key], starter, ttlMs));
   }
 
   async read(): Promise<RegistryContent> {
-    const { index, formation, nodePrefix } = this.#keys;
-    const reply = parse(
-      readReply,
-      await this.#redis.eval(readSource, 2, index, formation, nodePrefix),
-    );
+    const { index, formation } = this.#keys;
+    const reply = parse(readReply, await this.#run(readSource, [index, formation]));
     const records = new Map<string, string>();
     for (let at = 1; at + 1 < reply.length; at += 2)
       records.set(reply[at] ?? "", reply[at + 1] ?? "");
@@ -134,15 +125,13 @@ export class RegistryScripts {
   }
 
   async form(args: FormArguments): Promise<FormReply> {
-    const { index, formation, stateful, since, nodePrefix, channel } = this.#keys;
-    const numbers = [String(args.expect), args.meshId, String(args.settleMs)];
+    const { index, formation, stateful, since, channel } = this.#keys;
     const reply = parse(
       formReply,
-      await this.#redis.eval(
+      await this.#run(
         formSource,
-        4,
-        ...[index, formation, stateful, since],
-        ...[nodePrefix, ...numbers, args.nodeId, channel, String(args.voters)],
+        [index, formation, stateful, since],
+        ...[args.expect, args.meshId, args.settleMs, args.nodeId, channel, args.voters],
       ),
     );
     switch (reply[0]) {
@@ -155,6 +144,10 @@ export class RegistryScripts {
       case "living":
         return { kind: "living", nodeId: reply[1] };
     }
+  }
+
+  #run(source: string, keys: readonly string[], ...args: (string | number)[]): Promise<unknown> {
+    return this.#redis.eval(source, keys.length, ...keys, ...args, this.#keys.prefix);
   }
 }
 

@@ -4,12 +4,13 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { RedisConnection, type RedisConnectionOptions } from "../redis/connection.js";
 import { keyPrefix } from "../redis/endpoint.js";
 import type { BasicLogger } from "../telemetry/logger.js";
+import { ActiveWorkers } from "./active-workers.js";
 import { NameTaken } from "./errors.js";
 import { type FormationOutcome, joinFormation } from "./formation.js";
 import { RegistryKeys } from "./keys.js";
 import type { NodeRecord } from "./records.js";
 import { RegistryScripts } from "./registry-scripts.js";
-import { RegistryWatch, type RegistryView } from "./registry-watch.js";
+import { RegistryWatch } from "./registry-watch.js";
 import { type OwnMesh, RegistryWriter } from "./registry-writer.js";
 
 /** As the configuration has it by default. */
@@ -61,15 +62,9 @@ export class Registry {
     this.#options = options;
     const { logger } = options;
     const keys = new RegistryKeys(options.mesh);
-    const connect = (name: string, told?: BasicLogger): RedisConnection =>
-      new RedisConnection({
-        ...options.redis,
-        keyPrefix: keyPrefix(options.mesh),
-        name,
-        logger: told,
-      });
-    this.#redis = connect("taskmesh-registry", logger);
-    this.#subscriber = connect("taskmesh-registry-watch");
+    const prefix = keyPrefix(options.mesh);
+    this.#redis = this.#connect("taskmesh-registry", prefix, logger);
+    this.#subscriber = this.#connect("taskmesh-registry-watch", prefix);
     this.#subscriber.followShardOf(this.#redis);
     this.#scripts = new RegistryScripts(this.#redis.client, keys);
     this.watch = new RegistryWatch({
@@ -98,6 +93,7 @@ export class Registry {
     if (name === DEFAULT_MESH) {
       this.#activeWorkers ??= new ActiveWorkers({
         ...{ redis: this.#redis, registry: this.watch, ttlMs },
+        connectToShardOf: (key) => this.#connect("taskmesh-active-workers", key),
         nodeId: record.id,
       });
     }
@@ -151,6 +147,10 @@ export class Registry {
     this.#subscriber.close();
   }
 
+  #connect(name: string, prefix: string, logger?: BasicLogger): RedisConnection {
+    return new RedisConnection({ ...this.#options.redis, keyPrefix: prefix, name, logger });
+  }
+
   /** Resolves once connected, or with the first failure to: no caller waits longer for Redis. */
   async #connected(): Promise<void> {
     if (this.#redis.state.connected) return;
@@ -160,47 +160,6 @@ export class Registry {
         resolve();
       });
     });
-  }
-}
-
-// The living nodes of the default mesh under the name by which people look for them: `SMEMBERS workers:active`.
-// Nothing reads it but they.
-
-const KEY = "workers:active";
-
-export interface ActiveWorkersOptions {
-  readonly redis: RedisConnection;
-  readonly registry: RegistryView;
-  /** The node of this process. Of all that live the first by name writes. */
-  readonly nodeId: string;
-  /** The key expires so long after the last node has gone. */
-  readonly ttlMs: number;
-}
-
-class ActiveWorkers {
-  readonly #options: ActiveWorkersOptions;
-  readonly #unwatch: () => void;
-  readonly #timer: NodeJS.Timeout;
-
-  constructor(options: ActiveWorkersOptions) {
-    this.#options = options;
-    const write = (): void => this.#write();
-    this.#unwatch = options.registry.onChange(write);
-    this.#timer = setInterval(write, options.ttlMs / 2);
-  }
-
-  stop(): void {
-    this.#unwatch();
-    clearInterval(this.#timer);
-  }
-
-  #write(): void {
-    const { redis, registry, nodeId, ttlMs } = this.#options;
-    const ids = registry.records().map(({ id }) => id);
-    if (ids[0] !== nodeId || !redis.state.connected) return;
-    const all = redis.client.multi().del(KEY).sadd(KEY, ids).pexpire(KEY, ttlMs).exec();
-    // The user of Redis may be kept to the keys of the mesh: then there is no such set.
-    all.catch(() => undefined);
   }
 }
 

@@ -18,6 +18,7 @@ export class ShardRouter {
   #candidates: readonly HostPort[];
   #attempts = 0;
   #redirect: HostPort | undefined;
+  #isCluster = false;
 
   constructor(client: Redis, prefix: string) {
     this.#client = client;
@@ -30,6 +31,10 @@ export class ShardRouter {
       setAddress(client, this.#redirect ?? candidate());
       this.#redirect = undefined;
     });
+  }
+
+  get isCluster(): boolean {
+    return this.#isCluster;
   }
 
   /** Whether the current connection is being closed in order to reach another server. */
@@ -50,7 +55,8 @@ export class ShardRouter {
    */
   async locate(): Promise<string | undefined> {
     const client = this.#client;
-    if (!isCluster(await client.info("cluster"))) return undefined;
+    this.#isCluster = isCluster(await client.info("cluster"));
+    if (!this.#isCluster) return undefined;
     // A user who may not run CLUSTER SLOTS can still be redirected by the seed.
     const nodes = await clusterNodes(client).catch(() => []);
     if (nodes.length > 0) this.#candidates = [...nodes, this.#seed];
@@ -98,7 +104,8 @@ async function probeSlot(client: Redis, prefix: string): Promise<Error | undefin
   }
 }
 
-async function clusterNodes(client: Redis): Promise<readonly HostPort[]> {
+/** The primaries and replicas that serve slots. Rejects outside a cluster. */
+export async function clusterNodes(client: Redis): Promise<readonly HostPort[]> {
   const byId = new Map<string, HostPort>();
   for (const [, , ...nodes] of await client.cluster("SLOTS")) {
     for (const [host, port, id] of nodes) byId.set(id, announced(client, host, port));

@@ -92,6 +92,11 @@ export class RedisConnection {
     return this.#current;
   }
 
+  /** False until the first connection has been made. */
+  get isCluster(): boolean {
+    return this.#router?.isCluster ?? false;
+  }
+
   /** Calls `listener` on each change; returns how to stop that. */
   onChange(listener: (state: RedisConnectionState) => void): () => void {
     this.#listeners.add(listener);

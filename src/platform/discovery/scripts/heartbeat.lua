@@ -23,7 +23,7 @@ local function is_superseded(found)
   return false
 end
 
-local before = redis.call('GET', node) or ''
+local before = get_leased(node) or ''
 if mesh ~= '' and before ~= '' and before ~= record then
   local ok, other = pcall(cjson.decode, before)
   if ok and type(other) == 'table' and other.meshId == mesh
@@ -32,9 +32,7 @@ if mesh ~= '' and before ~= '' and before ~= record then
   end
 end
 
--- Nodes must be able to start and stay registered when Redis is full. Redis checks maxmemory only
--- until a script's first write, and always accepts DEL.
-redis.pcall('DEL', index .. ':unused')
+allow_oom()
 local current = redis.call('GET', formation) or ''
 local changed = false
 if mesh ~= '' then
@@ -55,7 +53,7 @@ if mesh ~= '' then
 end
 
 if before == record then before = '' else changed = true end
-redis.call('SET', node, record, 'PX', life)
+set_leased(node, record, life)
 redis.call('SADD', index, id)
 if changed then redis.call('PUBLISH', channel, 'changed ' .. id) end
 return { 'registered', current, before }

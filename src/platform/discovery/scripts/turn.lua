@@ -8,14 +8,12 @@
 local turn = KEYS[1]
 local starter, life = ARGV[1], tonumber(ARGV[2])
 
-local holder = redis.call('GET', turn)
+local holder = get_leased(turn)
 if holder and holder ~= starter then return holder end
--- Nodes must be able to start and stay registered when Redis is full. Redis checks maxmemory only
--- until a script's first write, and always accepts DEL.
-redis.pcall('DEL', turn .. ':unused')
+allow_oom()
 if life > 0 then
-  redis.call('SET', turn, starter, 'PX', life)
+  set_leased(turn, starter, life)
   return starter
 end
-redis.call('DEL', turn)
+delete_leased(turn)
 return ''

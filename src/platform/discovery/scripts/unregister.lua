@@ -7,8 +7,8 @@
 local node, index = KEYS[1], KEYS[2]
 local id, record, channel = ARGV[1], ARGV[2], ARGV[3]
 
-if redis.call('GET', node) ~= record then return 0 end
-redis.call('DEL', node)
+if get_leased(node) ~= record then return 0 end
+delete_leased(node)
 redis.call('SREM', index, id)
 redis.call('PUBLISH', channel, 'left ' .. id)
 return 1

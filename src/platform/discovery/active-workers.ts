@@ -1,0 +1,69 @@
+// Maintains `workers:active`, the live nodes of the default mesh, for people who use redis-cli.
+// taskmesh never reads it.
+import type { RedisConnection } from "../redis/connection.js";
+import { isEvictionNear } from "../redis/eviction.js";
+import type { RegistryView } from "./registry-watch.js";
+
+const KEY = "workers:active";
+
+/** ARGV: the TTL in ms, or 0 for none, and the IDs. A script that starts with DEL may write to a full Redis. */
+const REPLACE = `
+redis.call("DEL", KEYS[1])
+redis.call("SADD", KEYS[1], unpack(ARGV, 2))
+if ARGV[1] ~= "0" then redis.call("PEXPIRE", KEYS[1], ARGV[1]) end
+`;
+
+export interface ActiveWorkersOptions {
+  /** The registry's connection. */
+  readonly redis: RedisConnection;
+  /** Opens a connection to the cluster shard that holds a key. */
+  readonly connectToShardOf: (key: string) => RedisConnection;
+  readonly registry: RegistryView;
+  /** This process's node. The live node with the lowest ID writes the set. */
+  readonly nodeId: string;
+  /** How long the set outlives the last node. */
+  readonly ttlMs: number;
+}
+
+export class ActiveWorkers {
+  readonly #options: ActiveWorkersOptions;
+  readonly #onDue = (): void => void this.#write().catch(ignoreFailure);
+  readonly #unwatch: () => void;
+  readonly #timer: NodeJS.Timeout;
+  /** In a cluster, the key is not in the mesh's slot. */
+  #shard: RedisConnection | undefined;
+  #lacksTtl = false;
+
+  constructor(options: ActiveWorkersOptions) {
+    this.#options = options;
+    this.#unwatch = options.registry.onChange(this.#onDue);
+    this.#timer = setInterval(this.#onDue, options.ttlMs / 2);
+  }
+
+  /** Call it before the registry's connection is closed. */
+  stop(): void {
+    this.#unwatch();
+    clearInterval(this.#timer);
+    const { redis, ttlMs } = this.#options;
+    if (this.#lacksTtl) (this.#shard ?? redis).client.pexpire(KEY, ttlMs).catch(ignoreFailure);
+    this.#shard?.close();
+  }
+
+  async #write(): Promise<void> {
+    const { redis, connectToShardOf, registry, nodeId, ttlMs } = this.#options;
+    const ids = registry.records().map(({ id }) => id);
+    if (ids[0] !== nodeId) return;
+    if (redis.isCluster && this.#shard === undefined) {
+      this.#shard = connectToShardOf(KEY);
+      this.#shard.onChange(this.#onDue);
+    }
+    const { client, state } = this.#shard ?? redis;
+    if (!state.connected) return;
+    // A TTL would let a volatile-* policy evict the set.
+    this.#lacksTtl = isEvictionNear(await client.info("memory"));
+    await client.eval(REPLACE, 1, KEY, this.#lacksTtl ? 0 : ttlMs, ...ids);
+  }
+}
+
+/** The Redis user may be limited to the mesh's keys. Then there is no such set. */
+function ignoreFailure(): void {}
