@@ -32,9 +32,12 @@ export class MemoryMonitor {
     return this.#latest;
   }
 
-  /** Why there is no room for new tasks, counting the entries on their way to Redis; else undefined. */
+  /**
+   * Why there is no room for new tasks, counting the entries on their way to Redis; else undefined.
+   * A Redis that also serves as a cache is always at its limit, yet it has room.
+   */
   get fullReason(): string | undefined {
-    if (this.#latest === undefined) return undefined;
+    if (this.#latest === undefined || this.#latest.canEvict === true) return undefined;
     const { usedBytes, maxBytes } = this.#latest;
     const { appliedBytes, unappliedBytes } = this.#log;
     const unmeasuredBytes = appliedBytes - this.#measuredBytes + unappliedBytes;

@@ -1,6 +1,7 @@
 // Measures memory in Redis: the server's total, and what retention can free.
 import type { Redis } from "ioredis";
 import type { TaskStatus } from "../../gen/mesh/v1/task.js";
+import { evictsOnlyVolatileKeys, infoNumber } from "../../platform/redis/eviction.js";
 import { callRedis } from "./errors.js";
 import type { RedisKeys } from "./keys.js";
 import { runPipeline } from "./pipeline.js";
@@ -8,6 +9,8 @@ import { RedisScript } from "./script.js";
 
 /** Redis serves no other client while it measures a page. */
 const TASKS_PER_PAGE = 500;
+/** More keys with a TTL than a mesh has of its own: about one per node. */
+const MIN_CACHE_KEYS = 32;
 
 const retainedBytesScript = new RedisScript("retained-bytes.lua");
 
@@ -16,6 +19,8 @@ export interface RedisMemory {
   readonly usedBytes: number;
   /** Infinity if maxmemory is not set. */
   readonly maxBytes: number;
+  /** Whether Redis can make room by evicting the cache keys of other applications. */
+  readonly canEvict?: boolean;
 }
 
 export interface ByteCutoff {
@@ -45,10 +50,18 @@ export async function readReclaimable(
 /** Undefined if the server does not report its memory. */
 export async function readMemory(redis: Redis): Promise<RedisMemory | undefined> {
   const info = await callRedis(() => redis.info("memory"));
-  const field = (name: string): number =>
-    Number(new RegExp(`^${name}:(\\d+)`, "m").exec(info)?.[1] ?? 0);
-  const usedBytes = field("used_memory") - field("mem_not_counted_for_evict");
-  return usedBytes > 0 ? { usedBytes, maxBytes: field("maxmemory") || Infinity } : undefined;
+  const usedBytes = infoNumber(info, "used_memory") - infoNumber(info, "mem_not_counted_for_evict");
+  if (usedBytes <= 0) return undefined;
+  const maxBytes = infoNumber(info, "maxmemory") || Infinity;
+  const canEvict =
+    evictsOnlyVolatileKeys(info) && (await countVolatileKeys(redis)) >= MIN_CACHE_KEYS;
+  return { usedBytes, maxBytes, canEvict };
+}
+
+/** Counts the keys that have a TTL, in all databases. */
+async function countVolatileKeys(redis: Redis): Promise<number> {
+  const info = await callRedis(() => redis.info("keyspace"));
+  return [...info.matchAll(/,expires=(\d+)/g)].reduce((sum, [, count]) => sum + Number(count), 0);
 }
 
 /** Finds how far back the finished tasks of a status fit into `maxBytes`. */
