@@ -130,11 +130,10 @@ export class BullQueue {
     return (await this.#redis.hexists(this.#key("meta"), "paused")) === 1;
   }
 
-  /** Counts connected workers. Returns 0 if the provider has disabled CLIENT LIST. */
-  async workers(): Promise<number> {
+  /** Counts the queue's workers in the output of CLIENT LIST. */
+  workersIn(clients: string): number {
     const own = `${this.#prefix}:${Buffer.from(this.#name).toString("base64")}`;
-    const clients = await this.#redis.client("LIST").catch(() => "");
-    const names = Array.from(String(clients).matchAll(/ name=(\S+)/g), ([, name = ""]) => name);
+    const names = Array.from(clients.matchAll(/ name=(\S+)/g), ([, name = ""]) => name);
     return names.filter((name) => name === own || name.startsWith(`${own}:w:`)).length;
   }
 

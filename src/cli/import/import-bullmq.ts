@@ -1,6 +1,5 @@
 // Runs `taskmesh import bullmq` and reports what was imported and what stays in BullMQ.
 import { BUILTIN_TYPE_NAMES, isName, NAME_RULE } from "../../contract/input/identifiers.js";
-import { createClient } from "../../platform/redis/client.js";
 import { describeEndpoint } from "../../platform/redis/endpoint.js";
 import { inspectRedis } from "../../platform/redis/inspection.js";
 import { type ClientOptions, configOf, gatewayOf, warn } from "../context.js";
@@ -9,6 +8,7 @@ import { type JsonObject, textOf } from "../connect/gateway-client.js";
 import { pairs, print, printJson } from "../terminal/output.js";
 import { type Standing, withProgress } from "../terminal/progress.js";
 import { FLOW_REASON, type Left, left, taskOfJob, type Translation } from "./bullmq-job.js";
+import { BullRedis, clusterRemedy, REDIS_TIMEOUT_MS } from "./bullmq-redis.js";
 import { scheduleOfScheduler } from "./bullmq-scheduler.js";
 import {
   type BullJob,
@@ -20,7 +20,6 @@ import {
 } from "./bullmq-source.js";
 import { type Destination, dryRunDestination, meshDestination } from "./destination.js";
 
-const REDIS_TIMEOUT_MS = 10_000;
 const CHANGED = "changed in BullMQ during the import; the mesh has the earlier version";
 
 export interface ImportOptions extends ClientOptions {
@@ -51,7 +50,8 @@ export async function importBullmq(url: string, options: ImportOptions): Promise
   if (!URL.canParse(url) || !/^rediss?:/.test(url)) {
     throw new ExitError("<redis> must be a URL such as redis://host:6379", exitCode.usage);
   }
-  const { queue, prefix, into = queue } = options;
+  const { queue, prefix } = options;
+  const into = destinationOf(options);
   if (!isName(into)) {
     throw new ExitError(
       `the destination queue "${into}" ${NAME_RULE}; set it with --into`,
@@ -63,16 +63,15 @@ export async function importBullmq(url: string, options: ImportOptions): Promise
     inspectRedis({ url }, REDIS_TIMEOUT_MS, undefined),
   );
   if (finding.kind === "away") throw new ExitError(`cannot reach ${endpoint} (${finding.reason})`);
-  const redis = createClient({ url }, REDIS_TIMEOUT_MS, { retryStrategy: () => null });
-  // The command in flight reports connection errors.
-  redis.on("error", () => undefined);
+  const redis = new BullRedis(url);
   let importer: Importer | undefined;
   try {
     const report = await withProgress(
       () => importer?.progress ?? { text: "reading the queue" },
       async () => {
-        const source = new BullQueue(redis, prefix, queue);
-        await requireIdleQueue(source, options);
+        const source = new BullQueue(redis.client, prefix, queue);
+        await redis.connect(`${source.source}:`);
+        await requireIdleQueue(redis, source, options);
         const gateway = gatewayOf(options);
         const destination =
           options.dryRun === true
@@ -86,19 +85,27 @@ export async function importBullmq(url: string, options: ImportOptions): Promise
     else printReport(report, options);
   } catch (error) {
     if (importer === undefined && exitLineOf(error) !== undefined) throw error;
-    const reason = exitLineOf(error) ?? `import from ${endpoint} failed: ${String(error)}`;
+    const reason =
+      exitLineOf(error) ??
+      `import from ${endpoint} failed: ${clusterRemedy(error) ?? String(error)}`;
     const tasks = importer?.report.tasks ?? 0;
     if (tasks === 0 || options.dryRun === true) throw new ExitError(reason);
     throw new ExitError(
       `${reason}; imported ${counted(tasks, "job")}, run the command again to continue`,
     );
   } finally {
-    redis.disconnect();
+    redis.client.disconnect();
   }
+}
+
+/** A queue name in a Redis Cluster often has a hash tag, as in `{mail}`. */
+function destinationOf({ queue, into }: ImportOptions): string {
+  return into ?? queue.replace(/\{([^{}]+)\}/, "$1");
 }
 
 /** A job that a BullMQ worker starts during the import would run in both systems. */
 async function requireIdleQueue(
+  redis: BullRedis,
   source: BullQueue,
   { queue, prefix, dryRun }: ImportOptions,
 ): Promise<void> {
@@ -108,7 +115,7 @@ async function requireIdleQueue(
     );
   }
   if (dryRun === true || (await source.isPaused())) return;
-  const workers = await source.workers();
+  const workers = Math.max(...(await redis.clientLists()).map((list) => source.workersIn(list)));
   if (workers === 0) return;
   throw new ExitError(
     `queue ${queue} has ${counted(workers, "connected BullMQ worker")}; stop all workers or call queue.pause() so that no job runs twice`,
@@ -131,12 +138,12 @@ class Importer {
   progress: Standing | undefined;
 
   constructor(source: BullQueue, destination: Destination, options: ImportOptions) {
-    const { queue, into = queue, type, drain, allowLossy } = options;
+    const { type, drain, allowLossy } = options;
     this.#source = source;
     this.#destination = destination;
     this.#options = options;
     const allowLosses = drain !== true || allowLossy === true;
-    this.#translation = { source: source.source, queue: into, type, allowLosses };
+    this.#translation = { source: source.source, queue: destinationOf(options), type, allowLosses };
   }
 
   async run(): Promise<ImportReport> {
