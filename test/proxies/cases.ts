@@ -1,5 +1,6 @@
 // What a worker and a client of either SDK must survive behind a proxy. The nodes' own addresses are
 // firewalled throughout, so nothing can bypass it.
+import { setTimeout as sleep } from "node:timers/promises";
 import {
   afterAll,
   beforeAll,
@@ -147,6 +148,30 @@ export function proxyCases(application: readonly string[]): void {
     await app.completes({ runMs: 5_000 });
   });
 
+  test("nginx with a body limit that a burst of small results exceeds", async (context) => {
+    const app = await Application.behind(
+      await proxy(context, "nginx", nginxWith("client_max_body_size 8k;")),
+    );
+
+    await app.completes({ runMs: 200, resultBytes: 1_900 }, 30);
+  });
+
+  test("submissions get past a frozen node behind nginx", async (context) => {
+    const app = await Application.behind(await proxy(context, "nginx", documented("nginx")));
+    await app.completes({});
+    const pid = mesh.nodePid(await mesh.followerId());
+    onTestFinished(() => mesh.whole());
+    onTestFinished(() => void process.kill(pid, "SIGCONT"));
+
+    process.kill(pid, "SIGSTOP");
+
+    // An idle stream is closed after half a second, and the next one goes to another node.
+    for (let round = 0; round < 4; round += 1) {
+      expect(await app.start({}, 1, 10)).toHaveLength(1);
+      await sleep(600);
+    }
+  });
+
   test("a balancer that limits the size and age of connections", async () => {
     const limited = await balancer({ maxBytes: 1_500_000, maxAgeMs: 1_500 });
     const app = await Application.behind(limited);
@@ -209,10 +234,10 @@ export function proxyCases(application: readonly string[]): void {
   test("a link of 2 Mbit/s carries 900 KB in each direction", async () => {
     const link = await balancer({ bitsPerSecond: 2_000_000 });
     const app = await Application.behind(link);
-    await app.completes({});
+    await app.completes({ stepBytes: 1 });
     const connections = link.counts.accepted;
 
-    await app.completes({ resultBytes: 900_000 }, 1, 900_000);
+    await app.completes({ stepBytes: 900_000, resultBytes: 900_000 }, 1, 900_000);
 
     expect(link.counts.accepted).toBe(connections);
   });

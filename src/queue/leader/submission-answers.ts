@@ -47,6 +47,7 @@ export class SubmissionAnswers {
     const like = brief?.answerFor(definition, running, position);
     if (like !== undefined) return like;
     const task = taskFromLog(definition, running, now());
+    if (brief?.withoutData === true) task.data = "";
     return { outcome: { $case: "submitted", value: { task, created: true, index } } };
   }
 
@@ -158,6 +159,8 @@ interface Kind {
 
 export class LikeTasks {
   readonly #kinds: Kind[] = [];
+
+  constructor(readonly withoutData = false) {}
 
   /**
    * The answer for a new task; undefined for the first of its kind, which is to be told whole.

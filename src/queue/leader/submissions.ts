@@ -158,7 +158,7 @@ export class Submissions {
 
   async #answerAll(items: readonly Item[], proposed: Proposed, call: Call): Promise<void> {
     const others: Promise<void>[] = [];
-    const brief = call.request.brief === true ? new LikeTasks() : undefined;
+    const brief = call.request.brief === true ? new LikeTasks(call.request.withoutData) : undefined;
     for (const item of items) {
       const own = item.known === undefined ? this.#answers.ofOwn(item, proposed, brief) : undefined;
       if (own === undefined) others.push(this.#answerOther(item, proposed, call));

@@ -81,6 +81,8 @@ export class Batcher<Item, Outcome> {
   #isScheduled = false;
   /** Whether the latest call had to leave items for the next one. */
   #leftMore = false;
+  /** The latest rate limit that has held up a call. */
+  #rateLimit: { readonly error: MeshRefusal; readonly atMs: number } | undefined;
   #onRoom: (() => void) | undefined;
 
   constructor(options: BatcherOptions<Item, Outcome>) {
@@ -164,7 +166,8 @@ export class Batcher<Item, Outcome> {
     const maxBytes = Math.min(this.#maxCallBytes, this.#creditBytes / 2);
     const call: Call<Item, Outcome> = { items: [], parts: [], keys: [], bytes: 0 };
     const expiredBeforeMs = performance.now() - maxWaitMs;
-    let expiry: MeshRefusal | undefined;
+    const { error, atMs = -Infinity } = this.#rateLimit ?? {};
+    let expiry = atMs > expiredBeforeMs ? error : undefined;
     for (let group = this.#first; group !== undefined; group = this.#first) {
       if (group.caller?.aborted === true) {
         this.#failFirst(group, group.caller.reason);
@@ -257,6 +260,7 @@ export class Batcher<Item, Outcome> {
         if (!(error instanceof MeshRefusal) || error.problem.code !== "rate_limited") throw error;
         const { retryAfterMs } = error.problem;
         if (performance.now() + retryAfterMs > untilMs) throw error;
+        this.#rateLimit = { error, atMs: performance.now() };
         await sleep(retryAfterMs);
       }
     }

@@ -1,12 +1,15 @@
 // Calls the mesh from outside: picks a node, fails over to another, and converts expiry times.
-import type { PeerPool } from "../transport/client-pool.js";
+import type { EventEmitter } from "node:events";
+import type { PeerClients, PeerPool } from "../transport/client-pool.js";
 import {
   type CallFailure,
   type CallOutcome,
   isOutOfReach,
+  reasonOf,
   type RepeatEffect,
 } from "../transport/call-outcome.js";
-import { RESPONSE_GRACE_MS } from "../transport/call-stream.js";
+import { type CallStream, RESPONSE_GRACE_MS, SILENT_STREAM } from "../transport/call-stream.js";
+import { SLOWEST_BYTES_PER_MS } from "../transport/fixed-bounds.js";
 import { type PeerStub, stubOf, tryPeer } from "../transport/unary-client.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { LeaderTracker } from "./leader-tracker.js";
@@ -34,7 +37,9 @@ export interface CallLimits {
 export interface MeshOperation<Request, Response> extends CallLimits {
   readonly stub: PeerStub<Request, Response>;
   /** The same call on a stream, for a mesh that supports it. */
-  readonly streamStub?: PeerStub<Request, Response>;
+  readonly stream?: (peer: PeerClients) => CallStream<Request, Response>;
+  /** The size of a request that may take long to send. */
+  readonly requestBytes?: number;
   /** @param sentBefore whether an earlier try reached a node */
   readonly request: (sentBefore: boolean) => Request;
   /** Who may answer; default: the leader. */
@@ -46,7 +51,16 @@ export interface MeshOperation<Request, Response> extends CallLimits {
 
 /** Limits for one call, and exceptions to its row in the contract. */
 export type CallOverrides<Request, Response> = CallLimits &
-  Pick<MeshOperation<Request, Response>, "target" | "tryMs" | "streamStub">;
+  Pick<MeshOperation<Request, Response>, "target" | "tryMs" | "stream" | "requestBytes">;
+
+interface Progress {
+  sentBefore: boolean;
+  /** The last attempt broke off, perhaps because a proxy limits the size of a stream. */
+  wasCut: boolean;
+}
+
+/** The time for a response that has begun to arrive: a full page of 8 MiB at 1 Mbit/s. */
+const DOWNLOAD_MS = 70_000;
 
 const NO_NODE_KNOWN: CallFailure = { kind: "not-done", problem: undefined, error: undefined };
 
@@ -119,7 +133,7 @@ export class MeshCaller {
    */
   async call<Request, Response>(operation: MeshOperation<Request, Response>): Promise<Response> {
     const { repeat, signal, retryForMs = this.#retryForMs } = operation;
-    const progress = { sentBefore: false };
+    const progress = { sentBefore: false, wasCut: false };
     const outcome = await retryCall({
       repeat,
       // The slack lengthens each attempt, and one at a silent node must not use up the time.
@@ -127,7 +141,7 @@ export class MeshCaller {
       signal,
       attempt: (attempts) => {
         const attempt = () => this.#attempt(operation, attempts, progress);
-        if (operation.streamStub === undefined || attempts.lostResponses < 2) return attempt();
+        if (operation.stream === undefined || attempts.lostResponses < 2) return attempt();
         // A proxy may be closing the connection for its total size. One call at a time gets through.
         const resend = this.#lastResend.then(attempt);
         this.#lastResend = resend.catch(() => undefined);
@@ -151,13 +165,13 @@ export class MeshCaller {
   async #attempt<Request, Response>(
     operation: MeshOperation<Request, Response>,
     attempts: Attempts,
-    progress: { sentBefore: boolean },
+    progress: Progress,
   ): Promise<CallOutcome<Response>> {
     const { target = "leader", signal } = operation;
     if (this.#leaders.leader === undefined && (target === "leader" || attempts.count > 0)) {
       await this.#leaders.look();
     }
-    const { stub, timeoutMs } = this.#transport(operation, attempts);
+    const { stub, timeoutMs } = this.#transport(operation, attempts, progress);
     let last: CallFailure = NO_NODE_KNOWN;
     for (const address of this.#candidates(target)) {
       const request = operation.request(progress.sentBefore);
@@ -174,34 +188,44 @@ export class MeshCaller {
       // immediately. Other failures wait for the backoff and a new search for the leader.
       if (isElsewhere(outcome)) continue;
       progress.sentBefore = true;
+      progress.wasCut = outcome.kind === "lost" && reasonOf(outcome.error) !== SILENT_STREAM;
       break;
     }
     return last;
   }
 
   /**
-   * A streamed call is resent only if its connection or the leader changes: resending to a slow
-   * leader would make it slower. It is resent on its own, because a proxy may have ended the stream
-   * for its total size. Any other call gets twice as long with each attempt.
+   * A streamed call is resent only if its stream or the leader changes: resending to a slow leader
+   * would make it slower. Any other call gets twice as long with each attempt.
    */
   #transport<Request, Response>(
-    { stub, streamStub, tryMs = CALL_TRY_MS }: MeshOperation<Request, Response>,
-    { count, lostResponses, leftMs }: Attempts,
+    operation: MeshOperation<Request, Response>,
+    { count, leftMs }: Attempts,
+    { wasCut }: Progress,
   ): { readonly stub: PeerStub<Request, Response>; readonly timeoutMs: number } {
-    if (streamStub === undefined || this.#leaders.version < CALL_STREAMS_SINCE) {
-      return { stub, timeoutMs: Math.max(tryMs, Math.min(tryMs * 2 ** count, leftMs, MAX_TRY_MS)) };
+    const { stub, stream, target, repeat, tryMs = CALL_TRY_MS, requestBytes = 0 } = operation;
+    const { slackMs, version } = this.#leaders;
+    const uploadMs = Math.round(requestBytes / SLOWEST_BYTES_PER_MS);
+    if (stream === undefined || version < CALL_STREAMS_SINCE) {
+      const timeoutMs = Math.max(tryMs, Math.min(tryMs * 2 ** count, leftMs, MAX_TRY_MS));
+      return target === "any" && repeat === "none"
+        ? { stub: beginningWithin(timeoutMs + slackMs, stub), timeoutMs: timeoutMs + DOWNLOAD_MS }
+        : { stub, timeoutMs: timeoutMs + uploadMs };
     }
-    const send = lostResponses > 0 ? stub : streamStub;
     const untilNewLeader: PeerStub<Request, Response> =
       (peer) => (request, metadata, options, callback) => {
-        const call = send(peer)(request, metadata, options, (error, response) => {
+        stream(peer).slackMs = slackMs;
+        // A unary call has a stream to itself.
+        const send = wasCut ? stub(peer) : stream(peer).call;
+        const call = send(request, metadata, options, (error, response) => {
           stopWatching();
           callback(error, response);
         });
         const stopWatching = this.#leaders.onNewLeader(() => call.cancel());
         return call;
       };
-    return { stub: untilNewLeader, timeoutMs: Math.max(tryMs, leftMs) + RESPONSE_GRACE_MS };
+    const timeoutMs = Math.max(tryMs, leftMs) + RESPONSE_GRACE_MS + uploadMs;
+    return { stub: untilNewLeader, timeoutMs };
   }
 
   #candidates(target: "leader" | "any"): readonly string[] {
@@ -209,6 +233,22 @@ export class MeshCaller {
     const first = target === "leader" ? leader : this.#peers.forReads(leader);
     return this.#peers.reachableFirst(first);
   }
+}
+
+/** Cancels a unary call unless its response begins in time. A large one may then take long on a slow link. */
+function beginningWithin<Request, Response>(
+  timeoutMs: number,
+  stub: PeerStub<Request, Response>,
+): PeerStub<Request, Response> {
+  return (peer) => (request, metadata, options, callback) => {
+    const call = stub(peer)(request, metadata, options, (error, response) => {
+      clearTimeout(timer);
+      callback(error, response);
+    });
+    const timer = setTimeout(() => call.cancel(), timeoutMs);
+    (call as Partial<EventEmitter>).once?.("metadata", () => clearTimeout(timer));
+    return call;
+  };
 }
 
 function isElsewhere(outcome: CallFailure): boolean {

@@ -188,7 +188,10 @@ export class MeshCalls {
 
   /** @throws MeshRefusal */
   recordSteps(request: RequestOf<"recordSteps">): Promise<ResponseOf<"recordSteps">> {
-    return this.#caller.invoke("recordSteps", request, { streamStub: (peer) => peer.steps.call });
+    return this.#caller.invoke("recordSteps", request, {
+      stream: (peer) => peer.steps,
+      requestBytes: request.steps.reduce((sum, { value }) => sum + Buffer.byteLength(value), 0),
+    });
   }
 
   #named(item: SubmitTaskRequest): SubmitTaskRequest {

@@ -69,16 +69,18 @@ export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): Sen
       const expiresAtMs = logTimeOf(endsAtMs);
       return caller.call({
         stub,
-        streamStub: (peer) => peer.submissions.call,
+        stream: (peer) => peer.submissions,
         request: (sentBefore) => ({
           items,
           resend: sentBefore || mayBeKnown,
           expiresAtMs,
           brief: true,
+          withoutData: true,
           sender,
         }),
         repeat: "same",
         tryMs: SUBMIT_TRY_MS,
+        requestBytes: items.reduce((sum, { data }) => sum + data.length, 0),
       });
     });
   };

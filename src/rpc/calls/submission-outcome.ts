@@ -20,6 +20,8 @@ export function outcomeOf(
     case "submitted": {
       const { value } = outcome;
       if (!mayBeOf(item, value)) return senseless("a task that was not submitted");
+      if (value.created && value.task?.data === "")
+        value.task.data = payloadText(item.data) || "null";
       // A task under the id that was chosen here is new to the client, also where a resend found it.
       const isKnown = value.created || value.task?.id !== item.id;
       return isKnown ? outcome : { $case: "submitted", value: { ...value, created: true } };

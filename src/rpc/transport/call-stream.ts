@@ -12,12 +12,18 @@ import {
   type StatusObject,
 } from "@grpc/grpc-js";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
+import { SLOWEST_BYTES_PER_MS } from "./fixed-bounds.js";
 import { statusOf } from "./status.js";
 
 const MAX_STREAM_BYTES = 1_000_000;
 const MAX_STREAM_AGE_MS = 5_000;
 /** An open stream keeps the process alive, so a script that is done must not wait longer. */
 const IDLE_MS = 500;
+/** A node sends an empty response this often. A proxy answers HTTP/2 pings for a frozen node. */
+export const HEARTBEAT_MS = 1_000;
+const MISSED_HEARTBEATS = 3;
+/** The details of the error of a call on a stream that has missed them. */
+export const SILENT_STREAM = "the node stopped responding";
 /** The last part of a call's time is for the commit and the response, not for waiting to start. */
 export const RESPONSE_GRACE_MS = 10_000;
 
@@ -54,6 +60,8 @@ export class CallStream<Request, Response> {
   readonly #method: Carrier<Request, Response>;
   #stream: OpenStream<Response> | undefined;
   #lastId = 0;
+  /** Added to the wait for a heartbeat while the nodes are short of CPU time. */
+  slackMs = 0;
 
   constructor(client: Client, method: Carrier<Request, Response>) {
     this.#client = client;
@@ -88,7 +96,7 @@ export class CallStream<Request, Response> {
     const { path, responseDeserialize } = this.#method;
     const asIs = (message: Buffer): Buffer => message;
     const call = this.#client.makeBidiStreamRequest(path, asIs, responseDeserialize);
-    return (this.#stream = new OpenStream(call));
+    return (this.#stream = new OpenStream(call, () => this.slackMs));
   }
 }
 
@@ -98,13 +106,20 @@ class OpenStream<Response> {
   readonly #openedAtMs = performance.now();
   readonly #idle = setTimeout(() => this.retire(), IDLE_MS).unref();
   #sentBytes = 0;
+  /** What has been sent since no call was pending. */
+  #pendingBytes = 0;
+  #silentMs = 0;
   #isRetired = false;
 
-  constructor(call: ClientDuplexStream<Buffer, CarriedResponse<Response>>) {
+  constructor(call: ClientDuplexStream<Buffer, CarriedResponse<Response>>, slackMs: () => number) {
     this.#call = call;
+    // Counting ticks leaves out the stalls of this process.
+    const watch = setInterval(() => this.#checkSilence(slackMs()), HEARTBEAT_MS).unref();
+    call.on("status", () => clearInterval(watch));
     let wasAccepted = false;
     call.on("metadata", () => (wasAccepted = true));
     call.on("data", ({ id, outcome }: CarriedResponse<Response>) => {
+      this.#silentMs = 0;
       if (outcome?.$case === "response") this.#settle(id, null, outcome.value);
       else if (outcome !== undefined) this.#settle(id, errorOf(statusOf(outcome.value)));
     });
@@ -131,6 +146,7 @@ class OpenStream<Response> {
   }
 
   send(id: number, message: Buffer, settle: Settle<Response>): void {
+    this.#pendingBytes = message.length + (this.#pending.size === 0 ? 0 : this.#pendingBytes);
     this.#pending.set(id, settle);
     this.#sentBytes += message.length;
     this.#idle.refresh();
@@ -151,6 +167,14 @@ class OpenStream<Response> {
     this.#isRetired = true;
     clearTimeout(this.#idle);
     this.#call.end();
+  }
+
+  #checkSilence(slackMs: number): void {
+    this.#silentMs += HEARTBEAT_MS;
+    const uploadMs = this.#pendingBytes / SLOWEST_BYTES_PER_MS;
+    if (this.#silentMs <= MISSED_HEARTBEATS * HEARTBEAT_MS + slackMs + uploadMs) return;
+    this.#failAll(lost(SILENT_STREAM));
+    this.#call.cancel();
   }
 
   #settle(id: number, error: ServiceError | null, response?: Response): void {

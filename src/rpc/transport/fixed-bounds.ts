@@ -8,6 +8,8 @@ export const MAX_MESSAGE_BYTES = 64 * 1_048_576;
  * if each were allowed to send more than the socket buffers hold.
  */
 export const FLOW_WINDOW_BYTES = 512 * 1_024;
+/** Timeouts allow for large messages at this rate, 256 kbit/s. */
+export const SLOWEST_BYTES_PER_MS = 32;
 /** Largest message of a worker's stream: reports, each with a result of up to 1 MiB. */
 export const MAX_ATTACH_MESSAGE_BYTES = 32 * 1_048_576;
 /**

@@ -3,6 +3,7 @@
 import type { Http2Session } from "node:http2";
 import type { Socket } from "node:net";
 import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
+import { FLOW_WINDOW_BYTES, SLOWEST_BYTES_PER_MS } from "./fixed-bounds.js";
 
 /** A client closes the connection if a ping is unanswered and nothing else arrives for this long. */
 const SILENCE_MS = 2_000;
@@ -35,16 +36,23 @@ export function watchClientSessions(): void {
 
 function closeIfSilent(session: Http2Session, socket: Socket): void {
   const ping = session.ping.bind(session) as (callback: PingCallback) => boolean;
+  let deliveredBytes = 0;
   session.ping = ((callback: PingCallback): boolean => {
+    const { bytesWritten } = socket;
     let { bytesRead } = socket;
+    let silentMs = 0;
     const check = (): void => {
-      if (socket.bytesRead === bytesRead) socket.destroy();
+      silentMs = socket.bytesRead === bytesRead ? silentMs + SILENCE_MS : 0;
       ({ bytesRead } = socket);
+      // Node.js reads nothing while a write waits for room in the socket.
+      const sendingBytes = Math.min(FLOW_WINDOW_BYTES, socket.bytesWritten - deliveredBytes);
+      if (silentMs > sendingBytes / SLOWEST_BYTES_PER_MS) socket.destroy();
     };
     // After a stall of this process, the socket is read before the peer is blamed.
     const timer = setInterval(() => setImmediate(check), SILENCE_MS).unref();
     return ping((...result) => {
       clearInterval(timer);
+      deliveredBytes = bytesWritten;
       callback(...result);
     });
   }) as Http2Session["ping"];

@@ -18,7 +18,7 @@ const LINGER_MS = 10;
  * stream, and a worker whose keepalives wait too long reconnects and sends everything again.
  */
 const MAX_UNACKNOWLEDGED_LENGTH = 1_048_576;
-/** Smaller reports are never held back. */
+/** Smaller reports are held back only after a reset. */
 const LARGE_REPORT_LENGTH = 2_048;
 /** A report is undeliverable once so many streams were reset while it was the only large one on them. */
 const MAX_RESETS = 4;
@@ -28,9 +28,9 @@ export class ReportOutbox {
   readonly #reports = new PassingMap<string, TaskReport>();
   /** Of this turn, not sent yet; a replayed log ends many of them in the same turn. */
   #fresh: TaskReport[] = [];
-  /** Large reports that wait for room, oldest first. */
+  /** Reports that wait for room in the window, oldest first. */
   readonly #held = new Set<TaskReport>();
-  /** Large reports that were sent. */
+  /** Reports that were sent within the window. */
   readonly #inFlight = new Set<TaskReport>();
   #inFlightLength = 0;
   /** Limits `#inFlightLength`, except that one report may always be sent. */
@@ -93,8 +93,9 @@ export class ReportOutbox {
 
   #sendWithinLimit(reports: readonly TaskReport[]): void {
     const sent: TaskReport[] = [];
+    const isWindowOpen = this.#windowLength === MAX_UNACKNOWLEDGED_LENGTH;
     for (const report of reports) {
-      if (lengthOf(report) < LARGE_REPORT_LENGTH) sent.push(report);
+      if (isWindowOpen && lengthOf(report) < LARGE_REPORT_LENGTH) sent.push(report);
       else if (!this.#inFlight.has(report)) this.#held.add(report);
     }
     for (const report of this.#held) {
@@ -120,13 +121,14 @@ export class ReportOutbox {
   }
 
   /**
-   * The stream was reset, perhaps by a proxy that limits its size. The next one starts with one large
+   * The stream was reset, perhaps by a proxy that limits its size. The next one starts with one
    * report at a time. A report that can never pass is replaced by a failure.
    */
   streamReset(address: string): void {
     this.#windowLength = 0;
     const [report] = this.#inFlight;
     if (report === undefined || this.#inFlight.size > 1) return;
+    if (lengthOf(report) < LARGE_REPORT_LENGTH) return;
     const resets = (this.#resets.get(report) ?? 0) + 1;
     this.#resets.set(report, resets);
     if (resets >= MAX_RESETS) this.add(undeliverableReport(report, address));

@@ -5,7 +5,7 @@ import type { TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
 import { ReportOutbox } from "../../../src/worker/agent/outboxes.js";
 import { runningTask } from "../../support/queue-fixtures.js";
 
-async function setUp() {
+function setUp() {
   const reports: TaskReport[] = [];
   const outbox = new ReportOutbox((some) => reports.push(...some));
   const add = (taskId: string, length: number) => {
@@ -29,7 +29,7 @@ async function setUp() {
 }
 
 test("large results wait for the log to record earlier ones, and small ones do not", async () => {
-  const { sent, confirm } = await setUp();
+  const { sent, confirm } = setUp();
   expect(await sent()).toEqual(["small", "a", "b"]);
 
   confirm("a");
@@ -38,7 +38,7 @@ test("large results wait for the log to record earlier ones, and small ones do n
 });
 
 test("a new leader is sent the reports again, within the same limit", async () => {
-  const { outbox, sent } = await setUp();
+  const { outbox, sent } = setUp();
   await sent();
 
   outbox.resend();
@@ -46,12 +46,12 @@ test("a new leader is sent the reports again, within the same limit", async () =
   expect(await sent()).toEqual(["small", "a", "b"]);
 });
 
-test("after a reset, large results go one at a time until some are confirmed", async () => {
-  const { sent, confirm, reset } = await setUp();
+test("after a reset, results go one at a time until some are confirmed", async () => {
+  const { sent, confirm, reset } = setUp();
   await sent();
 
   reset();
-  expect(await sent()).toEqual(["small", "a"]);
+  expect(await sent()).toEqual(["a"]);
   confirm("a");
   expect(await sent()).toEqual(["b"]);
   confirm("b");
@@ -59,7 +59,7 @@ test("after a reset, large results go one at a time until some are confirmed", a
 });
 
 test("a result fails its attempt after four resets that nothing else explains", async () => {
-  const { outbox, sent, reset } = await setUp();
+  const { outbox, sent, reset } = setUp();
   const outcomeOf = (id: string) => outbox.all().find(({ taskId }) => taskId === id)?.outcome;
   await sent();
 

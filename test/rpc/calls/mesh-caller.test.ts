@@ -35,7 +35,7 @@ test("a call to a starved mesh tries a second node after a silent one", async ()
   const call = new MeshCaller(pool, peers, leaders, 3_000).call({
     stub: silentOnce,
     request: () => null,
-    target: "any",
+    target: "leader",
     repeat: "none",
   });
 

@@ -107,7 +107,7 @@ export class SubmissionForwarder {
   }
 
   async #submit(
-    { items, resend, expiresAtMs, brief, sender }: SubmitTasksRequest,
+    { items, resend, expiresAtMs, brief, sender, withoutData }: SubmitTasksRequest,
     context: CallContext,
   ): Promise<SubmitTasksResponse> {
     const chosenHere = new Set<string>();
@@ -127,6 +127,7 @@ export class SubmissionForwarder {
             expiresAtMs: untilMs,
             brief: brief && chosenHere.size === 0,
             sender,
+            withoutData,
           },
           again: (request) => ({ ...request, resend: true }),
           repeat: "same",

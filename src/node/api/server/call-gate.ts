@@ -138,7 +138,8 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
         }),
       sendMessage: (message: unknown, next) => {
         if (carriedPath !== undefined) {
-          writeAudit(carriedStatus(message as CarriedResponse<unknown>));
+          const code = carriedStatus(message as CarriedResponse<unknown>);
+          if (code !== undefined) writeAudit(code);
         }
         next(message);
       },

@@ -4,7 +4,11 @@ import { setMaxListeners } from "node:events";
 import { type handleBidiStreamingCall, Metadata, status } from "@grpc/grpc-js";
 import { QueueError } from "../../../contract/errors.js";
 import { type CarrierName, RPCS, SERVICES } from "../../../contract/operations.js";
-import type { CarriedRequest, CarriedResponse } from "../../../rpc/transport/call-stream.js";
+import {
+  type CarriedRequest,
+  type CarriedResponse,
+  HEARTBEAT_MS,
+} from "../../../rpc/transport/call-stream.js";
 import { type EdgeLog, problemFrom, statusOf } from "../../../rpc/transport/status.js";
 import { contextOf, type UnaryMethod } from "./unary-call.js";
 
@@ -21,9 +25,10 @@ export const CARRIED_PATHS: ReadonlyMap<string, string> = new Map(
 /** The server's access check sets `rejection` to fail one call and keep the stream. */
 export type GatedRequest<Request> = CarriedRequest<Request> & { readonly rejection?: QueueError };
 
-/** The name of the gRPC status that the call would have had on its own. */
-export function carriedStatus({ outcome }: CarriedResponse<unknown>): string {
-  return status[outcome?.$case === "problem" ? statusOf(outcome.value).code : status.OK];
+/** The name of the gRPC status that the call would have had on its own. Undefined for a heartbeat. */
+export function carriedStatus({ outcome }: CarriedResponse<unknown>): string | undefined {
+  if (outcome === undefined) return undefined;
+  return status[outcome.$case === "problem" ? statusOf(outcome.value).code : status.OK];
 }
 
 export function carrierHandler<Request, Response>(
@@ -72,6 +77,10 @@ export function carrierHandler<Request, Response>(
     call.on("error", (error: unknown) => {
       log.debug({ err: error, method: call.getPath() }, "a stream of calls ended");
     });
+    const heartbeat = setInterval(() => {
+      if (!call.writable || call.cancelled) clearInterval(heartbeat);
+      else if (call.writableLength === 0) call.write({ id: 0, outcome: undefined });
+    }, HEARTBEAT_MS).unref();
     // The headers tell the client that its calls may take effect, whatever status follows.
     call.sendMetadata(new Metadata());
   };

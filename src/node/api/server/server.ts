@@ -171,7 +171,8 @@ function countingCalls(ended: CallListener): ServerInterceptor {
       start: (next) => next({ onCancel: () => over(status.CANCELLED) }),
       sendMessage: (message: unknown, next) => {
         if (carriedPath !== undefined) {
-          ended(carriedPath, carriedStatus(message as CarriedResponse<unknown>));
+          const code = carriedStatus(message as CarriedResponse<unknown>);
+          if (code !== undefined) ended(carriedPath, code);
         }
         next(message);
       },

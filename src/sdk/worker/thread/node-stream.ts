@@ -310,7 +310,7 @@ export class NodeStream {
       this.#options.channel?._isSecure() !== true &&
       this.#named.length === 0 &&
       problemOf(error) === undefined &&
-      !error.details.includes("ECONNREFUSED");
+      !/ECONNREFUSED|HTTP status code/.test(error.details);
     const reason = reasonOf(error).replace(/\.$/, "");
     this.#leave(tie, mayNeedTls ? `${reason}; ${TLS_HINT}` : reason, isReset);
   }
