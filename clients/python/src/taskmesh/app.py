@@ -48,6 +48,9 @@ def nodes_from_environment() -> list[str]:
     return addresses or ["localhost:50051"]
 
 
+DEFAULT_TIMEOUT_SECONDS = 10.0
+
+
 class App:
     """A connection to a mesh and a registry of tasks.
 
@@ -55,7 +58,8 @@ class App:
         Default: the comma-separated `TASKMESH_NODES`, or localhost:50051
     :param token: the access token, if the mesh requires one. Default: `TASKMESH_TOKEN`
     :param insecure: allow sending the token to other machines without TLS
-    :param timeout: time limit for each call, in seconds; `Handle.result` has its own
+    :param timeout: time limit for each call, in seconds; `Handle.result` has its own. The default
+        is 10, not counting the time in which large values are in transit
     :param tls: the directory created by `taskmesh certs`, or a `Tls` with the file paths
 
     It connects on first use, and again in each forked child.
@@ -67,7 +71,7 @@ class App:
         *,
         token: str | None = None,
         insecure: bool = False,
-        timeout: Duration = 10.0,
+        timeout: Duration | None = None,
         tls: Tls | str | Path | None = None,
     ) -> None:
         if not nodes:
@@ -77,7 +81,8 @@ class App:
         self.nodes = (nodes,) if isinstance(nodes, str) else tuple(nodes)
         token = token or os.environ.get("TASKMESH_TOKEN") or None
         self.channels = Channels(None if tls is None else Tls.of(tls), token, insecure)
-        self.timeout = seconds_of(timeout)
+        self.timeout = DEFAULT_TIMEOUT_SECONDS if timeout is None else seconds_of(timeout)
+        self._has_default_timeout = timeout is None
         self.tasks: dict[str, Task[..., Any]] = {}
         self._worker_chain: Chain[CurrentTask] = Chain()
         self._client_chain: Chain[Submission] = Chain()
@@ -237,7 +242,7 @@ class App:
     def _groups(self, tasks: Iterable[Submission]) -> Iterator[Group]:
         outgoing = map(self._outgoing, tasks)
         while group := list(islice(outgoing, GROUP_SIZE)):
-            yield Group(group, self.timeout)
+            yield Group(group, self.connection)
 
     def _encode(self, name: str, data: Any) -> str:
         task = self.tasks.get(name)
@@ -266,7 +271,8 @@ class App:
             self.nodes, self.channels, self._connection, self._test_nodes = saved
 
     def _connect(self) -> Connection:
-        return Connection(self.nodes, self.channels, self.timeout)
+        is_default = self._has_default_timeout and self.timeout == DEFAULT_TIMEOUT_SECONDS
+        return Connection(self.nodes, self.channels, self.timeout, excludes_transfers=is_default)
 
     @property
     def connection(self) -> Connection:

@@ -29,6 +29,8 @@ INITIAL_CREDIT_BYTES = 256 * KIB
 DEFAULT_CREDIT_BYTES = 4_096 * KIB
 #: Keeps a call below 1,000 items and nginx's default body limit. A larger item is sent alone.
 MAX_CALL_BYTES = 896 * KIB
+#: The limit falls when a call may have been too large for a proxy, and recovers slowly.
+MIN_CALL_BYTES, CALL_GROWTH = 32 * KIB, 1.02
 MAX_CALLS_IN_FLIGHT = 4
 #: Writes that may wait for credit. Further ones are rejected as "overloaded".
 MAX_WAITING_ITEMS = 50_000
@@ -46,6 +48,8 @@ class Batch(Generic[Item]):
     sender: str
     #: The seconds within which the leader must start on the call.
     retry_for: float
+    #: Whether the items were part of an earlier call.
+    was_sent: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +80,7 @@ class Write(Generic[Item, Result]):
 class Batcher(Generic[Item, Result]):
     """
     :param retry_for: the seconds within which the leader must start on a write
+    :param now: the clock for that time
     :param expires: whether that time includes the wait for credit. If not, a write can wait
         indefinitely.
     """
@@ -84,16 +89,19 @@ class Batcher(Generic[Item, Result]):
         self,
         send: Callable[[Batch[Item]], Awaitable[BatchResponse[Result]]],
         retry_for: float,
+        now: Callable[[], float],
         *,
         expires: bool,
     ) -> None:
         self._send, self._retry_for, self._expires = send, retry_for, expires
+        self._now = now
         self._max_wait = MAX_WAIT_SHARE * retry_for
         self._loop = asyncio.get_running_loop()
         self._sender = str(uuid.uuid4())
         self._waiting: deque[Write[Item, Result]] = deque()
         self._waiting_bytes = 0
         self._credit_bytes = INITIAL_CREDIT_BYTES
+        self._max_call_bytes = MAX_CALL_BYTES
         #: The calls in flight, with the credit that each one uses.
         self._calls: dict[asyncio.Task[None], int] = {}
         self._keys_in_flight: set[str] = set()
@@ -107,7 +115,7 @@ class Batcher(Generic[Item, Result]):
         if len(self._waiting) >= MAX_WAITING_ITEMS or self._waiting_bytes >= MAX_WAITING_BYTES:
             raise overloaded("too many submissions or steps are waiting")
         result: asyncio.Future[Result] = self._loop.create_future()
-        write = Write(item, key, item.ByteSize(), self._loop.time(), result)
+        write = Write(item, key, item.ByteSize(), self._now(), result)
         self._waiting.append(write)
         self._waiting_bytes += write.size_bytes
         self._schedule()
@@ -134,7 +142,7 @@ class Batcher(Generic[Item, Result]):
             self._calls[asyncio.create_task(self._call(writes, keys, is_split))] = credit_bytes
         if self._expires and self._waiting and self._expiry is None:
             expires_at = self._waiting[0].added_at + self._max_wait
-            self._expiry = self._loop.call_at(expires_at, self._on_expiry)
+            self._expiry = self._loop.call_later(expires_at - self._now(), self._on_expiry)
 
     def _on_expiry(self) -> None:
         self._expiry = None
@@ -142,13 +150,13 @@ class Batcher(Generic[Item, Result]):
 
     def _reject_expired(self) -> None:
         """The caller learns that nothing was sent, which its own timeout could not tell it."""
-        added_by = self._loop.time() - self._max_wait
+        added_by = self._now() - self._max_wait
         while self._waiting and self._waiting[0].added_at <= added_by:
             self._pop().settle(overloaded(f"it waited {self._max_wait:g} s behind other writes"))
 
     def _take(self) -> tuple[list[Write[Item, Result]], int]:
         """A call takes half of the credit, so that the next one can follow before its response."""
-        max_bytes = min(MAX_CALL_BYTES, self._credit_bytes // 2)
+        max_bytes = min(self._max_call_bytes, self._credit_bytes // 2)
         free_bytes = self._credit_bytes - sum(self._calls.values())
         writes: list[Write[Item, Result]] = []
         taken_bytes = 0
@@ -177,22 +185,43 @@ class Batcher(Generic[Item, Result]):
     async def _call(
         self, writes: list[Write[Item, Result]], keys: set[str], is_split: bool
     ) -> None:
-        waited = self._loop.time() - writes[0].added_at if self._expires else 0.0
+        waited = self._now() - writes[0].added_at if self._expires else 0.0
         batch = Batch([write.item for write in writes], self._sender, self._retry_for - waited)
         try:
-            response = await (self._send_paced(batch) if is_split else self._send(batch))
-            self._credit_bytes = response.credit_bytes or DEFAULT_CREDIT_BYTES
-            for write, outcome in zip(writes, response.outcomes, strict=True):
-                write.settle(outcome)
-        except Exception as error:
-            for write in writes:
-                write.settle(error)
+            await self._send_fitting(writes, batch, is_split)
         finally:
             self._keys_in_flight -= keys
             if call := asyncio.current_task():
                 del self._calls[call]
         if self._waiting:
             self._schedule()
+
+    async def _send_fitting(
+        self, writes: list[Write[Item, Result]], batch: Batch[Item], is_split: bool
+    ) -> None:
+        """Settles the writes. If a proxy rejects them as too large, they are sent in halves."""
+        ends_at = self._now() + batch.retry_for
+        try:
+            response = await (self._send_paced(batch) if is_split else self._send(batch))
+            self._credit_bytes = response.credit_bytes or DEFAULT_CREDIT_BYTES
+            self._max_call_bytes = min(MAX_CALL_BYTES, int(self._max_call_bytes * CALL_GROWTH))
+            for write, outcome in zip(writes, response.outcomes, strict=True):
+                write.settle(outcome)
+            return
+        except Exception as error:
+            code = error.code if isinstance(error, TaskmeshError) and len(writes) > 1 else None
+            if code in ("body_too_large", "outcome_unknown"):
+                half_bytes = sum(ITEM_CREDIT_BYTES + write.size_bytes for write in writes) // 2
+                self._max_call_bytes = max(MIN_CALL_BYTES, min(self._max_call_bytes, half_bytes))
+            if code != "body_too_large":
+                for write in writes:
+                    write.settle(error)
+                return
+        middle = len(writes) // 2
+        for half in (writes[:middle], writes[middle:]):
+            items = [write.item for write in half]
+            part = Batch(items, batch.sender, ends_at - self._now(), was_sent=True)
+            await self._send_fitting(half, part, is_split=True)
 
     async def _send_paced(self, batch: Batch[Item]) -> BatchResponse[Result]:
         """Rate limits count calls. The caller did not choose to make several, so these wait."""

@@ -7,6 +7,7 @@ Streams are short-lived, so that they stay within what proxies allow by default:
 from __future__ import annotations
 
 import asyncio
+from http import HTTPStatus
 from typing import Any
 
 from google.protobuf.message_factory import GetMessageClass
@@ -84,7 +85,12 @@ class CallStream:
             await channel.duplex(method, self._outbox, self._receive, self._on_headers)
         except Exception as error:
             # The status of a stream that was already in use says nothing about the calls on it.
-            failure = RpcError(Status.UNAVAILABLE, str(error)) if self._was_accepted else error
+            # Neither does a proxy's size limit, which may apply only to their sum.
+            is_lost = self._was_accepted or (
+                isinstance(error, RpcError)
+                and error.http_status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
+            )
+            failure = RpcError(Status.UNAVAILABLE, str(error)) if is_lost else error
         finally:
             self.retire()
             for response in self._pending.values():

@@ -8,31 +8,31 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
+from http import HTTPStatus
 from typing import Any
+from weakref import WeakSet
 
 from google.protobuf.message_factory import GetMessageClass
 from grpclib import client
 from grpclib.config import Configuration
 from grpclib.const import Cardinality, Status
 from grpclib.exceptions import GRPCError, ProtocolError, StreamTerminatedError
-from grpclib.metadata import decode_metadata
-from grpclib.protocol import H2Protocol
+from grpclib.metadata import Deadline, decode_metadata
 from h2.exceptions import H2Error
 
 from .dial import host_and_port, open_socket
 from .errors import invalid
 from .gen.task_service_pb2 import Problem
+from .http2 import Http2Protocol
 from .tls import Tls
+from .transfer_clock import SLOW_LINK_BYTES_PER_SECOND, TransferClock
 
 #: Detects a frozen or unreachable node during a long call.
-PINGS = Configuration(
-    _keepalive_time=1.0,
-    _keepalive_timeout=2.0,
-    _http2_max_pings_without_data=0,
-    _http2_min_sent_ping_interval_without_data=0.5,
-)
+PING_AFTER_SECONDS = 1.0
+RECEIVE_WINDOW_BYTES = 4 * 1_048_576
 CONNECT_SECONDS = 10.0
 #: A frozen node never confirms the shutdown, and calls on its connection wait for that.
 TLS_SHUTDOWN_SECONDS = 0.1
@@ -45,9 +45,17 @@ Stream = client.Stream[Any, Any]
 class RpcError(Exception):
     """A failed call. `problem` is the node's explanation, or None if the node did not respond."""
 
-    def __init__(self, status: Status, details: str, problem: Problem | None = None) -> None:
+    def __init__(
+        self,
+        status: Status,
+        details: str,
+        problem: Problem | None = None,
+        http_status: int = HTTPStatus.OK,
+    ) -> None:
         super().__init__(details)
         self.status, self.problem = status, problem
+        #: Only a proxy responds with another status than 200.
+        self.http_status = http_status
 
 
 class Service:
@@ -63,8 +71,24 @@ class Service:
 class Channel(client.Channel):
     """One connection, reopened on demand. Create and use it in the background loop."""
 
-    def __init__(self, address: str, tls: Tls | None, token: str | None, pings: bool) -> None:
-        self._address = address
+    _protocol: Http2Protocol | None
+
+    def __init__(
+        self,
+        address: str,
+        tls: Tls | None,
+        token: str | None,
+        ping_after: float | None,
+        clock: TransferClock,
+        window_bytes: int,
+    ) -> None:
+        self._address, self._ping_after, self._clock = address, ping_after, clock
+        #: After a GOAWAY, earlier connections stay open until their calls finish.
+        self._protocols: WeakSet[Http2Protocol] = WeakSet()
+        self.has_connected = False
+        #: Whether the latest connection attempt that has finished was unsuccessful.
+        self.has_failed = False
+        self._connecting_since = 0.0
         host, port = host_and_port(address)
         self._context = None if tls is None else tls.context()
         self._verified_name = None if tls is None else tls.verified_name() or host
@@ -76,56 +100,87 @@ class Channel(client.Channel):
             f"[{name}]" if ":" in name else name,
             port,
             ssl=self._context,
-            config=PINGS if pings else None,
+            config=Configuration(http2_stream_window_size=window_bytes),
         )
 
-    async def is_ready(self, seconds: float) -> bool:
-        """Connects if necessary. A slower connection attempt continues in the background."""
+    def connect(self) -> asyncio.Task[bool] | None:
+        """Starts to connect in the background. Returns the attempt, or None if connected."""
         if self._connected:
-            return True
+            return None
         if self._connecting is None or self._connecting.done():
             self._connecting = asyncio.create_task(self._try_to_connect())
-        done, _ = await asyncio.wait({self._connecting}, timeout=seconds)
-        return any(task.result() for task in done)
+            self._connecting_since = time.monotonic()
+        return self._connecting
+
+    @property
+    def connecting_seconds(self) -> float:
+        """The age of the current connection attempt, or 0."""
+        is_pending = self._connecting is not None and not self._connecting.done()
+        return time.monotonic() - self._connecting_since if is_pending else 0.0
+
+    async def is_ready(self, seconds: float) -> bool:
+        """Connects if necessary. An attempt that takes longer continues in the background."""
+        if (attempt := self.connect()) is None:
+            return True
+        if (left := seconds - self.connecting_seconds) > 0:
+            await asyncio.wait({attempt}, timeout=left)
+        return attempt.done() and attempt.result()
 
     def abort(self) -> None:
         """Unlike `close`, this does not need the loop to run until TLS has shut down."""
-        if self._protocol is not None and self._connected:
-            self._protocol.connection._transport.abort()
+        for protocol in self._protocols:
+            protocol.abort()
 
     @asynccontextmanager
     async def _call(self, method: Any, timeout: float | None = None) -> AsyncIterator[Stream]:
-        """:raises RpcError: unless the call ends with status OK"""
+        """:param timeout: sent to the node, but not enforced here
+        :raises RpcError: unless the call ends with status OK
+        """
         stream: Stream = self.request(
             f"/{method.containing_service.full_name}/{method.name}",
             CARDINALITIES[method.client_streaming, method.server_streaming],
             GetMessageClass(method.input_type),
             GetMessageClass(method.output_type),
-            timeout=timeout,
             metadata=self._headers,
         )
         try:
             async with stream:
+                if timeout is not None:
+                    stream._deadline = Deadline.from_timeout(timeout)
                 yield stream
         except GRPCError as error:
             encoded = decode_metadata(trailers_of(stream)).get("mesh-problem-bin")
             problem = Problem.FromString(encoded) if isinstance(encoded, bytes) else None
-            raise RpcError(error.status, error.message or "", problem) from error
+            http_status = int(dict(stream._stream.headers or []).get(":status", HTTPStatus.OK))
+            raise RpcError(error.status, error.message or "", problem, http_status) from error
         except TimeoutError as error:
             raise RpcError(Status.DEADLINE_EXCEEDED, "no response in time") from error
-        except (OSError, StreamTerminatedError, ProtocolError, H2Error) as error:
+        # grpclib raises AssertionError if a stream ends within a message.
+        except (OSError, StreamTerminatedError, ProtocolError, H2Error, AssertionError) as error:
             raise RpcError(Status.UNAVAILABLE, str(error)) from error
 
     async def unary(self, method: Any, request: Any, timeout: float) -> Any:
+        """:param timeout: excludes the time in which large messages are in transit"""
+        upload_seconds = request.ByteSize() / SLOW_LINK_BYTES_PER_SECOND
+
         async def exchange() -> Any:
-            async with self._call(method, timeout) as stream:
-                await stream.send_message(request, end=True)
-                response = await stream.recv_message()
+            response = None
+            try:
+                async with self._call(method, timeout + upload_seconds) as stream:
+                    await stream.send_message(request, end=True)
+                    response = await stream.recv_message()
+            except RpcError as failure:
+                # The node's deadline can pass while a large response is in transit.
+                if response is None or failure.problem is not None:
+                    raise
             if response is None:
                 raise RpcError(Status.UNAVAILABLE, "the call ended without a response")
             return response
 
-        return await isolated(exchange())
+        try:
+            return await self._clock.wait_for(isolated(exchange()), timeout)
+        except TimeoutError as error:
+            raise RpcError(Status.DEADLINE_EXCEEDED, "no response in time") from error
 
     async def follow(
         self, method: Any, request: Any, receive: Callable[[Any], Coroutine[Any, Any, None]]
@@ -185,17 +240,20 @@ class Channel(client.Channel):
 
     @property
     def _connected(self) -> bool:
-        # After a ping timeout, grpclib would reuse the connection until it has finished closing.
-        return self._protocol is not None and not self._protocol.connection.is_closing()
+        return self._protocol is not None and self._protocol.accepts_calls
 
     async def _try_to_connect(self) -> bool:
         try:
             await self.__connect__()
         except OSError:
+            self.has_failed = True
             return False
         return True
 
-    async def _create_connection(self) -> H2Protocol:
+    def _protocol_factory(self) -> Http2Protocol:
+        return Http2Protocol(self._config, self._h2_config, self._clock, self._ping_after)
+
+    async def _create_connection(self) -> Http2Protocol:
         async with asyncio.timeout(CONNECT_SECONDS):
             sock = await open_socket(self._address)
             _, protocol = await asyncio.get_running_loop().create_connection(
@@ -205,6 +263,8 @@ class Channel(client.Channel):
                 server_hostname=self._verified_name,
                 ssl_shutdown_timeout=TLS_SHUTDOWN_SECONDS if self._context else None,
             )
+        self._protocols.add(protocol)
+        self.has_connected, self.has_failed = True, False
         return protocol
 
     def __del__(self) -> None:
@@ -246,8 +306,19 @@ class Channels:
         """Another one after the files of the certificate have changed; empty where they cannot be read."""
         return () if self._tls is None else self._tls.state
 
-    def open(self, address: str, *, pings: bool = True) -> Channel:
-        """:raises RefusedError: for files that cannot be read, or where the token would be readable"""
+    def open(
+        self,
+        address: str,
+        *,
+        ping_after: float | None = PING_AFTER_SECONDS,
+        clock: TransferClock | None = None,
+        window_bytes: int = RECEIVE_WINDOW_BYTES,
+    ) -> Channel:
+        """
+        :param ping_after: the seconds of silence before a ping, or None for no pings
+        :param clock: stopped while the channel transfers a large message
+        :raises RefusedError: if the TLS files cannot be read, or the token would be unprotected
+        """
         is_protected = self._tls is not None or self._insecure or is_loopback(address)
         if self._token is not None and not is_protected:
             message = (
@@ -255,7 +326,8 @@ class Channels:
                 "pass tls, or insecure=True to allow it"
             )
             raise invalid("token", message)
-        return Channel(address, self._tls, self._token, pings)
+        clock = clock or TransferClock()
+        return Channel(address, self._tls, self._token, ping_after, clock, window_bytes)
 
 
 def is_loopback(address: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Coroutine, Sequence
 from typing import Any, TypeVar
 
@@ -12,20 +13,33 @@ from .errors import TimedOutError
 from .forks import PerProcess
 from .gen.steps_pb2 import StepWrite
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from .mesh import Mesh, Method, not_upgraded
+from .mesh import Mesh, not_upgraded
+from .node import Method
+from .transfer_clock import TransferClock
 from .writes import Writes
 
 T = TypeVar("T")
 
 
 class Connection:
-    def __init__(self, seeds: Sequence[str], channels: Channels, timeout: float) -> None:
-        self._mesh = PerProcess(lambda: Mesh(seeds, channels))
+    """:param excludes_transfers: whether `timeout` pauses while large messages are in transit"""
+
+    def __init__(
+        self,
+        seeds: Sequence[str],
+        channels: Channels,
+        timeout: float,
+        *,
+        excludes_transfers: bool = False,
+    ) -> None:
+        self._excludes_transfers = excludes_transfers
+        self._transfers = PerProcess(TransferClock)
+        self._mesh = PerProcess(lambda: Mesh(seeds, channels, self._transfers.get()))
         self._background = PerProcess(BackgroundLoop)
         self.timeout = timeout
         #: Time in which new tries are begun: the last one is left time to say why nobody answers.
         self.retry_for = timeout - min(2.0, timeout / 2)
-        self._writes = PerProcess(lambda: Writes(self.mesh, self.retry_for))
+        self._writes = PerProcess(self._create_writes)
         self.seeds = frozenset(seeds)
 
     @property
@@ -70,19 +84,34 @@ class Connection:
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Blocks until the work finishes, or raises TimedOutError."""
-        return self.background.run(within(self.timeout, work))
+        return self.background.run(self.timed(work))
 
     async def arun(self, work: Coroutine[Any, Any, T]) -> T:
         """Like `run`. Cancelling the caller cancels the work."""
-        return await self.background.arun(within(self.timeout, work))
+        return await self.background.arun(self.timed(work))
+
+    async def timed(self, work: Coroutine[Any, Any, T]) -> T:
+        """Applies the timeout. Use it only in the background loop."""
+        return await within(self.timeout, work, clock=self._clock)
+
+    @property
+    def _clock(self) -> TransferClock | None:
+        return self._transfers.get() if self._excludes_transfers else None
+
+    def _create_writes(self) -> Writes:
+        now = self._clock.now if self._clock else time.monotonic
+        return Writes(self.mesh, self.retry_for, now)
 
 
 async def within(
     seconds: float | None,
     work: Coroutine[Any, Any, T],
     late: str = "the operation may or may not have been applied",
+    clock: TransferClock | None = None,
 ) -> T:
     try:
+        if clock is not None and seconds is not None:
+            return await clock.wait_for(work, seconds)
         async with asyncio.timeout(seconds):
             return await work
     except TimeoutError:

@@ -69,6 +69,12 @@ def host_and_port(address: str) -> tuple[str, int]:
     raise invalid("nodes", f"must be host:port addresses, not {address!r}")
 
 
+def plain_address(address: str) -> str:
+    """Removes a resolver prefix, so that a node can recognize its own host:port."""
+    host, port = host_and_port(address)
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
 async def connect(family: int, address: Any) -> socket.socket:
     # asyncio sets TCP_NODELAY only if the protocol is explicit.
     protocol = socket.IPPROTO_TCP if family in (socket.AF_INET, socket.AF_INET6) else 0

@@ -10,6 +10,10 @@ from typing import Any
 
 from .task_info import Duration, TaskInfo, seconds_of
 
+PROXY_LIMIT_HINT = (
+    "raise the proxy's limit on the size or duration of a request (in nginx, client_max_body_size)"
+)
+
 
 class TaskmeshError(Exception):
     """Base class of client errors. `code` is `timed_out` or one from docs/reference/http-api.md."""

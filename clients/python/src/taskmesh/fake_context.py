@@ -23,7 +23,8 @@ from .gen.task_family_pb2 import (
     RelatedResult,
 )
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from .mesh import Mesh, Method
+from .mesh import Mesh
+from .node import Method
 from .options import Submission
 from .step_log import RESERVED_PREFIX
 from .step_values import step_json, step_result

@@ -177,12 +177,15 @@ class Handle(Generic[R]):
         return TaskInfo.of(await self._get(0))
 
     async def _get(self, wait: float, linearizable: bool = False) -> task_pb2.Task:
-        request = GetTaskRequest(
-            id=self.id, wait_ms=round(wait * 1000), min_index=self._index, linearizable=linearizable
-        )
-        response = await self._connection.mesh.call(
+        mesh = self._connection.mesh
+        response = await mesh.call(
             lambda node: node.tasks.GetTask,
-            lambda _: request,
+            lambda _: GetTaskRequest(
+                id=self.id,
+                wait_ms=round(min(wait, mesh.longest_wait) * 1000),
+                min_index=self._index,
+                linearizable=linearizable,
+            ),
             retry_for=self._connection.retry_for,
             first_try=wait + 2,
         )

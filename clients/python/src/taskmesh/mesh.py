@@ -1,26 +1,28 @@
-"""Gets a call answered by a mesh: finds its nodes from one, follows the leader, and tries again what may
-be tried again. A call that surely was not done is told from one whose answer was lost."""
+"""Gets a response from a mesh: discovers its nodes, follows the leader and resends calls."""
 
 from __future__ import annotations
 
 import asyncio
-import enum
+import math
 import random
 import time
 import uuid
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from http import HTTPStatus
 from typing import Any, TypeVar
 
 from grpclib.const import Status
 
-from .call_stream import CallStream
-from .channel import Channels, RpcError, Service
+from .channel import Channels, RpcError
 from .dial import seeds_of
 from .errors import RefusedError, TaskmeshError, UnavailableError
-from .gen import cluster_service_pb2, queue_service_pb2, schedule_service_pb2, task_service_pb2
 from .gen.cluster_service_pb2 import GetClusterRequest
 from .gen.operation_pb2 import Operation
-from .gen.task_service_pb2 import Problem
+from .node import CONNECT_SECONDS, Method, Node, Reach
+from .outcomes import Fate, judged, no_node, outcome_unknown, problem_of
+from .transfer_clock import TransferClock
 
 T = TypeVar("T")
 
@@ -30,7 +32,6 @@ REQUIRED_VERSION = 3
 STREAMS_VERSION = 4
 
 #: All times are in seconds.
-CONNECT = 0.5
 TRY = 2.0
 LONGEST_TRY = 10.0
 LOOK = 0.5
@@ -40,91 +41,37 @@ LEADER_IS_FRESH = 2.0
 SLOW_CALL = 0.75
 #: How long the commit and the response of a streamed call may take after its latest start.
 RESPONSE_GRACE = 10.0
-OUT_OF_REACH = 10.0
+#: How long reads avoid a node that did not respond.
+AVOID = 2.0
+#: How long a proxy's timeout is remembered, and the shortest one that is believed.
+PROXY_TIMEOUT_MEMORY, MIN_PROXY_TIMEOUT = 600.0, 0.9
 FIRST_PAUSE, LONGEST_PAUSE = 0.025, 0.1
 #: How long a change may be on its way: far longer than it is sent again.
 OPERATION_LIFETIME = 120.0
 
 
-class Fate(enum.Enum):
-    """What became of a call that has failed."""
-
-    REFUSED = enum.auto()
-    #: By a node that does not lead and has found nobody who does.
-    NOT_DONE = enum.auto()
-    #: Done or not: the answer did not come.
-    LOST = enum.auto()
-
-
-#: What gRPC itself says, or a proxy, where the answer of a node did not come.
-LOST = {
-    Status.UNAVAILABLE,
-    Status.DEADLINE_EXCEEDED,
-    Status.CANCELLED,
-    Status.ABORTED,
-    Status.UNKNOWN,
-    Status.INTERNAL,
-    Status.DATA_LOSS,
-}
-
-
-class Node:
-    def __init__(self, address: str, channels: Channels) -> None:
-        self.address = address
-        self._opened_with = channels.state
-        self.channel = channels.open(address)
-        self.tasks = Service(task_service_pb2)
-        self.cluster = Service(cluster_service_pb2)
-        self.queues = Service(queue_service_pb2)
-        self.schedules = Service(schedule_service_pb2)
-        #: Others come first until then, by the monotonic clock.
-        self.away_until = 0.0
-        self._streams: dict[str, CallStream] = {}
-
-    def shows(self, channels: Channels) -> bool:
-        """Whether it was opened with what the files hold now; those that cannot be read change nothing."""
-        return channels.state in ((), self._opened_with)
-
-    async def is_in_reach(self) -> bool:
-        """Whether a call can be sent to it: one that was not is surely not done."""
-        if not await self.channel.is_ready(CONNECT):
-            self.away_until = time.monotonic() + OUT_OF_REACH
-            return False
-        self.away_until = 0.0
-        return True
-
-    async def ask(self, method: Method, request: Any, timeout: float) -> Any:
-        """:raises RpcError: as the call does"""
-        return await self.channel.unary(method(self), request, timeout)
-
-    def stream_for(self, method: Method, size_bytes: int) -> CallStream:
-        """A stream that has room for a request of this size."""
-        descriptor = method(self)
-        stream = self._streams.get(descriptor.name)
-        if stream is None or not stream.accepts(size_bytes):
-            if stream is not None:
-                stream.retire()
-            stream = self._streams[descriptor.name] = CallStream(self.channel, descriptor)
-        return stream
-
-
-Method = Callable[[Node], Any]
-
-
 class Mesh:
-    def __init__(self, seeds: Sequence[str], channels: Channels) -> None:
-        self.seeds = tuple(seeds)
+    def __init__(self, seeds: Sequence[str], channels: Channels, clock: TransferClock) -> None:
+        self._seeds = seeds_of(seeds)
         self._channels = channels
-        self._nodes = {address: Node(address, channels) for address in seeds_of(seeds)}
+        self._clock = clock
+        self._nodes = {address: Node(address, channels, self._clock) for address in self._seeds}
         self._leader: str | None = None
         self._term = 0
         self._version = 0
-        #: Streamed calls in flight, with their stream and the address of its node.
-        self._streamed: dict[asyncio.Future[Any], tuple[CallStream, str]] = {}
+        #: Batches in flight, with a function that abandons each and the address of its node.
+        self._batches: dict[asyncio.Future[Any], tuple[Callable[[], object], str]] = {}
+        self._resending = asyncio.Lock()
+        self._proxy_timeout, self._proxy_timeout_until = math.inf, 0.0
         self._looked_at = 0.0
         self._look: asyncio.Task[None] | None = None
         #: How far log time is ahead of this machine's clock, where a refusal has told.
         self._log_time_ahead_ms = 0
+
+    @property
+    def longest_wait(self) -> float:
+        """For a read that waits. A proxy that times out may also mark the node as failed."""
+        return self._proxy_timeout / 2 if time.monotonic() < self._proxy_timeout_until else math.inf
 
     async def call(
         self,
@@ -144,19 +91,27 @@ class Mesh:
             leaves open whether it was done
         :param stream: the stream that carries `method`, used if the mesh supports it
         """
-        ends_at = time.monotonic() + retry_for
+        ends_at, losses = self._clock.now() + retry_for, 0
         pause, within, sent, may_be_done = FIRST_PAUSE, first_try, False, False
         error: TaskmeshError = no_node(f"cannot connect to {', '.join(self._nodes)}")
         while True:
             await self._know_leader()
             for node in self._in_order(changes):
-                if not await node.is_in_reach():
+                if not await self._is_in_reach(node):
                     continue
+                sent_at = time.monotonic()
                 try:
-                    if stream is not None and self._version >= STREAMS_VERSION:
+                    if stream is None or self._version < STREAMS_VERSION:
+                        return await node.ask(method, request(sent), within)
+                    if losses == 0:
                         return await self._ask_on_stream(node, stream, request(sent), ends_at)
-                    return await node.ask(method, request(sent), within)
+                    if losses == 1:
+                        return await self._resend(node, method, request(sent), ends_at)
+                    # A proxy may be closing the connection for its total size.
+                    async with self._resending:
+                        return await self._resend(node, method, request(sent), ends_at)
                 except RpcError as failure:
+                    self._note_proxy_timeout(failure, time.monotonic() - sent_at)
                     fate, error = judged(failure)
                     if fate is Fate.REFUSED:
                         # One that tells of this moment tells nothing of an earlier try.
@@ -168,9 +123,10 @@ class Mesh:
                     if node.address == self._leader:
                         self._leader = None
                     if fate is Fate.LOST:
-                        may_be_done = changes
+                        may_be_done, losses = changes, losses + 1
+                        node.avoided_until = time.monotonic() + AVOID
                         break
-            if time.monotonic() + pause >= ends_at:
+            if self._clock.now() + pause >= ends_at:
                 raise outcome_unknown() if may_be_done else error
             await asyncio.sleep(pause * random.uniform(1, 2))
             pause = min(2 * pause, LONGEST_PAUSE)
@@ -216,20 +172,48 @@ class Mesh:
     async def reachable_node(self) -> Node | None:
         await self._know_leader()
         for node in self._in_order(changes=False):
-            if await node.is_in_reach():
+            if await self._is_in_reach(node):
                 return node
         return None
 
+    async def _is_in_reach(self, node: Node) -> bool:
+        """An address that has only failed gets no time from callers once another has worked."""
+        is_doubtful = node.reach is Reach.NEVER and any(
+            other.channel.has_connected for other in self._nodes.values()
+        )
+        return await node.channel.is_ready(0 if is_doubtful else CONNECT_SECONDS)
+
+    def _note_proxy_timeout(self, failure: RpcError, seconds: float) -> None:
+        if failure.http_status == HTTPStatus.GATEWAY_TIMEOUT and seconds >= MIN_PROXY_TIMEOUT:
+            self._proxy_timeout = seconds
+            self._proxy_timeout_until = time.monotonic() + PROXY_TIMEOUT_MEMORY
+
     async def _ask_on_stream(self, node: Node, method: Method, request: Any, ends_at: float) -> Any:
+        size_bytes, start_within = request.ByteSize(), max(0.0, ends_at - self._clock.now())
+        stream = node.stream_for(method, size_bytes)
+        response = stream.send(request, size_bytes, start_within)
+        abandon = partial(stream.abandon, response)
+        return await self._await_batch(node, response, abandon, start_within + RESPONSE_GRACE)
+
+    async def _resend(self, node: Node, method: Method, request: Any, ends_at: float) -> Any:
+        """Uses a unary call, because a proxy may have ended the stream for its total size."""
+        seconds = max(TRY, ends_at - self._clock.now())
+        response = asyncio.create_task(node.ask(method, request, seconds))
+        return await self._await_batch(node, response, response.cancel, seconds)
+
+    async def _await_batch(
+        self,
+        node: Node,
+        response: asyncio.Future[Any],
+        abandon: Callable[[], object],
+        seconds: float,
+    ) -> Any:
         """Waits until the connection or the leader changes: a resend would slow a slow leader.
 
         :raises RpcError: as a unary call does
         """
-        size_bytes, start_within = request.ByteSize(), max(0.0, ends_at - time.monotonic())
-        gives_up_at = time.monotonic() + start_within + RESPONSE_GRACE
-        stream = node.stream_for(method, size_bytes)
-        response = stream.send(request, size_bytes, start_within)
-        self._streamed[response] = stream, node.address
+        gives_up_at = self._clock.now() + seconds
+        self._batches[response] = abandon, node.address
         try:
             while True:
                 await asyncio.wait({response}, timeout=SLOW_CALL)
@@ -237,26 +221,30 @@ class Mesh:
                     raise RpcError(Status.CANCELLED, "the leader changed")
                 if response.done():
                     return response.result()
-                if time.monotonic() >= gives_up_at:
+                if self._clock.now() >= gives_up_at:
                     raise RpcError(Status.DEADLINE_EXCEEDED, "no response in time")
                 if self._look is None and time.monotonic() - self._looked_at >= SLOW_CALL / 2:
                     self._look = asyncio.create_task(self._ask_for_leader(waits_for_all=True))
         finally:
-            del self._streamed[response]
+            del self._batches[response]
             if not response.done():
-                stream.abandon(response)
+                abandon()
             elif not response.cancelled():
                 # If this task was cancelled, asyncio would log the error as never retrieved.
                 response.exception()
 
     def _in_order(self, changes: bool) -> list[Node]:
-        """Those in reach first; the leader before others for changes, and after them for reads."""
+        """Addresses that have worked come first, since any node forwards to the leader.
+
+        Among them, changes prefer the leader and reads prefer the others.
+        """
         now = time.monotonic()
-        nodes = random.sample(list(self._nodes.values()), len(self._nodes))
-        return sorted(
-            nodes,
-            key=lambda node: (node.away_until > now, (node.address == self._leader) != changes),
-        )
+
+        def rank(node: Node) -> tuple[Reach, bool, bool]:
+            is_avoided = not changes and node.avoided_until > now
+            return node.reach, is_avoided, (node.address == self._leader) != changes
+
+        return sorted(random.sample(list(self._nodes.values()), len(self._nodes)), key=rank)
 
     async def _know_leader(self) -> None:
         is_old = time.monotonic() - self._looked_at > LEADER_IS_FRESH
@@ -281,70 +269,38 @@ class Mesh:
                 task.cancel()
             self._look = None
 
-    def _node(self, address: str) -> Node:
-        node = self._nodes.get(address)
-        if node is None or not node.shows(self._channels):
-            return Node(address, self._channels)
-        return node
+    def _learn_members(self, addresses: Sequence[str]) -> None:
+        known = {*self._seeds, *addresses}
+        self._nodes = {address: node for address, node in self._nodes.items() if address in known}
+        for address in known:
+            node = self._nodes.get(address)
+            if node is None or not node.shows(self._channels):
+                # The token may be allowed only for a local proxy, and not for the nodes behind it.
+                with suppress(RefusedError):
+                    self._nodes[address] = Node(address, self._channels, self._clock)
+                    self._nodes[address].channel.connect()
 
     async def _ask(self, node: Node) -> bool:
-        if not await node.is_in_reach():
+        if not await self._is_in_reach(node):
             return False
         request = GetClusterRequest(without_counts=True)
         try:
             cluster = await node.ask(lambda node: node.cluster.GetCluster, request, LOOK)
         except RpcError:
             return False
-        known = {*self.seeds, *(member.address for member in cluster.members)}
-        self._nodes = {address: self._node(address) for address in known}
+        self._learn_members([member.address for member in cluster.members])
         if cluster.leader_address == "" or (self._leader and cluster.term < self._term):
             return False
         self._version = cluster.version
         if 0 < self._term < cluster.term:
-            for response, (stream, address) in self._streamed.items():
+            for response, (abandon, address) in self._batches.items():
                 if address != cluster.leader_address and not response.done():
-                    stream.abandon(response)
+                    abandon()
         self._leader, self._term = cluster.leader_address, cluster.term
         return True
-
-
-def judged(failure: RpcError) -> tuple[Fate, TaskmeshError]:
-    problem = problem_of(failure)
-    if problem is None:
-        error = no_node(f"{failure.status.name}: {failure}")
-        return (Fate.LOST if failure.status in LOST else Fate.REFUSED), error
-    if problem.code in ("not_leader", "no_leader", "wrong_node"):
-        return Fate.NOT_DONE, error_of(problem)
-    if problem.code == "outcome_unknown":
-        return Fate.LOST, error_of(problem)
-    return Fate.REFUSED, error_of(problem)
-
-
-def problem_of(failure: object) -> Problem | None:
-    """What the node itself has said; None where it has not answered."""
-    return failure.problem if isinstance(failure, RpcError) else None
-
-
-def error_of(problem: Problem) -> TaskmeshError:
-    kind = RefusedError if problem.http_status < 500 else UnavailableError
-    return kind(
-        problem.code,
-        problem.message,
-        field=problem.field or None,
-        retry_after=problem.retry_after_ms / 1000 or None,
-    )
 
 
 def not_upgraded(field: str) -> UnavailableError:
     remedy = "upgrade and start every node, or omit it"
     message = f"{field} requires mesh version {REQUIRED_VERSION}: {remedy}"
     return UnavailableError("not_upgraded", message, field=field, retry_after=1.0)
-
-
-def no_node(why: str) -> UnavailableError:
-    return UnavailableError("no_node", f"no node responded: {why}")
-
-
-def outcome_unknown() -> UnavailableError:
-    message = "the response was lost: the operation may or may not have been applied"
-    return UnavailableError("outcome_unknown", message)

@@ -1,12 +1,16 @@
-"""The worker's stream to one node at a time: where that one breaks off or falls silent, the next one has it
-well within the lease."""
+"""The worker's stream to one node at a time. If it breaks or falls silent, the worker reconnects
+well within its lease. See "Proxies" and "Unresponsive nodes" in docs/reference/worker-protocol.md.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import random
+import time
+from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from typing import Any, NoReturn
 
 from grpclib.const import Status
@@ -14,44 +18,89 @@ from grpclib.const import Status
 from .channel import Channels, RpcError, Service
 from .errors import RefusedError
 from .gen import external_worker_service_pb2
-from .gen.external_worker_service_pb2 import ExternalWorkerHello, WorkRequest, WorkResponse
+from .gen.external_worker_service_pb2 import (
+    ExternalWorkerHello,
+    WorkerWelcome,
+    WorkRequest,
+    WorkResponse,
+)
+from .http2 import SILENT
 from .lease import Lease
-from .mesh import error_of, problem_of
+from .outcomes import error_of, problem_of
+from .rotation import Rotation
+from .transfer_clock import SLOW_LINK_BYTES_PER_SECOND, TransferClock
 
 logger = logging.getLogger(__package__)
 
-#: How long a node may take to answer before any has said how long a lease is; all in seconds.
-FIRST_PATIENCE = 1.0
+#: How long a node may take to respond while the length of a lease is unknown.
+FIRST_TIMEOUT_SECONDS = 1.0
 #: Under a long lease there is time to wait out a busy leader, which delays every node alike.
 LONG_LEASE_SHARE = 0.1
-#: At least so many times what an answer has taken of late: until another node brings the first lease as many
-#: pass, and a worker that left sooner would lose by it the lease that it was to save.
-ANSWERS_TO_MOVE = 4
-#: It doubles with each node that is left for its silence: without a leader, or on machines that are
-#: too busy, all are as silent.
-LONGEST_PATIENCE = 5.0
-#: Steps in which the patience is counted.
-PATIENCE_STEPS = 2
-#: A step that took so many times its length was this process's own delay, and counts for nothing.
-DELAYED = 1.5
-#: Once a stream has lasted for so long the patience is the first again.
-CALM = 30.0
-#: Wait once every node has been tried in vain; it doubles.
-FIRST_WAIT, LONGEST_WAIT = 0.05, 2.0
+#: Switching nodes takes this many round trips, so switching sooner would lose the lease.
+ROUND_TRIPS_TO_SWITCH = 4
+#: The timeout doubles with each silent node: without a leader or under load, all are silent.
+MAX_TIMEOUT_SECONDS = 5.0
+#: The timeout is counted in this many intervals.
+TIMEOUT_INTERVALS = 2
+#: An interval that overran by this factor was a stall of this process, and does not count.
+STALL_FACTOR = 1.5
+#: A stream that has lasted this long resets the timeout.
+CALM_SECONDS = 30.0
+#: A stream that has lasted this long counts as progress, even if it carried no task.
+STEADY_SECONDS = 1.0
+#: Streams that may be reset without progress before another address is tried.
+MAX_RESETS_AT_ADDRESS = 6
+#: The backoff once every address has failed.
+FIRST_WAIT_SECONDS, MAX_WAIT_SECONDS = 0.05, 2.0
+#: Detects a frozen node while the timeout allows for a large message.
+PING_AFTER_SECONDS = 3.0
+#: Limits the assignments that a lease can wait behind.
+RECEIVE_WINDOW_BYTES = 262_144
 KEEPALIVES_PER_LEASE = 4
 #: The leader assigns nothing to a worker that has been silent for a second.
 MAX_KEEPALIVE_SECONDS = 0.2
 WORK = Service(external_worker_service_pb2).Work
-#: No node would take such a worker.
+#: Every node would reject the worker.
 FINAL = {Status.INVALID_ARGUMENT, Status.PERMISSION_DENIED}
+
+
+@dataclass
+class Attachment:
+    """One stream."""
+
+    address: str
+    opened_at: float = field(default_factory=time.monotonic)
+    outbox: asyncio.Queue[WorkRequest] = field(default_factory=asyncio.Queue)
+    clock: TransferClock = field(default_factory=TransferClock)
+    sent_bytes: int = 0
+    #: Unanswered keepalives: the sequence of each, and `sent_bytes` at that time.
+    keepalives: deque[tuple[int, int]] = field(default_factory=deque)
+    #: What was sent before the latest keepalive that has been answered.
+    delivered_bytes: int = 0
+    #: The size of the message that the node is sending, if it announced one.
+    incoming_bytes: int = 0
+    has_progressed: bool = False
+    #: It failed after the welcome, without an explanation from the node.
+    was_reset: bool = False
+
+    def send(self, request: WorkRequest) -> None:
+        if request.HasField("keepalive"):
+            self.keepalives.append((request.keepalive.sequence, self.sent_bytes))
+        self.sent_bytes += request.ByteSize()
+        self.outbox.put_nowait(request)
+
+    def answered(self, sequence: int) -> None:
+        while self.keepalives and self.keepalives[0][0] <= sequence:
+            _, self.delivered_bytes = self.keepalives.popleft()
 
 
 class NodeStream:
     """
-    :param lease: knows how long answers take
-    :param hello: what the worker says of itself, by the number of the stream
-    :param receive: takes every message, the welcome included
-    :param beat: called several times in each lease, to ask for the next one
+    :param lease: measures the round trips
+    :param hello: describes the worker, given the number of the stream
+    :param receive: takes every message, including the welcome
+    :param beat: called several times in each lease, to send a keepalive
+    :param on_reset: called with the address if a stream is reset, perhaps by a proxy
     """
 
     def __init__(
@@ -62,143 +111,192 @@ class NodeStream:
         hello: Callable[[int], ExternalWorkerHello],
         receive: Callable[[WorkResponse], None],
         beat: Callable[[], None],
+        on_reset: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._seeds, self._channels, self._lease = seeds, channels, lease
         # Workers that are started together spread over the nodes.
         self.nodes = random.sample(seeds, len(seeds))
-        self._hello, self._receive, self._beat = hello, receive, beat
-        self._attachment = 0
-        #: Streams in a row that brought no lease.
+        self._hello, self._receive, self._beat, self._on_reset = hello, receive, beat, on_reset
+        self._rotation = Rotation()
+        self._attachments = 0
+        #: Set between the welcome and the end of a stream.
+        self._open: Attachment | None = None
+        #: Streams that have failed since one last made progress.
         self._failures = 0
-        #: Nodes left for their silence, and no calm time since.
+        #: Nodes that were left for their silence since the last calm period.
         self._silences = 0
-        #: Of one lease; None before any node has told.
-        self._lease_time: float | None = None
+        #: From the latest welcome.
+        self._short_lease_seconds: float | None = None
         self._spare_seconds = 0.0
-        self._outbox: asyncio.Queue[WorkRequest] = asyncio.Queue()
-        #: Between the welcome and the end of a stream.
-        self.is_open = False
+        #: The length of the latest lease.
+        self._lease_seconds = 0.0
         self._is_hello_stale = False
 
+    @property
+    def is_open(self) -> bool:
+        return self._open is not None
+
     async def run(self) -> NoReturn:
-        """:raises TaskmeshError: where no node would take such a worker"""
+        """:raises TaskmeshError: if the mesh rejects the worker"""
+        address = self._rotation.next(self.nodes)
         while True:
-            node = self.nodes[0]
-            why = await self._stay_at(node)
-            logger.warning("disconnected from node %s, trying the next: %s", node, why)
-            self.nodes = [*self.nodes[1:], node]
-            rounds = self._failures // len(self.nodes)
-            if rounds > 0:
-                wait = min(LONGEST_WAIT, FIRST_WAIT * 2**rounds)
+            stream = Attachment(address)
+            reason = await self._serve(stream)
+            if stream.was_reset:
+                self._on_reset(address)
+                if stream.has_progressed:
+                    logger.debug("the stream to %s was reset: %s", address, reason)
+                    continue
+            logger.warning("disconnected from node %s, trying the next: %s", address, reason)
+            self._failures += 1
+            # A reset shows that the address is reachable, which the others may not be.
+            if not stream.was_reset or self._failures > MAX_RESETS_AT_ADDRESS:
+                address = self._rotation.next(self.nodes)
+            if rounds := self._failures // len(self.nodes):
+                wait = doubled(FIRST_WAIT_SECONDS, rounds, MAX_WAIT_SECONDS)
                 await asyncio.sleep(wait * random.uniform(0.5, 1))
 
     def send(self, **kind: Any) -> None:
-        """Before the welcome nothing but the hello may be said: what counts is said again after it."""
-        if self.is_open:
-            self._outbox.put_nowait(WorkRequest(**kind))
+        """Drops the message before the welcome, after which the worker resends what matters."""
+        if self._open is not None:
+            self._open.send(WorkRequest(**kind))
 
     def hello_changed(self) -> None:
         self._is_hello_stale = not self.is_open
-        self.send(hello=self._hello(self._attachment))
+        self.send(hello=self._hello(self._attachments))
 
-    async def _stay_at(self, node: str) -> str:
-        """Returns why it is over."""
-        self._attachment += 1
-        self._failures += 1
+    async def _serve(self, stream: Attachment) -> str:
+        """Returns why the stream ended."""
+        self._attachments += 1
         try:
-            channel = self._channels.open(node, pings=False)
+            channel = self._channels.open(
+                stream.address,
+                ping_after=PING_AFTER_SECONDS,
+                clock=stream.clock,
+                window_bytes=RECEIVE_WINDOW_BYTES,
+            )
         except RefusedError as error:
-            if self._lease_time is None:
+            if self._short_lease_seconds is None:
                 raise
             # Its certificate is being renewed.
             return str(error)
-        outbox = self._outbox = asyncio.Queue()
-        outbox.put_nowait(WorkRequest(hello=self._hello(self._attachment)))
-        now = asyncio.get_running_loop().time
-        since = now()
+        stream.send(WorkRequest(hello=self._hello(self._attachments)))
         beating: asyncio.Task[None] | None = None
         waiting: asyncio.Task[None] | None = None
 
         def receive(message: WorkResponse) -> None:
             nonlocal beating, waiting
-            if patience.expired():
+            if timeout.expired():
                 return
             if message.HasField("welcome"):
-                if not self.is_open:
-                    self._lease.answered(since)
-                self._welcomed(node, message)
+                self._welcomed(stream, message.welcome)
                 if beating is not None:
                     beating.cancel()
                 beating = asyncio.create_task(self._keep_beating())
-            if message.HasField("lease"):
-                self._failures = 0
-                if now() - since > CALM:
-                    self._silences = 0
+            restarts_timeout = self._note(stream, message)
             self._receive(message)
-            if message.HasField("welcome") or message.HasField("lease"):
+            if restarts_timeout:
                 if waiting is not None:
                     waiting.cancel()
-                waiting = asyncio.create_task(self._lose(patience))
+                waiting = asyncio.create_task(self._expire(stream, timeout))
 
         try:
-            async with asyncio.timeout(None) as patience:
-                waiting = asyncio.create_task(self._lose(patience))
-                await channel.duplex(WORK, outbox, receive)
+            async with asyncio.timeout(None) as timeout:
+                waiting = asyncio.create_task(self._expire(stream, timeout))
+                await channel.duplex(WORK, stream.outbox, receive)
             return "the node closed the stream"
         except TimeoutError:
-            self._silences += 1
-            return "the node did not renew the lease"
+            if channel.has_connected:
+                self._rotation.reached(stream.address)
+            if not self._rotation.is_doubtful(stream.address):
+                self._silences += 1
+            return "the node did not renew the lease" if self.is_open else "no response in time"
         except RpcError as failure:
             problem = problem_of(failure)
             if problem is not None and failure.status in FINAL:
                 raise error_of(problem) from failure
+            stream.was_reset = self.is_open and problem is None and str(failure) != SILENT
             return str(failure)
         finally:
-            self.is_open = False
+            self._open = None
             for task in (beating, waiting):
                 if task is not None:
                     task.cancel()
             channel.close()
 
-    def _welcomed(self, node: str, message: WorkResponse) -> None:
-        short_ms = message.welcome.lease_ms
-        self._lease_time = min(short_ms, message.welcome.long_lease_ms or short_ms) / 1000
-        self._spare_seconds = min(
-            FIRST_PATIENCE, message.welcome.long_lease_ms / 1000 * LONG_LEASE_SHARE
-        )
-        # The node names itself first, perhaps otherwise than here: it is not to be its own successor.
-        itself, *others = message.welcome.nodes or [node]
-        self.nodes = list(dict.fromkeys([node, *others, itself, *self._seeds]))
-        self.is_open = True
+    def _welcomed(self, stream: Attachment, welcome: WorkerWelcome) -> None:
+        if not self.is_open:
+            self._lease.answered(stream.opened_at)
+        long_ms = welcome.long_lease_ms or welcome.lease_ms
+        self._short_lease_seconds = min(welcome.lease_ms, long_ms) / 1000
+        self._lease_seconds = self._lease_seconds or long_ms / 1000
+        self._spare_seconds = min(FIRST_TIMEOUT_SECONDS, long_ms / 1000 * LONG_LEASE_SHARE)
+        # The node names itself first, perhaps by another name, and must not be its own successor.
+        itself, *others = welcome.nodes or [stream.address]
+        self.nodes = list(dict.fromkeys([stream.address, *others, itself, *self._seeds]))
+        self._rotation.reached(stream.address)
+        self._open = stream
         if self._is_hello_stale:
             self.hello_changed()
 
+    def _note(self, stream: Attachment, message: WorkResponse) -> bool:
+        """Records the stream's progress. Returns whether the timeout starts again."""
+        kind, age = message.WhichOneof("kind"), time.monotonic() - stream.opened_at
+        if kind in ("assignments", "endings") or (kind == "lease" and age > STEADY_SECONDS):
+            stream.has_progressed = True
+            self._failures = 0
+        if kind == "incoming_bytes":
+            stream.incoming_bytes = message.incoming_bytes
+        elif kind == "assignments" and stream.incoming_bytes > 0:
+            stream.incoming_bytes = 0
+            return True
+        elif kind == "lease":
+            stream.answered(message.lease.sequence)
+            self._lease_seconds = message.lease.lease_ms / 1000
+            if age > CALM_SECONDS:
+                self._silences = 0
+        return kind in ("welcome", "lease")
+
     async def _keep_beating(self) -> None:
-        while self._lease_time is not None:
-            await asyncio.sleep(min(MAX_KEEPALIVE_SECONDS, self._lease_time / KEEPALIVES_PER_LEASE))
+        while (seconds := self._short_lease_seconds) is not None:
+            await asyncio.sleep(min(MAX_KEEPALIVE_SECONDS, seconds / KEEPALIVES_PER_LEASE))
             self._beat()
 
-    async def _lose(self, patience: asyncio.Timeout) -> None:
-        """After a time without the processor what has come meanwhile is yet to be read, and no lease was asked
-        for in that time: the node is not to blame."""
+    async def _expire(self, stream: Attachment, timeout: asyncio.Timeout) -> None:
+        """Ends the stream unless this is cancelled by the next lease."""
         now = asyncio.get_running_loop().time
-        step = self._patience() / PATIENCE_STEPS
-        steps = PATIENCE_STEPS
-        while steps > 0:
-            since = now()
-            await asyncio.sleep(step)
-            if now() - since < step * DELAYED:
-                steps -= 1
-        patience.reschedule(now())
+        interval = self._timeout_seconds(stream.address) / TIMEOUT_INTERVALS
+        counted = 0
+        while counted < TIMEOUT_INTERVALS + round(self._transfer_seconds(stream) / interval):
+            since, transferred = now(), stream.clock.stopped_seconds
+            await asyncio.sleep(interval)
+            if stream.clock.stopped_seconds > transferred:
+                # Older nodes do not announce large messages.
+                counted = 0
+            elif now() - since < interval * STALL_FACTOR:
+                counted += 1
+        timeout.reschedule(now())
 
-    def _patience(self) -> float:
-        """For the next lease."""
-        if self._lease_time is None:
-            first = FIRST_PATIENCE
-        else:
-            first = max(
-                self._lease_time / 2,
+    def _timeout_seconds(self, address: str) -> float:
+        seconds = FIRST_TIMEOUT_SECONDS
+        if self._short_lease_seconds is not None:
+            seconds = max(
+                self._short_lease_seconds / 2,
                 self._spare_seconds,
-                self._lease.slowest_answer * ANSWERS_TO_MOVE,
+                self._lease.slowest_answer * ROUND_TRIPS_TO_SWITCH,
             )
-        return min(LONGEST_PATIENCE, first * 2**self._silences)
+        # An address that may be firewalled must not delay the return to one that has worked.
+        if self._rotation.is_doubtful(address):
+            return min(MAX_TIMEOUT_SECONDS, seconds * (1 + self._failures / 8))
+        return doubled(seconds, self._silences, MAX_TIMEOUT_SECONDS)
+
+    def _transfer_seconds(self, stream: Attachment) -> float:
+        """For the messages ahead of the next lease. At first, half the lease is kept to reconnect."""
+        size_bytes = stream.sent_bytes - stream.delivered_bytes + stream.incoming_bytes
+        seconds = min(size_bytes / SLOW_LINK_BYTES_PER_SECOND, self._lease_seconds / 2)
+        return 2 * seconds if self._silences else seconds
+
+
+def doubled(seconds: float, times: int, limit: float) -> float:
+    # The exponent is limited because a long outage would overflow a float.
+    return min(limit, seconds * 2.0 ** min(times, 32))

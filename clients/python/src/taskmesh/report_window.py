@@ -1,11 +1,12 @@
 """Limits the large results that are sent but not yet in the log.
 
 Keepalives share their stream, and a worker whose keepalives wait too long reconnects and sends
-everything again.
+everything again. A proxy may also limit the size of the stream.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 
 from .gen.worker_service_pb2 import TaskReport
@@ -13,6 +14,8 @@ from .gen.worker_service_pb2 import TaskReport
 MAX_UNCONFIRMED_BYTES = 1_048_576
 #: Smaller reports are never held back.
 LARGE_REPORT_BYTES = 2_048
+#: A report is undeliverable once so many streams were reset while it was their only large one.
+MAX_RESETS = 4
 
 
 class ReportWindow:
@@ -21,6 +24,9 @@ class ReportWindow:
         self._held: dict[str, TaskReport] = {}
         #: Sizes of the large reports that were sent, by task ID.
         self._sent_bytes: dict[str, int] = {}
+        #: Limits their sum, except that one report may always be sent.
+        self._window_bytes = MAX_UNCONFIRMED_BYTES
+        self._resets: Counter[str] = Counter()
 
     def admit(self, reports: Iterable[TaskReport] = ()) -> list[TaskReport]:
         """Returns the reports to send now, including held ones for which there is room."""
@@ -30,18 +36,38 @@ class ReportWindow:
                 admitted.append(report)
             elif report.task_id not in self._sent_bytes:
                 self._held[report.task_id] = report
-        while self._held and sum(self._sent_bytes.values()) < MAX_UNCONFIRMED_BYTES:
-            report = self._held.pop(next(iter(self._held)))
-            self._sent_bytes[report.task_id] = report.ByteSize()
-            admitted.append(report)
+        while self._held:
+            report = next(iter(self._held.values()))
+            size = report.ByteSize()
+            if self._sent_bytes and sum(self._sent_bytes.values()) + size > self._window_bytes:
+                break
+            self._sent_bytes[report.task_id] = size
+            admitted.append(self._held.pop(report.task_id))
         return admitted
 
     def forget(self, task_id: str) -> None:
         """The task's attempt has ended."""
         self._held.pop(task_id, None)
-        self._sent_bytes.pop(task_id, None)
+        self._resets.pop(task_id, None)
+        widened = self._window_bytes + self._sent_bytes.pop(task_id, 0)
+        self._window_bytes = min(MAX_UNCONFIRMED_BYTES, widened)
 
-    def reset(self) -> None:
+    def clear(self) -> None:
         """What was sent may have been lost."""
         self._held.clear()
         self._sent_bytes.clear()
+
+    def stream_reset(self) -> str | None:
+        """The next stream starts with one large report at a time.
+
+        :returns: the ID of the task whose report can never pass, if there is one
+        """
+        self._window_bytes = 0
+        if len(self._sent_bytes) != 1:
+            return None
+        (task_id,) = self._sent_bytes
+        self._resets[task_id] += 1
+        if self._resets[task_id] < MAX_RESETS:
+            return None
+        del self._resets[task_id]
+        return task_id

@@ -10,7 +10,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Self
 
-from .connection import Connection, within
+from .connection import Connection
 from .current_task import parent_link
 from .errors import TaskmeshError, invalid
 from .family import ResultTypes
@@ -89,8 +89,8 @@ class Outgoing:
 class Group:
     """Submissions that are sent together, and accepted or rejected independently."""
 
-    def __init__(self, tasks: Sequence[Outgoing], timeout: float) -> None:
-        self._tasks, self._timeout = tasks, timeout
+    def __init__(self, tasks: Sequence[Outgoing], connection: Connection) -> None:
+        self._tasks, self._connection = tasks, connection
         #: By position. Separate contexts keep one task's middleware from affecting the next.
         self._entered: dict[int, Context] = {}
         self._outcomes: dict[int, SubmissionOutcome] = {}
@@ -123,7 +123,7 @@ class Group:
 
     async def _send_one(self, at: int) -> None:
         try:
-            self._outcomes[at] = await within(self._timeout, self._tasks[at].send())
+            self._outcomes[at] = await self._connection.timed(self._tasks[at].send())
         except TaskmeshError as error:
             self._outcomes[at] = error
 

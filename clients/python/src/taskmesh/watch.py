@@ -13,7 +13,7 @@ from .channel import RpcError
 from .connection import Connection
 from .errors import UnavailableError, invalid
 from .gen.task_service_pb2 import WatchTasksRequest, WatchTasksResponse
-from .mesh import Fate, judged
+from .outcomes import Fate, judged
 from .task_info import OUTCOMES, Status, status_of, time_of
 
 EVENT_ID = re.compile(r"(\d{1,15})(?:-(\d{1,9}))?")

@@ -30,7 +30,7 @@ from .attempt import (
 from .background import Mailbox
 from .current_task import TaskLogHandler
 from .dial import seeds_of
-from .errors import invalid
+from .errors import PROXY_LIMIT_HINT, invalid
 from .gen.external_worker_service_pb2 import (
     AttemptEndings,
     ExternalWorkerHello,
@@ -55,7 +55,7 @@ from .options import each
 from .pool import ProcessPool
 from .prefetch import MAX_TASKS, MAX_WAITING_BYTES, Permit
 from .presence import Presence
-from .report_window import ReportWindow
+from .report_window import MAX_RESETS, ReportWindow
 from .runners import LoopRunner, ThreadRunner
 from .slots import Slots
 from .task_info import Duration, seconds_of
@@ -66,8 +66,8 @@ logger = logging.getLogger(__package__)
 
 #: How long the mesh may take to confirm the last reports, in seconds.
 SETTLE = 3.0
-#: gRPC takes 4 MiB in every language.
-MOST_MESSAGE_BYTES = 3 * 1_048_576
+#: Small, so that a stream that a proxy cuts short delivers some. A larger item is sent alone.
+MESSAGE_BYTES = 65_536
 LINES_OF_A_LOG = 100
 #: How long a thread may compute while others wait for the interpreter, in seconds. To ask for a lease and read
 #: it takes several turns, each behind every function that computes: with Python's 5 ms ten of them cost the lease.
@@ -159,7 +159,13 @@ class Worker:
         self._background = app.connection.background
         self._lease = Lease()
         self._stream = NodeStream(
-            seeds_of(app.nodes), app.channels, self._lease, self._hello, self._receive, self._beat
+            seeds_of(app.nodes),
+            app.channels,
+            self._lease,
+            self._hello,
+            self._receive,
+            self._beat,
+            self._stream_reset,
         )
         #: By task: what the mesh has given to this worker and has not ended.
         self._attempts: dict[str, Attempt] = {}
@@ -338,7 +344,19 @@ class Worker:
                 self._check_lease,
             )
         self._beat()
+        self._window.clear()
         self._resend_reports()
+
+    def _stream_reset(self, address: str) -> None:
+        """Replaces a report that can never pass. By the retry, the limit may be higher."""
+        attempt = self._attempts.get(self._window.stream_reset() or "")
+        if attempt is None or (report := attempt.report) is None:
+            return
+        message = (
+            f"the result ({len(report.result.encode()) or report.ByteSize()} bytes) cannot be sent: "
+            f"the stream to {address} was reset {MAX_RESETS} times; {PROXY_LIMIT_HINT}"
+        )
+        attempt.end(**failed_outside_handler(attempt.assigned, "ProxyLimitError", message))
 
     def _witnessed(self) -> None:
         self._awaits_witness = False
@@ -559,7 +577,6 @@ class Worker:
         return attempt is not None and attempt.assigned.fence == report.fence
 
     def _resend_reports(self) -> None:
-        self._window.reset()
         self._send_reports(one.report for one in self._attempts.values() if one.report is not None)
 
     def _send_reports(self, fresh: Iterable[TaskReport] = ()) -> None:
@@ -606,7 +623,7 @@ def in_parts(items: Iterable[T]) -> Iterator[list[T]]:
     size = 0
     for item in items:
         size += item.ByteSize() + 8
-        if part and size > MOST_MESSAGE_BYTES:
+        if part and size > MESSAGE_BYTES:
             yield part
             part, size = [], item.ByteSize()
         part.append(item)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from .batcher import Batch, Batcher, BatchResponse
 from .gen.steps_pb2 import StepWrite
@@ -17,7 +17,8 @@ from .gen.task_service_pb2 import (
     SubmitTasksRequest,
     SubmitTasksResponse,
 )
-from .mesh import Mesh, error_of, not_upgraded, outcome_unknown
+from .mesh import Mesh, not_upgraded
+from .outcomes import error_of, outcome_unknown
 
 #: The timeout of a submission's first attempt if the mesh has no streams. It doubles with each.
 FIRST_TRY_SECONDS = 1.5
@@ -28,11 +29,11 @@ DIGIT_PAIRS = [high + low for high in CROCKFORD for low in CROCKFORD]
 
 
 class Writes:
-    def __init__(self, mesh: Mesh, retry_for: float) -> None:
+    def __init__(self, mesh: Mesh, retry_for: float, now: Callable[[], float]) -> None:
         self._mesh = mesh
-        self._submissions = Batcher(self._send_submissions, retry_for, expires=True)
+        self._submissions = Batcher(self._send_submissions, retry_for, now, expires=True)
         # Giving up on a step would repeat its work.
-        self._steps = Batcher(self._send_steps, retry_for, expires=False)
+        self._steps = Batcher(self._send_steps, retry_for, now, expires=False)
         self._last_id = 0
 
     def submit(self, task: SubmitTaskRequest) -> asyncio.Future[SubmitTaskResponse]:
@@ -64,7 +65,7 @@ class Writes:
                 lambda node: node.tasks.SubmitTasks,
                 lambda sent_before: SubmitTasksRequest(
                     items=tasks,
-                    resend=sent_before or has_children,
+                    resend=sent_before or batch.was_sent or has_children,
                     expires_at_ms=expires_at_ms,
                     brief=True,
                     sender=batch.sender,

@@ -1,0 +1,197 @@
+"""Adapts the HTTP/2 connections of grpclib to slow links and proxies."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from grpclib.client import Handler
+from grpclib.config import Configuration
+from grpclib.protocol import EventsProcessor, H2Protocol, Stream
+from h2.config import H2Configuration
+from h2.errors import ErrorCodes
+from h2.events import DataReceived, SettingsAcknowledged
+from hyperframe.frame import GoAwayFrame
+
+from .transfer_clock import TransferClock
+
+#: Why the calls of a connection failed, if its peer stopped responding.
+SILENT = "the node did not respond to a ping"
+#: Silence is counted in ticks, so that a stall of this process counts as only one.
+TICK_SECONDS = 0.5
+PING_TIMEOUT_TICKS = 4
+#: An upload asks for a receipt this often, which is twice a second at 512 kbit/s.
+RECEIPT_BYTES = 32_768
+#: A longer pause within a message is not caused by the speed of the link.
+MAX_FRAME_SECONDS = 1.0
+#: A gRPC message starts with a flag and its length.
+PREFIX_BYTES = 5
+
+
+class Http2Protocol(H2Protocol):
+    """Any received byte shows that the peer is alive, because a ping can wait behind megabytes.
+
+    :param ping_after: the seconds of silence after which the peer is pinged. None turns off pings
+        and receipts.
+    """
+
+    processor: Processor
+
+    def __init__(
+        self,
+        config: Configuration,
+        h2_config: H2Configuration,
+        clock: TransferClock,
+        ping_after: float | None,
+    ) -> None:
+        super().__init__(Handler(), config, h2_config)
+        self._clock, self._ping_after = clock, ping_after
+        self._silent_ticks = 0
+        #: The value of `_silent_ticks` when the unanswered ping was sent.
+        self._pinged_at: int | None = None
+        #: How many streams had been opened when the peer last sent something.
+        self._streams_heard = 0
+        self._ticker: asyncio.TimerHandle | None = None
+
+    @property
+    def accepts_calls(self) -> bool:
+        return not self.connection.is_closing() and not self.processor.is_draining
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self.processor = Processor(self, self._clock)
+        if self._ping_after is not None:
+            self.connection.data_send_process = self.processor.request_receipt  # type: ignore[method-assign]
+            self._schedule_tick(self._ping_after)
+
+    def data_received(self, data: bytes) -> None:
+        self._silent_ticks, self._pinged_at = 0, None
+        self._streams_heard = self.connection.streams_started
+        if not self.connection.is_closing():
+            super().data_received(data)
+
+    def connection_lost(self, exc: BaseException | None) -> None:
+        if self._ticker is not None:
+            self._ticker.cancel()
+        self.processor.close(SILENT if self._has_timed_out else "the connection was closed")
+
+    def abort(self) -> None:
+        """Unlike a close, this does not wait for unsent data or for TLS to shut down."""
+        if not self.connection.is_closing():
+            self.connection._transport.abort()
+
+    @property
+    def _has_timed_out(self) -> bool:
+        pinged_at = self._pinged_at
+        return pinged_at is not None and self._silent_ticks - pinged_at >= PING_TIMEOUT_TICKS
+
+    def _schedule_tick(self, ping_after: float) -> None:
+        self._ticker = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick, ping_after)
+
+    def _tick(self, ping_after: float) -> None:
+        connection = self.connection
+        if connection.is_closing():
+            return
+        self._silent_ticks += 1
+        is_in_use = bool(self.processor.streams) or connection.streams_started > self._streams_heard
+        is_silent = self._silent_ticks * TICK_SECONDS >= ping_after
+        if self._has_timed_out:
+            self.abort()
+        elif self._pinged_at is None and is_in_use and is_silent:
+            self._pinged_at = self._silent_ticks
+            connection._connection.ping(bytes(8))
+            connection.flush()
+        self._schedule_tick(ping_after)
+
+
+class Processor(EventsProcessor):
+    """Measures transfers, and lets calls finish after a graceful GOAWAY."""
+
+    def __init__(self, protocol: H2Protocol, clock: TransferClock) -> None:
+        super().__init__(protocol.handler, protocol.connection)
+        self._clock = clock
+        self.is_draining = False
+        self._downloads: WeakKeyDictionary[Stream, Download] = WeakKeyDictionary()
+        #: When each unacknowledged SETTINGS frame was sent. grpclib's first two are not receipts.
+        self._receipts: deque[float | None] = deque([None, None])
+        self._receipt_at_bytes = RECEIPT_BYTES
+        # h2 treats every GOAWAY as the end of the connection.
+        handlers = self.connection._connection._frame_dispatch_table
+        self._terminate = handlers[GoAwayFrame]
+        handlers[GoAwayFrame] = self._receive_goaway
+
+    def request_receipt(self) -> None:
+        """Called after each DATA frame. Many peers are otherwise silent during an upload.
+
+        An empty SETTINGS frame is acknowledged like a ping, but gRPC servers do not limit its rate.
+        """
+        if self.connection.data_sent >= self._receipt_at_bytes:
+            self._receipt_at_bytes = self.connection.data_sent + RECEIPT_BYTES
+            self._receipts.append(time.monotonic())
+            self.connection._connection.update_settings({})
+            self.connection.flush()
+
+    def process_settings_acknowledged(self, event: SettingsAcknowledged) -> None:
+        if self._receipts and (sent_at := self._receipts.popleft()) is not None:
+            self._clock.transferred(sent_at)
+
+    def process_data_received(self, event: DataReceived) -> None:
+        super().process_data_received(event)
+        if (stream := self.streams.get(event.stream_id)) is None:
+            return
+        if (download := self._downloads.get(stream)) is None:
+            download = self._downloads[stream] = Download()
+        now = time.monotonic()
+        if download.missing_bytes > 0:
+            self._clock.transferred(max(download.received_at, now - MAX_FRAME_SECONDS))
+        download.add(event.data, now)
+
+    def register(self, stream: Stream) -> Callable[[], None]:
+        release = super().register(stream)
+        if self.is_draining:
+            asyncio.get_running_loop().call_soon(reject, stream)
+
+        def release_and_drain() -> None:
+            release()
+            self._close_if_drained()
+
+        return release_and_drain
+
+    def _receive_goaway(self, frame: GoAwayFrame) -> Any:
+        if frame.error_code != ErrorCodes.NO_ERROR:
+            return self._terminate(frame)
+        self.is_draining = True
+        for id, stream in self.streams.items():
+            if id > frame.last_stream_id:
+                reject(stream)
+        asyncio.get_running_loop().call_soon(self._close_if_drained)
+        return [], []
+
+    def _close_if_drained(self) -> None:
+        if self.is_draining and not self.streams:
+            self.close()
+
+
+def reject(stream: Stream) -> None:
+    stream.__terminated__("the peer sent GOAWAY before it accepted the call")
+
+
+class Download:
+    """Follows the boundaries of the gRPC messages that one stream receives."""
+
+    def __init__(self) -> None:
+        #: What the current message still lacks.
+        self.missing_bytes = 0
+        self.received_at = 0.0
+        self._prefix = b""
+
+    def add(self, data: bytes, now: float) -> None:
+        self.received_at, data = now, self._prefix + data
+        next_at = self.missing_bytes
+        while next_at + PREFIX_BYTES <= len(data):
+            next_at += PREFIX_BYTES + int.from_bytes(data[next_at + 1 : next_at + PREFIX_BYTES])
+        self.missing_bytes, self._prefix = max(0, next_at - len(data)), data[next_at:]

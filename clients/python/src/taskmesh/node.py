@@ -1,0 +1,67 @@
+"""One address of the mesh, as a client sees it. Used only in the background loop."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from typing import Any
+
+from .call_stream import CallStream
+from .channel import Channels, Service
+from .gen import cluster_service_pb2, queue_service_pb2, schedule_service_pb2, task_service_pb2
+from .transfer_clock import TransferClock
+
+#: How long calls wait for a connection attempt, counted from its start.
+CONNECT_SECONDS = 0.5
+
+
+class Reach(enum.IntEnum):
+    """In order of preference. The addresses that the nodes name may be firewalled."""
+
+    REACHABLE = enum.auto()
+    UNTRIED = enum.auto()
+    #: It was reachable before the latest attempt.
+    LOST = enum.auto()
+    NEVER = enum.auto()
+
+
+class Node:
+    def __init__(self, address: str, channels: Channels, clock: TransferClock) -> None:
+        self.address = address
+        self._opened_with = channels.state
+        self.channel = channels.open(address, clock=clock)
+        self.tasks = Service(task_service_pb2)
+        self.cluster = Service(cluster_service_pb2)
+        self.queues = Service(queue_service_pb2)
+        self.schedules = Service(schedule_service_pb2)
+        #: Reads prefer other nodes until this monotonic time, because a response was lost.
+        self.avoided_until = 0.0
+        self._streams: dict[str, CallStream] = {}
+
+    def shows(self, channels: Channels) -> bool:
+        """Whether it was opened with what the files hold now; those that cannot be read change nothing."""
+        return channels.state in ((), self._opened_with)
+
+    @property
+    def reach(self) -> Reach:
+        channel = self.channel
+        if channel.has_failed or channel.connecting_seconds > CONNECT_SECONDS:
+            return Reach.LOST if channel.has_connected else Reach.NEVER
+        return Reach.REACHABLE if channel.has_connected else Reach.UNTRIED
+
+    async def ask(self, method: Method, request: Any, timeout: float) -> Any:
+        """:raises RpcError: as the call does"""
+        return await self.channel.unary(method(self), request, timeout)
+
+    def stream_for(self, method: Method, size_bytes: int) -> CallStream:
+        """A stream that has room for a request of this size."""
+        descriptor = method(self)
+        stream = self._streams.get(descriptor.name)
+        if stream is None or not stream.accepts(size_bytes):
+            if stream is not None:
+                stream.retire()
+            stream = self._streams[descriptor.name] = CallStream(self.channel, descriptor)
+        return stream
+
+
+Method = Callable[[Node], Any]

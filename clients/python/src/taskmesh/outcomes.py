@@ -1,0 +1,73 @@
+"""Classifies a failed call: rejected, certainly not applied, or perhaps applied."""
+
+from __future__ import annotations
+
+import enum
+from http import HTTPStatus
+
+from grpclib.const import Status
+
+from .channel import RpcError
+from .errors import PROXY_LIMIT_HINT, RefusedError, TaskmeshError, UnavailableError
+from .gen.task_service_pb2 import Problem
+
+
+class Fate(enum.Enum):
+    """What became of a call that has failed."""
+
+    REFUSED = enum.auto()
+    #: By a node that does not lead and has found nobody who does.
+    NOT_DONE = enum.auto()
+    #: Done or not: the answer did not come.
+    LOST = enum.auto()
+
+
+#: What gRPC itself says, or a proxy, where the answer of a node did not come.
+LOST = {
+    Status.UNAVAILABLE,
+    Status.DEADLINE_EXCEEDED,
+    Status.CANCELLED,
+    Status.ABORTED,
+    Status.UNKNOWN,
+    Status.INTERNAL,
+    Status.DATA_LOSS,
+}
+
+
+def judged(failure: RpcError) -> tuple[Fate, TaskmeshError]:
+    problem = problem_of(failure)
+    if failure.http_status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+        message = f"a proxy rejected the request as too large (HTTP 413); {PROXY_LIMIT_HINT}"
+        return Fate.REFUSED, RefusedError("body_too_large", message)
+    if problem is None:
+        error = no_node(f"{failure.status.name}: {failure}")
+        return (Fate.LOST if failure.status in LOST else Fate.REFUSED), error
+    if problem.code in ("not_leader", "no_leader", "wrong_node"):
+        return Fate.NOT_DONE, error_of(problem)
+    if problem.code == "outcome_unknown":
+        return Fate.LOST, error_of(problem)
+    return Fate.REFUSED, error_of(problem)
+
+
+def problem_of(failure: object) -> Problem | None:
+    """What the node itself has said; None where it has not answered."""
+    return failure.problem if isinstance(failure, RpcError) else None
+
+
+def error_of(problem: Problem) -> TaskmeshError:
+    kind = RefusedError if problem.http_status < 500 else UnavailableError
+    return kind(
+        problem.code,
+        problem.message,
+        field=problem.field or None,
+        retry_after=problem.retry_after_ms / 1000 or None,
+    )
+
+
+def no_node(why: str) -> UnavailableError:
+    return UnavailableError("no_node", f"no node responded: {why}")
+
+
+def outcome_unknown() -> UnavailableError:
+    message = "the response was lost: the operation may or may not have been applied"
+    return UnavailableError("outcome_unknown", message)

@@ -1,0 +1,54 @@
+"""A clock for timeouts, which stops while a large message is in transit.
+
+On a slow link, every call waits behind such a message. A resend would only add to the queue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+#: The slowest link that timeouts allow for in advance: 512 kbit/s.
+SLOW_LINK_BYTES_PER_SECOND = 64_000
+#: A link that is always saturated must not postpone a timeout forever.
+MAX_EXTENSION_SECONDS = 300.0
+
+
+class TransferClock:
+    def __init__(self) -> None:
+        self.stopped_seconds = 0.0
+        self._stopped_until = 0.0
+
+    def now(self) -> float:
+        return time.monotonic() - self.stopped_seconds
+
+    def transferred(self, since: float) -> None:
+        """Data was in transit from the monotonic time `since` until now. Transfers may overlap."""
+        now = time.monotonic()
+        self.stopped_seconds += now - max(since, self._stopped_until)
+        self._stopped_until = now
+
+    async def wait_for(self, work: Awaitable[T], seconds: float) -> T:
+        """:raises TimeoutError: after `seconds` on this clock"""
+        loop, stopped_before = asyncio.get_running_loop(), self.stopped_seconds
+        ends_at = loop.time() + seconds
+        timer: asyncio.TimerHandle
+
+        def check() -> None:
+            nonlocal timer
+            extension = min(self.stopped_seconds - stopped_before, MAX_EXTENSION_SECONDS)
+            if loop.time() < ends_at + extension:
+                timer = loop.call_at(ends_at + extension, check)
+            else:
+                timeout.reschedule(loop.time())
+
+        async with asyncio.timeout(None) as timeout:
+            timer = loop.call_at(ends_at, check)
+            try:
+                return await work
+            finally:
+                timer.cancel()
