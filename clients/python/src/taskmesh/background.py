@@ -37,11 +37,11 @@ class BackgroundLoop:
         if uses_gevent():
             from gevent import get_hub
 
-            # The first hub imports modules. If both threads did that together, one could block on
-            # the import lock, which gevent has patched to work within one thread.
+            # The first hub imports modules, and waiting for a patched import lock needs a hub.
+            # Two threads that created theirs together could deadlock.
             get_hub()
             # In a greenlet, the loop would appear to be running in every other greenlet too.
-            sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(serve, ())
+            unpatched("_thread", "start_new_thread")(serve, ())
         else:
             threading.Thread(target=serve, name="taskmesh", daemon=True).start()
         self.loop = wait_for(created)
@@ -104,6 +104,11 @@ class Mailbox:
 def uses_gevent() -> bool:
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and bool(monkey.is_anything_patched())
+
+
+def unpatched(module: str, name: str) -> Any:
+    """Requires `uses_gevent`."""
+    return sys.modules["gevent.monkey"].get_original(module, name)
 
 
 def wait_for(future: Future[T]) -> T:

@@ -19,6 +19,7 @@ from google.protobuf.message_factory import GetMessageClass
 from grpclib import client
 from grpclib.config import Configuration
 from grpclib.const import Cardinality, Status
+from grpclib.encoding.proto import ProtoCodec
 from grpclib.exceptions import GRPCError, ProtocolError, StreamTerminatedError
 from grpclib.metadata import Deadline, decode_metadata
 from h2.exceptions import H2Error
@@ -100,6 +101,8 @@ class Channel(client.Channel):
             f"[{name}]" if ":" in name else name,
             port,
             ssl=self._context,
+            # By default, grpclib would try an import in the background thread.
+            codec=ProtoCodec(),
             config=Configuration(http2_stream_window_size=window_bytes),
         )
 

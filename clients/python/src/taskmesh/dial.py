@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import encodings.idna
 import ipaddress
 import logging
 import os
@@ -14,6 +15,7 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import SplitResult, unquote, urlsplit
 
+from .background import unpatched, uses_gevent
 from .errors import RefusedError, invalid
 from .forks import private
 
@@ -88,14 +90,44 @@ async def connect(family: int, address: Any) -> socket.socket:
     return sock
 
 
+async def resolve(host: str, port: int) -> list[Any]:
+    try:
+        if uses_gevent():
+            return await resolve_in_native_thread(host, port)
+        return list(
+            await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        )
+    except RuntimeError:
+        # Threads cannot start once the main thread has finished, as in an atexit handler.
+        return list(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+
+
+async def resolve_in_native_thread(host: str, port: int) -> list[Any]:
+    """Under gevent, asyncio's executor runs in greenlets of this thread, and the main thread can
+    hang when it joins them at exit. The new thread has no hub, so it must not import anything."""
+    loop = asyncio.get_running_loop()
+    outcomes: asyncio.Queue[list[Any] | OSError] = asyncio.Queue()
+    name, getaddrinfo = encodings.idna.Codec().encode(host)[0], unpatched("socket", "getaddrinfo")
+
+    def look_up() -> None:
+        try:
+            outcome = getaddrinfo(name, port, type=socket.SOCK_STREAM)
+        except OSError as error:
+            outcome = error
+        # The loop may have been closed.
+        with suppress(RuntimeError):
+            loop.call_soon_threadsafe(outcomes.put_nowait, outcome)
+
+    unpatched("_thread", "start_new_thread")(look_up, ())
+    outcome = await outcomes.get()
+    if isinstance(outcome, OSError):
+        raise outcome
+    return outcome
+
+
 async def dial(host: str, port: int) -> socket.socket:
     """Connects to the first IP address of the host that accepts."""
-    loop = asyncio.get_running_loop()
-    try:
-        untried = list(await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM))
-    except RuntimeError:
-        # Executors reject work once the main thread has finished, as in an atexit handler.
-        untried = list(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+    untried = await resolve(host, port)
     pending: set[asyncio.Task[socket.socket]] = set()
     error: BaseException | None = None
     try:
