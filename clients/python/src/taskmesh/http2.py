@@ -14,7 +14,7 @@ from grpclib.config import Configuration
 from grpclib.protocol import EventsProcessor, H2Protocol, Stream
 from h2.config import H2Configuration
 from h2.errors import ErrorCodes
-from h2.events import DataReceived, SettingsAcknowledged
+from h2.events import DataReceived, RemoteSettingsChanged, SettingsAcknowledged
 from hyperframe.frame import GoAwayFrame
 
 from .transfer_clock import TransferClock
@@ -26,6 +26,8 @@ TICK_SECONDS = 0.5
 PING_TIMEOUT_TICKS = 4
 #: An upload asks for a receipt this often, which is twice a second at 512 kbit/s.
 RECEIPT_BYTES = 32_768
+#: The smallest limit that HTTP/2 allows. A receipt cannot be requested within a frame.
+MAX_FRAME_BYTES = 16_384
 #: A longer pause within a message is not caused by the speed of the link.
 MAX_FRAME_SECONDS = 1.0
 #: A gRPC message starts with a flag and its length.
@@ -134,6 +136,10 @@ class Processor(EventsProcessor):
             self._receipts.append(time.monotonic())
             self.connection._connection.update_settings({})
             self.connection.flush()
+
+    def process_remote_settings_changed(self, event: RemoteSettingsChanged) -> None:
+        super().process_remote_settings_changed(event)
+        self.connection._connection.max_outbound_frame_size = MAX_FRAME_BYTES
 
     def process_settings_acknowledged(self, event: SettingsAcknowledged) -> None:
         if self._receipts and (sent_at := self._receipts.popleft()) is not None:
