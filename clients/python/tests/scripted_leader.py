@@ -35,6 +35,8 @@ class Call:
 class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer):
     def __init__(self) -> None:
         self.version, self.term, self.credit_bytes = 4, 1, None
+        #: The addresses that it names.
+        self.members: list[str] = []
         self.calls: list[Call] = []
         self.streams: list[Stream] = []
         #: How often it was asked who leads.
@@ -72,7 +74,10 @@ class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer)
     def GetCluster(self, request, context):
         self.looks += 1
         return GetClusterResponse(
-            leader_address=self.leader_address, term=self.term, version=self.version
+            leader_address=self.leader_address,
+            term=self.term,
+            version=self.version,
+            members=[{"address": address} for address in self.members],
         )
 
     def SubmitTasks(self, request, context):

@@ -8,7 +8,8 @@ import pytest
 from conftest import WorkerProcess, eventually
 from scripted_node import scripted_node
 
-from taskmesh.presence import Cover, Presence
+from taskmesh.cover import SHORT_GRACE, Cover
+from taskmesh.presence import Presence, Slot
 
 
 @pytest.fixture
@@ -81,14 +82,14 @@ def test_holding_the_gil_past_the_lease_keeps_the_result_and_counts_as_a_stall(n
 def test_large_results_wait_for_earlier_ones_to_be_confirmed(node, tmp_path):
     with WorkerProcess(tmp_path / "worker.log", "-c", "1"):
         for id in "abc":
-            node.assign(id, "repeat", count=600_000)
+            node.assign(id, "repeat", count=500_000)
         node.assign("small", "add", a=1)
 
         node.report("small")
         assert set(node.reports) == {"a", "b", "small"}
 
         node.end("a")
-        assert len(node.report("c").result) == 600_002
+        assert len(node.report("c").result) == 500_002
 
 
 def test_lease_options(node, tmp_path):
@@ -116,11 +117,11 @@ def test_presence_retries_quickly_only_during_the_reconnect_window(monkeypatch):
     async def reconnect():
         presence = Rejected("worker", None, lambda: ["node:1"], None, None)
         presence.stop()
-        presence.cover.ended(0, True, now)
+        presence.cover.expose(SHORT_GRACE, now)
         with monkeypatch.context() as patch, suppress(asyncio.CancelledError):
             patch.setattr("taskmesh.presence.time", SimpleNamespace(monotonic=lambda: now))
             patch.setattr("taskmesh.presence.asyncio", SimpleNamespace(sleep=sleep))
-            await presence._keep_open(0)
+            await presence._keep_open(Slot(0))
 
     asyncio.run(reconnect())
 
@@ -130,9 +131,10 @@ def test_presence_retries_quickly_only_during_the_reconnect_window(monkeypatch):
 
 def test_cover():
     cover = Cover()
-    cover.ended(0, False, 0)
+    cover.ended(0, 0)
     assert not cover.must_abort(1)
 
     cover.vouched(1, 0)
-    cover.ended(0, True, 5)
+    cover.ended(0, 5)
+    cover.expose(SHORT_GRACE, 5)
     assert [cover.must_abort(now) for now in (6, 8.5, 8.7, 11)] == [False, False, True, False]

@@ -1,0 +1,148 @@
+"""A client on a slow link, at a frozen node, behind a firewall and after a GOAWAY."""
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, closing, suppress
+
+import pytest
+from conftest import eventually
+from scripted_leader import Leader
+
+from taskmesh import App, TimedOutError, channel
+from taskmesh.channel import Channels, RpcError, Service
+from taskmesh.gen import task_service_pb2 as messages
+from taskmesh.http2 import SILENT, Download
+
+WAIT_SECONDS = 30
+BYTES_PER_SECOND = 128_000
+#: It takes longer than a ping, an attempt and the timeout of the tests below.
+LARGE = "x" * 4 * BYTES_PER_SECOND
+
+
+class Node(Leader):
+    def GetTask(self, request, context):
+        return messages.GetTaskResponse(task={"data": f'"{LARGE}"'})
+
+
+@pytest.fixture
+def node() -> Iterator[Node]:
+    yield (node := Node())
+    node.stop()
+
+
+@asynccontextmanager
+async def slow_link(target: str) -> AsyncIterator[tuple[str, list[object]]]:
+    """Yields its address and the connections that it has accepted."""
+    connections: list[object] = []
+
+    async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            while not writer.is_closing() and (data := await reader.read(4_096)):
+                await asyncio.sleep(len(data) / BYTES_PER_SECOND)
+                writer.write(data)
+
+    async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connections.append(writer)
+        from_node, to_node = await asyncio.open_connection(*target.split(":"))
+        with suppress(asyncio.CancelledError):
+            await asyncio.gather(copy(reader, to_node), copy(from_node, writer))
+
+    with closing(await asyncio.start_server(relay, "127.0.0.1", 0)) as server:
+        yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}", connections
+
+
+def test_only_an_explicit_timeout_interrupts_a_slow_transfer(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("taskmesh.app.DEFAULT_TIMEOUT_SECONDS", 3.0)
+
+    async def fetch(app: App) -> object:
+        return (await app.handle("id").ainfo()).data
+
+    async def submit(app: App) -> object:
+        return (await app.asubmit("test", LARGE)).created
+
+    async def over_slow_link(call, **options) -> tuple[object, int]:
+        async with slow_link(node.address) as (address, connections):
+            with closing(App(address, **options)) as app:
+                try:
+                    return await call(app), len(connections)
+                except TimedOutError as error:
+                    return error.code, len(connections)
+
+    async def transfer() -> list[tuple[object, int]]:
+        return await asyncio.gather(
+            over_slow_link(fetch), over_slow_link(submit), over_slow_link(fetch, timeout=3)
+        )
+
+    assert asyncio.run(transfer()) == [(LARGE, 1), (True, 1), ("timed_out", 1)]
+    assert len(node.items) == 1
+
+
+def test_a_frozen_node_is_left_during_an_upload(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("taskmesh.http2.TICK_SECONDS", 0.05)
+    request = messages.SubmitTaskRequest(data=LARGE)
+
+    async def submit(address: str) -> None:
+        with closing(Channels().open(address, ping_after=0.1)) as frozen:
+            await frozen.unary(Service(messages).SubmitTask, request, WAIT_SECONDS)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener, pytest.raises(RpcError, match=SILENT):
+        asyncio.run(submit(f"127.0.0.1:{listener.getsockname()[1]}"))
+
+
+def test_calls_do_not_wait_for_a_firewalled_leader(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node.leader_address = "127.0.0.1:1"
+    node.members = [node.leader_address]
+    open_socket, dialed = channel.open_socket, []
+
+    async def firewall(address: str) -> socket.socket:
+        dialed.append(address)
+        return await (open_socket(address) if address == node.address else asyncio.Future())
+
+    monkeypatch.setattr(channel, "open_socket", firewall)
+    # Any wait for the leader's address would outlast the timeout.
+    for module in ("channel", "mesh", "node"):
+        monkeypatch.setattr(f"taskmesh.{module}.CONNECT_SECONDS", 10 * WAIT_SECONDS)
+
+    with closing(App(node.address, timeout=WAIT_SECONDS)) as app:
+        ids = [app.submit("test", {}).id for _ in range(5)]
+
+    assert [item.id for item in node.items] == ids
+    assert dialed == [node.address, node.leader_address]
+
+
+def test_a_token_for_a_local_proxy_is_not_sent_to_the_nodes_behind_it(node: Node) -> None:
+    node.members = ["node1.invalid:50051"]
+
+    with closing(App(node.address, token="secret", timeout=WAIT_SECONDS)) as app:
+        assert app.submit("test", {}).created
+
+
+def test_a_call_finishes_after_a_graceful_goaway(node: Node) -> None:
+    node.holds = True
+    with closing(App(node.address, timeout=WAIT_SECONDS)) as app:
+        connection = app.connection
+        response = connection.background.start(connection.submit(messages.SubmitTaskRequest()))
+        eventually("the call arrives", lambda: node.held)
+        protocol = connection.mesh._nodes[node.address].channel._protocol
+
+        node.server.stop(WAIT_SECONDS)
+        eventually("the GOAWAY arrives", lambda: not protocol.accepts_calls)
+        node.release()
+
+        assert response.result(WAIT_SECONDS).created
+        eventually("the connection closes", protocol.connection.is_closing)
+
+
+def test_message_boundaries_are_found_in_any_split() -> None:
+    data = b"".join(b"\0" + size.to_bytes(4) + b"x" * size for size in (3, 0, 20))
+
+    for split in range(len(data) - 1):
+        download = Download()
+        download.add(data[:split], 0)
+        download.add(data[split:-1], 0)
+        assert download.missing_bytes == 1
