@@ -12,7 +12,13 @@ test("a call to a starved mesh tries a second node after a silent one", async ()
   vi.useFakeTimers();
   const members = ["a:1", "b:1"].map((address) => ({ id: address, address }));
   const channel = { getConnectivityState: () => connectivityState.READY };
-  const peer = { tasks: { getChannel: () => channel } } as unknown as PeerClients;
+  const view = { members, leaderAddress: "b:1", term: 2 };
+  const getCluster = (...args: [unknown, unknown, unknown, (error: null, view: object) => void]) =>
+    void setTimeout(args[3], 0, null, view);
+  const peer = {
+    tasks: { getChannel: () => channel },
+    cluster: { getCluster },
+  } as unknown as PeerClients;
   const pool = { at: () => peer } as unknown as ClientPool;
   const peers = new Peers({ records: () => members, formation: undefined });
   const leaders = new LeaderTracker(pool, peers);

@@ -32,6 +32,8 @@ class CallStream:
         self._outbox: asyncio.Queue[Any] = asyncio.Queue()
         self._pending: dict[int, asyncio.Future[Any]] = {}
         self._last_id = self._sent_bytes = 0
+        #: Messages received, including the empty one that a node sends every second.
+        self.received = 0
         self._opened_at = self._used_at = self._loop.time()
         self._was_accepted = self._is_retired = False
         self._idle = self._loop.call_later(IDLE_SECONDS, self._retire_if_idle)
@@ -101,6 +103,7 @@ class CallStream:
         self._was_accepted = True
 
     def _receive(self, message: Any) -> None:
+        self.received += 1
         response = self._pending.pop(message.id, None)
         if response is None or response.done():
             return

@@ -41,6 +41,8 @@ LEADER_IS_FRESH = 2.0
 SLOW_CALL = 0.75
 #: How long the commit and the response of a streamed call may take after its latest start.
 RESPONSE_GRACE = 10.0
+#: A stream is abandoned after this long without a heartbeat. It doubles for each resend.
+SILENCE = 3.0
 #: How long reads avoid a node that did not respond.
 AVOID = 2.0
 #: How long a proxy's timeout is remembered, and the shortest one that is believed.
@@ -48,6 +50,10 @@ PROXY_TIMEOUT_MEMORY, MIN_PROXY_TIMEOUT = 600.0, 0.9
 FIRST_PAUSE, LONGEST_PAUSE = 0.025, 0.1
 #: How long a change may be on its way: far longer than it is sent again.
 OPERATION_LIFETIME = 120.0
+
+
+class SilentStream(Exception):
+    """A stream has missed its heartbeats. A proxy answers HTTP/2 pings for a frozen node."""
 
 
 class Mesh:
@@ -91,7 +97,7 @@ class Mesh:
             leaves open whether it was done
         :param stream: the stream that carries `method`, used if the mesh supports it
         """
-        ends_at, losses = self._clock.now() + retry_for, 0
+        ends_at, losses, silence = self._clock.now() + retry_for, 0, SILENCE
         pause, within, sent, may_be_done = FIRST_PAUSE, first_try, False, False
         error: TaskmeshError = no_node(f"cannot connect to {', '.join(self._nodes)}")
         while True:
@@ -104,12 +110,18 @@ class Mesh:
                     if stream is None or self._version < STREAMS_VERSION:
                         return await node.ask(method, request(sent), within)
                     if losses == 0:
-                        return await self._ask_on_stream(node, stream, request(sent), ends_at)
+                        return await self._ask_on_stream(
+                            node, stream, request(sent), ends_at, silence
+                        )
                     if losses == 1:
                         return await self._resend(node, method, request(sent), ends_at)
                     # A proxy may be closing the connection for its total size.
                     async with self._resending:
                         return await self._resend(node, method, request(sent), ends_at)
+                except SilentStream:
+                    # The next stream may lead to another node. A unary call has no heartbeats.
+                    sent, may_be_done, silence, self._leader = True, changes, 2 * silence, None
+                    break
                 except RpcError as failure:
                     self._note_proxy_timeout(failure, time.monotonic() - sent_at)
                     fate, error = judged(failure)
@@ -188,12 +200,25 @@ class Mesh:
             self._proxy_timeout = seconds
             self._proxy_timeout_until = time.monotonic() + PROXY_TIMEOUT_MEMORY
 
-    async def _ask_on_stream(self, node: Node, method: Method, request: Any, ends_at: float) -> Any:
+    async def _ask_on_stream(
+        self, node: Node, method: Method, request: Any, ends_at: float, silence: float
+    ) -> Any:
         size_bytes, start_within = request.ByteSize(), max(0.0, ends_at - self._clock.now())
         stream = node.stream_for(method, size_bytes)
         response = stream.send(request, size_bytes, start_within)
         abandon = partial(stream.abandon, response)
-        return await self._await_batch(node, response, abandon, start_within + RESPONSE_GRACE)
+        received, heard_at = stream.received, self._clock.now()
+
+        def check() -> None:
+            nonlocal received, heard_at
+            if stream.received != received:
+                received, heard_at = stream.received, self._clock.now()
+            elif self._clock.now() - heard_at > silence:
+                raise SilentStream
+
+        return await self._await_batch(
+            node, response, abandon, start_within + RESPONSE_GRACE, check
+        )
 
     async def _resend(self, node: Node, method: Method, request: Any, ends_at: float) -> Any:
         """Uses a unary call, because a proxy may have ended the stream for its total size."""
@@ -207,6 +232,7 @@ class Mesh:
         response: asyncio.Future[Any],
         abandon: Callable[[], object],
         seconds: float,
+        check: Callable[[], None] = lambda: None,
     ) -> Any:
         """Waits until the connection or the leader changes: a resend would slow a slow leader.
 
@@ -223,6 +249,7 @@ class Mesh:
                     return response.result()
                 if self._clock.now() >= gives_up_at:
                     raise RpcError(Status.DEADLINE_EXCEEDED, "no response in time")
+                check()
                 if self._look is None and time.monotonic() - self._looked_at >= SLOW_CALL / 2:
                     self._look = asyncio.create_task(self._ask_for_leader(waits_for_all=True))
         finally:

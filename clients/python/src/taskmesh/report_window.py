@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from .gen.worker_service_pb2 import TaskReport
 
 MAX_UNCONFIRMED_BYTES = 1_048_576
-#: Smaller reports are never held back.
+#: Smaller reports are held back only after a reset.
 LARGE_REPORT_BYTES = 2_048
 #: A report is undeliverable once so many streams were reset while it was their only large one.
 MAX_RESETS = 4
@@ -20,9 +20,9 @@ MAX_RESETS = 4
 
 class ReportWindow:
     def __init__(self) -> None:
-        #: Large reports that wait for room, by task ID and oldest first.
+        #: Reports that wait for room, by task ID and oldest first.
         self._held: dict[str, TaskReport] = {}
-        #: Sizes of the large reports that were sent, by task ID.
+        #: Sizes of the reports that were sent within the window, by task ID.
         self._sent_bytes: dict[str, int] = {}
         #: Limits their sum, except that one report may always be sent.
         self._window_bytes = MAX_UNCONFIRMED_BYTES
@@ -31,8 +31,9 @@ class ReportWindow:
     def admit(self, reports: Iterable[TaskReport] = ()) -> list[TaskReport]:
         """Returns the reports to send now, including held ones for which there is room."""
         admitted = []
+        is_open = self._window_bytes == MAX_UNCONFIRMED_BYTES
         for report in reports:
-            if report.ByteSize() < LARGE_REPORT_BYTES:
+            if is_open and report.ByteSize() < LARGE_REPORT_BYTES:
                 admitted.append(report)
             elif report.task_id not in self._sent_bytes:
                 self._held[report.task_id] = report
@@ -58,12 +59,12 @@ class ReportWindow:
         self._sent_bytes.clear()
 
     def stream_reset(self) -> str | None:
-        """The next stream starts with one large report at a time.
+        """The next stream starts with one report at a time.
 
         :returns: the ID of the task whose report can never pass, if there is one
         """
         self._window_bytes = 0
-        if len(self._sent_bytes) != 1:
+        if len(self._sent_bytes) != 1 or max(self._sent_bytes.values()) < LARGE_REPORT_BYTES:
             return None
         (task_id,) = self._sent_bytes
         self._resets[task_id] += 1

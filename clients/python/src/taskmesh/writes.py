@@ -68,6 +68,7 @@ class Writes:
                     resend=sent_before or batch.was_sent or has_children,
                     expires_at_ms=expires_at_ms,
                     brief=True,
+                    without_data=True,
                     sender=batch.sender,
                 ),
                 retry_for=ends_at - time.monotonic(),
