@@ -26,6 +26,11 @@ export const SUBMISSION_LIMITS = {
 /** Prefix of the steps that the SDKs record for themselves. Only a replay lists them. */
 export const RESERVED_STEP_PREFIX = "taskmesh:";
 
+/** The event with which a worker resumes the suspended run that had this fence. */
+export function wakeEventOf(fence: number): string {
+  return `${RESERVED_STEP_PREFIX}wake:${fence}`;
+}
+
 /** Limits of steps and events. step-commands.lua enforces those per task, on the stored size. */
 export const STEP_LIMITS = {
   nameLength: 256,

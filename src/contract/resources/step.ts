@@ -52,7 +52,7 @@ export const STEP = table<Step>()({
     .from((step) => step.wakeAtMs),
 });
 
-export const STEP_PAGE = table<ListTaskStepsResponse, "unopened">()({
+export const STEP_PAGE = table<ListTaskStepsResponse, "unopened" | "suspendedFence">()({
   steps: list(STEP),
   nextCursor: cursor,
   payloadHidden: flag

@@ -29,23 +29,6 @@ export function warnOfUnknownOptions(
   }
 }
 
-/** @param call what the handler did after the run appeared to be idle */
-export function warnOfWorkOutsideStep(taskType: string, call: string): void {
-  warnOnce(
-    "TASKMESH_WORK_OUTSIDE_STEP",
-    `task type "${taskType}": ${call} follows asynchronous work that runs outside a step, in parallel with a wait. ` +
-      "The task can be suspended before that work finishes; move the work into ctx.step",
-  );
-}
-
-export function warnOfStoredError(taskType: string, step: string): void {
-  warnOnce(
-    "TASKMESH_STORED_ERROR",
-    `task type "${taskType}": the retry will not run step "${step}" again, because the handler caught its error. ` +
-      "To run it again, throw that error, or pass it as the cause or in an AggregateError",
-  );
-}
-
 export function warnOfChangedChild(childType: string): void {
   warnOnce(
     "TASKMESH_CHILD_CHANGED",

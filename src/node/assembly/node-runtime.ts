@@ -61,6 +61,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const agent = createAgent(parts, machine, stalls, account.leaseChanged, {
     get: (request, signal) => reads.get(request, signal),
     recordSteps: (request) => server.recordSteps(request),
+    sendEvent: (request) => server.sendEvent(request),
     listSteps: (request) => reads.steps(request),
     listResults: (request) => reads.results(request),
     submit: (item, signal) =>

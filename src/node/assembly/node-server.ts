@@ -1,4 +1,5 @@
 // The gRPC server of a node: every service that it offers to clients, peers and workers.
+import type { SendEventRequest, SendEventResponse } from "../../gen/mesh/v1/steps.js";
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { CallGateOptions } from "../api/server/call-gate.js";
 import { type CallListener, createGrpcServer, type GrpcServer } from "../api/server/server.js";
@@ -113,6 +114,7 @@ export interface NodeServer extends GrpcServer {
   readonly submissions: SubmissionForwarder;
   /** The same for their steps. */
   readonly recordSteps: (request: RecordStepsRequest) => Promise<RecordStepsResponse>;
+  readonly sendEvent: (request: SendEventRequest) => Promise<SendEventResponse>;
 }
 
 /** Listens; throws PortTaken or BindFailed. */
@@ -188,6 +190,16 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
           repeat: "same",
           local: (own) => operations.recordSteps(own, DEFAULT_CALL_TIMEOUT_MS),
           stub: stubOf("recordSteps"),
+        },
+        detachedContext(Infinity),
+      ),
+    sendEvent: (request) =>
+      forwarder.run(
+        {
+          request,
+          repeat: "same",
+          local: (own) => operations.sendEvent(own),
+          stub: stubOf("sendEvent"),
         },
         detachedContext(Infinity),
       ),

@@ -1,8 +1,6 @@
 // Runs a handler in a unit test, without a mesh.
-import { AsyncLocalStorage } from "node:async_hooks";
 import { Readable } from "node:stream";
 import type { ChildOptions } from "../../contract/task-types/index.js";
-import type { Suspension } from "../../gen/mesh/v1/steps.js";
 import {
   type AbortReason,
   AttemptAborted,
@@ -12,14 +10,16 @@ import {
   type HandledTask,
   type HandlerContext,
   RetryAfterError,
+  type StepOptions,
   type TaskResult,
 } from "../../worker/attempts/handler.js";
 import type { LogLevel } from "../../worker/attempts/log-line.js";
 import { DEFAULT_MAX_RESULT_BYTES, resultOf } from "../../worker/attempts/outcome.js";
 import type { StepLog } from "../../worker/attempts/step-log.js";
-import { type Positioned, Steps, TaskSnoozed } from "../../worker/attempts/steps.js";
+import type { ChildrenWait, Positioned } from "../../worker/attempts/steps.js";
 import type { Handler } from "./handlers.js";
 import { MemorySteps } from "./memory-steps.js";
+import { SimulatedRuns } from "./simulated-runs.js";
 
 export interface FakeContextOptions {
   /** Attempt number. Default: 1. */
@@ -76,9 +76,6 @@ const TASK: Omit<HandledTask, "data" | "attempt"> = {
 /** For each fake context, the function that runs a handler as a new attempt of its task. */
 const runners = new WeakMap<HandlerContext, (code: () => unknown) => Promise<unknown>>();
 
-/** Keeps code that outlives a suspended run out of the replay, which has the same context. */
-const currentRun = new AsyncLocalStorage<{ readonly store: MemorySteps; readonly run: Steps }>();
-
 export function fakeContext({
   attempt = 1,
   fence = 1,
@@ -95,12 +92,8 @@ export function fakeContext({
     (message: string, fields: Readonly<Record<string, unknown>> = {}): void =>
       void lines.push({ level, message, fields });
   const store = new MemorySteps(stored.steps ?? {}, stored.events ?? {}, controller.signal);
-  let latest = new Steps(store, TASK.type, () => undefined);
-  const steps = (): Steps => {
-    const current = currentRun.getStore();
-    return current?.store === store ? current.run : latest;
-  };
   const family = new FakeChildren(children);
+  const runs = new SimulatedRuns(store, TASK.type, () => family.beginRun());
   const context: FakeContext = {
     ...{ attempt, maxAttempts, fence, progressed, lines, submitted: family.submitted },
     isLastAttempt: attempt >= maxAttempts,
@@ -115,9 +108,11 @@ export function fakeContext({
     },
     submit: (type, data = null, options = {}) => {
       const child = { type, data: throughJson(data), options };
-      return steps().request("ctx.submit", () =>
-        Promise.resolve({ id: family.submit(child, steps().scope?.name) }),
-      );
+      const { steps } = runs;
+      return steps.request(`submit "${type}"`, () => {
+        const id = family.submit(child, steps.run.functions.scope?.name, steps.run.isProbe);
+        return () => Promise.resolve({ id });
+      });
     },
     results: () => Promise.resolve(results),
     abort: (reason = "cancelled") => controller.abort(new AttemptAborted(reason)),
@@ -131,34 +126,16 @@ export function fakeContext({
           error: null,
         })),
       ),
-    step: (name, run) => steps().step(name, run),
-    sleep: (name, ms) => steps().sleep(name, ms),
-    waitForEvent: (name: string, options?: EventOptions) => steps().waitForEvent(name, options),
-    waitForChildren: () => steps().waitForChildren(() => family.finished(steps().log)),
-    snooze: (ms) => steps().snooze(ms),
+    step: <Result>(name: string, run: (signal: AbortSignal) => Result, options?: StepOptions) =>
+      runs.steps.step(name, run, options),
+    sleep: (name, ms) => runs.steps.sleep(name, ms),
+    waitForEvent: (name: string, options?: EventOptions) => runs.steps.waitForEvent(name, options),
+    waitForChildren: () => runs.steps.waitForChildren(() => family.wait(runs.steps.run.log)),
+    snooze: (ms) => runs.steps.snooze(ms),
   };
-  const runOnce = (code: () => unknown): Promise<{ result?: unknown; suspension?: Suspension }> =>
-    new Promise((resolve, reject) => {
-      const run = new Steps(store, TASK.type, (suspension) => {
-        run.suspender.close();
-        resolve({ suspension });
-      });
-      latest = run;
-      family.beginRun();
-      void new Promise((settle) => settle(currentRun.run({ store, run }, code))).then(
-        (result) => run.suspender.drain().then(() => resolve({ result })),
-        (error: unknown) => run.fail(error).then(reject),
-      );
-    });
-  runners.set(context, async (code) => {
-    store.canReplay = true;
+  runners.set(context, (code) => {
     family.beginAttempt();
-    for (;;) {
-      const { result, suspension } = await runOnce(code);
-      if (suspension === undefined) return result;
-      if (suspension.snoozeMs !== undefined) throw new TaskSnoozed(suspension.snoozeMs);
-      store.advance(suspension);
-    }
+    return runs.attempt(code);
   });
   return context;
 }
@@ -189,12 +166,13 @@ class FakeChildren {
   }
 
   /** Returns the child's ID. */
-  submit(child: SubmittedChild, step: string | undefined): string {
+  submit(child: SubmittedChild, step: string | undefined, isProbe: boolean): string {
     const { key } = child.options;
     const group = JSON.stringify([child.type, key ?? [step]]);
     const position = key === undefined ? (this.#positions.get(group) ?? 0) + 1 : 0;
     this.#positions.set(group, position);
     const identity = `${group} ${position}`;
+    if (isProbe) return this.#ids.get(identity) ?? "";
     this.#types.set(identity, child.type);
     const id = this.#replayedIds.get(identity) ?? `child-${this.submitted.push(child)}`;
     this.#ids.set(identity, id);
@@ -202,13 +180,15 @@ class FakeChildren {
   }
 
   /** As in a mesh, a replay does not see the children submitted after the wait. */
-  async finished(log: StepLog): Promise<Positioned<FinishedChildren>> {
-    this.#waits += 1;
-    const name = `children:${this.#waits}`;
-    const marker = await log.findMarker(name);
-    const types = [...this.#types.values()].slice(0, Number(marker?.value ?? Infinity));
-    const position = marker?.position ?? (await log.appendMarker(name, String(types.length)));
-    return { position, value: finishedChildren(types, this.#outcomes) };
+  wait(log: StepLog): ChildrenWait<FinishedChildren> {
+    const name = `children:${(this.#waits += 1)}`;
+    const check = async (): Promise<Positioned<FinishedChildren>> => {
+      const marker = log.findMarker(name);
+      const types = [...this.#types.values()].slice(0, Number(marker?.value ?? Infinity));
+      const position = marker?.position ?? (await log.appendMarker(name, String(types.length)));
+      return { position, value: finishedChildren(types, this.#outcomes) };
+    };
+    return { check, descendants: false };
   }
 }
 

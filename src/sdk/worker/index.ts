@@ -19,6 +19,7 @@ export {
   type AsJson,
   AttemptAborted,
   type AwaitedResult,
+  type ChildrenOptions,
   type ChildTask,
   type EventOptions,
   type FinishedChildren,
@@ -27,9 +28,12 @@ export {
   MeshRequestError,
   NonRetryableError,
   RetryAfterError,
+  type StepOptions,
+  StepTimeoutError,
   type TaskLog,
   type TaskResult,
   type WorkerMiddleware,
 } from "../../worker/attempts/handler.js";
+export { type ErrorClass, registerErrors } from "../../worker/attempts/step-errors.js";
 export type { HandlerFields } from "../../contract/resources/submission.js";
 export * from "../../contract/task-types/index.js";

@@ -8,16 +8,18 @@ type Values = Readonly<Record<string, unknown>>;
 export class MemorySteps implements StepStore {
   readonly steps: Record<string, unknown> = {};
   readonly sleeps: Record<string, number> = {};
-  /** False if the test calls the handler directly. Nothing can replay it then, so waits end immediately. */
-  canReplay = false;
+  readonly isResumed = true;
   readonly #records = new Map<string, StoredStep>();
   readonly #events: Values;
-  readonly #signal: AbortSignal;
   #nowMs = 0;
+  #stuck: Error | undefined;
 
-  constructor(steps: Values, events: Values, signal: AbortSignal) {
+  constructor(
+    steps: Values,
+    events: Values,
+    readonly signal: AbortSignal,
+  ) {
     this.#events = events;
-    this.#signal = signal;
     for (const [name, value] of Object.entries(steps))
       this.#add({
         kind: StepKind.RUN,
@@ -26,17 +28,18 @@ export class MemorySteps implements StepStore {
       });
   }
 
-  find(kind: StepKind, name: string, durationMs?: number): Promise<StoredStep | undefined> {
-    this.#signal.throwIfAborted();
-    if (kind !== StepKind.RUN && !this.canReplay) {
-      this.#add({ kind, name, value: "", durationMs });
-      this.advance(
-        kind === StepKind.SLEEP ? { sleeps: [name], events: [] } : { sleeps: [], events: [name] },
-      );
-    }
-    const step = this.#records.get(`${kind} ${name}`);
-    const isOpen = step !== undefined && this.#endOf(kind, name) > this.#nowMs;
-    return Promise.resolve(isOpen ? { ...step, status: StepStatus.WAITING } : step);
+  get stored(): readonly StoredStep[] {
+    return Array.from(this.#records.values(), (step) =>
+      (step.finishedAtMs ?? 0) > this.#nowMs
+        ? { ...step, status: StepStatus.WAITING, finishedAtMs: undefined }
+        : step,
+    );
+  }
+
+  list(): Promise<readonly StoredStep[]> {
+    const stuck = this.#stuck;
+    this.#stuck = undefined;
+    return stuck === undefined ? Promise.resolve(this.stored) : Promise.reject(stuck);
   }
 
   record(step: NewStep): Promise<void> {
@@ -44,18 +47,19 @@ export class MemorySteps implements StepStore {
     return Promise.resolve();
   }
 
-  /** Moves the clock to the end of the earliest of these waits. */
+  /** Moves the clock to the end of the earliest of these waits. If none ends, the next `list` fails. */
   advance({ sleeps, events }: Pick<Suspension, "sleeps" | "events">): void {
     const endMs = Math.min(
       ...sleeps.map((name) => this.#endOf(StepKind.SLEEP, name)),
       ...events.map((name) => this.#endOf(StepKind.EVENT, name)),
     );
     if (endMs === Infinity) {
-      throw new Error(
+      this.#stuck = new Error(
         `the handler would wait forever for event "${events[0]}"; add it to fakeContext({ events })`,
       );
+    } else {
+      this.#nowMs = Math.max(this.#nowMs, endMs);
     }
-    this.#nowMs = Math.max(this.#nowMs, endMs);
   }
 
   #endOf(kind: StepKind, name: string): number {
@@ -63,12 +67,15 @@ export class MemorySteps implements StepStore {
   }
 
   #add({ kind, name, value, durationMs = Infinity }: NewStep): void {
+    if (this.#records.has(`${kind} ${name}`)) return;
     const position = this.#records.size;
     const step: StoredStep = {
       kind,
       name,
       value,
       position,
+      fence: 1,
+      startedAtMs: this.#nowMs,
       status: StepStatus.COMPLETED,
       finishedAtMs: this.#nowMs,
     };
@@ -80,8 +87,8 @@ export class MemorySteps implements StepStore {
       step.value = JSON.stringify(this.#events[name]);
     } else {
       step.finishedAtMs = this.#nowMs + durationMs;
-      if (kind === StepKind.SLEEP) this.sleeps[name] = durationMs;
-      else step.status = StepStatus.TIMED_OUT;
+      if (kind === StepKind.EVENT) step.status = StepStatus.TIMED_OUT;
+      else if (!name.startsWith(RESERVED_STEP_PREFIX)) this.sleeps[name] = durationMs;
     }
   }
 }

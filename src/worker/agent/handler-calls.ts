@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
+import { wakeEventOf } from "../../contract/input/request-limits.js";
 import type { SubmitOptions } from "../../contract/task-types/index.js";
 import type { RequestOf, ResponseOf } from "../../contract/operations.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
@@ -43,7 +44,11 @@ const MAX_RESULTS_BYTES = 4 * 1_048_576;
 const RETRY_MS = 200;
 /** Older nodes cannot list results, and allow this many dependencies. */
 const MAX_SINGLE_READS = 100;
-const RELATIONS = { children: TaskRelation.CHILDREN, dependencies: TaskRelation.DEPENDENCIES };
+const RELATIONS = {
+  children: TaskRelation.CHILDREN,
+  descendants: TaskRelation.DESCENDANTS,
+  dependencies: TaskRelation.DEPENDENCIES,
+};
 const NO_CHILDREN = { total: 0, completed: 0, dead: 0, cancelled: 0 };
 
 /** The way into the mesh. What it throws is a QueueError or a MeshRefusal where the call was refused. */
@@ -53,6 +58,7 @@ export interface MeshAccess {
   get(request: GetTaskRequest, signal: AbortSignal): Promise<Task>;
   /** A batch is shared, so no single attempt may abort it. */
   recordSteps(request: RequestOf<"recordSteps">): Promise<ResponseOf<"recordSteps">>;
+  sendEvent(request: RequestOf<"sendEvent">): Promise<ResponseOf<"sendEvent">>;
   listSteps(
     request: RequestOf<"listTaskSteps">,
     signal: AbortSignal,
@@ -103,6 +109,13 @@ export class HandlerCalls {
     }
   }
 
+  /** Resumes a suspended run's task. Never rejects, and retries until `signal` is aborted. */
+  async wake(taskId: string, fence: number, signal: AbortSignal): Promise<void> {
+    const event = { id: taskId, name: wakeEventOf(fence), value: "" };
+    // A permanent rejection means that the task has finished or is gone.
+    await retrying(signal, Infinity, () => this.#mesh.sendEvent(event)).catch(() => undefined);
+  }
+
   async #dispatch(task: AskingTask, asked: MeshRequest, signal: AbortSignal): Promise<MeshAnswer> {
     switch (asked.kind) {
       case "submit":
@@ -112,11 +125,16 @@ export class HandlerCalls {
       case "related":
         return this.#related(task, asked, signal);
       case "childCounts": {
-        const page = await this.#listResults(task, { relation: "children", cursor: "" }, 1, signal);
+        const page = await this.#listResults(
+          task,
+          { relation: asked.relation, cursor: "" },
+          1,
+          signal,
+        );
         return { kind: "childCounts", counts: page.children ?? NO_CHILDREN };
       }
       case "steps":
-        return { kind: "steps", steps: await this.#storedSteps(task, signal) };
+        return this.#storedSteps(task, signal);
       case "record": {
         const step = { ...asked.step, taskId: task.taskId, fence: task.fence };
         // Giving up would repeat the step's work, so this lasts as long as the attempt.
@@ -149,18 +167,18 @@ export class HandlerCalls {
     return this.#childIndexes.get(task) ?? task.fence;
   }
 
-  async #storedSteps({ taskId, fence }: AskingTask, signal: AbortSignal): Promise<StoredStep[]> {
+  async #storedSteps({ taskId, fence }: AskingTask, signal: AbortSignal): Promise<MeshAnswer> {
     const steps: StoredStep[] = [];
     let cursor = "";
+    let suspendedFence: number | undefined;
     do {
       const request = { id: taskId, fence, cursor };
       const page = await retrying(signal, Infinity, () => this.#mesh.listSteps(request, signal));
       requireReadable(`the steps of ${taskId}`, page);
-      for (const { kind, name, status, value, finishedAtMs } of page.steps)
-        steps.push({ kind, name, status, value, finishedAtMs, position: steps.length });
-      cursor = page.nextCursor;
+      for (const step of page.steps) steps.push({ ...step, position: steps.length });
+      ({ nextCursor: cursor, suspendedFence } = page);
     } while (cursor !== "");
-    return steps;
+    return { kind: "steps", steps, suspendedFence };
   }
 
   async #results(task: AskingTask, signal: AbortSignal): Promise<StoredResult[]> {

@@ -1,9 +1,13 @@
 // What a handler is given beside its task: the one place where what it says is held to its bounds,
 // whichever thread it runs in.
-import type { Suspension } from "../../gen/mesh/v1/steps.js";
-import { Children } from "./children.js";
-import { type EventOptions, type HandlerContext, RetryAfterError } from "./handler.js";
-import { type MeshAnswer, type MeshRequest, MeshRequests } from "./mesh-requests.js";
+import { HandlerRun, type RunAttempt } from "./handler-run.js";
+import {
+  type EventOptions,
+  type HandlerContext,
+  RetryAfterError,
+  type StepOptions,
+} from "./handler.js";
+import type { MeshAnswer, MeshRequest } from "./mesh-requests.js";
 import {
   LineAllowance,
   LINES_PER_SECOND,
@@ -12,8 +16,8 @@ import {
   logLine,
 } from "./log-line.js";
 import { own } from "./own-builtins.js";
-import { Steps } from "./steps.js";
-import type { StopOrder } from "./stop-order.js";
+import type { ReplayPlan } from "./replay.js";
+import { includesDescendants } from "./step-arguments.js";
 
 /** Shortest time between two reported values of progress, so that a handler cannot flood the node. */
 export const PROGRESS_INTERVAL_MS = 200;
@@ -31,21 +35,14 @@ export interface AttemptListener {
   ask(request: MeshRequest): Promise<MeshAnswer>;
 }
 
-export interface AttemptContextOptions {
-  readonly assignment: {
-    readonly fence: number;
-    readonly attempt: number;
-    readonly maxAttempts: number;
-    readonly type: string;
-    readonly after: readonly string[];
-    readonly resumed?: boolean | undefined;
-  };
-  /** Looked at anew at each use, so that a handler that never yields sees that it was told to stop. */
-  readonly order: StopOrder;
-  readonly listener: AttemptListener;
+export interface AttemptContextOptions extends RunAttempt {
   /** Wall clock, milliseconds since the epoch. */
   readonly nowMs: () => number;
+  readonly wake?: ((taskId: string, fence: number) => void) | undefined;
 }
+
+/** Lines that a suspended run keeps for the attempt that continues it. */
+const MAX_KEPT_LINES = 100;
 
 /** Under which a context keeps how to see its signal: out of sight, yet found through what wraps or inherits from it. */
 const SEE_SIGNAL = Symbol("signal");
@@ -74,13 +71,10 @@ const SIGNAL = {
 /** The context of one attempt. Once it is closed, or its signal aborted, nothing more is heard. */
 export class AttemptContext {
   readonly context: HandlerContext;
-  readonly #options: AttemptContextOptions;
-  #lazyMesh: MeshRequests | undefined;
-  #lazySteps: Steps | undefined;
-  #lazyChildren: Children | undefined;
-  #suspension: Suspension | undefined;
-  /** Resolves the innermost pending call of `run`. */
-  #interrupt: (() => void) | undefined;
+  readonly run: HandlerRun;
+  #options: AttemptContextOptions;
+  readonly #isProbe: boolean;
+  #keptLines: LogLine[] | undefined;
   #allowance: LineAllowance | undefined;
   #over = false;
   /** Monotonic, as the wall clock may be set while the handler runs. */
@@ -89,9 +83,19 @@ export class AttemptContext {
   #heldBackPercent: number | undefined;
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(options: AttemptContextOptions) {
+  /** @param onLife the suspended run needs its task back */
+  constructor(
+    options: AttemptContextOptions,
+    plan: ReplayPlan | undefined,
+    onLife: (context: AttemptContext) => void,
+  ) {
     this.#options = options;
-    this.context = withSignal(() => options.order.signal, {
+    this.#isProbe = plan?.probe !== undefined;
+    const run = (this.run = new HandlerRun(options, plan, {
+      interrupted: ({ kind }) => Object.assign(this.context, { isSuspended: kind !== "diverged" }),
+      showedLife: () => onLife(this),
+    }));
+    this.context = withSignal(() => run.signal, {
       fence: options.assignment.fence,
       attempt: options.assignment.attempt,
       maxAttempts: options.assignment.maxAttempts,
@@ -109,66 +113,41 @@ export class AttemptContext {
       retryAfter: (ms, message) => {
         throw new RetryAfterError(ms, message);
       },
-      submit: (type, data, child) =>
-        this.#steps.request("ctx.submit", () =>
-          this.#children.submit(this.#steps.scope, type, data, child),
+      submit: (type, data, child) => {
+        const label = `submit "${type}"`;
+        return run.call(label, () =>
+          run.steps.request(label, () => run.children.prepare(type, data, child)),
+        );
+      },
+      results: () =>
+        run.call("results", () => run.steps.request("results", () => () => run.mesh.results())),
+      iterateResults: () => run.mesh.related("dependencies", options.assignment.after.length),
+      step: <Result>(name: string, step: (signal: AbortSignal) => Result, given?: StepOptions) =>
+        run.call(`step ${name}`, () => run.steps.step(name, step, given)),
+      sleep: (name, ms) => run.call(`sleep ${name}`, () => run.steps.sleep(name, ms)),
+      waitForEvent: <Value>(name: string, wait?: EventOptions) =>
+        run.call(`event ${name}`, () => run.steps.waitForEvent<Value>(name, wait)),
+      waitForChildren: (wait) =>
+        run.call("children", () =>
+          run.steps.waitForChildren(() => run.children.wait(includesDescendants(wait))),
         ),
-      results: () => this.#steps.request("ctx.results", () => this.#mesh.results()),
-      iterateResults: () => this.#mesh.related("dependencies", options.assignment.after.length),
-      step: (name, run) => this.#steps.step(name, run),
-      sleep: (name, ms) => this.#steps.sleep(name, ms),
-      waitForEvent: (name: string, wait?: EventOptions) => this.#steps.waitForEvent(name, wait),
-      waitForChildren: () => this.#steps.waitForChildren(() => this.#children.finished()),
-      snooze: (ms) => this.#steps.snooze(ms),
+      snooze: (ms) => run.steps.snooze(ms),
     });
   }
 
-  /** What the task waits for, once it is suspended. */
-  get suspension(): Suspension | undefined {
-    return this.#suspension;
+  /** The attempt that it belongs to now. */
+  get options(): AttemptContextOptions {
+    return this.#options;
   }
 
-  /** Settles as `code` does, or resolves with undefined when the task is suspended. Calls may nest. */
-  run(code: () => unknown): Promise<unknown> {
-    return new Promise((resolve, reject) => void this.#follow(code, resolve, reject));
-  }
-
-  /** A snooze records nothing, so it is the only suspension that could reach an older mesh. */
-  async checkSuspension({ snoozeMs }: Suspension): Promise<void> {
-    if (snoozeMs === undefined) return;
-    try {
-      await this.#mesh.requireSteps();
-    } catch (cause) {
-      throw new RetryAfterError(snoozeMs, `ctx.snooze failed: ${String(cause)}`, { cause });
-    }
-  }
-
-  async #follow(
-    code: () => unknown,
-    resolve: (value: unknown) => void,
-    reject: (error: unknown) => void,
-  ): Promise<void> {
-    const outer = this.#interrupt;
-    this.#interrupt = () => {
-      this.#interrupt = outer;
-      resolve(undefined);
-    };
-    let settle = resolve;
-    let outcome: unknown;
-    try {
-      outcome = await code();
-    } catch (error) {
-      settle = reject;
-      outcome = error;
-    }
-    const steps = this.#lazySteps;
-    steps?.suspender.noteActivity("the end of the handler");
-    if (steps !== undefined && this.#suspension === undefined) {
-      if (settle === reject) outcome = await steps.fail(outcome);
-      else await steps.suspender.drain();
-    }
-    this.#interrupt = outer;
-    settle(outcome);
+  /** Moves a suspended run to a new attempt. Returns false if the task has moved on without it. */
+  async continueIn(options: AttemptContextOptions): Promise<boolean> {
+    if (!(await this.run.continueIn(options))) return false;
+    this.#options = options;
+    this.#over = false;
+    Object.assign(this.context, { fence: options.assignment.fence, isSuspended: false });
+    for (const line of this.#keptLines?.splice(0) ?? []) options.listener.line(line);
+    return true;
   }
 
   /** The handler has ended: what was held back is said now. */
@@ -179,40 +158,16 @@ export class AttemptContext {
       this.#sayHeldBack();
     }
     this.#over = true;
-    this.#lazySteps?.suspender.close();
+    this.run.close();
   }
 
   #isOver(): boolean {
-    return this.#over || this.#options.order.isGiven;
-  }
-
-  get #mesh(): MeshRequests {
-    const { order, listener, assignment } = this.#options;
-    this.#lazyMesh ??= new MeshRequests(
-      order,
-      (request) => listener.ask(request),
-      assignment.resumed === true,
-    );
-    return this.#lazyMesh;
-  }
-
-  get #steps(): Steps {
-    return (this.#lazySteps ??= new Steps(
-      this.#mesh,
-      this.#options.assignment.type,
-      (suspension) => {
-        this.#suspension = suspension;
-        Object.assign(this.context, { isSuspended: true });
-        this.#interrupt?.();
-      },
-    ));
-  }
-
-  get #children(): Children {
-    return (this.#lazyChildren ??= new Children(this.#mesh, this.#steps.log));
+    return this.#over || this.#isProbe || this.#options.order.isGiven;
   }
 
   #line(level: LogLevel, message: string, fields: unknown): void {
+    if (this.#over && this.context.isSuspended && (this.#keptLines ??= []).length < MAX_KEPT_LINES)
+      this.#keptLines.push(logLine(this.#options.nowMs(), level, message, fields));
     if (this.#isOver()) return;
     const nowMs = this.#options.nowMs();
     this.#allowance ??= new LineAllowance();

@@ -75,11 +75,19 @@ export interface HandlerContext {
   /**
    * Runs `run` and stores its result durably. Later runs of the task return the stored result
    * instead. A step that is interrupted, or whose error fails the attempt, runs again. If the handler
-   * catches the error and continues, later runs get a copy of that error, without its class.
+   * catches the error and continues, later runs get a copy of that error; see `registerErrors`.
+   * With options, `run` gets a signal that is aborted at its timeout and when the attempt ends.
    *
    * @throws NonRetryableError if the name was already used in this run, or a limit is exceeded
    */
-  readonly step: <Result>(name: string, run: () => Result) => Promise<AsJson<Awaited<Result>>>;
+  readonly step: {
+    <Result>(name: string, run: () => Result): Promise<AsJson<Awaited<Result>>>;
+    <Result>(
+      name: string,
+      run: (signal: AbortSignal) => Result,
+      options: StepOptions,
+    ): Promise<AsJson<Awaited<Result>>>;
+  };
   /**
    * Suspends the task for `ms` milliseconds, without holding a slot or using an attempt. The
    * handler then runs again from the top, and this call returns immediately.
@@ -91,7 +99,7 @@ export interface HandlerContext {
     <Value = unknown>(name: string, options?: EventOptions): Promise<Value | undefined>;
   };
   /** Suspends the task until all children submitted so far have finished. */
-  readonly waitForChildren: () => Promise<FinishedChildren>;
+  readonly waitForChildren: (options?: ChildrenOptions) => Promise<FinishedChildren>;
   /**
    * Runs the task again in `ms` milliseconds without using an attempt. It throws to stop the
    * handler, and takes effect even if that error is caught.
@@ -110,6 +118,29 @@ export type AsJson<Value> = Value extends Json
     : Value extends object
       ? { [Key in keyof Value]: AsJson<Value[Key]> }
       : Value;
+
+export interface StepOptions {
+  /** Limits each call of the function, which then fails with a `StepTimeoutError`. Default: no limit. */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * How often the function is called before the handler gets its error. If the handler does not catch
+   * that error, the task is dead. Default: the step shares the attempts of its task.
+   */
+  readonly maxAttempts?: number | undefined;
+  /** The wait between those calls. Default: exponential, from 1 s up to an hour. */
+  readonly backoff?:
+    | {
+        readonly type?: "exponential" | "fixed" | undefined;
+        readonly delayMs?: number | undefined;
+        readonly maxMs?: number | undefined;
+      }
+    | undefined;
+}
+
+export interface ChildrenOptions {
+  /** Also wait for the children's children and so on, and include them in the outcome. Default: false. */
+  readonly descendants?: boolean | undefined;
+}
 
 export interface EventOptions {
   /** Counted from when the task first reaches the wait. Default: no timeout. */
@@ -199,6 +230,11 @@ export class RetryAfterError extends Error {
   }
 }
 
+/** The function of a step did not finish within its `timeoutMs`. */
+export class StepTimeoutError extends Error {
+  override readonly name = "StepTimeoutError";
+}
+
 /** A handler's request to the mesh failed. If uncaught, this error fails the attempt. */
 export class MeshRequestError extends Error {
   override readonly name = "MeshRequestError";
@@ -235,4 +271,10 @@ export class AttemptAborted extends Error {
   }
 }
 
-shareErrorIdentity({ NonRetryableError, RetryAfterError, MeshRequestError, AttemptAborted });
+shareErrorIdentity({
+  NonRetryableError,
+  RetryAfterError,
+  StepTimeoutError,
+  MeshRequestError,
+  AttemptAborted,
+});

@@ -1,6 +1,5 @@
 // What a running handler asks of the mesh, and what it is told: plain data, as it may cross threads and processes.
 import { warnOfChangedChild } from "../../contract/task-types/warnings.js";
-import type { StepKind } from "../../gen/mesh/v1/steps.js";
 import {
   AttemptAborted,
   type AwaitedResult,
@@ -17,14 +16,16 @@ export type MeshRequest =
   | ChildRequest
   | ResultsRequest
   | RelatedRequest
-  | { readonly kind: "childCounts" }
+  | { readonly kind: "childCounts"; readonly relation: Offspring }
   | { readonly kind: "steps" }
   | { readonly kind: "record"; readonly step: NewStep };
+
+export type Offspring = "children" | "descendants";
 
 /** Requests one page of results. */
 export interface RelatedRequest {
   readonly kind: "related";
-  readonly relation: "children" | "dependencies";
+  readonly relation: Offspring | "dependencies";
   readonly cursor: string;
 }
 
@@ -68,7 +69,12 @@ export type MeshAnswer =
   | { readonly kind: "results"; readonly results: readonly StoredResult[] }
   | RelatedPage
   | { readonly kind: "childCounts"; readonly counts: ChildCounts }
-  | { readonly kind: "steps"; readonly steps: readonly StoredStep[] }
+  | {
+      readonly kind: "steps";
+      readonly steps: readonly StoredStep[];
+      /** The fence of the previous run if it was suspended, or else 0. Undefined from an older node. */
+      readonly suspendedFence?: number | undefined;
+    }
   | { readonly kind: "recorded" }
   | {
       readonly kind: "refused";
@@ -99,6 +105,9 @@ const parse: (text: string) => unknown = JSON.parse;
 const MAX_IN_FLIGHT = 256;
 const MAX_IN_FLIGHT_LENGTH = 8 * 1_048_576;
 
+/** Keeps the run from being suspended while a request is in flight. */
+type Track = (request: () => Promise<MeshAnswer>) => Promise<MeshAnswer>;
+
 interface PendingRequest {
   readonly request: MeshRequest;
   readonly resolve: (answer: MeshAnswer) => void;
@@ -108,23 +117,27 @@ interface PendingRequest {
 export class MeshRequests implements StepStore {
   readonly #order: StopOrder;
   readonly #ask: (request: MeshRequest) => Promise<MeshAnswer>;
-  readonly #isResumed: boolean;
+  readonly #track: Track;
   readonly #inFlight = new Set<PendingRequest>();
   #inFlightLength = 0;
   /** The ends of the list of unsent requests. */
   #first: PendingRequest | undefined;
   #last: PendingRequest | undefined;
-  #stored: Promise<ReadonlyMap<string, StoredStep>> | undefined;
 
   constructor(
     order: StopOrder,
     ask: (request: MeshRequest) => Promise<MeshAnswer>,
-    isResumed: boolean,
+    readonly isResumed: boolean,
+    track: Track,
   ) {
     this.#order = order;
     this.#ask = ask;
-    this.#isResumed = isResumed;
+    this.#track = track;
     order.signal.addEventListener("abort", () => this.#abandon(), { once: true });
+  }
+
+  get signal(): AbortSignal {
+    return this.#order.signal;
   }
 
   async submit(request: ChildRequest): Promise<ChildTask> {
@@ -133,10 +146,8 @@ export class MeshRequests implements StepStore {
     return { id };
   }
 
-  async find(kind: StepKind, name: string): Promise<StoredStep | undefined> {
-    const stored = this.#isResumed ? await (this.#stored ??= this.#loadSteps()) : undefined;
-    this.#order.signal.throwIfAborted();
-    return stored?.get(`${kind} ${name}`);
+  async list(): Promise<readonly StoredStep[]> {
+    return (await this.#request("steps", { kind: "steps" })).steps;
   }
 
   async record(step: NewStep): Promise<void> {
@@ -152,13 +163,8 @@ export class MeshRequests implements StepStore {
     }
   }
 
-  /** @throws MeshRequestError "not_upgraded" if the mesh would not understand a suspension */
-  async requireSteps(): Promise<void> {
-    if (!this.#isResumed) await this.#loadSteps();
-  }
-
-  async childCounts(): Promise<ChildCounts> {
-    return (await this.#request("childCounts", { kind: "childCounts" })).counts;
+  async childCounts(relation: Offspring): Promise<ChildCounts> {
+    return (await this.#request("childCounts", { kind: "childCounts", relation })).counts;
   }
 
   async *related(relation: RelatedRequest["relation"], limit: number): AsyncGenerator<TaskResult> {
@@ -182,28 +188,27 @@ export class MeshRequests implements StepStore {
     }));
   }
 
-  async #loadSteps(): Promise<ReadonlyMap<string, StoredStep>> {
-    const { steps } = await this.#request("steps", { kind: "steps" });
-    return new Map(steps.map((step) => [`${step.kind} ${step.name}`, step]));
-  }
-
   async #request<Kind extends MeshAnswer["kind"]>(
     kind: Kind,
     request: MeshRequest,
   ): Promise<Extract<MeshAnswer, { readonly kind: Kind }>> {
     const { signal } = this.#order;
     signal.throwIfAborted();
-    const answer = await new Promise<MeshAnswer>((resolve) => {
+    const answer = await this.#track(() => this.#enqueue(request));
+    signal.throwIfAborted();
+    if (answer.kind === "refused") throw new MeshRequestError(answer);
+    if (isOf(kind, answer)) return answer;
+    throw new Error(`a request for ${kind} was answered with ${answer.kind}`);
+  }
+
+  #enqueue(request: MeshRequest): Promise<MeshAnswer> {
+    return new Promise((resolve) => {
       const pending: PendingRequest = { request, resolve };
       if (this.#last === undefined) this.#first = pending;
       else this.#last.next = pending;
       this.#last = pending;
       this.#sendWaiting();
     });
-    signal.throwIfAborted();
-    if (answer.kind === "refused") throw new MeshRequestError(answer);
-    if (isOf(kind, answer)) return answer;
-    throw new Error(`a request for ${kind} was answered with ${answer.kind}`);
   }
 
   #sendWaiting(): void {

@@ -1,16 +1,23 @@
 // Runs a handler from its task's JSON to its outcome's, in whichever thread this is called.
+import { wakeEventOf } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
+import type { Suspension } from "../../gen/mesh/v1/steps.js";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
 import { AttemptContext, type AttemptListener } from "./attempt-context.js";
 import {
   type HandledTask,
+  MeshRequestError,
   NonRetryableError,
+  RetryAfterError,
   type TaskHandler,
   type WorkerMiddleware,
 } from "./handler.js";
 import { type AttemptResult, describeThrown, failure, failureOf, resultOf } from "./outcome.js";
 import type { TaskAssignment } from "./attempt.js";
+import type { ReplayPlan } from "./replay.js";
+import { ResumableRuns } from "./resumable-runs.js";
+import type { Interruption } from "./run-state.js";
 import type { StopOrder } from "./stop-order.js";
 import { isLate, RETURNED } from "./start-limit.js";
 
@@ -27,6 +34,8 @@ export interface RunHandlerOptions {
   readonly nowMs: () => number;
   /** Default: the handler is called as it is. */
   readonly around?: AroundHandler | undefined;
+  /** Sends the wake event of a suspended run. It is called after that run's attempt has been reported. */
+  readonly wake?: ((taskId: string, fence: number) => void) | undefined;
   /** Outermost first. */
   readonly middleware?: readonly WorkerMiddleware[] | undefined;
 }
@@ -37,6 +46,8 @@ export type AroundHandler = (assignment: TaskAssignment, run: () => unknown) => 
 /** The failure to report for each error of `requireStorable`. */
 const unusable = new WeakMap<object, TaskFailure>();
 
+const resumable = new ResumableRuns<AttemptContext>();
+
 /** Of an attempt that was told to stop. */
 const WORTHLESS: AttemptResult = { kind: "given-back", reason: "it was told to stop", lost: false };
 
@@ -45,24 +56,35 @@ const WORTHLESS: AttemptResult = { kind: "given-back", reason: "it was told to s
  * stop, only a result counts: see `StopOrder.voidsResult`.
  */
 export async function runHandler(options: RunHandlerOptions): Promise<AttemptResult> {
-  const { assignment, order, maxResultBytes, around } = options;
-  const { taskId, type, attempt } = assignment;
+  const { assignment, order, maxResultBytes } = options;
+  const { taskId, type } = assignment;
   const parsed = parseJson(assignment.dataJson);
   if (parsed.kind === "failure") return parsed;
   // Checked last, in the thread of the handler: a pause may have been acknowledged after the limit.
   if (isLate(assignment)) return RETURNED;
-  const attemptContext = new AttemptContext(options);
+  // A replay would restart the native timers of such a task, so its runs continue in place if they can.
+  const hasNativeWork = assignment.resumed === true && resumable.has(taskId);
+  const suspended = hasNativeWork ? resumable.take(taskId) : undefined;
+  let context =
+    suspended !== undefined && (await suspended.continueIn(options))
+      ? suspended
+      : new AttemptContext(options, undefined, wake);
   try {
-    const task = withHandlerFields(assignment, { id: taskId, type, data: parsed.value, attempt });
-    const value = await (around === undefined
-      ? runChain(options, task, attemptContext, 0)
-      : around(assignment, () => runChain(options, task, attemptContext, 0)));
+    let value = await callHandler(options, parsed.value, context);
+    while (context.run.interruption?.kind === "restart") {
+      const plan = { steps: await context.run.mesh.list(), paced: context.run.interruption.paced };
+      context.close();
+      context = new AttemptContext(options, plan, wake);
+      value = await callHandler(options, freshData(assignment), context);
+    }
     // Serialising runs the user's toJSON and costs time: not for a result that nobody awaits.
     if (order.voidsResult) return WORTHLESS;
-    const { suspension } = attemptContext;
-    if (suspension !== undefined) {
-      await attemptContext.checkSuspension(suspension);
-      return { kind: "suspended", suspension };
+    const { interruption } = context.run;
+    if (interruption?.kind === "diverged") throw interruption.error;
+    if (interruption?.kind === "suspended") {
+      if (hasNativeWork && interruption.isResumable && !resumable.has(taskId))
+        resumable.note(taskId, context);
+      return { kind: "suspended", suspension: await suspensionOf(context, interruption) };
     }
     const result = resultOf(value, maxResultBytes);
     if (result.kind === "result") warnOfJsonLoss(type, "result", value);
@@ -70,10 +92,65 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   } catch (error) {
     // Obeying the signal is not a failure of the task.
     if (order.voidsResult) return WORTHLESS;
-    return { kind: "failure", failure: unusable.get(error as object) ?? failureOf(error) };
+    const failed = unusable.get(error as object) ?? failureOf(error);
+    const run = context.run.usedSteps?.run;
+    if (run === undefined || run.isAbandoned) return { kind: "failure", failure: failed };
+    await run.voidIndependentErrors((plan) => probe(options, plan)).catch(() => undefined);
+    return {
+      kind: "failure",
+      failure: run.failures.isFinal(error) ? { ...failed, retryable: false } : failed,
+    };
   } finally {
-    attemptContext.close();
+    context.close();
   }
+}
+
+function wake(context: AttemptContext): void {
+  const { assignment, wake: send } = context.options;
+  resumable.hold(assignment.taskId, context);
+  send?.(assignment.taskId, assignment.fence);
+}
+
+async function suspensionOf(
+  { run, options }: AttemptContext,
+  { suspension, isResumable }: Extract<Interruption, { kind: "suspended" }>,
+): Promise<Suspension> {
+  const { fence, resumed } = options.assignment;
+  if (isResumable) return { ...suspension, events: [...suspension.events, wakeEventOf(fence)] };
+  // A snooze records nothing, so it is the only suspension that could reach a mesh without steps.
+  const answer = resumed === true ? undefined : await options.listener.ask({ kind: "steps" });
+  run.signal.throwIfAborted();
+  if (answer?.kind !== "refused") return suspension;
+  const cause = new MeshRequestError(answer);
+  throw new RetryAfterError(suspension.snoozeMs ?? 0, `ctx.snooze failed: ${String(cause)}`, {
+    cause,
+  });
+}
+
+/** Calls the handler without any effect. See `RunState.voidIndependentErrors`. */
+async function probe(options: RunHandlerOptions, plan: ReplayPlan): Promise<boolean> {
+  const context = new AttemptContext(options, plan, () => undefined);
+  await callHandler(options, freshData(options.assignment), context).catch(() => undefined);
+  context.close();
+  const { interruption } = context.run;
+  return interruption?.kind === "probed" && interruption.isIndependent;
+}
+
+/** An earlier call of the handler may have changed its copy. */
+function freshData({ dataJson }: TaskAssignment): unknown {
+  return dataJson === "" ? null : parse(dataJson);
+}
+
+function callHandler(
+  options: RunHandlerOptions,
+  data: unknown,
+  context: AttemptContext,
+): Promise<unknown> {
+  const { assignment, around } = options;
+  const { taskId: id, type, attempt } = assignment;
+  const task = withHandlerFields(assignment, { id, type, data, attempt });
+  if (around === undefined) return runChain(options, task, context, 0);
+  return Promise.resolve(around(assignment, () => runChain(options, task, context, 0)));
 }
 
 /** Runs the middleware from `index` on, and then the handler. */
@@ -85,8 +162,9 @@ function runChain(
 ): Promise<unknown> {
   const { handler } = options;
   const middleware = options.middleware?.[index];
-  if (middleware === undefined) return attempt.run(() => handler(task, attempt.context));
-  return attempt.run(async () => {
+  if (middleware === undefined)
+    return attempt.run.enter(index, () => handler(task, attempt.context));
+  return attempt.run.enter(index, async () => {
     let result: unknown;
     const next = async (): Promise<unknown> => {
       result = await runChain(options, task, attempt, index + 1);
@@ -97,7 +175,7 @@ function runChain(
       const returned = await middleware(task, attempt.context, next);
       return returned === undefined ? result : returned;
     } catch (error) {
-      if (attempt.suspension === undefined) throw error;
+      if (!attempt.context.isSuspended) throw error;
       // Middleware that expects a result must not turn every wait into a failure.
       attempt.context.log.error(
         `middleware failed after the task was suspended: ${describeThrown(error)}`,

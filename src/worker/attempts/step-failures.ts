@@ -1,124 +1,156 @@
-// The step errors that a handler has caught. A replay throws them again, and so takes the same branch.
+// The errors of steps. Each is stored before the handler sees it, so a replay takes the same branch.
 //
-// An error is stored only when the handler continues with another step, wait or child. If the handler
-// later rethrows it, a second marker voids it, and the next attempt runs the step again.
+// When the attempt fails, a second marker voids the errors that the handler rethrew or that none of its
+// calls depended on. The next attempt runs those steps again.
 import { createHash } from "node:crypto";
-import { warnOfStoredError } from "../../contract/task-types/warnings.js";
+import type { Call } from "./call-record.js";
 import { NonRetryableError } from "./handler.js";
-import { failureOf } from "./outcome.js";
+import { restoreError, serializeError } from "./step-errors.js";
 import type { StepLog } from "./step-log.js";
 
 /** A longer step name is hashed to fit into the name of a marker. */
 const MAX_PLAIN_NAME_LENGTH = 200;
-const MAX_PROPERTY_LENGTH = 1_024;
-const MAX_PROPERTIES = 50;
 
-interface Failure {
+export interface Failure {
+  readonly call: Call;
   readonly step: string;
-  readonly error: unknown;
-}
-
-export interface StoredFailure extends Failure {
   readonly id: string;
+  readonly error: unknown;
+  /** The error is a copy that has lost its class. */
+  readonly isInexact?: boolean;
   readonly position: number;
+  readonly atMs?: number | undefined;
+  /** The turn in which the handler got it. */
+  turn?: number;
+  /** Whether the handler made a call in that turn, or in a later one. */
+  sequel?: "same-turn" | "later";
 }
 
 export class StepFailures {
   readonly #log: StepLog;
-  readonly #taskType: string;
   /** The number of stored failures that this run has passed, by step. */
   readonly #counts = new Map<string, number>();
-  /** Stored failures that were thrown in this run, by ID. */
-  readonly #caught = new Map<string, Failure>();
-  /** Failures thrown since the handler last continued. */
-  #recent: (Failure | StoredFailure)[] = [];
-  /** An error escapes once more from each middleware. */
-  #lastEscaped: unknown;
-  #committed: Promise<unknown> | undefined;
+  /** Those of this run that have not been voided. */
+  readonly #standing = new Set<Failure>();
+  /** Those that the handler has got since its last call. */
+  #recent: Failure[] = [];
+  /** The last errors of steps that have used all their attempts, with the names of those steps. */
+  readonly #final = new Map<unknown, string>();
 
-  constructor(log: StepLog, taskType: string) {
-    this.#taskType = taskType;
+  constructor(log: StepLog) {
     this.#log = log;
   }
 
   get isEmpty(): boolean {
-    return this.#recent.length === 0 && this.#caught.size === 0;
+    return this.#standing.size === 0;
+  }
+
+  /** The handler made calls after these, but perhaps only in other branches. */
+  get doubtful(): readonly Failure[] {
+    return [...this.#standing].filter(({ sequel }) => sequel === "later");
+  }
+
+  /** Whether an earlier run called the step, even if its error has been voided. */
+  hasFailedBefore(step: string): boolean {
+    return this.#log.findMarker(`failed:${idOf(step, 1)}`) !== undefined;
   }
 
   /** Returns the error of this call of the step, if an earlier run stored one. */
-  async find(step: string): Promise<StoredFailure | undefined> {
+  find(call: Call, step: string): Failure | undefined {
     for (;;) {
-      const marker = await this.#log.findMarker(`failed:${this.#nextId(step)}`);
+      const marker = this.#log.findMarker(
+        `failed:${idOf(step, (this.#counts.get(step) ?? 0) + 1)}`,
+      );
       if (marker === undefined) return undefined;
       const id = this.#takeId(step);
-      if ((await this.#log.findMarker(`rethrown:${id}`)) === undefined)
-        return { step, id, position: marker.position, error: restore(marker.value ?? "{}") };
+      if (this.#log.findMarker(`rethrown:${id}`) !== undefined) continue;
+      const { error, hasClass } = restoreError(marker.value ?? "{}");
+      const { position, finishedAtMs: atMs } = marker;
+      return this.#keep({ call, step, id, error, isInexact: !hasClass, position, atMs });
     }
   }
 
-  /** Rejects with the failure's error, in its turn. */
-  async raise(failure: Failure | StoredFailure): Promise<never> {
-    await this.#log.turn("id" in failure ? failure.position : undefined);
+  async store(call: Call, step: string, error: unknown): Promise<Failure> {
+    const id = this.#takeId(step);
+    const position = await this.#log.appendMarker(`failed:${id}`, serializeError(error));
+    return this.#keep({ call, step, id, error, position });
+  }
+
+  delivered(failure: Failure, turn: number): void {
+    failure.turn = turn;
     this.#recent.push(failure);
-    throw failure.error;
   }
 
-  /** The handler continues, so it has caught the recent errors. Resolves once they are durable. */
-  commit(): Promise<unknown> | undefined {
-    for (const failure of this.#recent.splice(0)) {
-      const isStored = "id" in failure;
-      const id = isStored ? failure.id : this.#takeId(failure.step);
-      this.#caught.set(id, failure);
-      if (isStored) continue;
-      const written = this.#log.appendMarker(`failed:${id}`, serialize(failure.error));
-      this.#committed = Promise.all([this.#committed, written]);
-    }
-    return this.#committed;
-  }
-
-  /** The handler has thrown. Voids the failures behind that error, and returns the error to report. */
-  async escape(thrown: unknown): Promise<unknown> {
-    const recent = this.#recent.splice(0);
-    const sources = sourcesOf(thrown);
-    const isRethrown = ({ error }: Failure): boolean => sources.has(error);
-    const diverged = recent.find((failure) => "id" in failure && isRethrown(failure));
-    if (diverged !== undefined) {
-      return new NonRetryableError(
-        `the handler caught this error of step "${diverged.step}" in an earlier run, but not on replay. ` +
-          "A replayed error has no class: test error.name or error.code instead of using instanceof, " +
-          "or rename the step to run it again",
-        { cause: thrown },
-      );
-    }
-    // Any other error may have led to a fallback, which a successful retry would duplicate.
-    const voided = [...this.#caught].filter(([, failure]) => isRethrown(failure));
-    const [kept] = this.#caught.values();
-    const isFromStep = voided.length > 0 || recent.some(isRethrown) || thrown === this.#lastEscaped;
-    if (kept !== undefined && !isFromStep && failureOf(thrown).retryable)
-      warnOfStoredError(this.#taskType, kept.step);
-    this.#lastEscaped = thrown;
-    for (const [id] of voided) this.#caught.delete(id);
-    // If a write fails, the next attempt replays the error and gets here again.
-    await Promise.allSettled(voided.map(([id]) => this.#log.appendMarker(`rethrown:${id}`)));
-    return thrown;
-  }
-
-  /** Forgets errors that were thrown after the handler had finished, so nothing can have caught them. */
-  dropRecent(): void {
+  /** The handler has made a call. */
+  continued(turn: number): void {
+    if (this.#recent.length === 0) return;
+    for (const failure of this.#recent)
+      failure.sequel = failure.turn === turn ? "same-turn" : "later";
     this.#recent = [];
   }
 
-  #nextId(step: string): string {
-    const name =
-      step.length > MAX_PLAIN_NAME_LENGTH ? createHash("sha256").update(step).digest("hex") : step;
-    return `${(this.#counts.get(step) ?? 0) + 1}:${name}`;
+  /** The step has no attempts left, so the task must not retry it. */
+  exhausted({ error, step }: Failure): void {
+    this.#final.set(error, step);
+  }
+
+  isFinal(thrown: unknown): boolean {
+    return this.#final.size > 0 && [...sourcesOf(thrown)].some((error) => this.#final.has(error));
+  }
+
+  /** Returns an error to report instead, if the handler caught a step's error before but not on replay. */
+  missedCatch(
+    thrown: unknown,
+    hasUnreplayedAfter: (position: number) => boolean,
+  ): Error | undefined {
+    const sources = sourcesOf(thrown);
+    const missed = this.#recent.find(
+      ({ error, isInexact, position }) =>
+        isInexact && sources.has(error) && hasUnreplayedAfter(position),
+    );
+    if (missed === undefined) return undefined;
+    return new NonRetryableError(
+      `the handler caught this error of step "${missed.step}" in an earlier run, but not on replay. ` +
+        "For instanceof to work on a replayed error, pass its class to registerErrors",
+      { cause: thrown },
+    );
+  }
+
+  /** The run ends with `thrown`. Any other error may have led to a fallback, which a retry would duplicate. */
+  voidUnhandled(thrown: unknown): Promise<void> {
+    const sources = sourcesOf(thrown);
+    const finalSteps = new Set([...sources].map((error) => this.#final.get(error)));
+    return this.void(
+      [...this.#standing].filter(
+        ({ error, step, sequel }) =>
+          sequel === undefined || sources.has(error) || finalSteps.has(step),
+      ),
+    );
+  }
+
+  async void(failures: readonly Failure[]): Promise<void> {
+    for (const failure of failures) this.#standing.delete(failure);
+    this.#recent = this.#recent.filter((failure) => this.#standing.has(failure));
+    // If a write fails, the next attempt replays the error and gets here again.
+    await Promise.allSettled(failures.map(({ id }) => this.#log.appendMarker(`rethrown:${id}`)));
+  }
+
+  #keep(failure: Failure): Failure {
+    this.#standing.add(failure);
+    return failure;
   }
 
   #takeId(step: string): string {
-    const id = this.#nextId(step);
-    this.#counts.set(step, (this.#counts.get(step) ?? 0) + 1);
-    return id;
+    const count = (this.#counts.get(step) ?? 0) + 1;
+    this.#counts.set(step, count);
+    return idOf(step, count);
   }
+}
+
+function idOf(step: string, count: number): string {
+  const name =
+    step.length > MAX_PLAIN_NAME_LENGTH ? createHash("sha256").update(step).digest("hex") : step;
+  return `${count}:${name}`;
 }
 
 /** An error and all that it wraps. */
@@ -129,31 +161,4 @@ function sourcesOf(thrown: unknown): ReadonlySet<unknown> {
     if (source instanceof AggregateError) for (const member of source.errors) sources.add(member);
   }
   return sources;
-}
-
-/** Keeps the name, the message and small properties such as `code` and `status`. */
-function serialize(error: unknown): string {
-  if (typeof error === "string") return JSON.stringify(failureOf(error).error.message);
-  const { name, message } = failureOf(error).error;
-  const properties = Object.entries(error ?? {}).filter(([, value]) => isSmallJson(value));
-  return JSON.stringify({
-    ...Object.fromEntries(properties.slice(0, MAX_PROPERTIES)),
-    name,
-    message,
-  });
-}
-
-function isSmallJson(value: unknown): boolean {
-  if (typeof value === "string") return value.length <= MAX_PROPERTY_LENGTH;
-  return (
-    typeof value === "boolean" ||
-    (typeof value === "number" && Math.abs(value) <= Number.MAX_SAFE_INTEGER)
-  );
-}
-
-function restore(json: string): unknown {
-  const stored = JSON.parse(json) as string | Pick<Error, "name" | "message">;
-  if (typeof stored === "string") return stored;
-  const Class = stored.name === "NonRetryableError" ? NonRetryableError : Error;
-  return Object.assign(new Class(stored.message), stored);
 }

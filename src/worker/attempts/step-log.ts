@@ -1,17 +1,10 @@
-// Writes the steps of one run, and passes outcomes to the handler in an order that every replay repeats.
-//
-// Outcomes are delivered one at a time, and the handler's microtasks run to completion in between:
-// 1. Responses to requests, such as ctx.submit, in call order. They are not stored, so all else waits for them.
-// 2. Stored outcomes, by their position in the task's steps.
-// 3. Outcomes that have no position yet: finished waits by time, and then new errors.
-// A race therefore keeps its winner, and children of parallel branches keep their numbers.
-import { runInThisContext } from "node:vm";
-import { RESERVED_STEP_PREFIX, STEP_LIMITS } from "../../contract/input/request-limits.js";
+// The record of one task: what earlier runs stored, and what this run appends.
+import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { type Step, StepKind, type StepWrite } from "../../gen/mesh/v1/steps.js";
 
 export interface StoredStep extends Pick<
   Step,
-  "kind" | "name" | "status" | "value" | "finishedAtMs"
+  "kind" | "name" | "status" | "value" | "fence" | "startedAtMs" | "finishedAtMs" | "wakeAtMs"
 > {
   /** Index in the task's steps. */
   readonly position: number;
@@ -20,43 +13,72 @@ export interface StoredStep extends Pick<
 export type NewStep = Omit<StepWrite, "taskId" | "fence">;
 
 export interface StepStore {
-  /** Returns what an earlier run stored. Rejects once the attempt is aborted. */
-  find(kind: StepKind, name: string, durationMs?: number): Promise<StoredStep | undefined>;
+  /** False if the task cannot have steps yet. */
+  readonly isResumed: boolean;
+  /** All steps as they are now, in the order of recording. */
+  list(): Promise<readonly StoredStep[]>;
   /** Resolves once the step is durable. */
   record(step: NewStep): Promise<void>;
-}
-
-interface Turn {
-  readonly position: number;
-  readonly deliver: () => void;
+  /** Of the attempt. */
+  readonly signal: AbortSignal;
 }
 
 /** The writes of this run are numbered from here, after everything that an earlier run can have stored. */
-const FIRST_NEW_POSITION = STEP_LIMITS.steps + STEP_LIMITS.events;
-const UNPOSITIONED = 2 ** 32;
-const LAST = Infinity;
-
-/** Captured from the main context, because Jest can fake the one in its sandbox before this module loads. */
-const nextTick = runInThisContext("process.nextTick") as (callback: () => void) => void;
+const FIRST_NEW_POSITION = 2 ** 24;
 
 export class StepLog {
-  readonly find: StepStore["find"];
   readonly #store: StepStore;
-  /** The next to be delivered is at the end. */
-  readonly #turns: Turn[] = [];
-  /** Requests that have a response, by their number. */
-  readonly #responses = new Map<number, () => void>();
-  #requestsMade = 0;
-  #requestsDelivered = 0;
+  #steps: readonly StoredStep[] | undefined;
+  #byName: ReadonlyMap<string, StoredStep> = new Map();
+  #loading: Promise<void> | undefined;
   #nextPosition = FIRST_NEW_POSITION;
   #unsent: NewStep[] = [];
   #lastGroup: Promise<readonly PromiseSettledResult<void>[]> = Promise.resolve([]);
-  #writesInFlight = 0;
-  #isScheduled = false;
 
-  constructor(store: StepStore) {
+  /** @param steps the record, if it has already been read */
+  constructor(store: StepStore, steps?: readonly StoredStep[]) {
     this.#store = store;
-    this.find = store.find.bind(store);
+    if (steps !== undefined || !store.isResumed) this.#keep(steps ?? []);
+  }
+
+  get isLoaded(): boolean {
+    return this.#steps !== undefined;
+  }
+
+  /** What earlier runs stored. Empty until `load` has resolved. */
+  get steps(): readonly StoredStep[] {
+    return this.#steps ?? [];
+  }
+
+  /** A log time that had passed when the record was read. */
+  get newestAtMs(): number {
+    const last = this.steps.at(-1);
+    return last?.finishedAtMs ?? last?.startedAtMs ?? 0;
+  }
+
+  /** Rejects once the attempt is aborted. */
+  async load(): Promise<void> {
+    // Every caller waits equally long, so that calls continue in the order in which they were made.
+    await (this.#loading ??= this.#read());
+    this.#store.signal.throwIfAborted();
+  }
+
+  find(kind: StepKind, name: string): StoredStep | undefined {
+    return this.#byName.get(keyOf({ kind, name }));
+  }
+
+  /** A marker is a step that the SDK records for itself. */
+  findMarker(name: string): StoredStep | undefined {
+    return this.find(StepKind.RUN, RESERVED_STEP_PREFIX + name);
+  }
+
+  /** The markers whose names start with `prefix`, with the rest of each name. */
+  *markers(prefix: string): Generator<readonly [string, StoredStep]> {
+    const start = RESERVED_STEP_PREFIX + prefix;
+    for (const step of this.steps) {
+      if (step.kind === StepKind.RUN && step.name.startsWith(start))
+        yield [step.name.slice(start.length), step];
+    }
   }
 
   /**
@@ -71,17 +93,9 @@ export class StepLog {
         Promise.allSettled(this.#unsent.splice(0).map((unsent) => this.#store.record(unsent))),
       );
     }
-    this.#writesInFlight += 1;
     const result = (await this.#lastGroup)[index];
-    this.#writesInFlight -= 1;
-    this.#schedule();
     if (result?.status === "rejected") throw result.reason;
     return position;
-  }
-
-  /** A marker is a step that the SDK records for itself. */
-  findMarker(name: string): Promise<StoredStep | undefined> {
-    return this.find(StepKind.RUN, RESERVED_STEP_PREFIX + name);
   }
 
   appendMarker(name: string, value = ""): Promise<number> {
@@ -93,65 +107,16 @@ export class StepLog {
     });
   }
 
-  /** Settles as `work` does, after all earlier requests. */
-  async request<Value>(work: () => Promise<Value>): Promise<Value> {
-    const number = this.#requestsMade;
-    this.#requestsMade += 1;
-    try {
-      return await work();
-    } finally {
-      await new Promise<void>((deliver) => {
-        this.#responses.set(number, deliver);
-        this.#schedule();
-      });
-    }
+  async #read(): Promise<void> {
+    if (!this.isLoaded) this.#keep(await this.#store.list());
   }
 
-  /** Resolves when the outcome at `position` may reach the handler. A new error has no position. */
-  turn(position: number = LAST): Promise<void> {
-    return new Promise((deliver) => {
-      const index = this.#turns.findIndex((turn) => turn.position <= position);
-      this.#turns.splice(index < 0 ? this.#turns.length : index, 0, { position, deliver });
-      this.#schedule();
-    });
+  #keep(steps: readonly StoredStep[]): void {
+    this.#steps = [...steps];
+    this.#byName = new Map(steps.map((step) => [keyOf(step), step]));
   }
+}
 
-  /**
-   * The same for a finished wait. Its own position is that of its start, so a marker records its end.
-   * @param isAlone whether nothing else is pending, in which case no marker is needed
-   */
-  async turnOfWait(wait: StoredStep, isAlone: () => boolean): Promise<void> {
-    const name = `order:${wait.position}`;
-    const marker = await this.findMarker(name);
-    await this.turn(marker?.position ?? UNPOSITIONED + (wait.finishedAtMs ?? 0));
-    if (marker === undefined && !isAlone()) await this.turn(await this.appendMarker(name));
-  }
-
-  #schedule(): void {
-    if (this.#isScheduled) return;
-    this.#isScheduled = true;
-    // A tick that a microtask requests runs once the microtask queue is empty.
-    void Promise.resolve().then(() => nextTick(() => this.#deliverNext()));
-  }
-
-  #deliverNext(): void {
-    this.#isScheduled = false;
-    const deliver =
-      this.#requestsDelivered < this.#requestsMade ? this.#takeResponse() : this.#takeTurn();
-    if (deliver === undefined) return;
-    deliver();
-    this.#schedule();
-  }
-
-  #takeResponse(): (() => void) | undefined {
-    const deliver = this.#responses.get(this.#requestsDelivered);
-    if (this.#responses.delete(this.#requestsDelivered)) this.#requestsDelivered += 1;
-    return deliver;
-  }
-
-  #takeTurn(): (() => void) | undefined {
-    // If the error gets stored, its position will be after those writes.
-    if (this.#turns.at(-1)?.position === LAST && this.#writesInFlight > 0) return undefined;
-    return this.#turns.pop()?.deliver;
-  }
+export function keyOf({ kind, name }: Pick<Step, "kind" | "name">): string {
+  return `${kind} ${name}`;
 }

@@ -1,32 +1,30 @@
 // The durable steps and waits of one run of a handler.
 //
-// A wait that is not over returns a promise that never settles, so no `catch` block can mistake it for a
+// A wait that is not over returns a promise that does not settle, so no `catch` block can mistake it for a
 // failure.
-import { AsyncLocalStorage } from "node:async_hooks";
-import {
-  RESERVED_STEP_PREFIX,
-  STEP_LIMITS,
-  SUBMISSION_LIMITS,
-} from "../../contract/input/request-limits.js";
-import { isPlain } from "../../contract/input/text-rule.js";
+import { setTimeout as pause } from "node:timers/promises";
+import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
-import { StepKind, StepStatus, type Suspension } from "../../gen/mesh/v1/steps.js";
-import { type AsJson, type EventOptions, NonRetryableError } from "./handler.js";
-import { resultOf } from "./outcome.js";
-import { own } from "./own-builtins.js";
-import { StepFailures } from "./step-failures.js";
-import { StepLog, type StepStore, type StoredStep } from "./step-log.js";
-import { isInParallelBranch, watchSubscribers } from "./subscribers.js";
-import { type OpenWait, Suspender } from "./suspender.js";
-
-export interface StepScope {
-  readonly owner: Steps;
-  readonly name: string;
-  readonly parent: StepScope | undefined;
-  isRunning: boolean;
-  /** Set if the function snoozed. Its result is then void, even if it caught the error. */
-  snoozed?: TaskSnoozed;
-}
+import { StepKind, StepStatus } from "../../gen/mesh/v1/steps.js";
+import type { Call } from "./call-record.js";
+import { type AsJson, type EventOptions, NonRetryableError, type StepOptions } from "./handler.js";
+import type { WatchedWait } from "./open-waits.js";
+import { failureOf } from "./outcome.js";
+import { monotonicMs } from "./real-time.js";
+import { never, type RunOptions, RunState } from "./run-state.js";
+import {
+  calledTwice,
+  checkedDuration,
+  checkedPolicy,
+  checkedTimeout,
+  checkName,
+  serializeResult,
+  type StepPolicy,
+  valueOf,
+} from "./step-arguments.js";
+import type { Failure } from "./step-failures.js";
+import type { StepFunction } from "./step-function.js";
+import { keyOf, type StoredStep } from "./step-log.js";
 
 /** Thrown by `ctx.snooze` to stop the handler. */
 export class TaskSnoozed extends Error {
@@ -43,293 +41,370 @@ export interface Positioned<Value> {
   readonly position: number;
 }
 
-/** Returned by a wait that is not over. */
-const OPEN = Symbol("open");
+/** One wait for children. */
+export interface ChildrenWait<Children> {
+  /** Returns undefined while a child is unfinished. */
+  readonly check: () => Promise<Positioned<Children> | undefined>;
+  readonly descendants: boolean;
+}
 
-const scopes = new AsyncLocalStorage<StepScope>();
-/** Handlers may change JSON for themselves. */
-const parse: (text: string) => unknown = JSON.parse;
+export interface Settled {
+  readonly isThrown: boolean;
+  readonly value: unknown;
+}
+
+type Wait = Pick<StoredStep, "kind" | "name">;
+
+/** Finished waits that have no position yet follow everything that has one, in the order of their ends. */
+const UNPOSITIONED = 2 ** 32;
+/** The value of the marker of a wait whose time ran out during a run, before the mesh would say so. */
+const TIMED_OUT = "true";
+/** A backoff up to this long keeps its slot. */
+const SHORT_BACKOFF_MS = 1_000;
 
 export class Steps {
-  readonly log: StepLog;
-  readonly suspender: Suspender;
-  readonly #failures: StepFailures;
-  readonly #taskType: string;
+  readonly run: RunState;
   readonly #usedNames = new Set<string>();
-  /** Steps and waits whose outcome has not reached the handler. */
-  readonly #pending = { steps: 0, waits: 0 };
 
-  constructor(store: StepStore, taskType: string, onSuspended: (suspension: Suspension) => void) {
-    this.log = new StepLog(store);
-    this.#failures = new StepFailures(this.log, taskType);
-    this.#taskType = taskType;
-    this.suspender = new Suspender(taskType, onSuspended);
+  constructor(options: RunOptions) {
+    this.run = new RunState(options);
   }
 
-  /** The step from whose function the caller was reached, if any. */
-  get scope(): StepScope | undefined {
-    const scope = scopes.getStore();
-    return scope?.owner === this ? scope : undefined;
-  }
-
-  step<Result>(name: string, run: () => Result): Promise<AsJson<Awaited<Result>>> {
-    const result = this.#start("steps", `ctx.step("${name}")`, async () => {
-      if (typeof run !== "function")
-        throw new NonRetryableError("ctx.step takes a name and a function");
-      const key = this.#claim("step", name);
-      try {
-        const json = this.#isInStep
-          ? (await this.#resultOf(name, run)).value
-          : await this.#resultInTurn(name, run);
-        return valueOf(json) as AsJson<Awaited<Result>>;
-      } catch (error) {
-        this.#usedNames.delete(key);
-        throw error;
-      }
-    });
-    return watchSubscribers(result);
-  }
-
-  sleep(name: string, ms: number): Promise<void> {
-    return this.#wait("sleep", { sleeps: [name] }, async () => {
-      this.#claim("sleep", name);
-      const step = await this.#outcome(StepKind.SLEEP, name, checkedDuration("ctx.sleep: ms", ms));
-      if (step !== undefined) return undefined;
-      return OPEN;
-    });
-  }
-
-  waitForEvent<Value>(name: string, options: EventOptions = {}): Promise<Value | undefined> {
-    return this.#wait<Value | undefined>("waitForEvent", { events: [name] }, async () => {
-      this.#claim("waitForEvent", name);
-      const step = await this.#outcome(StepKind.EVENT, name, checkedTimeout(options));
-      if (step?.status === StepStatus.TIMED_OUT) return undefined;
-      if (step !== undefined) return (valueOf(step.value) ?? null) as Value;
-      return OPEN;
-    });
-  }
-
-  /** @param check returns undefined while a child is unfinished */
-  waitForChildren<Children>(
-    check: () => Promise<Positioned<Children> | undefined>,
-  ): Promise<Children> {
-    return this.#wait<Children>("waitForChildren", { children: true }, async () => {
-      const children = await this.#requestInTurn(check);
-      if (children === undefined) return OPEN;
-      await this.log.turn(children.position);
-      return children.value;
-    });
-  }
-
-  snooze(ms: number): never {
-    this.suspender.snoozeMs ??= checkedDuration("ctx.snooze: ms", ms);
-    this.suspender.check();
-    const error = new TaskSnoozed(this.suspender.snoozeMs);
-    for (let { scope } = this; scope !== undefined; scope = scope.parent) scope.snoozed = error;
-    throw error;
-  }
-
-  /** Makes a request whose response is not stored. Postpones any suspension until it has settled. */
-  request<Value>(call: string, work: () => Promise<Value>): Promise<Value> {
-    this.suspender.noteActivity(call);
-    return this.#track(this.#isInStep ? work : () => this.#requestInTurn(work));
-  }
-
-  /** Drains the steps of a handler that has thrown. Returns the error to report. */
-  async fail(thrown: unknown): Promise<unknown> {
-    const error = this.#failures.isEmpty
-      ? thrown
-      : this.suspender.track(() => this.#failures.escape(thrown)).catch(() => thrown);
-    await this.suspender.drain();
-    this.#failures.dropRecent();
-    return error;
-  }
-
-  get #isInStep(): boolean {
-    return this.scope?.isRunning === true;
-  }
-
-  async #track<Value>(work: () => Promise<Value | typeof OPEN>): Promise<Value> {
-    if (this.suspender.isAbandoned) return never();
+  async step<Result>(
+    name: string,
+    run: (signal: AbortSignal) => Result,
+    options?: StepOptions,
+  ): Promise<AsJson<Awaited<Result>>> {
+    if (typeof run !== "function")
+      throw new NonRetryableError("ctx.step takes a name and a function");
+    checkName("step", name);
+    const policy = options === undefined ? undefined : checkedPolicy(options);
+    const key = this.#claim("step", { kind: StepKind.RUN, name });
     try {
-      const value = await this.suspender.track(work);
-      if (value !== OPEN) return value;
+      const json = await (this.run.isInStep
+        ? this.#nested(name, run, policy)
+        : this.#retrying(name, run, policy));
+      return valueOf(json) as AsJson<Awaited<Result>>;
     } catch (error) {
+      this.#usedNames.delete(key);
       // A snooze inside a step is not a failure of that step.
-      if (this.suspender.snoozeMs === undefined || this.#isInStep) throw error;
-    }
-    return never();
-  }
-
-  async #start<Value>(
-    kind: "steps" | "waits",
-    call: string,
-    work: () => Promise<Value | typeof OPEN>,
-  ): Promise<Value> {
-    // A step in flight needs its nested steps in order to finish.
-    if (this.#isInStep) return this.#track(work);
-    this.suspender.noteActivity(call);
-    if (this.suspender.isEnding) {
-      this.suspender.check();
-      return never();
-    }
-    this.#pending[kind] += 1;
-    if (this.#pending.waits > 0 && !this.#isAlone) this.suspender.isParallel = true;
-    try {
-      return await this.#track(work);
-    } finally {
-      this.#pending[kind] -= 1;
+      if (this.run.suspender.snoozeMs !== undefined && !this.run.isInStep) return never();
+      throw error;
     }
   }
 
-  get #isAlone(): boolean {
-    return this.#pending.steps + this.#pending.waits === 1;
+  async sleep(name: string, ms: number): Promise<void> {
+    const wait = this.#claimWait("sleep", StepKind.SLEEP, name);
+    await this.#wait(wait, checkedDuration("ctx.sleep: ms", ms));
   }
 
-  #wait<Value>(
-    method: string,
-    waitsFor: Partial<Suspension>,
-    work: () => Promise<Value | typeof OPEN>,
-  ): Promise<Value> {
-    const { scope } = this;
-    if (scope?.isRunning === true) {
-      const message = `ctx.${method} cannot be called inside step "${scope.name}"; call it between steps`;
-      return Promise.reject(new NonRetryableError(message));
-    }
-    const wait: OpenWait = { ...waitsFor, subscribers: 0 };
-    const outcome = this.#start<Value>("waits", `ctx.${method}`, async () => {
-      const value = await work();
-      if (value === OPEN) {
-        this.suspender.waits.add(wait);
-        this.suspender.isParallel ||= isInParallelBranch();
-      }
-      return value;
+  async waitForEvent<Value>(name: string, options: EventOptions = {}): Promise<Value | undefined> {
+    const wait = this.#claimWait("waitForEvent", StepKind.EVENT, name);
+    const { status, value } = await this.#wait(wait, checkedTimeout(options));
+    return status === StepStatus.TIMED_OUT ? undefined : ((valueOf(value) ?? null) as Value);
+  }
+
+  /** @param start is called synchronously, and fixes the children that the wait covers */
+  async waitForChildren<Children>(start: () => ChildrenWait<Children>): Promise<Children> {
+    const { run } = this;
+    this.#requireBetweenSteps("waitForChildren");
+    if (run.suspender.isEnding) return never();
+    const { check, descendants } = start();
+    const call = run.begin("waitForChildren");
+    const { value, position } =
+      (await this.#inTurn(call, check)) ??
+      (await this.#watch({ children: true, descendants, check }));
+    await run.deliver({
+      call,
+      order: position,
+      position,
+      atMs: run.log.steps[position]?.finishedAtMs,
     });
-    return watchSubscribers(outcome, {
-      changed: (by) => {
-        wait.subscribers += by;
-        this.suspender.changed();
-      },
-      combined: () => {
-        this.suspender.isParallel = true;
-      },
-    });
-  }
-
-  #requestInTurn<Value>(work: () => Promise<Value>): Promise<Value> {
-    const committed = this.suspender.isEnding ? undefined : this.#failures.commit();
-    return this.log.request(async () => (await Promise.all([committed, work()]))[1]);
-  }
-
-  async #resultInTurn(step: string, run: () => unknown): Promise<string | undefined> {
-    await this.#failures.commit();
-    const failure = await this.#failures.find(step);
-    if (failure !== undefined) return this.#failures.raise(failure);
-    const { value, position } = await this.#resultOf(step, run).catch((error: unknown) => {
-      if (this.suspender.snoozeMs !== undefined) throw error;
-      return this.#failures.raise({ step, error });
-    });
-    await this.log.turn(position);
     return value;
   }
 
-  /** Returns the stored result, or runs the function and stores its result. */
-  async #resultOf(
-    name: string,
-    run: () => unknown,
-  ): Promise<Pick<StoredStep, "value" | "position">> {
-    const stored = await this.log.find(StepKind.RUN, name);
-    if (stored !== undefined) return stored;
-    const scope: StepScope = { owner: this, name, parent: this.scope, isRunning: true };
-    const beganMs = own.elapsedMs();
-    let result: unknown;
+  snooze(ms: number): never {
+    const error = new TaskSnoozed(this.#endAfter(checkedDuration("ctx.snooze: ms", ms)));
+    for (let { scope } = this.run.functions; scope !== undefined; scope = scope.parent)
+      scope.snoozed = error;
+    throw error;
+  }
+
+  /**
+   * Makes a request whose response is not stored.
+   * @param start is called synchronously. It returns the function that sends the request.
+   */
+  async request<Value>(label: string, start: () => () => Promise<Value>): Promise<Value> {
+    const { run } = this;
+    if (run.isInStep) return start()();
+    if (run.isAbandoned || run.suspender.snoozeMs !== undefined) return never();
+    const send = start();
+    const call = run.begin(label);
     try {
-      result = await scopes.run(scope, async () => await run());
+      return await this.#inTurn(call, send);
     } finally {
-      scope.isRunning = false;
+      run.calls.open.delete(call);
     }
-    if (scope.snoozed !== undefined) throw scope.snoozed;
-    const durationMs = Math.round(own.elapsedMs() - beganMs);
-    const value = serialize(name, result);
-    warnOfJsonLoss(this.#taskType, "step result", result);
-    return {
-      value,
-      position: await this.log.append({ kind: StepKind.RUN, name, value, durationMs }),
-    };
   }
 
-  /** Records a new wait. Returns undefined until the wait is over. */
-  async #outcome(
-    kind: StepKind,
+  /**
+   * The handler, or a middleware, has settled. Resolves once the run has come to rest, unless it is
+   * interrupted first.
+   * @returns the outcome to report, and whether the functions of some steps are still running
+   */
+  async finish(
+    outcome: Settled,
+    isHandler: boolean,
+  ): Promise<Settled & { readonly hasLeftSteps: boolean }> {
+    const { run } = this;
+    if (run.isAbandoned || run.isProbe) return never();
+    if (run.suspender.snoozeMs === undefined) {
+      await run.suspender.awake();
+      if (isHandler && !outcome.isThrown) await run.admitResult();
+    }
+    const hasLeftSteps = !(await run.drain());
+    if (run.isAbandoned || run.suspender.snoozeMs !== undefined) return never();
+    if (!outcome.isThrown) return { ...outcome, hasLeftSteps };
+    const missed = run.failures.missedCatch(outcome.value, (position) =>
+      run.hasUnreplayedAfter(position, (step) => this.#usedNames.has(keyOf(step))),
+    );
+    if (missed === undefined) await run.failures.voidUnhandled(outcome.value);
+    return { isThrown: true, value: missed ?? outcome.value, hasLeftSteps };
+  }
+
+  async #inTurn<Value>(call: Call, send: () => Promise<Value>): Promise<Value> {
+    const { run } = this;
+    const value = await run.turns.request(async () => {
+      await run.ready();
+      await run.admitRequest(call);
+      return send();
+    });
+    return run.isAbandoned ? never() : value;
+  }
+
+  /** Ends the run without using an attempt, once its steps have committed. Returns the delay. */
+  #endAfter(ms: number): number {
+    const { suspender, failures, isProbe } = this.run;
+    if (isProbe) return ms;
+    if (suspender.snoozeMs === undefined) {
+      void suspender.awake()?.then(() => this.#endAfter(ms));
+      if (suspender.isSuspended) return ms;
+      suspender.snoozeMs = ms;
+      void suspender.track(() => failures.voidUnhandled(undefined));
+    }
+    suspender.check();
+    return suspender.snoozeMs;
+  }
+
+  async #retrying(
     name: string,
-    durationMs: number | undefined,
-  ): Promise<StoredStep | undefined> {
-    await this.#failures.commit();
-    const stored = await this.log.find(kind, name, durationMs);
-    if (stored === undefined) await this.log.append({ kind, name, value: "", durationMs });
-    if (stored === undefined || stored.status === StepStatus.WAITING) return undefined;
-    await this.log.turnOfWait(stored, () => this.#isAlone);
-    return stored;
+    run: StepFunction,
+    policy: StepPolicy | undefined,
+  ): Promise<string | undefined> {
+    for (let attempt = 1; ; attempt += 1) {
+      const outcome = await this.#attempt(name, run, policy);
+      if (!("error" in outcome)) return outcome.value;
+      if (policy?.maxAttempts === undefined) throw outcome.error;
+      const { retryable, retryAfterMs = policy.backoffMs(attempt) } = failureOf(outcome.error);
+      if (attempt >= policy.maxAttempts || !retryable) {
+        this.run.failures.exhausted(outcome);
+        throw outcome.error;
+      }
+      const backoff = {
+        kind: StepKind.SLEEP,
+        name: `${RESERVED_STEP_PREFIX}backoff:${outcome.id}`,
+      };
+      await this.#wait(backoff, retryAfterMs, retryAfterMs <= SHORT_BACKOFF_MS);
+    }
   }
 
-  #claim(method: string, name: string): string {
-    const max = STEP_LIMITS.nameLength;
-    if (typeof name !== "string" || name === "" || name.length > max || !isPlain(name)) {
-      throw new NonRetryableError(
-        `ctx.${method}: name must be a string of 1 to ${max} characters, without control characters`,
-      );
+  /** Returns the stored outcome of this call of the step, or runs its function and stores one. */
+  async #attempt(
+    name: string,
+    fn: StepFunction,
+    policy: StepPolicy | undefined,
+  ): Promise<Failure | Pick<StoredStep, "value">> {
+    const { run } = this;
+    if (run.suspender.isEnding) return never();
+    const call = run.begin(`step "${name}"`);
+    await run.ready();
+    const stored = run.failures.find(call, name) ?? run.log.find(StepKind.RUN, name);
+    if (stored !== undefined) run.replay.rejoined(stored.position);
+    const outcome = stored ?? (await this.#execute(call, name, fn, policy));
+    const { position } = outcome;
+    await run.deliver({
+      call,
+      order: position,
+      position,
+      atMs: run.log.steps[position]?.finishedAtMs,
+    });
+    if ("error" in outcome) run.failures.delivered(outcome, run.turns.number);
+    return outcome;
+  }
+
+  async #execute(
+    call: Call,
+    name: string,
+    fn: StepFunction,
+    policy: StepPolicy | undefined,
+  ): Promise<Failure | Pick<StoredStep, "value" | "position">> {
+    const { run } = this;
+    if (run.options.isDraining()) this.#endAfter(0);
+    await run.admit(call, run.failures.hasFailedBefore(name));
+    try {
+      await run.calls.written;
+      const { value, durationMs } = await this.#callFunction(name, fn, policy);
+      call.isSettling = true;
+      return {
+        value,
+        position: await run.log.append({ kind: StepKind.RUN, name, value, durationMs }),
+      };
+    } catch (error) {
+      run.options.store.signal.throwIfAborted();
+      // Nothing can catch it any more.
+      if (run.suspender.isEnding) return never();
+      call.isSettling = true;
+      return await run.failures.store(call, name, error).catch(() => {
+        run.calls.open.delete(call);
+        throw error;
+      });
     }
-    if (name.startsWith(RESERVED_STEP_PREFIX)) {
-      throw new NonRetryableError(
-        `ctx.${method}: name must not start with "${RESERVED_STEP_PREFIX}"`,
-      );
+  }
+
+  /** A step inside a step is skipped with it, so it needs no turn and its errors are not stored. */
+  async #nested(
+    name: string,
+    fn: StepFunction,
+    policy: StepPolicy | undefined,
+  ): Promise<string | undefined> {
+    const { log, options } = this.run;
+    options.store.signal.throwIfAborted();
+    const stored = log.find(StepKind.RUN, name);
+    if (stored !== undefined) return stored.value;
+    for (let attempt = 1; ; attempt += 1) {
+      try {
+        const { value, durationMs } = await this.#callFunction(name, fn, policy);
+        await log.append({ kind: StepKind.RUN, name, value, durationMs });
+        return value;
+      } catch (error) {
+        const { retryable, retryAfterMs = policy?.backoffMs(attempt) } = failureOf(error);
+        if (attempt >= (policy?.maxAttempts ?? 1) || !retryable || error instanceof TaskSnoozed)
+          throw error;
+        await pause(retryAfterMs, undefined, { signal: options.store.signal });
+      }
     }
-    const key = `ctx.${method}("${name}")`;
-    if (this.#usedNames.has(key)) {
-      const remedy =
-        method === "waitForEvent"
-          ? "to wait repeatedly, call it once without a timeout and race that promise against ctx.sleep"
-          : `give each call a unique name, such as "${name}-2"`;
-      throw new NonRetryableError(`${key} was called twice in one run; ${remedy}`);
+  }
+
+  async #callFunction(
+    name: string,
+    fn: StepFunction,
+    policy: StepPolicy | undefined,
+  ): Promise<{ readonly value: string; readonly durationMs: number }> {
+    const { suspender, functions, options } = this.run;
+    const beganMs = monotonicMs();
+    const result = await suspender.run(() => functions.run(name, fn, policy));
+    const durationMs = Math.round(monotonicMs() - beganMs);
+    const value = serializeResult(name, result);
+    warnOfJsonLoss(options.taskType, "step result", result);
+    return { value, durationMs };
+  }
+
+  async #wait(
+    wait: Wait,
+    durationMs: number | undefined,
+    keepsSlot = false,
+  ): Promise<Pick<StoredStep, "status" | "value">> {
+    const { run } = this;
+    if (run.suspender.isEnding) return never();
+    const isSleep = wait.kind === StepKind.SLEEP;
+    const call = run.begin(`${isSleep ? "sleep" : "waitForEvent"} "${wait.name}"`);
+    await run.ready();
+    const stored = run.log.find(wait.kind, wait.name);
+    let leftMs = durationMs ?? Infinity;
+    if (stored === undefined) {
+      await run.admit(call, false);
+      await run.log.append({ ...wait, value: "", durationMs });
+    } else {
+      // An event that came before its wait was not recorded by a run.
+      if (stored.fence !== 0) run.replay.rejoined(stored.position);
+      else if (call.isUnprompted && !run.isProbe) await run.admit(call, true);
+      const isOver =
+        stored.status !== StepStatus.WAITING ||
+        run.log.findMarker(`order:${stored.position}`) !== undefined;
+      if (isOver) return this.#finish(call, stored, false);
+      leftMs = (stored.wakeAtMs ?? Infinity) - run.log.newestAtMs;
     }
+    const step = await this.#watch({
+      ...(isSleep ? { sleeps: [wait.name] } : { events: [wait.name] }),
+      dueMs: monotonicMs() + leftMs,
+      lingerMs: keepsSlot ? SHORT_BACKOFF_MS + SHORT_BACKOFF_MS / 2 : undefined,
+      check: async (find, isDue) => {
+        const current = await find(wait);
+        return isDue || current?.status !== StepStatus.WAITING ? current : undefined;
+      },
+    });
+    return this.#finish(call, step, true);
+  }
+
+  #watch<Outcome>(wait: WatchedWait<Outcome>): Promise<Outcome> {
+    return this.run.isProbe || this.run.suspender.isEnding ? never() : this.run.waits.watch(wait);
+  }
+
+  /** A wait's own position is that of its start, so a marker records its end if anything else was going on. */
+  async #finish(
+    call: Call,
+    step: StoredStep,
+    isNew: boolean,
+  ): Promise<Pick<StoredStep, "status" | "value">> {
+    const { run } = this;
+    const name = `order:${step.position}`;
+    const marker = run.log.findMarker(name);
+    const hasTimedOut =
+      marker === undefined ? step.status === StepStatus.WAITING : marker.value === TIMED_OUT;
+    const outcome = hasTimedOut ? { status: StepStatus.TIMED_OUT, value: undefined } : step;
+    if (marker !== undefined) {
+      const { position, finishedAtMs: atMs } = marker;
+      await run.deliver({ call, order: position, position, atMs });
+      return outcome;
+    }
+    const isContested = isNew || call.isListed || run.replay.wasOpen(call);
+    const order = UNPOSITIONED + (step.finishedAtMs ?? step.wakeAtMs ?? 0);
+    const position = isContested ? Infinity : step.position;
+    await run.turns.take({
+      call,
+      order,
+      position,
+      atMs: isContested ? undefined : step.finishedAtMs,
+    });
+    if (run.isAbandoned) return never();
+    if (!run.isProbe && (isContested || call.isListed || run.calls.open.size > 1)) {
+      call.isSettling = true;
+      const written = await run.log.appendMarker(name, hasTimedOut ? TIMED_OUT : "");
+      await run.deliver({ call, order: written, position: isContested ? written : position });
+    }
+    run.calls.open.delete(call);
+    return outcome;
+  }
+
+  #claimWait(method: string, kind: StepKind, name: string): Wait {
+    this.#requireBetweenSteps(method);
+    checkName(method, name);
+    this.#claim(method, { kind, name });
+    return { kind, name };
+  }
+
+  #requireBetweenSteps(method: string): void {
+    const { scope } = this.run.functions;
+    if (scope?.isRunning !== true) return;
+    throw new NonRetryableError(
+      `ctx.${method} cannot be called inside step "${scope.name}"; call it between steps`,
+    );
+  }
+
+  #claim(method: string, step: Wait): string {
+    const key = keyOf(step);
+    if (this.#usedNames.has(key)) throw calledTwice(method, step.name);
     this.#usedNames.add(key);
     return key;
   }
-}
-
-/** A new promise each time, so that the abandoned handler can be garbage-collected. */
-function never(): Promise<never> {
-  return new Promise(() => undefined);
-}
-
-function serialize(name: string, value: unknown): string {
-  if (value === undefined) return "";
-  const result = resultOf(value, STEP_LIMITS.valueBytes);
-  if (result.kind === "result") return result.json;
-  const reason = result.failure.error?.message.replace("the handler's", "its");
-  throw new NonRetryableError(`step "${name}" cannot be stored: ${reason}`);
-}
-
-function valueOf(json: string | undefined): unknown {
-  return json === undefined || json === "" ? undefined : parse(json);
-}
-
-/** A negative duration is zero, because `deadline - Date.now()` is negative on replay. */
-function checkedDuration(field: string, ms: unknown): number {
-  if (typeof ms === "number" && ms <= SUBMISSION_LIMITS.aheadMs) return Math.max(0, Math.ceil(ms));
-  throw new NonRetryableError(`${field} must be a number of milliseconds, at most 10 years`);
-}
-
-function checkedTimeout(options: unknown): number | undefined {
-  if (
-    typeof options !== "object" ||
-    options === null ||
-    Object.keys(options).some((name) => name !== "timeoutMs")
-  ) {
-    throw new NonRetryableError("ctx.waitForEvent: options must be { timeoutMs }");
-  }
-  const timeoutMs = (options as EventOptions).timeoutMs ?? Infinity;
-  return timeoutMs === Infinity
-    ? undefined
-    : checkedDuration("ctx.waitForEvent: timeoutMs", timeoutMs);
 }

@@ -3,6 +3,8 @@
 import { type AbortReason, AttemptAborted } from "./handler.js";
 
 export class StopOrder {
+  /** The worker is shutting down. The attempt may finish, but hands its task back before another step. */
+  isDraining = false;
   readonly #look: (() => void) | undefined;
   #reason: AbortReason | undefined;
   #controller: AbortController | undefined;

@@ -1,133 +1,179 @@
-// Decides when a run is suspended: once the handler awaits an open wait and has no work in flight.
-import timers from "node:timers";
-import { warnOfWorkOutsideStep } from "../../contract/task-types/warnings.js";
+// Suspends a run once it has an open wait and no work in flight.
+//
+// JavaScript cannot tell whether the handler is also waiting for a native timer or I/O. A suspended run
+// therefore stays *resumable*: if it shows life, it waits here until the task is assigned to it again.
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
+import { setImmediate, startTimer } from "./real-time.js";
 
-/** A wait that is not over. */
+/** Something that the run waits for. */
 export interface OpenWait extends Partial<Suspension> {
-  subscribers: number;
+  /** Keeps the slot for this long, because the wait may be short. */
+  readonly lingerMs?: number | undefined;
 }
 
-/**
- * An idle run with parallel branches continues for half a second, in case one is doing I/O outside a
- * step. The time is counted in ticks, so that a stall does not use it up.
- */
-const GRACE_TICKS = 25;
-const GRACE_TICK_MS = 20;
+export interface SuspenderListener {
+  suspended(suspension: Suspension, isResumable: boolean): void;
+  /** The suspended run has made a call, returned or thrown. */
+  showedLife(): void;
+}
 
-/** Captured now, because fake timers replace them. */
-const { setImmediate, setTimeout, clearTimeout } = timers;
+/** Resuming costs several commits, so a run that has just been busy keeps its slot for a moment. */
+const LINGER_MS = 250;
+/** How long a handler that has finished waits for the functions of its open steps. */
+const DRAIN_MS = 5_000;
 
 export class Suspender {
   readonly waits = new Set<OpenWait>();
   snoozeMs: number | undefined;
-  /** Whether a wait has run alongside anything else. */
-  isParallel = false;
-  readonly #taskType: string;
-  readonly #onSuspended: (suspension: Suspension) => void;
+  /** Whether the latest thing that the handler did was to start a wait. */
+  isAboutToWait = false;
+  readonly #listener: SuspenderListener;
+  /** Requests to the mesh. */
   #inFlight = 0;
+  /** The functions of steps. */
+  readonly #running = new Set<object>();
   /** Set while the handler has finished and some of its steps have not. */
   #onDrained: (() => void) | undefined;
-  #graceTimer: NodeJS.Timeout | undefined;
-  #isSuspended = false;
+  #stopLinger: (() => void) | undefined;
+  /** Set while the run is suspended. */
+  #resumption: { readonly promise: Promise<void>; readonly resolve: () => void } | undefined;
+  #hasShownLife = false;
   #isClosed = false;
   #isCheckScheduled = false;
 
-  constructor(taskType: string, onSuspended: (suspension: Suspension) => void) {
-    this.#taskType = taskType;
-    this.#onSuspended = onSuspended;
+  constructor(
+    listener: SuspenderListener,
+    readonly mayLinger: boolean,
+  ) {
+    this.#listener = listener;
   }
 
   /** No new step or wait may start. */
   get isEnding(): boolean {
-    return this.#isClosed || this.#isSuspended || (this.snoozeMs ?? this.#onDrained) !== undefined;
+    return this.#isClosed || (this.snoozeMs ?? this.#onDrained) !== undefined;
   }
 
-  /** The suspension has been reported. Any code that is still running belongs to a finished run. */
-  get isAbandoned(): boolean {
-    return this.#isSuspended && this.#isClosed;
+  get isSuspended(): boolean {
+    return this.#resumption !== undefined;
   }
 
-  /** Postpones any suspension until `work` has settled. */
-  async track<Value>(work: () => Promise<Value>): Promise<Value> {
+  get isBusy(): boolean {
+    return this.#inFlight + this.#running.size > 0;
+  }
+
+  /** The handler is active. If the run is suspended, this resolves when it has been resumed. */
+  awake(): Promise<void> | undefined {
+    this.#stopLinger?.();
+    this.check();
+    if (this.#resumption === undefined) return undefined;
+    this.#hasShownLife = true;
+    if (this.snoozeMs === undefined && !this.#isClosed) this.#listener.showedLife();
+    return this.#resumption.promise;
+  }
+
+  resume(): void {
+    this.#resumption?.resolve();
+    this.#resumption = undefined;
+  }
+
+  /** Postpones any suspension until a request to the mesh has settled. */
+  async track<Value>(request: () => Promise<Value>): Promise<Value> {
+    if (this.isSuspended) await this.awake();
     this.#inFlight += 1;
     try {
-      return await work();
+      return await request();
     } finally {
       this.#inFlight -= 1;
-      this.changed();
+      this.check();
     }
   }
 
-  /** The handler is running. Warns if the run had appeared to be idle. */
-  noteActivity(call: string): void {
-    const isLate = this.isAbandoned && this.snoozeMs === undefined;
-    if (isLate || this.#graceTimer !== undefined) warnOfWorkOutsideStep(this.#taskType, call);
-    this.#stopGrace();
+  /** The same for the function of a step, which may hang. */
+  async run<Value>(step: () => Promise<Value>): Promise<Value> {
+    const token = {};
+    this.#running.add(token);
+    try {
+      return await step();
+    } finally {
+      this.#running.delete(token);
+      this.check();
+    }
   }
 
-  /** The handler has finished. Lets its steps in flight commit, so that a retry does not repeat them. */
-  async drain(): Promise<void> {
-    if (this.snoozeMs !== undefined || this.#inFlight > 0) {
-      await new Promise<void>((resolve) => {
-        this.#onDrained = resolve;
-        this.check();
-      });
-      this.#onDrained = undefined;
-    }
-    // Nothing depends on a wait that the handler has left behind.
-    if (!this.#isSuspended) this.waits.clear();
+  /**
+   * The handler has finished. Lets its steps commit, so that a retry does not repeat them.
+   * @returns false if some of them are still running
+   */
+  async drain(): Promise<boolean> {
+    let isComplete = true;
+    const stopTimer = startTimer(DRAIN_MS, () => {
+      isComplete = this.#running.size === 0;
+      this.#running.clear();
+      this.check();
+    });
+    await new Promise<void>((resolve) => {
+      this.#onDrained = resolve;
+      this.check();
+    });
+    stopTimer();
+    this.#onDrained = undefined;
+    return isComplete;
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#stopGrace();
+    this.#stopLinger?.();
   }
 
-  changed(): void {
-    if (!this.#isSuspended) this.check();
-  }
-
-  /** Unlike `changed`, this repeats a suspension, in order to interrupt middleware that makes a call after it. */
+  /** Call it when the run may have become idle. */
   check(): void {
     const mayEnd = this.waits.size > 0 || (this.snoozeMs ?? this.#onDrained) !== undefined;
-    if (!mayEnd || this.#inFlight > 0 || this.#isCheckScheduled) return;
+    if (!mayEnd || this.isBusy || this.#isCheckScheduled) return;
     this.#isCheckScheduled = true;
     // A parallel branch may start its next step in this turn of the event loop.
     setImmediate(() => {
       this.#isCheckScheduled = false;
-      this.#endIfIdle(this.isParallel && !this.isEnding ? GRACE_TICKS : 0);
+      this.#endIfIdle(this.#lingerMs);
     });
   }
 
-  #endIfIdle(graceTicks: number): void {
-    this.#stopGrace();
-    if (this.#inFlight > 0 || this.#isClosed) return;
-    const suspension = this.#suspension();
-    if (suspension !== undefined && graceTicks > 0) {
-      this.#graceTimer = setTimeout(() => this.#endIfIdle(graceTicks - 1), GRACE_TICK_MS);
-    } else if (suspension !== undefined) {
-      this.#isSuspended = true;
-      this.#onSuspended(suspension);
-    }
-    this.#onDrained?.();
+  get #lingerMs(): number {
+    if (this.isEnding || !this.mayLinger) return 0;
+    let ms = this.isAboutToWait && !this.#hasShownLife ? 0 : LINGER_MS;
+    for (const { lingerMs = 0 } of this.waits) ms = Math.max(ms, lingerMs);
+    return ms;
   }
 
-  #stopGrace(): void {
-    clearTimeout(this.#graceTimer);
-    this.#graceTimer = undefined;
+  #endIfIdle(lingerMs: number): void {
+    this.#stopLinger?.();
+    if (this.isBusy || this.isSuspended) return;
+    const suspension = this.#isClosed ? undefined : this.#suspension();
+    if (suspension !== undefined && lingerMs > 0) {
+      this.#stopLinger = startTimer(lingerMs, () => this.#endIfIdle(0));
+    } else if (suspension !== undefined) {
+      let resolve = (): void => undefined;
+      this.#resumption = { promise: new Promise((settle) => (resolve = settle)), resolve };
+      this.#listener.suspended(suspension, this.snoozeMs === undefined);
+    }
+    this.#onDrained?.();
   }
 
   #suspension(): Suspension | undefined {
     const { snoozeMs } = this;
     // Other waits must not cut a snooze short.
     if (snoozeMs !== undefined) return { sleeps: [], events: [], children: false, snoozeMs };
-    const waits = [...this.waits].filter((wait) => wait.subscribers > 0);
+    const waits = [...this.waits];
     if (this.#onDrained !== undefined || waits.length === 0) return undefined;
+    const forChildren = waits.filter((wait) => wait.children === true);
+    const timed = waits.find((wait) => wait.snoozeMs !== undefined);
     return {
       sleeps: waits.flatMap((wait) => wait.sleeps ?? []),
       events: waits.flatMap((wait) => wait.events ?? []),
-      children: waits.some((wait) => wait.children === true),
+      children: forChildren.length > 0,
+      // The children finish no later than all descendants.
+      ...(forChildren.length > 0 &&
+        forChildren.every((wait) => wait.descendants) && { descendants: true }),
+      ...(timed && { snoozeMs: timed.snoozeMs }),
     };
   }
 }

@@ -335,6 +335,8 @@ class ChildSubmissions implements MeshAccess {
 
   recordSteps: MeshAccess["recordSteps"] = (request) => this.#open().recordSteps(request);
 
+  sendEvent: MeshAccess["sendEvent"] = (request) => this.#open().call("sendEvent", request);
+
   listSteps: MeshAccess["listSteps"] = (request, signal) =>
     this.#open().call("listTaskSteps", request, { signal });
 

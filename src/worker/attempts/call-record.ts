@@ -1,0 +1,104 @@
+// Records what the handler did on its own initiative.
+//
+// Most calls are prompted by an outcome, so a replay that repeats the outcomes repeats the calls. An
+// *unprompted* call follows a native timer or I/O, and may be the result of a race against a step. It is
+// stored in a `call:N` marker before it has any effect, and a replay waits for it (replay.ts).
+import type { StepLog } from "./step-log.js";
+
+export interface Call {
+  /** Such as `step "charge"`. */
+  readonly label: string;
+  /** The same in every run. */
+  readonly key: string;
+  readonly isUnprompted: boolean;
+  /** Its outcome has a position, but has not reached the handler. */
+  isSettling: boolean;
+  /** A marker names it as open. */
+  isListed: boolean;
+}
+
+/** The value of a `call:N` marker. */
+export interface CallMarker {
+  readonly key: string;
+  /** Time since the handler was called. */
+  readonly afterMs: number;
+  /**
+   * Present if other calls were open. It omits those that an earlier marker has named, unless their
+   * outcome precedes this marker.
+   */
+  readonly open?: readonly string[] | undefined;
+}
+
+/** Keeps a marker below the size limit of a step. The next one names the rest. */
+const MAX_LISTED = 3_000;
+/** One for each step that a task can have. Only submissions can reach it. */
+const MAX_MARKERS = 10_000;
+
+export class CallRecord {
+  /** Calls whose outcome has not reached the handler. */
+  readonly open = new Set<Call>();
+  readonly #log: StepLog;
+  readonly #elapsedMs: () => number;
+  /** How often each label was called. A step is called again after it has failed. */
+  readonly #counts = new Map<string, number>();
+  #lastNumber: number | undefined;
+  #written: Promise<unknown> | undefined;
+
+  constructor(log: StepLog, elapsedMs: () => number) {
+    this.#log = log;
+    this.#elapsedMs = elapsedMs;
+  }
+
+  get counts(): ReadonlyMap<string, number> {
+    return this.#counts;
+  }
+
+  /** Resolves once the markers so far are durable. No call may have an effect before that. */
+  get written(): Promise<unknown> | undefined {
+    return this.#written;
+  }
+
+  begin(label: string, isNewTurn: boolean): Call {
+    const isUnprompted = isNewTurn && this.#counts.size > 0;
+    const count = (this.#counts.get(label) ?? 0) + 1;
+    this.#counts.set(label, count);
+    const call = {
+      label,
+      key: `${count} ${label}`,
+      isUnprompted,
+      isSettling: false,
+      isListed: false,
+    };
+    this.open.add(call);
+    return call;
+  }
+
+  isMade(key: string): boolean {
+    return Number.parseInt(key, 10) <= (this.#counts.get(labelOf(key)) ?? 0);
+  }
+
+  mark(call: Call): void {
+    this.#lastNumber ??= Math.max(0, ...Array.from(this.#log.markers("call:"), ([n]) => Number(n)));
+    if (this.#lastNumber >= MAX_MARKERS) return;
+    const listed: string[] = [];
+    for (const other of this.open) {
+      if (listed.length >= MAX_LISTED) break;
+      if (other === call || (other.isListed && !other.isSettling)) continue;
+      other.isListed = true;
+      listed.push(other.key);
+    }
+    const marker: CallMarker = {
+      key: call.key,
+      afterMs: Math.round(this.#elapsedMs()),
+      open: this.open.size > 1 ? listed : undefined,
+    };
+    this.#lastNumber += 1;
+    this.#written = this.#log.appendMarker(`call:${this.#lastNumber}`, JSON.stringify(marker));
+    // A call that waits for it reports the failure.
+    this.#written.catch(() => undefined);
+  }
+}
+
+export function labelOf(key: string): string {
+  return key.slice(key.indexOf(" ") + 1);
+}

@@ -1,0 +1,208 @@
+// One run of a handler and its middleware. A suspension unwinds the middleware and ends the attempt, but
+// leaves the handler where it is, so that a later attempt can continue it.
+import { AsyncLocalStorage } from "node:async_hooks";
+import { Children } from "./children.js";
+import type { TaskAssignment } from "./attempt.js";
+import type { AttemptListener } from "./attempt-context.js";
+import type { AttemptAborted } from "./handler.js";
+import { MeshRequests } from "./mesh-requests.js";
+import { monotonicMs } from "./real-time.js";
+import type { ReplayPlan } from "./replay.js";
+import { type Interruption, never } from "./run-state.js";
+import { type Settled, Steps } from "./steps.js";
+import type { StopOrder } from "./stop-order.js";
+
+/** The attempt that a run currently belongs to. */
+export interface RunAttempt {
+  readonly assignment: TaskAssignment;
+  readonly order: StopOrder;
+  readonly listener: AttemptListener;
+  /** Outermost first. */
+  readonly middleware?: readonly unknown[] | undefined;
+}
+
+export interface RunListener {
+  interrupted(interruption: Interruption): void;
+  /** The suspended run has made a call, returned or thrown. Called once for each suspension. */
+  showedLife(): void;
+}
+
+/** A pending call of a middleware, or of the handler, which has the highest level. */
+interface Frame {
+  readonly level: number;
+  outer: Frame | undefined;
+  resolve: (value: unknown) => void;
+  reject: (error: unknown) => void;
+}
+
+/** Middleware and handler share one context. It is used only if there is middleware. */
+const levels = new AsyncLocalStorage<{ readonly run: HandlerRun; readonly level: number }>();
+
+export class HandlerRun {
+  #attempt: RunAttempt;
+  /** Of the first attempt. The handler keeps its signal, which follows the later ones. */
+  readonly #order: StopOrder;
+  readonly #plan: ReplayPlan | undefined;
+  readonly #listener: RunListener;
+  readonly #startedAtMs = monotonicMs();
+  #lazyMesh: MeshRequests | undefined;
+  #lazySteps: Steps | undefined;
+  #lazyChildren: Children | undefined;
+  #frame: Frame | undefined;
+  /** The frame that was interrupted, until an attempt continues it. */
+  #interrupted: Frame | undefined;
+  #interruption: Interruption | undefined;
+  #hasShownLife = false;
+  #hasLeftSteps = false;
+  /** The calls of middleware by label, and how many of them it has repeated in this attempt. */
+  #middlewareCalls:
+    Map<string, { readonly results: Promise<unknown>[]; repeated: number }> | undefined;
+
+  constructor(attempt: RunAttempt, plan: ReplayPlan | undefined, listener: RunListener) {
+    this.#attempt = attempt;
+    this.#order = attempt.order;
+    this.#plan = plan;
+    this.#listener = listener;
+  }
+
+  get interruption(): Interruption | undefined {
+    return this.#interruption;
+  }
+
+  get signal(): AbortSignal {
+    // Reading it looks for an order that has arrived.
+    void this.#attempt.order.signal;
+    return this.#order.signal;
+  }
+
+  /** Undefined if the handler has not used any. */
+  get usedSteps(): Steps | undefined {
+    return this.#lazySteps;
+  }
+
+  get mesh(): MeshRequests {
+    return (this.#lazyMesh ??= new MeshRequests(
+      this.#order,
+      (request) => this.#attempt.listener.ask(request),
+      this.#attempt.assignment.resumed === true,
+      (request) => this.#lazySteps?.run.suspender.track(request) ?? request(),
+    ));
+  }
+
+  get steps(): Steps {
+    return (this.#lazySteps ??= new Steps({
+      store: this.mesh,
+      taskType: this.#attempt.assignment.type,
+      plan: this.#plan,
+      startedAtMs: this.#startedAtMs,
+      isDraining: () => this.#attempt.order.isDraining,
+      onInterrupted: (interruption) => {
+        this.#interruption = interruption;
+        this.#interrupted = this.#frame;
+        this.#listener.interrupted(interruption);
+        this.#unwind();
+      },
+      onLife: () => {
+        if (!this.#hasShownLife) this.#listener.showedLife();
+        this.#hasShownLife = true;
+      },
+    }));
+  }
+
+  get children(): Children {
+    return (this.#lazyChildren ??= new Children(this.mesh, this.steps.run));
+  }
+
+  /** Settles as `code` does, or resolves with undefined when the run is interrupted. */
+  enter(level: number, code: () => unknown): Promise<unknown> {
+    return new Promise((resolve, reject) => {
+      const outer = this.#frame;
+      if (this.#interruption === undefined && this.#interrupted?.level === level) {
+        this.#frame = Object.assign(this.#interrupted, { outer, resolve, reject });
+        this.#interrupted = undefined;
+        this.#hasShownLife = false;
+        this.steps.run.resume();
+        return;
+      }
+      this.#frame = { level, outer, resolve, reject };
+      const inLevel =
+        this.#handlerLevel === 0 ? code : () => levels.run({ run: this, level }, code);
+      void this.#follow(this.#frame, inLevel);
+    });
+  }
+
+  /** Makes a call of the context. Middleware runs once per attempt, and gets the results of its first time. */
+  call<Value>(label: string, make: () => Promise<Value>): Promise<Value> {
+    const caller = this.#handlerLevel === 0 ? undefined : levels.getStore();
+    if (caller?.run !== this || caller.level === this.#handlerLevel) return make();
+    const isOutside = caller.level < (this.#interrupted?.level ?? 0);
+    if (isOutside && this.#interruption !== undefined) {
+      this.#unwind();
+      return never();
+    }
+    this.#middlewareCalls ??= new Map();
+    const calls = this.#middlewareCalls.get(label) ?? { results: [], repeated: 0 };
+    this.#middlewareCalls.set(label, calls);
+    const earlier = isOutside ? calls.results[calls.repeated++] : undefined;
+    if (earlier !== undefined) return earlier as Promise<Value>;
+    // The run is still suspended, and this call cannot wait for the handler's turn.
+    if (isOutside) this.steps.run.resume();
+    const result = make();
+    calls.results.push(result);
+    return result;
+  }
+
+  /** Moves the suspended run to a new attempt. Returns false if the task has moved on without it. */
+  async continueIn(attempt: RunAttempt): Promise<boolean> {
+    const { fence, attempt: number } = this.#attempt.assignment;
+    if (attempt.assignment.attempt !== number || this.#order.isGiven) return false;
+    const answer = await attempt.listener.ask({ kind: "steps" });
+    if (answer.kind !== "steps" || (answer.suspendedFence ?? fence) !== fence) return false;
+    if (answer.steps.some((step) => step.fence > fence) || attempt.order.isGiven) return false;
+    const { signal } = attempt.order;
+    signal.addEventListener("abort", () =>
+      this.#order.give((signal.reason as AttemptAborted).reason),
+    );
+    this.#attempt = attempt;
+    this.#interruption = undefined;
+    this.#frame = undefined;
+    for (const calls of this.#middlewareCalls?.values() ?? []) calls.repeated = 0;
+    return true;
+  }
+
+  /** The attempt has its outcome. */
+  close(): void {
+    if (this.#interruption?.kind === "suspended" && this.#interruption.isResumable) return;
+    this.#lazySteps?.run.close();
+    if (this.#hasLeftSteps) this.#order.give("superseded");
+  }
+
+  get #handlerLevel(): number {
+    return this.#attempt.middleware?.length ?? 0;
+  }
+
+  async #follow(frame: Frame, code: () => unknown): Promise<void> {
+    let outcome: Settled;
+    try {
+      outcome = { isThrown: false, value: await code() };
+    } catch (error) {
+      outcome = { isThrown: true, value: error };
+    }
+    const isUnwinding = this.#interrupted !== undefined && frame !== this.#interrupted;
+    if (this.#lazySteps !== undefined && !isUnwinding) {
+      const finished = await this.#lazySteps.finish(outcome, frame.level === this.#handlerLevel);
+      this.#hasLeftSteps ||= finished.hasLeftSteps;
+      outcome = finished;
+    }
+    if (this.#frame === frame) this.#frame = frame.outer;
+    (outcome.isThrown ? frame.reject : frame.resolve)(outcome.value);
+  }
+
+  /** Lets the innermost pending call return, without the code that it called. */
+  #unwind(): void {
+    const frame = this.#frame;
+    this.#frame = frame?.outer;
+    if (this.#interruption?.kind === "diverged") frame?.reject(this.#interruption.error);
+    else frame?.resolve(undefined);
+  }
+}

@@ -1,0 +1,292 @@
+// Keeps a replay on the course of its record, which native timers and I/O could otherwise change.
+//
+// 1. An outcome is withheld until the handler has repeated the unprompted calls that preceded it.
+// 2. New work waits until the handler has repeated all of them.
+// 3. If one does not come, stored outcomes may have arrived too quickly. The run then restarts, and
+//    gets them at their original pace.
+// 4. If it still does not come, the code has changed. That is allowed, unless the call had won a race
+//    and the handler now does something new instead.
+import { type Call, type CallMarker, type CallRecord, labelOf } from "./call-record.js";
+import { startTimer } from "./real-time.js";
+import type { StepLog, StoredStep } from "./step-log.js";
+import type { Turn, TurnPolicy } from "./turns.js";
+
+/** How a run that is not the attempt's first replays the record. */
+export interface ReplayPlan {
+  readonly steps: readonly StoredStep[];
+  /** The positions of the markers up to which outcomes arrive at their original pace. */
+  readonly paced: readonly number[];
+  readonly probe?: Probe | undefined;
+}
+
+/** A run without effects. It finds out whether a failed run's calls depended on some errors. */
+export interface Probe {
+  /** The keys of the calls whose outcomes are withheld. */
+  readonly withheld: ReadonlySet<string>;
+  /** The calls of the failed run. */
+  readonly counts: ReadonlyMap<string, number>;
+}
+
+export interface ReplayListener {
+  /** More outcomes may be deliverable. */
+  changed(): void;
+  /** The run has nothing to do for this long, or no longer waits if it is undefined. */
+  waits(ms: number | undefined): void;
+  restart(paced: readonly number[]): void;
+  diverged(error: Error): void;
+  probed(isIndependent: boolean): void;
+}
+
+interface Marker extends CallMarker {
+  readonly number: string;
+  readonly position: number;
+  readonly atMs: number;
+  /** Time since the previous entry of the record. */
+  readonly gapMs: number;
+}
+
+/** Timers and I/O may take this much longer than they did. */
+const SLOWDOWN = 1.5;
+const JITTER_MS = 250;
+/** How much longer an outcome is withheld, and if it had lost a race. */
+const WITHHOLD_MS = 1_000;
+const WITHHOLD_LOSER_MS = 10_000;
+
+export class ReplayDivergedError extends Error {
+  override readonly name = "ReplayDivergedError";
+}
+
+export class Replay implements TurnPolicy {
+  readonly #log: StepLog;
+  readonly #calls: CallRecord;
+  readonly #plan: ReplayPlan | undefined;
+  readonly #elapsedMs: () => number;
+  readonly #listener: ReplayListener;
+  /** Those that the handler may not have repeated yet. The earliest is at the end. */
+  #markers: Marker[] = [];
+  #paced: readonly Marker[] = [];
+  /** For each call that a marker names, the position of the last that names it as open, or -1. */
+  readonly #listedAt = new Map<string, number>();
+  /** Calls that a deploy added in front of a marker. Their outcomes cannot wait for it. */
+  readonly #added = new Set<string>();
+  readonly #held: { readonly call: Call; readonly release: () => void }[] = [];
+  /** Markers of won races that did not come. They are forgiven once the handler rejoins its record. */
+  #missed: Marker[] = [];
+  /** A retried step can take another branch, so no marker after the first such step is binding. */
+  #bindingUntil = Infinity;
+  #newestDeliveredAtMs = -Infinity;
+  #stalledAtMs: number | undefined;
+  #stopTimer: (() => void) | undefined;
+  #isRead = false;
+
+  constructor(
+    log: StepLog,
+    calls: CallRecord,
+    plan: ReplayPlan | undefined,
+    elapsedMs: () => number,
+    listener: ReplayListener,
+  ) {
+    this.#log = log;
+    this.#calls = calls;
+    this.#plan = plan;
+    this.#elapsedMs = elapsedMs;
+    this.#listener = listener;
+  }
+
+  /** Whether an unprompted call of the record has yet to be repeated. */
+  get expectsCalls(): boolean {
+    return this.#next !== undefined;
+  }
+
+  /** Call it once the log is loaded. */
+  read(): void {
+    if (this.#isRead) return;
+    this.#isRead = true;
+    const log = this.#log;
+    for (const [number, { position, value = "", finishedAtMs: atMs = 0 }] of log.markers("call:")) {
+      const gapMs = atMs - (log.steps[position - 1]?.finishedAtMs ?? -Infinity);
+      const marker = { ...(JSON.parse(value) as CallMarker), number, position, atMs, gapMs };
+      this.#listedAt.set(marker.key, -1);
+      for (const key of marker.open ?? []) this.#listedAt.set(key, position);
+      if (log.findMarker(`skipped:${number}`) === undefined) this.#markers.push(marker);
+    }
+    this.#paced = this.#markers.filter(({ position }) => this.#plan?.paced.includes(position));
+    this.#markers.reverse();
+    for (const [, { value = "" }] of log.markers("added:"))
+      this.#added.add(JSON.parse(value) as string);
+    for (const [id] of log.markers("rethrown:")) {
+      const position = log.findMarker(`failed:${id}`)?.position ?? Infinity;
+      this.#bindingUntil = Math.min(this.#bindingUntil, position);
+    }
+  }
+
+  /** Whether a marker names the call. */
+  knows({ key }: Call): boolean {
+    return this.#listedAt.has(key);
+  }
+
+  /** Whether the call was open when the handler made an unprompted one. */
+  wasOpen({ key }: Pick<Call, "key">): boolean {
+    return (this.#listedAt.get(key) ?? -1) >= 0;
+  }
+
+  /** The handler has made a call that is stored at `position`. */
+  rejoined(position: number): void {
+    if (this.#missed.length === 0) return;
+    for (const marker of this.#missed) if (marker.position < position) this.#forget(marker);
+    this.#missed = this.#missed.filter((marker) => marker.position >= position);
+  }
+
+  /** Resolves when a call that the record does not have may take effect. */
+  admit(call: Call): Promise<void> | undefined {
+    if (this.#plan?.probe === undefined && !this.expectsCalls && this.#missed.length === 0)
+      return undefined;
+    return new Promise((release) => {
+      this.#held.push({ call, release });
+      this.#listener.changed();
+    });
+  }
+
+  /** For a call that cannot be held. Returns false, and ends the run, if it may be on a wrong branch. */
+  allows({ label }: Pick<Call, "label">): boolean {
+    const [missed] = this.#missed;
+    if (missed === undefined) return true;
+    this.#listener.diverged(
+      new ReplayDivergedError(
+        `an earlier run reached ${labelOf(missed.key)} while other steps were unfinished, but this replay ` +
+          `reached ${label} instead. Restore the earlier code, or cancel the task and submit it again`,
+      ),
+    );
+    return false;
+  }
+
+  isWithheld({ call, position, atMs }: Turn): boolean {
+    if (this.#plan?.probe?.withheld.has(call.key) === true) return true;
+    const next = this.#next;
+    if (next === undefined || this.#added.has(call.key)) return false;
+    const gate = Math.max(position, this.#listedAt.get(call.key) ?? -1);
+    return next.position <= gate || this.#dueMs(atMs) > this.#elapsedMs();
+  }
+
+  delivered({ atMs = -Infinity }: Turn): void {
+    this.#newestDeliveredAtMs = Math.max(this.#newestDeliveredAtMs, atMs);
+    this.#stalledAtMs = undefined;
+  }
+
+  quiet(withheld: readonly Turn[]): void {
+    this.stop();
+    const next = this.#next;
+    const probe = this.#plan?.probe;
+    const dueMs = withheld.reduce((ms, { atMs }) => {
+      const due = this.#dueMs(atMs);
+      return due > this.#elapsedMs() ? Math.min(ms, due) : ms;
+    }, Infinity);
+    if (probe !== undefined) this.#concludeProbe(probe, next);
+    else if (next === undefined) this.#release();
+    else if (dueMs < Infinity) this.#at(dueMs, () => undefined);
+    else if (this.#held.length > 0) this.#holdFor(next);
+    else if (withheld.length > 0) this.#withholdFor(next);
+    else this.#stalledAtMs = undefined;
+  }
+
+  stop(): void {
+    if (this.#stopTimer === undefined) return;
+    this.#stopTimer();
+    this.#stopTimer = undefined;
+    this.#listener.waits(undefined);
+  }
+
+  get #next(): Marker | undefined {
+    for (let next = this.#markers.at(-1); next !== undefined; next = this.#markers.at(-1)) {
+      if (!this.#calls.isMade(next.key)) return next;
+      this.#markers.pop();
+      this.#stalledAtMs = undefined;
+      this.rejoined(next.position);
+    }
+    return undefined;
+  }
+
+  /** When an outcome arrived in the runs that are being paced, counted from their start. */
+  #dueMs(atMs = Infinity): number {
+    let dueMs = 0;
+    for (const marker of this.#paced) {
+      if (atMs <= marker.atMs) dueMs = Math.max(dueMs, marker.afterMs - (marker.atMs - atMs));
+    }
+    return dueMs;
+  }
+
+  #holdFor(marker: Marker): void {
+    const hasRushed = this.#newestDeliveredAtMs > marker.atMs - marker.afterMs;
+    if (hasRushed && !this.#paced.includes(marker)) {
+      const paced = [...this.#paced, marker].map(({ position }) => position);
+      this.#at(this.#stalledFor(JITTER_MS), () => this.#listener.restart(paced));
+      return;
+    }
+    const mayBeEarly = this.#held.some(({ call }) => call.isUnprompted);
+    this.#at(mayBeEarly ? marker.afterMs * SLOWDOWN + JITTER_MS : 0, () => {
+      for (const { call } of this.#held) {
+        this.#added.add(call.key);
+        this.#write(`added:${this.#added.size}`, JSON.stringify(call.key));
+      }
+      this.#release();
+    });
+  }
+
+  #withholdFor(marker: Marker): void {
+    const isBinding = marker.open !== undefined && marker.position < this.#bindingUntil;
+    const expectedMs =
+      marker.open === undefined ? Math.min(marker.gapMs, marker.afterMs) : marker.afterMs;
+    const waitMs = expectedMs * SLOWDOWN + (isBinding ? WITHHOLD_LOSER_MS : WITHHOLD_MS);
+    this.#at(this.#stalledFor(waitMs), () => {
+      this.#markers.pop();
+      this.#stalledAtMs = undefined;
+      if (isBinding) this.#missed.push(marker);
+      else this.#forget(marker);
+    });
+  }
+
+  #concludeProbe({ counts }: Probe, next: Marker | undefined): void {
+    const made = this.#calls.counts;
+    if ([...counts].every(([label, count]) => (made.get(label) ?? 0) >= count)) {
+      this.#listener.probed(true);
+      return;
+    }
+    const endMs = Math.max(
+      this.#stalledFor(JITTER_MS),
+      (next?.afterMs ?? 0) * SLOWDOWN + JITTER_MS,
+    );
+    this.#at(endMs, () => this.#listener.probed(false));
+  }
+
+  #release(): void {
+    const [first] = this.#held;
+    if (first === undefined || !this.allows(first.call)) return;
+    for (const { release } of this.#held.splice(0)) release();
+  }
+
+  /** Later replays do not wait for it. */
+  #forget({ number }: Marker): void {
+    this.#write(`skipped:${number}`);
+  }
+
+  /** These markers only save time, so a failure to store one is harmless. */
+  #write(name: string, value?: string): void {
+    this.#log.appendMarker(name, value).catch(() => undefined);
+  }
+
+  #stalledFor(ms: number): number {
+    return (this.#stalledAtMs ??= this.#elapsedMs()) + ms;
+  }
+
+  /** Acts if the time has come. Otherwise `quiet` is called again then, or sooner if the handler continues. */
+  #at(atMs: number, act: () => void): void {
+    const leftMs = atMs - this.#elapsedMs();
+    if (leftMs <= 0) {
+      act();
+      this.#listener.changed();
+      return;
+    }
+    this.#stopTimer = startTimer(leftMs, () => this.#listener.changed());
+    this.#listener.waits(leftMs);
+  }
+}

@@ -1,0 +1,52 @@
+// The suspended runs of this thread that may continue in place when their task is assigned here again.
+//
+// Most suspended runs are not in here. Nothing refers to them, so they are garbage-collected unless a native
+// timer or I/O can still bring them back to life.
+import { monotonicMs } from "./real-time.js";
+
+/** Beyond these limits a run is dropped, and its task is replayed. */
+const MAX_RUNS = 10_000;
+const MAX_AGE_MS = 600_000;
+
+export class ResumableRuns<Run extends object> {
+  /** By task ID, oldest first. */
+  readonly #runs = new Map<
+    string,
+    { readonly deref: () => Run | undefined; readonly atMs: number }
+  >();
+
+  /** The run has shown life, and waits for its task. */
+  hold(taskId: string, run: Run): void {
+    this.#add(taskId, () => run);
+  }
+
+  /** The run is worth continuing, if something else keeps it alive. */
+  note(taskId: string, run: Run): void {
+    this.#add(taskId, weakly(run));
+  }
+
+  has(taskId: string): boolean {
+    return this.#runs.has(taskId);
+  }
+
+  take(taskId: string): Run | undefined {
+    const entry = this.#runs.get(taskId);
+    this.#runs.delete(taskId);
+    return entry?.deref();
+  }
+
+  #add(taskId: string, deref: () => Run | undefined): void {
+    const atMs = monotonicMs();
+    this.#runs.delete(taskId);
+    this.#runs.set(taskId, { deref, atMs });
+    for (const [oldest, entry] of this.#runs) {
+      if (this.#runs.size <= MAX_RUNS && atMs - entry.atMs < MAX_AGE_MS) break;
+      this.#runs.delete(oldest);
+    }
+  }
+}
+
+function weakly<Run extends object>(run: Run): () => Run | undefined {
+  const reference = new WeakRef(run);
+  return () => reference.deref();
+}

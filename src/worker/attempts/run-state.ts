@@ -1,0 +1,267 @@
+// The path that every call of a handler takes, whatever its kind: it is counted, checked against the
+// record, and its outcome is delivered in turn. See docs/internals/decisions/0030-invisible-suspension.md.
+import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
+import { StepKind, type Suspension } from "../../gen/mesh/v1/steps.js";
+import { type Call, CallRecord } from "./call-record.js";
+import { OpenWaits } from "./open-waits.js";
+import { monotonicMs, setImmediate, startTimer } from "./real-time.js";
+import { Replay, type ReplayPlan } from "./replay.js";
+import { type Failure, StepFailures } from "./step-failures.js";
+import { StepFunctions } from "./step-function.js";
+import { StepLog, type StepStore, type StoredStep } from "./step-log.js";
+import { type OpenWait, Suspender } from "./suspender.js";
+import { type Turn, Turns } from "./turns.js";
+
+/** How a run ends without its handler returning or throwing. */
+export type Interruption =
+  | { readonly kind: "suspended"; readonly suspension: Suspension; readonly isResumable: boolean }
+  /** The handler must be called again, in the same attempt. */
+  | { readonly kind: "restart"; readonly paced: readonly number[] }
+  | { readonly kind: "diverged"; readonly error: Error }
+  | { readonly kind: "probed"; readonly isIndependent: boolean };
+
+export interface RunOptions {
+  readonly store: StepStore;
+  readonly taskType: string;
+  readonly plan: ReplayPlan | undefined;
+  /** When the handler was called, by `monotonicMs`. */
+  readonly startedAtMs: number;
+  /** In a unit test time is simulated, so an idle run is suspended immediately. */
+  readonly isSimulated?: boolean;
+  /** Whether the worker is shutting down. */
+  readonly isDraining: () => boolean;
+  readonly onInterrupted: (interruption: Interruption) => void;
+  /** The suspended run has made a call, returned or thrown. */
+  readonly onLife: () => void;
+}
+
+/** A replay that waits for the handler's own timers keeps its slot this long. */
+const REPLAY_LINGER_MS = 1_000;
+/** It wakes its task itself. This is in case its worker is gone by then. */
+const REPLAY_BACKSTOP_MS = 10_000;
+/** The time for all probes of a failed attempt. Errors that are still in doubt then count as handled. */
+const PROBES_MS = 10_000;
+
+const HANDLER_END = "the end of the handler";
+
+export class RunState {
+  readonly options: RunOptions;
+  readonly log: StepLog;
+  readonly calls: CallRecord;
+  readonly replay: Replay;
+  readonly turns: Turns;
+  readonly failures: StepFailures;
+  readonly functions: StepFunctions;
+  readonly suspender: Suspender;
+  readonly waits: OpenWaits;
+  /** Unprompted calls that were made before the record could be delivered. */
+  readonly #premature = new WeakSet<Call>();
+  #replayWait: OpenWait | undefined;
+  #isAbandoned = false;
+
+  constructor(options: RunOptions) {
+    const { store, plan, startedAtMs } = options;
+    const elapsedMs = (): number => monotonicMs() - startedAtMs;
+    this.options = options;
+    this.log = new StepLog(store, plan?.steps);
+    this.calls = new CallRecord(this.log, elapsedMs);
+    this.failures = new StepFailures(this.log);
+    this.functions = new StepFunctions(() => store.signal);
+    this.suspender = new Suspender(
+      {
+        suspended: (suspension, isResumable) => {
+          this.waits.stop();
+          options.onInterrupted({ kind: "suspended", suspension, isResumable });
+        },
+        showedLife: options.onLife,
+      },
+      options.isSimulated !== true,
+    );
+    this.waits = new OpenWaits(store, this.suspender);
+    this.replay = new Replay(this.log, this.calls, plan, elapsedMs, {
+      changed: () => void this.#continueReplay(),
+      waits: (ms) => this.#waitForReplay(ms),
+      restart: (paced) => void this.#abandon({ kind: "restart", paced }),
+      diverged: (error) => this.diverge(error),
+      probed: (isIndependent) => void this.#abandon({ kind: "probed", isIndependent }),
+    });
+    this.turns = new Turns(this.replay);
+  }
+
+  get isInStep(): boolean {
+    return this.functions.scope?.isRunning === true;
+  }
+
+  get isProbe(): boolean {
+    return this.options.plan?.probe !== undefined;
+  }
+
+  get isAbandoned(): boolean {
+    return this.#isAbandoned;
+  }
+
+  /** Call it synchronously, when the handler makes a call. */
+  begin(label: string): Call {
+    const call = this.calls.begin(label, this.turns.enter());
+    if (!this.suspender.isEnding) this.failures.continued(this.turns.number);
+    if (call.isUnprompted && !this.log.isLoaded) this.#premature.add(call);
+    this.suspender.isAboutToWait = false;
+    return call;
+  }
+
+  /** Resolves once the run has its task and its record. */
+  async ready(): Promise<void> {
+    await this.suspender.awake();
+    await this.log.load();
+    this.replay.read();
+  }
+
+  /**
+   * Resolves when a step or wait that has no stored outcome may start. Its marker may still be in flight.
+   * @param isKnown whether the record shows that an earlier run made the call
+   */
+  async admit(call: Call, isKnown: boolean): Promise<void> {
+    const isNew = !isKnown && !this.replay.knows(call);
+    if (this.isProbe || (isNew && this.#restartsFor(call))) return never();
+    if (isNew) await this.replay.admit(call);
+    if (this.suspender.isEnding) return never();
+    if (call.isUnprompted && !this.replay.knows(call)) this.calls.mark(call);
+  }
+
+  /** The same for a call that the record does not store, which a replay therefore cannot hold back. */
+  async admitRequest(call: Call): Promise<void> {
+    if (this.isProbe) return;
+    if (!this.replay.knows(call)) {
+      if (this.#restartsFor(call) || !this.replay.allows(call)) return never();
+      // It may be the branch that a race or an error has led to.
+      if ((call.isUnprompted && this.calls.open.size > 1) || !this.failures.isEmpty)
+        this.calls.mark(call);
+    }
+    await this.calls.written;
+  }
+
+  /** Resolves when the call's outcome may reach the handler. */
+  async deliver(turn: Turn): Promise<void> {
+    turn.call.isSettling = true;
+    await this.turns.take(turn);
+    if (this.#isAbandoned) return never();
+    this.calls.open.delete(turn.call);
+    this.suspender.isAboutToWait = false;
+  }
+
+  /** The task has been assigned to this suspended run again. */
+  resume(): void {
+    this.suspender.resume();
+    // The calls that woke the task come before the waits that have ended since.
+    void this.suspender.track(async () => {
+      await new Promise((resolve) => setImmediate(resolve));
+      await this.waits.poll();
+    });
+  }
+
+  /** The handler has returned. Resolves if it did so on the course of its record. */
+  async admitResult(): Promise<void> {
+    const call = this.begin(HANDLER_END);
+    this.calls.open.delete(call);
+    await this.ready();
+    if (!this.isProbe && this.#restartsFor(call)) return never();
+    await this.replay.admit(call);
+  }
+
+  /**
+   * The attempt has failed. Voids the errors that no call depended on, so that the next attempt runs
+   * their steps again. Siblings make calls too, so it takes a run without those errors to tell.
+   * @param probe calls the handler again, and returns whether it repeated all its calls
+   */
+  async voidIndependentErrors(probe: (plan: ReplayPlan) => Promise<boolean>): Promise<void> {
+    const { doubtful } = this.failures;
+    if (doubtful.length === 0) return;
+    const voided = `${RESERVED_STEP_PREFIX}rethrown:`;
+    const steps = (await this.options.store.list()).filter(
+      ({ name }) => !name.startsWith(voided) || this.log.find(StepKind.RUN, name) !== undefined,
+    );
+    const counts = new Map([...this.calls.counts].filter(([label]) => label !== HANDLER_END));
+    const endsAtMs = monotonicMs() + PROBES_MS;
+    const areIndependent = (failures: readonly Failure[]): Promise<boolean> =>
+      new Promise((resolve) => {
+        const withheld = new Set(failures.map(({ call }) => call.key));
+        const stopTimer = startTimer(endsAtMs - monotonicMs(), () => resolve(false));
+        void probe({ steps, paced: [], probe: { withheld, counts } })
+          .then(resolve)
+          .finally(stopTimer);
+      });
+    const independent =
+      doubtful.length > 1 && (await areIndependent(doubtful)) ? [...doubtful] : [];
+    for (const failure of independent.length > 0 ? [] : doubtful) {
+      if (monotonicMs() < endsAtMs && (await areIndependent([failure]))) independent.push(failure);
+    }
+    await this.failures.void(independent);
+  }
+
+  /** Returns false if the functions of some steps are still running. */
+  async drain(): Promise<boolean> {
+    this.waits.clear();
+    this.replay.stop();
+    this.functions.abortAll();
+    if (this.suspender.snoozeMs === undefined && !this.suspender.isBusy) return true;
+    return this.suspender.drain();
+  }
+
+  /** Fails the attempt without the handler being able to catch the error. */
+  diverge(error: Error): void {
+    void this.#abandon({ kind: "diverged", error });
+  }
+
+  close(): void {
+    this.waits.clear();
+    this.replay.stop();
+    this.suspender.close();
+  }
+
+  /** Whether the record has a call after `position` that this run has not made. */
+  hasUnreplayedAfter(position: number, isMade: (step: StoredStep) => boolean): boolean {
+    const steps = this.log.steps.slice(position + 1);
+    return (
+      this.replay.expectsCalls ||
+      steps.some(
+        (step) => step.fence !== 0 && !step.name.startsWith(RESERVED_STEP_PREFIX) && !isMade(step),
+      )
+    );
+  }
+
+  /** A native timer may have beaten a stored outcome only because the record took time to load. */
+  #restartsFor(call: Call): boolean {
+    if (!this.#premature.has(call) || this.log.steps.length === 0) return false;
+    void this.#abandon({ kind: "restart", paced: [] });
+    return true;
+  }
+
+  async #abandon(interruption: Interruption): Promise<void> {
+    if (this.#isAbandoned) return;
+    this.#isAbandoned = true;
+    await this.suspender.awake();
+    this.close();
+    await this.drain();
+    this.options.onInterrupted(interruption);
+  }
+
+  async #continueReplay(): Promise<void> {
+    await this.suspender.awake();
+    this.turns.schedule();
+  }
+
+  #waitForReplay(ms: number | undefined): void {
+    if (this.#replayWait !== undefined) this.suspender.waits.delete(this.#replayWait);
+    this.#replayWait = undefined;
+    if (ms === undefined || this.isProbe || this.options.isSimulated === true) return;
+    const snoozeMs = Math.ceil(ms) + REPLAY_BACKSTOP_MS;
+    this.#replayWait = { snoozeMs, lingerMs: REPLAY_LINGER_MS };
+    this.suspender.waits.add(this.#replayWait);
+    this.suspender.check();
+  }
+}
+
+/** A new promise each time, so that the abandoned handler can be garbage-collected. */
+export function never(): Promise<never> {
+  return new Promise(() => undefined);
+}

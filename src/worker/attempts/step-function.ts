@@ -1,0 +1,85 @@
+// Runs the function of a step, under its timeout.
+import { AsyncLocalStorage } from "node:async_hooks";
+import { setMaxListeners } from "node:events";
+import { AttemptAborted, StepTimeoutError } from "./handler.js";
+import { startTimeout } from "./long-timeout.js";
+import type { StepPolicy } from "./step-arguments.js";
+
+/** The step from whose function some code was reached. */
+export interface StepScope {
+  readonly owner: object;
+  readonly name: string;
+  readonly parent: StepScope | undefined;
+  isRunning: boolean;
+  /** Set if the function snoozed. Its result is then void, even if it caught the error. */
+  snoozed?: Error;
+}
+
+export type StepFunction = (signal: AbortSignal) => unknown;
+
+const scopes = new AsyncLocalStorage<StepScope>();
+
+export class StepFunctions {
+  readonly #signal: () => AbortSignal;
+  /** Of the running functions that were given a signal. */
+  readonly #controllers = new Set<AbortController>();
+
+  /** @param signal of the attempt */
+  constructor(signal: () => AbortSignal) {
+    this.#signal = signal;
+  }
+
+  get scope(): StepScope | undefined {
+    const scope = scopes.getStore();
+    return scope?.owner === this ? scope : undefined;
+  }
+
+  /** Without a policy, `run` gets no argument: it may be a function with an optional parameter of its own. */
+  async run(name: string, run: StepFunction, policy: StepPolicy | undefined): Promise<unknown> {
+    const scope: StepScope = { owner: this, name, parent: this.scope, isRunning: true };
+    try {
+      const result = await scopes.run(scope, async () =>
+        policy === undefined
+          ? await (run as () => unknown)()
+          : await this.#withSignal(name, run, policy),
+      );
+      if (scope.snoozed !== undefined) throw scope.snoozed;
+      return result;
+    } finally {
+      scope.isRunning = false;
+    }
+  }
+
+  /** The handler has finished. */
+  abortAll(): void {
+    for (const controller of this.#controllers) controller.abort(new AttemptAborted("superseded"));
+  }
+
+  async #withSignal(name: string, run: StepFunction, { timeoutMs }: StepPolicy): Promise<unknown> {
+    const controller = new AbortController();
+    const outer = this.#signal();
+    const follow = (): void => controller.abort(outer.reason);
+    let stopTimer: (() => void) | undefined;
+    this.#controllers.add(controller);
+    setMaxListeners(0, outer);
+    outer.addEventListener("abort", follow);
+    try {
+      return await new Promise((resolve, reject) => {
+        if (timeoutMs !== undefined) {
+          stopTimer = startTimeout(timeoutMs, () => {
+            const error = new StepTimeoutError(
+              `step "${name}" did not finish within ${timeoutMs} ms`,
+            );
+            reject(error);
+            controller.abort(error);
+          });
+        }
+        Promise.resolve(run(controller.signal)).then(resolve, reject);
+      });
+    } finally {
+      stopTimer?.();
+      outer.removeEventListener("abort", follow);
+      this.#controllers.delete(controller);
+    }
+  }
+}
