@@ -25,6 +25,7 @@ const isAll = process.env["TASKMESH_ALL_TESTS"] === "true";
  */
 const APART = [
   "test/mesh/presence/*.test.ts",
+  "test/worker/generated/*.test.ts",
   "test/queue/leader/**/*.test.ts",
   "test/security/access/early-exit.test.ts",
 ];

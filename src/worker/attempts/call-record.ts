@@ -3,7 +3,8 @@
 // Most calls are prompted by an outcome, so a replay that repeats the outcomes repeats the calls. An
 // *unprompted* call follows a native timer or I/O, and may be the result of a race against a step. It is
 // stored in a `call:N` marker before it has any effect, and a replay waits for it (replay.ts).
-import type { StepLog } from "./step-log.js";
+import { StepKind } from "../../gen/mesh/v1/steps.js";
+import type { StepLog, StoredStep } from "./step-log.js";
 
 export interface Call {
   /** Such as `step "charge"`. */
@@ -11,6 +12,10 @@ export interface Call {
   /** The same in every run. */
   readonly key: string;
   readonly isUnprompted: boolean;
+  /** The number of outcomes that the handler had got when it made the call. */
+ readonly after: number;
+ /** An earlier run has not stored its outcome. */
+  isLive: boolean;
   /** Its outcome has a position, but has not reached the handler. */
   isSettling: boolean;
   /** A marker names it as open. */
@@ -37,7 +42,9 @@ const MAX_MARKERS = 10_000;
 export class CallRecord {
   /** Calls whose outcome has not reached the handler. */
   readonly open = new Set<Call>();
-  readonly #log: StepLog;
+  /** The number of outcomes that have. */
+ deliveries = 0;
+ readonly #log: StepLog;
   readonly #elapsedMs: () => number;
   /** How often each label was called. A step is called again after it has failed. */
   readonly #counts = new Map<string, number>();
@@ -65,15 +72,19 @@ export class CallRecord {
     const call = {
       label,
       key: `${count} ${label}`,
-      isUnprompted,
-      isSettling: false,
+      isUnprompted, after: this.deliveries, isLive: false, isSettling: false,
       isListed: false,
     };
     this.open.add(call);
     return call;
   }
 
-  isMade(key: string): boolean {
+  /** Whether the handler has got another outcome since it made the call. */
+ isOvertaken({ after }: Call): boolean { return this.deliveries > after; }
+
+ close(call: Call): void { if (this.open.delete(call)) this.deliveries += 1; }
+
+ isMade(key: string): boolean {
     return Number.parseInt(key, 10) <= (this.#counts.get(labelOf(key)) ?? 0);
   }
 
@@ -83,7 +94,7 @@ export class CallRecord {
     const listed: string[] = [];
     for (const other of this.open) {
       if (listed.length >= MAX_LISTED) break;
-      if (other === call || (other.isListed && !other.isSettling)) continue;
+      if (other === call || !other.isLive || (other.isListed && !other.isSettling)) continue;
       other.isListed = true;
       listed.push(other.key);
     }
@@ -101,4 +112,9 @@ export class CallRecord {
 
 export function labelOf(key: string): string {
   return key.slice(key.indexOf(" ") + 1);
+}
+
+export function labelFor({ kind, name }: Pick<StoredStep, "kind" | "name">): string {
+  if (kind === StepKind.RUN) return `step "${name}"`;
+  return `${kind === StepKind.SLEEP ? "sleep" : "waitForEvent"} "${name}"`;
 }

@@ -110,7 +110,7 @@ export class Children {
       );
       return { value, position };
     };
-    return { check, descendants };
+    return { check, descendants, isPassed: () => this.#checkpoint(number) !== undefined };
   }
 
   async #track(submission: Promise<ChildTask>): Promise<ChildTask> {

@@ -8,6 +8,7 @@
 //    and the handler now does something new instead.
 import { type Call, type CallMarker, type CallRecord, labelOf } from "./call-record.js";
 import { startTimer } from "./real-time.js";
+import { RecordedStarts } from "./recorded-starts.js";
 import type { StepLog, StoredStep } from "./step-log.js";
 import type { Turn, TurnPolicy } from "./turns.js";
 
@@ -77,7 +78,8 @@ export class Replay implements TurnPolicy {
   #newestDeliveredAtMs = -Infinity;
   #stalledAtMs: number | undefined;
   #stopTimer: (() => void) | undefined;
-  #isRead = false;
+  #starts: RecordedStarts | undefined;
+ #isRead = false;
 
   constructor(
     log: StepLog,
@@ -112,6 +114,7 @@ export class Replay implements TurnPolicy {
     }
     this.#paced = this.#markers.filter(({ position }) => this.#plan?.paced.includes(position));
     this.#markers.reverse();
+ if (log.findMarker("skipped:starts") === undefined && this.#plan?.probe === undefined) this.#starts = new RecordedStarts(log, this.#calls);
     for (const [, { value = "" }] of log.markers("added:"))
       this.#added.add(JSON.parse(value) as string);
     for (const [id] of log.markers("rethrown:")) {
@@ -160,7 +163,9 @@ export class Replay implements TurnPolicy {
     return false;
   }
 
-  isWithheld({ call, position, atMs }: Turn): boolean {
+  isWithheld(turn: Turn): boolean {
+ const { call, position, atMs } = turn;
+ if (this.#missingStartMs(turn) !== undefined) return true;
     if (this.#plan?.probe?.withheld.has(call.key) === true) return true;
     const next = this.#next;
     if (next === undefined || this.#added.has(call.key)) return false;
@@ -181,8 +186,12 @@ export class Replay implements TurnPolicy {
       const due = this.#dueMs(atMs);
       return due > this.#elapsedMs() ? Math.min(ms, due) : ms;
     }, Infinity);
-    if (probe !== undefined) this.#concludeProbe(probe, next);
-    else if (next === undefined) this.#release();
+    const first = withheld.at(-1);
+ const startMs = first && this.#missingStartMs(first);
+ const isGated = next !== undefined && next.position <= (first?.position ?? -1);
+ if (probe !== undefined) this.#concludeProbe(probe, next);
+    else if (startMs !== undefined && dueMs === Infinity && !isGated) this.#withholdForStart(startMs);
+ else if (next === undefined) this.#release();
     else if (dueMs < Infinity) this.#at(dueMs, () => undefined);
     else if (this.#held.length > 0) this.#holdFor(next);
     else if (withheld.length > 0) this.#withholdFor(next);
@@ -242,6 +251,20 @@ export class Replay implements TurnPolicy {
       this.#stalledAtMs = undefined;
       if (isBinding) this.#missed.push(marker);
       else this.#forget(marker);
+    });
+  }
+
+  /** Only stored outcomes of parallel branches are checked, so that a deploy can remove a sequential step. */
+  #missingStartMs({ call, atMs }: Turn): number | undefined {
+    if (!this.#calls.isOvertaken(call) || (call.isLive && atMs === undefined)) return undefined;
+    return this.#starts?.missingBefore(atMs ?? Infinity);
+  }
+
+  #withholdForStart(afterMs: number): void {
+    this.#at(this.#stalledFor(Math.min(WITHHOLD_LOSER_MS, afterMs * SLOWDOWN + JITTER_MS)), () => {
+      this.#starts = undefined;
+      this.#stalledAtMs = undefined;
+      this.#write("skipped:starts");
     });
   }
 

@@ -85,7 +85,7 @@ export class RunState {
       diverged: (error) => this.diverge(error),
       probed: (isIndependent) => void this.#abandon({ kind: "probed", isIndependent }),
     });
-    this.turns = new Turns(this.replay);
+    this.turns = new Turns(this.replay, () => this.suspender.isSuspended);
   }
 
   get isInStep(): boolean {
@@ -121,7 +121,8 @@ export class RunState {
    * @param isKnown whether the record shows that an earlier run made the call
    */
   async admit(call: Call, isKnown: boolean): Promise<void> {
-    const isNew = !isKnown && !this.replay.knows(call);
+    call.isLive = true;
+ const isNew = !isKnown && !this.replay.knows(call);
     if (this.isProbe || (isNew && this.#restartsFor(call))) return never();
     if (isNew) await this.replay.admit(call);
     if (this.suspender.isEnding) return never();
@@ -134,7 +135,7 @@ export class RunState {
     if (!this.replay.knows(call)) {
       if (this.#restartsFor(call) || !this.replay.allows(call)) return never();
       // It may be the branch that a race or an error has led to.
-      if ((call.isUnprompted && this.calls.open.size > 1) || !this.failures.isEmpty)
+      if ((call.isUnprompted && this.calls.open.size > 1) || this.failures.areAnyDelivered)
         this.calls.mark(call);
     }
     await this.calls.written;
@@ -145,13 +146,14 @@ export class RunState {
     turn.call.isSettling = true;
     await this.turns.take(turn);
     if (this.#isAbandoned) return never();
-    this.calls.open.delete(turn.call);
+    this.calls.close(turn.call);
     this.suspender.isAboutToWait = false;
   }
 
   /** The task has been assigned to this suspended run again. */
   resume(): void {
     this.suspender.resume();
+ this.turns.schedule();
     // The calls that woke the task come before the waits that have ended since.
     void this.suspender.track(async () => {
       await new Promise((resolve) => setImmediate(resolve));
@@ -200,6 +202,7 @@ export class RunState {
 
   /** Returns false if the functions of some steps are still running. */
   async drain(): Promise<boolean> {
+ this.suspender.hasFinished = true;
     this.waits.clear();
     this.replay.stop();
     this.functions.abortAll();
@@ -247,7 +250,7 @@ export class RunState {
 
   async #continueReplay(): Promise<void> {
     await this.suspender.awake();
-    this.turns.schedule();
+    if (!this.#isAbandoned) this.turns.schedule();
   }
 
   #waitForReplay(ms: number | undefined): void {

@@ -37,13 +37,13 @@ export class StepFailures {
   /** The last errors of steps that have used all their attempts, with the names of those steps. */
   readonly #final = new Map<unknown, string>();
 
-  constructor(log: StepLog) {
+  #areAnyDelivered = false;
+
+ constructor(log: StepLog) {
     this.#log = log;
   }
 
-  get isEmpty(): boolean {
-    return this.#standing.size === 0;
-  }
+  get areAnyDelivered(): boolean { return this.#areAnyDelivered; }
 
   /** The handler made calls after these, but perhaps only in other branches. */
   get doubtful(): readonly Failure[] {
@@ -78,6 +78,7 @@ export class StepFailures {
 
   delivered(failure: Failure, turn: number): void {
     failure.turn = turn;
+ this.#areAnyDelivered = true;
     this.#recent.push(failure);
   }
 

@@ -11,6 +11,7 @@ export interface StepScope {
   readonly name: string;
   readonly parent: StepScope | undefined;
   isRunning: boolean;
+ hasNested?: boolean;
   /** Set if the function snoozed. Its result is then void, even if it caught the error. */
   snoozed?: Error;
 }

@@ -6,7 +6,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
 import { StepKind, StepStatus } from "../../gen/mesh/v1/steps.js";
-import type { Call } from "./call-record.js";
+import { type Call, labelFor } from "./call-record.js";
 import { type AsJson, type EventOptions, NonRetryableError, type StepOptions } from "./handler.js";
 import type { WatchedWait } from "./open-waits.js";
 import { failureOf } from "./outcome.js";
@@ -45,7 +45,9 @@ export interface Positioned<Value> {
 export interface ChildrenWait<Children> {
   /** Returns undefined while a child is unfinished. */
   readonly check: () => Promise<Positioned<Children> | undefined>;
-  readonly descendants: boolean;
+  /** Whether an earlier run has passed it. */
+ readonly isPassed: () => boolean;
+ readonly descendants: boolean;
 }
 
 export interface Settled {
@@ -65,6 +67,7 @@ const SHORT_BACKOFF_MS = 1_000;
 export class Steps {
   readonly run: RunState;
   readonly #usedNames = new Set<string>();
+ #nestings = 0;
 
   constructor(options: RunOptions) {
     this.run = new RunState(options);
@@ -109,10 +112,14 @@ export class Steps {
     const { run } = this;
     this.#requireBetweenSteps("waitForChildren");
     if (run.suspender.isEnding) return never();
-    const { check, descendants } = start();
+    const { check, isPassed, descendants } = start();
     const call = run.begin("waitForChildren");
+    const first: typeof check = () => {
+      call.isLive = !isPassed();
+      return check();
+    };
     const { value, position } =
-      (await this.#inTurn(call, check)) ??
+      (await this.#inTurn(call, first)) ??
       (await this.#watch({ children: true, descendants, check }));
     await run.deliver({
       call,
@@ -143,7 +150,7 @@ export class Steps {
     try {
       return await this.#inTurn(call, send);
     } finally {
-      run.calls.open.delete(call);
+      run.calls.close(call);
     }
   }
 
@@ -226,7 +233,7 @@ export class Steps {
   ): Promise<Failure | Pick<StoredStep, "value">> {
     const { run } = this;
     if (run.suspender.isEnding) return never();
-    const call = run.begin(`step "${name}"`);
+    const call = run.begin(labelFor({ kind: StepKind.RUN, name }));
     await run.ready();
     const stored = run.failures.find(call, name) ?? run.log.find(StepKind.RUN, name);
     if (stored !== undefined) run.replay.rejoined(stored.position);
@@ -265,7 +272,7 @@ export class Steps {
       if (run.suspender.isEnding) return never();
       call.isSettling = true;
       return await run.failures.store(call, name, error).catch(() => {
-        run.calls.open.delete(call);
+        run.calls.close(call);
         throw error;
       });
     }
@@ -277,10 +284,17 @@ export class Steps {
     fn: StepFunction,
     policy: StepPolicy | undefined,
   ): Promise<string | undefined> {
-    const { log, options } = this.run;
+    const { log, options, functions } = this.run;
     options.store.signal.throwIfAborted();
     const stored = log.find(StepKind.RUN, name);
     if (stored !== undefined) return stored.value;
+    const { scope } = functions;
+    if (scope !== undefined && scope.parent === undefined && scope.hasNested !== true) {
+      scope.hasNested = true;
+      // A replay must not expect the steps from here until the end of the outer one.
+      const marker = `nested:${(this.#nestings += 1)}:${log.steps.length}`;
+      log.appendMarker(marker, JSON.stringify(scope.name)).catch(() => undefined);
+    }
     for (let attempt = 1; ; attempt += 1) {
       try {
         const { value, durationMs } = await this.#callFunction(name, fn, policy);
@@ -317,7 +331,7 @@ export class Steps {
     const { run } = this;
     if (run.suspender.isEnding) return never();
     const isSleep = wait.kind === StepKind.SLEEP;
-    const call = run.begin(`${isSleep ? "sleep" : "waitForEvent"} "${wait.name}"`);
+    const call = run.begin(labelFor(wait));
     await run.ready();
     const stored = run.log.find(wait.kind, wait.name);
     let leftMs = durationMs ?? Infinity;
@@ -332,6 +346,7 @@ export class Steps {
         stored.status !== StepStatus.WAITING ||
         run.log.findMarker(`order:${stored.position}`) !== undefined;
       if (isOver) return this.#finish(call, stored, false);
+ call.isLive = true;
       leftMs = (stored.wakeAtMs ?? Infinity) - run.log.newestAtMs;
     }
     const step = await this.#watch({
@@ -374,15 +389,15 @@ export class Steps {
       call,
       order,
       position,
-      atMs: isContested ? undefined : step.finishedAtMs,
+      atMs: undefined,
     });
     if (run.isAbandoned) return never();
-    if (!run.isProbe && (isContested || call.isListed || run.calls.open.size > 1)) {
-      call.isSettling = true;
-      const written = await run.log.appendMarker(name, hasTimedOut ? TIMED_OUT : "");
+    if (!run.isProbe && (isContested || call.isListed || run.calls.open.size > 1 || run.calls.isOvertaken(call))) {
+      call.isLive = call.isSettling = true;
+ const written = await run.log.appendMarker(name, hasTimedOut ? TIMED_OUT : "");
       await run.deliver({ call, order: written, position: isContested ? written : position });
     }
-    run.calls.open.delete(call);
+    run.calls.close(call);
     return outcome;
   }
 

@@ -27,7 +27,9 @@ export class Suspender {
   snoozeMs: number | undefined;
   /** Whether the latest thing that the handler did was to start a wait. */
   isAboutToWait = false;
-  readonly #listener: SuspenderListener;
+  /** The handler has settled. Its middleware may continue after that has been dealt with. */
+ hasFinished = false;
+ readonly #listener: SuspenderListener;
   /** Requests to the mesh. */
   #inFlight = 0;
   /** The functions of steps. */
@@ -50,7 +52,7 @@ export class Suspender {
 
   /** No new step or wait may start. */
   get isEnding(): boolean {
-    return this.#isClosed || (this.snoozeMs ?? this.#onDrained) !== undefined;
+    return this.#isClosed || this.hasFinished || this.snoozeMs !== undefined;
   }
 
   get isSuspended(): boolean {
@@ -163,7 +165,7 @@ export class Suspender {
     // Other waits must not cut a snooze short.
     if (snoozeMs !== undefined) return { sleeps: [], events: [], children: false, snoozeMs };
     const waits = [...this.waits];
-    if (this.#onDrained !== undefined || waits.length === 0) return undefined;
+    if (this.hasFinished || waits.length === 0) return undefined;
     const forChildren = waits.filter((wait) => wait.children === true);
     const timed = waits.find((wait) => wait.snoozeMs !== undefined);
     return {

@@ -30,6 +30,7 @@ const nextTick = runInThisContext("process.nextTick") as (callback: () => void) 
 
 export class Turns {
   readonly #policy: TurnPolicy;
+ readonly #isPaused: () => boolean;
   /** The next to be delivered is at the end. */
   readonly #turns: (Turn & { readonly deliver: () => void })[] = [];
   /** Requests that have a response, by their number. */
@@ -40,9 +41,7 @@ export class Turns {
   #isInTurn = false;
   #number = 0;
 
-  constructor(policy: TurnPolicy) {
-    this.#policy = policy;
-  }
+  constructor(policy: TurnPolicy, isPaused: () => boolean) { this.#policy = policy; this.#isPaused = isPaused; }
 
   /** Counts the turns so far. */
   get number(): number {
@@ -99,7 +98,8 @@ export class Turns {
   #deliverNext(): void {
     this.#isScheduled = false;
     this.#isInTurn = false;
-    const deliver =
+ if (this.#isPaused()) return;
+ const deliver =
       this.#requestsDelivered < this.#requestsMade ? this.#takeResponse() : this.#takeTurn();
     if (deliver === undefined) return;
     deliver();

@@ -1,0 +1,33 @@
+// SEED=17 RUNS=1 replays one program. RUNS=10000 is the long check.
+import { readFileSync } from "node:fs";
+import ts from "typescript";
+import { expect, test, vi } from "vitest";
+import { interpret } from "./interpreter.mjs";
+import { check } from "./programs.js";
+
+vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
+
+const FIRST_SEED = Number(process.env["SEED"] ?? 1);
+const RUNS = Number(process.env["RUNS"] ?? 400);
+
+async function compiledToEs2016(): Promise<typeof interpret> {
+  const source = readFileSync(new URL("interpreter.mjs", import.meta.url), "utf8");
+  const compilerOptions = { target: ts.ScriptTarget.ES2016, module: ts.ModuleKind.ES2015 };
+  const { outputText } = ts.transpileModule(source, { compilerOptions });
+  expect(outputText).toContain("__awaiter");
+  const url = `data:text/javascript;base64,${Buffer.from(outputText).toString("base64")}`;
+  return ((await import(url)) as { interpret: typeof interpret }).interpret;
+}
+
+test.for(["native", "ES2016"])("interruptions are invisible to %s handlers", { timeout: 600_000 }, async (kind) => {
+  const run = kind === "native" ? interpret : await compiledToEs2016();
+  const failed: string[][] = [];
+
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed += 1) {
+    const violations = await check(seed, run);
+    if (violations.length > 0) failed.push(violations);
+  }
+
+  const shortest = failed.toSorted((a, b) => a.length - b.length).slice(0, 2);
+  expect(failed.length, [`${failed.length} failed`, ...shortest.flat()].join("\n")).toBe(0);
+});

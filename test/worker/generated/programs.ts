@@ -1,0 +1,83 @@
+// Generates handlers, runs them with faults, and checks that the interruptions were invisible.
+import { Prng } from "../../simulation/prng.js";
+import type { interpret } from "./interpreter.mjs";
+import { type Fault, SimulatedTask } from "./simulated-task.js";
+
+const LEAVES = ["step", "step", "sleep", "event", "timed-event", "native", "native", "children", "retried", "options"] as const;
+const GROUPS = ["all", "settled", "race", "race", "sequence", "sequence", "limited", "guarded"] as const;
+const DURATIONS_MS = [10, 70, 310, 1_130, 2_570];
+const FAULTS: readonly Fault[] = ["crash", "crash", "stall", "shutdown"];
+
+export interface Operation {
+  readonly kind: (typeof LEAVES | typeof GROUPS)[number];
+  readonly id: string;
+  /** A duration. For a race, that of the I/O between its end and acting on it. */
+  readonly ms: number;
+  /** How often its step fails before it succeeds. */
+  readonly failures: number;
+  readonly members: readonly Operation[];
+}
+
+function generate(random: Prng, id: string, depth: number): Operation {
+  const isLeaf = depth === 0 || random.chance(0.3);
+  const kind = random.pick<Operation["kind"]>(isLeaf ? LEAVES : GROUPS) ?? "step";
+  const durationMs = (random.pick(DURATIONS_MS) ?? 0) + random.below(40);
+  const count = isLeaf ? 0 : kind === "guarded" ? random.below(2) : 2 + random.below(2);
+  const members = Array.from({ length: count }, (_, at) => generate(random, `${id}.${at}`, depth - 1));
+  // An event that never comes must not strand the task if it loses a race.
+  if (kind === "race" && random.chance(0.3))
+    members.push({ kind: "event", id: `${id}.never`, ms: Infinity, failures: 0, members: [] });
+  const mayFail = kind === "guarded" || kind === "retried" || kind === "options";
+  const ms = kind === "race" && random.chance(0.6) ? 0 : durationMs;
+  return { kind, id, ms, failures: mayFail ? random.below(3) : 0, members };
+}
+
+function flatten(operation: Operation): Operation[] {
+  return [operation, ...operation.members.flatMap(flatten)];
+}
+
+/** Returns what went wrong, a line each. */
+export async function check(seed: number, run: typeof interpret): Promise<string[]> {
+  const random = new Prng(seed);
+  const body = generate(random, "p", 1 + random.below(3));
+  // The sleep and the failure force a replay of the whole body.
+  const tail = (["sleep", "step"] as const).map((kind) => ({ kind, id: kind, ms: 50, failures: random.below(2), members: [] }));
+  const program: Operation = { kind: "sequence", id: "top", ms: 0, failures: 0, members: [body, ...tail] };
+  const violations: string[] = [];
+  const runs = new Map<string, number>();
+  const task: SimulatedTask = new SimulatedTask((ctx, process) =>
+    run(program, ctx, process.native, async (name, ms, failures) => {
+      if (!process.isAlive) await process.native(0);
+      if (task.records.some((record) => record.name === name)) violations.push(`${name} ran after its commit`);
+      const count = (runs.get(name) ?? 0) + 1;
+      runs.set(name, count);
+      // A step that runs again takes another time.
+      await process.native(count === 1 ? ms : random.below(2 * ms));
+      if (count <= failures) throw new Error(`${name} failed`);
+    }),
+  );
+  for (const { kind, id, ms } of flatten(program)) {
+    if (kind.endsWith("event") && ms < Infinity) task.sendEventAt(random.below(5_000), id);
+  }
+  for (let faults = random.below(4); faults > 0; faults -= 1)
+    task.injectAt(random.below(6_000), random.pick(FAULTS) ?? "crash");
+
+  const outcome = await task.finish();
+
+  if (outcome?.kind !== "result") violations.push(`it did not complete: ${JSON.stringify(outcome ?? task.history.at(-1))}`);
+  const taken = new Map<string, string>();
+  for (const decision of [...runs.keys()].filter((name) => name.includes("="))) {
+    const [id = ""] = decision.split("=");
+    if (taken.has(id)) violations.push(`it acted on both ${taken.get(id)} and ${decision}`);
+    taken.set(id, decision);
+  }
+  if (violations.length > 0) {
+    const record = task.records.map(({ name, value, fence, atMs }) => `${atMs} #${fence} ${name} ${value}`);
+    violations.push(`seed ${seed}: ${describe(body)}`, ...record);
+  }
+  return violations;
+}
+
+function describe({ kind, ms, members }: Operation): string {
+  return `${kind}:${ms}${members.length === 0 ? "" : `(${members.map(describe).join(", ")})`}`;
+}

@@ -1,0 +1,206 @@
+// One task in a simulated mesh, under the virtual clock. Its worker can crash, stall and shut down.
+import { StepKind, StepStatus, type Suspension } from "../../../src/gen/mesh/v1/steps.js";
+import type { HandlerContext } from "../../../src/worker/attempts/handler.js";
+import type { MeshAnswer, MeshRequest } from "../../../src/worker/attempts/mesh-requests.js";
+import type { AttemptResult } from "../../../src/worker/attempts/outcome.js";
+import { runHandler } from "../../../src/worker/attempts/run-handler.js";
+import type { NewStep, StoredStep } from "../../../src/worker/attempts/step-log.js";
+import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
+import { assignmentOf } from "../support.js";
+import { monotonicMs as now, pass, reset, runUntil, startTimer } from "./virtual-clock.js";
+
+export type Fault = "crash" | "stall" | "shutdown";
+
+/** The worker's process, as a handler sees it. */
+export interface Process {
+  readonly isAlive: boolean;
+  /** A native timer or I/O. It never ends once the process has exited. */
+  readonly native: (ms: number) => Promise<void>;
+}
+
+export type SimulatedHandler = (ctx: HandlerContext, process: Process) => unknown;
+
+const HOP_MS = 2;
+const TAKEOVER_MS = 1_000;
+const PROVISIONAL_MS = 60_000;
+const CHILD_MS = 700;
+const MAX_ATTEMPTS = 3;
+let processes = 0;
+
+class WorkerProcess implements Process {
+  isAlive = true;
+  /** Runs are kept by task ID, and must not outlive their process. */
+  readonly taskId = `task-${(processes += 1)}`;
+  readonly native = (ms: number): Promise<void> =>
+    new Promise((resolve) => startTimer(ms, () => this.isAlive && resolve()));
+}
+
+export class SimulatedTask {
+  readonly records: (NewStep & { readonly fence: number; readonly atMs: number })[] = [];
+  /** When each child was submitted, by its identity. */
+  readonly children = new Map<string, number>();
+  /** The outcome of each run that was reported. */
+  readonly history: AttemptResult[] = [];
+  /** How often the handler was called, and how long the task held a slot. */
+  calls = 0;
+  slotMs = 0;
+  finishedAtMs = Infinity;
+  outcome: AttemptResult | undefined;
+  handler: SimulatedHandler;
+  /** The task counts as stranded after this. */
+  maxMs = 300_000;
+  readonly #events = new Map<string, number>();
+  #process = new WorkerProcess();
+  #running: { readonly fence: number; readonly order: StopOrder } | undefined;
+  #suspended: { readonly suspension: Suspension; readonly atMs: number } | undefined;
+  #fence = 0;
+  #suspendedFence = 0;
+  #attempt = 1;
+  #startedAtMs = 0;
+
+  constructor(handler: SimulatedHandler) {
+    reset();
+    this.handler = handler;
+  }
+
+  async finish(): Promise<AttemptResult | undefined> {
+    this.#assign();
+    await runUntil(() => this.outcome !== undefined, this.maxMs);
+    return this.outcome;
+  }
+
+  sendEventAt(atMs: number, name: string): void {
+    startTimer(atMs, () => this.#send(name));
+  }
+
+  injectAt(atMs: number, fault: Fault): void {
+    startTimer(atMs, () => {
+      const running = this.#running;
+      if (fault === "shutdown" && running !== undefined) running.order.isDraining = true;
+      else if (fault === "stall") running?.order.give("lease-lost");
+      else this.#exit();
+      if (fault === "shutdown" || running === undefined) return;
+      this.#running = undefined;
+      this.#suspendedFence = 0;
+      startTimer(TAKEOVER_MS, () => this.#assign());
+    });
+  }
+
+  #exit(): void {
+    this.#process.isAlive = false;
+    this.#process = new WorkerProcess();
+    const fence = this.#fence;
+    if (now() - (this.#suspended?.atMs ?? -Infinity) < PROVISIONAL_MS)
+      startTimer(TAKEOVER_MS, () => this.#send(`taskmesh:wake:${fence}`));
+  }
+
+  #send(name: string): void {
+    if (!this.#events.has(name)) this.#events.set(name, now());
+    this.#resumeIfDue();
+  }
+
+  #assign(): void {
+    const running = (this.#running = { fence: (this.#fence += 1), order: new StopOrder() });
+    const { fence, order } = running;
+    const process = this.#process;
+    this.#startedAtMs = now();
+    const { taskId } = process;
+    const ask = async (request: MeshRequest): Promise<MeshAnswer> => {
+      if (!process.isAlive) await process.native(0);
+      await pass(HOP_MS);
+      const answer = this.#answer(request, running === this.#running);
+      await process.native(HOP_MS);
+      return answer;
+    };
+    void runHandler({
+      handler: (_, ctx) => {
+        this.calls += 1;
+        return this.handler(ctx, process);
+      },
+      order,
+      assignment: assignmentOf("job", { taskId, fence, attempt: this.#attempt, resumed: fence > 1 }),
+      listener: { progress: () => undefined, line: () => undefined, ask },
+      wake: (_, of) => void process.native(HOP_MS).then(() => this.#send(`taskmesh:wake:${of}`)),
+      maxResultBytes: 1_000_000,
+      nowMs: now,
+    }).then(async (result) => {
+      await process.native(HOP_MS);
+      if (running !== this.#running) return;
+      this.#running = undefined;
+      this.#report(result);
+      if (order.isDraining) this.#exit();
+    });
+  }
+
+  #report(result: AttemptResult): void {
+    this.history.push(result);
+    this.slotMs += now() - this.#startedAtMs;
+    this.#suspendedFence = result.kind === "suspended" ? this.#fence : 0;
+    if (result.kind === "suspended") {
+      this.#suspended = { suspension: result.suspension, atMs: now() };
+      this.#resumeIfDue();
+    } else if (result.kind === "failure" && result.failure.retryable && this.#attempt < MAX_ATTEMPTS) {
+      this.#attempt += 1;
+      startTimer(TAKEOVER_MS, () => this.#assign());
+    } else {
+      this.outcome = result;
+      this.finishedAtMs = now();
+    }
+  }
+
+  #resumeIfDue(): void {
+    const suspended = this.#suspended;
+    if (suspended === undefined) return;
+    const { sleeps, events, children, snoozeMs = Infinity } = suspended.suspension;
+    const endOf = (kind: StepKind, name: string): number => {
+      const wait = this.records.find((one) => one.kind === kind && one.name === name);
+      return (wait?.atMs ?? 0) + (wait?.durationMs ?? Infinity);
+    };
+    const dueMs = Math.min(
+      suspended.atMs + snoozeMs,
+      children ? Math.max(0, ...this.children.values()) + CHILD_MS : Infinity,
+      ...sleeps.map((name) => endOf(StepKind.SLEEP, name)),
+      ...events.map((name) => this.#events.get(name) ?? endOf(StepKind.EVENT, name)),
+    );
+    if (dueMs === Infinity) return;
+    startTimer(Math.max(HOP_MS, dueMs - now()), () => {
+      if (this.#suspended !== suspended) return;
+      this.#suspended = undefined;
+      this.#assign();
+    });
+  }
+
+  #answer(request: MeshRequest, isCurrent: boolean): MeshAnswer {
+    if (!isCurrent)
+      return { kind: "refused", code: "already_ended", message: "", field: "", retryAfterMs: 0 };
+    if (request.kind === "record") {
+      const { step } = request;
+      if (!this.records.some(({ kind, name }) => kind === step.kind && name === step.name))
+        this.records.push({ ...step, fence: this.#fence, atMs: now() });
+      return { kind: "recorded" };
+    }
+    if (request.kind === "submit") {
+      const id = `${request.type} ${request.child}`;
+      if (request.exists !== true && !this.children.has(id)) this.children.set(id, now());
+      return { kind: "submitted", id };
+    }
+    if (request.kind === "childCounts") {
+      const completed = [...this.children.values()].filter((atMs) => atMs + CHILD_MS <= now()).length;
+      return { kind: "childCounts", counts: { total: this.children.size, completed, dead: 0, cancelled: 0 } };
+    }
+    const steps = this.records.map((_, position) => this.#stepAt(position));
+    return { kind: "steps", steps, suspendedFence: this.#suspendedFence };
+  }
+
+  #stepAt(position: number): StoredStep {
+    const { kind, name, value, fence, atMs, durationMs } = this.records[position] as (typeof this.records)[0];
+    const step = { kind, name, fence, position, startedAtMs: atMs, status: StepStatus.COMPLETED };
+    if (kind === StepKind.RUN) return { ...step, value, startedAtMs: atMs - (durationMs ?? 0), finishedAtMs: atMs };
+    const wakeAtMs = atMs + (durationMs ?? Infinity);
+    const arrivedAtMs = kind === StepKind.EVENT ? (this.#events.get(name) ?? Infinity) : Infinity;
+    if (arrivedAtMs < wakeAtMs) return { ...step, value: "true", finishedAtMs: arrivedAtMs };
+    if (this.#startedAtMs < wakeAtMs) return { ...step, wakeAtMs, status: StepStatus.WAITING };
+    const status = kind === StepKind.SLEEP ? StepStatus.COMPLETED : StepStatus.TIMED_OUT;
+    return { ...step, status, wakeAtMs, finishedAtMs: wakeAtMs };
+  }
+}

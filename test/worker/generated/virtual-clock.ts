@@ -1,0 +1,42 @@
+// Replaces src/worker/attempts/real-time.ts, so that hours pass in microseconds and every run repeats exactly.
+import { setImmediate as nextTurn } from "node:timers/promises";
+
+interface Timer {
+  readonly atMs: number;
+  readonly fire: () => void;
+}
+
+let nowMs = 0;
+/** The next to fire is at the end. */
+let timers: Timer[] = [];
+
+export const monotonicMs = (): number => nowMs;
+
+export function startTimer(delayMs: number, fire: () => void): () => void {
+  const timer = { atMs: nowMs + Math.max(0, Math.ceil(delayMs)), fire };
+  timers.splice(timers.findLastIndex(({ atMs }) => atMs > timer.atMs) + 1, 0, timer);
+  return () => void (timers = timers.filter((other) => other !== timer));
+}
+
+export function setImmediate(fire: (value?: never) => void): void {
+  startTimer(0, fire);
+}
+
+export function pass(ms: number): Promise<void> {
+  return new Promise((resolve) => startTimer(ms, resolve));
+}
+
+/** Fires timers until `isDone`, or until none is left. */
+export async function runUntil(isDone: () => boolean, maxMs: number): Promise<void> {
+  for (await nextTurn(); !isDone() && nowMs < maxMs; await nextTurn()) {
+    const timer = timers.pop();
+    if (timer === undefined) break;
+    nowMs = timer.atMs;
+    timer.fire();
+  }
+}
+
+export function reset(): void {
+  nowMs = 0;
+  timers = [];
+}
