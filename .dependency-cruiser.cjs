@@ -36,7 +36,8 @@ const LAYERS = {
     ["state", "log-time"],
   ],
   "src/worker": [
-    ["agent", "presence", "supervision", "host", "threads"],
+    ["agent", "presence", "threads"],
+    ["supervision", "host"],
     ["protocol"],
     ["attempts"],
     ["typescript"],

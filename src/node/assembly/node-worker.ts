@@ -56,6 +56,7 @@ export function createAgent(
           keepLine(assignment.taskId, assignment.fence, storedLine(assignment, line));
         },
       }),
+    wake: (taskId, fence, signal) => calls.wake(taskId, fence, signal),
     fetchDefinitions: async (ids) => {
       const found = await redis.reader.getDefinitions(ids);
       spans?.found(found.values());

@@ -35,6 +35,7 @@ export class HandlerRunner {
   #scheduled = 0;
   /** Handlers that have not returned, including aborted ones. */
   #active = 0;
+  #isDraining = false;
   #onIdle: (() => void) | undefined;
 
   constructor(options: HandlerRunnerOptions) {
@@ -64,6 +65,11 @@ export class HandlerRunner {
 
   answered({ question, answer }: Extract<ToApplication, { kind: "answer" }>): void {
     this.#questions.answered(question, answer);
+  }
+
+  drain(): void {
+    this.#isDraining = true;
+    for (const order of this.#running.values()) order.isDraining = true;
   }
 
   /** Nothing that runs here is this worker's any more, and nobody hears how it ends. */
@@ -111,6 +117,7 @@ export class HandlerRunner {
       this.#outbox.flush();
     }
     const order = new StopOrder();
+    order.isDraining = this.#isDraining;
     this.#running.set(number, order);
     const listener: AttemptListener = {
       progress: (percent) => this.#outbox.add({ kind: "progress", number, percent }),
@@ -133,6 +140,7 @@ export class HandlerRunner {
       listener,
       maxResultBytes,
       nowMs,
+      wake: (taskId, fence) => this.#outbox.add({ kind: "wake", run: { taskId, fence } }),
     }).then((result) => {
       this.#active -= 1;
       if (this.#active === 0) this.#onIdle?.();
@@ -141,8 +149,7 @@ export class HandlerRunner {
         kind: "report",
         number,
         result,
-        startedAtMs,
-        tookMs: performance.now() - beganMs,
+        ran: { startedAtMs, tookMs: performance.now() - beganMs },
       });
       if (isTimed) this.#outbox.flush();
       this.resume();
@@ -152,6 +159,11 @@ export class HandlerRunner {
 
   #giveBack(number: AttemptNumber, reason: string): void {
     const result = { kind: "given-back", reason, lost: false } as const;
-    this.#outbox.add({ kind: "report", number, result, startedAtMs: Date.now(), tookMs: 0 });
+    this.#outbox.add({
+      kind: "report",
+      number,
+      result,
+      ran: { startedAtMs: Date.now(), tookMs: 0 },
+    });
   }
 }

@@ -116,6 +116,8 @@ export class MeshLink {
   async stop(graceMs: number): Promise<void> {
     if (!this.#stopping) this.#send([{ kind: "stop", graceMs }]);
     this.#stopping = true;
+    // A step may be about to start, so this cannot wait for the other thread.
+    this.#runner.drain();
     await this.#ended;
     await this.#runner.idle(CLEANUP_MS);
   }
@@ -134,6 +136,9 @@ export class MeshLink {
         break;
       case "answer":
         this.#runner.answered(message);
+        break;
+      case "drain":
+        this.#runner.drain();
         break;
       case "ping":
         this.#send([{ kind: "pong" }]);

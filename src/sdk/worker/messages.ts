@@ -1,5 +1,5 @@
 // What the application's thread and the connection thread share: messages, settings and the lease.
-import type { FromHost, ToHost } from "../../worker/protocol/messages.js";
+import type { AttemptCommand, AttemptEvent } from "../../worker/protocol/messages.js";
 import { machineMs } from "../../worker/attempts/machine-clock.js";
 import type { MeshPlace } from "../client/mesh-place.js";
 import type { Proofs } from "../client/secured.js";
@@ -8,7 +8,8 @@ import type { Proofs } from "../client/secured.js";
 // each other, in batches. The words about attempts are those between a node and its handler host.
 
 export type ToApplication =
-  | Extract<ToHost, { readonly kind: "assign" | "cancel" | "answer" | "ping" }>
+  | AttemptCommand
+  | { readonly kind: "ping" }
   | { readonly kind: "attached"; readonly workerId: string }
   | { readonly kind: "said"; readonly line: SaidLine }
   /** The mesh takes no such worker. */
@@ -17,12 +18,7 @@ export type ToApplication =
   | { readonly kind: "stopped" };
 
 export type FromApplication =
-  | Extract<FromHost, { readonly kind: "progress" | "line" | "ask" | "started" | "pong" }>
-  | (Extract<FromHost, { readonly kind: "report" }> & {
-      readonly startedAtMs: number;
-      readonly tookMs: number;
-    })
-  | { readonly kind: "stop"; readonly graceMs: number };
+  AttemptEvent | { readonly kind: "pong" } | { readonly kind: "stop"; readonly graceMs: number };
 
 export interface SaidLine {
   readonly level: "debug" | "info" | "warn" | "error";

@@ -34,6 +34,7 @@ import {
   handBackReport,
 } from "./outboxes.js";
 import { PrefetchPermit } from "./prefetch-permit.js";
+import { type SendWake, WakeSender } from "./wake-sender.js";
 import { machineMs } from "../attempts/machine-clock.js";
 import { payloadText } from "../../wire/payload.js";
 
@@ -54,6 +55,7 @@ export class WorkerAgent {
   readonly #logs: LogOutbox;
   readonly #lease: TimedLease;
   readonly #awaiting: AwaitingTasks;
+  readonly #wakes: WakeSender;
   #channel: LeaderChannel | undefined;
   #permit = new PrefetchPermit();
 
@@ -91,6 +93,8 @@ export class WorkerAgent {
       },
       (taskId, fence, line) => this.#logs.add(taskId, fence, line),
     );
+    this.#wakes = new WakeSender(options.wake ?? (() => Promise.resolve()));
+    this.executor.onWake(this.#wakes);
   }
 
   /** Begins to ask for leases, several times within each. */
@@ -106,9 +110,11 @@ export class WorkerAgent {
 
   /** Finishes or hands back what runs, and waits until the log shows it. */
   async stop(graceMs: number): Promise<void> {
+    this.#wakes.leave();
     await this.executor.stop(graceMs);
     this.#awaiting.handBackAll("the node is stopping");
     await this.#outbox.settled(SETTLE_ON_STOP_MS);
+    this.#wakes.stop();
     this.#awaiting.stop();
     this.#lease.stop();
     this.#progress.stop();
@@ -357,6 +363,8 @@ export interface WorkerAgentOptions {
     mayStart: () => boolean,
     line: (taskId: string, fence: number, line: TaskLogLine) => void,
   ) => Executor;
+  /** Resumes the task of a suspended run. Default: nothing is sent. */
+  readonly wake?: SendWake;
   /** Hears how long the lease still is, whenever it is granted, in milliseconds. */
   readonly onLease?: (leftMs: number) => void;
   /** The lease was gained, or is lost with what runs at this moment. Default: nobody wants to know. */

@@ -108,6 +108,11 @@ export class Attempt implements AttemptListener {
     this.#measured = { startedAtMs, finishedAtMs: startedAtMs + Math.round(tookMs) };
   }
 
+  /** Asks a handler in this thread to hand its task back before its next step. */
+  drain(): void {
+    this.#order.isDraining = true;
+  }
+
   /** Tells the handler to stop. */
   abort(reason: AbortReason): void {
     if (!this.#end()) return;

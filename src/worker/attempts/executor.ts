@@ -13,6 +13,7 @@ import { type AttemptResult, DEFAULT_MAX_RESULT_BYTES } from "./outcome.js";
 import { runHandler } from "./run-handler.js";
 import type { StopOrder } from "./stop-order.js";
 import { isLate, StartLimitTimer } from "./start-limit.js";
+import type { WakeListener } from "./wake-listener.js";
 import { MAX_PREFETCH, UNSTARTED } from "../../contract/worker-protocol.js";
 
 /** Assignments that wait for a slot, per slot; past it one is handed back. */
@@ -37,6 +38,8 @@ export class Executor {
   );
   /** Attempts that are passed to their places at a time. */
   readonly #capacity: number;
+  readonly #wake = (taskId: string, fence: number): void => this.#wakes?.woke({ taskId, fence });
+  #wakes: WakeListener | undefined;
   #completed = 0;
   #failed = 0;
   #scheduled: NodeJS.Immediate | undefined;
@@ -64,6 +67,12 @@ export class Executor {
       onSettled: (attempt, result) => this.#settled(attempt, result),
     };
     for (const place of Object.values(options.places)) place.onChange(() => this.#placeChanged());
+  }
+
+  /** Sets the one listener for suspended runs, in this thread and in every place. */
+  onWake(listener: WakeListener): void {
+    this.#wakes = listener;
+    for (const place of Object.values(this.#options.places)) place.onWake(listener);
   }
 
   /**
@@ -148,6 +157,8 @@ export class Executor {
       this.#handBack(assignment, "the node is stopping");
     }
     this.#waiting.clear();
+    for (const attempt of this.#running.values()) attempt.drain();
+    for (const place of Object.values(this.#options.places)) place.drain();
     if (this.#running.size > 0) await this.#finishOrHandBack(graceMs);
     await Promise.all(Object.values(this.#options.places).map((place) => place.close()));
   }
@@ -207,7 +218,8 @@ export class Executor {
       if (taskType === undefined) {
         throw new Error(`no handler for ${assignment.type}: it was accepted without one`);
       }
-      if (this.#placeOf(taskType)?.hasFree === false) continue;
+      const place = this.#placeOf(taskType);
+      if (place?.hasFree === false || place?.mustWait?.(taskId) === true) continue;
       if (isLate(assignment)) {
         this.#returnPrefetched();
         continue;
@@ -253,9 +265,15 @@ export class Executor {
     if (taskType.place !== "node") {
       return this.#options.places[taskType.place].run(assignment, maxResultBytes, order, attempt);
     }
-    const { handler } = taskType;
-    const nowMs = this.#nowMs;
-    return runHandler({ handler, assignment, order, listener: attempt, maxResultBytes, nowMs });
+    return runHandler({
+      handler: taskType.handler,
+      assignment,
+      order,
+      listener: attempt,
+      maxResultBytes,
+      nowMs: this.#nowMs,
+      wake: this.#wake,
+    });
   }
 
   #settled(attempt: Attempt, result: AttemptResult): void {

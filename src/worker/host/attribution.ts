@@ -9,8 +9,13 @@ import type { SharedCell } from "../protocol/shared-cell.js";
 /** Code that lets nothing else run for longer than this is told of. */
 const NOTED_MS = 200;
 
+/** The attempt that a run belongs to. It changes when a suspended run is continued. */
+export interface RunOwner {
+  number: AttemptNumber;
+}
+
 export class Attribution {
-  readonly #storage = new AsyncLocalStorage<AttemptNumber>();
+  readonly #storage = new AsyncLocalStorage<RunOwner>();
   readonly #cell: SharedCell | undefined;
   readonly #onBlocked: (number: AttemptNumber, forMs: number) => void;
   /** Those within whose code others were entered, as an emitter enters its listeners'. */
@@ -34,13 +39,13 @@ export class Attribution {
 
   /** Whose code asks this; 0: nobody's. */
   get current(): AttemptNumber {
-    return this.#storage.getStore() ?? 0;
+    return this.#storage.getStore()?.number ?? 0;
   }
 
   /** Runs the code of an attempt; what it sets going is its own, too. */
-  run<Result>(number: AttemptNumber, code: () => Result): Result {
-    return this.#storage.run(number, () => {
-      this.#enter(number);
+  run<Result>(owner: RunOwner, code: () => Result): Result {
+    return this.#storage.run(owner, () => {
+      this.#enter(owner.number);
       try {
         return code();
       } finally {

@@ -9,13 +9,15 @@ import { own } from "../attempts/own-builtins.js";
 import { type AroundHandler, runHandler } from "../attempts/run-handler.js";
 import { StopOrder } from "../attempts/stop-order.js";
 import { BatchSender } from "../protocol/batch-sender.js";
-import type { AttemptNumber, FromHost, ToHost } from "../protocol/messages.js";
+import type { AttemptNumber, FromHost, HostChannel, ToHost } from "../protocol/messages.js";
 import { machineMs } from "../attempts/machine-clock.js";
 import type { SharedCell } from "../protocol/shared-cell.js";
-import { Attribution } from "./attribution.js";
+import { Attribution, type RunOwner } from "./attribution.js";
 
 /** Handlers are started for so long before the event loop turns: what was to stop may be among them. */
 const START_SLICE_MS = 10;
+/** Beyond this number, output of the oldest runs is attributed to the attempt that suspended them. */
+const MAX_WOKEN_RUNS = 10_000;
 /** Why attempts are given back where the node let the lease run out. */
 const NOT_ITS_OWN = "the handler host held no lease";
 
@@ -41,6 +43,9 @@ export class HandlerHost {
   readonly #waiting = new OwnMap<AttemptNumber, Assign>();
   readonly #running = new OwnMap<AttemptNumber, StopOrder>();
   readonly #questions = new OpenQuestions(new OwnMap());
+  /** The owners of the runs that have woken their task, by task ID. */
+  readonly #woken = new OwnMap<string, RunOwner>();
+  #isDraining = false;
   #scheduled = false;
   #stopping = false;
 
@@ -96,6 +101,10 @@ export class HandlerHost {
       case "cancel":
         if (this.#waiting.delete(message.number)) this.#giveBack(message.number, message.reason);
         this.#abort(message.number, message.reason);
+        break;
+      case "drain":
+        this.#isDraining = true;
+        for (const order of this.#running.values()) order.isDraining = true;
         break;
       case "grant":
         this.#lease.granted(message.untilMs);
@@ -154,7 +163,10 @@ export class HandlerHost {
       this.#outbox.flush();
     }
     const order = new StopOrder(() => this.#options.channel.readNow());
+    order.isDraining = this.#isDraining;
     this.#running.set(number, order);
+    const owner = this.#woken.get(assignment.taskId) ?? { number };
+    owner.number = number;
     const listener: AttemptListener = {
       progress: (percent) => {
         this.#outbox.add({ kind: "progress", number, percent });
@@ -172,7 +184,7 @@ export class HandlerHost {
     const { nowMs } = own;
     void this.#ended(
       number,
-      this.#attribution.run(number, () =>
+      this.#attribution.run(owner, () =>
         runHandler({
           handler,
           middleware,
@@ -182,9 +194,19 @@ export class HandlerHost {
           maxResultBytes,
           nowMs,
           around,
+          wake: (taskId, fence) => this.#wake(taskId, fence, owner),
         }),
       ),
     );
+  }
+
+  #wake(taskId: string, fence: number, owner: RunOwner): void {
+    this.#woken.set(taskId, owner);
+    for (const oldest of this.#woken.keys()) {
+      if (this.#woken.size <= MAX_WOKEN_RUNS) break;
+      this.#woken.delete(oldest);
+    }
+    this.#outbox.add({ kind: "wake", run: { taskId, fence } });
   }
 
   /** Awaited, as `then` may be the handlers'. */
@@ -218,7 +240,7 @@ export class HandlerHost {
   #abort(number: AttemptNumber, reason: AbortReason): void {
     const order = this.#running.get(number);
     if (order === undefined) return;
-    this.#attribution.run(number, () => order.give(reason));
+    this.#attribution.run({ number }, () => order.give(reason));
   }
 
   #maybeExit(): void {
@@ -226,15 +248,6 @@ export class HandlerHost {
     this.#outbox.flush();
     this.#options.exit();
   }
-}
-
-// A host's end of the way to its node, whatever carries it.
-
-export interface HostChannel {
-  send(batch: readonly FromHost[]): void;
-  onBatch(listener: (batch: readonly ToHost[]) => void): void;
-  /** Hands what has arrived to the listener without a turn of the event loop, where the carrier can. */
-  readNow(): void;
 }
 
 // How long a host may take its attempts for its own without hearing from its node: while that stands

@@ -10,9 +10,9 @@ import { describeThrown, cutText, MAX_READ_LENGTH } from "../attempts/outcome.js
 import { keepBuiltins } from "../attempts/own-builtins.js";
 import { isOwnProcess } from "../attempts/own-process.js";
 import { loadUserTypes } from "../attempts/user-module.js";
-import type { HostedType, HostSetting } from "../protocol/messages.js";
+import type { HostChannel, HostedType, HostSetting } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
-import { type HostChannel, HandlerHost, OwnMap } from "./handler-host.js";
+import { HandlerHost, OwnMap } from "./handler-host.js";
 
 /** How much nicer a host is than the node's own thread, which holds leases and votes. */
 const NICER = 5;

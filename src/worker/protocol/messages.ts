@@ -5,6 +5,8 @@
 //   node → host  grant                    how long it may go on without hearing more; also the beat
 //   host → node  acknowledged             everything up to that grant was heard
 //   node → host  assign, cancel           one attempt is to run; is to stop
+//   node → host  drain                    handlers hand their tasks back before their next step
+//   host → node  wake                     a suspended run needs its task back
 //   node → host  ping                     checks that the event loop turns; the response is pong
 //   host → node  started                  an attempt that has a timeout is starting
 //   host → node  progress, line, report   what it says; how it ended: one report for each assign
@@ -15,23 +17,19 @@
 //   node → host  stop                     it is to end once nothing runs in it
 import type { TaskError } from "../../gen/mesh/v1/task.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { AttemptListener } from "../attempts/attempt-context.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
 import type { UserModuleErrorCode } from "../attempts/errors.js";
 import type { AbortReason } from "../attempts/handler.js";
 import type { LogLine } from "../attempts/log-line.js";
-import {
-  type MeshAnswer,
-  type MeshRequest,
-  type QuestionNumber,
-  NOT_ASKED_ANY_MORE,
-} from "../attempts/mesh-requests.js";
+import type { MeshAnswer, MeshRequest, QuestionNumber } from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
+import type { SuspendedRun } from "../attempts/wake-listener.js";
 
 /** Names one attempt among those of a host's life, in the order of assignment, from 1; 0 names none. */
 export type AttemptNumber = number;
 
-export type ToHost =
+/** What every host is told about attempts. */
+export type AttemptCommand =
   | {
       readonly kind: "assign";
       readonly number: AttemptNumber;
@@ -39,6 +37,11 @@ export type ToHost =
       readonly maxResultBytes: number;
     }
   | { readonly kind: "cancel"; readonly number: AttemptNumber; readonly reason: AbortReason }
+  | { readonly kind: "answer"; readonly question: QuestionNumber; readonly answer: MeshAnswer }
+  | { readonly kind: "drain" };
+
+export type ToHost =
+  | AttemptCommand
   | {
       readonly kind: "grant";
       readonly sequence: number;
@@ -48,7 +51,6 @@ export type ToHost =
        */
       readonly untilMs: number;
     }
-  | { readonly kind: "answer"; readonly question: QuestionNumber; readonly answer: MeshAnswer }
   | { readonly kind: "ping" }
   | { readonly kind: "stop" };
 
@@ -58,16 +60,8 @@ export interface HostedType {
   readonly thread: boolean;
 }
 
-export type FromHost =
-  | { readonly kind: "hello"; readonly types: readonly HostedType[] }
-  | {
-      readonly kind: "refused";
-      readonly code: UserModuleErrorCode;
-      readonly message: string;
-      readonly type: string | undefined;
-    }
-  | { readonly kind: "acknowledged"; readonly sequence: number }
-  | { readonly kind: "pong" }
+/** What every host reports about attempts. */
+export type AttemptEvent =
   | { readonly kind: "started"; readonly number: AttemptNumber }
   | { readonly kind: "progress"; readonly number: AttemptNumber; readonly percent: number }
   | { readonly kind: "line"; readonly number: AttemptNumber; readonly line: LogLine }
@@ -77,7 +71,26 @@ export type FromHost =
       readonly question: QuestionNumber;
       readonly request: MeshRequest;
     }
-  | { readonly kind: "report"; readonly number: AttemptNumber; readonly result: AttemptResult }
+  | {
+      readonly kind: "report";
+      readonly number: AttemptNumber;
+      readonly result: AttemptResult;
+      /** When the handler really ran, from a host in which attempts wait for a slot. */
+      readonly ran?: { readonly startedAtMs: number; readonly tookMs: number } | undefined;
+    }
+  | { readonly kind: "wake"; readonly run: SuspendedRun };
+
+export type FromHost =
+  | AttemptEvent
+  | { readonly kind: "hello"; readonly types: readonly HostedType[] }
+  | {
+      readonly kind: "refused";
+      readonly code: UserModuleErrorCode;
+      readonly message: string;
+      readonly type: string | undefined;
+    }
+  | { readonly kind: "acknowledged"; readonly sequence: number }
+  | { readonly kind: "pong" }
   | {
       readonly kind: "printed";
       readonly number: AttemptNumber;
@@ -107,31 +120,16 @@ export interface HostSetting {
   readonly tracing: TracingSubject | undefined;
 }
 
-// What a handler in another thread or process says while it runs, handed to whoever listens to its attempt.
+/** What the thread of `thread: true` types is told when it is started. */
+export interface TypeThreadSetting extends Pick<HostSetting, "tracing"> {
+  /** Undefined if there are only built-in types. */
+  readonly userModule: string | undefined;
+}
 
-type HeardWords = Extract<FromHost, { readonly kind: "progress" | "line" | "ask" }>;
-
-/**
- * @param listener undefined where the attempt is over
- * @param outbox to whoever runs the handler
- */
-export function hearWords(
-  words: HeardWords,
-  listener: AttemptListener | undefined,
-  outbox: { add(answer: Extract<ToHost, { readonly kind: "answer" }>): void },
-): void {
-  switch (words.kind) {
-    case "progress":
-      listener?.progress(words.percent);
-      break;
-    case "line":
-      listener?.line(words.line);
-      break;
-    case "ask": {
-      const { question, request } = words;
-      const asked = listener?.ask(request) ?? Promise.resolve(NOT_ASKED_ANY_MORE);
-      void asked.then((answer) => outbox.add({ kind: "answer", question, answer }));
-      break;
-    }
-  }
+/** A host's end of its carrier. */
+export interface HostChannel {
+  send(batch: readonly FromHost[]): void;
+  onBatch(listener: (batch: readonly ToHost[]) => void): void;
+  /** Hands what has arrived to the listener without a turn of the event loop, where the carrier can. */
+  readNow(): void;
 }

@@ -14,7 +14,7 @@ import {
 
 /** How a host ended, as far as the system tells. */
 export type HostEnd =
-  | { readonly kind: "exited"; readonly how: string }
+  | { readonly kind: "exited"; readonly how: string; readonly code?: number }
   | { readonly kind: "out-of-memory" }
   | { readonly kind: "failed"; readonly error: unknown };
 
@@ -93,34 +93,42 @@ const THREAD_FILE = new URL("../../../dist/worker/host/host-thread.js", import.m
 
 /** @param heapMb bound of its heap; `--max-old-space-size` of the process wins over it */
 export function threadCarrier(heapMb: number): OpenCarrier {
-  return (setting, listener) => {
-    // Not the thread's own port, on which any code in it can speak.
-    const { port1: port, port2 } = new MessageChannel();
-    const thread = new Worker(THREAD_FILE, {
-      workerData: { ...setting, port: port2 },
-      transferList: [port2],
-      resourceLimits: { maxOldGenerationSizeMb: heapMb },
-    });
-    let failure: HostEnd | undefined;
-    port.on("message", (batch: readonly FromHost[]) => listener.batch(batch));
-    thread.on("error", (error: unknown) => {
-      failure = isOutOfMemory(error) ? { kind: "out-of-memory" } : { kind: "failed", error };
-    });
-    thread.on("exit", (code) => {
-      // Its last words may have to be read yet.
-      for (let last = receive(); last !== undefined; last = receive()) listener.batch(last.message);
-      port.close();
-      listener.end(failure ?? { kind: "exited", how: `its thread exited with code ${code}` });
-    });
-    return {
-      send: (batch) => port.postMessage(batch),
-      terminate: () => void thread.terminate(),
-    };
+  return (setting, listener) => openThread(THREAD_FILE, heapMb, setting, listener);
+}
 
-    function receive(): { readonly message: readonly FromHost[] } | undefined {
-      return receiveMessageOnPort(port);
-    }
+/** Starts a thread that runs `file`, which gets `setting` from `takeThreadChannel`. */
+export function openThread(
+  file: URL,
+  heapMb: number,
+  setting: object,
+  listener: CarrierListener,
+): HostCarrier {
+  // Not the thread's own port, on which any code in it can speak.
+  const { port1: port, port2 } = new MessageChannel();
+  const thread = new Worker(file, {
+    workerData: { ...setting, port: port2 },
+    transferList: [port2],
+    resourceLimits: { maxOldGenerationSizeMb: heapMb },
+  });
+  let failure: HostEnd | undefined;
+  port.on("message", (batch: readonly FromHost[]) => listener.batch(batch));
+  thread.on("error", (error: unknown) => {
+    failure = isOutOfMemory(error) ? { kind: "out-of-memory" } : { kind: "failed", error };
+  });
+  thread.on("exit", (code) => {
+    // Its last words may have to be read yet.
+    for (let last = receive(); last !== undefined; last = receive()) listener.batch(last.message);
+    port.close();
+    listener.end(failure ?? { kind: "exited", how: `its thread exited with code ${code}`, code });
+  });
+  return {
+    send: (batch) => port.postMessage(batch),
+    terminate: () => void thread.terminate(),
   };
+
+  function receive(): { readonly message: readonly FromHost[] } | undefined {
+    return receiveMessageOnPort(port);
+  }
 }
 
 function isOutOfMemory(error: unknown): boolean {

@@ -1,20 +1,15 @@
 // One life of a handler host, as its node sees it: hands attempts over and takes their ends back,
 // listens for signs of life, and ends it where it gives none.
-import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
 import type { AttemptListener } from "../attempts/attempt-context.js";
 import { UserModuleError } from "../attempts/errors.js";
 import { startTimeout } from "../attempts/long-timeout.js";
 import type { AttemptResult } from "../attempts/outcome.js";
+import type { WakeListener } from "../attempts/wake-listener.js";
 import { BatchSender } from "../protocol/batch-sender.js";
-import {
-  hearWords,
-  type AttemptNumber,
-  type FromHost,
-  type HostedType,
-  type ToHost,
-} from "../protocol/messages.js";
+import { HostedAttempts } from "../protocol/hosted-attempts.js";
+import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 import type { StopOrder } from "../attempts/stop-order.js";
 import { StuckWatch } from "../protocol/stuck-watch.js";
@@ -55,14 +50,9 @@ export interface HostLifeListener {
   readonly stuckChanged: () => void;
   readonly blocked: (by: Author, forMs: number) => void;
   readonly printed: (assignment: TaskAssignment | undefined, stream: string, text: string) => void;
+  readonly wakes: () => WakeListener | undefined;
   /** Called once; its attempts have been settled. */
   readonly ended: (verdict: HostVerdict) => void;
-}
-
-interface HostedAttempt {
-  readonly assignment: TaskAssignment;
-  readonly listener: AttemptListener;
-  readonly settle: (result: AttemptResult) => void;
 }
 
 export class HostLife {
@@ -71,7 +61,7 @@ export class HostLife {
   readonly #carrier: HostCarrier;
   readonly #outbox: BatchSender<ToHost>;
   readonly #cell: SharedCell | undefined;
-  readonly #attempts = new PassingMap<AttemptNumber, HostedAttempt>();
+  readonly #attempts: HostedAttempts;
   readonly #watch: StuckWatch;
   readonly #before = new EndedAttempts();
   /** Resolves with the types of its module; rejects with a UserModuleError. */
@@ -81,7 +71,6 @@ export class HostLife {
     { resolve(types: readonly HostedType[]): void; reject(error: Error): void } | undefined;
   #beat: NodeJS.Timeout | undefined;
   #stopStartTimer: () => void = () => undefined;
-  #lastNumber: AttemptNumber = 0;
   #sequence = 0;
   #acknowledged = 0;
   /** An attempt is to stop: the host is to have heard of it, by this grant at the latest. */
@@ -117,9 +106,13 @@ export class HostLife {
       },
     );
     this.#outbox = new BatchSender((batch) => this.#send(batch));
+    this.#attempts = new HostedAttempts((command) => {
+      this.#outbox.add(command);
+      if (command.kind === "cancel") this.#mustHear ??= this.#sequence + 1;
+    }, listener.wakes);
     this.#watch = new StuckWatch({
-      attempts: this.#attempts,
-      lastNumber: () => this.#lastNumber,
+      attempts: this.#attempts.open,
+      lastNumber: () => this.#attempts.lastNumber,
       cell: this.#cell,
       ping: () => this.#outbox.add({ kind: "ping" }),
       onChange: listener.stuckChanged,
@@ -151,18 +144,13 @@ export class HostLife {
     order: StopOrder,
     listener: AttemptListener,
   ): Promise<AttemptResult> {
-    this.#lastNumber += 1;
-    const number = this.#lastNumber;
-    return new Promise((resolve) => {
-      this.#attempts.set(number, { assignment, listener, settle: resolve });
-      this.#outbox.add({ kind: "assign", number, assignment, maxResultBytes });
-      this.#watch.assigned(assignment);
-      order.onGiven((reason) => {
-        if (!this.#attempts.has(number) || this.#ended) return;
-        this.#outbox.add({ kind: "cancel", number, reason });
-        this.#mustHear ??= this.#sequence + 1;
-      });
-    });
+    const result = this.#attempts.run(assignment, maxResultBytes, order, listener);
+    this.#watch.assigned(assignment);
+    return result;
+  }
+
+  drain(): void {
+    this.#attempts.drain();
   }
 
   /** The node's lease goes on, or has ended. @param untilMs on the clock of the machine */
@@ -203,24 +191,26 @@ export class HostLife {
       case "pong":
         this.#watch.pong();
         break;
-      case "started":
-        this.#attempts.get(message.number)?.listener.started?.();
+      case "report": {
+        const attempt = this.#attempts.open.get(message.number);
+        if (attempt !== undefined) this.#before.add(message.number, attempt.assignment);
+        this.#attempts.take(message);
         break;
+      }
+      case "started":
       case "progress":
       case "line":
       case "ask":
-        hearWords(message, this.#attempts.get(message.number)?.listener, this.#outbox);
-        break;
-      case "report":
-        this.#reported(message.number, message.result);
+      case "wake":
+        this.#attempts.take(message);
         break;
       case "printed": {
         const { number, stream, text } = message;
-        this.#listener.printed(this.#attempts.get(number)?.assignment, stream, text);
+        this.#listener.printed(this.#attempts.open.get(number)?.assignment, stream, text);
         break;
       }
       case "blocked": {
-        const attempt = this.#attempts.get(message.number);
+        const attempt = this.#attempts.open.get(message.number);
         if (attempt !== undefined) this.#listener.blocked(attempt.assignment, message.forMs);
         break;
       }
@@ -228,13 +218,6 @@ export class HostLife {
         this.#fallen = message;
         break;
     }
-  }
-
-  #reported(number: AttemptNumber, result: AttemptResult): void {
-    const attempt = this.#attempts.get(number);
-    this.#attempts.delete(number);
-    if (attempt !== undefined) this.#before.add(number, attempt.assignment);
-    attempt?.settle(result);
   }
 
   #hello(types: readonly HostedType[]): void {
@@ -274,7 +257,7 @@ export class HostLife {
       return;
     }
     this.#sequence += 1;
-    this.#assignedBefore.set(this.#sequence, this.#lastNumber);
+    this.#assignedBefore.set(this.#sequence, this.#attempts.lastNumber);
     this.#grant();
     if (this.#silentBeats === SILENT_BEATS) this.#listener.changed();
   }
@@ -298,7 +281,7 @@ export class HostLife {
   /** No later attempt has been started: what was said behind a beat was not heard before it is answered. */
   get #startedThrough(): AttemptNumber {
     if (this.#cell !== undefined) return this.#cell.startedThrough;
-    return this.#assignedBefore.get(this.#acknowledged + 1) ?? this.#lastNumber;
+    return this.#assignedBefore.get(this.#acknowledged + 1) ?? this.#attempts.lastNumber;
   }
 
   #end(end: HostEnd): void {
@@ -312,7 +295,7 @@ export class HostLife {
       fallen: this.#fallen,
       blocked: this.#blocked,
       heapMb,
-      attempts: new Map([...this.#attempts].map(([number, one]) => [number, one.assignment])),
+      attempts: new Map([...this.#attempts.open].map(([number, one]) => [number, one.assignment])),
       before: this.#before,
       startedThrough: this.#startedThrough,
     });
@@ -321,11 +304,7 @@ export class HostLife {
     }
     const reason = `its handler host exited while loading it: ${verdict.why}`;
     this.#settleLoad?.reject(new UserModuleError("failed_to_load", userModule, reason));
-    for (const [number, { settle }] of [...this.#attempts]) {
-      this.#attempts.delete(number);
-      const result = verdict.results.get(number);
-      if (result !== undefined) settle(result);
-    }
+    this.#attempts.hostExited((number) => verdict.results.get(number));
     this.#onOver();
     this.#listener.ended(verdict);
   }

@@ -8,6 +8,7 @@ import type { TaskAssignment } from "../attempts/attempt.js";
 import type { HandlerPlace } from "../attempts/handler-place.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { StopOrder } from "../attempts/stop-order.js";
+import type { WakeListener } from "../attempts/wake-listener.js";
 import type { HostedType } from "../protocol/messages.js";
 import { machineMs } from "../attempts/machine-clock.js";
 import { NOT_STARTED } from "../protocol/stuck-watch.js";
@@ -50,6 +51,7 @@ export class HostSupervisor implements HandlerPlace {
   readonly #onStatus = new Set<() => void>();
   readonly #onRenewed = new Set<() => void>();
   readonly #earlier = new EarlierHosts();
+  #wakes: WakeListener | undefined;
   #life: HostLife;
   /** It loads newer code. */
   #next: HostLife | undefined;
@@ -142,6 +144,15 @@ export class HostSupervisor implements HandlerPlace {
     this.#onChange.add(listener);
   }
 
+  onWake(listener: WakeListener): void {
+    this.#wakes = listener;
+  }
+
+  drain(): void {
+    this.#life.drain();
+    this.#earlier.drain();
+  }
+
   status(): HostStatus {
     return {
       isHeld: this.refusal !== undefined,
@@ -199,6 +210,7 @@ export class HostSupervisor implements HandlerPlace {
         const { taskId, type: taskType, attempt } = assignment ?? {};
         this.#options.logger.info({ taskId, taskType, attempt, stream }, text);
       },
+      wakes: () => this.#wakes,
       ended: ({ why, culprit }) => {
         if (!this.#closed && life === this.#life) this.#ended(why, culprit);
       },
@@ -343,6 +355,10 @@ class EarlierHosts {
   /** The node's lease goes on, or has ended. */
   granted(untilMs: number): void {
     for (const life of this.#earlier) life.granted(untilMs);
+  }
+
+  drain(): void {
+    for (const life of this.#earlier) life.drain();
   }
 
   /** Ends them, whose handlers were all told to stop. */

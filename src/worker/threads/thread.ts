@@ -1,20 +1,20 @@
 // What runs in a thread: one attempt at a time, with the same handlers as the node has.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { getPriority, setPriority } from "node:os";
-import { type MessagePort, receiveMessageOnPort } from "node:worker_threads";
 import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
 import { BUILTIN_TYPES } from "../attempts/builtin-handlers.js";
 import type { TaskType } from "../attempts/handler.js";
-import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
+import { type AttemptResult, describeThrown, failureOf } from "../attempts/outcome.js";
 import { OpenQuestions } from "../attempts/mesh-requests.js";
 import { keepBuiltins, own } from "../attempts/own-builtins.js";
 import { refuseOwnSignals } from "../attempts/own-process.js";
 import { runHandler, type RunHandlerOptions } from "../attempts/run-handler.js";
 import { loadUserTypes } from "../attempts/user-module.js";
 import { StopOrder } from "../attempts/stop-order.js";
-import type { ThreadJob, ThreadMessage, ToThread } from "./thread-job.js";
+import { takeThreadChannel } from "../host/thread-channel.js";
+import type { AttemptCommand, FromHost, TypeThreadSetting } from "../protocol/messages.js";
 
 /** How much nicer a thread is than the node's own, which holds leases and votes. */
 const NICER = 10;
@@ -27,40 +27,64 @@ if (process.platform === "linux") setPriority(Math.min(NICEST, getPriority() + N
 keepBuiltins();
 refuseOwnSignals();
 
+const { channel, setting } = takeThreadChannel();
+const { userModule, tracing } = setting as TypeThreadSetting;
+/** Not batched: a handler here may never yield. */
+const send = (message: FromHost): void => channel.send([message]);
+const questions = new OpenQuestions();
+let order = new StopOrder();
 let types: Promise<ReadonlyMap<string, TaskType>> | undefined;
 let spans: Promise<HandlerSpans> | undefined;
 
 /** Whose code runs: what an attempt sets going may outlive it, and end the thread under the next one. */
-const author = new AsyncLocalStorage<Pick<TaskAssignment, "type" | "taskId">>();
-let running = author.getStore();
-let onLeftBehind: (why: string) => void = () => undefined;
+const author = new AsyncLocalStorage<TaskAssignment>();
+let running: TaskAssignment | undefined;
 process.on("uncaughtExceptionMonitor", (error: unknown) => {
   const by = author.getStore();
   if (by === undefined || by === running) return;
-  onLeftBehind(
-    `${by.type} (task ${by.taskId}) terminated the thread after its attempt finished: ${describeThrown(error)}`,
-  );
+  // A continued run still executes in the context of the attempt that started it.
+  if (by.taskId === running?.taskId && by.attempt === running.attempt) return;
+  const how = `${by.type} (task ${by.taskId}) terminated the thread after its attempt finished: ${describeThrown(error)}`;
+  send({ kind: "fallen", number: 0, how, error: undefined });
 });
 
-/** Runs one attempt. Rejects where the user's module does not load. */
-export default async function runJob(job: ThreadJob): Promise<AttemptResult> {
-  const { assignment, userModule, maxResultBytes, port, tracing } = job;
-  const order = new StopOrder(() => {
-    // A handler that never yields keeps the event from coming: look for it.
-    for (let told = received(port); told !== undefined; told = received(port)) hear(told.message);
-  });
-  const questions = new OpenQuestions();
-  const hear = (message: ToThread): void => {
-    if (message.kind === "stop") order.give(message.reason);
-    else questions.answered(message.question, message.answer);
-  };
-  port.on("message", hear);
-  const say = (message: ThreadMessage): void => {
-    port.postMessage(message);
-  };
-  say({ kind: "started" });
-  onLeftBehind = (why) => say({ kind: "ended-by-another", why });
-  types ??= loadTypes(userModule);
+channel.onBatch((batch) => {
+  for (const message of batch) take(message as AttemptCommand);
+});
+
+function take(command: AttemptCommand): void {
+  switch (command.kind) {
+    case "assign":
+      void report(command);
+      break;
+    case "cancel":
+      order.give(command.reason);
+      break;
+    case "answer":
+      questions.answered(command.question, command.answer);
+      break;
+    case "drain":
+      order.isDraining = true;
+      break;
+  }
+}
+
+type Assign = Extract<AttemptCommand, { kind: "assign" }>;
+
+async function report(assign: Assign): Promise<void> {
+  const { number } = assign;
+  order = new StopOrder(() => channel.readNow());
+  send({ kind: "started", number });
+  try {
+    send({ kind: "report", number, result: await run(assign) });
+  } catch (error) {
+    send({ kind: "report", number, result: { kind: "failure", failure: failureOf(error) } });
+  }
+}
+
+/** Rejects if the user's module does not load. */
+async function run({ number, assignment, maxResultBytes }: Assign): Promise<AttemptResult> {
+  types ??= loadTypes();
   const taskType = (await types).get(assignment.type);
   if (taskType === undefined) {
     throw new Error(
@@ -70,21 +94,22 @@ export default async function runJob(job: ThreadJob): Promise<AttemptResult> {
   // Loads OpenTelemetry, for the first task that is traced.
   const isTraced = tracing !== undefined && assignment.traceparent !== "";
   const traced = isTraced ? await (spans ??= loadHandlerSpans(tracing)) : undefined;
-  const { type, taskId } = assignment;
-  running = { type, taskId };
+  running = assignment;
   const options: RunHandlerOptions = {
     handler: taskType.handler,
     middleware: taskType.middleware,
     assignment,
     order,
     listener: {
-      progress: (percent) => say({ kind: "progress", percent }),
-      line: (line) => say({ kind: "line", line }),
-      ask: (request) => questions.ask((question) => say({ kind: "ask", question, request })),
+      progress: (percent) => send({ kind: "progress", number, percent }),
+      line: (line) => send({ kind: "line", number, line }),
+      ask: (request) =>
+        questions.ask((question) => send({ kind: "ask", number, question, request })),
     },
     maxResultBytes,
     nowMs: own.nowMs,
     around: traced?.around,
+    wake: (taskId, fence) => send({ kind: "wake", run: { taskId, fence } }),
   };
   const result = await author.run(running, () => runHandler(options));
   // The next one may keep this thread busy for long, or the pool may end it.
@@ -92,16 +117,12 @@ export default async function runJob(job: ThreadJob): Promise<AttemptResult> {
   return result;
 }
 
-function received(port: MessagePort): { readonly message: ToThread } | undefined {
-  return receiveMessageOnPort(port);
-}
-
-async function loadHandlerSpans(tracing: TracingSubject): Promise<HandlerSpans> {
+async function loadHandlerSpans(subject: TracingSubject): Promise<HandlerSpans> {
   const { openHandlerSpans } = await import("../../platform/tracing/handler-spans.js");
-  return openHandlerSpans(tracing);
+  return openHandlerSpans(subject);
 }
 
-async function loadTypes(userModule: string | undefined): Promise<ReadonlyMap<string, TaskType>> {
+async function loadTypes(): Promise<ReadonlyMap<string, TaskType>> {
   const own = userModule === undefined ? [] : await loadUserTypes(userModule);
   return new Map([...BUILTIN_TYPES, ...own]);
 }

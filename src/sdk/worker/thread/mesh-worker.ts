@@ -262,6 +262,7 @@ export class MeshWorker {
           line: ({ taskId, fence, attempt }, line) =>
             keepLine(taskId, fence, storedLine(attempt, line)),
         }),
+      wake: (taskId, fence, signal) => calls.wake(taskId, fence, signal),
       onLease: (leftMs) => this.#lease.set(leftMs),
       onLeaseChange: (isHeld) => {
         if (!isHeld) this.#lease.set(0);

@@ -1,0 +1,46 @@
+// Sends the wake events of a worker's suspended runs, until the worker has stopped.
+import { setMaxListeners } from "node:events";
+import type { SuspendedRun, WakeListener } from "../attempts/wake-listener.js";
+
+/** A host can lose thousands of runs, and their replays are not urgent. */
+const MAX_PARALLEL_REPLAYS = 16;
+
+/** Never rejects, and retries until `signal` is aborted. */
+export type SendWake = (taskId: string, fence: number, signal: AbortSignal) => Promise<void>;
+
+export class WakeSender implements WakeListener {
+  readonly #send: SendWake;
+  readonly #stopped = new AbortController();
+  #isLeaving = false;
+
+  constructor(send: SendWake) {
+    this.#send = send;
+    setMaxListeners(0, this.#stopped.signal);
+  }
+
+  woke({ taskId, fence }: SuspendedRun): void {
+    const { signal } = this.#stopped;
+    if (!signal.aborted) void this.#send(taskId, fence, signal);
+  }
+
+  lost(runs: readonly SuspendedRun[]): void {
+    const remaining = runs.values();
+    for (let lane = 0; lane < MAX_PARALLEL_REPLAYS; lane += 1) void this.#replay(remaining);
+  }
+
+  /** The worker has started to stop. The leader replays the runs that it loses from now on. */
+  leave(): void {
+    this.#isLeaving = true;
+  }
+
+  stop(): void {
+    this.#stopped.abort();
+  }
+
+  async #replay(runs: Iterable<SuspendedRun>): Promise<void> {
+    for (const { taskId, fence } of runs) {
+      if (this.#isLeaving) return;
+      await this.#send(taskId, fence, this.#stopped.signal);
+    }
+  }
+}

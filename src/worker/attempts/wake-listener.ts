@@ -1,0 +1,14 @@
+// How a place reports that the tasks of its suspended runs must be assigned again.
+
+/** A resumable run, named by the attempt that suspended it. */
+export interface SuspendedRun {
+  readonly taskId: string;
+  readonly fence: number;
+}
+
+export interface WakeListener {
+  /** The run has made a call, returned or thrown, and waits for its task. */
+  woke(run: SuspendedRun): void;
+  /** The thread or process of these runs has exited soon after they were suspended. */
+  lost(runs: readonly SuspendedRun[]): void;
+}

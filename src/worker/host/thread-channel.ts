@@ -1,0 +1,30 @@
+// A thread's end of the channel that `openThread` created.
+import { type MessagePort, receiveMessageOnPort, workerData } from "node:worker_threads";
+import type { HostChannel, ToHost } from "../protocol/messages.js";
+
+type Batch = readonly ToHost[];
+
+/** Call it before handlers are loaded: it removes the port from `workerData`, which they can read. */
+export function takeThreadChannel(): { readonly channel: HostChannel; readonly setting: object } {
+  const given = workerData as { port?: MessagePort };
+  const { port, ...setting } = given;
+  delete given.port;
+  if (port === undefined) throw new Error("this file is run by a thread of a node");
+  const send = port.postMessage.bind(port);
+  let listener: (batch: Batch) => void = () => undefined;
+  port.on("message", (batch: Batch) => listener(batch));
+  const channel: HostChannel = {
+    send: (batch) => send(batch),
+    onBatch: (taker) => {
+      listener = taker;
+    },
+    readNow: () => {
+      for (;;) {
+        const received = receiveMessageOnPort(port) as { readonly message: Batch } | undefined;
+        if (received === undefined) return;
+        listener(received.message);
+      }
+    },
+  };
+  return { channel, setting };
+}

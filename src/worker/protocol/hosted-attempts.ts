@@ -1,0 +1,101 @@
+// The supervising end of the host protocol: the attempts that one host was given and has not reported.
+import { PassingMap } from "../../platform/collections/passing-map.js";
+import type { AttemptListener } from "../attempts/attempt-context.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
+import { NOT_ASKED_ANY_MORE } from "../attempts/mesh-requests.js";
+import type { AttemptResult } from "../attempts/outcome.js";
+import type { StopOrder } from "../attempts/stop-order.js";
+import type { WakeListener } from "../attempts/wake-listener.js";
+import type { AttemptCommand, AttemptEvent, AttemptNumber } from "./messages.js";
+import { isResumable, RecentSuspensions } from "./recent-suspensions.js";
+
+export interface HostedAttempt {
+  readonly assignment: TaskAssignment;
+  readonly listener: AttemptListener;
+  readonly settle: (result: AttemptResult) => void;
+}
+
+export class HostedAttempts {
+  /** Oldest first. */
+  readonly open = new PassingMap<AttemptNumber, HostedAttempt>();
+  readonly #send: (command: AttemptCommand) => void;
+  readonly #wakes: () => WakeListener | undefined;
+  readonly #suspended = new RecentSuspensions();
+  #lastNumber: AttemptNumber = 0;
+
+  constructor(send: (command: AttemptCommand) => void, wakes: () => WakeListener | undefined) {
+    this.#send = send;
+    this.#wakes = wakes;
+  }
+
+  get lastNumber(): AttemptNumber {
+    return this.#lastNumber;
+  }
+
+  run(
+    assignment: TaskAssignment,
+    maxResultBytes: number,
+    order: StopOrder,
+    listener: AttemptListener,
+  ): Promise<AttemptResult> {
+    this.#lastNumber += 1;
+    const number = this.#lastNumber;
+    this.#suspended.delete(assignment.taskId);
+    return new Promise((settle) => {
+      this.open.set(number, { assignment, listener, settle });
+      this.#send({ kind: "assign", number, assignment, maxResultBytes });
+      order.onGiven((reason) => {
+        if (this.open.has(number)) this.#send({ kind: "cancel", number, reason });
+      });
+    });
+  }
+
+  drain(): void {
+    this.#send({ kind: "drain" });
+  }
+
+  take(event: AttemptEvent): void {
+    if (event.kind === "wake") {
+      this.#wakes()?.woke(event.run);
+      return;
+    }
+    const attempt = this.open.get(event.number);
+    switch (event.kind) {
+      case "started":
+        attempt?.listener.started?.();
+        break;
+      case "progress":
+        attempt?.listener.progress(event.percent);
+        break;
+      case "line":
+        attempt?.listener.line(event.line);
+        break;
+      case "ask": {
+        const { question, request } = event;
+        const asked = attempt?.listener.ask(request) ?? Promise.resolve(NOT_ASKED_ANY_MORE);
+        void asked.then((answer) => this.#send({ kind: "answer", question, answer }));
+        break;
+      }
+      case "report":
+        if (attempt === undefined) break;
+        this.open.delete(event.number);
+        if (event.ran !== undefined)
+          attempt.listener.ran?.(event.ran.startedAtMs, event.ran.tookMs);
+        if (isResumable(event.result, attempt.assignment.fence))
+          this.#suspended.add(attempt.assignment, performance.now());
+        attempt.settle(event.result);
+        break;
+    }
+  }
+
+  /** The host has exited: settles its open attempts, and replays its recently suspended runs. */
+  hostExited(resultOf: (number: AttemptNumber) => AttemptResult | undefined): void {
+    for (const [number, { settle }] of [...this.open]) {
+      this.open.delete(number);
+      const result = resultOf(number);
+      if (result !== undefined) settle(result);
+    }
+    const runs = this.#suspended.takeAll(performance.now());
+    if (runs.length > 0) this.#wakes()?.lost(runs);
+  }
+}

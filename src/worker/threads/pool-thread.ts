@@ -1,0 +1,143 @@
+// One thread of the pool, as the node sees it: runs an attempt there, and explains an exit of the thread.
+import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
+import type { TracingSubject } from "../../platform/tracing/tracing.js";
+import type { AttemptListener } from "../attempts/attempt-context.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
+import { startTimeout } from "../attempts/long-timeout.js";
+import { type AttemptResult, describeThrown, failure, failureOf } from "../attempts/outcome.js";
+import type { StopOrder } from "../attempts/stop-order.js";
+import type { WakeListener } from "../attempts/wake-listener.js";
+import { HostedAttempts } from "../protocol/hosted-attempts.js";
+import type { AttemptEvent, FromHost, TypeThreadSetting } from "../protocol/messages.js";
+import { isResumable } from "../protocol/recent-suspensions.js";
+import { type HostCarrier, type HostEnd, openThread } from "../supervision/carrier.js";
+
+/** What a thread runs: compiled, as threads load no TypeScript. */
+const THREAD_FILE = new URL("../../../dist/worker/threads/thread.js", import.meta.url);
+const IDLE_MS = 30_000;
+
+export interface PoolThreadOptions {
+  /** How long a handler that was told to stop may take before its thread is terminated. */
+  readonly abortGraceMs: number;
+  /** Heap limit of each thread; `--max-old-space-size` of the process overrides it. */
+  readonly heapMb: number;
+  /** The user's module, which each thread loads for itself. */
+  readonly userModule: string | undefined;
+  /** Whose spans the handlers' are. Default: the node does not trace. */
+  readonly tracing?: TracingSubject | undefined;
+}
+
+export interface PoolThreadListener extends WakeListener {
+  /** The thread takes no more attempts. May be called more than once. */
+  retired(): void;
+}
+
+export class PoolThread {
+  readonly #listener: PoolThreadListener;
+  readonly #carrier: HostCarrier;
+  readonly #attempts: HostedAttempts;
+  readonly #exited: Promise<void>;
+  #onExited: () => void = () => undefined;
+  /** Of the idle timeout, or of the grace period of an aborted handler. */
+  #stopTimer: (() => void) | undefined;
+  #isRetired = false;
+  /** A suspended run may wake at any time, so such a thread is never terminated for being idle. */
+  #hasSuspendedRuns = false;
+  #hasStarted = false;
+  /** Set if code that another attempt left behind is terminating the thread. */
+  #endedByAnother: string | undefined;
+
+  constructor(options: PoolThreadOptions, listener: PoolThreadListener) {
+    const { userModule, tracing, heapMb, abortGraceMs } = options;
+    const setting: TypeThreadSetting = { userModule, tracing };
+    this.#listener = listener;
+    this.#exited = new Promise((resolve) => (this.#onExited = resolve));
+    this.#carrier = openThread(THREAD_FILE, heapMb, setting, {
+      batch: (batch) => batch.forEach((message) => this.#take(message)),
+      end: (end) => this.#end(end),
+    });
+    this.#attempts = new HostedAttempts(
+      (command) => {
+        this.#carrier.send([command]);
+        if (command.kind === "cancel") this.#terminateAfter(abortGraceMs);
+      },
+      () => listener,
+    );
+  }
+
+  async run(
+    assignment: TaskAssignment,
+    maxResultBytes: number,
+    order: StopOrder,
+    listener: AttemptListener,
+  ): Promise<AttemptResult> {
+    this.#stopTimer?.();
+    this.#hasStarted = false;
+    const result = await this.#attempts.run(assignment, maxResultBytes, order, listener);
+    this.#stopTimer?.();
+    this.#hasSuspendedRuns ||= isResumable(result, assignment.fence);
+    if (!this.#hasSuspendedRuns && !this.#isRetired) this.#terminateAfter(IDLE_MS);
+    return result;
+  }
+
+  drain(): void {
+    this.#attempts.drain();
+  }
+
+  /** Resolves when the thread has exited. */
+  terminate(): Promise<void> {
+    this.#retire();
+    this.#carrier.terminate();
+    return this.#exited;
+  }
+
+  #terminateAfter(ms: number): void {
+    this.#stopTimer = startTimeout(ms, () => void this.terminate());
+  }
+
+  #retire(): void {
+    this.#isRetired = true;
+    this.#stopTimer?.();
+    this.#listener.retired();
+  }
+
+  #take(message: FromHost): void {
+    // The attempt's timeout has been running since it was given to the pool.
+    if (message.kind === "started") this.#hasStarted = true;
+    else if (message.kind === "fallen") this.#endedByAnother = message.how;
+    else this.#attempts.take(message as AttemptEvent);
+  }
+
+  #end(end: HostEnd): void {
+    this.#retire();
+    this.#attempts.hostExited(() => this.#resultOf(end));
+    this.#onExited();
+  }
+
+  #resultOf(end: HostEnd): AttemptResult {
+    if (this.#endedByAnother !== undefined)
+      return { kind: "given-back", reason: this.#endedByAnother, lost: false };
+    if (this.#hasStarted || end.kind !== "failed")
+      return { kind: "failure", failure: failureOfEnd(end) };
+    const reason = `a thread exited before the handler was called: ${describeThrown(end.error)}`;
+    return { kind: "given-back", reason, lost: true };
+  }
+}
+
+/** The exit of a thread fails one attempt, which may be retried. */
+function failureOfEnd(end: HostEnd): TaskFailure {
+  switch (end.kind) {
+    case "out-of-memory":
+      return failure(
+        "ThreadEnded",
+        "the handler's thread ran out of memory: see nodes.heapMb",
+        true,
+      );
+    case "exited": {
+      const message = `the handler terminated its thread: worker exited with code: ${end.code}`;
+      return failure("ThreadEnded", message, true);
+    }
+    case "failed":
+      return failureOf(end.error);
+  }
+}

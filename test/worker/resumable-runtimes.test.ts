@@ -1,0 +1,196 @@
+// Every handler runtime lets a suspended run wake its task, continue in place and drain.
+import { MessageChannel } from "node:worker_threads";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { HandlerRunner } from "../../src/sdk/worker/handler-runner.js";
+import { ApplicationPlace } from "../../src/sdk/worker/thread/application-place.js";
+import { WakeSender } from "../../src/worker/agent/wake-sender.js";
+import type { ExecutorOptions } from "../../src/worker/attempts/executor.js";
+import { NOWHERE } from "../../src/worker/attempts/handler-place.js";
+import type { TaskHandler } from "../../src/worker/attempts/handler.js";
+import type { StoredStep } from "../../src/worker/attempts/step-log.js";
+import type { SuspendedRun } from "../../src/worker/attempts/wake-listener.js";
+import type { AttemptCommand, AttemptEvent } from "../../src/worker/protocol/messages.js";
+import {
+  MAX_RECENT_SUSPENSIONS,
+  RecentSuspensions,
+} from "../../src/worker/protocol/recent-suspensions.js";
+import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
+import { hostBench } from "./host-bench.js";
+import { assignmentOf, type Bench, benchWith, deferred, registryOfUser } from "./support.js";
+
+const HANDLERS = `{
+  races: async (task, ctx) => {
+    const startedBy = ctx.fence;
+    await Promise.race([ctx.waitForEvent("never"), new Promise((resolve) => setTimeout(resolve, 600))]);
+    await ctx.step("after", () => console.log("continued"));
+    return { startedBy, finishedBy: ctx.fence };
+  },
+  waits: (task, ctx) => ctx.waitForEvent("never"),
+  loops: async (task, ctx) => {
+    for (let n = 0; ; n += 1) await ctx.step("step " + n, () => new Promise((resolve) => setTimeout(resolve, 5)));
+  },
+  holds: (task, ctx) => new Promise((resolve) => ctx.signal.addEventListener("abort", resolve)),
+  exits: () => process.exit(1),
+}`;
+const moduleOf = (thread: boolean): string =>
+  `export default Object.fromEntries(Object.entries(${HANDLERS}).map(([type, handler]) => [type, { handler, thread: ${thread} }]));`;
+const { default: inline } = (await import(
+  `data:text/javascript,${encodeURIComponent(`const console = { log() {} }; export default ${HANDLERS}`)}`
+)) as { readonly default: Record<string, TaskHandler> };
+
+type Open = (options: Partial<ExecutorOptions>) => Promise<Bench> | Bench;
+
+const openApplication: Open = (options) => {
+  const { port1, port2 } = new MessageChannel();
+  onTestFinished(() => port1.close());
+  const cell = new SharedCell();
+  const host = new ApplicationPlace((batch) => port1.postMessage(batch), cell);
+  const runner = new HandlerRunner({
+    handlers: new Map(Object.entries(inline)),
+    lease: { isHeld: true },
+    cell,
+    slots: 2,
+    send: (batch) => port2.postMessage(batch),
+  });
+  port1.on("message", (batch: AttemptEvent[]) => batch.forEach((event) => host.take(event)));
+  port2.on("message", (batch: AttemptCommand[]) => {
+    for (const command of batch) {
+      if (command.kind === "assign") runner.assign(command);
+      else if (command.kind === "answer") runner.answered(command);
+      else if (command.kind === "drain") runner.drain();
+    }
+  });
+  const handlers = registryOfUser(Object.keys(inline).map((type) => [type, { thread: false }]));
+  return benchWith({}, { ...options, handlers, places: { thread: NOWHERE, host } });
+};
+
+const RUNTIMES = {
+  "the node's thread": (options) => benchWith(inline, options),
+  "a host thread": (options) => hostBench(moduleOf(false), {}, options),
+  "a host process": (options) => hostBench(moduleOf(false), { isolation: "process" }, options),
+  "a pool thread": (options) => hostBench(moduleOf(true), {}, options),
+  "the application's thread": openApplication,
+} satisfies Record<string, Open>;
+
+async function openRuntime(open: Open) {
+  const steps = new Map<string, Map<string, StoredStep>>();
+  const woken: SuspendedRun[] = [];
+  const lost: SuspendedRun[] = [];
+  const { executor, reports } = await open({
+    ask: ({ taskId, fence }, request) => {
+      const stored = steps.get(taskId) ?? new Map<string, StoredStep>();
+      steps.set(taskId, stored);
+      if (request.kind !== "record")
+        return Promise.resolve({ kind: "steps", steps: [...stored.values()] });
+      const step = { ...request.step, fence, position: stored.size, startedAtMs: Date.now() };
+      stored.set(step.name, step as StoredStep);
+      return Promise.resolve({ kind: "recorded" });
+    },
+  });
+  onTestFinished(() => executor.stop(0));
+  executor.onWake({ woke: (run) => woken.push(run), lost: (runs) => lost.push(...runs) });
+  const start = (type: string, fence: number, resumed = false): void =>
+    executor.run(assignmentOf(type, { taskId: type, fence, resumed }));
+  const outcome = (fence: number) =>
+    until(() => {
+      const report = reports.find((one) => one.fence === fence);
+      expect(report).toBeDefined();
+      return report?.outcome;
+    });
+  return { executor, steps, woken, lost, start, outcome };
+}
+
+function until<Value>(check: () => Value): Promise<Value> {
+  return vi.waitFor(check, { timeout: 10_000, interval: 10 });
+}
+
+const CONTINUED = { $case: "result", value: '{"startedBy":1,"finishedBy":9}' };
+
+describe.each(Object.entries(RUNTIMES))("a run in %s", (_name, open: Open) => {
+  test("wakes its task after it was suspended, and continues in place", async () => {
+    const { start, outcome, woken } = await openRuntime(open);
+    start("races", 1);
+    expect(await outcome(1)).toMatchObject({ $case: "suspended" });
+    await until(() => expect(woken).toEqual([{ taskId: "races", fence: 1 }]));
+    start("races", 9, true);
+    expect(await outcome(9)).toEqual(CONTINUED);
+  });
+
+  test("hands its task back between steps when the worker drains", async () => {
+    const { executor, start, outcome, steps } = await openRuntime(open);
+    start("loops", 1);
+    await until(() => expect(steps.get("loops")?.size).toBeGreaterThan(0));
+    await executor.stop(60_000);
+    expect(await outcome(1)).toMatchObject({ $case: "suspended" });
+  });
+});
+
+test.each(["a host thread", "a host process", "a pool thread"] as const)(
+  "the exit of %s reports its recently suspended runs as lost",
+  async (name) => {
+    const { start, outcome, lost } = await openRuntime(RUNTIMES[name]);
+    start("waits", 1);
+    await outcome(1);
+    start("exits", 2);
+    await until(() => expect(lost).toEqual([{ taskId: "waits", fence: 1 }]));
+  },
+);
+
+test("a woken task waits for its own pool thread, although another is available", async () => {
+  const { executor, start, outcome, woken } = await openRuntime(RUNTIMES["a pool thread"]);
+  start("races", 1);
+  await until(() => expect(woken).toHaveLength(1));
+  await outcome(1);
+  start("holds", 2);
+  start("races", 9, true);
+  await until(() => expect(executor.counts()).toMatchObject({ running: 1, waiting: 1 }));
+  executor.abort("holds", 2, "cancelled");
+  expect(await outcome(9)).toEqual(CONTINUED);
+});
+
+test("the output of a continued run is attributed to its task", async () => {
+  const info = vi.fn();
+  const { start, outcome, woken } = await openRuntime((options) =>
+    hostBench(moduleOf(false), { logger: { info, warn: vi.fn() } }, options),
+  );
+  start("races", 1);
+  await until(() => expect(woken).toHaveLength(1));
+  start("races", 9, true);
+  await outcome(9);
+  expect(info).toHaveBeenCalledWith(expect.objectContaining({ taskId: "races" }), "continued");
+});
+
+test("only a limited number of suspensions from the last minute are remembered", () => {
+  const recent = new RecentSuspensions();
+  recent.add({ taskId: "old", fence: 1 }, 0);
+  recent.add({ taskId: "new", fence: 2 }, 30_000);
+  recent.add({ taskId: "resumed", fence: 3 }, 30_000);
+  recent.delete("resumed");
+  expect(recent.takeAll(61_000)).toEqual([{ taskId: "new", fence: 2 }]);
+  for (let n = 0; n <= MAX_RECENT_SUSPENSIONS; n += 1) recent.add({ taskId: `${n}`, fence: n }, 0);
+  expect(recent.takeAll(0)).toHaveLength(MAX_RECENT_SUSPENSIONS);
+});
+
+test("lost runs are replayed a few at a time", async () => {
+  const gate = deferred<undefined>();
+  const send = vi.fn(() => gate.promise);
+  const runs = Array.from({ length: 100 }, (_, fence) => ({ taskId: "t", fence }));
+  new WakeSender(send).lost(runs);
+  expect(send).toHaveBeenCalledTimes(16);
+  gate.resolve(undefined);
+  await until(() => expect(send).toHaveBeenCalledTimes(100));
+});
+
+test("a stopping worker sends wakes until it has stopped, and leaves replays to the leader", () => {
+  const sent: [string, AbortSignal][] = [];
+  const sender = new WakeSender((taskId, _fence, signal) => {
+    sent.push([taskId, signal]);
+    return Promise.resolve();
+  });
+  sender.leave();
+  sender.lost([{ taskId: "lost", fence: 1 }]);
+  sender.woke({ taskId: "woken", fence: 2 });
+  sender.stop();
+  sender.woke({ taskId: "late", fence: 3 });
+  expect(sent.map(([taskId, signal]) => [taskId, signal.aborted])).toEqual([["woken", true]]);
+});
