@@ -1,14 +1,12 @@
 // Parallel branches and races behave the same in every run of a task.
-import { expect, onTestFinished, test, vi } from "vitest";
-import type { HandlerContext, TaskHandler } from "../../src/worker/attempts/handler.js";
+import { expect, test, vi } from "vitest";
+import type {
+  HandlerContext,
+  TaskHandler,
+  WorkerMiddleware,
+} from "../../src/worker/attempts/handler.js";
 import { ScriptedTask } from "./scripted-task.js";
 import { turns } from "./support.js";
-
-function captureWarnings() {
-  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-  onTestFinished(() => warn.mockRestore());
-  return warn;
-}
 
 const RACES: [string, (ctx: HandlerContext) => Promise<unknown>][] = [
   ["race", (ctx) => Promise.race([ctx.waitForEvent("a"), ctx.waitForEvent("b")])],
@@ -17,11 +15,9 @@ const RACES: [string, (ctx: HandlerContext) => Promise<unknown>][] = [
 ];
 
 test.each(RACES)("a replay keeps the winner: %s", async (_, race) => {
-  captureWarnings();
   const task = new ScriptedTask();
   const handler: TaskHandler = async (_task, ctx) => {
     const winner = await race(ctx);
-    await turns(20);
     await ctx.sleep("nap", 1);
     return winner;
   };
@@ -52,7 +48,7 @@ test("a step keeps its win over a sleep and a slower step", async () => {
       ctx.step("slow", () => turns(30)),
       ctx.step("fast", () => "fast"),
     ]);
-    await turns(100);
+    await ctx.step("more", () => turns(100));
     return winner;
   };
 
@@ -73,28 +69,6 @@ test("a timeout keeps its win over the children", async () => {
   task.counts.completed = 1;
   expect(await task.run(handler)).toMatchObject({ json: '"late"' });
   expect(await task.run(handler)).toMatchObject({ json: '"late"' });
-});
-
-test("a wait suspends only while the handler awaits it", async () => {
-  const task = new ScriptedTask();
-  const warn = captureWarnings();
-  const remind = vi.fn();
-  const handler: TaskHandler = async (_, ctx) => {
-    const approval = ctx.waitForEvent("approval");
-    await turns(20);
-    await Promise.race([approval, ctx.sleep("day", 1)]);
-    await turns(20);
-    await ctx.step("remind", remind);
-    return await approval;
-  };
-
-  expect(await task.run(handler)).toMatchObject({ suspension: { sleeps: ["day"] } });
-  task.finish("day");
-  expect(await task.run(handler)).toMatchObject({ suspension: { events: ["approval"] } });
-  task.finish("approval");
-  expect(await task.run(handler)).toMatchObject({ json: '"approval"' });
-  expect(remind).toHaveBeenCalledOnce();
-  expect(warn).not.toHaveBeenCalled();
 });
 
 test("parallel branches neither lose nor duplicate children", async () => {
@@ -118,53 +92,33 @@ test("parallel branches neither lose nor duplicate children", async () => {
   expect([...task.children.values()]).toEqual(['"b1"', '"b2"', '"a1"', '"a2"']);
 });
 
-test("a branch that does I/O outside a step continues, with a warning", async () => {
-  const warn = captureWarnings();
-  const ask = vi.fn();
+test("a run that shows life after its suspension continues in the next attempt", async () => {
+  const task = new ScriptedTask();
+  const ask = vi.fn(() => "asked");
+  let finishIo = (): void => undefined;
+  const handler = vi.fn<TaskHandler>(async (_, ctx) => {
+    const reply = ctx.waitForEvent("reply");
+    await new Promise<void>((resolve) => (finishIo = resolve));
+    ctx.log.info("done");
+    return [await ctx.step("ask", ask), await reply, ctx.fence];
+  });
+  const audit = vi.fn();
+  const middleware: WorkerMiddleware = async (_, ctx, next) => {
+    await ctx.step("before", audit);
+    await next();
+    await ctx.step("after", audit);
+  };
 
-  await new ScriptedTask().run((_, ctx) =>
-    Promise.all([ctx.waitForEvent("reply"), turns(20).then(() => ctx.step("ask", ask))]),
-  );
+  expect(await task.run(handler, middleware)).toMatchObject({ suspension: { events: ["reply"] } });
+  expect(task.wake).not.toHaveBeenCalled();
+  finishIo();
+  await vi.waitFor(() => expect(task.wake).toHaveBeenCalledWith(expect.any(String), 1));
+  expect(ask).not.toHaveBeenCalled();
+  task.finish("reply");
 
-  await vi.waitFor(() =>
-    expect(warn).toHaveBeenCalledWith(
-      expect.stringContaining('ctx.step("ask")'),
-      expect.objectContaining({ code: "TASKMESH_WORK_OUTSIDE_STEP" }),
-    ),
-  );
-  expect(ask).toHaveBeenCalledOnce();
-});
-
-test("a branch that outlives its run starts no step, and causes a warning", async () => {
-  const warn = captureWarnings();
-  const late = vi.fn();
-
-  const run: Promise<unknown> = new ScriptedTask().run((_, ctx) =>
-    Promise.all([
-      ctx.waitForEvent("reply"),
-      turns()
-        .then(() => run)
-        .then(() => ctx.step("late", late)),
-    ]),
-  );
-
-  await vi.waitFor(() => expect(warn.mock.lastCall?.[0]).toContain('ctx.step("late")'));
-  expect(late).not.toHaveBeenCalled();
-});
-
-test("a wait in an async function lets a sibling reach its first step", async () => {
-  captureWarnings();
-  const ask = vi.fn();
-  const { stackTraceLimit } = Error;
-  const reply = async (ctx: HandlerContext) => await ctx.waitForEvent("reply");
-
-  await new ScriptedTask().run((_, ctx) =>
-    Promise.all([reply(ctx), turns(20).then(() => ctx.step("request", ask))]),
-  );
-
-  expect(ask).toHaveBeenCalledOnce();
-  expect(Error.stackTraceLimit).toBe(stackTraceLimit);
-  expect(new Error("intact").stack).toContain("intact");
+  expect(await task.run(handler, middleware)).toMatchObject({ json: '["asked","reply",2]' });
+  expect(handler).toHaveBeenCalledOnce();
+  expect(audit).toHaveBeenCalledTimes(2);
 });
 
 test("a sequential wait suspends without a grace period", async () => {

@@ -1,5 +1,7 @@
 // One task against a scripted mesh. Each call of `run` is a new run that sees the earlier steps.
+import { randomUUID } from "node:crypto";
 import { vi } from "vitest";
+import { wakeEventOf } from "../../src/contract/input/request-limits.js";
 import { StepKind, StepStatus } from "../../src/gen/mesh/v1/steps.js";
 import type { TaskHandler, WorkerMiddleware } from "../../src/worker/attempts/handler.js";
 import type { MeshAnswer, MeshRequest } from "../../src/worker/attempts/mesh-requests.js";
@@ -17,17 +19,27 @@ export class ScriptedTask {
   readonly order = new StopOrder();
   counts = { total: 0, completed: 0, dead: 0, cancelled: 0 };
   errorCode: string | undefined;
+  readonly wake = vi.fn();
+  readonly #id = randomUUID();
 
-  run(handler: TaskHandler, ...middleware: WorkerMiddleware[]): Promise<AttemptResult> {
-    return runHandler({
+  #fence = 0;
+
+  /** A run that has shown life is continued by the next call. The suspension omits the wake event. */
+  async run(handler: TaskHandler, ...middleware: WorkerMiddleware[]): Promise<AttemptResult> {
+    const fence = (this.#fence += 1);
+    const result = await runHandler({
+      wake: this.wake,
       handler,
       middleware,
       order: this.order,
       maxResultBytes: 1_000,
       nowMs: Date.now,
-      assignment: assignmentOf("job", { resumed: this.steps.length > 0 }),
+      assignment: assignmentOf("job", { taskId: this.#id, fence, resumed: this.steps.length > 0 }),
       listener: { progress: vi.fn(), line: vi.fn(), ask: (request) => this.#answer(request) },
     });
+    if (result.kind !== "suspended") return result;
+    const events = result.suspension.events.filter((name) => name !== wakeEventOf(fence));
+    return { ...result, suspension: { ...result.suspension, events } };
   }
 
   /** Ends a wait. An event's value is its name. */
@@ -48,7 +60,9 @@ export class ScriptedTask {
       return { kind: "refused", code, message: code, field: "", retryAfterMs: 0 };
     if (request.kind === "record") {
       const status = request.step.kind === StepKind.RUN ? StepStatus.COMPLETED : StepStatus.WAITING;
-      this.steps.push({ ...request.step, status, position: this.steps.length });
+      const position = this.steps.length;
+      const times = { startedAtMs: position, finishedAtMs: position };
+      this.steps.push({ ...request.step, status, fence: this.#fence, position, ...times });
       return { kind: "recorded" };
     }
     if (request.kind === "submit") {

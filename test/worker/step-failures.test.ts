@@ -1,5 +1,5 @@
 // A step's error is replayed if the handler recovered from it, and retried if it failed the attempt.
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
 import { ScriptedTask } from "./scripted-task.js";
 import { turns } from "./support.js";
@@ -120,12 +120,10 @@ test("a catch block that misses the replayed error fails clearly, and the step d
   expect(card).toHaveBeenCalledOnce();
 });
 
-test.each<[string, (error: unknown) => unknown, number]>([
-  ["rethrown", (error) => error, 0],
-  ["quoted", (error) => new Error(`mail: ${String(error)}`), 1],
-])("a fallback stands when another step's equal error is %s", async (_, wrap, warnings) => {
-  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-  onTestFinished(() => warn.mockRestore());
+test.each<[string, (error: unknown) => unknown]>([
+  ["rethrown", (error) => error],
+  ["quoted", (error) => new Error(`mail: ${String(error)}`)],
+])("a fallback stands when another step's equal error is %s", async (_, wrap) => {
   const task = new ScriptedTask();
   const [mail, card] = [failsOnce(), failsOnce()];
   const handler: TaskHandler = async (_task, ctx) => {
@@ -140,6 +138,5 @@ test.each<[string, (error: unknown) => unknown, number]>([
   await task.run(handler);
 
   expect(card).toHaveBeenCalledOnce();
-  expect(mail).toHaveBeenCalledTimes(2 - warnings);
-  expect(warn).toHaveBeenCalledTimes(warnings);
+  expect(mail).toHaveBeenCalledTimes(2);
 });

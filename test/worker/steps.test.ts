@@ -11,7 +11,7 @@ describe("a suspension", () => {
 
     const result = await task.run((_, ctx) =>
       Promise.all([
-        ctx.sleep("nap", 5).catch(refund),
+        ctx.sleep("nap", 60_000).catch(refund),
         ctx.waitForEvent("approval"),
         ctx.step("a", () => turns(20)).then(() => ctx.step("b", () => 1)),
       ]),
@@ -55,7 +55,7 @@ describe("a suspension", () => {
     const task = new ScriptedTask();
 
     expect(await task.run(handler)).toMatchObject({ suspension: { snoozeMs: 7 } });
-    expect(task.steps).toEqual([]);
+    expect(task.steps.filter(({ name }) => !name.startsWith("taskmesh:"))).toEqual([]);
   });
 
   test("is not sent to an older mesh", async () => {
@@ -106,7 +106,7 @@ test("a failed step lets its siblings commit", async () => {
   );
 
   expect(result).toMatchObject({ failure: { retryable: true, error: { message: "no" } } });
-  expect(task.steps).toMatchObject([{ name: "slow" }]);
+  expect(task.steps.map(({ name }) => name)).toContain("slow");
 });
 
 test("an aborted attempt starts no further step", async () => {

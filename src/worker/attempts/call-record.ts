@@ -13,8 +13,8 @@ export interface Call {
   readonly key: string;
   readonly isUnprompted: boolean;
   /** The number of outcomes that the handler had got when it made the call. */
- readonly after: number;
- /** An earlier run has not stored its outcome. */
+  readonly after: number;
+  /** An earlier run has not stored its outcome. */
   isLive: boolean;
   /** Its outcome has a position, but has not reached the handler. */
   isSettling: boolean;
@@ -27,6 +27,8 @@ export interface CallMarker {
   readonly key: string;
   /** Time since the handler was called. */
   readonly afterMs: number;
+  /** How long outcomes took to commit before they reached the handler. */
+  readonly writeMs: number;
   /**
    * Present if other calls were open. It omits those that an earlier marker has named, unless their
    * outcome precedes this marker.
@@ -43,8 +45,8 @@ export class CallRecord {
   /** Calls whose outcome has not reached the handler. */
   readonly open = new Set<Call>();
   /** The number of outcomes that have. */
- deliveries = 0;
- readonly #log: StepLog;
+  deliveries = 0;
+  readonly #log: StepLog;
   readonly #elapsedMs: () => number;
   /** How often each label was called. A step is called again after it has failed. */
   readonly #counts = new Map<string, number>();
@@ -72,7 +74,10 @@ export class CallRecord {
     const call = {
       label,
       key: `${count} ${label}`,
-      isUnprompted, after: this.deliveries, isLive: false, isSettling: false,
+      isUnprompted,
+      after: this.deliveries,
+      isLive: false,
+      isSettling: false,
       isListed: false,
     };
     this.open.add(call);
@@ -80,11 +85,15 @@ export class CallRecord {
   }
 
   /** Whether the handler has got another outcome since it made the call. */
- isOvertaken({ after }: Call): boolean { return this.deliveries > after; }
+  isOvertaken({ after }: Call): boolean {
+    return this.deliveries > after;
+  }
 
- close(call: Call): void { if (this.open.delete(call)) this.deliveries += 1; }
+  close(call: Call): void {
+    if (this.open.delete(call)) this.deliveries += 1;
+  }
 
- isMade(key: string): boolean {
+  isMade(key: string): boolean {
     return Number.parseInt(key, 10) <= (this.#counts.get(labelOf(key)) ?? 0);
   }
 
@@ -101,6 +110,7 @@ export class CallRecord {
     const marker: CallMarker = {
       key: call.key,
       afterMs: Math.round(this.#elapsedMs()),
+      writeMs: Math.round(this.#log.writeMs),
       open: this.open.size > 1 ? listed : undefined,
     };
     this.#lastNumber += 1;

@@ -193,7 +193,7 @@ export class HandlerRun {
       const finished = await this.#lazySteps.finish(outcome, frame.level === this.#handlerLevel);
       this.#hasLeftSteps ||= finished.hasLeftSteps;
       outcome = finished;
- this.#lazySteps.run.suspender.hasFinished = frame.level === 0;
+      this.#lazySteps.run.suspender.hasFinished = frame.level === 0;
     }
     if (this.#frame === frame) this.#frame = frame.outer;
     (outcome.isThrown ? frame.reject : frame.resolve)(outcome.value);

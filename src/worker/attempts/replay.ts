@@ -79,7 +79,7 @@ export class Replay implements TurnPolicy {
   #stalledAtMs: number | undefined;
   #stopTimer: (() => void) | undefined;
   #starts: RecordedStarts | undefined;
- #isRead = false;
+  #isRead = false;
 
   constructor(
     log: StepLog,
@@ -114,7 +114,8 @@ export class Replay implements TurnPolicy {
     }
     this.#paced = this.#markers.filter(({ position }) => this.#plan?.paced.includes(position));
     this.#markers.reverse();
- if (log.findMarker("skipped:starts") === undefined && this.#plan?.probe === undefined) this.#starts = new RecordedStarts(log, this.#calls);
+    if (log.findMarker("skipped:starts") === undefined && this.#plan?.probe === undefined)
+      this.#starts = new RecordedStarts(log, this.#calls);
     for (const [, { value = "" }] of log.markers("added:"))
       this.#added.add(JSON.parse(value) as string);
     for (const [id] of log.markers("rethrown:")) {
@@ -164,13 +165,17 @@ export class Replay implements TurnPolicy {
   }
 
   isWithheld(turn: Turn): boolean {
- const { call, position, atMs } = turn;
- if (this.#missingStartMs(turn) !== undefined) return true;
+    const { call, position, atMs } = turn;
+    if (this.#missingStartMs(turn) !== undefined) return true;
     if (this.#plan?.probe?.withheld.has(call.key) === true) return true;
     const next = this.#next;
     if (next === undefined || this.#added.has(call.key)) return false;
     const gate = Math.max(position, this.#listedAt.get(call.key) ?? -1);
     return next.position <= gate || this.#dueMs(atMs) > this.#elapsedMs();
+  }
+
+  mayOvertake({ call }: Turn): boolean {
+    return this.#plan?.probe !== undefined || this.#added.has(call.key);
   }
 
   delivered({ atMs = -Infinity }: Turn): void {
@@ -187,11 +192,12 @@ export class Replay implements TurnPolicy {
       return due > this.#elapsedMs() ? Math.min(ms, due) : ms;
     }, Infinity);
     const first = withheld.at(-1);
- const startMs = first && this.#missingStartMs(first);
- const isGated = next !== undefined && next.position <= (first?.position ?? -1);
- if (probe !== undefined) this.#concludeProbe(probe, next);
-    else if (startMs !== undefined && dueMs === Infinity && !isGated) this.#withholdForStart(startMs);
- else if (next === undefined) this.#release();
+    const startMs = first && this.#missingStartMs(first);
+    const isGated = next !== undefined && next.position <= (first?.position ?? -1);
+    if (probe !== undefined) this.#concludeProbe(probe, next);
+    else if (startMs !== undefined && dueMs === Infinity && !isGated)
+      this.#withholdForStart(startMs);
+    else if (next === undefined) this.#release();
     else if (dueMs < Infinity) this.#at(dueMs, () => undefined);
     else if (this.#held.length > 0) this.#holdFor(next);
     else if (withheld.length > 0) this.#withholdFor(next);
@@ -219,7 +225,8 @@ export class Replay implements TurnPolicy {
   #dueMs(atMs = Infinity): number {
     let dueMs = 0;
     for (const marker of this.#paced) {
-      if (atMs <= marker.atMs) dueMs = Math.max(dueMs, marker.afterMs - (marker.atMs - atMs));
+      const sentMs = marker.afterMs - (marker.atMs - atMs);
+      if (atMs <= marker.atMs && sentMs > 0) dueMs = Math.max(dueMs, sentMs + marker.writeMs);
     }
     return dueMs;
   }

@@ -8,21 +8,24 @@ import { monotonicMs } from "./real-time.js";
 const MAX_RUNS = 10_000;
 const MAX_AGE_MS = 600_000;
 
+interface Entry<Run> {
+  readonly fence: number;
+  readonly deref: () => Run | undefined;
+  readonly atMs: number;
+}
+
 export class ResumableRuns<Run extends object> {
   /** By task ID, oldest first. */
-  readonly #runs = new Map<
-    string,
-    { readonly deref: () => Run | undefined; readonly atMs: number }
-  >();
+  readonly #runs = new Map<string, Entry<Run>>();
 
   /** The run has shown life, and waits for its task. */
-  hold(taskId: string, run: Run): void {
-    this.#add(taskId, () => run);
+  hold(taskId: string, fence: number, run: Run): void {
+    this.#add(taskId, fence, () => run);
   }
 
   /** The run is worth continuing, if something else keeps it alive. */
-  note(taskId: string, run: Run): void {
-    this.#add(taskId, weakly(run));
+  note(taskId: string, fence: number, run: Run): void {
+    if (this.#runs.get(taskId)?.fence !== fence) this.#add(taskId, fence, weakly(run));
   }
 
   has(taskId: string): boolean {
@@ -35,10 +38,11 @@ export class ResumableRuns<Run extends object> {
     return entry?.deref();
   }
 
-  #add(taskId: string, deref: () => Run | undefined): void {
+  #add(taskId: string, fence: number, deref: () => Run | undefined): void {
+    if (fence < (this.#runs.get(taskId)?.fence ?? 0)) return;
     const atMs = monotonicMs();
     this.#runs.delete(taskId);
-    this.#runs.set(taskId, { deref, atMs });
+    this.#runs.set(taskId, { fence, deref, atMs });
     for (const [oldest, entry] of this.#runs) {
       if (this.#runs.size <= MAX_RUNS && atMs - entry.atMs < MAX_AGE_MS) break;
       this.#runs.delete(oldest);

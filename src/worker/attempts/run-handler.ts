@@ -82,8 +82,8 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
     const { interruption } = context.run;
     if (interruption?.kind === "diverged") throw interruption.error;
     if (interruption?.kind === "suspended") {
-      if (hasNativeWork && interruption.isResumable && !resumable.has(taskId))
-        resumable.note(taskId, context);
+      if (hasNativeWork && interruption.isResumable)
+        resumable.note(taskId, assignment.fence, context);
       return { kind: "suspended", suspension: await suspensionOf(context, interruption) };
     }
     const result = resultOf(value, maxResultBytes);
@@ -107,7 +107,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
 
 function wake(context: AttemptContext): void {
   const { assignment, wake: send } = context.options;
-  resumable.hold(assignment.taskId, context);
+  resumable.hold(assignment.taskId, assignment.fence, context);
   send?.(assignment.taskId, assignment.fence);
 }
 

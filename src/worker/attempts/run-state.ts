@@ -122,7 +122,7 @@ export class RunState {
    */
   async admit(call: Call, isKnown: boolean): Promise<void> {
     call.isLive = true;
- const isNew = !isKnown && !this.replay.knows(call);
+    const isNew = !isKnown && !this.replay.knows(call);
     if (this.isProbe || (isNew && this.#restartsFor(call))) return never();
     if (isNew) await this.replay.admit(call);
     if (this.suspender.isEnding) return never();
@@ -153,7 +153,7 @@ export class RunState {
   /** The task has been assigned to this suspended run again. */
   resume(): void {
     this.suspender.resume();
- this.turns.schedule();
+    this.turns.schedule();
     // The calls that woke the task come before the waits that have ended since.
     void this.suspender.track(async () => {
       await new Promise((resolve) => setImmediate(resolve));
@@ -202,7 +202,7 @@ export class RunState {
 
   /** Returns false if the functions of some steps are still running. */
   async drain(): Promise<boolean> {
- this.suspender.hasFinished = true;
+    this.suspender.hasFinished = true;
     this.waits.clear();
     this.replay.stop();
     this.functions.abortAll();

@@ -39,11 +39,13 @@ export class StepFailures {
 
   #areAnyDelivered = false;
 
- constructor(log: StepLog) {
+  constructor(log: StepLog) {
     this.#log = log;
   }
 
-  get areAnyDelivered(): boolean { return this.#areAnyDelivered; }
+  get areAnyDelivered(): boolean {
+    return this.#areAnyDelivered;
+  }
 
   /** The handler made calls after these, but perhaps only in other branches. */
   get doubtful(): readonly Failure[] {
@@ -78,7 +80,7 @@ export class StepFailures {
 
   delivered(failure: Failure, turn: number): void {
     failure.turn = turn;
- this.#areAnyDelivered = true;
+    this.#areAnyDelivered = true;
     this.#recent.push(failure);
   }
 

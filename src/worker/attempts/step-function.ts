@@ -2,7 +2,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { setMaxListeners } from "node:events";
 import { AttemptAborted, StepTimeoutError } from "./handler.js";
-import { startTimeout } from "./long-timeout.js";
+import { startTimer } from "./real-time.js";
 import type { StepPolicy } from "./step-arguments.js";
 
 /** The step from whose function some code was reached. */
@@ -11,7 +11,7 @@ export interface StepScope {
   readonly name: string;
   readonly parent: StepScope | undefined;
   isRunning: boolean;
- hasNested?: boolean;
+  hasNested?: boolean;
   /** Set if the function snoozed. Its result is then void, even if it caught the error. */
   snoozed?: Error;
 }
@@ -67,7 +67,7 @@ export class StepFunctions {
     try {
       return await new Promise((resolve, reject) => {
         if (timeoutMs !== undefined) {
-          stopTimer = startTimeout(timeoutMs, () => {
+          stopTimer = startTimer(timeoutMs, () => {
             const error = new StepTimeoutError(
               `step "${name}" did not finish within ${timeoutMs} ms`,
             );

@@ -46,8 +46,8 @@ export interface ChildrenWait<Children> {
   /** Returns undefined while a child is unfinished. */
   readonly check: () => Promise<Positioned<Children> | undefined>;
   /** Whether an earlier run has passed it. */
- readonly isPassed: () => boolean;
- readonly descendants: boolean;
+  readonly isPassed: () => boolean;
+  readonly descendants: boolean;
 }
 
 export interface Settled {
@@ -67,7 +67,7 @@ const SHORT_BACKOFF_MS = 1_000;
 export class Steps {
   readonly run: RunState;
   readonly #usedNames = new Set<string>();
- #nestings = 0;
+  #nestings = 0;
 
   constructor(options: RunOptions) {
     this.run = new RunState(options);
@@ -346,7 +346,7 @@ export class Steps {
         stored.status !== StepStatus.WAITING ||
         run.log.findMarker(`order:${stored.position}`) !== undefined;
       if (isOver) return this.#finish(call, stored, false);
- call.isLive = true;
+      call.isLive = true;
       leftMs = (stored.wakeAtMs ?? Infinity) - run.log.newestAtMs;
     }
     const step = await this.#watch({
@@ -392,9 +392,12 @@ export class Steps {
       atMs: undefined,
     });
     if (run.isAbandoned) return never();
-    if (!run.isProbe && (isContested || call.isListed || run.calls.open.size > 1 || run.calls.isOvertaken(call))) {
+    if (
+      !run.isProbe &&
+      (isContested || call.isListed || run.calls.open.size > 1 || run.calls.isOvertaken(call))
+    ) {
       call.isLive = call.isSettling = true;
- const written = await run.log.appendMarker(name, hasTimedOut ? TIMED_OUT : "");
+      const written = await run.log.appendMarker(name, hasTimedOut ? TIMED_OUT : "");
       await run.deliver({ call, order: written, position: isContested ? written : position });
     }
     run.calls.close(call);

@@ -28,8 +28,8 @@ export class Suspender {
   /** Whether the latest thing that the handler did was to start a wait. */
   isAboutToWait = false;
   /** The handler has settled. Its middleware may continue after that has been dealt with. */
- hasFinished = false;
- readonly #listener: SuspenderListener;
+  hasFinished = false;
+  readonly #listener: SuspenderListener;
   /** Requests to the mesh. */
   #inFlight = 0;
   /** The functions of steps. */

@@ -20,6 +20,8 @@ export interface Turn {
 
 export interface TurnPolicy {
   isWithheld(turn: Turn): boolean;
+  /** Whether it may be delivered although an earlier one is withheld. */
+  mayOvertake(turn: Turn): boolean;
   delivered(turn: Turn): void;
   /** Nothing more can be delivered, and the handler's microtasks have run. */
   quiet(withheld: readonly Turn[]): void;
@@ -30,7 +32,7 @@ const nextTick = runInThisContext("process.nextTick") as (callback: () => void) 
 
 export class Turns {
   readonly #policy: TurnPolicy;
- readonly #isPaused: () => boolean;
+  readonly #isPaused: () => boolean;
   /** The next to be delivered is at the end. */
   readonly #turns: (Turn & { readonly deliver: () => void })[] = [];
   /** Requests that have a response, by their number. */
@@ -41,7 +43,10 @@ export class Turns {
   #isInTurn = false;
   #number = 0;
 
-  constructor(policy: TurnPolicy, isPaused: () => boolean) { this.#policy = policy; this.#isPaused = isPaused; }
+  constructor(policy: TurnPolicy, isPaused: () => boolean) {
+    this.#policy = policy;
+    this.#isPaused = isPaused;
+  }
 
   /** Counts the turns so far. */
   get number(): number {
@@ -98,8 +103,8 @@ export class Turns {
   #deliverNext(): void {
     this.#isScheduled = false;
     this.#isInTurn = false;
- if (this.#isPaused()) return;
- const deliver =
+    if (this.#isPaused()) return;
+    const deliver =
       this.#requestsDelivered < this.#requestsMade ? this.#takeResponse() : this.#takeTurn();
     if (deliver === undefined) return;
     deliver();
@@ -113,7 +118,11 @@ export class Turns {
   }
 
   #takeTurn(): (() => void) | undefined {
-    const index = this.#turns.findLastIndex((turn) => !this.#policy.isWithheld(turn));
+    const index = this.#turns.findLastIndex(
+      (turn, at) =>
+        (at === this.#turns.length - 1 || this.#policy.mayOvertake(turn)) &&
+        !this.#policy.isWithheld(turn),
+    );
     const [turn] = index < 0 ? [] : this.#turns.splice(index, 1);
     if (turn === undefined) this.#policy.quiet(this.#turns);
     else this.#policy.delivered(turn);

@@ -30,7 +30,9 @@ export async function interpret(program, ctx, native, work) {
       case "event":
         return ctx.waitForEvent(id);
       case "timed-event":
-        return ctx.waitForEvent(id, { timeoutMs: ms }).then((value) => act(`${id}=${String(value)}`));
+        return ctx
+          .waitForEvent(id, { timeoutMs: ms })
+          .then((value) => act(`${id}=${String(value)}`));
       case "native":
         return native(ms);
       case "children":
@@ -40,8 +42,8 @@ export async function interpret(program, ctx, native, work) {
       case "settled":
         return Promise.allSettled(members.map(run));
       case "race":
-        return Promise.race(members.map((member, at) => run(member).then(() => at))).then((winner) =>
-          act(`${id}=${winner}`, ms),
+        return Promise.race(members.map((member, at) => run(member).then(() => at))).then(
+          (winner) => act(`${id}=${winner}`, ms),
         );
       case "sequence":
         return (async () => {
@@ -50,16 +52,26 @@ export async function interpret(program, ctx, native, work) {
       case "limited": {
         const waiting = [...members];
         const lane = async () => {
-          for (let next = waiting.shift(); next !== undefined; next = waiting.shift()) await run(next);
+          for (let next = waiting.shift(); next !== undefined; next = waiting.shift())
+            await run(next);
         };
         return Promise.all([lane(), lane()]);
       }
       case "retried":
         return (async () => {
-          while (await step().then(() => false, () => true)) await native(ms);
+          while (
+            await step().then(
+              () => false,
+              () => true,
+            )
+          )
+            await native(ms);
         })();
       case "options":
-        return ctx.step(id, () => work(id, 20, failures), { maxAttempts: 5, backoff: { delayMs: ms } });
+        return ctx.step(id, () => work(id, 20, failures), {
+          maxAttempts: 5,
+          backoff: { delayMs: ms },
+        });
       case "guarded":
         return (async () => {
           try {

@@ -19,15 +19,19 @@ async function compiledToEs2016(): Promise<typeof interpret> {
   return ((await import(url)) as { interpret: typeof interpret }).interpret;
 }
 
-test.for(["native", "ES2016"])("interruptions are invisible to %s handlers", { timeout: 600_000 }, async (kind) => {
-  const run = kind === "native" ? interpret : await compiledToEs2016();
-  const failed: string[][] = [];
+test.for(["native", "ES2016"])(
+  "interruptions are invisible to %s handlers",
+  { timeout: 600_000 },
+  async (kind) => {
+    const run = kind === "native" ? interpret : await compiledToEs2016();
+    const failed: string[][] = [];
 
-  for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed += 1) {
-    const violations = await check(seed, run);
-    if (violations.length > 0) failed.push(violations);
-  }
+    for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed += 1) {
+      const violations = await check(seed, run);
+      if (violations.length > 0) failed.push(violations);
+    }
 
-  const shortest = failed.toSorted((a, b) => a.length - b.length).slice(0, 2);
-  expect(failed.length, [`${failed.length} failed`, ...shortest.flat()].join("\n")).toBe(0);
-});
+    const shortest = failed.toSorted((a, b) => a.length - b.length).slice(0, 2);
+    expect(failed.length, [`${failed.length} failed`, ...shortest.flat()].join("\n")).toBe(0);
+  },
+);

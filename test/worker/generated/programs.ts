@@ -3,8 +3,28 @@ import { Prng } from "../../simulation/prng.js";
 import type { interpret } from "./interpreter.mjs";
 import { type Fault, SimulatedTask } from "./simulated-task.js";
 
-const LEAVES = ["step", "step", "sleep", "event", "timed-event", "native", "native", "children", "retried", "options"] as const;
-const GROUPS = ["all", "settled", "race", "race", "sequence", "sequence", "limited", "guarded"] as const;
+const LEAVES = [
+  "step",
+  "step",
+  "sleep",
+  "event",
+  "timed-event",
+  "native",
+  "native",
+  "children",
+  "retried",
+  "options",
+] as const;
+const GROUPS = [
+  "all",
+  "settled",
+  "race",
+  "race",
+  "sequence",
+  "sequence",
+  "limited",
+  "guarded",
+] as const;
 const DURATIONS_MS = [10, 70, 310, 1_130, 2_570];
 const FAULTS: readonly Fault[] = ["crash", "crash", "stall", "shutdown"];
 
@@ -23,7 +43,9 @@ function generate(random: Prng, id: string, depth: number): Operation {
   const kind = random.pick<Operation["kind"]>(isLeaf ? LEAVES : GROUPS) ?? "step";
   const durationMs = (random.pick(DURATIONS_MS) ?? 0) + random.below(40);
   const count = isLeaf ? 0 : kind === "guarded" ? random.below(2) : 2 + random.below(2);
-  const members = Array.from({ length: count }, (_, at) => generate(random, `${id}.${at}`, depth - 1));
+  const members = Array.from({ length: count }, (_, at) =>
+    generate(random, `${id}.${at}`, depth - 1),
+  );
   // An event that never comes must not strand the task if it loses a race.
   if (kind === "race" && random.chance(0.3))
     members.push({ kind: "event", id: `${id}.never`, ms: Infinity, failures: 0, members: [] });
@@ -41,14 +63,27 @@ export async function check(seed: number, run: typeof interpret): Promise<string
   const random = new Prng(seed);
   const body = generate(random, "p", 1 + random.below(3));
   // The sleep and the failure force a replay of the whole body.
-  const tail = (["sleep", "step"] as const).map((kind) => ({ kind, id: kind, ms: 50, failures: random.below(2), members: [] }));
-  const program: Operation = { kind: "sequence", id: "top", ms: 0, failures: 0, members: [body, ...tail] };
+  const tail = (["sleep", "step"] as const).map((kind) => ({
+    kind,
+    id: kind,
+    ms: 50,
+    failures: random.below(2),
+    members: [],
+  }));
+  const program: Operation = {
+    kind: "sequence",
+    id: "top",
+    ms: 0,
+    failures: 0,
+    members: [body, ...tail],
+  };
   const violations: string[] = [];
   const runs = new Map<string, number>();
   const task: SimulatedTask = new SimulatedTask((ctx, process) =>
     run(program, ctx, process.native, async (name, ms, failures) => {
       if (!process.isAlive) await process.native(0);
-      if (task.records.some((record) => record.name === name)) violations.push(`${name} ran after its commit`);
+      if (task.records.some((record) => record.name === name))
+        violations.push(`${name} ran after its commit`);
       const count = (runs.get(name) ?? 0) + 1;
       runs.set(name, count);
       // A step that runs again takes another time.
@@ -64,7 +99,8 @@ export async function check(seed: number, run: typeof interpret): Promise<string
 
   const outcome = await task.finish();
 
-  if (outcome?.kind !== "result") violations.push(`it did not complete: ${JSON.stringify(outcome ?? task.history.at(-1))}`);
+  if (outcome?.kind !== "result")
+    violations.push(`it did not complete: ${JSON.stringify(outcome ?? task.history.at(-1))}`);
   const taken = new Map<string, string>();
   for (const decision of [...runs.keys()].filter((name) => name.includes("="))) {
     const [id = ""] = decision.split("=");
@@ -72,7 +108,9 @@ export async function check(seed: number, run: typeof interpret): Promise<string
     taken.set(id, decision);
   }
   if (violations.length > 0) {
-    const record = task.records.map(({ name, value, fence, atMs }) => `${atMs} #${fence} ${name} ${value}`);
+    const record = task.records.map(
+      ({ name, value, fence, atMs }) => `${atMs} #${fence} ${name} ${value}`,
+    );
     violations.push(`seed ${seed}: ${describe(body)}`, ...record);
   }
   return violations;

@@ -118,7 +118,12 @@ export class SimulatedTask {
         return this.handler(ctx, process);
       },
       order,
-      assignment: assignmentOf("job", { taskId, fence, attempt: this.#attempt, resumed: fence > 1 }),
+      assignment: assignmentOf("job", {
+        taskId,
+        fence,
+        attempt: this.#attempt,
+        resumed: fence > 1,
+      }),
       listener: { progress: () => undefined, line: () => undefined, ask },
       wake: (_, of) => void process.native(HOP_MS).then(() => this.#send(`taskmesh:wake:${of}`)),
       maxResultBytes: 1_000_000,
@@ -139,7 +144,11 @@ export class SimulatedTask {
     if (result.kind === "suspended") {
       this.#suspended = { suspension: result.suspension, atMs: now() };
       this.#resumeIfDue();
-    } else if (result.kind === "failure" && result.failure.retryable && this.#attempt < MAX_ATTEMPTS) {
+    } else if (
+      result.kind === "failure" &&
+      result.failure.retryable &&
+      this.#attempt < MAX_ATTEMPTS
+    ) {
       this.#attempt += 1;
       startTimer(TAKEOVER_MS, () => this.#assign());
     } else {
@@ -185,17 +194,25 @@ export class SimulatedTask {
       return { kind: "submitted", id };
     }
     if (request.kind === "childCounts") {
-      const completed = [...this.children.values()].filter((atMs) => atMs + CHILD_MS <= now()).length;
-      return { kind: "childCounts", counts: { total: this.children.size, completed, dead: 0, cancelled: 0 } };
+      const completed = [...this.children.values()].filter(
+        (atMs) => atMs + CHILD_MS <= now(),
+      ).length;
+      return {
+        kind: "childCounts",
+        counts: { total: this.children.size, completed, dead: 0, cancelled: 0 },
+      };
     }
     const steps = this.records.map((_, position) => this.#stepAt(position));
     return { kind: "steps", steps, suspendedFence: this.#suspendedFence };
   }
 
   #stepAt(position: number): StoredStep {
-    const { kind, name, value, fence, atMs, durationMs } = this.records[position] as (typeof this.records)[0];
+    const { kind, name, value, fence, atMs, durationMs } = this.records[
+      position
+    ] as (typeof this.records)[0];
     const step = { kind, name, fence, position, startedAtMs: atMs, status: StepStatus.COMPLETED };
-    if (kind === StepKind.RUN) return { ...step, value, startedAtMs: atMs - (durationMs ?? 0), finishedAtMs: atMs };
+    if (kind === StepKind.RUN)
+      return { ...step, value, startedAtMs: atMs - (durationMs ?? 0), finishedAtMs: atMs };
     const wakeAtMs = atMs + (durationMs ?? Infinity);
     const arrivedAtMs = kind === StepKind.EVENT ? (this.#events.get(name) ?? Infinity) : Infinity;
     if (arrivedAtMs < wakeAtMs) return { ...step, value: "true", finishedAtMs: arrivedAtMs };

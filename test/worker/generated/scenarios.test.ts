@@ -1,0 +1,267 @@
+// Fixed handlers with native timers, deploys and step options, under the virtual clock.
+import { describe, expect, test, vi } from "vitest";
+import { type HandlerContext, StepTimeoutError } from "../../../src/worker/attempts/handler.js";
+import { registerErrors } from "../../../src/worker/attempts/step-errors.js";
+import { type SimulatedHandler, SimulatedTask } from "./simulated-task.js";
+import { monotonicMs, pass, startTimer } from "./virtual-clock.js";
+
+vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
+
+const HOUR_MS = 3_600_000;
+const hang = () => new Promise<never>(() => undefined);
+
+/** Records the steps that it runs. */
+function effects() {
+  const done: string[] = [];
+  const act = (ctx: HandlerContext, name: string) => ctx.step(name, () => done.push(name));
+  return { done, act };
+}
+
+function failing(times: number, error: () => Error = () => new Error("failed")) {
+  const run = vi.fn(() => {
+    if (run.mock.calls.length <= times) throw error();
+    return "ok";
+  });
+  return run;
+}
+
+describe("a race against a native timer", () => {
+  test.for([0, 3_000])("keeps its winner, with %i ms of I/O before the next step", async (ioMs) => {
+    const { done, act } = effects();
+    const task = new SimulatedTask(async (ctx, { native }) => {
+      const isLate = await Promise.race([
+        ctx.step("check", () => native(2_000)),
+        native(500).then(() => true),
+      ]);
+      if (ioMs > 0) await native(ioMs);
+      await act(ctx, isLate === true ? "refund" : "ship");
+      await ctx.sleep("nap", 10_000);
+    });
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(done).toEqual(["refund"]);
+  });
+
+  test.for([2_000, HOUR_MS])("ends a wait after %i ms, without holding a slot", async (ms) => {
+    const task = new SimulatedTask((ctx, { native }) =>
+      Promise.race([ctx.waitForEvent("approval"), native(ms)]),
+    );
+    task.maxMs = 2 * HOUR_MS;
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(task.finishedAtMs - ms).toBeLessThan(100);
+    expect(task.slotMs).toBeLessThan(100);
+    expect(task.calls).toBe(1);
+  });
+
+  test("starts again if the worker exits", async () => {
+    const task = new SimulatedTask((ctx, { native }) =>
+      Promise.race([ctx.waitForEvent("approval"), native(2_000)]),
+    );
+    task.injectAt(1_000, "crash");
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+  });
+
+  test("ends a loop of sleeps", async () => {
+    const task = new SimulatedTask(async (ctx, { native }) => {
+      const limit = native(5_000).then(() => true);
+      for (let round = 0; !(await Promise.race([limit, ctx.sleep(`poll ${round}`, 1_000)]));)
+        round += 1;
+    });
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(task.finishedAtMs).toBeLessThan(20_000);
+  });
+});
+
+test("a sleep times out a running step, which keeps its slot only briefly", async () => {
+  const task = new SimulatedTask((ctx) =>
+    Promise.race([ctx.step("hung", hang), ctx.sleep("limit", 1_000).then(() => "late")]),
+  );
+
+  expect(await task.finish()).toMatchObject({ json: '"late"' });
+  expect(task.slotMs).toBeLessThan(6_500);
+});
+
+test.for([10, 500])("an unhandled error is retried if its sibling takes %i ms", async (ms) => {
+  const charge = failing(1);
+  const task = new SimulatedTask(async (ctx, { native }) => {
+    const [charged] = await Promise.allSettled([
+      ctx.step("charge", () => native(100).then(charge)),
+      ctx.step("a", () => native(ms)).then(() => ctx.step("b", () => 1)),
+    ]);
+    if (charged.status === "rejected") throw new Error("not all steps succeeded");
+  });
+
+  expect(await task.finish()).toMatchObject({ kind: "result" });
+  expect(charge).toHaveBeenCalledTimes(2);
+});
+
+test("an error is kept if a fallback follows it after I/O", async () => {
+  const [card, ship] = [failing(1), failing(1)];
+  const task = new SimulatedTask(async (ctx, { native }) => {
+    await ctx.step("card", card).catch(() => native(50).then(() => ctx.step("invoice", () => 1)));
+    await ctx.step("ship", ship);
+  });
+
+  expect(await task.finish()).toMatchObject({ kind: "result" });
+  expect(card).toHaveBeenCalledOnce();
+});
+
+test("a worker that shuts down hands the task back between steps", async () => {
+  const started: number[] = [];
+  const task = new SimulatedTask(async (ctx, { native }) => {
+    for (const step of [1, 2, 3])
+      await ctx.step(`step ${step}`, () => (started.push(step), native(1_000)));
+  });
+  task.injectAt(1_500, "shutdown");
+
+  await task.finish();
+
+  expect(task.history).toMatchObject([{ suspension: { snoozeMs: 0 } }, { kind: "result" }]);
+  expect(started).toEqual([1, 2, 3]);
+});
+
+describe("after a deploy", () => {
+  /** The first version is suspended in a sleep when the second one replaces it. */
+  function deployed(before: SimulatedHandler, after: SimulatedHandler) {
+    const andSleep =
+      (handler: SimulatedHandler): SimulatedHandler =>
+      async (ctx, process) => {
+        await handler(ctx, process);
+        await ctx.sleep("nap", 20_000);
+        await ctx.sleep("another", 1_000);
+      };
+    const task = new SimulatedTask(andSleep(before));
+    startTimer(10_000, () => (task.handler = andSleep(after)));
+    return task;
+  }
+
+  test.for([
+    ["added", "a new b c", 0],
+    ["added after I/O", "a new b c", 50],
+    ["removed", "a c", 0],
+    ["removed after I/O", "a c", 50],
+    ["reordered", "c b a", 0],
+    ["reordered after I/O", "c b a", 50],
+  ] as const)("a step can be %s", async ([, names, ioMs]) => {
+    const { done, act } = effects();
+    const inOrder =
+      (order: string): SimulatedHandler =>
+      async (ctx, { native }) => {
+        for (const name of order.split(" ")) {
+          if (ioMs > 0) await native(ioMs);
+          await act(ctx, name);
+        }
+      };
+    const task = deployed(inOrder("a b c"), inOrder(names));
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(done).toEqual(["a", "b", "c", ...(names.includes("new") ? ["new"] : [])]);
+    expect(task.finishedAtMs).toBeLessThan(26_000);
+  });
+
+  test("a replay that would take the other branch of a race fails, and names the step", async () => {
+    const { done, act } = effects();
+    const within =
+      (ms: number): SimulatedHandler =>
+      async (ctx, { native }) => {
+        const isLate = await Promise.race([
+          ctx.step("check", () => native(2_000)),
+          native(ms).then(() => true),
+        ]);
+        await act(ctx, isLate === true ? "refund" : "ship");
+      };
+
+    const outcome = await deployed(within(500), within(HOUR_MS)).finish();
+
+    expect(outcome).toHaveProperty(
+      "failure.error.message",
+      expect.stringContaining('step "refund"'),
+    );
+    expect(done).toEqual(["refund"]);
+  });
+
+  test.for([
+    ["the same type", "resize", undefined],
+    ["another type", "scan", undefined],
+    ["a key", "resize", "new"],
+  ] as const)("a child of %s cannot be added before a wait that is over", async ([, type, key]) => {
+    const parent: SimulatedHandler = (ctx) =>
+      ctx.submit("resize").then(() => ctx.waitForChildren());
+    const task = deployed(parent, (ctx, process) =>
+      ctx.submit(type, null, { key }).then(() => parent(ctx, process)),
+    );
+
+    expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
+    expect(task.children.size).toBe(1);
+  });
+});
+
+describe("step options", () => {
+  test("a timeout aborts the function, and a replay gets the same error", async () => {
+    const signals: AbortSignal[] = [];
+    const task = new SimulatedTask(async (ctx) => {
+      const error = await ctx
+        .step("slow", (signal) => (signals.push(signal), hang()), { timeoutMs: 300 })
+        .catch((thrown: unknown) => thrown);
+      await ctx.sleep("nap", 1_000);
+      return error instanceof StepTimeoutError;
+    });
+
+    expect(await task.finish()).toMatchObject({ json: "true" });
+    expect(signals).toMatchObject([{ aborted: true }]);
+  });
+
+  test("a long backoff frees the slot, and uses no attempt of the task", async () => {
+    const calledAtMs: number[] = [];
+    const charge = failing(3);
+    const options = { maxAttempts: 4, backoff: { delayMs: 10_000 } };
+    const task = new SimulatedTask((ctx) =>
+      ctx.step("charge", () => (calledAtMs.push(monotonicMs()), charge()), options),
+    );
+
+    expect(await task.finish()).toMatchObject({ json: '"ok"' });
+    expect(calledAtMs.map((ms) => Math.floor(ms / 1_000))).toEqual([0, 10, 30, 70]);
+    expect(task.history.filter(({ kind }) => kind === "failure")).toEqual([]);
+    expect(task.slotMs).toBeLessThan(1_000);
+  });
+
+  test("the last error of a step that has used its attempts is final", async () => {
+    const charge = failing(Infinity);
+    const task = new SimulatedTask((ctx) => ctx.step("charge", charge, { maxAttempts: 2 }));
+
+    expect(await task.finish()).toMatchObject({
+      failure: { retryable: false, error: { message: "failed" } },
+    });
+    expect(charge).toHaveBeenCalledTimes(2);
+  });
+
+  test.for([{ timeout: 1 }, { maxAttempts: 0 }, { timeoutMs: NaN }, { backoff: { delayMs: 1 } }])(
+    "%j is rejected",
+    async (options) => {
+      const task = new SimulatedTask((ctx) => ctx.step("a", () => pass(1), options as object));
+
+      expect(await task.finish()).toMatchObject({ failure: { retryable: false } });
+    },
+  );
+});
+
+test("a replayed error keeps a registered class", async () => {
+  class Declined extends Error {}
+  class Expired extends Declined {}
+  registerErrors(Declined);
+  const task = new SimulatedTask(async (ctx) => {
+    const error = await ctx
+      .step(
+        "card",
+        failing(1, () => new Expired("no")),
+      )
+      .catch((thrown: unknown) => thrown);
+    await ctx.sleep("nap", 1_000);
+    return error instanceof Declined;
+  });
+
+  expect(await task.finish()).toMatchObject({ json: "true" });
+});
