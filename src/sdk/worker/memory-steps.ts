@@ -75,7 +75,8 @@ export class MemorySteps implements StepStore {
       value,
       position,
       fence: 1,
-      startedAtMs: this.#nowMs,
+      // After everything that has finished, as in a mesh.
+      startedAtMs: this.#nowMs + 1,
       status: StepStatus.COMPLETED,
       finishedAtMs: this.#nowMs,
     };

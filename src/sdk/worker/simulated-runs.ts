@@ -81,7 +81,10 @@ export class SimulatedRuns {
           monotonicMs() < untilMs
         )
           await new Promise((settle) => startTimer(NATIVE_POLL_MS, () => setImmediate(settle)));
-        if (lives > before) return steps.run.resume();
+        if (lives > before) {
+          steps.run.resume();
+          return;
+        }
         steps.run.close();
         resolve(interruption);
       };

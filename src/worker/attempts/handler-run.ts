@@ -71,8 +71,8 @@ export class HandlerRun {
 
   get signal(): AbortSignal {
     // Reading it looks for an order that has arrived.
-    void this.#attempt.order.signal;
-    return this.#order.signal;
+    const { signal } = this.#attempt.order;
+    return this.#attempt.order === this.#order ? signal : this.#order.signal;
   }
 
   /** Undefined if the handler has not used any. */

@@ -26,11 +26,11 @@ export class RecordedStarts {
     this.#firstAtMs = this.#steps.at(-1)?.startedAtMs ?? 0;
   }
 
-  /** If a step that started before `atMs` has not been repeated, returns how long after the first it started. */
+  /** If a step that started by `atMs` has not been repeated, returns how long after the first it started. */
   missingBefore(atMs: number): number | undefined {
     for (let next = this.#steps.at(-1); next !== undefined; next = this.#steps.at(-1)) {
       if (!this.#calls.counts.has(labelFor(next)))
-        return next.startedAtMs < atMs ? next.startedAtMs - this.#firstAtMs : undefined;
+        return next.startedAtMs <= atMs ? next.startedAtMs - this.#firstAtMs : undefined;
       this.#steps.pop();
     }
     return undefined;

@@ -100,6 +100,11 @@ export class RunState {
     return this.#isAbandoned;
   }
 
+  /** The run ends in a snooze or is abandoned, whatever its handler does. */
+  get isCutShort(): boolean {
+    return this.#isAbandoned || this.suspender.snoozeMs !== undefined;
+  }
+
   /** Call it synchronously, when the handler makes a call. */
   begin(label: string): Call {
     const call = this.calls.begin(label, this.turns.enter());

@@ -92,7 +92,12 @@ function classNamesOf(error: unknown): string[] {
   if (typeof error !== "object" || error === null) return names;
   let prototype = Object.getPrototypeOf(error) as object | null;
   for (; prototype !== null; prototype = Object.getPrototypeOf(prototype) as object | null)
-    names.push(String(prototype.constructor?.name).slice(0, MAX_PROPERTY_LENGTH));
+    names.push(
+      String((prototype as { constructor?: { name?: string } }).constructor?.name).slice(
+        0,
+        MAX_PROPERTY_LENGTH,
+      ),
+    );
   return names.slice(0, -1);
 }
 

@@ -144,7 +144,7 @@ export class Steps {
   async request<Value>(label: string, start: () => () => Promise<Value>): Promise<Value> {
     const { run } = this;
     if (run.isInStep) return start()();
-    if (run.isAbandoned || run.suspender.snoozeMs !== undefined) return never();
+    if (run.isCutShort) return never();
     const send = start();
     const call = run.begin(label);
     try {
@@ -170,7 +170,7 @@ export class Steps {
       if (isHandler && !outcome.isThrown) await run.admitResult();
     }
     const hasLeftSteps = !(await run.drain());
-    if (run.isAbandoned || run.suspender.snoozeMs !== undefined) return never();
+    if (run.isCutShort) return never();
     if (!outcome.isThrown) return { ...outcome, hasLeftSteps };
     const missed = run.failures.missedCatch(outcome.value, (position) =>
       run.hasUnreplayedAfter(position, (step) => this.#usedNames.has(keyOf(step))),

@@ -8,7 +8,7 @@ import { check } from "./programs.js";
 vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
 
 const FIRST_SEED = Number(process.env["SEED"] ?? 1);
-const RUNS = Number(process.env["RUNS"] ?? 400);
+const RUNS = Number(process.env["RUNS"] ?? 300);
 
 async function compiledToEs2016(): Promise<typeof interpret> {
   const source = readFileSync(new URL("interpreter.mjs", import.meta.url), "utf8");

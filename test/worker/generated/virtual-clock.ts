@@ -28,11 +28,13 @@ export function pass(ms: number): Promise<void> {
 
 /** Fires timers until `isDone`, or until none is left. */
 export async function runUntil(isDone: () => boolean, maxMs: number): Promise<void> {
-  for (await nextTurn(); !isDone() && nowMs < maxMs; await nextTurn()) {
+  await nextTurn();
+  while (!isDone() && nowMs < maxMs) {
     const timer = timers.pop();
     if (timer === undefined) break;
     nowMs = timer.atMs;
     timer.fire();
+    await nextTurn();
   }
 }
 
