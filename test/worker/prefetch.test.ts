@@ -59,8 +59,7 @@ const nodeWorker = (): Bench => benchWith({ sleep }, { slots: 1 });
 function sdkWorker(): Bench {
   const cell = new SharedCell();
   const read = (message: ToApplication): void => {
-    if (message.kind === "assign") runner.assign(message);
-    else if (message.kind === "cancel") runner.cancel(message);
+    if (message.kind === "assign" || message.kind === "cancel") runner.take(message);
     else runner.resume();
   };
   const host = new ApplicationPlace((batch) => {

@@ -53,11 +53,10 @@ const openApplication: Open = (options) => {
     send: (batch) => port2.postMessage(batch),
   });
   port1.on("message", (batch: AttemptEvent[]) => batch.forEach((event) => host.take(event)));
-  port2.on("message", (batch: AttemptCommand[]) => {
+  port2.on("message", (batch: (AttemptCommand | { kind: "ping" })[]) => {
     for (const command of batch) {
-      if (command.kind === "assign") runner.assign(command);
-      else if (command.kind === "answer") runner.answered(command);
-      else if (command.kind === "drain") runner.drain();
+      if (command.kind === "ping") host.take({ kind: "pong" });
+      else runner.take(command);
     }
   });
   const handlers = registryOfUser(Object.keys(inline).map((type) => [type, { thread: false }]));

@@ -1,18 +1,13 @@
 // Runs the application's handlers in its own thread, as the thread that speaks to the mesh tells.
 import { PassingMap } from "../../platform/collections/passing-map.js";
-import type { AttemptListener } from "../../worker/attempts/attempt-context.js";
 import type { TaskHandler, WorkerMiddleware } from "../../worker/attempts/handler.js";
+import { AttemptRunner } from "../../worker/host/attempt-runner.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
-import type { AttemptNumber } from "../../worker/protocol/messages.js";
+import type { Assign, AttemptCommand, AttemptNumber } from "../../worker/protocol/messages.js";
 import type { SharedCell } from "../../worker/protocol/shared-cell.js";
-import { OpenQuestions } from "../../worker/attempts/mesh-requests.js";
-import { runHandler } from "../../worker/attempts/run-handler.js";
-import { StopOrder } from "../../worker/attempts/stop-order.js";
-import type { LeaseCell, FromApplication, ToApplication } from "./messages.js";
+import type { LeaseCell, FromApplication } from "./messages.js";
 import { isLate } from "../../worker/attempts/start-limit.js";
 import { LEASE_HAD_RUN_OUT, UNSTARTED } from "../../contract/worker-protocol.js";
-
-type Assign = Extract<ToApplication, { kind: "assign" }>;
 
 export interface HandlerRunnerOptions {
   readonly handlers: ReadonlyMap<string, TaskHandler>;
@@ -29,13 +24,15 @@ export class HandlerRunner {
   readonly #outbox: BatchSender<FromApplication>;
   /** Not started yet: what takes them away may be in the same batch, or right behind it. */
   readonly #waiting = new PassingMap<AttemptNumber, Assign>();
-  readonly #running = new PassingMap<AttemptNumber, StopOrder>();
-  readonly #questions = new OpenQuestions();
+  readonly #runner = new AttemptRunner({
+    send: (event) => this.#outbox.add(event),
+    nowMs: () => Date.now(),
+    running: new PassingMap(),
+  });
   /** Pending calls of `startNext`. Invariant: scheduled + running <= slots. */
   #scheduled = 0;
   /** Handlers that have not returned, including aborted ones. */
   #active = 0;
-  #isDraining = false;
   #onIdle: (() => void) | undefined;
 
   constructor(options: HandlerRunnerOptions) {
@@ -43,39 +40,29 @@ export class HandlerRunner {
     this.#outbox = new BatchSender((batch) => options.send(batch));
   }
 
-  assign(message: Assign): void {
-    this.#waiting.set(message.number, message);
+  take(command: AttemptCommand): void {
+    if (command.kind === "assign") this.#waiting.set(command.number, command);
+    else this.#runner.take(command);
+    if (command.kind === "cancel") {
+      const { number } = command;
+      if (this.#waiting.delete(number)) this.#giveBack(number, "it was told to stop");
+      // The mesh counts the slot as free, even if the handler ignores its signal.
+      this.#runner.running.delete(number);
+    }
     this.resume();
   }
 
   /** Schedules a start for each free slot. */
   resume(): void {
-    const startable = Math.min(this.#waiting.size, this.#options.slots - this.#running.size);
+    const startable = Math.min(this.#waiting.size, this.#options.slots - this.#runner.running.size);
     // One callback each, so that a handler that finishes immediately settles before the next can block.
     for (; this.#scheduled < startable; this.#scheduled += 1) setImmediate(() => this.#startNext());
-  }
-
-  cancel({ number, reason }: Extract<ToApplication, { kind: "cancel" }>): void {
-    if (this.#waiting.delete(number)) this.#giveBack(number, "it was told to stop");
-    this.#running.get(number)?.give(reason);
-    // The mesh counts the slot as free, even if the handler ignores its signal.
-    this.#running.delete(number);
-    this.resume();
-  }
-
-  answered({ question, answer }: Extract<ToApplication, { kind: "answer" }>): void {
-    this.#questions.answered(question, answer);
-  }
-
-  drain(): void {
-    this.#isDraining = true;
-    for (const order of this.#running.values()) order.isDraining = true;
   }
 
   /** Nothing that runs here is this worker's any more, and nobody hears how it ends. */
   abandon(): void {
     this.#waiting.clear();
-    for (const order of this.#running.values()) order.give("lease-lost");
+    for (const [, order] of this.#runner.running) order.give("lease-lost");
   }
 
   /** Resolves once every handler has returned, or after `maxMs`. */
@@ -101,7 +88,8 @@ export class HandlerRunner {
   }
 
   /** Returns whether the attempt took a slot. */
-  #start({ number, assignment, maxResultBytes }: Assign): boolean {
+  #start(assign: Assign): boolean {
+    const { number, assignment } = assign;
     const isPrefetched = assignment.startByMs !== undefined;
     const handler = this.#options.handlers.get(assignment.type);
     // Handlers before it in this turn may have held up the thread for longer than the lease.
@@ -116,35 +104,15 @@ export class HandlerRunner {
       this.#outbox.add({ kind: "started", number });
       this.#outbox.flush();
     }
-    const order = new StopOrder();
-    order.isDraining = this.#isDraining;
-    this.#running.set(number, order);
-    const listener: AttemptListener = {
-      progress: (percent) => this.#outbox.add({ kind: "progress", number, percent }),
-      line: (line) => this.#outbox.add({ kind: "line", number, line }),
-      ask: (request) =>
-        this.#questions.ask((question) =>
-          this.#outbox.add({ kind: "ask", number, question, request }),
-        ),
-    };
+    const order = this.#runner.open(number);
     const { middleware } = this.#options;
-    const nowMs = Date.now;
-    const startedAtMs = nowMs();
+    const startedAtMs = Date.now();
     const beganMs = performance.now();
     this.#active += 1;
-    void runHandler({
-      handler,
-      middleware,
-      assignment,
-      order,
-      listener,
-      maxResultBytes,
-      nowMs,
-      wake: (taskId, fence) => this.#outbox.add({ kind: "wake", run: { taskId, fence } }),
-    }).then((result) => {
+    void this.#runner.run(assign, order, { handler, middleware }).then((result) => {
       this.#active -= 1;
       if (this.#active === 0) this.#onIdle?.();
-      this.#running.delete(number);
+      this.#runner.running.delete(number);
       this.#outbox.add({
         kind: "report",
         number,

@@ -117,7 +117,7 @@ export class MeshLink {
     if (!this.#stopping) this.#send([{ kind: "stop", graceMs }]);
     this.#stopping = true;
     // A step may be about to start, so this cannot wait for the other thread.
-    this.#runner.drain();
+    this.#runner.take({ kind: "drain" });
     await this.#ended;
     await this.#runner.idle(CLEANUP_MS);
   }
@@ -129,16 +129,10 @@ export class MeshLink {
   #take(message: ToApplication): void {
     switch (message.kind) {
       case "assign":
-        this.#runner.assign(message);
-        break;
       case "cancel":
-        this.#runner.cancel(message);
-        break;
       case "answer":
-        this.#runner.answered(message);
-        break;
       case "drain":
-        this.#runner.drain();
+        this.#runner.take(message);
         break;
       case "ping":
         this.#send([{ kind: "pong" }]);

@@ -1,17 +1,16 @@
 // Runs the user's handlers for a node, apart from it: whatever they do, the node's own thread goes on.
 import { runInNewContext } from "node:vm";
-import type { AttemptListener } from "../attempts/attempt-context.js";
 import type { AbortReason, TaskType } from "../attempts/handler.js";
 import { startTimeout } from "../attempts/long-timeout.js";
 import { OpenQuestions } from "../attempts/mesh-requests.js";
 import { type AttemptResult, failureOf } from "../attempts/outcome.js";
 import { own } from "../attempts/own-builtins.js";
-import { type AroundHandler, runHandler } from "../attempts/run-handler.js";
-import { StopOrder } from "../attempts/stop-order.js";
+import type { AroundHandler } from "../attempts/run-handler.js";
 import { BatchSender } from "../protocol/batch-sender.js";
-import type { AttemptNumber, FromHost, HostChannel, ToHost } from "../protocol/messages.js";
+import type { Assign, AttemptNumber, FromHost, HostChannel, ToHost } from "../protocol/messages.js";
 import { machineMs } from "../attempts/machine-clock.js";
 import type { SharedCell } from "../protocol/shared-cell.js";
+import { AttemptRunner } from "./attempt-runner.js";
 import { Attribution, type RunOwner } from "./attribution.js";
 
 /** Handlers are started for so long before the event loop turns: what was to stop may be among them. */
@@ -20,8 +19,6 @@ const START_SLICE_MS = 10;
 const MAX_WOKEN_RUNS = 10_000;
 /** Why attempts are given back where the node let the lease run out. */
 const NOT_ITS_OWN = "the handler host held no lease";
-
-type Assign = Extract<ToHost, { kind: "assign" }>;
 
 export interface HandlerHostOptions {
   readonly channel: HostChannel;
@@ -41,11 +38,9 @@ export class HandlerHost {
   readonly #lease: HostLease;
   /** In the order of arrival. */
   readonly #waiting = new OwnMap<AttemptNumber, Assign>();
-  readonly #running = new OwnMap<AttemptNumber, StopOrder>();
-  readonly #questions = new OpenQuestions(new OwnMap());
+  readonly #runner: AttemptRunner;
   /** The owners of the runs that have woken their task, by task ID. */
   readonly #woken = new OwnMap<string, RunOwner>();
-  #isDraining = false;
   #scheduled = false;
   #stopping = false;
 
@@ -53,6 +48,17 @@ export class HandlerHost {
     this.#options = options;
     const { channel, cell } = options;
     this.#outbox = new BatchSender((batch) => channel.send(batch));
+    this.#runner = new AttemptRunner({
+      send: (event) => {
+        this.#outbox.add(event);
+        // Progress is rare, and may be the only output of a handler that never yields.
+        if (event.kind === "progress") this.#outbox.flush();
+      },
+      nowMs: own.nowMs,
+      readNow: () => channel.readNow(),
+      running: new OwnMap(),
+      questions: new OpenQuestions(new OwnMap()),
+    });
     this.#attribution = new Attribution(cell, (number, forMs) => {
       this.#outbox.add({ kind: "blocked", number, forMs });
     });
@@ -102,9 +108,9 @@ export class HandlerHost {
         if (this.#waiting.delete(message.number)) this.#giveBack(message.number, message.reason);
         this.#abort(message.number, message.reason);
         break;
+      case "answer":
       case "drain":
-        this.#isDraining = true;
-        for (const order of this.#running.values()) order.isDraining = true;
+        this.#runner.take(message);
         break;
       case "grant":
         this.#lease.granted(message.untilMs);
@@ -116,9 +122,6 @@ export class HandlerHost {
           this.#outbox.add({ kind: "pong" });
           this.#outbox.flush();
         });
-        break;
-      case "answer":
-        this.#questions.answered(message.question, message.answer);
         break;
       case "stop":
         this.#stopping = true;
@@ -151,7 +154,8 @@ export class HandlerHost {
     }
   }
 
-  #start({ number, assignment, maxResultBytes }: Assign): void {
+  #start(assign: Assign): void {
+    const { number, assignment } = assign;
     const taskType = this.#options.handlers.get(assignment.type);
     if (taskType === undefined) {
       this.#giveBack(number, `the handler host has no type ${JSON.stringify(assignment.type)}`);
@@ -162,57 +166,31 @@ export class HandlerHost {
       this.#outbox.add({ kind: "started", number });
       this.#outbox.flush();
     }
-    const order = new StopOrder(() => this.#options.channel.readNow());
-    order.isDraining = this.#isDraining;
-    this.#running.set(number, order);
-    const owner = this.#woken.get(assignment.taskId) ?? { number };
+    const order = this.#runner.open(number);
+    const { taskId } = assignment;
+    const owner = this.#woken.get(taskId) ?? { number };
     owner.number = number;
-    const listener: AttemptListener = {
-      progress: (percent) => {
-        this.#outbox.add({ kind: "progress", number, percent });
-        // It comes seldom, and may be all that a handler lets out which never yields.
-        this.#outbox.flush();
-      },
-      line: (line) => this.#outbox.add({ kind: "line", number, line }),
-      ask: (request) =>
-        this.#questions.ask((question) =>
-          this.#outbox.add({ kind: "ask", number, question, request }),
-        ),
-    };
-    const around = this.#options.around?.();
     const { handler, middleware } = taskType;
-    const { nowMs } = own;
+    const around = this.#options.around?.();
+    const options = { handler, middleware, around, onWake: () => this.#noteWoken(taskId, owner) };
     void this.#ended(
       number,
-      this.#attribution.run(owner, () =>
-        runHandler({
-          handler,
-          middleware,
-          assignment,
-          order,
-          listener,
-          maxResultBytes,
-          nowMs,
-          around,
-          wake: (taskId, fence) => this.#wake(taskId, fence, owner),
-        }),
-      ),
+      this.#attribution.run(owner, () => this.#runner.run(assign, order, options)),
     );
   }
 
-  #wake(taskId: string, fence: number, owner: RunOwner): void {
+  #noteWoken(taskId: string, owner: RunOwner): void {
     this.#woken.set(taskId, owner);
     for (const oldest of this.#woken.keys()) {
       if (this.#woken.size <= MAX_WOKEN_RUNS) break;
       this.#woken.delete(oldest);
     }
-    this.#outbox.add({ kind: "wake", run: { taskId, fence } });
   }
 
   /** Awaited, as `then` may be the handlers'. */
   async #ended(number: AttemptNumber, running: Promise<AttemptResult>): Promise<void> {
     const result = await running;
-    if (!this.#running.delete(number)) return;
+    if (!this.#runner.running.delete(number)) return;
     this.#outbox.add({ kind: "report", number, result });
     this.#maybeExit();
   }
@@ -227,24 +205,24 @@ export class HandlerHost {
       this.#waiting.delete(number);
       this.#giveBack(number, why);
     }
-    for (const [number, order] of this.#running) {
+    for (const [number, order] of this.#runner.running) {
       this.#abort(number, reason);
       // On a stop the handlers are waited for. So is one whose result may still count.
       if (this.#stopping || !order.voidsResult) continue;
-      this.#running.delete(number);
+      this.#runner.running.delete(number);
       this.#giveBack(number, why);
     }
   }
 
   /** What listens to the signal is the attempt's own code. */
   #abort(number: AttemptNumber, reason: AbortReason): void {
-    const order = this.#running.get(number);
+    const order = this.#runner.running.get(number);
     if (order === undefined) return;
     this.#attribution.run({ number }, () => order.give(reason));
   }
 
   #maybeExit(): void {
-    if (!this.#stopping || this.#running.size > 0) return;
+    if (!this.#stopping || this.#runner.running.size > 0) return;
     this.#outbox.flush();
     this.#options.exit();
   }

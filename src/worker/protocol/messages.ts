@@ -28,14 +28,16 @@ import type { SuspendedRun } from "../attempts/wake-listener.js";
 /** Names one attempt among those of a host's life, in the order of assignment, from 1; 0 names none. */
 export type AttemptNumber = number;
 
+export interface Assign {
+  readonly kind: "assign";
+  readonly number: AttemptNumber;
+  readonly assignment: TaskAssignment;
+  readonly maxResultBytes: number;
+}
+
 /** What every host is told about attempts. */
 export type AttemptCommand =
-  | {
-      readonly kind: "assign";
-      readonly number: AttemptNumber;
-      readonly assignment: TaskAssignment;
-      readonly maxResultBytes: number;
-    }
+  | Assign
   | { readonly kind: "cancel"; readonly number: AttemptNumber; readonly reason: AbortReason }
   | { readonly kind: "answer"; readonly question: QuestionNumber; readonly answer: MeshAnswer }
   | { readonly kind: "drain" };

@@ -7,14 +7,13 @@ import type { TaskAssignment } from "../attempts/attempt.js";
 import { BUILTIN_TYPES } from "../attempts/builtin-handlers.js";
 import type { TaskType } from "../attempts/handler.js";
 import { type AttemptResult, describeThrown, failureOf } from "../attempts/outcome.js";
-import { OpenQuestions } from "../attempts/mesh-requests.js";
 import { keepBuiltins, own } from "../attempts/own-builtins.js";
 import { refuseOwnSignals } from "../attempts/own-process.js";
-import { runHandler, type RunHandlerOptions } from "../attempts/run-handler.js";
 import { loadUserTypes } from "../attempts/user-module.js";
-import { StopOrder } from "../attempts/stop-order.js";
+import type { StopOrder } from "../attempts/stop-order.js";
+import { AttemptRunner } from "../host/attempt-runner.js";
 import { takeThreadChannel } from "../host/thread-channel.js";
-import type { AttemptCommand, FromHost, TypeThreadSetting } from "../protocol/messages.js";
+import type { Assign, AttemptCommand, FromHost, TypeThreadSetting } from "../protocol/messages.js";
 
 /** How much nicer a thread is than the node's own, which holds leases and votes. */
 const NICER = 10;
@@ -31,8 +30,7 @@ const { channel, setting } = takeThreadChannel();
 const { userModule, tracing } = setting as TypeThreadSetting;
 /** Not batched: a handler here may never yield. */
 const send = (message: FromHost): void => channel.send([message]);
-const questions = new OpenQuestions();
-let order = new StopOrder();
+const runner = new AttemptRunner({ send, nowMs: own.nowMs, readNow: () => channel.readNow() });
 let types: Promise<ReadonlyMap<string, TaskType>> | undefined;
 let spans: Promise<HandlerSpans> | undefined;
 
@@ -49,41 +47,26 @@ process.on("uncaughtExceptionMonitor", (error: unknown) => {
 });
 
 channel.onBatch((batch) => {
-  for (const message of batch) take(message as AttemptCommand);
-});
-
-function take(command: AttemptCommand): void {
-  switch (command.kind) {
-    case "assign":
-      void report(command);
-      break;
-    case "cancel":
-      order.give(command.reason);
-      break;
-    case "answer":
-      questions.answered(command.question, command.answer);
-      break;
-    case "drain":
-      order.isDraining = true;
-      break;
+  for (const command of batch as readonly AttemptCommand[]) {
+    if (command.kind === "assign") void report(command);
+    else runner.take(command);
   }
-}
-
-type Assign = Extract<AttemptCommand, { kind: "assign" }>;
+});
 
 async function report(assign: Assign): Promise<void> {
   const { number } = assign;
-  order = new StopOrder(() => channel.readNow());
   send({ kind: "started", number });
   try {
-    send({ kind: "report", number, result: await run(assign) });
+    send({ kind: "report", number, result: await run(assign, runner.open(number)) });
   } catch (error) {
     send({ kind: "report", number, result: { kind: "failure", failure: failureOf(error) } });
   }
+  runner.running.delete(number);
 }
 
 /** Rejects if the user's module does not load. */
-async function run({ number, assignment, maxResultBytes }: Assign): Promise<AttemptResult> {
+async function run(assign: Assign, order: StopOrder): Promise<AttemptResult> {
+  const { assignment } = assign;
   types ??= loadTypes();
   const taskType = (await types).get(assignment.type);
   if (taskType === undefined) {
@@ -95,23 +78,8 @@ async function run({ number, assignment, maxResultBytes }: Assign): Promise<Atte
   const isTraced = tracing !== undefined && assignment.traceparent !== "";
   const traced = isTraced ? await (spans ??= loadHandlerSpans(tracing)) : undefined;
   running = assignment;
-  const options: RunHandlerOptions = {
-    handler: taskType.handler,
-    middleware: taskType.middleware,
-    assignment,
-    order,
-    listener: {
-      progress: (percent) => send({ kind: "progress", number, percent }),
-      line: (line) => send({ kind: "line", number, line }),
-      ask: (request) =>
-        questions.ask((question) => send({ kind: "ask", number, question, request })),
-    },
-    maxResultBytes,
-    nowMs: own.nowMs,
-    around: traced?.around,
-    wake: (taskId, fence) => send({ kind: "wake", run: { taskId, fence } }),
-  };
-  const result = await author.run(running, () => runHandler(options));
+  const options = { ...taskType, around: traced?.around };
+  const result = await author.run(running, () => runner.run(assign, order, options));
   // The next one may keep this thread busy for long, or the pool may end it.
   traced?.flush();
   return result;
