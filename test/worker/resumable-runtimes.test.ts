@@ -30,6 +30,8 @@ const HANDLERS = `{
     for (let n = 0; ; n += 1) await ctx.step("step " + n, () => new Promise((resolve) => setTimeout(resolve, 5)));
   },
   holds: (task, ctx) => new Promise((resolve) => ctx.signal.addEventListener("abort", resolve)),
+  "exits later": (task, ctx) => { setTimeout(() => process.exit(1), 600); return ctx.waitForEvent("never"); },
+  "throws later": (task, ctx) => { setTimeout(() => { throw new Error("loose"); }, 600); return ctx.waitForEvent("never"); },
   exits: () => process.exit(1),
 }`;
 const moduleOf = (thread: boolean): string =>
@@ -124,14 +126,19 @@ describe.each(Object.entries(RUNTIMES))("a run in %s", (_name, open: Open) => {
   });
 });
 
-test.each(["a host thread", "a host process", "a pool thread"] as const)(
-  "the exit of %s reports its recently suspended runs as lost",
-  async (name) => {
-    const { start, outcome, lost } = await openRuntime(RUNTIMES[name]);
-    start("waits", 1);
-    await outcome(1);
-    start("exits", 2);
-    await until(() => expect(lost).toEqual([{ taskId: "waits", fence: 1 }]));
+describe.each(["a host thread", "a host process", "a pool thread"] as const)(
+  "the exit of %s",
+  (name) => {
+    test.each(["exits", "exits later", "throws later"])(
+      "replays its recently suspended runs, except the one that caused it: %s",
+      async (culprit) => {
+        const { start, outcome, lost } = await openRuntime(RUNTIMES[name]);
+        start("waits", 1);
+        await outcome(1);
+        start(culprit, 2);
+        await until(() => expect(lost).toEqual([{ taskId: "waits", fence: 1 }]));
+      },
+    );
   },
 );
 

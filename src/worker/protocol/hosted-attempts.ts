@@ -88,8 +88,15 @@ export class HostedAttempts {
     }
   }
 
-  /** The host has exited: settles its open attempts, and replays its recently suspended runs. */
-  hostExited(resultOf: (number: AttemptNumber) => AttemptResult | undefined): void {
+  /**
+   * The host has exited: settles its open attempts, and replays its recently suspended runs.
+   * @param culpritId the task that caused the exit. Its replay would cause the next one, without limit.
+   */
+  hostExited(
+    resultOf: (number: AttemptNumber) => AttemptResult | undefined,
+    culpritId: string | undefined,
+  ): void {
+    if (culpritId !== undefined) this.#suspended.delete(culpritId);
     for (const [number, { settle }] of [...this.open]) {
       this.open.delete(number);
       const result = resultOf(number);

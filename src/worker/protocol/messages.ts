@@ -107,6 +107,8 @@ export type FromHost =
       /** As the end of a sentence about it: "called process.exit(1)". */
       readonly how: string;
       readonly error: TaskError | undefined;
+      /** From a pool thread, which reports only code that a finished attempt left behind. */
+      readonly taskId?: string;
     };
 
 /** Where a host that is a process finds the pipe to its node, behind its input and outputs. */

@@ -304,7 +304,7 @@ export class HostLife {
     }
     const reason = `its handler host exited while loading it: ${verdict.why}`;
     this.#settleLoad?.reject(new UserModuleError("failed_to_load", userModule, reason));
-    this.#attempts.hostExited((number) => verdict.results.get(number));
+    this.#attempts.hostExited((number) => verdict.results.get(number), verdict.culprit?.taskId);
     this.#onOver();
     this.#listener.ended(verdict);
   }

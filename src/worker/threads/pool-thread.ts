@@ -45,7 +45,7 @@ export class PoolThread {
   #hasSuspendedRuns = false;
   #hasStarted = false;
   /** Set if code that another attempt left behind is terminating the thread. */
-  #endedByAnother: string | undefined;
+  #fallen: Extract<FromHost, { kind: "fallen" }> | undefined;
 
   constructor(options: PoolThreadOptions, listener: PoolThreadListener) {
     const { userModule, tracing, heapMb, abortGraceMs } = options;
@@ -104,19 +104,19 @@ export class PoolThread {
   #take(message: FromHost): void {
     // The attempt's timeout has been running since it was given to the pool.
     if (message.kind === "started") this.#hasStarted = true;
-    else if (message.kind === "fallen") this.#endedByAnother = message.how;
+    else if (message.kind === "fallen") this.#fallen ??= message;
     else this.#attempts.take(message as AttemptEvent);
   }
 
   #end(end: HostEnd): void {
     this.#retire();
-    this.#attempts.hostExited(() => this.#resultOf(end));
+    this.#attempts.hostExited(() => this.#resultOf(end), this.#fallen?.taskId);
     this.#onExited();
   }
 
   #resultOf(end: HostEnd): AttemptResult {
-    if (this.#endedByAnother !== undefined)
-      return { kind: "given-back", reason: this.#endedByAnother, lost: false };
+    if (this.#fallen !== undefined)
+      return { kind: "given-back", reason: this.#fallen.how, lost: false };
     if (this.#hasStarted || end.kind !== "failed")
       return { kind: "failure", failure: failureOfEnd(end) };
     const reason = `a thread exited before the handler was called: ${describeThrown(end.error)}`;

@@ -37,14 +37,17 @@ let spans: Promise<HandlerSpans> | undefined;
 /** Whose code runs: what an attempt sets going may outlive it, and end the thread under the next one. */
 const author = new AsyncLocalStorage<TaskAssignment>();
 let running: TaskAssignment | undefined;
-process.on("uncaughtExceptionMonitor", (error: unknown) => {
+process.on("uncaughtExceptionMonitor", (error: unknown) => blameLeftover(describeThrown(error)));
+process.on("exit", (code) => blameLeftover(`it called process.exit(${code})`));
+
+function blameLeftover(cause: string): void {
   const by = author.getStore();
   if (by === undefined || by === running) return;
   // A continued run still executes in the context of the attempt that started it.
   if (by.taskId === running?.taskId && by.attempt === running.attempt) return;
-  const how = `${by.type} (task ${by.taskId}) terminated the thread after its attempt finished: ${describeThrown(error)}`;
-  send({ kind: "fallen", number: 0, how, error: undefined });
-});
+  const how = `${by.type} (task ${by.taskId}) terminated the thread after its attempt finished: ${cause}`;
+  send({ kind: "fallen", number: 0, how, error: undefined, taskId: by.taskId });
+}
 
 channel.onBatch((batch) => {
   for (const command of batch as readonly AttemptCommand[]) {
@@ -80,6 +83,7 @@ async function run(assign: Assign, order: StopOrder): Promise<AttemptResult> {
   running = assignment;
   const options = { ...taskType, around: traced?.around };
   const result = await author.run(running, () => runner.run(assign, order, options));
+  running = undefined;
   // The next one may keep this thread busy for long, or the pool may end it.
   traced?.flush();
   return result;
