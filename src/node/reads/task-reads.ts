@@ -187,7 +187,7 @@ export class NodeTaskReads implements TaskReads {
     if (fence !== 0 && stored?.runningFence !== fence) throw attemptEnded(id, fence);
     if (stored === undefined)
       throw new QueueError("not_found", `there is no task ${id}`, { field: "id" });
-    if (fence !== 0) return stored.page;
+    if (fence !== 0) return { ...stored.page, suspendedFence: stored.suspendedFence };
     const steps = stored.page.steps.filter(({ name }) => !name.startsWith(RESERVED_STEP_PREFIX));
     return { ...stored.page, steps };
   }

@@ -13,7 +13,12 @@ import {
 import type { RecordStepsRequest } from "../../gen/mesh/v1/task_service.js";
 import type { ApplyOutcome, StepVerdict } from "../redis/apply/apply-outcome.js";
 import { SPOKEN_VERSION, STEPS_SINCE } from "../state/mesh-version.js";
-import { checkNameAndValue, checkStep, STEPS_NOT_SUPPORTED } from "../task/step-rules.js";
+import {
+  checkNameAndValue,
+  checkStep,
+  isWakeEvent,
+  STEPS_NOT_SUPPORTED,
+} from "../task/step-rules.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer, ProposedEntry } from "./entry-proposer.js";
 import type { Intake } from "./intake.js";
@@ -95,7 +100,9 @@ export class StepRecorder {
     checkNameAndValue(name, value);
     if (id.length > TASK_ID_LENGTH) throw noTask(`${id.slice(0, TASK_ID_LENGTH)}…`);
     this.#requireReady();
-    this.#parts.admission.admitSubmission();
+    // A wake event lets a task finish, so it is accepted while Redis is full, as steps are.
+    if (isWakeEvent(name) && value === "") this.#parts.admission.admitSteps();
+    else this.#parts.admission.admitSubmission();
     const event = { taskId: id, fence: 0, kind: StepKind.EVENT, name, value: value || "null" };
     const release = await this.#parts.intake.enqueue({}, [creditBytesOf([event])])[0];
     await this.#commit([event]).finally(release);

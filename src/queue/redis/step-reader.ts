@@ -22,6 +22,8 @@ const readScript = new RedisScript("steps-read.lua");
 export interface StoredSteps {
   /** 0 if the task is not running. */
   readonly runningFence: number;
+  /** The fence of the last ended attempt if it was suspended, or else 0. */
+  readonly suspendedFence: number;
   readonly page: ListTaskStepsResponse;
 }
 
@@ -48,7 +50,7 @@ export async function readSteps(
   const args = [id, Number(cursor), PAGE_STEPS, PAGE_BYTES];
   const reply = await callRedis(() => readScript.run(redis, keys.prefix, args));
   if (reply === null) return undefined;
-  const [fence, startedAtMs, next, items] = asArray(readPacked(reply as Buffer));
+  const [fence, startedAtMs, next, items, suspendedFence] = asArray(readPacked(reply as Buffer));
   const steps = asArray(items).map((item) => {
     const [record, event] = asArray(item);
     return stepOf(
@@ -58,7 +60,11 @@ export async function readSteps(
     );
   });
   const nextCursor = next === 0 ? "" : String(asNumber(next));
-  return { runningFence: asNumber(fence), page: { ...openedSteps(id, steps, seals), nextCursor } };
+  return {
+    runningFence: asNumber(fence),
+    suspendedFence: asNumber(suspendedFence),
+    page: { ...openedSteps(id, steps, seals), nextCursor },
+  };
 }
 
 function recordOf(packed: Packed | undefined): StepRecord {

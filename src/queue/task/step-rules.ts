@@ -1,13 +1,19 @@
 // Validates steps, events and suspensions before they enter the log.
 import { QueueError, requireThat } from "../../contract/errors.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
-import { STEP_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import {
+  RESERVED_STEP_PREFIX,
+  STEP_LIMITS,
+  SUBMISSION_LIMITS,
+} from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 import { StepKind, type StepWrite, type Suspension } from "../../gen/mesh/v1/steps.js";
 import { STEPS_SINCE } from "../state/mesh-version.js";
 
 const NAME_RULE = `must have 1 to ${STEP_LIMITS.nameLength} characters and no control characters`;
 const DURATION_RULE = `must be at most ${SUBMISSION_LIMITS.aheadMs} ms (ten years)`;
+
+const WAKE_EVENT = new RegExp(`^${RESERVED_STEP_PREFIX}wake:\\d+$`);
 
 export const STEPS_NOT_SUPPORTED = `steps, events and suspensions require mesh version ${STEPS_SINCE}: upgrade and start every node`;
 
@@ -42,6 +48,11 @@ export function checkNameAndValue(name: string, value: string): void {
   throw invalidValue(name, fault.isSyntax ? "is not valid JSON" : path + fault.problem);
 }
 
+/** Whether the name has the form of `wakeEventOf`. */
+export function isWakeEvent(name: string): boolean {
+  return WAKE_EVENT.test(name);
+}
+
 /** Why a suspension is invalid, if it is. */
 export function suspensionFault({
   sleeps,
@@ -49,8 +60,9 @@ export function suspensionFault({
   children,
   snoozeMs,
 }: Suspension): string | undefined {
-  const waits = sleeps.length + events.length;
-  if (waits === 0 && !children && snoozeMs === undefined) {
+  // Only one wake event is exempt, so that the limit still bounds the size of a suspension.
+  const waits = sleeps.length + events.length - Number(events.some(isWakeEvent));
+  if (sleeps.length + events.length === 0 && !children && snoozeMs === undefined) {
     return "a suspension must set sleeps, events, children or snooze_ms";
   }
   if (waits > STEP_LIMITS.openWaits) {

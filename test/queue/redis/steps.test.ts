@@ -1,7 +1,7 @@
 // Steps, events and suspensions as Redis applies them.
 import type { Redis } from "ioredis";
 import { expect, test } from "vitest";
-import { STEP_LIMITS } from "../../../src/contract/input/request-limits.js";
+import { STEP_LIMITS, wakeEventOf } from "../../../src/contract/input/request-limits.js";
 import {
   type Step,
   StepKind,
@@ -13,6 +13,7 @@ import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
+import { suspensionFault } from "../../../src/queue/task/step-rules.js";
 import {
   type AppliedLog,
   assign,
@@ -223,4 +224,31 @@ test("the audit reports a missing record", async () => {
   await log.append(record(step("x")));
   await redis.hdel(`${log.keys.prefix}steps:a`, "1");
   expect(JSON.stringify(await audit())).toContain("has lost steps");
+});
+
+test("a wake event resumes a task, but is not shown in its suspension", async () => {
+  await start("a");
+  await log.append([record(wait("ok")), suspend({ events: ["ok", wakeEventOf(1)] })]);
+  expect((await taskOf(log, "a")).suspension?.events).toEqual(["ok"]);
+  expect((await log.append(record(event(wakeEventOf(1))))).promoted).toMatchObject([{ id: "a" }]);
+});
+
+test("one wake event does not count toward the limit on parallel waits", () => {
+  const sleeps = Array.from({ length: STEP_LIMITS.openWaits }, (_, at) => String(at));
+  const faultOf = (...events: string[]): unknown =>
+    suspensionFault({ sleeps, events, children: false });
+  expect(faultOf(wakeEventOf(1))).toBeUndefined();
+  expect(faultOf(wakeEventOf(1), "ok")).toContain("not 1001");
+  expect(faultOf(wakeEventOf(1), wakeEventOf(2))).toContain("not 1001");
+});
+
+test("a listing has the fence of the previous run only if that run was suspended", async () => {
+  const suspendedFence = async (): Promise<unknown> =>
+    (await log.reader.getSteps("a", ""))?.suspendedFence;
+  await start("a");
+  expect(await suspendedFence()).toBe(0);
+  const { index } = await log.append([record(wait("ok")), suspend({ snoozeMs: 0 }), assign(["a"])]);
+  expect(await suspendedFence()).toBe(1);
+  await log.append([release("a", index), assign(["a"])]);
+  expect(await suspendedFence()).toBe(0);
 });

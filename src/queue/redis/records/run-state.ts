@@ -11,6 +11,7 @@ import {
   OnDependencyFailure,
 } from "../../../gen/mesh/v1/task.js";
 import { deadlineAtMs } from "../../state/definition-rules.js";
+import { isWakeEvent } from "../../task/step-rules.js";
 import { parseLaneName } from "../keys.js";
 import {
   asArray,
@@ -60,6 +61,7 @@ export interface RunState {
   /** Entry that last changed the task, or what is known of it. */
   readonly changedIndex: number;
   readonly options: TaskOptions;
+  /** Without its wake event, which is internal. */
   readonly suspension?: TaskSuspension | undefined;
 }
 
@@ -157,7 +159,9 @@ function suspensionOf(stored: Buffer | undefined, runAtMs: number): TaskSuspensi
   const [isTimed, children, sleeps, events] = asArray(readPacked(stored));
   return {
     sleeps: asArray(sleeps).map(asText),
-    events: asArray(events).map(asText),
+    events: asArray(events)
+      .map(asText)
+      .filter((name) => !isWakeEvent(name)),
     children: children === 1,
     wakeAtMs: isTimed === 1 ? runAtMs : undefined,
   };

@@ -2,7 +2,8 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  id   ARGV[2] last position of the previous page, or 0   ARGV[3] page size   ARGV[4] about how many bytes
 -- Returns  nil if there is no such task, or MessagePack {fence of the running attempt or 0, start of the
---          latest attempt, position to continue from or 0, {{record, event that it waits for, if sent}, …}}
+--          latest attempt, position to continue from or 0, {{record, event that it waits for, if sent}, …},
+--          fence of the last ended attempt if it was suspended, or 0}
 --- @include "state.lua"
 --- @include "steps.lua"
 local id, position = ARGV[1], tonumber(ARGV[2])
@@ -24,4 +25,7 @@ while position < last and bytes_left > 0 do
   end
 end
 local fence = state[STATUS] == RUNNING and state[FENCE] or 0
-return cmsgpack.pack({ fence, state[STARTED_AT], position < count and position or 0, page })
+local history = state[HISTORY] ~= "" and cmsgpack.unpack(state[HISTORY]) or {}
+local _, _, last_fence, _, _, outcome = unpack(history[#history] or {})
+local suspended_fence = outcome == ATTEMPT_SUSPENDED and last_fence or 0
+return cmsgpack.pack({ fence, state[STARTED_AT], position < count and position or 0, page, suspended_fence })
