@@ -41,6 +41,11 @@ export const STEP_LIMITS = {
   /** Per task. */
   events: 1_000,
   eventBytes: 4 * 1_048_576,
+  /** Per task, for names with the reserved prefix. These do not count toward the limits above. */
+  reservedSteps: 40_000,
+  reservedStepBytes: 16 * 1_048_576,
+  reservedEvents: 40_000,
+  reservedEventBytes: 8 * 1_048_576,
   /** Sleeps and events that a task waits for at the same time. */
   openWaits: 1_000,
   stepsPerCall: 1_000,

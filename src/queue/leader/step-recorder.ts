@@ -2,7 +2,11 @@
 // acknowledged when Redis has applied its entry and returned a verdict. If the leader has seen every
 // step of a task, it knows that the limits hold and acknowledges at the commit.
 import { attemptEnded, QueueError } from "../../contract/errors.js";
-import { ITEM_CREDIT_BYTES, STEP_LIMITS } from "../../contract/input/request-limits.js";
+import {
+  ITEM_CREDIT_BYTES,
+  RESERVED_STEP_PREFIX,
+  STEP_LIMITS,
+} from "../../contract/input/request-limits.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import {
   type SendEventRequest,
@@ -12,7 +16,7 @@ import {
 } from "../../gen/mesh/v1/steps.js";
 import type { RecordStepsRequest } from "../../gen/mesh/v1/task_service.js";
 import type { ApplyOutcome, StepVerdict } from "../redis/apply/apply-outcome.js";
-import { SPOKEN_VERSION, STEPS_SINCE } from "../state/mesh-version.js";
+import { RESERVED_STEPS_SINCE, SPOKEN_VERSION, STEPS_SINCE } from "../state/mesh-version.js";
 import {
   checkNameAndValue,
   checkStep,
@@ -31,6 +35,21 @@ const SEALED_GROWTH = 2;
 const SEALED_HEADER_BYTES = 512;
 const RETRY = { retryAfterMs: 200 };
 const TASK_ID_LENGTH = 26;
+
+const BUDGETS = {
+  user: {
+    steps: STEP_LIMITS.steps,
+    stepBytes: STEP_LIMITS.stepBytes,
+    events: STEP_LIMITS.events,
+    eventBytes: STEP_LIMITS.eventBytes,
+  },
+  reserved: {
+    steps: STEP_LIMITS.reservedSteps,
+    stepBytes: STEP_LIMITS.reservedStepBytes,
+    events: STEP_LIMITS.reservedEvents,
+    eventBytes: STEP_LIMITS.reservedEventBytes,
+  },
+};
 
 export interface StepRecorderParts extends Pick<
   LeaderParts,
@@ -54,7 +73,10 @@ export class StepRecorder {
   /** The writes of each entry whose verdicts have not arrived, by log index. */
   readonly #proposed = new Map<number, readonly StepWrite[]>();
   readonly #verdicts = new WeakMap<StepWrite, StepVerdict | undefined>();
-  readonly #usage = new WeakMap<RunningTask, Usage>();
+  readonly #usage = {
+    user: new WeakMap<RunningTask, Usage>(),
+    reserved: new WeakMap<RunningTask, Usage>(),
+  };
 
   constructor(parts: StepRecorderParts) {
     this.#parts = parts;
@@ -87,9 +109,10 @@ export class StepRecorder {
     }
     const release = await intake.enqueue({ sender, timeoutMs }, [creditBytesOf(steps)])[0];
     try {
-      const rejections = steps.map((step) => this.#rejection(step, queues));
-      await this.#commit(steps.filter((_, at) => rejections[at] === undefined));
-      return steps.map((step, at) => rejections[at] ?? this.#rejectionAfterCommit(step));
+      const writes = steps.map((step) => this.#withBudget(step));
+      const rejections = writes.map((step) => this.#rejection(step, queues));
+      await this.#commit(writes.filter((_, at) => rejections[at] === undefined));
+      return writes.map((step, at) => rejections[at] ?? this.#rejectionAfterCommit(step));
     } finally {
       release?.();
     }
@@ -103,7 +126,8 @@ export class StepRecorder {
     // A wake event lets a task finish, so it is accepted while Redis is full, as steps are.
     if (isWakeEvent(name) && value === "") this.#parts.admission.admitSteps();
     else this.#parts.admission.admitSubmission();
-    const event = { taskId: id, fence: 0, kind: StepKind.EVENT, name, value: value || "null" };
+    const event = this.#eventOf(id, name, value);
+    const { events, eventBytes } = BUDGETS[budgetOf(event)];
     const release = await this.#parts.intake.enqueue({}, [creditBytesOf([event])])[0];
     await this.#commit([event]).finally(release);
     switch (this.#verdictOf(event)) {
@@ -121,7 +145,7 @@ export class StepRecorder {
       case "over-limit":
         throw overLimit(
           name,
-          `${STEP_LIMITS.events} events and ${STEP_LIMITS.eventBytes} bytes of their values: send fewer or smaller events`,
+          `${events} events and ${eventBytes} bytes of their values: send fewer or smaller events`,
         );
     }
   }
@@ -137,6 +161,23 @@ export class StepRecorder {
       if (earlier > index) break;
       this.#proposed.delete(earlier);
     }
+  }
+
+  #eventOf(taskId: string, name: string, value: string): StepWrite {
+    return this.#withBudget({
+      taskId,
+      fence: 0,
+      kind: StepKind.EVENT,
+      name,
+      value: value || "null",
+    });
+  }
+
+  /** The budget is recorded in the log, so that entries from before the upgrade keep their meaning. */
+  #withBudget(step: StepWrite): StepWrite {
+    const isSupported = (this.#parts.version?.() ?? SPOKEN_VERSION) >= RESERVED_STEPS_SINCE;
+    const reserved = (isSupported && step.name.startsWith(RESERVED_STEP_PREFIX)) || undefined;
+    return step.reserved === reserved ? step : { ...step, reserved };
   }
 
   #requireReady(): void {
@@ -185,17 +226,19 @@ export class StepRecorder {
   }
 
   /** Counts a step, and returns whether its task is certain to stay within the limits. */
-  #charge({ taskId, fence, name, value }: StepWrite): boolean {
+  #charge(step: StepWrite): boolean {
+    const { taskId, fence, name, value } = step;
     const running = this.#parts.table.get(taskId);
     // An earlier attempt or an earlier leader may have stored more.
     if (running?.fence !== fence || running.assignment.resumed === true) return false;
     if (fence <= this.#parts.startIndex) return false;
-    const usage = this.#usage.get(running) ?? { steps: 0, bytes: 0 };
-    this.#usage.set(running, usage);
+    const budget = budgetOf(step);
+    const usage = this.#usage[budget].get(running) ?? { steps: 0, bytes: 0 };
+    this.#usage[budget].set(running, usage);
     usage.steps += 1;
     usage.bytes +=
       Buffer.byteLength(name) + SEALED_GROWTH * Buffer.byteLength(value) + SEALED_HEADER_BYTES;
-    return usage.steps <= STEP_LIMITS.steps && usage.bytes <= STEP_LIMITS.stepBytes;
+    return usage.steps <= BUDGETS[budget].steps && usage.bytes <= BUDGETS[budget].stepBytes;
   }
 
   #rejectionAfterCommit(step: StepWrite): QueueError | undefined {
@@ -203,7 +246,8 @@ export class StepRecorder {
     if (verdict === "stored") this.#parts.onStep?.(step);
     if (verdict === "stored" || verdict === "repeated") return undefined;
     if (verdict !== "over-limit") return attemptEnded(step.taskId, step.fence);
-    const limit = `${STEP_LIMITS.steps} steps and ${STEP_LIMITS.stepBytes} bytes of results`;
+    const { steps, stepBytes } = BUDGETS[budgetOf(step)];
+    const limit = `${steps} ${step.reserved === true ? "internal " : ""}steps and ${stepBytes} bytes of results`;
     return overLimit(step.name, `${limit}: move work into child tasks, or return less`);
   }
 
@@ -216,6 +260,10 @@ export class StepRecorder {
       RETRY,
     );
   }
+}
+
+function budgetOf({ reserved }: StepWrite): keyof typeof BUDGETS {
+  return reserved === true ? "reserved" : "user";
 }
 
 function creditBytesOf(steps: readonly StepWrite[]): number {

@@ -252,3 +252,52 @@ test("a listing has the fence of the previous run only if that run was suspended
   await log.append([release("a", index), assign(["a"])]);
   expect(await suspendedFence()).toBe(0);
 });
+
+test("reserved records have their own budgets, also after a restore", async () => {
+  const reserved = { reserved: true };
+  const filling = (name: string, bytes: number): string => "1".repeat(bytes - name.length);
+  await start("a");
+  expect(
+    await verdicts(
+      step("taskmesh:a", {
+        ...reserved,
+        value: filling("taskmesh:a", STEP_LIMITS.reservedStepBytes),
+      }),
+      event("taskmesh:b", {
+        ...reserved,
+        value: filling("taskmesh:b", STEP_LIMITS.reservedEventBytes),
+      }),
+      step("x"),
+      event("y"),
+    ),
+  ).toEqual(["stored", "stored", "stored", "stored"]);
+  const index = log.lastIndex;
+  const dump = await RedisDump.begin({ redis, keys: log.keys });
+  const content: DumpPiece[] = [];
+  if (dump !== undefined) for await (const piece of dump.pieces()) content.push(piece);
+  await new RedisRestorer(redis, log.keys).restore(
+    { index, term: 1, content },
+    { found: index, leaderTerm: 1, signal },
+  );
+
+  // Without the flag, as in an older log, the name counts against the user's limits.
+  expect(await verdicts(step("taskmesh:c", reserved), step("taskmesh:old"), event("z"))).toEqual([
+    "over-limit",
+    "stored",
+    "stored",
+  ]);
+  expect((await stepsOf("a")).map(({ kind, name }) => [kind, name])).toEqual([
+    [StepKind.RUN, "taskmesh:a"],
+    [StepKind.EVENT, "taskmesh:b"],
+    [StepKind.RUN, "x"],
+    [StepKind.EVENT, "y"],
+    [StepKind.RUN, "taskmesh:old"],
+    [StepKind.EVENT, "z"],
+  ]);
+  await log.append(suspend({ events: [wakeEventOf(1)] }));
+  expect(await log.append(record(event(wakeEventOf(1), reserved)))).toMatchObject({
+    stepVerdicts: ["over-limit"],
+    promoted: [{ id: "a" }],
+  });
+  expect(await audit()).toEqual([]);
+});

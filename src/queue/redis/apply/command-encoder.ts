@@ -67,6 +67,9 @@ const KIND = {
   keep: 95,
 };
 
+/** Added to the step kind of a reserved write, as in step-commands.lua. */
+const RESERVED_KIND = 16;
+
 export interface EncodedEntries {
   /** Empty if no entry has a command. */
   readonly packed: Buffer;
@@ -217,8 +220,9 @@ function writeReleases(w: PackedWriter, all: readonly Release[]): void {
 
 function writeSteps(w: PackedWriter, steps: readonly StepWrite[]): void {
   writeHead(w, KIND.recordSteps, 2, steps.length * 6);
-  for (const { taskId, fence, kind, name, durationMs = -1, value } of steps) {
-    w.text(taskId).number(fence).number(kind).text(name).number(durationMs).text(value);
+  for (const { taskId, fence, kind, name, durationMs = -1, value, reserved } of steps) {
+    const storedKind = reserved === true ? kind + RESERVED_KIND : kind;
+    w.text(taskId).number(fence).number(storedKind).text(name).number(durationMs).text(value);
   }
 }
 

@@ -12,8 +12,8 @@ local MAX_LOG_BYTES = 65536 -- as in log.lua
 local function bytes_of(id)
   local bytes = TASK_OVERHEAD_BYTES + redis.call("STRLEN", STATE .. id)
   if redis.call("EXISTS", DATA .. id, RESULT_OF .. id, LOG .. id, STEPS .. id) == 0 then return bytes end
-  local usage = steps.usage(id)
-  bytes = bytes + usage[2] + usage[4] + (usage[1] + usage[3]) * STEP_OVERHEAD_BYTES
+  local step_count, step_bytes = steps.totals(steps.usage(id))
+  bytes = bytes + step_bytes + step_count * STEP_OVERHEAD_BYTES
   local line = redis.call("XREVRANGE", LOG .. id, "+", "-", "COUNT", 1)[1]
   if line then
     local offset, length = string.match(line[1], "^(%d+)-(%d+)$")

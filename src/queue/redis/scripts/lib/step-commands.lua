@@ -4,42 +4,48 @@
 -- As in apply-outcome.ts.
 local STORED, REPEATED, TOO_LATE, NO_TASK, OVER_LIMIT = 0, 1, 2, 3, 4
 -- As STEP_LIMITS. They decide what a log entry means, so changing them needs a mesh version.
-local MAX_STEPS, MAX_STEP_BYTES, MAX_EVENTS, MAX_EVENT_BYTES = 10000, 8388608, 1000, 4194304
+-- In the order of a usage.
+local LIMITS = { 10000, 8388608, 1000, 4194304, 40000, 16777216, 40000, 8388608 }
+-- Added to the step kind of a reserved write, as in command-encoder.ts.
+local RESERVED_KIND = 16
 
-local function store(id, record, max_count, max_bytes)
+local function store(id, record)
   local usage = steps.usage(id)
-  local count, bytes = steps.charge(usage, record)
-  if count > max_count or bytes > max_bytes then return OVER_LIMIT end
+  local at = steps.charge(usage, record)
+  if usage[at] > LIMITS[at] or usage[at + 1] > LIMITS[at + 1] then return OVER_LIMIT end
   steps.append(id, usage, record)
   return STORED
 end
 
 -- A dead task accepts events, so that they are there when it is retried.
-local function deliver(entry, id, name, value)
+local function deliver(entry, id, name, value, reserved)
   local state = tasks[id]
   if not state then return NO_TASK end
   if steps.position(id, STEP_EVENT, name) then return REPEATED end
   if state[STATUS] == COMPLETED or state[STATUS] == CANCELLED then return TOO_LATE end
-  local verdict = store(id, { entry[1], entry[2], STEP_EVENT, name, 0, 0, -1, value }, MAX_EVENTS, MAX_EVENT_BYTES)
-  if verdict ~= STORED or not state.suspension then return verdict end
+  local verdict = store(id, { entry[1], entry[2], STEP_EVENT, name, 0, 0, -1, value, reserved })
+  -- A full budget must not strand a task that waits for its wake event.
+  if (verdict ~= STORED and not reserved) or not state.suspension then return verdict end
   for _, awaited in ipairs(state.suspension[FOR_EVENTS]) do
     if awaited == name then
       resume(entry, id)
       break
     end
   end
-  return STORED
+  return verdict
 end
 
 local function write(entry, id, fence, kind, name, duration, value)
-  if kind == STEP_WAIT and fence == 0 then return deliver(entry, id, name, value) end
+  local reserved = kind > RESERVED_KIND and 1 or nil
+  if reserved then kind = kind - RESERVED_KIND end
+  if kind == STEP_WAIT and fence == 0 then return deliver(entry, id, name, value, reserved) end
   local state = tasks[id]
   if not has_fence(state, fence) then return TOO_LATE end
   if steps.position(id, kind, name) then return REPEATED end
   -- An event that came first needs no wait, and cannot time out.
   if kind == STEP_WAIT and steps.position(id, STEP_EVENT, name) then return REPEATED end
-  local record = { entry[1], entry[2], kind, name, fence, state[ATTEMPTS], duration, value }
-  return store(id, record, MAX_STEPS, MAX_STEP_BYTES)
+  local record = { entry[1], entry[2], kind, name, fence, state[ATTEMPTS], duration, value, reserved }
+  return store(id, record)
 end
 
 -- RecordSteps: stores steps and events, and reports a verdict for each.

@@ -1,12 +1,14 @@
 -- The steps and events of a task: one append-only hash. step-reader.ts decodes the same records.
 --   <position>     a record, from 1: MessagePack {log index, log time, kind, name, fence, attempt,
---                  duration or -1, value}
+--                  duration or -1, value, 1 if it is reserved (optional)}
 --   <kind>:<name>  the position of that record
---   usage          MessagePack {steps, their bytes, events, their bytes}
+--   usage          MessagePack {steps, their bytes, events, their bytes}, and the same four for reserved
+--                  records once there is one
 -- Records never change, so the hash as of an earlier log index is a prefix of the current one.
 --- @include "keys.lua"
 local STEP_SLEEP, STEP_WAIT, STEP_EVENT = 2, 3, 4 -- mesh.v1.StepKind, and a delivered event
 local STEP_INDEX, STEP_AT, STEP_KIND, STEP_NAME, STEP_DURATION, STEP_VALUE = 1, 2, 3, 4, 7, 8
+local STEP_RESERVED = 9
 local steps = {}
 
 function steps.usage(id)
@@ -14,9 +16,14 @@ function steps.usage(id)
   return packed and cmsgpack.unpack(packed) or { 0, 0, 0, 0 }
 end
 
+function steps.totals(usage)
+  local count, bytes = 0, 0
+  for at = 1, #usage, 2 do count, bytes = count + usage[at], bytes + usage[at + 1] end
+  return count, bytes
+end
+
 function steps.count(id)
-  local usage = steps.usage(id)
-  return usage[1] + usage[3]
+  return (steps.totals(steps.usage(id)))
 end
 
 function steps.position(id, kind, name)
@@ -29,16 +36,20 @@ function steps.find(id, kind, name)
   return position and redis.call("HGET", STEPS .. id, position)
 end
 
--- Adds a record to a usage. Returns the new count and bytes of steps, or of events.
+-- Adds a record to a usage. Returns the position of its budget in the usage.
 function steps.charge(usage, record)
   local at = record[STEP_KIND] == STEP_EVENT and 3 or 1
+  if record[STEP_RESERVED] then
+    at = at + 4
+    for slot = #usage + 1, 8 do usage[slot] = 0 end
+  end
   usage[at], usage[at + 1] = usage[at] + 1, usage[at + 1] + #record[STEP_NAME] + #record[STEP_VALUE]
-  return usage[at], usage[at + 1]
+  return at
 end
 
 -- The usage must include the record.
 function steps.append(id, usage, record)
-  local position = tostring(usage[1] + usage[3])
+  local position = tostring((steps.totals(usage)))
   redis.call("HSET", STEPS .. id, "usage", cmsgpack.pack(usage), position, cmsgpack.pack(record),
     record[STEP_KIND] .. ":" .. record[STEP_NAME], position)
 end
