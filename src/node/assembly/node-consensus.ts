@@ -307,6 +307,8 @@ function openLeader(
     operations: machine.operations,
     drains: machine.drains,
     types: machine.types,
+    suspensions: machine.suspensions,
+    previousTermEndMs: machine.lastAtMs,
     definitions: machine.definitions,
     now,
     monotonicMs: () => clocks.monotonicMs(),

@@ -127,6 +127,14 @@ export class QueueOpenings {
     return this.#of(need.queue).take(need);
   }
 
+  /** Takes a slot of a worker that the caller has chosen, if this turn counts on that slot. */
+  takeFrom(worker: Candidate): void {
+    const opening = this.#openings.find((one) => one.worker === worker);
+    if (opening === undefined || opening.freeSlots === 0) return;
+    opening.freeSlots -= 1;
+    this.#freeSlots -= 1;
+  }
+
   #of(queue: string): Openings {
     if (this.#shared !== undefined) return this.#shared;
     let openings = this.#byQueue.get(queue);

@@ -16,6 +16,7 @@ import type { Fire } from "../schedules/schedule-clock.js";
 import { sealedBatch } from "../../security/encryption/sealed-commands.js";
 import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import type { Placements } from "../why/placements.js";
+import type { Affinity } from "./affinity.js";
 import type { EndOfTurn } from "./end-of-turn.js";
 import type { Foresight } from "./foresight.js";
 import { matchTasks } from "./matching.js";
@@ -66,6 +67,8 @@ export interface EntryProposerParts {
   readonly policy: BalancerPolicy;
   /** Default: no prefetch. */
   readonly credit?: PrefetchCredit;
+  /** Default: a resumed task goes to any worker. */
+  readonly affinity?: Affinity;
   readonly promotions: PromotionClock;
   /** Told why tasks were given to the nodes that they were given to. */
   readonly placements: Placements;
@@ -190,6 +193,7 @@ export class EntryProposer {
     const outgoing = { ...taken, submits: taken.submits.map((task) => foresight.placed(task)) };
     const commands = commandsOf(outgoing);
     foresight.entryMade(outgoing, index, atMs);
+    this.#parts.affinity?.release(index, atMs);
     commands.push(...this.#promote(index, atMs), ...this.#assign(index, atMs));
     if (commands.length === 0) return undefined;
     const batch = { atMs, commands };
@@ -261,7 +265,8 @@ export class EntryProposer {
     if (this.#outgoing.hasResultBacklog) return [];
     const { pending, workers, policy, placements, foresight, turn, now } = this.#parts;
     const limit = MAX_ASSIGNMENTS_PER_ENTRY;
-    const decision = matchTasks(pending, workers, policy, limit, atMs, this.#parts.credit);
+    const { credit, affinity } = this.#parts;
+    const decision = matchTasks(pending, workers, policy, limit, atMs, credit, affinity);
     const { assigns, overdue } = decision;
     this.#alarm.set(decision.opensAtMs, now());
     if (assigns.length > 0) placements.record(index, atMs, policy.name, decision);

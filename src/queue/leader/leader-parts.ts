@@ -18,6 +18,7 @@ import type { AttemptLines, AttemptProgress } from "../redis/apply/background-wr
 import type { Applier, CommittedLog, SnapshotRestorer } from "./redis-sync.js";
 import type { LossRules } from "../task/attempt-ending.js";
 import type { RetentionReader, RetentionSettings } from "./retention.js";
+import type { ResumableSuspensions } from "../state/resumable-suspensions.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
 import type { SubmissionDefaults } from "../task/define-task.js";
 import type { SubmissionReader } from "./known-tasks.js";
@@ -75,6 +76,10 @@ export interface LeaderParts {
   readonly drains?: DrainTable;
   /** Default: types are not remembered. */
   readonly types?: TypeTable;
+  /** Default: resumed tasks have no affinity, and no suspension is provisional. */
+  readonly suspensions?: ResumableSuspensions;
+  /** The time of the last entry before this term. Default: unknown. */
+  readonly previousTermEndMs?: number;
   readonly definitions: DefinitionCache;
   /** Log time, milliseconds since the epoch: it never goes back and never stands. */
   readonly now: () => number;

@@ -6,6 +6,7 @@ import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
 import { SPOKEN_VERSION, PREFETCH_SINCE } from "../state/mesh-version.js";
 import { Admission } from "./admission.js";
+import { Affinity } from "./affinity.js";
 import { Backlog } from "./backlog.js";
 import { createPolicy } from "../balancing/policies.js";
 import { configuredChanges, QueueControls } from "../controls/queue-controls.js";
@@ -35,6 +36,8 @@ import { type AttachedWorker, WorkerDirectory } from "./worker-directory.js";
 import { PrefetchCredit } from "./prefetch-credit.js";
 import { PrefetchRecall } from "./prefetch-recall.js";
 import { StepRecorder } from "./step-recorder.js";
+import { SuspensionRecoverer } from "./suspension-recoverer.js";
+import { ResumableSuspensions } from "../state/resumable-suspensions.js";
 
 /** How often silent nodes are looked for. */
 const SWEEP_MS = 100;
@@ -72,6 +75,7 @@ export class QueueLeader {
   readonly #memory: MemoryMonitor;
   readonly #progress: RedisProgress;
   readonly #sync: RedisSync;
+  readonly #recoverer: SuspensionRecoverer;
   #sweep: NodeJS.Timeout | undefined;
   #closed = false;
   /** The mesh version at which the configured limits were last proposed. Per-key limits wait for theirs. */
@@ -94,7 +98,9 @@ export class QueueLeader {
       operations: parts.operations,
     });
     const credit = (this.#credit = createCredit(parts, gates));
-    const placing = { workers, policy, credit, placements: this.placements };
+    const { suspensions = new ResumableSuspensions(table) } = parts;
+    const affinity = new Affinity({ suspensions, workers, pending, foresight, promotions, now });
+    const placing = { workers, policy, credit, affinity, placements: this.placements };
     const proposer = new EntryProposer({
       ...{ log, foresight, pending, promotions, turn, now, ...placing },
       onLost: parts.onLost,
@@ -113,6 +119,7 @@ export class QueueLeader {
     const progress = new RedisProgress({
       ...parts,
       ...{ log, pending, backlog, foresight, promotions, dependents, retention, memory, turn },
+      affinity,
       onApplied: () => this.intake.releaseHeld(),
       onAwaited: () => this.#sync.wake(),
       onOutcome: (outcome) => this.steps.learn(outcome),
@@ -137,6 +144,7 @@ export class QueueLeader {
       defaults: settings.defaults,
     });
     this.steps = new StepRecorder({ ...parts, proposer, progress, admission, intake });
+    this.#recoverer = createRecoverer(parts, suspensions, workers, this.steps);
     this.#sync = new RedisSync(committedLog, parts.applier, progress, parts.snapshots);
     this.attempts = new RunningAttempts({ ...parts, workers, proposer, credit });
     this.recall = createRecall(parts, gates, this.#monotonicMs);
@@ -177,6 +185,7 @@ export class QueueLeader {
     this.#sweep = setInterval(() => {
       this.#releaseSilent();
       this.recall.sweep();
+      this.#recoverer.sweep();
       this.intake.sweep();
       // Scans and listings become due without a log entry.
       if (this.#backlog.needsRead) this.#sync.requestRead();
@@ -267,6 +276,7 @@ export class QueueLeader {
     this.#foresight.committed(changes);
     this.#credit.committed(changes);
     this.recall.committed(changes);
+    this.#recoverer.committed(changes);
     this.attempts.committed();
     if (this.#configuredVersion !== undefined) this.#followConfiguration();
     this.#recorder?.flush();
@@ -356,6 +366,16 @@ function createRecall(
     monotonicMs,
     startIndex: log.nextIndex() - 1,
   });
+}
+
+function createRecoverer(
+  { now, slackMs, previousTermEndMs = 0 }: LeaderParts,
+  suspensions: ResumableSuspensions,
+  workers: WorkerDirectory,
+  steps: StepRecorder,
+): SuspensionRecoverer {
+  const wake: StepRecorder["wake"] = (runs) => steps.wake(runs);
+  return new SuspensionRecoverer({ suspensions, workers, wake, previousTermEndMs, now, slackMs });
 }
 
 function createRecorder(parts: LeaderParts, proposer: EntryProposer): TypeRecorder | undefined {

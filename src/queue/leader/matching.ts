@@ -4,6 +4,7 @@ import { QueueOpenings, type QueuedNeed } from "../balancing/openings.js";
 import { type BalancerPolicy, type Opening, fits, takesQueue } from "../balancing/policy.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { PendingTask } from "../task/pending-task.js";
+import type { Affinity } from "./affinity.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
 
@@ -27,6 +28,7 @@ const NOTHING: Decision = { assigns: [], openings: [], opensAtMs: Infinity, over
  *
  * @param atMs time of the entry that will hold the assignments
  * @param credit used only after the free slots of all workers; default: no prefetch
+ * @param affinity names the worker that gets a task ahead of the policy's choice, if it has a free slot
  */
 export function matchTasks(
   pending: PendingSet,
@@ -35,6 +37,7 @@ export function matchTasks(
   limit: number,
   atMs: number,
   credit?: PrefetchCredit,
+  affinity?: Pick<Affinity, "workerOf">,
 ): Decision {
   if (pending.size === 0) return NOTHING;
   const byNode = new Map<string, Assignment[]>();
@@ -56,7 +59,10 @@ export function matchTasks(
     for (; left > 0 && openings.freeSlots > 0; left -= 1) {
       const task = turn.take(runnable, accept);
       if (task === undefined) break;
-      const { id, hello, running } = openings.take(task);
+      const preferred = affinity?.workerOf(task);
+      const isFree = preferred !== undefined && preferred.running < preferred.hello.concurrency;
+      if (isFree) openings.takeFrom(preferred);
+      const { id, hello, running } = isFree ? preferred : openings.take(task);
       const assignment = assignmentOf(task);
       if (running >= hello.concurrency) assignment.behindSlots = hello.concurrency;
       workers.occupied(id, 1);
@@ -74,10 +80,11 @@ export function matchTasks(
   if (credit?.isEnabled === true && pending.size > 0 && overdue.length === 0) {
     const ahead = workers.openings(policy, (worker) => credit.of(worker, atMs));
     fill(ahead, narrowing(ahead, credit, atMs));
-    const listed = new Set(openings.map(({ worker }) => worker));
-    for (const { worker } of ahead) {
-      if (byNode.has(worker.id) && !listed.has(worker)) openings.push({ worker, freeSlots: 0 });
-    }
+  }
+  for (const nodeId of byNode.keys()) {
+    const worker = workers.get(nodeId);
+    const isListed = openings.some((opening) => opening.worker === worker);
+    if (worker !== undefined && !isListed) openings.push({ worker, freeSlots: 0 });
   }
   const assigns = [...byNode].map(([nodeId, assignments]) => ({
     nodeId,

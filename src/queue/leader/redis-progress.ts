@@ -6,6 +6,7 @@ import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import { RedisUnavailable } from "../redis/errors.js";
 import { taskSequence } from "../state/committed-entry.js";
 import { pendingFromRedis } from "../task/pending-task.js";
+import type { Affinity } from "./affinity.js";
 import type { Backlog } from "./backlog.js";
 import type { CountedLog } from "./counted-log.js";
 import type { Dependents } from "./dependents.js";
@@ -34,6 +35,7 @@ export interface RedisProgressParts {
   readonly definitions: DefinitionCache;
   readonly pending: PendingSet;
   readonly backlog: Backlog;
+  readonly affinity?: Pick<Affinity, "holds">;
   readonly foresight: Foresight;
   readonly promotions: PromotionClock;
   readonly dependents: Dependents;
@@ -198,7 +200,9 @@ export class RedisProgress implements RedisSyncEvents {
       foresight.isCancelledBy(id, outcome.index);
     for (const task of [...outcome.promoted, ...retried.filter((one) => !isCancelled(one))]) {
       if (foresight.isTakenSince(task.id, outcome.index)) continue;
-      pending.add(pendingFromRedis(task), outcome.index);
+      const promoted = pendingFromRedis(task);
+      if (this.#parts.affinity?.holds(promoted) === true) this.#parts.turn.request();
+      else pending.add(promoted, outcome.index);
     }
     for (const { id } of outcome.duplicates) {
       const bySequence = pending.get(id)?.sequence ?? 0;

@@ -70,6 +70,9 @@ export class RunningAttempts {
       if (running?.nodeId !== nodeId || running.fence !== report.fence) continue;
       workers.reported(nodeId, running.assignment.type, report);
       const ending = endingOf(running, report, rules);
+      if (ending.kind === "release" && ending.release.suspension !== undefined) {
+        ending.release.workerStartedAtMs = worker?.hello.startedAtMs;
+      }
       if (!this.#end(running, ending) || worker === undefined) continue;
       if (ending.kind === "finish" || ending.release.suspension !== undefined)
         credit?.finished(worker, rules.nowMs);

@@ -6,6 +6,7 @@ import {
   ITEM_CREDIT_BYTES,
   RESERVED_STEP_PREFIX,
   STEP_LIMITS,
+  wakeEventOf,
 } from "../../contract/input/request-limits.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import {
@@ -148,6 +149,12 @@ export class StepRecorder {
           `${events} events and ${eventBytes} bytes of their values: send fewer or smaller events`,
         );
     }
+  }
+
+  /** Commits the wake events of suspended runs on the leader's own behalf. */
+  wake(runs: readonly Pick<StepWrite, "taskId" | "fence">[]): Promise<number> {
+    const events = runs.map(({ taskId, fence }) => this.#eventOf(taskId, wakeEventOf(fence), ""));
+    return this.#parts.proposer.recordSteps(events);
   }
 
   expect({ index, steps }: ProposedEntry): void {

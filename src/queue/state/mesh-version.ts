@@ -30,6 +30,8 @@ export const FAMILY_SINCE = 3;
 export const DUMP_DEADLINE_SINCE = 4;
 /** From this version on, steps and events with the reserved prefix have their own budget. */
 export const RESERVED_STEPS_SINCE = 4;
+/** From this version on, snapshots contain the provisional suspensions. */
+export const SUSPENSION_SNAPSHOTS_SINCE = 4;
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 
 /** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */

@@ -26,6 +26,7 @@ import {
 import { type Step, stepsOf, pendingAnswer } from "./operation-steps.js";
 import { OperationTable } from "./operation-table.js";
 import { replicatedTables } from "./replicated-tables.js";
+import { ResumableSuspensions } from "./resumable-suspensions.js";
 import { tableFrames, readTables } from "./snapshot-format.js";
 import { TypeTable } from "./type-table.js";
 import { WorkerStatistics } from "./worker-stats.js";
@@ -62,6 +63,7 @@ export class QueueMachine implements StateMachine {
   readonly #source: SnapshotSource | undefined;
   readonly #onContradiction: (text: string) => void;
   readonly table = new AssignmentTable();
+  readonly suspensions = new ResumableSuspensions(this.table);
   readonly schedules = new ScheduleTable();
   readonly drains = new DrainTable();
   readonly queues = new QueueTable();
@@ -228,7 +230,9 @@ export class QueueMachine implements StateMachine {
     if (operationId !== undefined && answer !== undefined) {
       this.operations.answered(operationId, answer());
     }
-    return this.table.apply(index, batch, this.version.active);
+    const changes = this.table.apply(index, batch, this.version.active);
+    this.suspensions.apply(batch, changes, this.version.active);
+    return changes;
   }
 
   /** @param submissions what is left of the entry's submissions, as they are encoded */

@@ -6,6 +6,7 @@ import {
   NodeStatistics,
   OperationRecord,
   RunningRecord,
+  SuspensionRecord,
   VersionRecord,
 } from "../../gen/mesh/v1/snapshot.js";
 import { DeclaredType } from "../../gen/mesh/v1/command.js";
@@ -17,6 +18,7 @@ import type { OperationTable } from "./operation-table.js";
 import type { QueueTable } from "./queue-table.js";
 import type { DrainTable } from "./drain-table.js";
 import { type MeshVersion, understood } from "./mesh-version.js";
+import type { ResumableSuspensions } from "./resumable-suspensions.js";
 import type { ScheduleTable } from "./schedule-table.js";
 import type { TypeTable } from "./type-table.js";
 import type { WorkerStatistics } from "./worker-stats.js";
@@ -57,6 +59,8 @@ export function replicatedTables(tables: {
   readonly operations: OperationTable;
   readonly statistics: WorkerStatistics;
   readonly version: MeshVersion;
+  readonly suspensions: ResumableSuspensions;
+  readonly lastAtMs: number;
 }): readonly ReplicatedTable[] {
   const { table, schedules, drains, queues, types, operations, statistics, version } = tables;
   return [
@@ -108,6 +112,16 @@ export function replicatedTables(tables: {
       isSetting: false,
       records: () => queues.keyRates.toSnapshot().map((one) => KeyRatesRecord.encode(one).finish()),
       read: reading(KeyRatesRecord, (all) => queues.keyRates.restore(all)),
+    },
+    {
+      // Empty before SUSPENSION_SNAPSHOTS_SINCE.
+      name: "suspensions",
+      isSetting: false,
+      records: () =>
+        tables.suspensions
+          .toSnapshot(tables.lastAtMs)
+          .map((one) => SuspensionRecord.encode(one).finish()),
+      read: reading(SuspensionRecord, (all) => tables.suspensions.restore(all)),
     },
     {
       name: "operations",

@@ -1,0 +1,146 @@
+// Affinity and provisional suspensions, with workers that speak the protocol directly.
+import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { wakeEventOf } from "../../src/contract/input/request-limits.js";
+import type { TaskToRun } from "../../src/gen/mesh/v1/external_worker_service.js";
+import { AFFINITY_WAIT_MS } from "../../src/queue/leader/affinity.js";
+import { RawWorker } from "../support/raw-worker.js";
+import { startMesh, type TestMesh } from "../support/start-mesh.js";
+import { waitFor } from "../support/wait-for.js";
+
+interface Run extends TaskToRun {
+  readonly worker: RawWorker;
+}
+
+let mesh: TestMesh;
+let sessions = 0;
+const workers: RawWorker[] = [];
+const runs: Run[] = [];
+
+beforeAll(async () => {
+  mesh = await startMesh({ nodes: 1 });
+}, 60_000);
+
+afterEach(() => {
+  for (const worker of workers.splice(0)) worker.close();
+});
+
+afterAll(() => mesh.close(), 60_000);
+
+async function attach(type: string, slots = 1): Promise<RawWorker> {
+  const worker = new RawWorker(mesh.addressOf("n1"), (task, own) =>
+    runs.push({ ...task, worker: own }),
+  );
+  workers.push(worker);
+  sessions += 1;
+  const session = String(sessions).repeat(16).slice(0, 16);
+  worker.hello({ types: [type], slots, session, longLeaseMs: 60_000 });
+  await waitFor("the worker is welcomed", () => worker.heard.length > 0);
+  worker.live();
+  await waitFor("the worker has a lease", () =>
+    worker.heard.some(({ $case }) => $case === "lease"),
+  );
+  return worker;
+}
+
+async function nextRun(id: string): Promise<Run> {
+  const run = await waitFor("the task is assigned", () => runs.find(({ taskId }) => taskId === id));
+  runs.splice(runs.indexOf(run), 1);
+  return run;
+}
+
+async function start(type: string, more: Record<string, unknown> = {}): Promise<Run> {
+  return nextRun((await mesh.http.submit({ type, ...more })).id);
+}
+
+async function suspend(run: Run, events = ["ok", wakeEventOf(run.fence)]): Promise<void> {
+  run.worker.report(run, { $case: "suspended", value: { sleeps: [], events, children: false } });
+  await waitFor("the task is suspended", async () => (await statusOf(run)) === "scheduled");
+}
+
+async function statusOf({ taskId }: Run): Promise<string> {
+  return (await mesh.http.task(taskId)).status;
+}
+
+function send(run: Run, name = wakeEventOf(run.fence)): Promise<unknown> {
+  return mesh.http.expectOk("POST", `/tasks/${run.taskId}/events/${encodeURIComponent(name)}`);
+}
+
+async function complete(run: Run): Promise<void> {
+  run.worker.report(run, { $case: "result", value: "null" });
+  await mesh.http.ended(run.taskId);
+}
+
+test("a resumed task prefers the worker that suspended it", async () => {
+  const own = await attach("prefers");
+  let run = await start("prefers");
+  await attach("prefers", 50);
+  for (const name of ["a", "b", "c"]) {
+    await suspend(run, [name, wakeEventOf(run.fence)]);
+    await send(run, name);
+    run = await nextRun(run.taskId);
+    expect(run.worker === own).toBe(true);
+  }
+  await complete(run);
+});
+
+test.each([
+  ["plain", {}],
+  ["keyed", { concurrencyKey: "k" }],
+])("a woken %s task waits for a slot on its worker while others run", async (type, more) => {
+  const own = await attach(type);
+  const woken = await start(type, more);
+  await suspend(woken);
+  const blocker = await start(type);
+  await attach(type);
+  await send(woken);
+  const other = await start(type);
+  other.worker.report(other, { $case: "result", value: "null" });
+  await complete(blocker);
+  const resumed = await nextRun(woken.taskId);
+  expect(resumed.worker === own).toBe(true);
+  await complete(resumed);
+  expect(await mesh.http.expectOk("GET", `/tasks/${woken.taskId}/steps`)).toMatchObject({
+    steps: [],
+  });
+});
+
+test("a woken task goes elsewhere if its worker stays busy, unless it was cancelled", async () => {
+  await attach("busy");
+  const cancelled = await start("busy");
+  await suspend(cancelled);
+  const woken = await start("busy");
+  await suspend(woken);
+  const blocker = await start("busy");
+  const other = await attach("busy", 2);
+  const sentAtMs = performance.now();
+  await Promise.all([send(cancelled), send(woken)]);
+  await mesh.http.expectOk("DELETE", `/tasks/${cancelled.taskId}`);
+  const resumed = await nextRun(woken.taskId);
+  expect(resumed.worker === other).toBe(true);
+  expect(performance.now() - sentAtMs).toBeGreaterThan(AFFINITY_WAIT_MS / 2);
+  await Promise.all([complete(resumed), complete(blocker)]);
+  expect(runs.map(({ taskId }) => taskId)).toEqual([]);
+  expect(await mesh.contradictions()).toEqual([]);
+});
+
+test("a resumable task is replayed if its worker goes away, also together with the leader", async () => {
+  const first = await attach("lost");
+  const run = await start("lost");
+  await suspend(run);
+  const settled = await start("lost");
+  await suspend(settled, ["ok"]);
+  const second = await attach("lost");
+  first.close();
+  const replay = await nextRun(run.taskId);
+  expect(replay.attempt).toBe(1);
+
+  await suspend(replay);
+  mesh.kill("n1");
+  second.close();
+  await mesh.restart("n1");
+  await mesh.leader();
+  await attach("lost");
+  await complete(await nextRun(run.taskId));
+  expect(await statusOf(settled)).toBe("scheduled");
+  expect(await mesh.contradictions()).toEqual([]);
+}, 60_000);
