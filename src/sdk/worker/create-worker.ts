@@ -2,6 +2,7 @@
 // it speaks to the mesh.
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
+import type { SuspendedRun } from "../../worker/attempts/wake-listener.js";
 import { checkedHandlers } from "./handlers.js";
 import {
   type Lane,
@@ -86,7 +87,10 @@ class ApplicationWorker implements Worker {
   readonly #handlers: ReadonlyMap<string, TaskHandler>;
   readonly #lane: Lane;
   readonly #onSignal = (signal: NodeJS.Signals): void => void this.#stopBy(signal);
+  /** Suspended runs outlive the connection thread. Their wakes wait here for its replacement. */
+  readonly #unsentWakes: SuspendedRun[] = [];
   #link: MeshLink | undefined;
+  #isAttached = false;
   #id: string | undefined;
   #started: Promise<void> | undefined;
   #settleStart: { resolve(): void; reject(error: Error): void } | undefined;
@@ -128,18 +132,30 @@ class ApplicationWorker implements Worker {
       this.#link = new MeshLink(this.#options, this.#handlers, this.#lane, {
         attached: (id) => {
           this.#id = id;
+          this.#isAttached = true;
+          this.#sendWakes();
           this.#settleStart?.resolve();
         },
         refused: (message) => this.#giveUp(new Error(`the mesh rejected the worker: ${message}`)),
         failed: (error) => this.#threadFailed(error),
+        wokeLate: (run) => {
+          if (this.#stopped !== undefined) return;
+          this.#unsentWakes.push(run);
+          this.#sendWakes();
+        },
       });
     } catch (error) {
       this.#threadFailed(error);
     }
   }
 
+  #sendWakes(): void {
+    if (this.#isAttached) for (const run of this.#unsentWakes.splice(0)) this.#link?.wake(run);
+  }
+
   /** Restarts the thread only if it has worked before; otherwise `start()` could wait forever. */
   #threadFailed(cause: unknown): void {
+    this.#isAttached = false;
     if (this.#id === undefined) {
       this.#giveUp(new Error(`the worker's thread could not start: ${String(cause)}`, { cause }));
       return;

@@ -2,6 +2,7 @@
 import { createRequire } from "node:module";
 import { MessageChannel, type MessagePort, Worker as Thread } from "node:worker_threads";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
+import type { SuspendedRun } from "../../worker/attempts/wake-listener.js";
 import { SharedCell } from "../../worker/protocol/shared-cell.js";
 import { HandlerRunner } from "./handler-runner.js";
 import type { Lane, ResolvedOptions } from "./worker-options.js";
@@ -50,6 +51,8 @@ export interface MeshLinkListener {
   readonly refused: (message: string) => void;
   /** The thread has ended by itself: what ran was told to stop. */
   readonly failed: (error: unknown) => void;
+  /** A run that this link started needs its task back, and the thread has exited. */
+  readonly wokeLate: (run: SuspendedRun) => void;
 }
 
 export class MeshLink {
@@ -62,6 +65,7 @@ export class MeshLink {
   readonly #ended: Promise<void>;
   #onEnded: () => void = () => undefined;
   #stopping = false;
+  #hasExited = false;
 
   constructor(
     options: ResolvedOptions,
@@ -122,8 +126,18 @@ export class MeshLink {
     await this.#runner.idle(CLEANUP_MS);
   }
 
+  /** Wakes the task of a run that an earlier link started. Call it only after `attached`. */
+  wake(run: SuspendedRun): void {
+    this.#send([{ kind: "wake", run }]);
+  }
+
   #send(batch: readonly FromApplication[]): void {
-    this.#port.postMessage(batch);
+    if (this.#hasExited) {
+      for (const message of batch)
+        if (message.kind === "wake") this.#listener.wokeLate(message.run);
+    } else {
+      this.#port.postMessage(batch);
+    }
   }
 
   #take(message: ToApplication): void {
@@ -154,6 +168,7 @@ export class MeshLink {
   }
 
   #exited(failure: unknown): void {
+    this.#hasExited = true;
     this.#port.close();
     this.#lease.set(0);
     this.#runner.abandon();
