@@ -28,7 +28,7 @@ const APART = [
   // What an application's code uses besides must be the same module: spans nest by it.
   /^@opentelemetry\/api/,
   // These start threads from files of their own, or are not JavaScript.
-  ...["@swc/wasm-typescript", "fs-native-extensions", "pino", "pino-pretty", "piscina"],
+  ...["@swc/wasm-typescript", "fs-native-extensions", "pino", "pino-pretty"],
 ];
 
 const MODULE_URL = /import\.meta\.url/g;
