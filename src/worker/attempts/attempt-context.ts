@@ -7,7 +7,6 @@ import {
   RetryAfterError,
   type StepOptions,
 } from "./handler.js";
-import type { MeshAnswer, MeshRequest } from "./mesh-requests.js";
 import {
   LineAllowance,
   LINES_PER_SECOND,
@@ -21,19 +20,6 @@ import { includesDescendants } from "./step-arguments.js";
 
 /** Shortest time between two reported values of progress, so that a handler cannot flood the node. */
 export const PROGRESS_INTERVAL_MS = 200;
-
-/** Who hears what a running handler says. */
-export interface AttemptListener {
-  /** A host is about to call the handler. Reported only for attempts that have a timeout. */
-  started?(): void;
-  /** When the handler really ran, from a host in which attempts wait for a slot. */
-  ran?(startedAtMs: number, tookMs: number): void;
-  /** 0 to 100; at most every 200 ms, and once more at the end. */
-  progress(percent: number): void;
-  line(line: LogLine): void;
-  /** Never rejects. */
-  ask(request: MeshRequest): Promise<MeshAnswer>;
-}
 
 export interface AttemptContextOptions extends RunAttempt {
   /** Wall clock, milliseconds since the epoch. */
@@ -86,14 +72,14 @@ export class AttemptContext {
   /** @param onLife the suspended run needs its task back */
   constructor(
     options: AttemptContextOptions,
-    plan: ReplayPlan | undefined,
-    onLife: (context: AttemptContext) => void,
+    plan?: ReplayPlan,
+    onLife?: (context: AttemptContext) => void,
   ) {
     this.#options = options;
     this.#isProbe = plan?.probe !== undefined;
     const run = (this.run = new HandlerRun(options, plan, {
       interrupted: ({ kind }) => Object.assign(this.context, { isSuspended: kind !== "diverged" }),
-      showedLife: () => onLife(this),
+      showedLife: () => onLife?.(this),
     }));
     this.context = withSignal(() => run.signal, {
       fence: options.assignment.fence,

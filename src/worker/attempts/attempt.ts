@@ -1,7 +1,6 @@
 // One run of a handler: started once, settled once, whatever the handler does in between or after.
 import type { HandlerFields } from "../../contract/resources/submission.js";
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
-import type { AttemptListener } from "./attempt-context.js";
 import type { AbortReason } from "./handler.js";
 import type { RegisteredType } from "./handler-registry.js";
 import type { LogLine } from "./log-line.js";
@@ -34,6 +33,19 @@ export interface TaskAssignment extends HandlerFields, StartLimited {
 }
 
 export type AttemptTimes = Pick<TaskReport, "startedAtMs" | "finishedAtMs">;
+
+/** Who hears what a running handler says. */
+export interface AttemptListener {
+  /** A host is about to call the handler. Reported only for attempts that have a timeout. */
+  started?(): void;
+  /** When the handler really ran, from a host in which attempts wait for a slot. */
+  ran?(startedAtMs: number, tookMs: number): void;
+  /** 0 to 100; at most every 200 ms, and once more at the end. */
+  progress(percent: number): void;
+  line(line: LogLine): void;
+  /** Never rejects. */
+  ask(request: MeshRequest): Promise<MeshAnswer>;
+}
 
 /** What all attempts of an executor share. */
 export interface AttemptOwner {

@@ -1,6 +1,5 @@
 // Where handlers run that do not run in the node's own thread: threads of theirs, or a handler host.
-import type { TaskAssignment } from "./attempt.js";
-import type { AttemptListener } from "./attempt-context.js";
+import type { AttemptListener, TaskAssignment } from "./attempt.js";
 import type { AttemptResult } from "./outcome.js";
 import type { StopOrder } from "./stop-order.js";
 import type { WakeListener } from "./wake-listener.js";

@@ -2,8 +2,7 @@
 // leaves the handler where it is, so that a later attempt can continue it.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { Children } from "./children.js";
-import type { TaskAssignment } from "./attempt.js";
-import type { AttemptListener } from "./attempt-context.js";
+import type { AttemptListener, TaskAssignment } from "./attempt.js";
 import type { AttemptAborted } from "./handler.js";
 import { MeshRequests } from "./mesh-requests.js";
 import { monotonicMs } from "./real-time.js";

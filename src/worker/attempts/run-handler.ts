@@ -4,7 +4,7 @@ import { withHandlerFields } from "../../contract/resources/submission.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
-import { AttemptContext, type AttemptListener } from "./attempt-context.js";
+import { AttemptContext } from "./attempt-context.js";
 import {
   type HandledTask,
   MeshRequestError,
@@ -14,7 +14,7 @@ import {
   type WorkerMiddleware,
 } from "./handler.js";
 import { type AttemptResult, describeThrown, failure, failureOf, resultOf } from "./outcome.js";
-import type { TaskAssignment } from "./attempt.js";
+import type { AttemptListener, TaskAssignment } from "./attempt.js";
 import type { ReplayPlan } from "./replay.js";
 import { ResumableRuns } from "./resumable-runs.js";
 import type { Interruption } from "./run-state.js";
@@ -129,7 +129,7 @@ async function suspensionOf(
 
 /** Calls the handler without any effect. See `RunState.voidIndependentErrors`. */
 async function probe(options: RunHandlerOptions, plan: ReplayPlan): Promise<boolean> {
-  const context = new AttemptContext(options, plan, () => undefined);
+  const context = new AttemptContext(options, plan);
   await callHandler(options, freshData(options.assignment), context).catch(() => undefined);
   context.close();
   const { interruption } = context.run;

@@ -1,7 +1,6 @@
 // The supervising end of the host protocol: the attempts that one host was given and has not reported.
 import { PassingMap } from "../../platform/collections/passing-map.js";
-import type { AttemptListener } from "../attempts/attempt-context.js";
-import type { TaskAssignment } from "../attempts/attempt.js";
+import type { AttemptListener, TaskAssignment } from "../attempts/attempt.js";
 import { NOT_ASKED_ANY_MORE } from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { StopOrder } from "../attempts/stop-order.js";

@@ -1,8 +1,7 @@
 // One life of a handler host, as its node sees it: hands attempts over and takes their ends back,
 // listens for signs of life, and ends it where it gives none.
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { TaskAssignment } from "../attempts/attempt.js";
-import type { AttemptListener } from "../attempts/attempt-context.js";
+import type { AttemptListener, TaskAssignment } from "../attempts/attempt.js";
 import { UserModuleError } from "../attempts/errors.js";
 import { startTimeout } from "../attempts/long-timeout.js";
 import type { AttemptResult } from "../attempts/outcome.js";

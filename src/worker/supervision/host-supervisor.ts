@@ -3,8 +3,7 @@
 import type { BlockingType } from "../../gen/mesh/v1/blocking_type.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { AttemptListener } from "../attempts/attempt-context.js";
-import type { TaskAssignment } from "../attempts/attempt.js";
+import type { AttemptListener, TaskAssignment } from "../attempts/attempt.js";
 import type { HandlerPlace } from "../attempts/handler-place.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { StopOrder } from "../attempts/stop-order.js";

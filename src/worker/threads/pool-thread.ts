@@ -1,8 +1,7 @@
 // One thread of the pool, as the node sees it: runs an attempt there, and explains an exit of the thread.
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { AttemptListener } from "../attempts/attempt-context.js";
-import type { TaskAssignment } from "../attempts/attempt.js";
+import type { AttemptListener, TaskAssignment } from "../attempts/attempt.js";
 import { startTimeout } from "../attempts/long-timeout.js";
 import { type AttemptResult, describeThrown, failure, failureOf } from "../attempts/outcome.js";
 import type { StopOrder } from "../attempts/stop-order.js";

@@ -1,7 +1,6 @@
 // The threads of a node for handlers that keep the processor busy: started when first needed, ended
 // when idle, and replaced where a handler does not stop when it is told to.
-import type { AttemptListener } from "../attempts/attempt-context.js";
-import type { TaskAssignment } from "../attempts/attempt.js";
+import type { AttemptListener, TaskAssignment } from "../attempts/attempt.js";
 import type { HandlerPlace } from "../attempts/handler-place.js";
 import { type AttemptResult, failureOf } from "../attempts/outcome.js";
 import type { StopOrder } from "../attempts/stop-order.js";

@@ -22,6 +22,7 @@ const NO_ACCESS: MeshAccess = {
   submit: notCalled,
   get: notCalled,
   recordSteps: notCalled,
+  sendEvent: notCalled,
   listSteps: notCalled,
   listResults: notCalled,
 };

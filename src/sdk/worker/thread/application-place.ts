@@ -1,6 +1,5 @@
 // The application's own thread, as the thread that speaks to the mesh sees it: handlers run there.
-import type { TaskAssignment } from "../../../worker/attempts/attempt.js";
-import type { AttemptListener } from "../../../worker/attempts/attempt-context.js";
+import type { AttemptListener, TaskAssignment } from "../../../worker/attempts/attempt.js";
 import type { HandlerPlace } from "../../../worker/attempts/handler-place.js";
 import type { AttemptResult } from "../../../worker/attempts/outcome.js";
 import type { WakeListener } from "../../../worker/attempts/wake-listener.js";
