@@ -1,7 +1,13 @@
-// Affinity and provisional suspensions, with workers that speak the protocol directly.
+// Where and when suspended tasks resume, with workers that speak the protocol directly.
+import { credentials } from "@grpc/grpc-js";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { wakeEventOf } from "../../src/contract/input/request-limits.js";
 import type { TaskToRun } from "../../src/gen/mesh/v1/external_worker_service.js";
+import {
+  SubmitTaskRequest,
+  type SubmitTaskResponse,
+  TaskServiceClient,
+} from "../../src/gen/mesh/v1/task_service.js";
 import { AFFINITY_WAIT_MS } from "../../src/queue/leader/affinity.js";
 import { RawWorker } from "../support/raw-worker.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -144,3 +150,37 @@ test("a resumable task is replayed if its worker goes away, also together with t
   expect(await statusOf(settled)).toBe("scheduled");
   expect(await mesh.contradictions()).toEqual([]);
 }, 60_000);
+
+test("two parents wait for one child with a unique key, which runs once", async () => {
+  await attach("sharing", 3);
+  const parents = [await start("sharing"), await start("sharing")];
+  const submitChild = async ({ taskId }: Run): Promise<string | undefined> => {
+    const id = `${taskId.slice(0, -6)}${taskId.slice(-3)}000`;
+    const request = {
+      ...SubmitTaskRequest.decode(new Uint8Array()),
+      id,
+      type: "sharing",
+      data: "null",
+      parent: taskId,
+      uniqueKey: "one",
+    };
+    const client = new TaskServiceClient(mesh.addressOf("n1"), credentials.createInsecure());
+    const response = await new Promise<SubmitTaskResponse>((resolve, reject) =>
+      client.submitTask(request, (error, own) => (error === null ? resolve(own) : reject(error))),
+    ).finally(() => client.close());
+    return response.task?.id;
+  };
+  const ids: (string | undefined)[] = [];
+  for (const parent of parents) {
+    ids.push(await submitChild(parent));
+    parent.worker.report(parent, {
+      $case: "suspended",
+      value: { sleeps: [], events: [], children: true },
+    });
+    await waitFor("the parent waits", async () => (await statusOf(parent)) === "scheduled");
+  }
+  await complete(await nextRun(ids[0] ?? ""));
+  const second = await nextRun(parents[1]?.taskId ?? "");
+  expect([ids[1], await submitChild(second)]).toEqual([ids[0], ids[0]]);
+  expect(await mesh.contradictions()).toEqual([]);
+});

@@ -197,6 +197,7 @@ type NotSchedulable =
   | "onDependencyFailure"
   | "parent"
   | "joinsParent"
+  | "adoptsDuplicate"
   | "placement"
   | "keepsResults"
   | "holdsDependencies";

@@ -211,7 +211,9 @@ export class KnownTasks {
       return { id: known, definition: undefined, committed: COMMITTED, isStored: true };
     }
     const holder = holders?.get(uniqueKey);
-    if (holder === undefined) return undefined;
+    // An adoption changes the parent, so the submission must enter the log.
+    if (holder === undefined || (definition.adoptsDuplicate === true && holder !== id))
+      return undefined;
     return { id: holder, definition: undefined, committed: COMMITTED };
   }
 

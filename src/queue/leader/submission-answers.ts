@@ -57,7 +57,11 @@ export class SubmissionAnswers {
     { index, decided }: Proposed,
   ): Promise<SubmitTaskResult> {
     const id = taskDecided(definition.id, decided);
-    return this.#ofOther(definition, index, { id, definition: undefined });
+    return this.#ofOther(definition, index, {
+      id,
+      definition: undefined,
+      isStored: definition.adoptsDuplicate === true,
+    });
   }
 
   /**

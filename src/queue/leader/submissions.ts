@@ -247,10 +247,15 @@ export class Submissions {
   }
 
   /** The task that the submission at `index` has become, read in Redis after it was applied. */
-  async #standsFor({ id, uniqueKey }: TaskDefinition, index: number): Promise<string> {
+  async #standsFor(
+    { id, uniqueKey, adoptsDuplicate }: TaskDefinition,
+    index: number,
+  ): Promise<string> {
     const { reader } = this.#parts;
     const existing = await reader.reflecting(index, () => reader.existing([id]));
     if (existing.has(id)) return id;
+    // The current holder may not be the adopted task. A resend reports the right one.
+    if (adoptsDuplicate === true) throw undecided();
     const holders = await reader.reflecting(index, () => reader.holders([uniqueKey]));
     const holder = holders.get(uniqueKey);
     if (holder === undefined) throw undecided();

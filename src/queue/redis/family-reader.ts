@@ -66,14 +66,20 @@ export class FamilyReader {
     cursor,
     limit,
   }: Omit<ListTaskResultsRequest, "minIndex">): Promise<ListTaskResultsResponse | undefined> {
-    const { keys, store } = this.#parts;
+    const { redis, keys, store } = this.#parts;
     const above = cursor === "" ? -1 : decodeCursor(cursor);
     const state = (await store.states([id])).get(id);
     if (state === undefined) return undefined;
     const { tasks, exhausted } =
       relation === TaskRelation.DEPENDENCIES
         ? dependenciesOf(state, above, limit)
-        : await this.children(id, above, limit);
+        : await firstOf(
+            redis,
+            [keys.children(id), keys.adopted(id)],
+            { above, below: Infinity },
+            "oldest",
+            limit,
+          );
     const ids = tasks.map((task) => task.id);
     const rows = await this.#readWithin(
       ids.map((one) => [keys.task(one), keys.result(one)]),

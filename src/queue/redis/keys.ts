@@ -116,6 +116,11 @@ export class RedisKeys {
     return `${this.prefix}children:${id}`;
   }
 
+  /** ZSET by the sequence of the submission: the tasks that a task has adopted; see adoption.lua. */
+  adopted(id: string): string {
+    return `${this.prefix}adopted:${id}`;
+  }
+
   /** The two ZSETs of the tasks that wait for a task; see index_waits in options.lua. */
   dependents(id: string): readonly [string, string] {
     return [`${this.prefix}dependents:${id}`, `${this.prefix}dependents:${id}:failure`];
@@ -227,6 +232,7 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
       "dependents with over 100 dependencies that only its failure affects",
     ),
     kind(keys.children("<id>"), "zset", "children of a task, by sequence"),
+    kind(keys.adopted("<id>"), "zset", "tasks that stand for children of a task, by sequence"),
     kind(keys.held, "zset", "completed tasks that other tasks still need, by sequence"),
     kind(keys.releasing, "zset", "parents whose children are being released for retention"),
     kind(keys.reserved, "zset", "dependencies of submissions in flight, for snapshots"),

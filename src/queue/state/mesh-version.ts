@@ -32,6 +32,8 @@ export const DUMP_DEADLINE_SINCE = 4;
 export const RESERVED_STEPS_SINCE = 4;
 /** From this version on, snapshots contain the provisional suspensions. */
 export const SUSPENSION_SNAPSHOTS_SINCE = 4;
+/** From this version on, a parent adopts the task that holds the unique key of a child that it submits. */
+export const ADOPTION_SINCE = 4;
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 
 /** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */

@@ -108,6 +108,7 @@ export function defineTask(
     holdsDependencies: after.length > 0 || undefined,
     keepsResults: after.length > 0 || undefined,
     placement: undefined,
+    adoptsDuplicate: undefined,
     concurrencyKey: checkedConcurrencyKey(request.concurrencyKey),
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,

@@ -448,3 +448,78 @@ it("gives the same state in one batch and after a restore, and holds nothing for
     { numRuns: 25, endOnFailure: true },
   );
 }, 120_000);
+
+const sharing = (id: string, parent: string): TaskDefinition => ({
+  ...child(id, parent),
+  uniqueKey: "shared",
+  adoptsDuplicate: true,
+});
+const childrenOf = (log: AppliedLog, id: string): Promise<unknown> =>
+  log.reader.family.results({ id, relation: TaskRelation.CHILDREN, cursor: "", limit: 10 });
+const submitted = (...tasks: TaskDefinition[]): Kind => ({ $case: "submit", value: { tasks } });
+
+it("a second parent adopts the holder of a unique key, and keeps it until it completes", async () => {
+  const first = await fresh(0);
+  await first.log.append([submit("p", "q"), assign(["p", "q"])]);
+  await first.log.append(
+    submitted(sharing("a", "p"), sharing("b", "q"), sharing("c", "q"), child("own", "q")),
+  );
+  await run(first.log, ["own"], "1");
+  const suspension = { sleeps: [], events: [], children: true };
+  const releases = [
+    { taskId: "q", fence: 1, reason: AttemptOutcome.SUSPENDED, cause: "", runAtMs: 0, suspension },
+  ];
+  await first.log.append([
+    { $case: "release", value: { releases } },
+    finish(completed("p", 1, "0")),
+  ]);
+  expect(await statusOf(first.log, "q")).toBe(SCHEDULED);
+  await run(first.log, ["a"]);
+  expect(await statusOf(first.log, "q")).toBe(PENDING);
+  await first.log.append(retry("a"));
+  await run(first.log, ["a"], "7");
+  await first.log.append(expireAll());
+
+  const other = await rebuilt(first);
+  for (const { log } of [first, other]) {
+    expect(await childrenOf(log, "q")).toMatchObject({
+      children: { total: 2, completed: 2, dead: 0 },
+      results: [{ id: "a", result: "7" }, { id: "own" }],
+    });
+    expect((await log.reader.getSteps("q", ""))?.page.steps).toEqual([]);
+  }
+  const again = await first.log.append(submitted(sharing("c", "q")));
+  expect(again.duplicates).toEqual([{ id: "c", existingId: "a" }]);
+  await other.log.applier.apply(first.log.entries.slice(-1));
+  expect(await statusOf(other.log, "c")).toBeUndefined();
+  await run(first.log, ["q"], "0");
+  await first.log.append(expireAll());
+  expect(await statusOf(first.log, "a")).toBeUndefined();
+  expect(await first.redis.keys("*adopted*")).toEqual([]);
+});
+
+it("an ancestor, an own child and an entry without the flag add no adopted child", async () => {
+  const { log } = await fresh(0);
+  await log.append([submitted(definition("root", { uniqueKey: "shared" })), submit("other")]);
+  await log.append(submitted(child("mid", "root"), sharing("a", "mid"), sharing("b", "root")));
+  await log.append(submitted({ ...sharing("c", "other"), adoptsDuplicate: undefined }));
+  await log.append(
+    submitted(...["d", "e"].map((id) => ({ ...sharing(id, "root"), uniqueKey: "own" }))),
+  );
+  expect(await childrenOf(log, "root")).toMatchObject({
+    children: { total: 2 },
+    results: [{ id: "mid" }, { id: "d" }],
+  });
+  for (const id of ["mid", "other"]) {
+    expect(await childrenOf(log, id)).toMatchObject({ children: { total: 0 }, results: [] });
+  }
+});
+
+it("a parent that completes before its adopted child can be removed", async () => {
+  const { log } = await fresh(0);
+  await log.append([submitted(definition("a", { uniqueKey: "shared" })), submit("p")]);
+  await log.append(submitted(sharing("b", "p")));
+  await run(log, ["p"], "0");
+  await log.append(expireAll());
+  expect([await statusOf(log, "p"), await statusOf(log, "a")]).toEqual([undefined, PENDING]);
+});

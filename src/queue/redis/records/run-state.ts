@@ -254,8 +254,9 @@ export function encodeOptions(task: TaskDefinition): Uint8Array {
 }
 
 function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string): void {
-  const { holdsDependencies, keepsResults, placement } = task;
-  writer.array(FAMILY.length + (placement === undefined ? 0 : 1));
+  const { holdsDependencies, keepsResults, placement, adoptsDuplicate } = task;
+  const isPlaced = placement !== undefined || adoptsDuplicate === true;
+  writer.array(FAMILY.length + Number(isPlaced));
   writer
     .number(0)
     .number(Number(holdsDependencies === true))
@@ -264,12 +265,13 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
   for (let slot = 4; slot < FAMILY.length; slot += 1) {
     writer.number(Number(slot === FAMILY.isKeeping && keepsResults === true));
   }
-  if (placement === undefined) return;
+  if (!isPlaced) return;
   writer
-    .array(3)
-    .boolean(placement.late)
-    .boolean(placement.ordered)
-    .boolean(placement.parentOrdered);
+    .array(4)
+    .boolean(placement?.late === true)
+    .boolean(placement?.ordered === true)
+    .boolean(placement?.parentOrdered === true)
+    .boolean(adoptsDuplicate === true);
 }
 
 /** @throws MalformedPacked when no script of ours wrote it. */

@@ -13,6 +13,7 @@
 -- What a name has before the first colon, or the whole of it.
 local OF_ONE_TASK = {
   ["task:"] = true, ["data:"] = true, ["result:"] = true, ["progress:"] = true, ["log:"] = true, ["steps:"] = true,
+  ["adopted:"] = true,
 }
 local FOLLOWS = {
   ["pending:"] = true, ["counts:"] = true, ["idempotent:"] = true, ["unique:"] = true, ["dependents:"] = true,

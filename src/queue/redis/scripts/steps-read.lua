@@ -18,7 +18,7 @@ while position < last and bytes_left > 0 do
   local record = cmsgpack.unpack(packed)
   local kind, name = record[STEP_KIND], record[STEP_NAME]
   -- An event that has a wait is listed with that wait.
-  if kind ~= STEP_EVENT or not steps.position(id, STEP_WAIT, name) then
+  if kind ~= STEP_LINK and (kind ~= STEP_EVENT or not steps.position(id, STEP_WAIT, name)) then
     local event = kind == STEP_WAIT and steps.find(id, STEP_EVENT, name)
     page[#page + 1] = event and { record, (cmsgpack.unpack(event)) } or { record }
     bytes_left = bytes_left - #packed - #(event or "")

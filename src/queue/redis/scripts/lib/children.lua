@@ -2,6 +2,7 @@
 -- or is removed. Settle then releases them in bounded steps.
 --- @include "outcome.lua"
 --- @include "flush.lua"
+--- @include "adoption.lua"
 local children = {}
 
 -- Reports that the head of a task's key may have changed, so that the leader looks for it.
@@ -67,13 +68,34 @@ function children.join(entry, state)
   return is_late, family[BY_ANCESTOR] == 1
 end
 
+-- Returns the existing task that a child submission stands for, if any, and adopts the holder of its
+-- unique key. A holder in another queue is not adopted, because the submitter may have no access to it.
+function children.adopt(entry, parent_id, id, lane, sequence, unique)
+  local linked = adoption.linked(parent_id, id)
+  if linked then return linked end
+  local holder = holder_of(unique)
+  if not holder or queue_of(tasks[holder][LANE]) ~= queue_of(lane) then return holder end
+  if adoption.link(entry, parent_id, id, sequence, holder) then
+    children.yield_keys(entry, { [PARENT] = parent_id, [PARENT_SEQUENCE] = tasks[parent_id][SEQUENCE] })
+  end
+  return holder
+end
+
 -- Counts a child that has reached (+1) or left (-1) a final status. The last one wakes a waiting parent.
 function children.count(entry, family, status, delta)
+  if family[ADOPTERS] then
+    load(family[ADOPTERS])
+    for _, id in ipairs(family[ADOPTERS]) do children.count_in(entry, id, status, delta) end
+  end
   if family[PARENT_SEQUENCE] == "" then return end
   local id = family[PARENT]
   if tasks[id] == nil then load({ id }) end
+  if tasks[id] and tasks[id][SEQUENCE] == family[PARENT_SEQUENCE] then children.count_in(entry, id, status, delta) end
+end
+
+function children.count_in(entry, id, status, delta)
   local parent = tasks[id]
-  local counts = parent and parent[SEQUENCE] == family[PARENT_SEQUENCE] and family_of(parent)
+  local counts = parent and family_of(parent)
   if not counts then return end
   local slot = status == COMPLETED and CHILD_COMPLETED or status == DEAD and CHILD_DEAD or CHILD_CANCELLED
   counts[slot] = math.max(0, counts[slot] + delta)
@@ -85,6 +107,7 @@ end
 -- Call it when a task completes, and before one that did not complete is removed.
 function children.begin_release(entry, id, state)
   local family = family_of(state)
+  if family and family[HAS_LINKS] == 1 then adoption.release(entry, id, state) end
   if not family or family[CHILD_TOTAL] == 0 then return end
   local key, after = CHILDREN_OF .. id, "(" .. state[SEQUENCE]
   if state.has_new_children then flush() end

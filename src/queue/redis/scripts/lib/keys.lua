@@ -28,6 +28,7 @@ local UNIQUE = PREFIX .. "unique:" -- of each key: the task that holds it
 local DEPENDENTS = PREFIX .. "dependents:" -- of each task: those that wait for its end, by sequence
 local SETTLING = PREFIX .. "settling" -- tasks that have ended and are waited for; 1: it completed
 local CHILDREN_OF = PREFIX .. "children:" -- of each task: its children, by sequence
+local ADOPTED = PREFIX .. "adopted:" -- of each task: the tasks that its links name, see steps.lua
 local HELD = PREFIX .. "held" -- completed tasks that a dump must read, by sequence
 local RELEASING = PREFIX .. "releasing" -- "<parent> <its sequence>", by the sequence of its first held child
 local EVENTS = PREFIX .. "events"

@@ -19,7 +19,10 @@ local BY_ANCESTOR = 13 -- 1: that task is an ancestor, and this one was unfinish
 local KEY_HOLD = 14 -- whether it blocks its ordered key while it waits for children: 0 or one of
 local KEEPS_KEY, YIELDS_KEY = 1, 2
 local SHARES_TURN = 15 -- 1: it runs in its parent's place while the parent waits
-local PLACEMENT = 16 -- only in a submission: {late, ordered, parent ordered}
+local PLACEMENT = 16 -- only in a submission: {late, ordered, parent ordered, adopts}
+-- Since mesh version 4, and absent unless adoption.lua has set them:
+local HAS_LINKS = 17 -- 1: it counts in KEEPERS of the tasks that its links name
+local ADOPTERS = 18 -- IDs of the other parents that count it, until they have completed or are removed
 -- With more WAITS than this a task is "wide", and WAITS may include finished tasks. See index_waits.
 local MAX_EXACT_WAITS = 100
 local ON_FAILURE = ":failure"
@@ -49,7 +52,7 @@ end
 local function set_family(state, family)
   local options = options_of(state)
   local is_empty = family[PARENT] == "" and family[HOLDERS] + family[IS_HOLDING] + family[CHILD_TOTAL] == 0
-    and family[KEEPERS] + family[IS_KEEPING] == 0 and family[CLOSED_BY] == 0
+    and family[KEEPERS] + family[IS_KEEPING] == 0 and family[CLOSED_BY] == 0 and family[HAS_LINKS] ~= 1
   options[FAMILY] = is_empty and 0 or family
   set_options(state, options)
 end

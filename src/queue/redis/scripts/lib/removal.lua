@@ -1,7 +1,7 @@
 -- Removes ended tasks with everything that is theirs. Idempotency keys stay until their window ends:
 -- what was done once is not done again because its record went.
 --- @include "flush.lua"
-local OWN_KEYS = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS }
+local OWN_KEYS = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS, ADOPTED }
 
 -- The tasks must be loaded, and ended.
 local function remove_tasks(ids)

@@ -12,8 +12,13 @@ local function submit(entry, command)
   for i = 1, #items, 8 do
     local id, run_at, key, data = items[i], items[i + 3], items[i + 4], items[i + 6]
     local options = items[i + 7]
-    local unique = options ~= "" and cmsgpack.unpack(options)[UNIQUE_KEY] or ""
-    local existing = tasks[id] and id or (key ~= "" and task_of_key(key, at_ms)) or holder_of(unique)
+    local unpacked = options ~= "" and cmsgpack.unpack(options)
+    local unique = unpacked and unpacked[UNIQUE_KEY] or ""
+    local relations = unique ~= "" and unpacked[FAMILY]
+    local adopts = relations and relations[PLACEMENT] and relations[PLACEMENT][4]
+    local existing = tasks[id] and id or (key ~= "" and task_of_key(key, at_ms))
+      or (adopts and children.adopt(entry, relations[PARENT], id, items[i + 1], items[i + 2], unique))
+      or holder_of(unique)
     if existing then
       report(entry, OUTCOME.DUPLICATES, { id, existing })
     else

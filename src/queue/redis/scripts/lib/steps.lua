@@ -2,13 +2,16 @@
 --   <position>     a record, from 1: MessagePack {log index, log time, kind, name, fence, attempt,
 --                  duration or -1, value, 1 if it is reserved (optional)}
 --   <kind>:<name>  the position of that record
---   usage          MessagePack {steps, their bytes, events, their bytes}, and the same four for reserved
---                  records once there is one
+--   usage          MessagePack {steps, their bytes, events, their bytes}, followed if needed by the same
+--                  four for reserved records, and by two for links
+-- A link (see adoption.lua) has a submitted ID as its name, the task that stands for it as its value, and
+-- the submission's sequence in place of the fence, negated if it added no child. ADOPTED indexes the links.
 -- Records never change, so the hash as of an earlier log index is a prefix of the current one.
 --- @include "keys.lua"
 local STEP_SLEEP, STEP_WAIT, STEP_EVENT = 2, 3, 4 -- mesh.v1.StepKind, and a delivered event
 local STEP_INDEX, STEP_AT, STEP_KIND, STEP_NAME, STEP_DURATION, STEP_VALUE = 1, 2, 3, 4, 7, 8
-local STEP_RESERVED = 9
+local STEP_LINK = 5
+local STEP_FENCE, STEP_RESERVED = 5, 9
 local steps = {}
 
 function steps.usage(id)
@@ -39,10 +42,9 @@ end
 -- Adds a record to a usage. Returns the position of its budget in the usage.
 function steps.charge(usage, record)
   local at = record[STEP_KIND] == STEP_EVENT and 3 or 1
-  if record[STEP_RESERVED] then
-    at = at + 4
-    for slot = #usage + 1, 8 do usage[slot] = 0 end
-  end
+  if record[STEP_RESERVED] then at = at + 4 end
+  if record[STEP_KIND] == STEP_LINK then at = 9 end
+  for slot = #usage + 1, at + 1 do usage[slot] = 0 end
   usage[at], usage[at + 1] = usage[at] + 1, usage[at + 1] + #record[STEP_NAME] + #record[STEP_VALUE]
   return at
 end
@@ -52,6 +54,7 @@ function steps.append(id, usage, record)
   local position = tostring((steps.totals(usage)))
   redis.call("HSET", STEPS .. id, "usage", cmsgpack.pack(usage), position, cmsgpack.pack(record),
     record[STEP_KIND] .. ":" .. record[STEP_NAME], position)
+  if record[STEP_KIND] == STEP_LINK then redis.call("ZADD", ADOPTED .. id, "NX", record[STEP_FENCE], record[STEP_VALUE]) end
 end
 
 -- The records up to a log index, as a snapshot stores them; "" if there are none.
