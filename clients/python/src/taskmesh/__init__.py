@@ -7,6 +7,7 @@ from .errors import (
     NonRetryableError,
     RefusedError,
     RetryAfterError,
+    StepTimeoutError,
     TaskFailedError,
     TaskmeshError,
     TimedOutError,
@@ -18,6 +19,7 @@ from .listing import Listing
 from .options import Submission
 from .queues import PerKey, Queue, Rate
 from .schedules import Schedule
+from .step_options import Step
 from .task_info import AttemptInfo, Backoff, ChildCounts, StepInfo, SuspensionInfo, TaskInfo
 from .tls import Tls
 from .watch import EndedAttempt, TaskChange, Watch
@@ -41,7 +43,9 @@ __all__ = [
     "RefusedError",
     "RetryAfterError",
     "Schedule",
+    "Step",
     "StepInfo",
+    "StepTimeoutError",
     "Submission",
     "SuspensionInfo",
     "Task",

@@ -250,8 +250,8 @@ def notify_middleware(app: App, assigned: TaskToRun, error: Exception) -> None:
     threading.Thread(target=notify, name="taskmesh-middleware", daemon=True).start()
 
 
-def start_run(task: Task[..., Any], assigned: TaskToRun, current: CurrentTask) -> Run:
-    run = Run(task.app.connection, assigned, lambda: current.is_cancelled)
+def start_run(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) -> Run:
+    run = Run(task.app.connection, assigned, current.is_attempt_cancelled)
     current._link = Link(run, task.app._result_type)
     return run
 
@@ -262,6 +262,8 @@ def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Out
     if run.is_superseded:
         return {"handed_back": LEASE_EXPIRED}
     outcome = outcome_of(error)
+    if (failures := current._mesh.failures) and failures.is_final:
+        outcome["failure"].retryable = False
     if not current.saw_cancellation and current._timeout is None:
         log_failure(run.assigned, outcome["failure"], error)
     return outcome

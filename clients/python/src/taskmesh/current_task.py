@@ -17,13 +17,16 @@ from typing import Any, NoReturn, ParamSpec, TypeVar, cast, overload
 from .connection import Connection
 from .errors import InvalidEventError
 from .family import Children, Family, ResultTypes, TaskResult
-from .gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_OUT, Step, Suspension
+from .gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_OUT, Suspension
+from .gen.steps_pb2 import Step as StoredStep
 from .gen.task_log_pb2 import TaskLogLine
 from .listing import Listing
-from .run import Run
+from .run import Run, is_step_aborted
 from .step_failures import StepFailures
+from .step_function import awaited
+from .step_options import Step, step_of, wait_ms
 from .step_values import step_json, step_result
-from .steps import Steps, awaited, wait_ms
+from .steps import Steps
 from .task_info import Duration
 from .values import Match, MismatchError, annotation_of, restore
 
@@ -80,6 +83,7 @@ class CurrentTask:
     #: W3C trace context of the task; empty if it has none.
     traceparent: str = ""
     #: Whether the handler should stop. Coroutines are also cancelled; threads must poll this.
+    #: Inside a step, it is also true after the step's timeout.
     is_cancelled: bool = False
     percent: float | None = None
     lines: deque[TaskLogLine] = field(default_factory=lambda: deque(maxlen=MOST_LINES), repr=False)
@@ -115,32 +119,41 @@ class CurrentTask:
         """Reports progress, from 0 to 100."""
         self.percent = float(percent)
 
-    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def step(
+        self, name: str | Step, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T:
         """Calls the function and commits its result. Later runs get that result without a call.
 
         Every run gets a copy of the result, with the same types.
         A step that is interrupted before its commit runs again.
+
+        :param name: a `Step` adds a timeout or retries
         """
         call = partial(function, *args, **kwargs)
         if self._link is None:
-            return cast(T, _unrecorded(name, call, call()))
+            return cast(T, _unrecorded(step_of(name).name, call, call()))
         with running(self):
-            return cast(T, self._link.steps.step(name, call))
+            return cast(T, self._link.steps.step(step_of(name), call))
 
     @overload
     async def astep(
-        self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
+        self,
+        name: str | Step,
+        function: Callable[P, Awaitable[T]],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
     ) -> T: ...
     @overload
     async def astep(
-        self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+        self, name: str | Step, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
     ) -> T: ...
-    async def astep(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> Any:
+    async def astep(self, name: str | Step, function: Any, /, *args: Any, **kwargs: Any) -> Any:
         call = partial(function, *args, **kwargs)
         if self._link is None:
-            return _unrecorded(name, call, await awaited(call()))
+            return _unrecorded(step_of(name).name, call, await awaited(call()))
         with running(self):
-            return await self._link.steps.astep(name, call)
+            return await self._link.steps.astep(step_of(name), call)
 
     def sleep(self, name: str, duration: Duration) -> None:
         """Suspends the task. The first call with this name fixes the wake time."""
@@ -240,7 +253,7 @@ def _unrecorded(name: str, call: Callable[[], Any], value: Any) -> Any:
     return step_result(name, step_json(name, value, annotation), annotation)
 
 
-def _event(step: Step, default: Any, annotation: Any) -> Any:
+def _event(step: StoredStep, default: Any, annotation: Any) -> Any:
     if step.status == STEP_STATUS_TIMED_OUT:
         return default
     value = json.loads(step.value or "null")
@@ -259,11 +272,14 @@ class ObservedTask(CurrentTask):
 
     saw_cancellation = False
 
-    @property
-    def is_cancelled(self) -> bool:
+    def is_attempt_cancelled(self) -> bool:
         is_cancelled = self._is_cancelled
         self.saw_cancellation |= is_cancelled
         return is_cancelled
+
+    @property
+    def is_cancelled(self) -> bool:
+        return self.is_attempt_cancelled() or is_step_aborted()
 
     @is_cancelled.setter
     def is_cancelled(self, value: bool) -> None:

@@ -74,6 +74,10 @@ class InvalidEventError(NonRetryableError):
         self.value = value
 
 
+class StepTimeoutError(TimeoutError):
+    """The function of a step did not finish within the step's `timeout`."""
+
+
 class RetryAfterError(Exception):
     """Raise this in a handler to retry after `seconds`, overriding the backoff.
 

@@ -38,11 +38,22 @@ class Scope:
     step: str | None = None
     #: The number of children without a `key`, by the digest of their input.
     occurrences: dict[str, int] = field(default_factory=dict)
+    parent: Scope | None = None
+    #: Whether nothing awaits the step's function any more.
+    is_aborted: bool = False
 
 
 step_scope: ContextVar[Scope | None] = ContextVar("taskmesh_step", default=None)
 #: Inherited by the asyncio tasks that a handler starts.
 _current_run: ContextVar[Run] = ContextVar("taskmesh_run")
+
+
+def is_step_aborted() -> bool:
+    """Whether the caller is inside an aborted step."""
+    scope = step_scope.get()
+    while scope is not None and not scope.is_aborted:
+        scope = scope.parent
+    return scope is not None
 
 
 def current_branch() -> object:
@@ -96,7 +107,7 @@ class Run:
     def check(self) -> None:
         """:raises Interrupted: if the handler must not start another step or wait"""
         is_over = self._has_returned and step_scope.get() is None
-        if is_over or self.is_superseded or self._is_stopped():
+        if is_over or self.is_superseded or self._is_stopped() or is_step_aborted():
             raise Interrupted("the attempt has ended")
 
     def require_outside_step(self, call: str) -> None:

@@ -33,6 +33,8 @@ class Failure:
     #: The outcome that the handler received before it. Other branches may write steps until the
     #: failure is stored, so the position of its own marker could be too late.
     after: str = ""
+    #: Whether the step has used up attempts of its own.
+    is_final: bool = False
 
 
 class StepFailures:
@@ -44,6 +46,8 @@ class StepFailures:
         self._caught: list[Failure] = []
         self._recent: list[Failure] = []
         self._writes: list[Write] = []
+        #: Whether the handler has raised the last error of a step with `max_attempts`.
+        self.is_final = False
 
     @property
     def needs_flush(self) -> bool:
@@ -59,6 +63,10 @@ class StepFailures:
                 position = after + (marker.position + 1) / END_OF_REPLAY
                 return Failure(step, stored_error(marker.step.value), id, position)
         return None
+
+    def has_next(self, step: str) -> bool:
+        """Whether an earlier run stored an error for the next call of the step."""
+        return self._log.has(FAILED_PREFIX + self._next_id(step))
 
     def raised(self, failure: Failure) -> None:
         with self._lock:
@@ -88,15 +96,18 @@ class StepFailures:
                 lacks_attribute = (
                     isinstance(error, AttributeError) and error.__context__ is failure.error
                 )
-                if failure.id and (failure in sources or lacks_attribute):
+                is_missed = failure in sources and not failure.is_final
+                if failure.id and (is_missed or lacks_attribute):
                     raise NonRetryableError(
                         f"the handler caught an error of step {failure.step!r} in an earlier run, "
                         "but not on replay. A replayed error keeps only an imported class and small "
                         "values: handle it inside the step, or rename the step to run it again"
                     ) from error
             # Any other error may have led to a fallback, which a successful retry would duplicate.
-            for failure in sources:
-                if failure.id:
+            exhausted = {failure.step for failure in sources if failure.is_final}
+            self.is_final = bool(exhausted)
+            for failure in recent + self._caught:
+                if failure.id and (failure in sources or failure.step in exhausted):
                     self._writes.append(self._log.append(RETHROWN_PREFIX + failure.id))
             if self._caught and not sources and not isinstance(error, NonRetryableError):
                 warn_once(

@@ -52,6 +52,9 @@ class StepLog:
                 self._unclaimed.pop(name, None)
         return self._stored.get((kind, name))
 
+    def has(self, name: str, kind: StepKind = STEP_KIND_RUN) -> bool:
+        return (kind, name) in self._stored
+
     def position_of(self, name: str) -> int:
         stored = self._stored.get((STEP_KIND_RUN, name))
         return stored.position if stored else -1

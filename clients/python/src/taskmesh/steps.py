@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import json
+import random
 import re
 import time
 from collections.abc import Callable, Iterator
@@ -18,24 +18,28 @@ from .gen.steps_pb2 import (
     STEP_KIND_RUN,
     STEP_KIND_SLEEP,
     STEP_STATUS_WAITING,
-    Step,
     StepKind,
     Suspension,
 )
+from .gen.steps_pb2 import Step as StoredStep
 from .run import Run, Scope, current_branch, step_scope
 from .step_failures import Failure, StepFailures
+from .step_function import call_async, call_blocking
 from .step_log import ORDER_PREFIX, RESERVED_PREFIX, StepLog, Stored, Write
+from .step_options import Step, retry_delay_ms
 from .step_values import step_json, step_result
-from .task_info import Duration, milliseconds
 from .turns import END_OF_REPLAY, UNPOSITIONED, Turns
 from .values import MismatchError, annotation_of, restore
 
 NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]{1,256}")
-MAX_WAIT_MS = 10 * 365 * 86_400_000
+#: A backoff up to this long keeps its slot.
+SHORT_BACKOFF_MS = 1_000
 WAIT_AGAIN = (
     "to wait repeatedly, start await_for_event once, without a timeout, with asyncio.create_task, "
     "and race that task against asleep with asyncio.wait"
 )
+
+Outcome = Failure | Stored | Write
 
 
 class Steps:
@@ -57,38 +61,86 @@ class Steps:
         #: By the monotonic clock: until when waits let slower branches catch up with the replay.
         self._catch_up_until: float | None = None
 
-    def step(self, name: str, call: Callable[[], Any]) -> Any:
-        annotation = annotation_of(call, "return")
+    def step(self, step: Step, call: Callable[[], Any]) -> Any:
+        annotation, attempt = annotation_of(call, "return"), 1
+        while isinstance(outcome := self._attempt(step, call, annotation), Failure):
+            name, delay_ms = self._backoff(step, attempt, outcome)
+            if name:
+                self.wait(STEP_KIND_SLEEP, name, delay_ms, is_internal=True)
+            else:
+                with self._run.working():
+                    self.prepare()
+                    time.sleep(delay_ms / 1000)
+            attempt += 1
+        return step_result(step.name, outcome.step.value, annotation)
+
+    async def astep(self, step: Step, call: Callable[[], Any]) -> Any:
+        annotation, attempt = annotation_of(call, "return"), 1
+        while isinstance(outcome := await self._aattempt(step, call, annotation), Failure):
+            name, delay_ms = self._backoff(step, attempt, outcome)
+            if name:
+                await self.await_(STEP_KIND_SLEEP, name, delay_ms, is_internal=True)
+            else:
+                with self._run.working():
+                    await self.aprepare()
+                    await asyncio.sleep(delay_ms / 1000)
+            attempt += 1
+        return step_result(step.name, outcome.step.value, annotation)
+
+    def _attempt(self, step: Step, call: Callable[[], Any], annotation: Any) -> Outcome:
+        name = step.name
         with self._inside(name) as is_nested:
             self.prepare()
-            outcome: Failure | Stored | Write | None = self._replay(name)
+            outcome: Outcome | None = self._replay(name)
             if outcome is None:
                 began = time.monotonic()
                 try:
-                    text = step_json(name, call(), annotation)
+                    text = step_json(name, call_blocking(step, call), annotation)
                     outcome = self.log.append(name, text, elapsed_ms(began))
                     self._run.run(self.log.flush(outcome))
                 except Exception as error:
                     outcome = Failure(name, error)
-            return self._deliver(outcome, annotation, is_nested)
+            return self._deliver(outcome, is_nested)
 
-    async def astep(self, name: str, call: Callable[[], Any]) -> Any:
-        annotation = annotation_of(call, "return")
-        with self._inside(name) as is_nested:
+    async def _aattempt(self, step: Step, call: Callable[[], Any], annotation: Any) -> Outcome:
+        with self._inside(step.name) as is_nested:
             await self.aprepare()
-            outcome: Failure | Stored | Write | None = self._replay(name)
+            outcome: Outcome | None = self._replay(step.name)
             if outcome is None:
                 if self._run.assigned.resumed and not is_nested:
                     # A step that lost a race is cancelled again before it can start.
                     await self.turn(END_OF_REPLAY)
-                outcome = await self._execute(name, call, annotation)
+                outcome = await self._execute(step, call, annotation)
             if not is_nested:
                 await self.turn(outcome.position)
-            return self._deliver(outcome, annotation, is_nested)
+            return self._deliver(outcome, is_nested)
 
-    def wait(self, kind: StepKind, name: str, duration_ms: int | None) -> Step:
+    def _backoff(self, step: Step, attempt: int, failure: Failure) -> tuple[str, int]:
+        """Returns the name of a durable sleep, or "" to keep the slot, and the delay in ms.
+
+        Raises the step's error if it has no attempt left.
+        """
+        is_nested, is_replayed = step_scope.get() is not None, bool(failure.id)
+        delay_ms = retry_delay_ms(step, attempt, failure.error, random.random())
+        if delay_ms is None:
+            failure.is_final = step.max_attempts is not None
+            raise failure.error
+        if is_nested:
+            return "", delay_ms
+        self.failures.commit()
+        name = f"{RESERVED_PREFIX}backoff:{failure.id}"
+        if self.log.find(name, STEP_KIND_SLEEP):
+            return name, delay_ms
+        # Only a run that was interrupted before its backoff has no later outcome of the step.
+        if is_replayed and (self.log.has(step.name) or self.failures.has_next(step.name)):
+            return "", 0
+        return name if delay_ms > SHORT_BACKOFF_MS else "", delay_ms
+
+    def wait(
+        self, kind: StepKind, name: str, duration_ms: int | None, is_internal: bool = False
+    ) -> StoredStep:
         """Returns the finished wait, or suspends the task."""
-        with self._waiting(kind, name) as suspension:
+        with self._waiting(kind, name, is_internal) as suspension:
             self.prepare()
             if (stored := self._find(name, kind)) is None:
                 self._run.run(self.log.flush(self.log.append(name, "", duration_ms, kind)))
@@ -96,8 +148,10 @@ class Steps:
                 return stored.step
             self._run.suspend(suspension)
 
-    async def await_(self, kind: StepKind, name: str, duration_ms: int | None) -> Step:
-        with self._waiting(kind, name) as suspension:
+    async def await_(
+        self, kind: StepKind, name: str, duration_ms: int | None, is_internal: bool = False
+    ) -> StoredStep:
+        with self._waiting(kind, name, is_internal) as suspension:
             await self.aprepare()
             if (stored := self._find(name, kind)) is None:
                 await self._flush(self.log.append(name, "", duration_ms, kind))
@@ -146,11 +200,11 @@ class Steps:
         await self.failures.flush()
 
     async def _execute(
-        self, name: str, call: Callable[[], Any], annotation: Any
+        self, step: Step, call: Callable[[], Any], annotation: Any
     ) -> Write | Failure:
-        began = time.monotonic()
+        name, began = step.name, time.monotonic()
         try:
-            text = step_json(name, await awaited(call()), annotation)
+            text = step_json(name, await call_async(step, call), annotation)
             await self._flush(write := self.log.append(name, text, elapsed_ms(began)))
         except Exception as error:
             return Failure(name, error)
@@ -189,15 +243,14 @@ class Steps:
             )
         return stored
 
-    def _deliver(self, outcome: Failure | Stored | Write, annotation: Any, is_nested: bool) -> Any:
-        if not isinstance(outcome, Failure):
-            return step_result(outcome.step.name, outcome.step.value, annotation)
-        if not is_nested:
-            outcome.after = self._last_outcome
-            self.failures.raised(outcome)
-        # The handler may try the step again.
-        del self._used[STEP_KIND_RUN, outcome.step]
-        raise outcome.error
+    def _deliver(self, outcome: Outcome, is_nested: bool) -> Outcome:
+        if isinstance(outcome, Failure):
+            if not is_nested:
+                outcome.after = self._last_outcome
+                self.failures.raised(outcome)
+            # The step may be tried again.
+            del self._used[STEP_KIND_RUN, outcome.step]
+        return outcome
 
     @contextmanager
     def _inside(self, name: str) -> Iterator[bool]:
@@ -207,7 +260,7 @@ class Steps:
             with self._run.lock:
                 self._claim(STEP_KIND_RUN, name)
                 self._run.open_steps.add(name)
-            token = step_scope.set(Scope(name))
+            token = step_scope.set(Scope(name, parent=step_scope.get()))
             try:
                 yield is_nested
             finally:
@@ -215,11 +268,12 @@ class Steps:
                 step_scope.reset(token)
 
     @contextmanager
-    def _waiting(self, kind: StepKind, name: str) -> Iterator[Suspension]:
+    def _waiting(self, kind: StepKind, name: str, is_internal: bool) -> Iterator[Suspension]:
         is_sleep = kind == STEP_KIND_SLEEP
         self._run.require_outside_step("sleep" if is_sleep else "wait for an event")
         with self.pending():
-            self._claim(kind, name)
+            if not is_internal:
+                self._claim(kind, name)
             yield Suspension(sleeps=[name]) if is_sleep else Suspension(events=[name])
 
     def _claim(self, kind: StepKind, name: str) -> None:
@@ -247,21 +301,5 @@ def stored_value(subject: str, text: str, annotation: Any) -> Any:
         raise NonRetryableError(f"{subject} does not match its type: {error}") from None
 
 
-def wait_ms(field: str, duration: Duration) -> int:
-    """A negative duration counts as 0: `due - now` becomes negative when the handler replays."""
-    try:
-        if (ms := milliseconds(duration)) <= MAX_WAIT_MS:
-            return max(0, ms)
-    except (TypeError, ValueError, OverflowError):
-        pass
-    raise NonRetryableError(
-        f"{field} must be seconds or a timedelta of at most 10 years, not {duration!r}"
-    )
-
-
 def elapsed_ms(began: float) -> int:
     return round((time.monotonic() - began) * 1000)
-
-
-async def awaited(value: Any) -> Any:
-    return await value if inspect.isawaitable(value) else value

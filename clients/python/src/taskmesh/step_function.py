@@ -1,0 +1,66 @@
+"""Calls the function of a step, under its timeout."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any
+
+from .errors import StepTimeoutError
+from .run import step_scope
+from .step_options import Step
+from .task_info import seconds_of
+
+
+def call_blocking(step: Step, call: Callable[[], Any]) -> Any:
+    """A blocking call cannot be interrupted, so with a timeout it gets a thread of its own."""
+    if step.timeout is None:
+        return call()
+    outcome: Future[Any] = Future()
+
+    def work() -> None:
+        try:
+            outcome.set_result(call())
+        except BaseException as error:
+            outcome.set_exception(error)
+
+    context = contextvars.copy_context()
+    thread = threading.Thread(target=context.run, args=(work,), name="taskmesh-step", daemon=True)
+    thread.start()
+    thread.join(seconds_of(step.timeout))
+    if not outcome.done():
+        raise _abort(step)
+    return outcome.result()
+
+
+async def call_async(step: Step, call: Callable[[], Any]) -> Any:
+    """With a timeout the function gets a task of its own, because it may ignore cancellation."""
+    if step.timeout is None:
+        return await awaited(call())
+
+    async def work() -> Any:
+        return await awaited(call())
+
+    task = asyncio.create_task(work())
+    try:
+        await asyncio.wait([task], timeout=seconds_of(step.timeout))
+        if not task.done():
+            raise _abort(step)
+        return task.result()
+    finally:
+        task.cancel()
+
+
+async def awaited(value: Any) -> Any:
+    return await value if inspect.isawaitable(value) else value
+
+
+def _abort(step: Step) -> StepTimeoutError:
+    if scope := step_scope.get():
+        scope.is_aborted = True
+    seconds = seconds_of(step.timeout or 0)
+    return StepTimeoutError(f"step {step.name!r} did not finish within {seconds} s")
