@@ -136,9 +136,13 @@ class TestWithWorker:
         assert sorted(child.data["amount"] for child in children) == [1, 2, 3, 4, 4]
         assert {(c.concurrency_key, c.metadata["by"]) for c in children} == {("7", "flaky_parent")}
 
-    @pytest.mark.parametrize("waits", [False, True])
-    def test_a_retry_matches_children_by_their_arguments(self, waits: bool) -> None:
-        parent = tasks.changing_parent.submit(waits)
+    def test_a_retry_cannot_add_a_child_before_a_passed_wait(self) -> None:
+        parent = tasks.changing_parent.submit(True)
+        assert "ReplayDivergedError" in parent.wait(60).error
+        assert sorted(child.data["amount"] for child in app.list(parent=parent.id)) == [1, 2, 2]
+
+    def test_a_retry_matches_children_by_their_arguments(self) -> None:
+        parent = tasks.changing_parent.submit(False)
         parent.result(60)
         amounts = [child.data["amount"] for child in app.list(parent=parent.id)]
         assert sorted(amounts) == [1, 2, 2, 2, 3, 4]

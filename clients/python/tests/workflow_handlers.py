@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Any
 from uuid import UUID, uuid4
 
+from conftest import eventually
+
 from taskmesh import App, CurrentTask, NonRetryableError, RetryAfterError, Submission, current_task
 
 app = App()
@@ -202,3 +204,20 @@ async def grouped() -> None:
 
     async with asyncio.TaskGroup() as group:
         group.create_task(current_task().astep("charge", decline))
+
+
+def first_step(folder: Path) -> None:
+    (folder / "first").touch()
+    eventually("the test lets the step finish", (folder / "continue").exists)
+
+
+@app.task
+def two_steps(folder: Path) -> None:
+    current_task().step("first", first_step, folder)
+    current_task().step("second", (folder / "second").touch)
+
+
+@app.task
+async def async_two_steps(folder: Path) -> None:
+    await current_task().astep("first", asyncio.to_thread, first_step, folder)
+    await current_task().astep("second", (folder / "second").touch)

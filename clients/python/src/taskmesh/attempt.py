@@ -28,6 +28,8 @@ logger = logging.getLogger(__package__)
 
 #: How often a suspended handler is checked for steps in flight.
 DRAIN_SECONDS = 0.005
+#: How long a handler that has returned or raised waits for its steps.
+MAX_DRAIN_SECONDS = 5.0
 MOST_RESULT_BYTES = 1_048_576
 #: A day, in seconds: the mesh waits no longer between two attempts.
 LONGEST_RETRY = 86_400
@@ -200,7 +202,8 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
             # If this fails, the next attempt replays the error and gets here again.
             with suppress(Exception, asyncio.CancelledError):
                 await run.connection.background.arun(link.failures.flush())
-        while run.has_steps_in_flight:
+        limit = drain_limit(run)
+        while run.has_steps_in_flight and time.monotonic() < limit:
             with suppress(asyncio.CancelledError):
                 await asyncio.sleep(DRAIN_SECONDS)
         run.close()
@@ -215,9 +218,15 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
         if link.failures and link.failures.needs_flush:
             with suppress(Exception):
                 run.connection.background.run(link.failures.flush())
-        while run.has_steps_in_flight:
+        limit = drain_limit(run)
+        while run.has_steps_in_flight and time.monotonic() < limit:
             time.sleep(DRAIN_SECONDS)
         run.close()
+
+
+def drain_limit(run: Run) -> float:
+    """By the monotonic clock. A suspended task would have to repeat a step that it abandoned."""
+    return time.monotonic() + MAX_DRAIN_SECONDS if run.suspension is None else math.inf
 
 
 class ReportedError:
@@ -251,7 +260,9 @@ def notify_middleware(app: App, assigned: TaskToRun, error: Exception) -> None:
 
 
 def start_run(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) -> Run:
-    run = Run(task.app.connection, assigned, current.is_attempt_cancelled)
+    run = Run(
+        task.app.connection, assigned, current.is_attempt_cancelled, lambda: current.is_draining()
+    )
     current._link = Link(run, task.app._result_type)
     return run
 

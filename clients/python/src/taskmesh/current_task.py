@@ -103,7 +103,7 @@ class CurrentTask:
         self._timeout: TimeoutError | None = None
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "_link": None}
+        return {**vars(self), "_link": None, "is_draining": bool}
 
     @property
     def data(self) -> Any:
@@ -210,12 +210,15 @@ class CurrentTask:
         ms = None if timeout is None else wait_ms("timeout", timeout)
         return _event(await self._mesh.steps.await_(STEP_KIND_EVENT, name, ms), default, type)
 
-    def wait_for_children(self) -> Children:
-        """Suspends the task until every task that it has submitted has finished."""
-        return self._mesh.family.wait()
+    def wait_for_children(self, *, descendants: bool = False) -> Children:
+        """Suspends the task until every task that it has submitted has finished.
 
-    async def await_for_children(self) -> Children:
-        return await self._mesh.family.await_()
+        :param descendants: also wait for, count and list the children of children, at any depth
+        """
+        return self._mesh.family.wait(descendants)
+
+    async def await_for_children(self, *, descendants: bool = False) -> Children:
+        return await self._mesh.family.await_(descendants)
 
     def snooze(self, duration: Duration) -> NoReturn:
         """Runs the handler again after a delay, without using an attempt."""
@@ -271,6 +274,8 @@ class ObservedTask(CurrentTask):
     """Records whether the handler learned of its cancellation, and so may have returned early."""
 
     saw_cancellation = False
+    #: Whether the worker is shutting down.
+    is_draining: Callable[[], bool] = staticmethod(bool)
 
     def is_attempt_cancelled(self) -> bool:
         is_cancelled = self._is_cancelled

@@ -78,6 +78,10 @@ class StepTimeoutError(TimeoutError):
     """The function of a step did not finish within the step's `timeout`."""
 
 
+class ReplayDivergedError(Exception):
+    """A replay cannot follow the record of earlier runs. It fails the attempt, even if caught."""
+
+
 class RetryAfterError(Exception):
     """Raise this in a handler to retry after `seconds`, overriding the backoff.
 

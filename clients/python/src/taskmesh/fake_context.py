@@ -13,6 +13,7 @@ from .attempt import call_coroutine, call_function, current_of, start_run
 from .channel import Channels
 from .connection import Connection
 from .current_task import CurrentTask
+from .errors import RefusedError
 from .forks import PerProcess
 from .gen import steps_pb2 as pb
 from .gen.external_worker_service_pb2 import TaskToRun
@@ -22,7 +23,12 @@ from .gen.task_family_pb2 import (
     ListTaskResultsResponse,
     RelatedResult,
 )
-from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
+from .gen.task_service_pb2 import (
+    GetTaskRequest,
+    GetTaskResponse,
+    SubmitTaskRequest,
+    SubmitTaskResponse,
+)
 from .mesh import Mesh
 from .node import Method
 from .options import Submission
@@ -205,7 +211,7 @@ class MemoryMesh(Connection):
         is_sleep = first.kind == pb.STEP_KIND_SLEEP
         first.status = pb.STEP_STATUS_COMPLETED if is_sleep else pb.STEP_STATUS_TIMED_OUT
 
-    async def is_upgraded(self) -> bool:
+    async def is_upgraded(self, version: int = 0) -> bool:
         return True
 
     async def record_step(self, step: pb.StepWrite) -> None:
@@ -230,6 +236,10 @@ class MemoryMesh(Connection):
     async def read(self, method: Method, request: Any) -> Any:
         if isinstance(request, pb.ListTaskStepsRequest):
             return pb.ListTaskStepsResponse(steps=self.steps.values())
+        if isinstance(request, GetTaskRequest):
+            if request.id not in self._children:
+                raise RefusedError("not_found", f"task {request.id} does not exist")
+            return GetTaskResponse(task={"id": request.id})
         if not isinstance(request, ListTaskResultsRequest):
             return await super().read(method, request)
         if request.relation == TASK_RELATION_DEPENDENCIES:

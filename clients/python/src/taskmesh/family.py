@@ -18,8 +18,10 @@ from .gen.steps_pb2 import Suspension
 from .gen.task_family_pb2 import (
     TASK_RELATION_CHILDREN,
     TASK_RELATION_DEPENDENCIES,
+    TASK_RELATION_DESCENDANTS,
     ListTaskResultsRequest,
     RelatedResult,
+    TaskRelation,
 )
 from .gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
 from .listing import Listing, Page
@@ -38,6 +40,8 @@ MAX_LISTED_PER_WAIT = 50_000
 MAX_LISTED_PER_TASK = 100_000
 #: A child's ID starts with the timestamp of its parent's.
 TIMESTAMP_LENGTH = 10
+#: The mesh version that introduced waits for descendants.
+DESCENDANTS_VERSION = 4
 
 
 @dataclass(frozen=True)
@@ -74,7 +78,31 @@ class Place:
     checkpoint: str
     #: Whether the child is outside of steps and identified only by its input.
     is_unnamed: bool
+    is_in_step: bool
     branch: object
+
+
+@dataclass(frozen=True)
+class Wait:
+    """One wait for children."""
+
+    checkpoint: str
+    descendants: bool
+    #: ID suffixes of the children since the last wait that a replay need not send again.
+    listed: list[str]
+    #: Those of the other submissions outside steps, or None if they exceed the size limit.
+    others: list[str] | None
+    has_created: bool
+
+    @property
+    def relation(self) -> TaskRelation:
+        return TASK_RELATION_DESCENDANTS if self.descendants else TASK_RELATION_CHILDREN
+
+    @property
+    def suspension(self) -> Suspension:
+        if self.descendants:
+            return Suspension(children=True, descendants=True)
+        return Suspension(children=True)
 
 
 def child_id(parent: str, type: str, identity: str) -> str:
@@ -100,9 +128,12 @@ class Family:
         #: Unnamed children since the last wait: their ID suffixes, and whether any is new.
         self._confirmed: list[str] = []
         self._has_created = False
+        #: The ID suffixes of all submissions outside steps since the last wait.
+        self._adopted: set[str] = set()
         self._listing_budget = MAX_LISTED_PER_TASK
         #: The ID suffixes that earlier runs recorded, by checkpoint.
         self._listed: dict[str, set[str]] = {}
+        self._others: dict[str, set[str]] = {}
 
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> Place:
         """Makes the submission a child, with an ID that is the same in every attempt."""
@@ -113,9 +144,12 @@ class Family:
         task.id = child_id(parent.task_id, task.type, identity)
         if parent.concurrency_key and not task.HasField("concurrency_key"):
             task.concurrency_key = parent.concurrency_key
-        if step_scope.get() is None:
+        is_in_step = step_scope.get() is not None
+        if not is_in_step:
             self._steps.failures.commit()
-        return Place(self._checkpoint, is_unnamed, current_branch())
+            with self._run.lock:
+                self._adopted.add(task.id[TIMESTAMP_LENGTH:])
+        return Place(self._checkpoint, is_unnamed, is_in_step, current_branch())
 
     def _identity(self, task: SubmitTaskRequest, key: str | None) -> tuple[str, bool]:
         if key is not None:
@@ -127,21 +161,21 @@ class Family:
         prefix = "" if scope.step is None else f"step {json_of(scope.step)} "
         return f"{prefix}input {digest} #{count}", not prefix and not task.unique_key
 
-    def wait(self) -> Children:
+    def wait(self, descendants: bool) -> Children:
         with self._steps.pending():
-            wait = self._next_wait()
+            wait = self._next_wait(descendants)
             self._steps.prepare()
-            finished = self._run.run(self._finished(*wait))
-            children, _ = finished or self._run.suspend(Suspension(children=True))
+            finished = self._run.run(self._finished(wait))
+            children, _ = finished or self._run.suspend(wait.suspension)
             return children
 
-    async def await_(self) -> Children:
+    async def await_(self, descendants: bool) -> Children:
         with self._steps.pending():
-            wait = self._next_wait()
+            wait = self._next_wait(descendants)
             with self._steps.turns.held():
                 await self._steps.aprepare()
-                finished = await self._run.arun(self._finished(*wait))
-            children, position = finished or await self._run.asuspend(Suspension(children=True))
+                finished = await self._run.arun(self._finished(wait))
+            children, position = finished or await self._run.asuspend(wait.suspension)
             await self._steps.turn(position)
             return children
 
@@ -152,15 +186,18 @@ class Family:
     def _checkpoint(self) -> str:
         return f"{RESERVED_PREFIX}children:{self._waits + 1}"
 
-    def _next_wait(self) -> tuple[str, list[str], bool]:
+    def _next_wait(self, descendants: bool) -> Wait:
         self._run.require_outside_step("wait for children")
         with self._run.lock:
-            name, has_created = self._checkpoint, self._has_created
-            listed = self._confirmed[: min(MAX_LISTED_PER_WAIT, self._listing_budget)]
-            self._listing_budget -= len(listed)
-            self._confirmed, self._has_created = [], False
+            limit = min(MAX_LISTED_PER_WAIT, self._listing_budget)
+            listed = self._confirmed[:limit]
+            fits = len(self._adopted.union(listed)) <= limit
+            others = sorted(self._adopted.difference(listed)) if fits else None
+            wait = Wait(self._checkpoint, descendants, listed, others, self._has_created)
+            self._listing_budget -= len(listed) + len(others or ())
+            self._confirmed, self._adopted, self._has_created = [], set(), False
             self._waits += 1
-        return name, listed, has_created
+        return wait
 
     # The remaining methods run in the background loop.
 
@@ -177,9 +214,13 @@ class Family:
                 await self._log.load()
                 stored = self._log.find(place.checkpoint)
         if stored and place.checkpoint not in self._listed:
-            self._listed[place.checkpoint] = set(json.loads(stored.step.value).get("ids", ()))
+            checkpoint = json.loads(stored.step.value)
+            self._listed[place.checkpoint] = set(checkpoint.get("ids", ()))
+            if checkpoint.get("others") is not None:
+                self._others[place.checkpoint] = set(checkpoint["others"])
         response, suffix = SubmitTaskResponse(), task.id[TIMESTAMP_LENGTH:]
         if suffix not in self._listed.get(place.checkpoint, ()):
+            await self._require_covered(task, place)
             try:
                 response = await connection.submit(task)
             except RefusedError as error:
@@ -193,23 +234,42 @@ class Family:
                 self._steps.new_children[place.branch] = task.type
         return response
 
-    async def _finished(
-        self, name: str, listed: list[str], has_created: bool
-    ) -> tuple[Children, int] | None:
+    async def _require_covered(self, task: SubmitTaskRequest, place: Place) -> None:
+        """A wait that is over would not wait for a child that is added before it."""
+        others = self._others.get(place.checkpoint)
+        if others is None or place.is_in_step or task.id[TIMESTAMP_LENGTH:] in others:
+            return
+        # In the earlier run, a parallel branch may have submitted it after the wait began.
+        if isinstance(await self._get(task.id), RelatedResult):
+            self._run.diverge(
+                f"the handler submits a new child {task.type!r} before a wait_for_children that "
+                "this task has already passed. Move the call after that wait, compute its "
+                "arguments in a step, or let such tasks finish on the earlier code"
+            )
+
+    async def _finished(self, wait: Wait) -> tuple[Children, int] | None:
         """Records a checkpoint, so that a replay neither sends the same children again nor sees
         those submitted after the wait. Also returns the checkpoint's position."""
+        name, relation = wait.checkpoint, wait.relation
+        if wait.descendants:
+            await self._run.require_support("descendants", DESCENDANTS_VERSION)
         if stored := self._log.find(name):
-            counts = await self._recount(restore(json.loads(stored.step.value), ChildCounts, name))
+            counts = await self._recount(
+                restore(json.loads(stored.step.value), ChildCounts, name), relation
+            )
         else:
-            counts = ChildCounts.of((await self._list(limit=1)).children)
+            counts = ChildCounts.of((await self._list(relation=relation, limit=1)).children)
         if counts.completed + counts.dead + counts.cancelled < counts.total:
-            if has_created and self._run.assigned.resumed:
+            if wait.has_created and self._run.assigned.resumed:
                 await self._require_stable_children(name)
             return None
-        children = Children(counts, Listing(self._run, self._children_page, limit=counts.total))
+        page = partial(self._children_page, relation)
+        children = Children(counts, Listing(self._run, page, limit=counts.total))
         if stored:
             return children, stored.position
-        checkpoint = self._log.append(name, json_of(asdict(counts) | {"ids": listed}))
+        checkpoint = self._log.append(
+            name, json_of(asdict(counts) | {"ids": wait.listed, "others": wait.others})
+        )
         return children, await self._log.flush(checkpoint)
 
     async def _require_stable_children(self, checkpoint: str) -> None:
@@ -222,11 +282,11 @@ class Family:
             )
         await self._log.flush(self._log.append(marker, "true"))
 
-    async def _recount(self, stored: ChildCounts) -> ChildCounts:
+    async def _recount(self, stored: ChildCounts, relation: TaskRelation) -> ChildCounts:
         """Dead and cancelled children may have been retried since the checkpoint."""
         if stored.completed == stored.total:
             return stored
-        page = await self._list()
+        page = await self._list(relation=relation)
         if page.children.total == stored.total:
             return ChildCounts.of(page.children)
         seen: Counter[str] = Counter()
@@ -236,13 +296,13 @@ class Family:
             )
             if seen.total() == stored.total or not page.next_cursor:
                 break
-            page = await self._list(cursor=page.next_cursor)
+            page = await self._list(relation=relation, cursor=page.next_cursor)
         if seen["unspecified"]:
             return stored
         return ChildCounts(seen.total(), seen["completed"], seen["dead"], seen["cancelled"])
 
-    async def _children_page(self, cursor: str) -> Page[TaskResult]:
-        page = await self._list(relation=TASK_RELATION_CHILDREN, cursor=cursor)
+    async def _children_page(self, relation: TaskRelation, cursor: str) -> Page[TaskResult]:
+        page = await self._list(relation=relation, cursor=cursor)
         return map(self._result_of, page.results), page.next_cursor
 
     async def _dependencies_page(self, cursor: str) -> Page[TaskResult]:
@@ -260,7 +320,7 @@ class Family:
         )
 
     async def _get(self, id: str) -> Any:
-        """Older nodes have no ListTaskResults."""
+        """Returns an empty RelatedResult if the task does not exist."""
         request = GetTaskRequest(id=id, min_index=self._index)
         read = partial(self._run.connection.read, lambda node: node.tasks.GetTask, request)
         try:

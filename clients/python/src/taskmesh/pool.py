@@ -41,7 +41,7 @@ class Child:
         with their_socket, their_lifeline:
             self.process.start()
         self.tasks_run = self.resident_bytes = 0
-        self.is_killed = self._is_ready = False
+        self.is_killed = self._is_ready = self._has_request = False
 
     async def run(self, attempt: Attempt, lease: Lease) -> Outcome | None:
         """Returns None if the attempt may no longer start. Raises OSError if the process exits."""
@@ -53,6 +53,9 @@ class Child:
         self.kill_at(lease.ends_at)
         request = frame((attempt.assigned.SerializeToString(), attempt.start_limit))
         await asyncio.get_running_loop().sock_sendall(self._socket, request)
+        self._has_request = True
+        if attempt.current.is_draining():
+            self.drain()
         while True:
             percent, lines, outcome, self.resident_bytes = await self._receive()
             attempt.current.lines.extend(map(TaskLogLine.FromString, lines))
@@ -60,9 +63,16 @@ class Child:
                 attempt.current.percent = percent
             if outcome is not None:
                 self.tasks_run += 1
+                self._has_request = False
                 return {
                     key.name: value for key, value in TaskReport.FromString(outcome).ListFields()
                 }
+
+    def drain(self) -> None:
+        """The end of its requests tells the process that the worker is shutting down."""
+        if self._has_request:
+            with suppress(OSError):
+                self._socket.shutdown(socket.SHUT_WR)
 
     def kill_at(self, deadline: float) -> None:
         """Sets the time at which the watchdog kills the process, even if the worker is frozen."""
@@ -123,6 +133,10 @@ class ProcessPool:
         run = asyncio.create_task(self._run(attempt))
         self._runs.add(run)
         run.add_done_callback(self._runs.discard)
+
+    def drain(self) -> None:
+        for child in self._busy:
+            child.drain()
 
     def lease_renewed(self) -> None:
         for child in self._busy:

@@ -134,6 +134,13 @@ class Updates:
         self._lock = threading.Lock()
         threading.Thread(target=self._keep_sending, name="taskmesh-updates", daemon=True).start()
 
+    def is_draining(self) -> bool:
+        """The worker closes its side of the socket when it starts to shut down."""
+        try:
+            return not self._socket.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+        except BlockingIOError:
+            return False
+
     def begin(self, current: CurrentTask) -> None:
         self._current = current
         self._is_running.set()
@@ -160,6 +167,7 @@ class Updates:
 
 def run(app: App, assigned: TaskToRun, start_limit: float, updates: Updates) -> None:
     current = current_of(assigned)
+    current.is_draining = updates.is_draining
     updates.begin(current)
     outcome: Outcome
     if time.monotonic() >= start_limit:

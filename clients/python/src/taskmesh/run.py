@@ -15,9 +15,16 @@ from typing import Any, NoReturn, TypeVar
 
 from .branches import Branches
 from .connection import Connection
-from .errors import NonRetryableError, RefusedError, UnavailableError, warn_once
+from .errors import (
+    NonRetryableError,
+    RefusedError,
+    ReplayDivergedError,
+    UnavailableError,
+    warn_once,
+)
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.steps_pb2 import Suspension
+from .mesh import REQUIRED_VERSION
 from .turns import POLL_SECONDS, when_quiet
 
 T = TypeVar("T")
@@ -31,7 +38,7 @@ class Interrupted(asyncio.CancelledError):
     """Unwinds a handler that is suspended or has lost its task. Catching it changes nothing."""
 
 
-@dataclass
+@dataclass(eq=False)
 class Scope:
     """The handler or one of its steps. Each numbers its children, as a replay skips steps."""
 
@@ -41,6 +48,8 @@ class Scope:
     parent: Scope | None = None
     #: Whether nothing awaits the step's function any more.
     is_aborted: bool = False
+    #: The asyncio task or thread that has called the step.
+    branch: object = None
 
 
 step_scope: ContextVar[Scope | None] = ContextVar("taskmesh_step", default=None)
@@ -65,15 +74,23 @@ class Run:
     """Safe to use from any of the handler's threads and coroutines."""
 
     def __init__(
-        self, connection: Connection, assigned: TaskToRun, is_stopped: Callable[[], bool]
+        self,
+        connection: Connection,
+        assigned: TaskToRun,
+        is_stopped: Callable[[], bool],
+        is_draining: Callable[[], bool],
     ) -> None:
         self.connection, self.assigned = connection, assigned
+        #: Whether the worker is shutting down.
+        self.is_draining = is_draining
         self.pid = os.getpid()
         self.scope = Scope()
-        self.open_steps: set[str] = set()
+        self.open_steps: set[Scope] = set()
         self.lock = threading.RLock()
         #: Once set, this is the outcome, whatever the handler returns or raises.
         self.suspension: Suspension | None = None
+        #: Once set, the attempt fails with it, whatever the handler returns or raises.
+        self.divergence: ReplayDivergedError | None = None
         #: The task of an `async def` handler.
         self.owner: asyncio.Task[Any] | None = None
         #: Whether the mesh has rejected the attempt's fence.
@@ -98,11 +115,28 @@ class Run:
             self._has_returned, self.owner = True, None
             if self._parked:
                 self._cancel_parked(self.branches() if asyncio._get_running_loop() else None)
+        if self.divergence is not None:
+            self.suspension = None
+            raise self.divergence
         if self.suspension is not None:
             raise Interrupted("the task is suspended")
 
     def close(self) -> None:
+        """Aborts the steps that are still running."""
         self._is_stopped = lambda: True
+        for scope in self.open_steps.copy():
+            scope.is_aborted = True
+            if isinstance(task := scope.branch, asyncio.Task):
+                with suppress(RuntimeError):  # The handler has closed its own loop.
+                    task.get_loop().call_soon_threadsafe(task.cancel)
+
+    def diverge(self, message: str) -> NoReturn:
+        """Unwinds the handler, and prevents any further step, wait or submission."""
+        with self.lock:
+            self.divergence = self.divergence or ReplayDivergedError(message)
+            if self.owner is not None:
+                self.owner.get_loop().call_soon_threadsafe(self._cancel_owner)
+        raise Interrupted("the replay has diverged")
 
     def check(self) -> None:
         """:raises Interrupted: if the handler must not start another step or wait"""
@@ -118,6 +152,8 @@ class Run:
     def working(self) -> Iterator[None]:
         """Postpones a suspension until the block exits."""
         with self.lock:
+            if self.divergence is not None and step_scope.get() is None:
+                raise Interrupted("the replay has diverged")
             if self.suspension is not None and step_scope.get() is None:
                 raise Interrupted("the task is suspended")
             self._in_flight += 1
@@ -162,8 +198,8 @@ class Run:
                     raise RefusedError("already_ended", "the attempt has ended") from error
                 await asyncio.sleep(max(RETRY_SECONDS, error.retry_after or 0))
 
-    async def require_support(self, feature: str) -> None:
-        await self.retrying(lambda: self.connection.require_version(feature))
+    async def require_support(self, feature: str, version: int = REQUIRED_VERSION) -> None:
+        await self.retrying(lambda: self.connection.require_version(feature, version))
 
     def suspend(self, wait: Suspension) -> NoReturn:
         with self.lock:

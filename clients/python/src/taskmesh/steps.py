@@ -8,7 +8,7 @@ import random
 import re
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -42,6 +42,10 @@ WAIT_AGAIN = (
 Outcome = Failure | Stored | Write
 
 
+class Draining(Exception):
+    """Leaves a step that has not started, so that its branch can suspend outside of it."""
+
+
 class Steps:
     """A step inside another step takes no turn and stores no error, as a replay skips it."""
 
@@ -62,6 +66,17 @@ class Steps:
         self._catch_up_until: float | None = None
 
     def step(self, step: Step, call: Callable[[], Any]) -> Any:
+        try:
+            return self._retrying(step, call)
+        except Draining:
+            self._run.suspend(Suspension(snooze_ms=0))
+
+    async def astep(self, step: Step, call: Callable[[], Any]) -> Any:
+        with suppress(Draining):
+            return await self._aretrying(step, call)
+        await self._run.asuspend(Suspension(snooze_ms=0))
+
+    def _retrying(self, step: Step, call: Callable[[], Any]) -> Any:
         annotation, attempt = annotation_of(call, "return"), 1
         while isinstance(outcome := self._attempt(step, call, annotation), Failure):
             name, delay_ms = self._backoff(step, attempt, outcome)
@@ -74,7 +89,7 @@ class Steps:
             attempt += 1
         return step_result(step.name, outcome.step.value, annotation)
 
-    async def astep(self, step: Step, call: Callable[[], Any]) -> Any:
+    async def _aretrying(self, step: Step, call: Callable[[], Any]) -> Any:
         annotation, attempt = annotation_of(call, "return"), 1
         while isinstance(outcome := await self._aattempt(step, call, annotation), Failure):
             name, delay_ms = self._backoff(step, attempt, outcome)
@@ -93,6 +108,7 @@ class Steps:
             self.prepare()
             outcome: Outcome | None = self._replay(name)
             if outcome is None:
+                self._stop_if_draining(is_nested)
                 began = time.monotonic()
                 try:
                     text = step_json(name, call_blocking(step, call), annotation)
@@ -110,10 +126,16 @@ class Steps:
                 if self._run.assigned.resumed and not is_nested:
                     # A step that lost a race is cancelled again before it can start.
                     await self.turn(END_OF_REPLAY)
+                self._stop_if_draining(is_nested)
                 outcome = await self._execute(step, call, annotation)
             if not is_nested:
                 await self.turn(outcome.position)
             return self._deliver(outcome, is_nested)
+
+    def _stop_if_draining(self, is_nested: bool) -> None:
+        """Hands the task back before a step that the shutdown might cut off."""
+        if not is_nested and self._run.is_draining():
+            raise Draining
 
     def _backoff(self, step: Step, attempt: int, failure: Failure) -> tuple[str, int]:
         """Returns the name of a durable sleep, or "" to keep the slot, and the delay in ms.
@@ -257,14 +279,15 @@ class Steps:
         """Yields whether the step is nested."""
         is_nested = step_scope.get() is not None
         with self._run.working(), self.pending():
+            scope = Scope(name, parent=step_scope.get(), branch=current_branch())
             with self._run.lock:
                 self._claim(STEP_KIND_RUN, name)
-                self._run.open_steps.add(name)
-            token = step_scope.set(Scope(name, parent=step_scope.get()))
+                self._run.open_steps.add(scope)
+            token = step_scope.set(scope)
             try:
                 yield is_nested
             finally:
-                self._run.open_steps.discard(name)
+                self._run.open_steps.discard(scope)
                 step_scope.reset(token)
 
     @contextmanager

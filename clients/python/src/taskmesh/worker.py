@@ -281,6 +281,8 @@ class Worker:
                         self._hand_back(attempt, "the worker is stuck")
 
     async def _drain(self) -> None:
+        if self._pool is not None:
+            self._pool.drain()
         self._identity.draining = True
         self._stream.hello_changed()
         self._return_prefetched()
@@ -466,6 +468,7 @@ class Worker:
     def _start(self, attempt: Attempt) -> None:
         task = self._app.tasks[attempt.assigned.type]
         attempt.is_dispatched = True
+        attempt.current.is_draining = self._stop_asked.is_set
         runner = self._coroutines if task.is_async else self._pool or self._threads
         runner.start(task, attempt)
 

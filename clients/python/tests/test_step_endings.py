@@ -1,0 +1,123 @@
+"""How a run ends at shutdown, with a hung step, and with children that it did not wait for."""
+
+import asyncio
+import threading
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+import workflow_handlers as tasks
+from conftest import eventually
+
+from taskmesh import App, ReplayDivergedError, current_task
+from taskmesh.fake_context import MemoryMesh
+from taskmesh.gen.task_family_pb2 import TASK_RELATION_DESCENDANTS
+from taskmesh.testing import FakeContext, Snoozed, TemporaryMesh
+
+
+@pytest.mark.parametrize(
+    ("task", "pool"),
+    [(tasks.two_steps, "thread"), (tasks.two_steps, "process"), (tasks.async_two_steps, "thread")],
+)
+def test_a_stopping_worker_hands_a_task_back_between_steps(
+    taskmesh_mesh: TemporaryMesh, task: Any, pool: str, tmp_path: Path
+) -> None:
+    with taskmesh_mesh.run(tasks.app, pool=pool) as worker:
+        handle = task.submit(tmp_path)
+        eventually("the first step runs", (tmp_path / "first").exists)
+        worker.stop()
+        eventually("the worker is stopping", lambda: worker._identity.draining)
+        (tmp_path / "continue").touch()
+        eventually("the run is over", lambda: handle.info().status != "running")
+        assert not (tmp_path / "second").exists()
+        assert [step.name for step in handle.steps()] == ["first"]
+
+
+def test_a_finished_handler_abandons_a_hung_step(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("taskmesh.attempt.MAX_DRAIN_SECONDS", 0.01)
+    started, stopped = threading.Event(), threading.Event()
+
+    def hang() -> None:
+        started.set()
+        eventually("the step is aborted", lambda: current_task().is_cancelled)
+        stopped.set()
+
+    def handler() -> None:
+        threading.Thread(target=current_task().step, args=("hang", hang), daemon=True).start()
+        started.wait()
+        raise OSError
+
+    with pytest.raises(OSError):
+        FakeContext().run(App().task(handler))
+    assert stopped.wait(60)
+
+
+def test_a_finished_coroutine_cancels_a_hung_step(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("taskmesh.attempt.MAX_DRAIN_SECONDS", 0.01)
+    steps = []
+
+    async def handler() -> None:
+        steps.append(asyncio.create_task(current_task().astep("hang", asyncio.Future)))
+        await asyncio.wait(steps, timeout=0.01)
+
+    async def main() -> bool:
+        await FakeContext().arun(App().task(handler))
+        await asyncio.wait(steps, timeout=60)
+        return steps[0].cancelled()
+
+    assert asyncio.run(main())
+
+
+@pytest.mark.parametrize("options", [{}, {"key": "new"}])
+def test_a_child_added_before_a_passed_wait_is_not_submitted(options: dict[str, Any]) -> None:
+    app, is_deployed, after = App(), Mock(side_effect=[False, True]), Mock()
+
+    @app.task
+    def parent() -> None:
+        if is_deployed():
+            try:
+                app.submit("new", **options)
+            except Exception:
+                current_task().step("fallback", after)
+        app.submit("old", key="old")
+        current_task().wait_for_children()
+        current_task().snooze(1)
+
+    context = FakeContext()
+    with pytest.raises(Snoozed):
+        context.run(parent)
+    with pytest.raises(ReplayDivergedError, match="'new' before a wait_for_children"):
+        context.run(parent)
+    assert [child.type for child in context.submitted] == ["old"]
+    after.assert_not_called()
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_wait_for_descendants(is_async: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    app, read, relations, suspensions = App(), MemoryMesh.read, [], []
+
+    async def read_with_grandchild(mesh: MemoryMesh, method: Any, request: Any) -> Any:
+        page = await read(mesh, method, request)
+        if hasattr(request, "relation"):
+            relations.append(request.relation)
+            page.children.total += 1
+            page.children.completed += len(suspensions)
+        return page
+
+    monkeypatch.setattr(MemoryMesh, "read", read_with_grandchild)
+    monkeypatch.setattr(MemoryMesh, "resume", lambda _, wait: suspensions.append(wait))
+
+    def blocking() -> list[Any]:
+        app.submit("page")
+        found = current_task().wait_for_children(descendants=True)
+        return [found.total, *(one.type for one in found.results())]
+
+    async def coroutine() -> list[Any]:
+        await app.asubmit("page")
+        found = await current_task().await_for_children(descendants=True)
+        return [found.total, *[one.type async for one in found.results()]]
+
+    assert FakeContext().run(app.task(coroutine if is_async else blocking)) == [2, "page"]
+    assert [(one.children, one.descendants) for one in suspensions] == [(True, True)]
+    assert set(relations) == {TASK_RELATION_DESCENDANTS}
