@@ -289,20 +289,6 @@ def test_waiting_twice_for_an_event_names_the_remedy() -> None:
         run(lambda: [current_task().wait_for_event("go", 1) for _ in range(2)])
 
 
-@pytest.mark.parametrize("how", ["timeout", "wait_for", "wait", "earlier"])
-def test_an_asyncio_timeout_around_a_wait_warns(how: str, caplog: pytest.LogCaptureFixture) -> None:
-    async def handler() -> None:
-        async with asyncio.timeout(600) as limit:
-            if how == "timeout":
-                await nap("a")
-        await asyncio.wait_for(nap("b"), 600 if how == "wait_for" else None)
-        await asyncio.wait([asyncio.create_task(nap("c"))], timeout=600 if how == "wait" else None)
-        assert not limit.expired()
-
-    run(handler)
-    assert ("timeout=" in caplog.text) == (how != "earlier")
-
-
 @pytest.mark.parametrize("argument", [int, uuid4])
 def test_a_child_that_differs_on_replay_warns(
     argument: Any, caplog: pytest.LogCaptureFixture

@@ -14,7 +14,14 @@ from typing import Any
 
 from .app import App, Task
 from .current_task import CurrentTask, Link, ObservedTask, plain, running
-from .errors import NonRetryableError, RetryAfterError, leaves_of, message_of, warn_once
+from .errors import (
+    NonRetryableError,
+    RetryAfterError,
+    TaskmeshError,
+    leaves_of,
+    message_of,
+    warn_once,
+)
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_pb2 import TaskError
 from .gen.worker_service_pb2 import TaskFailure, TaskReport
@@ -196,12 +203,17 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
     run.owner = asyncio.current_task()
     try:
         with running(current), task.app._worker_chain.around(current), ReportedError(current), run:
+            if run.assigned.resumed:
+                # Otherwise a short timer could beat a stored outcome that is still being read.
+                # The handler's first step or wait reports any error.
+                with suppress(TaskmeshError):
+                    await link.steps.aprepare()
             return result_of(task, await task.bind(current.data)())
     finally:
-        if link.failures and link.failures.needs_flush:
+        if (steps := link.used_steps) and steps.log.needs_flush:
             # If this fails, the next attempt replays the error and gets here again.
             with suppress(Exception, asyncio.CancelledError):
-                await run.connection.background.arun(link.failures.flush())
+                await run.connection.background.arun(steps.log.flush_markers())
         limit = drain_limit(run)
         while run.has_steps_in_flight and time.monotonic() < limit:
             with suppress(asyncio.CancelledError):
@@ -215,9 +227,9 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
         with running(current), task.app._worker_chain.around(current), ReportedError(current), run:
             return result_of(task, task.bind(current.data)())
     finally:
-        if link.failures and link.failures.needs_flush:
+        if (steps := link.used_steps) and steps.log.needs_flush:
             with suppress(Exception):
-                run.connection.background.run(link.failures.flush())
+                run.connection.background.run(steps.log.flush_markers())
         limit = drain_limit(run)
         while run.has_steps_in_flight and time.monotonic() < limit:
             time.sleep(DRAIN_SECONDS)
@@ -241,8 +253,9 @@ class ReportedError:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if self._current._timeout is not None:
             raise self._current._timeout
-        if isinstance(error, Exception) and (failures := self._current._mesh.failures):
-            failures.escape(error)
+        if isinstance(error, Exception) and (steps := self._current._mesh.used_steps):
+            steps.failures.escape(error)
+            steps.calls.escape(error)
         if isinstance(error, BaseExceptionGroup) and error.subgroup(NonRetryableError):
             raise NonRetryableError(message_of(error)) from error
 
@@ -273,7 +286,7 @@ def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Out
     if run.is_superseded:
         return {"handed_back": LEASE_EXPIRED}
     outcome = outcome_of(error)
-    if (failures := current._mesh.failures) and failures.is_final:
+    if (steps := current._mesh.used_steps) and steps.failures.is_final:
         outcome["failure"].retryable = False
     if not current.saw_cancellation and current._timeout is None:
         log_failure(run.assigned, outcome["failure"], error)

@@ -24,6 +24,7 @@ class Branches:
     :param owner: the handler's own task, unless the handler has started this loop
     :param waits: the futures of the durable waits that are not over
     :param is_member: whether a task with this context belongs to the handler
+    :param durable: the timers that a durable sleep already stands for
     """
 
     def __init__(
@@ -31,6 +32,7 @@ class Branches:
         owner: asyncio.Task[Any] | None,
         waits: Collection[asyncio.Future[Any]],
         is_member: Callable[[Context], bool],
+        durable: Collection[asyncio.TimerHandle],
     ) -> None:
         #: Whether the handler awaits one of the waits, or a signal that might follow one.
         self.needs_wait = False
@@ -38,8 +40,11 @@ class Branches:
         self.needs_io = False
         #: Whether any branch, awaited or not, may continue by itself.
         self.is_busy = False
-        #: Whether an asyncio timeout encloses a wait.
-        self.has_timeout = False
+        #: The other timers that race against a wait, with the name of the code that set each.
+        self.timers: dict[asyncio.TimerHandle, str] = {}
+        #: Whether one of them belongs to an event loop whose timers cannot be inspected.
+        self.has_opaque_timer = False
+        self._durable = durable
         self._waits, self._is_member = waits, is_member
         self._seen: set[asyncio.Future[Any]] = set()
         self._waiters: dict[asyncio.Future[Any], list[asyncio.Future[Any]]] = {}
@@ -70,30 +75,46 @@ class Branches:
             self._visit(task, is_awaited=False, is_required=False)
 
     def _visit(self, root: asyncio.Future[Any], is_awaited: bool, is_required: bool) -> None:
-        stack = [(root, is_required, False)]
+        stack: list[tuple[asyncio.Future[Any], bool, dict[Any, str]]] = [(root, is_required, {})]
         while stack:
-            future, is_required, is_timed = stack.pop()
+            future, is_required, timers = stack.pop()
             if future in self._seen or future.done():
                 continue
             self._seen.add(future)
             if future in self._waits:
                 self.needs_wait |= is_awaited
-                self.has_timeout |= is_timed
+                self._add_timers(timers)
                 continue
             calls = dict(_calls_of(future))
             frames = list(calls.values())
-            if children := self._awaited_by(future, frames):
-                is_timed = is_timed or any(map(_sets_timeout, calls, frames))
+            own = dict(_timers_of(calls))
+            if (frames and _module(frames[-1]) == f"{__package__}.turns") or _is_withheld(frames):
+                self._add_timers(timers | own)
+            elif children := self._awaited_by(future, frames):
                 is_required = is_required and not any(map(_is_race, frames))
                 for child in children:
                     self._waiters.setdefault(child, []).append(future)
-                    stack.append((child, is_required, is_timed))
-            elif not (frames and _module(frames[-1]) == f"{__package__}.turns"):
+                    stack.append((child, is_required, timers | own))
+            elif is_awaited and not is_required and _is_sleeping(frames):
+                self._add_timers(own)
+                self.is_busy |= any(timer not in self._durable for timer in own)
+            elif not (
+                _is_sleeping(frames)
+                and any(timer in self._durable for timer in own)
+                and not is_required
+            ):
                 self.is_busy = True
                 if not _is_synchronizing(frames):
                     self.needs_io |= is_required
                 elif frames[-1].f_code.co_name != "acquire":
                     self._awaits_signal |= is_awaited
+
+    def _add_timers(self, timers: dict[Any, str]) -> None:
+        for timer, site in timers.items():
+            if not isinstance(timer, asyncio.TimerHandle):
+                self.has_opaque_timer = True
+            elif timer not in self._durable and not timer.cancelled():
+                self.timers[timer] = site
 
     def _awaited_by(self, future: Any, frames: list[FrameType]) -> list[Any]:
         """The unfinished tasks, groups and waits that `future` is blocked on."""
@@ -122,6 +143,21 @@ class Branches:
         """Whether any code would run after the task's wait."""
         frames = [frame for _, frame in _calls_of(task)]
         return task._fut_waiter in self._waits and bool(_callbacks(task) or _packages(frames))
+
+
+def held_by_gather(error: Exception) -> Callable[[], bool]:
+    """Returns a test of whether `error` has ended the current task, unseen outside its `gather`."""
+    task: Any = asyncio._get_running_loop() and asyncio.current_task()
+    callbacks = _callbacks(task)
+    if callbacks.keys() != {"_done_callback"}:
+        return bool
+    outer = _captured(callbacks["_done_callback"], "outer")
+    return lambda: outer is not None and not outer.done() and task._exception is error
+
+
+def is_raced(task: Any) -> bool:
+    """Whether an `asyncio.wait` is waiting for the task."""
+    return "_on_completion" in _callbacks(task)
 
 
 def _context_of(task: Any) -> Context:
@@ -191,9 +227,27 @@ def _is_race(frame: FrameType) -> bool:
     return is_wait and frame.f_locals["return_when"] == asyncio.FIRST_COMPLETED
 
 
-def _sets_timeout(call: Any, frame: FrameType) -> bool:
-    if _module(frame) == "asyncio.tasks":
-        return frame.f_locals.get("timeout") is not None
-    # `async with` keeps its manager, or the bound __aexit__, on the coroutine's stack.
-    held = (one.__self__ if type(one) is MethodType else one for one in gc.get_referents(call))
-    return any(type(one) is asyncio.Timeout and vars(one).get("_timeout_handler") for one in held)
+def _is_sleeping(frames: list[FrameType]) -> bool:
+    return bool(frames) and frames[-1].f_code is asyncio.sleep.__code__
+
+
+def _is_withheld(frames: list[FrameType]) -> bool:
+    return any(_module(frame) == f"{__package__}.call_record" for frame in frames)
+
+
+def _timers_of(calls: dict[Any, FrameType]) -> Iterator[tuple[Any, str]]:
+    """A task's timers. Each is named without a line number, which a deploy would change."""
+    caller = ""
+    for call, frame in calls.items():
+        if _module(frame) in (f"{__package__}.steps", f"{__package__}.family"):
+            return
+        if _module(frame) == "asyncio.tasks":
+            if timer := frame.f_locals.get("timeout_handle") or frame.f_locals.get("h"):
+                yield timer, caller or "asyncio"
+        else:
+            caller = frame.f_code.co_qualname
+        # `async with` keeps its manager, or the bound __aexit__, on the coroutine's stack.
+        for one in gc.get_referents(call):
+            held = one.__self__ if type(one) is MethodType else one
+            if type(held) is asyncio.Timeout and (timer := vars(held).get("_timeout_handler")):
+                yield timer, caller or "asyncio"

@@ -22,7 +22,6 @@ from .gen.steps_pb2 import Step as StoredStep
 from .gen.task_log_pb2 import TaskLogLine
 from .listing import Listing
 from .run import Run, is_step_aborted
-from .step_failures import StepFailures
 from .step_function import awaited
 from .step_options import Step, step_of, wait_ms
 from .step_values import step_json, step_result
@@ -55,8 +54,8 @@ class Link:
             return self._steps
 
     @property
-    def failures(self) -> StepFailures | None:
-        return None if self._steps is None else self._steps.failures
+    def used_steps(self) -> Steps | None:
+        return self._steps
 
     @property
     def family(self) -> Family:

@@ -13,6 +13,7 @@ from .attempt import call_coroutine, call_function, current_of, start_run
 from .channel import Channels
 from .connection import Connection
 from .current_task import CurrentTask
+from .durable_timers import TIMER_PREFIX
 from .errors import RefusedError
 from .forks import PerProcess
 from .gen import steps_pb2 as pb
@@ -103,7 +104,7 @@ class FakeContext:
         return {
             name: (step.wake_at_ms - step.started_at_ms) / 1000
             for (kind, name), step in self._mesh.steps.items()
-            if kind == pb.STEP_KIND_SLEEP
+            if kind == pb.STEP_KIND_SLEEP and not name.startswith(TIMER_PREFIX)
         }
 
     @property

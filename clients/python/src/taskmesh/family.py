@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 import json
 from collections import Counter
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Any, Literal
@@ -147,6 +147,7 @@ class Family:
         is_in_step = step_scope.get() is not None
         if not is_in_step:
             self._steps.failures.commit()
+            self._steps.calls.begin(f"submit {task.type!r} {task.id}")
             with self._run.lock:
                 self._adopted.add(task.id[TIMESTAMP_LENGTH:])
         return Place(self._checkpoint, is_unnamed, is_in_step, current_branch())
@@ -162,20 +163,21 @@ class Family:
         return f"{prefix}input {digest} #{count}", not prefix and not task.unique_key
 
     def wait(self, descendants: bool) -> Children:
-        with self._steps.pending():
-            wait = self._next_wait(descendants)
+        with self._waiting(descendants) as (wait, key):
             self._steps.prepare()
             finished = self._run.run(self._finished(wait))
             children, _ = finished or self._run.suspend(wait.suspension)
+            self._steps.calls.withhold(key)
             return children
 
     async def await_(self, descendants: bool) -> Children:
-        with self._steps.pending():
-            wait = self._next_wait(descendants)
+        with self._waiting(descendants) as (wait, key):
             with self._steps.turns.held():
                 await self._steps.aprepare()
+                self._steps.timers.restore(key)
                 finished = await self._run.arun(self._finished(wait))
             children, position = finished or await self._run.asuspend(wait.suspension)
+            await self._steps.calls.awithhold(key)
             await self._steps.turn(position)
             return children
 
@@ -185,6 +187,15 @@ class Family:
     @property
     def _checkpoint(self) -> str:
         return f"{RESERVED_PREFIX}children:{self._waits + 1}"
+
+    @contextmanager
+    def _waiting(self, descendants: bool) -> Iterator[tuple[Wait, str]]:
+        """Yields the wait and the key of its call."""
+        with self._steps.pending():
+            wait = self._next_wait(descendants)
+            is_stored = self._log.has(wait.checkpoint)
+            with self._steps.calls.track("wait_for_children", is_stored) as key:
+                yield wait, key
 
     def _next_wait(self, descendants: bool) -> Wait:
         self._run.require_outside_step("wait for children")
@@ -205,8 +216,8 @@ class Family:
         self, connection: Connection, task: SubmitTaskRequest, place: Place
     ) -> SubmitTaskResponse:
         """The response is empty for a child that is known to come from an earlier run."""
-        if self._steps.failures.needs_flush:
-            await self._run.connection.background.arun(self._steps.failures.flush())
+        if self._log.needs_flush:
+            await self._run.connection.background.arun(self._log.flush_markers())
         stored = None
         # Another App has its own loop. Without the checkpoint, the mesh deduplicates the child.
         if self._run.assigned.resumed and connection is self._run.connection:

@@ -7,7 +7,7 @@ import math
 import os
 import threading
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -95,9 +95,13 @@ class Run:
         self.owner: asyncio.Task[Any] | None = None
         #: Whether the mesh has rejected the attempt's fence.
         self.is_superseded = False
+        #: The asyncio timers that durable sleeps stand for.
+        self.durable_timers: Collection[asyncio.TimerHandle] = ()
+        #: Called before a suspension, with whether it is overdue. Returns True to postpone it.
+        self.record_timer: Callable[[Branches, bool], bool] = lambda *_: False
         self._is_stopped = is_stopped
         self._has_returned = False
-        self._began = time.monotonic()
+        self.began = time.monotonic()
         self._in_flight = self._changes = 0
         self._parked: dict[asyncio.Future[NoReturn], Suspension] = {}
 
@@ -228,12 +232,13 @@ class Run:
             self.owner,
             self._parked,
             lambda context: context.get(_current_run) is self and not context.get(step_scope),
+            self.durable_timers,
         )
 
     def end_of_grace(self) -> float:
         """By the monotonic clock. It leaves half of the time until the attempt's timeout."""
         now = time.monotonic()
-        left = self._began + (self.assigned.timeout_ms / 1000 or math.inf) - now
+        left = self.began + (self.assigned.timeout_ms / 1000 or math.inf) - now
         return now + min(GRACE_SECONDS, left / 2)
 
     def _changed(self) -> None:
@@ -256,7 +261,14 @@ class Run:
             if self.suspension is None and not any(wait.HasField("snooze_ms") for wait in waits):
                 is_blocked = branches.needs_wait and not branches.needs_io
                 limit = (limit or self.end_of_grace()) if is_blocked else None
-                if limit is None or (branches.is_busy and time.monotonic() < limit):
+                is_overdue = limit is not None and time.monotonic() >= limit
+                try:
+                    if is_blocked and self.record_timer(branches, is_overdue):
+                        return
+                except Interrupted:
+                    self._cancel_parked(branches)
+                    return
+                if limit is None or ((branches.is_busy or branches.timers) and not is_overdue):
                     loop = asyncio.get_running_loop()
                     loop.call_later(POLL_SECONDS, self._check_soon, loop, self._changes, limit)
                     return
@@ -267,9 +279,9 @@ class Run:
             self._cancel_parked(branches)
 
     def _warn_of(self, branches: Branches) -> None:
-        if branches.has_timeout:
+        if branches.has_opaque_timer:
             warn_once(
-                f"{self.assigned.type}: an asyncio timeout does not limit a suspended task; "
+                f"{self.assigned.type}: this event loop's timers stop while a task is suspended; "
                 "use await_for_event(name, timeout=...), or race the wait against asleep"
             )
         if branches.is_busy:

@@ -43,6 +43,9 @@ class StepLog:
         self.names: dict[float, str] = {}
         self._positions = itertools.count(END_OF_REPLAY + 1)
         self._unsent: list[Write] = []
+        self._markers: list[Write] = []
+        #: The stored markers by kind and family, such as `call` for `taskmesh:call:7:1`.
+        self._families: dict[tuple[int, str], list[Stored]] = {}
         self._calling = asyncio.Lock()
 
     def find(self, name: str, kind: StepKind = STEP_KIND_RUN) -> Stored | None:
@@ -54,6 +57,20 @@ class StepLog:
 
     def has(self, name: str, kind: StepKind = STEP_KIND_RUN) -> bool:
         return (kind, name) in self._stored
+
+    def is_recorded(self, name: str, kind: StepKind) -> bool:
+        """Whether a run has stored the wait. An event can be stored before any run gets there."""
+        stored = self._stored.get((kind, name))
+        return stored is not None and stored.step.fence != 0
+
+    def with_prefix(self, prefix: str, kind: StepKind = STEP_KIND_RUN) -> list[tuple[str, Stored]]:
+        """Returns the stored markers with this prefix, in order, and the rest of each name."""
+        family = self._families.get((kind, prefix.split(":")[1]), ())
+        return [
+            (one.step.name[len(prefix) :], one)
+            for one in family
+            if one.step.name.startswith(prefix)
+        ]
 
     def position_of(self, name: str) -> int:
         stored = self._stored.get((STEP_KIND_RUN, name))
@@ -85,7 +102,22 @@ class StepLog:
             self.names[write.position] = name
         return write
 
+    def append_marker(self, name: str, value: str = "") -> None:
+        """Appends a marker that must be durable before the handler's next effect."""
+        with self._run.lock:
+            self._markers.append(self.append(name, value))
+
+    @property
+    def needs_flush(self) -> bool:
+        return bool(self._markers)
+
     # The remaining methods run in the background loop.
+
+    async def flush_markers(self) -> None:
+        while self._markers:
+            await self.flush(write := self._markers[0])
+            if self._markers and self._markers[0] is write:
+                del self._markers[0]
 
     async def load(self) -> None:
         if not self.is_loaded:
@@ -120,6 +152,9 @@ class StepLog:
             name = step.name
             self._stored[step.kind, name] = Stored(step, position)
             self.names[position] = name
+            if name.startswith(RESERVED_PREFIX):
+                family = step.kind, name.split(":")[1]
+                self._families.setdefault(family, []).append(Stored(step, position))
             is_outcome = name.startswith(ORDER_PREFIX) or not name.startswith(RESERVED_PREFIX)
             if step.kind == STEP_KIND_RUN and is_outcome:
                 self._unclaimed[name] = position

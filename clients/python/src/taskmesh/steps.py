@@ -8,10 +8,13 @@ import random
 import re
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Any
 
+from .branches import Branches
+from .call_record import CallRecord
+from .durable_timers import DurableTimers
 from .errors import NonRetryableError, warn_once
 from .gen.steps_pb2 import (
     STEP_KIND_EVENT,
@@ -54,6 +57,9 @@ class Steps:
         self.log = StepLog(run)
         self.failures = StepFailures(run, self.log)
         self.turns = Turns()
+        self.calls = CallRecord(run, self.log)
+        self.timers = DurableTimers(run, self.log, self.turns, self._sleep_for_timer)
+        run.durable_timers, run.record_timer = self.timers.bound, self._record_timer
         #: The type of the last child without a key that each branch has created.
         self.new_children: dict[object, str] = {}
         #: The branch that has used each name.
@@ -104,7 +110,8 @@ class Steps:
 
     def _attempt(self, step: Step, call: Callable[[], Any], annotation: Any) -> Outcome:
         name = step.name
-        with self._inside(name) as is_nested:
+        with self._inside(name) as key:
+            is_nested = not key
             self.prepare()
             outcome: Outcome | None = self._replay(name)
             if outcome is None:
@@ -116,19 +123,25 @@ class Steps:
                     self._run.run(self.log.flush(outcome))
                 except Exception as error:
                     outcome = Failure(name, error)
+            self.calls.withhold(key)
             return self._deliver(outcome, is_nested)
 
     async def _aattempt(self, step: Step, call: Callable[[], Any], annotation: Any) -> Outcome:
-        with self._inside(step.name) as is_nested:
+        with self._inside(step.name, can_hold=True) as key:
+            is_nested = not key
             await self.aprepare()
             outcome: Outcome | None = self._replay(step.name)
             if outcome is None:
+                if self.calls.is_held(key):
+                    await self.calls.awithhold(key)
+                    await self.aprepare()
                 if self._run.assigned.resumed and not is_nested:
                     # A step that lost a race is cancelled again before it can start.
                     await self.turn(END_OF_REPLAY)
                 self._stop_if_draining(is_nested)
                 outcome = await self._execute(step, call, annotation)
             if not is_nested:
+                await self.calls.awithhold(key)
                 await self.turn(outcome.position)
             return self._deliver(outcome, is_nested)
 
@@ -162,25 +175,45 @@ class Steps:
         self, kind: StepKind, name: str, duration_ms: int | None, is_internal: bool = False
     ) -> StoredStep:
         """Returns the finished wait, or suspends the task."""
-        with self._waiting(kind, name, is_internal) as suspension:
+        with self._waiting(kind, name, is_internal) as key:
             self.prepare()
             if (stored := self._find(name, kind)) is None:
                 self._run.run(self.log.flush(self.log.append(name, "", duration_ms, kind)))
             elif stored.step.status != STEP_STATUS_WAITING:
+                self.calls.withhold(key)
                 return stored.step
-            self._run.suspend(suspension)
+            self._run.suspend(_suspension(kind, name))
 
     async def await_(
         self, kind: StepKind, name: str, duration_ms: int | None, is_internal: bool = False
     ) -> StoredStep:
-        with self._waiting(kind, name, is_internal) as suspension:
+        with self._waiting(kind, name, is_internal) as key:
             await self.aprepare()
-            if (stored := self._find(name, kind)) is None:
-                await self._flush(self.log.append(name, "", duration_ms, kind))
-            elif stored.step.status != STEP_STATUS_WAITING:
-                await self._turn_of_wait(stored)
-                return stored.step
-            await self._run.asuspend(suspension)
+            self.timers.restore(key)
+            return await self._park(kind, name, duration_ms, key)
+
+    async def _park(
+        self, kind: StepKind, name: str, duration_ms: int | None, key: str
+    ) -> StoredStep:
+        if (stored := self._find(name, kind)) is None:
+            await self._flush(self.log.append(name, "", duration_ms, kind))
+        elif stored.step.status != STEP_STATUS_WAITING:
+            if key:
+                await self.calls.awithhold(key)
+            else:
+                await self.calls.catch_up(self._position_of_end(stored))
+            await self._turn_of_wait(stored)
+            return stored.step
+        await self._run.asuspend(_suspension(kind, name))
+
+    async def _sleep_for_timer(self, name: str, duration_ms: int) -> None:
+        """The handler has not made this call, so it does not count as catching an error."""
+        with self._counted():
+            await self._park(STEP_KIND_SLEEP, name, duration_ms, key="")
+            self.calls.prompt()
+
+    def _record_timer(self, branches: Branches, is_overdue: bool) -> bool:
+        return self.timers.record(next(reversed(self.calls.open), ""), branches, is_overdue)
 
     @contextmanager
     def pending(self) -> Iterator[None]:
@@ -189,6 +222,12 @@ class Steps:
             self._run.check()
             if step_scope.get() is None:
                 self.failures.commit()
+        with self._counted():
+            yield
+
+    @contextmanager
+    def _counted(self) -> Iterator[None]:
+        with self._run.lock:
             self._pending += 1
         try:
             yield
@@ -198,11 +237,11 @@ class Steps:
 
     def prepare(self) -> None:
         """Loads the stored steps, and makes caught errors durable before the handler acts."""
-        if not self.log.is_loaded or self.failures.needs_flush:
+        if not self.log.is_loaded or self.log.needs_flush:
             self._run.run(self._synchronize())
 
     async def aprepare(self) -> None:
-        if not self.log.is_loaded or self.failures.needs_flush:
+        if not self.log.is_loaded or self.log.needs_flush:
             with self.turns.held():
                 await self._run.arun(self._synchronize())
 
@@ -219,7 +258,7 @@ class Steps:
 
     async def _synchronize(self) -> None:
         await self.log.load()
-        await self.failures.flush()
+        await self.log.flush_markers()
 
     async def _execute(
         self, step: Step, call: Callable[[], Any], annotation: Any
@@ -235,11 +274,14 @@ class Steps:
     async def _flush(self, write: Write) -> int:
         return await self._run.arun(self.log.flush(write))
 
-    async def _turn_of_wait(self, wait: Stored) -> None:
+    def _position_of_end(self, wait: Stored) -> int:
         """A wait's own position is that of its start, so a marker records its end."""
+        position = self.log.position_of(f"{ORDER_PREFIX}{wait.position}")
+        return position if position >= 0 else UNPOSITIONED + wait.step.finished_at_ms
+
+    async def _turn_of_wait(self, wait: Stored) -> None:
         name = f"{ORDER_PREFIX}{wait.position}"
-        marker = self.log.find(name)
-        position = marker.position if marker else UNPOSITIONED + wait.step.finished_at_ms
+        marker, position = self.log.find(name), self._position_of_end(wait)
         await self.turn(position, None if self._is_alone else partial(self._is_early, position))
         if marker is None and not self._is_alone:
             await self.turn(await self._flush(self.log.append(name)))
@@ -266,6 +308,7 @@ class Steps:
         return stored
 
     def _deliver(self, outcome: Outcome, is_nested: bool) -> Outcome:
+        self.calls.has_failed = isinstance(outcome, Failure)
         if isinstance(outcome, Failure):
             if not is_nested:
                 outcome.after = self._last_outcome
@@ -275,29 +318,38 @@ class Steps:
         return outcome
 
     @contextmanager
-    def _inside(self, name: str) -> Iterator[bool]:
-        """Yields whether the step is nested."""
+    def _inside(self, name: str, can_hold: bool = False) -> Iterator[str]:
+        """Yields the key of the call, or "" if the step is nested."""
         is_nested = step_scope.get() is not None
         with self._run.working(), self.pending():
             scope = Scope(name, parent=step_scope.get(), branch=current_branch())
             with self._run.lock:
                 self._claim(STEP_KIND_RUN, name)
                 self._run.open_steps.add(scope)
+            is_stored = self.log.has(name) or self.failures.has_next(name)
+            call = (
+                nullcontext("")
+                if is_nested
+                else self.calls.track(f"step {name!r}", is_stored, can_hold)
+            )
             token = step_scope.set(scope)
             try:
-                yield is_nested
+                with call as key:
+                    yield key
             finally:
                 self._run.open_steps.discard(scope)
                 step_scope.reset(token)
 
     @contextmanager
-    def _waiting(self, kind: StepKind, name: str, is_internal: bool) -> Iterator[Suspension]:
+    def _waiting(self, kind: StepKind, name: str, is_internal: bool) -> Iterator[str]:
         is_sleep = kind == STEP_KIND_SLEEP
         self._run.require_outside_step("sleep" if is_sleep else "wait for an event")
         with self.pending():
             if not is_internal:
                 self._claim(kind, name)
-            yield Suspension(sleeps=[name]) if is_sleep else Suspension(events=[name])
+            label = f"{'sleep' if is_sleep else 'event'} {name!r}"
+            with self.calls.track(label, self.log.is_recorded(name, kind)) as key:
+                yield key
 
     def _claim(self, kind: StepKind, name: str) -> None:
         self._run.check()
@@ -315,6 +367,10 @@ class Steps:
                 remedy = WAIT_AGAIN if kind == STEP_KIND_EVENT else "in a loop, add the index"
                 raise NonRetryableError(f'the name "{name}" is used twice in one run; {remedy}')
             self._used[kind, name] = current_branch()
+
+
+def _suspension(kind: StepKind, name: str) -> Suspension:
+    return Suspension(sleeps=[name]) if kind == STEP_KIND_SLEEP else Suspension(events=[name])
 
 
 def stored_value(subject: str, text: str, annotation: Any) -> Any:

@@ -1,0 +1,185 @@
+"""Native timers and I/O that race against steps and waits."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from taskmesh import App, ReplayDivergedError, current_task
+from taskmesh.testing import FakeContext, Snoozed, TemporaryMesh
+
+
+def run(handler: Any, context: FakeContext | None = None) -> Any:
+    return (context or FakeContext()).run(App().task(handler))
+
+
+async def with_wait_for(call: Any, seconds: float) -> bool:
+    with suppress(TimeoutError):
+        await asyncio.wait_for(call, seconds)
+        return True
+    return False
+
+
+async def with_timeout(call: Any, seconds: float) -> bool:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await call
+        return True
+    return False
+
+
+async def with_wait(call: Any, seconds: float) -> bool:
+    done, _ = await asyncio.wait([asyncio.create_task(call)], timeout=seconds)
+    return bool(done)
+
+
+async def with_sleep(call: Any, seconds: float) -> bool:
+    tasks = [asyncio.create_task(call), asyncio.create_task(asyncio.sleep(seconds))]
+    done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    return tasks[0] in done
+
+
+limits = pytest.mark.parametrize("in_time", [with_wait_for, with_timeout, with_wait, with_sleep])
+
+
+@limits
+def test_a_step_that_lost_to_a_timer_loses_on_replay(in_time: Any) -> None:
+    refunded, ship = asyncio.Event(), Mock(return_value=None)
+
+    async def handler() -> None:
+        ctx = current_task()
+        if await in_time(ctx.astep("check", refunded.wait), 0.02):
+            await ctx.astep("ship", ship)
+        else:
+            await ctx.astep("refund", refunded.set)
+        await ctx.asleep("pause", 1)
+
+    run(handler)
+    ship.assert_not_called()
+
+
+def test_a_step_in_a_thread_that_lost_to_a_timer_loses_on_replay() -> None:
+    refunded = threading.Event()
+
+    def handler() -> bool:
+        ctx = current_task()
+        with ThreadPoolExecutor() as pool:
+            done, _ = wait([pool.submit(ctx.step, "check", refunded.wait)], 0.1)
+            ctx.step("ship" if done else "refund", refunded.set)
+        ctx.sleep("pause", 1)
+        return bool(done)
+
+    assert run(handler) is False
+
+
+@limits
+@pytest.mark.parametrize("seconds", [0.02, 3600])
+def test_a_timer_ends_a_wait_for_an_event(in_time: Any, seconds: float) -> None:
+    async def handler() -> bool:
+        is_approved = await in_time(current_task().await_for_event("approval"), seconds)
+        await current_task().asleep("pause", 1)
+        return is_approved
+
+    assert run(handler) is False
+
+
+@limits
+@pytest.mark.parametrize(("limit", "expected"), [(90, False), (150, True)])
+def test_a_timer_spans_suspensions(in_time: Any, limit: int, expected: bool) -> None:
+    async def naps() -> None:
+        await current_task().asleep("first", 60)
+        await current_task().asleep("second", 60)
+
+    async def handler() -> bool:
+        result = await in_time(naps(), limit)
+        await current_task().asleep("pause", 600)
+        return result
+
+    assert run(handler) is expected
+
+
+def test_a_loop_of_timeouts_counts_each() -> None:
+    async def handler() -> int:
+        days, approval = 0, asyncio.create_task(current_task().asleep("approval", 350))
+        while not (await asyncio.wait([approval], timeout=100))[0]:
+            days += 1
+        return days
+
+    assert run(handler) == 3
+
+
+def test_a_timeout_wakes_a_suspended_task(taskmesh_mesh: TemporaryMesh) -> None:
+    app = App()
+
+    @app.task
+    async def approve() -> bool:
+        return await with_wait_for(current_task().await_for_event("approval"), 1.5)
+
+    with taskmesh_mesh.run(app):
+        handle = approve.submit()
+        assert handle.result(60) is False
+        assert "suspended" in [one.outcome for one in handle.info().history]
+
+
+def test_a_reraised_timeout_runs_the_step_again() -> None:
+    check = Mock(side_effect=[asyncio.sleep(60), "ok"])
+
+    async def handler() -> str:
+        try:
+            return await asyncio.wait_for(current_task().astep("check", check), 0.1)
+        except TimeoutError:
+            await current_task().astep("alert", int)
+            raise
+
+    with pytest.raises(TimeoutError):
+        run(handler, context := FakeContext())
+    assert run(handler, context) == "ok"
+
+
+def test_a_replay_that_cannot_repeat_a_race_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("taskmesh.call_record.WITHHOLD_SECONDS", 0)
+    refunded, limit = asyncio.Event(), Mock(side_effect=[0.01, 60])
+
+    async def handler() -> None:
+        ctx = current_task()
+        is_ok = await with_wait(ctx.astep("check", refunded.wait), limit())
+        await ctx.astep("ship" if is_ok else "refund", refunded.set)
+        await ctx.asnooze(1)
+
+    with pytest.raises(Snoozed):
+        run(handler, context := FakeContext())
+    with pytest.raises(ReplayDivergedError, match=r"step 'refund'.*step 'ship'"):
+        run(handler, context)
+    assert "ship" not in context.steps
+
+
+@pytest.mark.parametrize("has_fallback", [False, True])
+@pytest.mark.parametrize("sibling", ["idle", "step", "sleep"])
+def test_a_retry_does_not_depend_on_siblings(sibling: str, has_fallback: bool) -> None:
+    charge = Mock(side_effect=[OSError(), "paid"])
+
+    async def other() -> None:
+        await asyncio.sleep(0.02)
+        if sibling == "step":
+            await current_task().astep("other", int)
+        elif sibling == "sleep":
+            await current_task().asleep("other", 1)
+
+    async def handler() -> None:
+        ctx = current_task()
+        result, _ = await asyncio.gather(
+            ctx.astep("charge", charge), other(), return_exceptions=True
+        )
+        if has_fallback:
+            await ctx.astep("invoice", int)
+        raise RuntimeError(result)
+
+    context = FakeContext()
+    for _ in range(2):
+        with pytest.raises(RuntimeError):
+            run(handler, context)
+    assert charge.call_count == (1 if has_fallback else 2)
