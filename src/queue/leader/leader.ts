@@ -155,14 +155,7 @@ export class QueueLeader {
       redis: () => ({ state: progress.state, isRead: backlog.open }),
     });
     this.queues = new QueueControls(parts.queues, operations, parts.version);
-    this.schedules = new Schedules({
-      table: parts.schedules,
-      now,
-      proposer,
-      operations,
-      templates: this.submissions,
-      traceOf: parts.traceOf,
-    });
+    this.schedules = createSchedules(parts, proposer, operations, this.submissions);
     this.operations = operations;
     this.workers = workers;
     this.#types = types;
@@ -366,6 +359,15 @@ function createRecall(
     monotonicMs,
     startIndex: log.nextIndex() - 1,
   });
+}
+
+function createSchedules(
+  { schedules: table, now, traceOf }: LeaderParts,
+  proposer: EntryProposer,
+  operations: Operations,
+  templates: Submissions,
+): Schedules {
+  return new Schedules({ table, now, proposer, operations, templates, traceOf });
 }
 
 function createRecoverer(

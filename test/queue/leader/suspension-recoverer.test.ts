@@ -60,7 +60,8 @@ function elect(): void {
     now: () => nowMs,
     wake: (runs) => {
       woken.push(...runs.map(({ taskId }) => taskId));
-      return Promise.resolve(wake(runs));
+      wake(runs);
+      return Promise.resolve();
     },
   });
 }
