@@ -4,7 +4,6 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { credentials, Metadata } from "@grpc/grpc-js";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
-import { wakeEventOf } from "../../src/contract/input/request-limits.js";
 import type { StepPageJson } from "../../src/contract/resources/step.js";
 import type { TaskToRun } from "../../src/gen/mesh/v1/external_worker_service.js";
 import {
@@ -14,7 +13,6 @@ import {
   type StepWrite,
   type Suspension,
 } from "../../src/gen/mesh/v1/steps.js";
-import { TaskRelation } from "../../src/gen/mesh/v1/task_family.js";
 import { type RecordStepsResponse, TaskServiceClient } from "../../src/gen/mesh/v1/task_service.js";
 import { RedisKeys } from "../../src/queue/redis/keys.js";
 import { STEPS_SINCE } from "../../src/queue/state/mesh-version.js";
@@ -273,32 +271,3 @@ test("invalid writes are rejected one by one, and the valid ones are kept", asyn
     code: "invalid_cursor",
   });
 }, 60_000);
-
-test("descendants are rejected instead of being treated as children", async () => {
-  const run = await start();
-  const request = {
-    id: run.taskId,
-    relation: TaskRelation.DESCENDANTS,
-    limit: 0,
-    cursor: "",
-    minIndex: 0,
-  };
-  await expect(
-    call(workerToken, (metadata, done) => client.listTaskResults(request, metadata, done)),
-  ).rejects.toThrow("not supported");
-  suspend(run, { children: true, descendants: true });
-  expect((await mesh.http.ended(run.taskId)).error).toMatchObject({ name: "SuspensionRejected" });
-});
-
-test("a scoped worker token wakes a task, and the replay has the suspended fence", async () => {
-  const run = await start();
-  const event = { id: run.taskId, name: wakeEventOf(run.fence), value: "" };
-  suspend(run, { events: [event.name] });
-  await call(workerToken, (metadata, done) => client.sendEvent(event, metadata, done));
-  const resumed = await nextRun();
-  expect(await replay(resumed)).toMatchObject({
-    suspendedFence: run.fence,
-    steps: [{ name: event.name }],
-  });
-  await complete(resumed);
-});

@@ -11,8 +11,6 @@ import workflow_handlers as tasks
 from conftest import eventually
 
 from taskmesh import App, ReplayDivergedError, current_task
-from taskmesh.fake_context import MemoryMesh
-from taskmesh.gen.task_family_pb2 import TASK_RELATION_DESCENDANTS
 from taskmesh.testing import FakeContext, Snoozed, TemporaryMesh
 
 
@@ -91,33 +89,3 @@ def test_a_child_added_before_a_passed_wait_is_not_submitted(options: dict[str, 
         context.run(parent)
     assert [child.type for child in context.submitted] == ["old"]
     after.assert_not_called()
-
-
-@pytest.mark.parametrize("is_async", [False, True])
-def test_a_wait_for_descendants(is_async: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    app, read, relations, suspensions = App(), MemoryMesh.read, [], []
-
-    async def read_with_grandchild(mesh: MemoryMesh, method: Any, request: Any) -> Any:
-        page = await read(mesh, method, request)
-        if hasattr(request, "relation"):
-            relations.append(request.relation)
-            page.children.total += 1
-            page.children.completed += len(suspensions)
-        return page
-
-    monkeypatch.setattr(MemoryMesh, "read", read_with_grandchild)
-    monkeypatch.setattr(MemoryMesh, "resume", lambda _, wait: suspensions.append(wait))
-
-    def blocking() -> list[Any]:
-        app.submit("page")
-        found = current_task().wait_for_children(descendants=True)
-        return [found.total, *(one.type for one in found.results())]
-
-    async def coroutine() -> list[Any]:
-        await app.asubmit("page")
-        found = await current_task().await_for_children(descendants=True)
-        return [found.total, *[one.type async for one in found.results()]]
-
-    assert FakeContext().run(app.task(coroutine if is_async else blocking)) == [2, "page"]
-    assert [(one.children, one.descendants) for one in suspensions] == [(True, True)]
-    assert set(relations) == {TASK_RELATION_DESCENDANTS}

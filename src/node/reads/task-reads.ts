@@ -200,7 +200,6 @@ export class NodeTaskReads implements TaskReads {
     const { id, relation, minIndex } = request;
     const isKnown = relation !== TaskRelation.UNRECOGNIZED && relation in TaskRelation;
     requireThat(isKnown, "relation", `${relation} is not a valid mesh.v1.TaskRelation`);
-    requireThat(relation !== TaskRelation.DESCENDANTS, "relation", "DESCENDANTS is not supported");
     const query = { ...request, limit: pageLimit(request.limit, MAX_PAGE) };
     const read = async (shows: number): Promise<ListTaskResultsResponse | undefined> => {
       const { appliedWatch, reader } = this.#options;

@@ -59,10 +59,7 @@ export function suspensionFault({
   events,
   children,
   snoozeMs,
-  descendants,
 }: Suspension): string | undefined {
-  if (descendants === true)
-    return "waiting for all descendants is not supported: wait for children";
   // Only one wake event is exempt, so that the limit still bounds the size of a suspension.
   const waits = sleeps.length + events.length - Number(events.some(isWakeEvent));
   if (sleeps.length + events.length === 0 && !children && snoozeMs === undefined) {

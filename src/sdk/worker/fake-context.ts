@@ -188,7 +188,7 @@ class FakeChildren {
       const position = marker?.position ?? (await log.appendMarker(name, String(types.length)));
       return { position, value: finishedChildren(types, this.#outcomes) };
     };
-    return { check, descendants: false, isPassed: () => log.findMarker(name) !== undefined };
+    return { check, isPassed: () => log.findMarker(name) !== undefined };
   }
 }
 

@@ -19,7 +19,6 @@ export {
   type AsJson,
   AttemptAborted,
   type AwaitedResult,
-  type ChildrenOptions,
   type ChildTask,
   type EventOptions,
   type FinishedChildren,

@@ -46,7 +46,7 @@ const RETRY_MS = 200;
 const MAX_SINGLE_READS = 100;
 const RELATIONS = {
   children: TaskRelation.CHILDREN,
-  descendants: TaskRelation.DESCENDANTS,
+
   dependencies: TaskRelation.DEPENDENCIES,
 };
 const NO_CHILDREN = { total: 0, completed: 0, dead: 0, cancelled: 0 };
@@ -125,12 +125,7 @@ export class HandlerCalls {
       case "related":
         return this.#related(task, asked, signal);
       case "childCounts": {
-        const page = await this.#listResults(
-          task,
-          { relation: asked.relation, cursor: "" },
-          1,
-          signal,
-        );
+        const page = await this.#listResults(task, { relation: "children", cursor: "" }, 1, signal);
         return { kind: "childCounts", counts: page.children ?? NO_CHILDREN };
       }
       case "steps":

@@ -16,7 +16,6 @@ import {
 } from "./log-line.js";
 import { own } from "./own-builtins.js";
 import type { ReplayPlan } from "./replay.js";
-import { includesDescendants } from "./step-arguments.js";
 
 /** Shortest time between two reported values of progress, so that a handler cannot flood the node. */
 export const PROGRESS_INTERVAL_MS = 200;
@@ -113,10 +112,8 @@ export class AttemptContext {
       sleep: (name, ms) => run.call(`sleep ${name}`, () => run.steps.sleep(name, ms)),
       waitForEvent: <Value>(name: string, wait?: EventOptions) =>
         run.call(`event ${name}`, () => run.steps.waitForEvent<Value>(name, wait)),
-      waitForChildren: (wait) =>
-        run.call("children", () =>
-          run.steps.waitForChildren(() => run.children.wait(includesDescendants(wait))),
-        ),
+      waitForChildren: () =>
+        run.call("children", () => run.steps.waitForChildren(() => run.children.wait())),
       snooze: (ms) => run.steps.snooze(ms),
     });
   }

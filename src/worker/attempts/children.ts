@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import type { ChildOptions } from "../../contract/task-types/index.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
 import type { ChildCounts, ChildTask, FinishedChildren, TaskResult } from "./handler.js";
-import type { ChildRequest, MeshRequests, Offspring } from "./mesh-requests.js";
+import type { ChildRequest, MeshRequests } from "./mesh-requests.js";
 import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "./outcome.js";
 import { ReplayDivergedError } from "./replay.js";
 import { never, type RunState } from "./run-state.js";
@@ -76,8 +76,7 @@ export class Children {
   }
 
   /** Starts a wait for the children so far. */
-  wait(descendants: boolean): ChildrenWait<FinishedChildren> {
-    const relation = descendants ? "descendants" : "children";
+  wait(): ChildrenWait<FinishedChildren> {
     const number = (this.#waits += 1);
     const calls = { ...this.#positions.get(undefined) };
     const keys = this.#keys.length <= MAX_CHECKPOINT_KEYS ? this.#keys : undefined;
@@ -87,8 +86,8 @@ export class Children {
       const stored = this.#checkpoint(number);
       if (stored === undefined && this.#run.isProbe) return undefined;
       const counts = await (stored === undefined
-        ? this.#mesh.childCounts(relation)
-        : this.#recount(stored.value, relation));
+        ? this.#mesh.childCounts()
+        : this.#recount(stored.value));
       const { total, completed, dead, cancelled } = counts;
       if (completed + dead + cancelled < total) return undefined;
       const checkpoint: Checkpoint = {
@@ -99,7 +98,7 @@ export class Children {
       const position =
         stored?.position ??
         (await this.#run.log.appendMarker(`children:${number}`, JSON.stringify(checkpoint)));
-      const results = (): AsyncIterable<TaskResult> => this.#mesh.related(relation, total);
+      const results = (): AsyncIterable<TaskResult> => this.#mesh.related("children", total);
       // Not enumerable, so that a handler can return the counts as JSON.
       const value = Object.defineProperty(
         { total, completed, dead, cancelled, results },
@@ -110,7 +109,7 @@ export class Children {
       );
       return { value, position };
     };
-    return { check, descendants, isPassed: () => this.#checkpoint(number) !== undefined };
+    return { check, isPassed: () => this.#checkpoint(number) !== undefined };
   }
 
   async #track(submission: Promise<ChildTask>): Promise<ChildTask> {
@@ -175,12 +174,12 @@ export class Children {
   }
 
   /** Dead and cancelled children may have been retried since the checkpoint. */
-  async #recount(stored: ChildCounts, relation: Offspring): Promise<ChildCounts> {
+  async #recount(stored: ChildCounts): Promise<ChildCounts> {
     if (stored.completed === stored.total) return stored;
-    const current = await this.#mesh.childCounts(relation);
+    const current = await this.#mesh.childCounts();
     if (current.total === stored.total) return current;
     const counts = { total: 0, completed: 0, dead: 0, cancelled: 0 };
-    for await (const { status } of this.#mesh.related(relation, stored.total)) {
+    for await (const { status } of this.#mesh.related("children", stored.total)) {
       if (status === "gone") return stored;
       counts.total += 1;
       if (status === "completed" || status === "dead" || status === "cancelled")

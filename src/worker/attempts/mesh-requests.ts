@@ -16,16 +16,14 @@ export type MeshRequest =
   | ChildRequest
   | ResultsRequest
   | RelatedRequest
-  | { readonly kind: "childCounts"; readonly relation: Offspring }
+  | { readonly kind: "childCounts" }
   | { readonly kind: "steps" }
   | { readonly kind: "record"; readonly step: NewStep };
-
-export type Offspring = "children" | "descendants";
 
 /** Requests one page of results. */
 export interface RelatedRequest {
   readonly kind: "related";
-  readonly relation: Offspring | "dependencies";
+  readonly relation: "children" | "dependencies";
   readonly cursor: string;
 }
 
@@ -163,8 +161,8 @@ export class MeshRequests implements StepStore {
     }
   }
 
-  async childCounts(relation: Offspring): Promise<ChildCounts> {
-    return (await this.#request("childCounts", { kind: "childCounts", relation })).counts;
+  async childCounts(): Promise<ChildCounts> {
+    return (await this.#request("childCounts", { kind: "childCounts" })).counts;
   }
 
   async *related(relation: RelatedRequest["relation"], limit: number): AsyncGenerator<TaskResult> {

@@ -5,12 +5,7 @@ import {
   SUBMISSION_LIMITS,
 } from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
-import {
-  type ChildrenOptions,
-  type EventOptions,
-  NonRetryableError,
-  type StepOptions,
-} from "./handler.js";
+import { type EventOptions, NonRetryableError, type StepOptions } from "./handler.js";
 import { resultOf } from "./outcome.js";
 
 const MAX_STEP_ATTEMPTS = 1_000;
@@ -60,13 +55,6 @@ export function checkedTimeout(options: EventOptions): number | undefined {
   return timeoutMs === Infinity
     ? undefined
     : checkedDuration("ctx.waitForEvent: timeoutMs", timeoutMs);
-}
-
-/** Returns whether the wait covers all descendants. `promise.then(ctx.waitForChildren)` passes any value. */
-export function includesDescendants(options: ChildrenOptions | undefined): boolean {
-  const { descendants = false } = options ?? {};
-  if (typeof descendants === "boolean") return descendants;
-  throw new NonRetryableError("ctx.waitForChildren: descendants must be true or false");
 }
 
 export function checkedPolicy(options: StepOptions): StepPolicy {

@@ -47,7 +47,6 @@ export interface ChildrenWait<Children> {
   readonly check: () => Promise<Positioned<Children> | undefined>;
   /** Whether an earlier run has passed it. */
   readonly isPassed: () => boolean;
-  readonly descendants: boolean;
 }
 
 export interface Settled {
@@ -112,15 +111,14 @@ export class Steps {
     const { run } = this;
     this.#requireBetweenSteps("waitForChildren");
     if (run.suspender.isEnding) return never();
-    const { check, isPassed, descendants } = start();
+    const { check, isPassed } = start();
     const call = run.begin("waitForChildren");
     const first: typeof check = () => {
       call.isLive = !isPassed();
       return check();
     };
     const { value, position } =
-      (await this.#inTurn(call, first)) ??
-      (await this.#watch({ children: true, descendants, check }));
+      (await this.#inTurn(call, first)) ?? (await this.#watch({ children: true, check }));
     await run.deliver({
       call,
       order: position,

@@ -166,15 +166,11 @@ export class Suspender {
     if (snoozeMs !== undefined) return { sleeps: [], events: [], children: false, snoozeMs };
     const waits = [...this.waits];
     if (this.hasFinished || waits.length === 0) return undefined;
-    const forChildren = waits.filter((wait) => wait.children === true);
     const timed = waits.find((wait) => wait.snoozeMs !== undefined);
     return {
       sleeps: waits.flatMap((wait) => wait.sleeps ?? []),
       events: waits.flatMap((wait) => wait.events ?? []),
-      children: forChildren.length > 0,
-      // The children finish no later than all descendants.
-      ...(forChildren.length > 0 &&
-        forChildren.every((wait) => wait.descendants) && { descendants: true }),
+      children: waits.some((wait) => wait.children === true),
       ...(timed && { snoozeMs: timed.snoozeMs }),
     };
   }

@@ -212,7 +212,7 @@ class MemoryMesh(Connection):
         is_sleep = first.kind == pb.STEP_KIND_SLEEP
         first.status = pb.STEP_STATUS_COMPLETED if is_sleep else pb.STEP_STATUS_TIMED_OUT
 
-    async def is_upgraded(self, version: int = 0) -> bool:
+    async def is_upgraded(self) -> bool:
         return True
 
     async def record_step(self, step: pb.StepWrite) -> None:

@@ -18,10 +18,8 @@ from .gen.steps_pb2 import Suspension
 from .gen.task_family_pb2 import (
     TASK_RELATION_CHILDREN,
     TASK_RELATION_DEPENDENCIES,
-    TASK_RELATION_DESCENDANTS,
     ListTaskResultsRequest,
     RelatedResult,
-    TaskRelation,
 )
 from .gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
 from .listing import Listing, Page
@@ -40,8 +38,6 @@ MAX_LISTED_PER_WAIT = 50_000
 MAX_LISTED_PER_TASK = 100_000
 #: A child's ID starts with the timestamp of its parent's.
 TIMESTAMP_LENGTH = 10
-#: The mesh version that introduced waits for descendants.
-DESCENDANTS_VERSION = 4
 
 
 @dataclass(frozen=True)
@@ -87,22 +83,11 @@ class Wait:
     """One wait for children."""
 
     checkpoint: str
-    descendants: bool
     #: ID suffixes of the children since the last wait that a replay need not send again.
     listed: list[str]
     #: Those of the other submissions outside steps, or None if they exceed the size limit.
     others: list[str] | None
     has_created: bool
-
-    @property
-    def relation(self) -> TaskRelation:
-        return TASK_RELATION_DESCENDANTS if self.descendants else TASK_RELATION_CHILDREN
-
-    @property
-    def suspension(self) -> Suspension:
-        if self.descendants:
-            return Suspension(children=True, descendants=True)
-        return Suspension(children=True)
 
 
 def child_id(parent: str, type: str, identity: str) -> str:
@@ -162,21 +147,21 @@ class Family:
         prefix = "" if scope.step is None else f"step {json_of(scope.step)} "
         return f"{prefix}input {digest} #{count}", not prefix and not task.unique_key
 
-    def wait(self, descendants: bool) -> Children:
-        with self._waiting(descendants) as (wait, key):
+    def wait(self) -> Children:
+        with self._waiting() as (wait, key):
             self._steps.prepare()
             finished = self._run.run(self._finished(wait))
-            children, _ = finished or self._run.suspend(wait.suspension)
+            children, _ = finished or self._run.suspend(Suspension(children=True))
             self._steps.calls.withhold(key)
             return children
 
-    async def await_(self, descendants: bool) -> Children:
-        with self._waiting(descendants) as (wait, key):
+    async def await_(self) -> Children:
+        with self._waiting() as (wait, key):
             with self._steps.turns.held():
                 await self._steps.aprepare()
                 self._steps.timers.restore(key)
                 finished = await self._run.arun(self._finished(wait))
-            children, position = finished or await self._run.asuspend(wait.suspension)
+            children, position = finished or await self._run.asuspend(Suspension(children=True))
             await self._steps.calls.awithhold(key)
             await self._steps.turn(position)
             return children
@@ -189,22 +174,22 @@ class Family:
         return f"{RESERVED_PREFIX}children:{self._waits + 1}"
 
     @contextmanager
-    def _waiting(self, descendants: bool) -> Iterator[tuple[Wait, str]]:
+    def _waiting(self) -> Iterator[tuple[Wait, str]]:
         """Yields the wait and the key of its call."""
         with self._steps.pending():
-            wait = self._next_wait(descendants)
+            wait = self._next_wait()
             is_stored = self._log.has(wait.checkpoint)
             with self._steps.calls.track("wait_for_children", is_stored) as key:
                 yield wait, key
 
-    def _next_wait(self, descendants: bool) -> Wait:
+    def _next_wait(self) -> Wait:
         self._run.require_outside_step("wait for children")
         with self._run.lock:
             limit = min(MAX_LISTED_PER_WAIT, self._listing_budget)
             listed = self._confirmed[:limit]
             fits = len(self._adopted.union(listed)) <= limit
             others = sorted(self._adopted.difference(listed)) if fits else None
-            wait = Wait(self._checkpoint, descendants, listed, others, self._has_created)
+            wait = Wait(self._checkpoint, listed, others, self._has_created)
             self._listing_budget -= len(listed) + len(others or ())
             self._confirmed, self._adopted, self._has_created = [], set(), False
             self._waits += 1
@@ -261,20 +246,18 @@ class Family:
     async def _finished(self, wait: Wait) -> tuple[Children, int] | None:
         """Records a checkpoint, so that a replay neither sends the same children again nor sees
         those submitted after the wait. Also returns the checkpoint's position."""
-        name, relation = wait.checkpoint, wait.relation
-        if wait.descendants:
-            await self._run.require_support("descendants", DESCENDANTS_VERSION)
+        name = wait.checkpoint
         if stored := self._log.find(name):
-            counts = await self._recount(
-                restore(json.loads(stored.step.value), ChildCounts, name), relation
-            )
+            counts = await self._recount(restore(json.loads(stored.step.value), ChildCounts, name))
         else:
-            counts = ChildCounts.of((await self._list(relation=relation, limit=1)).children)
+            counts = ChildCounts.of(
+                (await self._list(relation=TASK_RELATION_CHILDREN, limit=1)).children
+            )
         if counts.completed + counts.dead + counts.cancelled < counts.total:
             if wait.has_created and self._run.assigned.resumed:
                 await self._require_stable_children(name)
             return None
-        page = partial(self._children_page, relation)
+        page = self._children_page
         children = Children(counts, Listing(self._run, page, limit=counts.total))
         if stored:
             return children, stored.position
@@ -293,11 +276,11 @@ class Family:
             )
         await self._log.flush(self._log.append(marker, "true"))
 
-    async def _recount(self, stored: ChildCounts, relation: TaskRelation) -> ChildCounts:
+    async def _recount(self, stored: ChildCounts) -> ChildCounts:
         """Dead and cancelled children may have been retried since the checkpoint."""
         if stored.completed == stored.total:
             return stored
-        page = await self._list(relation=relation)
+        page = await self._list(relation=TASK_RELATION_CHILDREN)
         if page.children.total == stored.total:
             return ChildCounts.of(page.children)
         seen: Counter[str] = Counter()
@@ -307,13 +290,13 @@ class Family:
             )
             if seen.total() == stored.total or not page.next_cursor:
                 break
-            page = await self._list(relation=relation, cursor=page.next_cursor)
+            page = await self._list(relation=TASK_RELATION_CHILDREN, cursor=page.next_cursor)
         if seen["unspecified"]:
             return stored
         return ChildCounts(seen.total(), seen["completed"], seen["dead"], seen["cancelled"])
 
-    async def _children_page(self, relation: TaskRelation, cursor: str) -> Page[TaskResult]:
-        page = await self._list(relation=relation, cursor=cursor)
+    async def _children_page(self, cursor: str) -> Page[TaskResult]:
+        page = await self._list(relation=TASK_RELATION_CHILDREN, cursor=cursor)
         return map(self._result_of, page.results), page.next_cursor
 
     async def _dependencies_page(self, cursor: str) -> Page[TaskResult]:

@@ -24,7 +24,6 @@ from .errors import (
 )
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.steps_pb2 import Suspension
-from .mesh import REQUIRED_VERSION
 from .turns import POLL_SECONDS, when_quiet
 
 T = TypeVar("T")
@@ -202,8 +201,8 @@ class Run:
                     raise RefusedError("already_ended", "the attempt has ended") from error
                 await asyncio.sleep(max(RETRY_SECONDS, error.retry_after or 0))
 
-    async def require_support(self, feature: str, version: int = REQUIRED_VERSION) -> None:
-        await self.retrying(lambda: self.connection.require_version(feature, version))
+    async def require_support(self, feature: str) -> None:
+        await self.retrying(lambda: self.connection.require_version(feature))
 
     def suspend(self, wait: Suspension) -> NoReturn:
         with self.lock:
