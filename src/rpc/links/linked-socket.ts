@@ -23,6 +23,9 @@ type Done = (error?: Error | null) => void;
 export class LinkedSocket extends Duplex {
   /** As of net.Socket: "connect" is emitted when it is over. */
   connecting = true;
+  /** As in net.Socket. The keepalive reads them. */
+  bytesRead = 0;
+  bytesWritten = 0;
   readonly #out: LinkGate;
   readonly #in: LinkGate;
   #raw: Socket | undefined;
@@ -167,6 +170,7 @@ export class LinkedSocket extends Duplex {
     if (this.destroyed) return;
     this.#in.send(chunk.length, () => {
       this.#touch();
+      this.bytesRead += chunk.length;
       if (!this.push(chunk)) raw.pause();
       else if (raw.isPaused() && this.#in.heldBytes <= RECEIVE_BUFFER_BYTES) raw.resume();
     });
@@ -174,6 +178,8 @@ export class LinkedSocket extends Duplex {
   }
 
   #write(chunks: readonly Buffer[], done: Done): void {
+    const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0);
+    this.bytesWritten += bytes;
     this.#onceConnected((raw) => {
       this.#touch();
       if (this.#out.isOpen) {
@@ -185,7 +191,6 @@ export class LinkedSocket extends Duplex {
         if (!told) done(error);
         told = true;
       };
-      const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0);
       this.#out.send(bytes, () => writeAll(raw, chunks, tell));
       if (this.#out.heldBytes <= SEND_BUFFER_BYTES) tell();
     });
