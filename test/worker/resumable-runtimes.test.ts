@@ -18,10 +18,14 @@ import { SharedCell } from "../../src/worker/protocol/shared-cell.js";
 import { hostBench } from "./host-bench.js";
 import { assignmentOf, type Bench, benchWith, deferred, registryOfUser } from "./support.js";
 
+/** A native timer that ends only after the run has been suspended, however slow the machine is. */
+const LATER = `new Promise((resolve) => {
+  const timer = setInterval(() => ctx.isSuspended && (clearInterval(timer), setTimeout(resolve, 100)), 20);
+})`;
 const HANDLERS = `{
   races: async (task, ctx) => {
     const startedBy = ctx.fence;
-    await Promise.race([ctx.waitForEvent("never"), new Promise((resolve) => setTimeout(resolve, 600))]);
+    await Promise.race([ctx.waitForEvent("never"), ${LATER}]);
     await ctx.step("after", () => console.log("continued"));
     return { startedBy, finishedBy: ctx.fence };
   },
@@ -29,9 +33,9 @@ const HANDLERS = `{
   loops: async (task, ctx) => {
     for (let n = 0; ; n += 1) await ctx.step("step " + n, () => new Promise((resolve) => setTimeout(resolve, 5)));
   },
-  holds: (task, ctx) => new Promise((resolve) => ctx.signal.addEventListener("abort", resolve)),
-  "exits later": (task, ctx) => { setTimeout(() => process.exit(1), 600); return ctx.waitForEvent("never"); },
-  "throws later": (task, ctx) => { setTimeout(() => { throw new Error("loose"); }, 600); return ctx.waitForEvent("never"); },
+  holds: (task, ctx) => ctx.signal.aborted || new Promise((resolve) => ctx.signal.addEventListener("abort", resolve)),
+  "exits later": (task, ctx) => { ${LATER}.then(() => setTimeout(() => process.exit(1), 500)); return ctx.waitForEvent("never"); },
+  "throws later": (task, ctx) => { ${LATER}.then(() => setTimeout(() => { throw new Error("loose"); }, 500)); return ctx.waitForEvent("never"); },
   exits: () => process.exit(1),
 }`;
 const moduleOf = (thread: boolean): string =>
