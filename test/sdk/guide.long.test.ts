@@ -5,7 +5,7 @@ import { compileFunction } from "node:vm";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import type { Client } from "taskmesh/client";
 import { startTestMesh, type TestMesh } from "taskmesh/testing";
-import type { Handler, WorkerOptions } from "taskmesh/worker";
+import { type Handler, registerErrors, type WorkerOptions } from "taskmesh/worker";
 
 let mesh: TestMesh;
 let client: Client;
@@ -51,12 +51,17 @@ test("an ordered key waits for its oldest task, and another key does not", async
 });
 
 test("a fallback followed by a reminder loop", async () => {
-  const chargeCard = vi
-    .fn()
-    .mockRejectedValueOnce(Object.assign(new Error("no funds"), { code: "card_declined" }));
+  class CardDeclined extends Error {}
+  const chargeCard = vi.fn().mockRejectedValueOnce(new CardDeclined("no funds"));
   const sendInvoice = vi.fn();
   const order: Handler = async (_, ctx) => {
-    await runBlock("steps.md", "chargeCard", { ctx, chargeCard, sendInvoice });
+    await runBlock("steps.md", "chargeCard", {
+      ctx,
+      chargeCard,
+      sendInvoice,
+      registerErrors,
+      CardDeclined,
+    });
     await runBlock("steps.md", "sendReminder", { ctx, sendReminder: vi.fn() });
   };
   await mesh.startWorker({ handlers: { order } });
