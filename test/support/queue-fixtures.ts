@@ -59,6 +59,7 @@ export function taskDefinition(
     joinsParent: undefined,
     keepsResults: undefined,
     placement: undefined,
+    adoptsDuplicate: undefined,
     ...overrides,
   };
 }
