@@ -136,12 +136,8 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     await handOver(consensus);
     await leave(parts, consensus, server);
   };
-  return {
-    address: server.address,
-    raft,
-    renewHandlers: async () => parts.host?.renew(),
-    stop: () => (stopping ??= stop()),
-  };
+  const renewHandlers = async (): Promise<void> => parts.host?.renew();
+  return { address: server.address, raft, renewHandlers, stop: () => (stopping ??= stop()) };
 }
 
 interface LogFollowers {

@@ -183,6 +183,21 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
     ...server,
     clients,
     submissions,
+    ...stepCalls(options, forwarder),
+    close: (graceMs) => {
+      chaos?.close();
+      options.presence.stop();
+      return server.close(graceMs);
+    },
+  };
+}
+
+/** The calls with which this node's own handlers reach the leader. */
+function stepCalls(
+  { operations }: NodeServerOptions,
+  forwarder: Forwarder,
+): Pick<NodeServer, "recordSteps" | "sendEvent"> {
+  return {
     recordSteps: (request) =>
       forwarder.run(
         {
@@ -203,11 +218,6 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
         },
         detachedContext(Infinity),
       ),
-    close: (graceMs) => {
-      chaos?.close();
-      options.presence.stop();
-      return server.close(graceMs);
-    },
   };
 }
 

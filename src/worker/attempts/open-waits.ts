@@ -43,7 +43,7 @@ export class OpenWaits {
           const outcome = await wait.check(find, isDue);
           if (outcome !== undefined && this.#remove(wait)) resolve(outcome);
         } catch (error) {
-          if (this.#remove(wait)) reject(error);
+          if (this.#remove(wait)) reject(error instanceof Error ? error : new Error(String(error)));
         }
       });
       this.#suspender.waits.add(wait);
