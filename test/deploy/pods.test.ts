@@ -1,5 +1,6 @@
 // The pods of deploy/kubernetes as processes: they become a mesh, and a node that the kubelet stops loses nothing.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
 import { buildCli } from "../cli/built-cli.js";
 import { freePorts } from "../support/free-ports.js";
 import { MeshHttp } from "../support/mesh-http.js";
@@ -55,10 +56,13 @@ describe("the pods of the manifests", () => {
   });
 
   test("a node that is stopped lets its task end, and the mesh goes on", async () => {
-    const { id } = await http.submit({ type: "sleep", data: { ms: 1_500 } });
-    const { workerId } = await waitFor("it runs", async () => {
+    // Until then leases are too short for a busy machine.
+    await waitFor("the mesh has its newest version", () => http.speaks(SPOKEN_VERSION));
+    const { id } = await http.submit({ type: "cpu", data: { ms: 2_500 } });
+    // A task is `running` from its assignment, and a node that stops returns those it has not started.
+    const { workerId } = await waitFor("its handler has started", async () => {
       const task = await http.task(id);
-      return task.status === "running" && task;
+      return (task.progress ?? 0) > 0 && task;
     });
 
     const end = await nodes.get(workerId ?? "")?.stop();
