@@ -1,5 +1,6 @@
 // How the tests run: `npm test` runs them after the checks of the house, `npm run test:all` the long ones, too.
 import { configDefaults, defineConfig } from "vitest/config";
+import { BaseSequencer, type TestSpecification } from "vitest/node";
 
 /** Half a minute to minutes each, for what changes seldom or is held in small by others. */
 const LONG = [
@@ -30,8 +31,26 @@ const APART = [
   "test/security/access/early-exit.test.ts",
 ];
 
+/** These take minutes. Started last, they would run on alone after all others have finished. */
+const SLOWEST =
+  /\/test\/(install\/installed-package|languages\/python|compatibility\/.*\.long|proxies\/(python|typescript))\./;
+
+/** Without the timings of an earlier run, Vitest orders files by size. */
+class SlowestFirst extends BaseSequencer {
+  override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const sorted = await super.sort(files);
+    const slowest = sorted.filter(({ moduleId }) => SLOWEST.test(moduleId));
+    const others = sorted.filter((file) => !slowest.includes(file));
+    // Spread out, because several at once starve the meshes of other tests.
+    const gap = Math.floor(others.length / 2 / Math.max(1, slowest.length));
+    slowest.forEach((file, at) => others.splice(at * gap, 0, file));
+    return others;
+  }
+}
+
 export default defineConfig({
   test: {
+    sequence: { sequencer: SlowestFirst },
     exclude: [...configDefaults.exclude, ...(isAll ? [] : LONG)],
     setupFiles: ["test/support/patient-waits.ts"],
     // For two processors: tests of meshes wait for half of their time, but start processes of their own.
