@@ -10,8 +10,10 @@ import {
   test,
   type TestContext,
 } from "vitest";
+import { inquire } from "../../src/node/api/workers/presence-service.js";
 import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
 import { PROCESS_EXITED } from "../../src/queue/task/attempt-ending.js";
+import { ClientPool } from "../../src/rpc/transport/client-pool.js";
 import { Driver } from "../conformance/driver.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { type BalancerLimits, TcpBalancer } from "../support/tcp-balancer.js";
@@ -31,6 +33,7 @@ interface Work {
 let mesh: MeshProcess;
 let command: readonly string[];
 let applications = 0;
+const nodes = new ClientPool();
 
 class Application extends Driver {
   static async behind({ address }: { readonly address: string }): Promise<Application> {
@@ -63,6 +66,11 @@ class Application extends Driver {
   /** Returns once the task runs, and the witnesses would notice a crash. */
   async runsLongTask(): Promise<string> {
     const [id = ""] = await this.start({ runMs: HOUR_MS });
+    await waitFor("a witness sees the worker", async () => {
+      const { workerId } = await mesh.http.task(id);
+      return workerId !== null && (await isWitnessed(workerId));
+    });
+    // A close counts from the second ping, which follows the first response.
     await this.completes({ runMs: 300 });
     return id;
   }
@@ -72,6 +80,13 @@ class Application extends Driver {
     expect(await this.call("aborts")).toEqual([]);
     expect(await mesh.http.task(id)).toMatchObject({ status: "running", history: [] });
   }
+}
+
+async function isWitnessed(workerId: string): Promise<boolean> {
+  const results = await Promise.all(
+    mesh.ports.slice(1).map((port) => inquire(nodes.at(`127.0.0.1:${port}`), [workerId], 5_000)),
+  );
+  return results.some((one) => one.kind === "answered" && one.testimonies.get(workerId)?.present);
 }
 
 async function proxy(context: TestContext, program: ProxyProgram, configuration: string) {
@@ -105,7 +120,10 @@ export function proxyCases(application: readonly string[]): void {
     mesh = await MeshProcess.start();
     await waitFor("the mesh has its newest version", () => mesh.http.speaks(SPOKEN_VERSION));
   }, 180_000);
-  afterAll(() => mesh.close());
+  afterAll(() => {
+    nodes.close();
+    return mesh.close();
+  });
 
   describe("nginx on its defaults", () => {
     test("carries several times its body limit in data, steps and results", async (context) => {

@@ -61,11 +61,11 @@ export function startCrashDetection(
       workers: leader.workers,
       owners: () => machine.table.nodes(),
       members: memberIds,
-      inquire: async (member, workerIds) => {
+      inquire: async (member, workerIds, timeoutMs) => {
         const address = addressOf(member);
         return address === undefined
           ? { kind: "unreachable" }
-          : inquire(clients.at(address), workerIds);
+          : inquire(clients.at(address), workerIds, timeoutMs);
       },
       onCrashed: (workerId) => {
         if (!sessions.isDoubted) leader.attempts.releaseCrashed(workerId);

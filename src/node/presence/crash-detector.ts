@@ -4,6 +4,7 @@ import type { InquiryResult } from "../api/workers/presence-service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { WorkerDirectory } from "../../queue/leader/worker-directory.js";
 import {
+  HEALTHY_MS,
   IGNORE_WITNESS_MS,
   LONG_GRACE,
   NODE_GRACE_MS,
@@ -11,6 +12,13 @@ import {
 } from "../../worker/presence/timing.js";
 
 const ROUND_MS = 100;
+/**
+ * A member that misses a round restarts the grace period, and the evidence may expire before that ends.
+ * So a round waits for as long as a stalled member's evidence is valid.
+ */
+const WORKER_INQUIRY_MS = HEALTHY_MS;
+/** A node's closed port is proof without the other members, so they must not hold up the round. */
+const NODE_INQUIRY_MS = 1_000;
 
 /** One way to prove that a worker no longer runs its tasks (decision 22). */
 interface Proof {
@@ -40,7 +48,11 @@ export interface CrashDetectorOptions {
   readonly owners: () => Iterable<string>;
   readonly members: () => readonly string[];
   /** Never rejects. */
-  readonly inquire: (member: string, workerIds: string[]) => Promise<InquiryResult>;
+  readonly inquire: (
+    member: string,
+    workerIds: string[],
+    timeoutMs: number,
+  ) => Promise<InquiryResult>;
   readonly onCrashed: (workerId: string) => void;
   readonly monotonicMs: () => number;
 }
@@ -78,9 +90,12 @@ export class CrashDetector {
     const { workers, members, inquire, onCrashed, monotonicMs } = this.#options;
     const startMs = monotonicMs();
     const asked = members().filter((id) => workers.silentForMs(id, startMs) < IGNORE_WITNESS_MS);
+    const timeoutMs = suspects.every(isExternalWorker) ? WORKER_INQUIRY_MS : NODE_INQUIRY_MS;
     this.#isAsking = true;
     const results = new Map(
-      await Promise.all(asked.map(async (id) => [id, await inquire(id, suspects)] as const)),
+      await Promise.all(
+        asked.map(async (id) => [id, await inquire(id, suspects, timeoutMs)] as const),
+      ),
     );
     this.#isAsking = false;
     if (this.#isStopped) return;

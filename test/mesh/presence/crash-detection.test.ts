@@ -26,6 +26,7 @@ const FAULTS = {
   stop: (node: SimulatedNode) => node.stop(true),
   cutFromLeader: (node: SimulatedNode) => void (node.cutFromLeaderAtMs ??= Date.now()),
   lag: (node: SimulatedNode) => void (node.closeLagMs = 2_000),
+  stall: (node: SimulatedNode) => void (node.stalledUntilMs = Date.now() + 1_500),
   repair: (node: SimulatedNode) => {
     Object.assign(node, { rejects: false, cutFromLeaderAtMs: undefined, closeLagMs: 0 }).heal();
     node.start();
@@ -283,6 +284,16 @@ describe("behind one balanced address", () => {
     const mesh = await behindBalancer();
     mesh.worker.stop();
     await pass(6_000);
+
+    expect(mesh.verdicts).not.toEqual([]);
+  });
+
+  test("a crash is detected although a member stalls during the grace period", async () => {
+    const mesh = await behindBalancer();
+    mesh.worker.stop();
+    await pass(4_000);
+    FAULTS.stall(mesh.node("n2"));
+    await pass(3_000);
 
     expect(mesh.verdicts).not.toEqual([]);
   });

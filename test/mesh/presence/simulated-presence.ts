@@ -27,6 +27,8 @@ export class SimulatedNode {
   cutFromLeaderAtMs: number | undefined;
   /** How late the node notices a closed stream, as it does when it stalls. */
   closeLagMs = 0;
+  /** Inquiries wait until this time. */
+  stalledUntilMs = 0;
   readonly #streams = new Set<(isOk: boolean) => void>();
   #held: (() => void)[] | undefined;
 
@@ -95,9 +97,11 @@ export class SimulatedNode {
     };
   };
 
-  async inquire(workerId: string): Promise<InquiryResult> {
-    const travel = () => new Promise((resolve) => setTimeout(resolve, this.delayMs));
-    await travel();
+  async inquire(workerId: string, timeoutMs: number): Promise<InquiryResult> {
+    const travel = (ms = this.delayMs) => new Promise((resolve) => setTimeout(resolve, ms));
+    const stallMs = Math.max(0, this.stalledUntilMs - now());
+    await travel(Math.min(timeoutMs, this.delayMs + stallMs));
+    if (stallMs > timeoutMs) return { kind: "unreachable" };
     if (this.cutFromLeaderAtMs !== undefined) return { kind: "unreachable" };
     if (this.witness === undefined)
       return { kind: this.hasSidecar ? "unreachable" : "not-listening" };
@@ -152,8 +156,8 @@ export class SimulatedPresence {
       owners: () => [this.workerId],
       members: () => this.nodes.map(({ id }) => id),
       // A node that responds is alive, so the interesting case is one that does not.
-      inquire: async (member) => {
-        const result = await this.node(member).inquire(this.workerId);
+      inquire: async (member, _, timeoutMs) => {
+        const result = await this.node(member).inquire(this.workerId, timeoutMs);
         return member === this.workerId && result.kind === "answered"
           ? { kind: "unreachable" }
           : result;

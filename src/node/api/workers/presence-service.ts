@@ -22,7 +22,6 @@ import { notItsOwn } from "./worker-succession.js";
 import type { ServedService } from "../../../rpc/transport/caller-identity.js";
 
 const MAX_WORKER_ID_LENGTH = 128;
-const INQUIRY_TIMEOUT_MS = 1_000;
 /** These reveal a transparent proxy, such as the sidecar of a service mesh. */
 const PROXY_HEADERS = ["forwarded", "via", "x-forwarded-for", "x-forwarded-proto"];
 
@@ -134,8 +133,9 @@ export type InquiryResult =
 export async function inquire(
   { presence }: PeerClients,
   workerIds: string[],
+  timeoutMs: number,
 ): Promise<InquiryResult> {
-  const bounds = { deadlineMs: Date.now() + INQUIRY_TIMEOUT_MS };
+  const bounds = { deadlineMs: Date.now() + timeoutMs };
   const answer = await callUnary(presence.inquire.bind(presence), { workerIds }, bounds);
   if (answer.error !== null) {
     // gRPC keeps only the text of the system error.
