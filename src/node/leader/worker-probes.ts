@@ -133,9 +133,10 @@ export class WorkerProbes {
     return this.#options.monotonicMs() >= (this.#notBeforeMs.get(worker.id) ?? 0);
   }
 
+  /** The slack never extends into the last short lease, in which the node must be reached. */
   #suspectAfter(): number {
-    const { slackMs, leaseMs } = this.#options;
-    return SUSPECT_AFTER + (slackMs?.() ?? 0) / leaseMs;
+    const { slackMs, leaseMs, longLeaseMs = leaseMs } = this.#options;
+    return SUSPECT_AFTER + Math.min(slackMs?.() ?? 0, longLeaseMs - leaseMs) / leaseMs;
   }
 
   /** Time since the last grant, as a multiple of the lease. */

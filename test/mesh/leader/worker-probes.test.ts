@@ -20,7 +20,7 @@ const alive: Answer = ({ revocation }) => ({
 });
 
 /** A leader n1 with workers n2, n3 and n4; what is asked of an address is answered as the test says. */
-function bench() {
+function bench(options = {}) {
   const clock = { ms: 0 };
   const workers = new WorkerDirectory(LEASE_MS, 0, 0);
   for (const id of ["n1", "n2", "n3", "n4"]) {
@@ -50,6 +50,7 @@ function bench() {
     monotonicMs: () => clock.ms,
     random: () => 0,
     logger: { warn: () => undefined } as never,
+    ...options,
   });
   /** Time goes on; all nodes but the silent one are granted their leases. */
   const pass = async (ms: number, silent: string): Promise<void> => {
@@ -100,6 +101,18 @@ describe("a leader that does not hear of a node", () => {
     expect(workers.isLost("n2", 0.95 * LEASE_MS)).toBe(false);
     expect(taken[0]).toMatchObject({ node: "n2", index: LAST_INDEX });
     expect(taken[0]?.reports.map(({ taskId }) => taskId)).toEqual(["a"]);
+  });
+
+  test.for([
+    ["postpones the probe under a long lease", 30 * LEASE_MS, 0],
+    ["does not postpone the probe beyond the lease", LEASE_MS, 1],
+  ] as const)("a shortage of CPU time %s", async ([, longLeaseMs, revocations]) => {
+    const { answers, asked, taken, pass } = bench({ longLeaseMs, slackMs: () => LEASE_MS });
+    answers.set("n3", alive);
+
+    await pass(0.8 * LEASE_MS, "n2");
+
+    expect([taken.length, asked.length > 0]).toEqual([revocations, revocations > 0]);
   });
 
   test("asks others where it does not answer, and takes back what they have it give up", async () => {
