@@ -43,7 +43,7 @@ beforeAll(async () => {
       withTokenHeader(fetch, () => Promise.resolve(token)),
     );
   [mail, reader] = [httpAs(mailToken), httpAs(readToken)];
-  await waitFor("version 3 is active", () => mesh.http.speaks(3));
+  await waitFor("version 4 is active", () => mesh.http.speaks(4));
   worker = createWorker({
     nodes: mesh.addressOf("n1"),
     token: tokens.admin,
@@ -67,6 +67,23 @@ beforeAll(async () => {
         return (await ctx.waitForChildren()).completed;
       },
       noop: () => undefined,
+      page: async ({ data, queue }, ctx) => {
+        const left = data as number;
+        if (left > 1) await ctx.submit("page", left - 1, { queue });
+        return left;
+      },
+      crawl: async ({ data, queue }, ctx) => {
+        const rounds: unknown[] = [];
+        for (const pages of data as number[]) {
+          await ctx.submit("page", pages, { queue });
+          const all = await ctx.waitForChildren({ descendants: true });
+          let sum = 0;
+          for await (const { result } of all.results()) sum += result as number;
+          rounds.push({ total: all.total, sum });
+        }
+        await ctx.sleep("replay", 1);
+        return rounds;
+      },
     },
   });
   await worker.start();
@@ -282,6 +299,17 @@ test.each(["default", "albums"])(
     expect(albums).toEqual(["A", "A", "end A", "B", "B", "end B", "C"]);
   },
 );
+
+test("waits for chains of descendants that share an ordered key, and replays each wait", async () => {
+  await mesh.http.expectOk("PUT", "/queues/crawls", { perKey: { ordered: true } });
+  const line = { queue: "crawls", concurrencyKey: "k" };
+  const { id } = await mesh.http.submit({ ...line, type: "crawl", data: [30, 2] });
+
+  expect((await mesh.http.ended(id)).result).toEqual([
+    { total: 30, sum: 465 },
+    { total: 32, sum: 468 },
+  ]);
+});
 
 test("dependencies that are too large to copy survive a wipe through an early snapshot", async () => {
   const raft = mesh.nodes.get("n1")?.raft as RaftNode;

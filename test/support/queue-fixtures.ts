@@ -60,6 +60,7 @@ export function taskDefinition(
     keepsResults: undefined,
     placement: undefined,
     adoptsDuplicate: undefined,
+    joinsAncestors: undefined,
     ...overrides,
   };
 }

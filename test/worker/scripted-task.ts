@@ -18,6 +18,8 @@ export class ScriptedTask {
   readonly children = new Map<string, string>();
   readonly order = new StopOrder();
   counts = { total: 0, completed: 0, dead: 0, cancelled: 0 };
+  descendants = this.counts;
+  incomplete: string | undefined;
   errorCode: string | undefined;
   readonly wake = vi.fn();
   readonly #id = randomUUID();
@@ -70,7 +72,10 @@ export class ScriptedTask {
       if (!this.children.has(request.child)) this.children.set(request.child, request.dataJson);
       return { kind: "submitted", id: request.child };
     }
-    if (request.kind === "childCounts") return { kind: "childCounts", counts: this.counts };
+    if (request.kind === "childCounts") {
+      const counts = request.relation === "children" ? this.counts : this.descendants;
+      return { kind: "childCounts", counts, incomplete: this.incomplete };
+    }
     return { kind: "steps", steps: this.steps };
   }
 }

@@ -150,6 +150,64 @@ test("a replay keeps the IDs of children, sends none again and sees retried chil
   expect(task.sent).toEqual(['step "a" #1', "#1"]);
 });
 
+describe("a wait for descendants", () => {
+  const ALL = { descendants: true };
+  const counts = (total: number, completed: number, dead = 0) => ({
+    total,
+    completed,
+    dead,
+    cancelled: 0,
+  });
+
+  test("suspends for descendants, unless a parallel wait for children may end first", async () => {
+    const task = new ScriptedTask();
+    task.counts = task.descendants = counts(1, 0);
+    const both: TaskHandler = (_, ctx) =>
+      Promise.all([ctx.waitForChildren(ALL), ctx.waitForChildren()]);
+
+    expect(await task.run(both)).not.toHaveProperty("suspension.descendants");
+    task.counts = counts(1, 1);
+    expect(await task.run(both)).toMatchObject({
+      suspension: { children: true, descendants: true },
+    });
+  });
+
+  test("sees retried descendants only until the handler has acted on the counts", async () => {
+    const task = new ScriptedTask();
+    const parent: TaskHandler = async (_, ctx) => {
+      const { total, dead } = await ctx.waitForChildren(ALL);
+      if (dead > 1) throw new Error("too many failed pages");
+      await ctx.step("report", () => dead);
+      return [total, dead];
+    };
+    task.counts = counts(1, 1);
+
+    task.descendants = counts(3, 1, 2);
+    expect(await task.run(parent)).toMatchObject({ kind: "failure" });
+    task.descendants = counts(2, 1);
+    expect(await task.run(parent)).toMatchObject({ kind: "suspended" });
+    task.descendants = counts(5, 4, 1);
+    expect(await task.run(parent)).toMatchObject({ json: "[5,1]" });
+    task.descendants = counts(9, 9);
+    expect(await task.run(parent)).toMatchObject({ json: "[5,1]" });
+  });
+
+  test("fails if the mesh cannot count them all, or the option is invalid", async () => {
+    const task = new ScriptedTask();
+    task.incomplete = "some are missing";
+    for (const [descendants, message] of [
+      [true, "some are missing"],
+      [1, "descendants must be true or false"],
+    ]) {
+      expect(
+        await task.run((_, ctx) => ctx.waitForChildren({ descendants: descendants as boolean })),
+      ).toMatchObject({
+        failure: { retryable: false, error: { message: `ctx.waitForChildren: ${message}` } },
+      });
+    }
+  });
+});
+
 test("children that are not awaited are all sent, in call order", async () => {
   const task = new ScriptedTask();
   const expected = Array.from({ length: 600 }, (_, index) => `#${index + 1}`);

@@ -134,6 +134,7 @@ const SUSPENSION = table<TaskSuspension>()({
   sleeps: texts,
   events: texts,
   children: flag,
+  descendants: flag.optional(false),
   wakeAt: time.nullable().from((suspension) => suspension.wakeAtMs),
 });
 
@@ -198,6 +199,7 @@ type NotSchedulable =
   | "parent"
   | "joinsParent"
   | "adoptsDuplicate"
+  | "joinsAncestors"
   | "placement"
   | "keepsResults"
   | "holdsDependencies";
@@ -252,7 +254,7 @@ const RELATED_RESULT = table<RelatedResult, "unopened">()({
   payloadHidden,
 });
 
-export const TASK_RESULTS = table<ListTaskResultsResponse>()({
+export const TASK_RESULTS = table<ListTaskResultsResponse, "index" | "incomplete">()({
   results: list(RELATED_RESULT),
   children: CHILD_COUNTS.nullable(),
   nextCursor: cursor,

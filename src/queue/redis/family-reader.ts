@@ -9,6 +9,8 @@ import {
   TaskRelation,
 } from "../../gen/mesh/v1/task_family.js";
 import { openedTask } from "../../security/encryption/opened.js";
+import { DESCENDANTS_SINCE } from "../state/mesh-version.js";
+import { readDescendants, type Relatives } from "./descendant-reader.js";
 import { callRedis } from "./errors.js";
 import { runPipeline } from "./pipeline.js";
 import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
@@ -25,6 +27,10 @@ const FAILED_DEPENDENCY = /^the task (\S+), which it waited for/;
 const NOTHING = Buffer.alloc(0);
 const IDS_PER_READ = 1_000;
 const reserveScript = new RedisScript("reserve.lua");
+
+const NO_CHILDREN = { total: 0, completed: 0, dead: 0, cancelled: 0 };
+
+type ResultsQuery = Omit<ListTaskResultsRequest, "minIndex">;
 
 export interface CancelledDependents {
   /** Oldest first, so each comes after the task that caused its cancellation. */
@@ -59,18 +65,40 @@ export class FamilyReader {
     return firstOf(redis, [keys.children(id)], { above, below: Infinity }, "oldest", limit);
   }
 
-  /** Undefined if there is no such task. @throws InvalidCursor */
-  async results({
+  /** Undefined if there is no such task. @throws InvalidCursor, QueueError "overloaded" */
+  async results(query: ResultsQuery): Promise<ListTaskResultsResponse | undefined> {
+    const { redis, keys } = this.#parts;
+    const relatives =
+      query.relation === TaskRelation.DESCENDANTS
+        ? await readDescendants(redis, keys, query)
+        : await this.#directRelatives(query);
+    if (relatives === undefined) return undefined;
+    const { state, tasks, nextCursor, index } = relatives;
+    const rows = await this.#readWithin(
+      tasks.map(({ id }) => [keys.task(id), keys.result(id)]),
+      MAX_PAGE_BYTES,
+    );
+    return {
+      results: rows.map(([stored, result], i) =>
+        this.#resultOf(tasks[i]?.id ?? "", stored, result),
+      ),
+      nextCursor: rows.length < tasks.length ? (tasks[rows.length - 1]?.cursor ?? "") : nextCursor,
+      index,
+      ...countsOf(state, query.relation),
+    };
+  }
+
+  async #directRelatives({
     id,
     relation,
     cursor,
     limit,
-  }: Omit<ListTaskResultsRequest, "minIndex">): Promise<ListTaskResultsResponse | undefined> {
+  }: ResultsQuery): Promise<Relatives | undefined> {
     const { redis, keys, store } = this.#parts;
     const above = cursor === "" ? -1 : decodeCursor(cursor);
     const state = (await store.states([id])).get(id);
     if (state === undefined) return undefined;
-    const { tasks, exhausted } =
+    const step =
       relation === TaskRelation.DEPENDENCIES
         ? dependenciesOf(state, above, limit)
         : await firstOf(
@@ -80,17 +108,11 @@ export class FamilyReader {
             "oldest",
             limit,
           );
-    const ids = tasks.map((task) => task.id);
-    const rows = await this.#readWithin(
-      ids.map((one) => [keys.task(one), keys.result(one)]),
-      MAX_PAGE_BYTES,
-    );
-    const isLast = exhausted && rows.length === ids.length;
-    return {
-      results: rows.map(([stored, result], i) => this.#resultOf(ids[i] ?? "", stored, result)),
-      nextCursor: cursorOf(isLast ? undefined : tasks[rows.length - 1]?.sequence) ?? "",
-      children: state.options.children ?? { total: 0, completed: 0, dead: 0, cancelled: 0 },
-    };
+    const tasks = step.tasks.map((task) => ({
+      id: task.id,
+      cursor: cursorOf(task.sequence) ?? "",
+    }));
+    return { state, tasks, nextCursor: step.exhausted ? "" : (tasks.at(-1)?.cursor ?? "") };
   }
 
   /**
@@ -203,6 +225,21 @@ export class FamilyReader {
 
 export function goneResult(id: string): RelatedResult {
   return { id, type: "", queue: "", status: TaskStatus.UNSPECIFIED };
+}
+
+function countsOf(
+  { status, options }: RunState,
+  relation: TaskRelation,
+): Pick<ListTaskResultsResponse, "children" | "incomplete"> {
+  const { children = NO_CHILDREN, descendants } = options;
+  if (relation !== TaskRelation.DESCENDANTS || children.total === 0) return { children };
+  if (status === TaskStatus.COMPLETED)
+    return { children, incomplete: "a task that has completed no longer counts its descendants" };
+  if (descendants !== undefined) return { children: descendants };
+  const incomplete =
+    `descendants are counted from mesh version ${DESCENDANTS_SINCE} on, but some of this task's were ` +
+    "submitted before that: upgrade and start every node, and submit the task again";
+  return { children, incomplete };
 }
 
 /** Positions in `after` serve as sequences. */

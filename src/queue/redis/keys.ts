@@ -39,6 +39,8 @@ export class RedisKeys {
   readonly held: string;
   /** ZSET of parents whose children are being released for retention. */
   readonly releasing: string;
+  /** ZSET of tasks whose ancestors have an outdated count of their descendants; see descendants.lua. */
+  readonly staleBranches: string;
   /** ZSET of the dependencies of submissions in flight; see reserve.lua. */
   readonly reserved: string;
   /** ZSET of idempotency keys by their expiry, in milliseconds. */
@@ -70,6 +72,7 @@ export class RedisKeys {
     this.settling = `${this.prefix}settling`;
     this.held = `${this.prefix}held`;
     this.releasing = `${this.prefix}releasing`;
+    this.staleBranches = `${this.prefix}stale-branches`;
     this.reserved = `${this.prefix}reserved`;
     this.idempotentUntil = `${this.prefix}idempotent-until`;
     this.events = `${this.prefix}events`;
@@ -235,6 +238,7 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(keys.adopted("<id>"), "zset", "tasks that stand for children of a task, by sequence"),
     kind(keys.held, "zset", "completed tasks that other tasks still need, by sequence"),
     kind(keys.releasing, "zset", "parents whose children are being released for retention"),
+    kind(keys.staleBranches, "zset", "tasks whose ancestors have yet to count their descendants"),
     kind(keys.reserved, "zset", "dependencies of submissions in flight, for snapshots"),
     kind(keys.settling, "zset", "finished tasks whose dependents have not been updated yet"),
     kind(keys.events, "stream", "task changes for resuming watchers, limited in length"),

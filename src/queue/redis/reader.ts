@@ -267,9 +267,8 @@ export class TaskReader {
 
   /** Whether a Settle has work to do: dependents to update or children to release. */
   async isSettling(): Promise<boolean> {
-    return (
-      (await callRedis(() => this.#redis.exists(this.#keys.settling, this.#keys.releasing))) > 0
-    );
+    const { settling, releasing, staleBranches } = this.#keys;
+    return (await callRedis(() => this.#redis.exists(settling, releasing, staleBranches))) > 0;
   }
 
   /** The tasks that have not ended, by the unique key that they hold. */

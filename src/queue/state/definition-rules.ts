@@ -2,7 +2,13 @@
 import { keysNotSupported } from "../../contract/input/concurrency-keys.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
-import { ADOPTION_SINCE, FAMILY_SINCE, KEYS_SINCE, METADATA_SINCE } from "./mesh-version.js";
+import {
+  ADOPTION_SINCE,
+  DESCENDANTS_SINCE,
+  FAMILY_SINCE,
+  KEYS_SINCE,
+  METADATA_SINCE,
+} from "./mesh-version.js";
 
 /** How long an idempotency key stands for the task that was submitted with it, milliseconds. */
 export const IDEMPOTENCY_WINDOW_MS = 24 * 60 * 60 * 1000;
@@ -56,8 +62,12 @@ export function asSpoken(definition: TaskDefinition, version: number): TaskDefin
       version,
     );
   }
-  if (version >= ADOPTION_SINCE && definition.joinsParent === true && definition.uniqueKey !== "") {
-    return { ...definition, adoptsDuplicate: true };
+  if (version >= FAMILY_SINCE && definition.joinsParent === true) {
+    return {
+      ...definition,
+      adoptsDuplicate: (version >= ADOPTION_SINCE && definition.uniqueKey !== "") || undefined,
+      joinsAncestors: version >= DESCENDANTS_SINCE || undefined,
+    };
   }
   if (version >= METADATA_SINCE) return definition;
   if (Object.keys(definition.metadata).length === 0) return { ...definition, parent: "" };

@@ -103,13 +103,14 @@ function endingOfSuspension(
   suspension: Suspension,
   rules: EndingRules,
 ): Ending {
-  const message = suspensionFault(suspension);
+  const { version = SPOKEN_VERSION } = rules;
+  const message = suspensionFault(suspension, version);
   if (message !== undefined) {
     const error = { name: "SuspensionRejected", message, stack: "" };
     return finish(running, report, rules, { $case: "dead", value: { error, timedOut: false } });
   }
   // Older nodes understand a delayed hand-back, which also uses no attempt.
-  if ((rules.version ?? SPOKEN_VERSION) < STEPS_SINCE) {
+  if (version < STEPS_SINCE) {
     const runAtMs = rules.nowMs + Math.max(suspension.snoozeMs ?? 0, UPGRADE_WAIT_MS);
     return release(running, AttemptOutcome.HANDED_BACK, STEPS_NOT_SUPPORTED, runAtMs);
   }

@@ -109,6 +109,7 @@ export function defineTask(
     keepsResults: after.length > 0 || undefined,
     placement: undefined,
     adoptsDuplicate: undefined,
+    joinsAncestors: undefined,
     concurrencyKey: checkedConcurrencyKey(request.concurrencyKey),
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,

@@ -8,7 +8,7 @@ import {
 } from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 import { StepKind, type StepWrite, type Suspension } from "../../gen/mesh/v1/steps.js";
-import { STEPS_SINCE } from "../state/mesh-version.js";
+import { DESCENDANTS_SINCE, STEPS_SINCE } from "../state/mesh-version.js";
 
 const NAME_RULE = `must have 1 to ${STEP_LIMITS.nameLength} characters and no control characters`;
 const DURATION_RULE = `must be at most ${SUBMISSION_LIMITS.aheadMs} ms (ten years)`;
@@ -54,12 +54,14 @@ export function isWakeEvent(name: string): boolean {
 }
 
 /** Why a suspension is invalid, if it is. */
-export function suspensionFault({
-  sleeps,
-  events,
-  children,
-  snoozeMs,
-}: Suspension): string | undefined {
+export function suspensionFault(
+  { sleeps, events, children, descendants, snoozeMs }: Suspension,
+  version: number,
+): string | undefined {
+  if (descendants === true && !children) return "descendants requires children";
+  if (descendants === true && version < DESCENDANTS_SINCE) {
+    return `waiting for descendants requires mesh version ${DESCENDANTS_SINCE}: upgrade and start every node`;
+  }
   // Only one wake event is exempt, so that the limit still bounds the size of a suspension.
   const waits = sleeps.length + events.length - Number(events.some(isWakeEvent));
   if (sleeps.length + events.length === 0 && !children && snoozeMs === undefined) {

@@ -171,7 +171,7 @@ function aheadReasons(queue: string, ahead: number | undefined): Reason[] {
 
 /** One reason per kind of open wait; none once the task is due. */
 function suspensionReasons(
-  { sleeps, events, children, wakeAtMs: atMs }: NonNullable<Task["suspension"]>,
+  { sleeps, events, children, descendants, wakeAtMs: atMs }: NonNullable<Task["suspension"]>,
   counts: Task["children"],
   nowMs: number,
 ): Reason[] {
@@ -191,8 +191,17 @@ function suspensionReasons(
   if (children && counts !== undefined) {
     const { total, completed, dead, cancelled } = counts;
     const count = total - completed - dead - cancelled;
-    const message = `it is waiting for its children: ${count} of ${total} unfinished`;
-    reasons.push(reason("waiting_for_children", message, { count, limit: total }));
+    const [code, message] =
+      descendants === true
+        ? [
+            "waiting_for_descendants",
+            `it is waiting for its children (${count} of ${total} unfinished) and all their descendants`,
+          ]
+        : [
+            "waiting_for_children",
+            `it is waiting for its children: ${count} of ${total} unfinished`,
+          ];
+    reasons.push(reason(code, message, { count, limit: total }));
   }
   return reasons.length > 0 ? reasons : [reason("snoozed", `it was snoozed${wakes}`, { atMs })];
 }

@@ -35,6 +35,8 @@ export interface FakeContextOptions {
   readonly events?: Readonly<Record<string, unknown>> | undefined;
   /** Outcomes of the children, in submission order. Default: each completes with null. */
   readonly children?: readonly Partial<TaskResult>[] | undefined;
+  /** Outcomes of further descendants, which follow the children in a wait for descendants. Default: none. */
+  readonly descendants?: readonly Partial<TaskResult>[] | undefined;
 }
 
 /** A test context that records the handler's calls. */
@@ -82,6 +84,7 @@ export function fakeContext({
   maxAttempts = 3,
   results = [],
   children = [],
+  descendants = [],
   ...stored
 }: FakeContextOptions = {}): FakeContext {
   const controller = new AbortController();
@@ -92,7 +95,7 @@ export function fakeContext({
     (message: string, fields: Readonly<Record<string, unknown>> = {}): void =>
       void lines.push({ level, message, fields });
   const store = new MemorySteps(stored.steps ?? {}, stored.events ?? {}, controller.signal);
-  const family = new FakeChildren(children);
+  const family = new FakeChildren(children, descendants);
   const runs = new SimulatedRuns(store, TASK.type, () => family.beginRun());
   const context: FakeContext = {
     ...{ attempt, maxAttempts, fence, progressed, lines, submitted: family.submitted },
@@ -130,7 +133,8 @@ export function fakeContext({
       runs.steps.step(name, run, options),
     sleep: (name, ms) => runs.steps.sleep(name, ms),
     waitForEvent: (name: string, options?: EventOptions) => runs.steps.waitForEvent(name, options),
-    waitForChildren: () => runs.steps.waitForChildren(() => family.wait(runs.steps.run.log)),
+    waitForChildren: (options) =>
+      runs.steps.waitForChildren(options, (all) => family.wait(runs.steps.run.log, all)),
     snooze: (ms) => runs.steps.snooze(ms),
   };
   runners.set(context, (code) => {
@@ -143,6 +147,7 @@ export function fakeContext({
 class FakeChildren {
   readonly submitted: SubmittedChild[] = [];
   readonly #outcomes: readonly Partial<TaskResult>[];
+  readonly #descendants: readonly Partial<TaskResult>[];
   /** By identity, so that a second attempt does not count its children again. */
   readonly #types = new Map<string, string>();
   /** The IDs of this attempt's children, and of those that precede the current replay. */
@@ -151,8 +156,12 @@ class FakeChildren {
   readonly #positions = new Map<string, number>();
   #waits = 0;
 
-  constructor(outcomes: readonly Partial<TaskResult>[]) {
+  constructor(
+    outcomes: readonly Partial<TaskResult>[],
+    descendants: readonly Partial<TaskResult>[],
+  ) {
     this.#outcomes = outcomes;
+    this.#descendants = descendants;
   }
 
   beginAttempt(): void {
@@ -180,35 +189,43 @@ class FakeChildren {
   }
 
   /** As in a mesh, a replay does not see the children submitted after the wait. */
-  wait(log: StepLog): ChildrenWait<FinishedChildren> {
+  wait(log: StepLog, descendants: boolean): ChildrenWait<FinishedChildren> {
     const name = `children:${(this.#waits += 1)}`;
     const check = async (): Promise<Positioned<FinishedChildren>> => {
       const marker = log.findMarker(name);
       const types = [...this.#types.values()].slice(0, Number(marker?.value ?? Infinity));
       const position = marker?.position ?? (await log.appendMarker(name, String(types.length)));
-      return { position, value: finishedChildren(types, this.#outcomes) };
+      const further = descendants ? resultsOf("descendant", [], this.#descendants) : [];
+      return {
+        position,
+        value: finished([...resultsOf("child", types, this.#outcomes), ...further]),
+      };
     };
     return { check, isPassed: () => log.findMarker(name) !== undefined };
   }
 }
 
-function finishedChildren(
+function resultsOf(
+  idPrefix: string,
   types: readonly string[],
   outcomes: readonly Partial<TaskResult>[],
-): FinishedChildren {
+): TaskResult[] {
   const total = Math.max(types.length, outcomes.length);
-  const all = Array.from({ length: total }, (_, index): TaskResult => ({
-    id: `child-${index + 1}`,
+  return Array.from({ length: total }, (_, index): TaskResult => ({
+    id: `${idPrefix}-${index + 1}`,
     type: types[index] ?? TASK.type,
     status: "completed",
     result: null,
     error: null,
     ...outcomes[index],
   }));
+}
+
+function finished(all: readonly TaskResult[]): FinishedChildren {
   const count = (status: TaskResult["status"]): number =>
     all.filter((child) => child.status === status).length;
   return {
-    total,
+    total: all.length,
     completed: count("completed"),
     dead: count("dead"),
     cancelled: count("cancelled"),

@@ -19,6 +19,7 @@ export {
   type AsJson,
   AttemptAborted,
   type AwaitedResult,
+  type ChildrenOptions,
   type ChildTask,
   type EventOptions,
   type FinishedChildren,

@@ -46,7 +46,7 @@ const RETRY_MS = 200;
 const MAX_SINGLE_READS = 100;
 const RELATIONS = {
   children: TaskRelation.CHILDREN,
-
+  descendants: TaskRelation.DESCENDANTS,
   dependencies: TaskRelation.DEPENDENCIES,
 };
 const NO_CHILDREN = { total: 0, completed: 0, dead: 0, cancelled: 0 };
@@ -125,8 +125,9 @@ export class HandlerCalls {
       case "related":
         return this.#related(task, asked, signal);
       case "childCounts": {
-        const page = await this.#listResults(task, { relation: "children", cursor: "" }, 1, signal);
-        return { kind: "childCounts", counts: page.children ?? NO_CHILDREN };
+        const first = { relation: asked.relation, cursor: "" };
+        const { children, index, incomplete } = await this.#listResults(task, first, 1, signal);
+        return { kind: "childCounts", counts: children ?? NO_CHILDREN, index, incomplete };
       }
       case "steps":
         return this.#storedSteps(task, signal);
@@ -236,7 +237,7 @@ export class HandlerCalls {
   /** @param limit 0 for a full page */
   #listResults(
     task: AskingTask,
-    { relation, cursor }: Omit<RelatedRequest, "kind">,
+    { relation, cursor, maxIndex }: Omit<RelatedRequest, "kind">,
     limit: number,
     signal: AbortSignal,
   ): Promise<ResponseOf<"listTaskResults">> {
@@ -245,6 +246,7 @@ export class HandlerCalls {
       relation: RELATIONS[relation],
       cursor,
       limit,
+      maxIndex,
       minIndex: this.#minIndex(task),
     };
     return retrying(signal, Infinity, () => this.#mesh.listResults(request, signal));

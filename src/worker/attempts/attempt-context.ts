@@ -112,8 +112,10 @@ export class AttemptContext {
       sleep: (name, ms) => run.call(`sleep ${name}`, () => run.steps.sleep(name, ms)),
       waitForEvent: <Value>(name: string, wait?: EventOptions) =>
         run.call(`event ${name}`, () => run.steps.waitForEvent<Value>(name, wait)),
-      waitForChildren: () =>
-        run.call("children", () => run.steps.waitForChildren(() => run.children.wait())),
+      waitForChildren: (wait) =>
+        run.call("children", () =>
+          run.steps.waitForChildren(wait, (descendants) => run.children.wait(descendants)),
+        ),
       snooze: (ms) => run.steps.snooze(ms),
     });
   }

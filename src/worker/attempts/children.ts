@@ -2,7 +2,13 @@
 import { createHash } from "node:crypto";
 import type { ChildOptions } from "../../contract/task-types/index.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
-import type { ChildCounts, ChildTask, FinishedChildren, TaskResult } from "./handler.js";
+import {
+  type ChildCounts,
+  type ChildTask,
+  type FinishedChildren,
+  NonRetryableError,
+  type TaskResult,
+} from "./handler.js";
 import type { ChildRequest, MeshRequests } from "./mesh-requests.js";
 import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "./outcome.js";
 import { ReplayDivergedError } from "./replay.js";
@@ -13,8 +19,15 @@ import type { ChildrenWait, Positioned } from "./steps.js";
 /** The number of children without a key, by type. */
 type Positions = Record<string, number | undefined>;
 
+interface Outcome extends ChildCounts {
+  /** For descendants: the log index at which they were counted, and the number of direct children. */
+  readonly tree?: { readonly index: number | undefined; readonly children: number };
+  /** How often the wait has ended again, with other counts. */
+  readonly revision?: number;
+}
+
 /** Stored when a wait is over, so that its replay does not see the children submitted after it. */
-interface Checkpoint extends ChildCounts {
+interface Checkpoint extends Outcome {
   /** The children up to these positions exist, so a replay need not send them again. */
   readonly positions?: Positions | undefined;
   /** The calls of `ctx.submit` outside steps that the wait covered, if `positions` cannot say. */
@@ -25,6 +38,7 @@ interface Checkpoint extends ChildCounts {
 
 /** More would not fit into a checkpoint. */
 const MAX_CHECKPOINT_KEYS = 50_000;
+const COUNTS = ["total", "completed", "dead", "cancelled"] as const;
 
 export class Children {
   readonly #mesh: MeshRequests;
@@ -75,8 +89,8 @@ export class Children {
     return () => this.#track(this.#send(request, position, wait));
   }
 
-  /** Starts a wait for the children so far. */
-  wait(): ChildrenWait<FinishedChildren> {
+  /** Starts a wait for the children so far, or for them and all their descendants. */
+  wait(descendants: boolean): ChildrenWait<FinishedChildren> {
     const number = (this.#waits += 1);
     const calls = { ...this.#positions.get(undefined) };
     const keys = this.#keys.length <= MAX_CHECKPOINT_KEYS ? this.#keys : undefined;
@@ -85,31 +99,55 @@ export class Children {
       await Promise.allSettled(this.#submitting);
       const stored = this.#checkpoint(number);
       if (stored === undefined && this.#run.isProbe) return undefined;
-      const counts = await (stored === undefined
-        ? this.#mesh.childCounts()
-        : this.#recount(stored.value));
-      const { total, completed, dead, cancelled } = counts;
+      const outcome = await (stored === undefined
+        ? this.#count(descendants)
+        : this.#replay(stored));
+      const { total, completed, dead, cancelled } = outcome;
       if (completed + dead + cancelled < total) return undefined;
+      if (stored !== undefined && outcome.revision === stored.value.revision)
+        return { value: this.#finished(outcome), position: stored.position };
       const checkpoint: Checkpoint = {
-        ...counts,
+        ...outcome,
         keys,
         [this.#arePositionsExact ? "positions" : "calls"]: calls,
       };
-      const position =
-        stored?.position ??
-        (await this.#run.log.appendMarker(`children:${number}`, JSON.stringify(checkpoint)));
-      const results = (): AsyncIterable<TaskResult> => this.#mesh.related("children", total);
-      // Not enumerable, so that a handler can return the counts as JSON.
-      const value = Object.defineProperty(
-        { total, completed, dead, cancelled, results },
-        "results",
-        {
-          enumerable: false,
-        },
-      );
-      return { value, position };
+      const name = markerOf(number, outcome.revision);
+      const position = await this.#run.log.appendMarker(name, JSON.stringify(checkpoint));
+      return { value: this.#finished(outcome), position };
     };
     return { check, isPassed: () => this.#checkpoint(number) !== undefined };
+  }
+
+  #finished({ total, completed, dead, cancelled, tree }: Outcome): FinishedChildren {
+    const results = (): AsyncIterable<TaskResult> =>
+      this.#mesh.related(tree === undefined ? "children" : "descendants", total, tree?.index);
+    // Not enumerable, so that a handler can return the counts as JSON.
+    return Object.defineProperty({ total, completed, dead, cancelled, results }, "results", {
+      enumerable: false,
+    });
+  }
+
+  async #count(descendants: boolean): Promise<Outcome> {
+    const [children, all] = await Promise.all([
+      this.#mesh.childCounts("children"),
+      descendants ? this.#mesh.childCounts("descendants") : undefined,
+    ]);
+    const { counts, index, incomplete } = all ?? children;
+    if (incomplete !== undefined) throw new NonRetryableError(`ctx.waitForChildren: ${incomplete}`);
+    return descendants ? { ...counts, tree: { index, children: children.counts.total } } : counts;
+  }
+
+  /** The outcome of a wait that an earlier run passed. Failed tasks may have been retried since. */
+  async #replay({ value: stored, position }: Positioned<Checkpoint>): Promise<Outcome> {
+    if (stored.completed === stored.total) return stored;
+    if (stored.tree === undefined) return this.#recountChildren(stored);
+    // Other counts could lead to another branch, which is safe only if the handler has not acted on these.
+    const hasActed = this.#run.log.steps.slice(position + 1).some(({ fence }) => fence !== 0);
+    if (hasActed || this.#run.isProbe) return stored;
+    const current = await this.#count(true);
+    const isSame = COUNTS.every((count) => current[count] === stored[count]);
+    if (isSame || current.tree?.children !== stored.tree.children) return stored;
+    return { ...current, revision: (stored.revision ?? 0) + 1 };
   }
 
   async #track(submission: Promise<ChildTask>): Promise<ChildTask> {
@@ -164,7 +202,10 @@ export class Children {
 
   #checkpoint(wait: number): (Positioned<Checkpoint> & { keys?: Set<string> }) | undefined {
     if (!this.#checkpoints.has(wait)) {
-      const { value, position = 0 } = this.#run.log.findMarker(`children:${wait}`) ?? {};
+      const { log } = this.#run;
+      let revision = 0;
+      while (log.findMarker(markerOf(wait, revision + 1)) !== undefined) revision += 1;
+      const { value, position = 0 } = log.findMarker(markerOf(wait, revision)) ?? {};
       this.#checkpoints.set(
         wait,
         value === undefined ? undefined : { value: JSON.parse(value) as Checkpoint, position },
@@ -173,10 +214,8 @@ export class Children {
     return this.#checkpoints.get(wait);
   }
 
-  /** Dead and cancelled children may have been retried since the checkpoint. */
-  async #recount(stored: ChildCounts): Promise<ChildCounts> {
-    if (stored.completed === stored.total) return stored;
-    const current = await this.#mesh.childCounts();
+  async #recountChildren(stored: ChildCounts): Promise<ChildCounts> {
+    const { counts: current } = await this.#mesh.childCounts("children");
     if (current.total === stored.total) return current;
     const counts = { total: 0, completed: 0, dead: 0, cancelled: 0 };
     for await (const { status } of this.#mesh.related("children", stored.total)) {
@@ -187,6 +226,10 @@ export class Children {
     }
     return counts;
   }
+}
+
+function markerOf(wait: number, revision = 0): string {
+  return revision === 0 ? `children:${wait}` : `children:${wait}:${revision}`;
 }
 
 function digestOf({ type, child }: ChildRequest): string {

@@ -99,7 +99,7 @@ export interface HandlerContext {
     <Value = unknown>(name: string, options?: EventOptions): Promise<Value | undefined>;
   };
   /** Suspends the task until all children submitted so far have finished. */
-  readonly waitForChildren: () => Promise<FinishedChildren>;
+  readonly waitForChildren: (options?: ChildrenOptions) => Promise<FinishedChildren>;
   /**
    * Runs the task again in `ms` milliseconds without using an attempt. It throws to stop the
    * handler, and takes effect even if that error is caught.
@@ -135,6 +135,14 @@ export interface StepOptions {
         readonly maxMs?: number | undefined;
       }
     | undefined;
+}
+
+export interface ChildrenOptions {
+  /**
+   * Also wait for the children's children and so on, and include them in the counts and results.
+   * Requires mesh version 4. Default: false.
+   */
+  readonly descendants?: boolean | undefined;
 }
 
 export interface EventOptions {

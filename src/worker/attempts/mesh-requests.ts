@@ -16,15 +16,27 @@ export type MeshRequest =
   | ChildRequest
   | ResultsRequest
   | RelatedRequest
-  | { readonly kind: "childCounts" }
+  | { readonly kind: "childCounts"; readonly relation: Offspring }
   | { readonly kind: "steps" }
   | { readonly kind: "record"; readonly step: NewStep };
+
+export type Offspring = "children" | "descendants";
+
+export interface OffspringCounts {
+  readonly counts: ChildCounts;
+  /** For descendants: the log index at which they were counted. */
+  readonly index?: number | undefined;
+  /** Why the counts omit some tasks, if they do. */
+  readonly incomplete?: string | undefined;
+}
 
 /** Requests one page of results. */
 export interface RelatedRequest {
   readonly kind: "related";
-  readonly relation: "children" | "dependencies";
+  readonly relation: Offspring | "dependencies";
   readonly cursor: string;
+  /** Omits the descendants that were submitted after this log index. */
+  readonly maxIndex?: number | undefined;
 }
 
 export interface RelatedPage {
@@ -66,7 +78,7 @@ export type MeshAnswer =
     }
   | { readonly kind: "results"; readonly results: readonly StoredResult[] }
   | RelatedPage
-  | { readonly kind: "childCounts"; readonly counts: ChildCounts }
+  | ({ readonly kind: "childCounts" } & OffspringCounts)
   | {
       readonly kind: "steps";
       readonly steps: readonly StoredStep[];
@@ -161,14 +173,18 @@ export class MeshRequests implements StepStore {
     }
   }
 
-  async childCounts(): Promise<ChildCounts> {
-    return (await this.#request("childCounts", { kind: "childCounts" })).counts;
+  childCounts(relation: Offspring): Promise<OffspringCounts> {
+    return this.#request("childCounts", { kind: "childCounts", relation });
   }
 
-  async *related(relation: RelatedRequest["relation"], limit: number): AsyncGenerator<TaskResult> {
+  async *related(
+    relation: RelatedRequest["relation"],
+    limit: number,
+    maxIndex?: number,
+  ): AsyncGenerator<TaskResult> {
     let cursor = "";
     for (let left = limit; left > 0;) {
-      const page = await this.#request("related", { kind: "related", relation, cursor });
+      const page = await this.#request("related", { kind: "related", relation, cursor, maxIndex });
       for (const { resultJson, ...task } of page.results.slice(0, left)) {
         yield { ...task, result: resultJson === "" ? null : parse(resultJson) };
       }

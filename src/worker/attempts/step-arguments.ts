@@ -5,7 +5,12 @@ import {
   SUBMISSION_LIMITS,
 } from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
-import { type EventOptions, NonRetryableError, type StepOptions } from "./handler.js";
+import {
+  type ChildrenOptions,
+  type EventOptions,
+  NonRetryableError,
+  type StepOptions,
+} from "./handler.js";
 import { resultOf } from "./outcome.js";
 
 const MAX_STEP_ATTEMPTS = 1_000;
@@ -55,6 +60,13 @@ export function checkedTimeout(options: EventOptions): number | undefined {
   return timeoutMs === Infinity
     ? undefined
     : checkedDuration("ctx.waitForEvent: timeoutMs", timeoutMs);
+}
+
+/** Other keys are ignored, because `promise.then(ctx.waitForChildren)` passes any value. */
+export function includesDescendants(options: ChildrenOptions | undefined): boolean {
+  const { descendants = false } = options ?? {};
+  if (typeof descendants === "boolean") return descendants;
+  throw new NonRetryableError("ctx.waitForChildren: descendants must be true or false");
 }
 
 export function checkedPolicy(options: StepOptions): StepPolicy {

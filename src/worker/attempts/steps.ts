@@ -7,17 +7,24 @@ import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
 import { StepKind, StepStatus } from "../../gen/mesh/v1/steps.js";
 import { type Call, labelFor } from "./call-record.js";
-import { type AsJson, type EventOptions, NonRetryableError, type StepOptions } from "./handler.js";
+import {
+  type AsJson,
+  type ChildrenOptions,
+  type EventOptions,
+  NonRetryableError,
+  type StepOptions,
+} from "./handler.js";
 import type { WatchedWait } from "./open-waits.js";
 import { failureOf } from "./outcome.js";
 import { monotonicMs } from "./real-time.js";
-import { never, type RunOptions, RunState } from "./run-state.js";
+import { type Interruption, never, type RunOptions, RunState } from "./run-state.js";
 import {
   calledTwice,
   checkedDuration,
   checkedPolicy,
   checkedTimeout,
   checkName,
+  includesDescendants,
   serializeResult,
   type StepPolicy,
   valueOf,
@@ -69,7 +76,20 @@ export class Steps {
   #nestings = 0;
 
   constructor(options: RunOptions) {
-    this.run = new RunState(options);
+    const onInterrupted = (end: Interruption): void =>
+      options.onInterrupted(
+        end.kind === "suspended" && end.suspension.children && this.#awaitsOnlyDescendants()
+          ? { ...end, suspension: { ...end.suspension, descendants: true } }
+          : end,
+      );
+    this.run = new RunState({ ...options, onInterrupted });
+  }
+
+  /** A wait for direct children ends no later than one for all descendants, so it takes precedence. */
+  #awaitsOnlyDescendants(): boolean {
+    return [...this.run.suspender.waits].every(
+      ({ children, descendants }) => children !== true || descendants === true,
+    );
   }
 
   async step<Result>(
@@ -107,18 +127,23 @@ export class Steps {
   }
 
   /** @param start is called synchronously, and fixes the children that the wait covers */
-  async waitForChildren<Children>(start: () => ChildrenWait<Children>): Promise<Children> {
+  async waitForChildren<Children>(
+    options: ChildrenOptions | undefined,
+    start: (descendants: boolean) => ChildrenWait<Children>,
+  ): Promise<Children> {
     const { run } = this;
     this.#requireBetweenSteps("waitForChildren");
+    const descendants = includesDescendants(options);
     if (run.suspender.isEnding) return never();
-    const { check, isPassed } = start();
+    const { check, isPassed } = start(descendants);
     const call = run.begin("waitForChildren");
     const first: typeof check = () => {
       call.isLive = !isPassed();
       return check();
     };
     const { value, position } =
-      (await this.#inTurn(call, first)) ?? (await this.#watch({ children: true, check }));
+      (await this.#inTurn(call, first)) ??
+      (await this.#watch({ children: true, descendants, check }));
     await run.deliver({
       call,
       order: position,

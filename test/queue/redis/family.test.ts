@@ -7,7 +7,10 @@ import {
   type TaskDefinition,
   TaskStatus,
 } from "../../../src/gen/mesh/v1/task.js";
-import { TaskRelation } from "../../../src/gen/mesh/v1/task_family.js";
+import {
+  type ListTaskResultsResponse,
+  TaskRelation,
+} from "../../../src/gen/mesh/v1/task_family.js";
 import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
@@ -113,6 +116,22 @@ async function rebuilt(
   return other;
 }
 
+/** Reads all pages. */
+async function descendantsOf(
+  log: AppliedLog,
+  id: string,
+  limit = 2,
+  maxIndex?: number,
+): Promise<ListTaskResultsResponse> {
+  const query = { id, relation: TaskRelation.DESCENDANTS, limit, maxIndex };
+  const all: ListTaskResultsResponse = { results: [], nextCursor: "", children: undefined };
+  do {
+    const page = await log.reader.family.results({ ...query, cursor: all.nextCursor });
+    Object.assign(all, page, { results: [...all.results, ...(page?.results ?? [])] });
+  } while (all.nextCursor !== "");
+  return all;
+}
+
 async function findings({ redis, log }: LoggedRedis): Promise<AuditFinding[]> {
   const found: AuditFinding[] = [];
   await new RedisAudit({ redis, keys: log.keys, onFinding: (one) => found.push(one) }).walk(signal);
@@ -125,6 +144,7 @@ async function contentOf({ redis, log }: LoggedRedis, ids: string[]): Promise<un
   const sets = [
     held,
     releasing,
+    log.keys.staleBranches,
     settling,
     due,
     endedDead,
@@ -378,12 +398,14 @@ const moves = fc.array(
     parent: fc.constantFrom("", "t0", ...IDS),
     after: fc.subarray(IDS, { maxLength: 2 }),
     policy: fc.constantFrom(CANCEL, RUN),
+    uniqueKey: fc.constantFrom("", "", "u", "v"),
   }),
   { minLength: 20, maxLength: 60, size: "max" },
 );
 type Move = typeof moves extends fc.Arbitrary<(infer One)[]> ? One : never;
 
-async function play(log: AppliedLog, { kind, id, parent, after, policy }: Move): Promise<unknown> {
+async function play(log: AppliedLog, move: Move, isVersion4: boolean): Promise<unknown> {
+  const { kind, id, parent, after, policy, uniqueKey } = move;
   if (kind === "complete" || kind === "die")
     return run(log, [id], kind === "die" ? undefined : LARGE, 1);
   const existing = [...(await log.reader.existing(after))];
@@ -393,6 +415,7 @@ async function play(log: AppliedLog, { kind, id, parent, after, policy }: Move):
     joinsParent: parent !== "",
     concurrencyKey: "k",
     placement: parent === "" ? undefined : { ...ORDERED, late: true },
+    ...(isVersion4 && { uniqueKey, adoptsDuplicate: parent !== "", joinsAncestors: parent !== "" }),
   };
   const kinds = {
     submit: submit(task),
@@ -407,6 +430,19 @@ async function play(log: AppliedLog, { kind, id, parent, after, policy }: Move):
   return log.append(kinds[kind]);
 }
 
+async function expectCountsMatchListings(log: AppliedLog): Promise<void> {
+  for (const [id, { status }] of await log.reader.getStates(IDS)) {
+    if (status === COMPLETED) continue;
+    const { results, children } = await descendantsOf(log, id);
+    const count = (wanted: TaskStatus): number =>
+      results.filter((one) => one.status === wanted).length;
+    const { total = 0, completed: done = 0, dead: died = 0, cancelled = 0 } = children ?? {};
+    const isOver = results.every((one) => isEnd(one.status));
+    expect(done + died + cancelled === total).toBe(isOver);
+    if (isOver) expect([done, died, cancelled]).toEqual([COMPLETED, DEAD, CANCELLED].map(count));
+  }
+}
+
 async function expectNoLeak(one: LoggedRedis): Promise<void> {
   expect(await findings(one)).toEqual([]);
   await one.log.append(cancel(...IDS));
@@ -414,17 +450,20 @@ async function expectNoLeak(one: LoggedRedis): Promise<void> {
   for (const _ of IDS) await one.log.append([settle(), expireAll()]);
   expect(
     (await one.redis.keys("*")).filter((key) =>
-      /:(task:|children:|dependents:|held|releasing|settling|key-order)/.test(key),
+      /:(task:|children:|dependents:|adopted:|held|releasing|stale-branches|settling|key-order)/.test(
+        key,
+      ),
     ),
   ).toEqual([]);
 }
 
 it("gives the same state in one batch and after a restore, and holds nothing forever", async () => {
   await fc.assert(
-    fc.asyncProperty(moves, fc.nat(19), async (list, behind) => {
+    fc.asyncProperty(moves, fc.nat(19), fc.boolean(), async (list, behind, isVersion4) => {
       const one = await fresh(0);
       const { log } = one;
-      for (const move of list) await play(log, move);
+      for (const move of list) await play(log, move, isVersion4);
+      if (isVersion4) await expectCountsMatchListings(log);
       const batched = await fresh(1);
       await batched.log.applier.apply(log.entries);
       expect(await contentOf(batched, IDS)).toEqual(await contentOf(one, IDS));
@@ -522,4 +561,129 @@ it("a parent that completes before its adopted child can be removed", async () =
   await run(log, ["p"], "0");
   await log.append(expireAll());
   expect([await statusOf(log, "p"), await statusOf(log, "a")]).toEqual([undefined, PENDING]);
+});
+
+const descendant = (
+  id: string,
+  parent: string,
+  fields: Partial<TaskDefinition> = {},
+): TaskDefinition => ({
+  ...child(id, parent),
+  joinsAncestors: true,
+  adoptsDuplicate: fields.uniqueKey !== undefined || undefined,
+  ...fields,
+});
+const idsOf = ({ results }: ListTaskResultsResponse): string[] => results.map(({ id }) => id);
+
+async function suspendForDescendants(log: AppliedLog, taskId: string): Promise<void> {
+  const suspension = { sleeps: [], events: [], children: true, descendants: true };
+  const release = {
+    taskId,
+    fence: log.lastIndex + 1,
+    reason: AttemptOutcome.SUSPENDED,
+    cause: "",
+    runAtMs: 0,
+    suspension,
+  };
+  await log.append([assign([taskId]), { $case: "release", value: { releases: [release] } }]);
+}
+
+/** Each of `pages` but the last submits the next one and completes. */
+function paginate(log: AppliedLog, pages: string[]): Promise<unknown> {
+  const fence = log.lastIndex + 1;
+  return log.append(
+    pages.slice(1).flatMap((next, at) => {
+      const page = pages[at] ?? "";
+      return [
+        assign([page]),
+        submit(descendant(next, page)),
+        finish(completed(page, fence, page.slice(1))),
+      ];
+    }),
+  );
+}
+
+it("waits for a chain of descendants through retention and a restore, and then releases it", async () => {
+  const one = await fresh(0);
+  const pages = names(1_000);
+  await one.log.append(submit("root", descendant("t0", "root")));
+  await paginate(one.log, pages.slice(0, 500));
+  await one.log.append([settle(), expireAll()]);
+  await suspendForDescendants(one.log, "root");
+  await paginate(one.log, pages.slice(499));
+  expect(await taskOf(one.log, "root")).toMatchObject({
+    status: SCHEDULED,
+    suspension: { descendants: true },
+  });
+  // One entry updates only some of the ancestors, so the snapshot is taken midway.
+  await run(one.log, ["t999"], "999", 100);
+  expect(await statusOf(one.log, "root")).toBe(SCHEDULED);
+
+  const other = await rebuilt(one);
+  expect(await contentOf(other, pages)).toEqual(await contentOf(one, pages));
+  const { log } = other;
+  await settleAll(log);
+  expect(await statusOf(log, "root")).toBe(PENDING);
+  const all = await descendantsOf(log, "root", 300);
+  expect(all.children).toEqual({ total: 1_000, completed: 1_000, dead: 0, cancelled: 0 });
+  expect(all.results.map(({ result }) => `t${result}`)).toEqual(pages);
+  await run(log, ["root"], "0");
+  await settleAll(log);
+  await log.append(expireAll(2_000));
+  expect(await other.redis.keys("*:task:*")).toEqual([]);
+}, 60_000);
+
+it("reports no outdated counts after the retry of a deep descendant", async () => {
+  const { log } = await fresh(0);
+  await log.append(submit("root", descendant("t0", "root")));
+  await paginate(log, names(50));
+  await run(log, ["t49"]);
+  const { children, index } = await descendantsOf(log, "root", 100);
+  expect(children).toMatchObject({ total: 50, dead: 1 });
+
+  await log.append(retry("t49"));
+  await expect(descendantsOf(log, "root")).rejects.toMatchObject({ code: "overloaded" });
+  await settleAll(log);
+  await suspendForDescendants(log, "root");
+  await paginate(log, ["t49", "t50"]);
+  expect(await statusOf(log, "root")).toBe(SCHEDULED);
+  await run(log, ["t50"], "0");
+  expect(await statusOf(log, "root")).toBe(PENDING);
+  expect((await descendantsOf(log, "root", 100)).children).toMatchObject({ total: 51, dead: 0 });
+  expect(idsOf(await descendantsOf(log, "root", 100, index))).toEqual(names(50));
+});
+
+it("lists a tree depth first, and counts each adopted branch once", async () => {
+  const { log } = await fresh(0);
+  const [outer, inner] = [{ uniqueKey: "outer" }, { uniqueKey: "inner" }];
+  await log.append(
+    submit(
+      "root",
+      definition("x", outer),
+      ...[descendant("a", "root"), descendant("to-x", "root", outer), descendant("b", "root")],
+      ...[descendant("b1", "b"), descendant("a1", "a", inner), descendant("a2", "a")],
+      ...[
+        descendant("x1", "x"),
+        descendant("to-a1", "root", inner),
+        descendant("b-to-x", "b", outer),
+      ],
+    ),
+  );
+  await suspendForDescendants(log, "root");
+  await run(log, ["a", "b", "a1", "a2", "b1"], "1");
+  await run(log, ["x"]);
+  await log.append(expireAll());
+  expect(await statusOf(log, "root")).toBe(SCHEDULED);
+  await log.append(cancel("x1"));
+
+  expect(await statusOf(log, "root")).toBe(PENDING);
+  const all = await descendantsOf(log, "root");
+  expect(idsOf(all)).toEqual(["a", "a1", "a2", "x", "x1", "b", "b1"]);
+  expect(all.children).toEqual({ total: 7, completed: 5, dead: 1, cancelled: 1 });
+});
+
+it("reports incomplete counts for children from before mesh version 4", async () => {
+  const { log } = await fresh(0);
+  await log.append(submit("root", child("old", "root"), descendant("new", "root")));
+  expect((await descendantsOf(log, "root")).incomplete).toContain("mesh version 4");
 });

@@ -13,6 +13,7 @@ import { AttemptOutcome, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { type AuditFinding, RedisAudit } from "../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../src/queue/redis/restorer.js";
+import { SPOKEN_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { suspensionFault } from "../../../src/queue/task/step-rules.js";
 import {
   type AppliedLog,
@@ -233,10 +234,16 @@ test("a wake event resumes a task, but is not shown in its suspension", async ()
   expect((await log.append(record(event(wakeEventOf(1))))).promoted).toMatchObject([{ id: "a" }]);
 });
 
+test("a suspension for descendants requires mesh version 4", () => {
+  const suspension = { sleeps: [], events: [], children: true, descendants: true };
+  expect(suspensionFault(suspension, 3)).toContain("requires mesh version 4");
+  expect(suspensionFault(suspension, 4)).toBeUndefined();
+});
+
 test("one wake event does not count toward the limit on parallel waits", () => {
   const sleeps = Array.from({ length: STEP_LIMITS.openWaits }, (_, at) => String(at));
   const faultOf = (...events: string[]): unknown =>
-    suspensionFault({ sleeps, events, children: false });
+    suspensionFault({ sleeps, events, children: false }, SPOKEN_VERSION);
   expect(faultOf(wakeEventOf(1))).toBeUndefined();
   expect(faultOf(wakeEventOf(1), "ok")).toContain("not 1001");
   expect(faultOf(wakeEventOf(1), wakeEventOf(2))).toContain("not 1001");

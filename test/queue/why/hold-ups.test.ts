@@ -241,6 +241,7 @@ test.each([
     { events: ["a", "b"], children: true },
     { waiting_for_event: /events "a", "b"/, waiting_for_children: /4 of 10 unfinished/ },
   ],
+  [{ children: true, descendants: true }, { waiting_for_descendants: /all their descendants/ }],
   [{ wakeAtMs: NOW_MS + 1 }, { snoozed: /resumes by/ }],
   [{ sleeps: ["nap"], wakeAtMs: NOW_MS }, { due: /is due/ }],
 ])("a suspended task reports what it waits for: %j", (waits, expected) => {

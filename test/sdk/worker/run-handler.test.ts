@@ -74,6 +74,19 @@ describe("runHandler with steps", () => {
     expect(context.sleeps).toEqual({ "cool-off": 86_400_000 });
   });
 
+  test("adds further descendants only to a wait for descendants", async () => {
+    const parent: Handler = async (_, ctx) => {
+      await ctx.submit("page");
+      return [await ctx.waitForChildren(), await ctx.waitForChildren({ descendants: true })];
+    };
+    const context = fakeContext({ descendants: [{ status: "dead" }] });
+
+    expect(await runHandler(parent, null, context)).toEqual([
+      { total: 1, completed: 1, dead: 0, cancelled: 0 },
+      { total: 2, completed: 1, dead: 1, cancelled: 0 },
+    ]);
+  });
+
   test("counts the children of a repeated run once", async () => {
     const context = fakeContext();
     const parent: Handler = async (_, ctx) => {

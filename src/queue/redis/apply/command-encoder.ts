@@ -29,7 +29,7 @@ import {
   operableOf,
 } from "./command-reach.js";
 import { PackedWriter } from "../records/message-pack.js";
-import { encodeOptions, ELSEWHERE } from "../records/run-state.js";
+import { AWAITED, encodeOptions, ELSEWHERE } from "../records/run-state.js";
 import type { Payload } from "../../../wire/payload.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
 
@@ -206,11 +206,11 @@ function writeReleases(w: PackedWriter, all: readonly Release[]): void {
   writeHead(w, KIND.suspend, 2, (all.length - releases.length) * 6);
   for (const { taskId, fence, suspension } of all) {
     if (suspension === undefined) continue;
-    const { snoozeMs = -1, children, sleeps, events } = suspension;
+    const { snoozeMs = -1, children, descendants, sleeps, events } = suspension;
     w.text(taskId)
       .number(fence)
       .number(snoozeMs)
-      .number(children ? 1 : 0);
+      .number(children ? AWAITED[descendants === true ? "descendants" : "children"] : 0);
     for (const names of [sleeps, events]) {
       w.array(names.length);
       for (const name of names) w.text(name);

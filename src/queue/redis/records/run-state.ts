@@ -32,6 +32,9 @@ export const ELSEWHERE = "\u0001";
 /** Stands for the stack of an attempt that is also that of the next one that has a stack. */
 const SAME_AS_NEXT = "\u0001";
 
+/** The relatives that a suspended task waits for, as in state.lua. */
+export const AWAITED = { children: 1, descendants: 2 };
+
 export interface RunState {
   readonly status: TaskStatus;
   readonly queue: string;
@@ -162,7 +165,8 @@ function suspensionOf(stored: Buffer | undefined, runAtMs: number): TaskSuspensi
     events: asArray(events)
       .map(asText)
       .filter((name) => !isWakeEvent(name)),
-    children: children === 1,
+    children: children !== 0,
+    descendants: children === AWAITED.descendants || undefined,
     wakeAtMs: isTimed === 1 ? runAtMs : undefined,
   };
 }
@@ -218,6 +222,8 @@ export interface TaskOptions {
   readonly isAwaited?: boolean;
   /** Undefined if it has no children. */
   readonly children?: ChildCounts | undefined;
+  /** Undefined if it has no children, or if the counts do not cover them all. See descendants.lua. */
+  readonly descendants?: ChildCounts | undefined;
   /** The task whose cancellation with descendants reached this one. It may be this task itself. */
   readonly closedBy?: string | undefined;
   /** It was unfinished then, and `closedBy` is an ancestor. */
@@ -228,7 +234,16 @@ export interface TaskOptions {
 export const MAX_EXACT_WAITS = 100;
 
 /** Positions in the FAMILY array of options.lua, from 0. */
-const FAMILY = { childCounts: 5, isKeeping: 10, closedBy: 11, byAncestor: 12, length: 15 };
+const FAMILY = {
+  childCounts: 5,
+  isKeeping: 10,
+  closedBy: 11,
+  byAncestor: 12,
+  length: 15,
+  tree: 18,
+};
+/** Positions in its TREE array. */
+const TREE = { owned: 3, shared: 4, branches: 5 };
 
 const NONE: TaskOptions = { deadlineAtMs: 0, waitsFor: [] };
 const NOTHING = new Uint8Array(0);
@@ -254,8 +269,8 @@ export function encodeOptions(task: TaskDefinition): Uint8Array {
 }
 
 function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string): void {
-  const { holdsDependencies, keepsResults, placement, adoptsDuplicate } = task;
-  const isPlaced = placement !== undefined || adoptsDuplicate === true;
+  const { holdsDependencies, keepsResults, placement, adoptsDuplicate, joinsAncestors } = task;
+  const isPlaced = placement !== undefined || adoptsDuplicate === true || joinsAncestors === true;
   writer.array(FAMILY.length + Number(isPlaced));
   writer
     .number(0)
@@ -267,11 +282,12 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
   }
   if (!isPlaced) return;
   writer
-    .array(4)
+    .array(5)
     .boolean(placement?.late === true)
     .boolean(placement?.ordered === true)
     .boolean(placement?.parentOrdered === true)
-    .boolean(adoptsDuplicate === true);
+    .boolean(adoptsDuplicate === true)
+    .boolean(joinsAncestors === true);
 }
 
 /** @throws MalformedPacked when no script of ours wrote it. */
@@ -285,6 +301,7 @@ function decodeOptions(bytes: Buffer): TaskOptions {
     waitsFor: asArray(fields[4]).map(asText),
     isAwaited: fields[3] === 1,
     children: childCountsOf(family),
+    descendants: descendantCountsOf(family),
     closedBy: closedBy === 0 ? undefined : asText(closedBy),
     isCancelledByAncestor: family[FAMILY.byAncestor] === 1,
   };
@@ -295,4 +312,13 @@ function childCountsOf(family: readonly Packed[]): ChildCounts | undefined {
     .slice(FAMILY.childCounts, FAMILY.childCounts + 4)
     .map(asNumber);
   return total === 0 ? undefined : { total, completed, dead, cancelled };
+}
+
+function descendantCountsOf(family: readonly Packed[]): ChildCounts | undefined {
+  const tree = asArray(family[FAMILY.tree] ?? []);
+  if ((tree[TREE.branches] ?? 0) === 0 || tree[TREE.branches] !== family[FAMILY.childCounts])
+    return undefined;
+  const sums = [tree[TREE.owned], tree[TREE.shared]].map((sum) => (sum === 0 ? [] : asArray(sum)));
+  const count = (at: number): number => sums.reduce((all, sum) => all + asNumber(sum[at] ?? 0), 0);
+  return { total: count(0), completed: count(1), dead: count(2), cancelled: count(3) };
 }

@@ -55,6 +55,8 @@ local function look_at_task(id, state)
   local status = state[STATUS]
   local family, held = family_of(state), is_held(state)
   if family and family[PARENT] ~= "" then expect_in(id, CHILDREN_OF .. family[PARENT], state[SEQUENCE]) end
+  local tree = family and family[TREE]
+  if tree and tree[IS_STALE] == 1 then expect_in(id, STALE_BRANCHES, tree[REPORT] == 0 and 1 or 0) end
   if held and status == COMPLETED and not is_awaited(state) then expect_in(id, HELD, state[SEQUENCE]) end
   if ENDED_INDEX[status] and not held then expect_in(id, ENDED_INDEX[status], state[FINISHED_AT]) end
   if status == SCHEDULED and has_due_time(state) then expect_in(id, DUE, state[RUN_AT]) end

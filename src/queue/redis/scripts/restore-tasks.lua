@@ -19,17 +19,15 @@ local function restore_task(id, data, state)
   if data ~= "" then redis.call("SET", DATA .. id, data) end
 end
 
--- A held child is to be released unless its parent can run again. Either may be restored first.
-local function restore_release(id, state)
+-- A held child is to be released unless its parent holds it. Either may be restored first.
+local function restore_family(id, state)
   local family = family_of(state)
   if not family then return end
-  if family[CHILD_TOTAL] > 0 and state[STATUS] ~= COMPLETED then
+  if family[CHILD_TOTAL] > 0 and holds_children(state) then
     redis.call("ZREM", RELEASING, id .. " " .. state[SEQUENCE])
   end
-  if family[HELD_BY_PARENT] == 0 then return end
-  if tasks[family[PARENT]] == nil then load({ family[PARENT] }) end
-  local parent = tasks[family[PARENT]]
-  if parent and parent[SEQUENCE] == family[PARENT_SEQUENCE] and parent[STATUS] ~= COMPLETED then return end
+  if family[TREE] and family[TREE][IS_STALE] == 1 then list_stale_branch(id, family[TREE]) end
+  if family[HELD_BY_PARENT] == 0 or holding_parent(family) then return end
   redis.call("ZADD", RELEASING, "LT", state[SEQUENCE], family[PARENT] .. " " .. family[PARENT_SEQUENCE])
 end
 
@@ -47,7 +45,7 @@ for i = 3, #ARGV, 4 do
     restore_task(id, data, state)
     if ARGV[i + 3] ~= "" then steps.import(id, ARGV[i + 3]) end
   end
-  restore_release(id, state)
+  restore_family(id, state)
 end
 flush()
 return redis.status_reply("OK")

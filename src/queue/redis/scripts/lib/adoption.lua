@@ -3,7 +3,14 @@
 -- leaves it alone. A link among the parent's steps maps the submitted ID to it, for later submissions.
 --- @include "outcome.lua"
 --- @include "options.lua"
+--- @include "descendants.lua"
 local adoption = {}
+
+local function position_in(list, value)
+  for at, other in ipairs(list) do
+    if other == value then return at end
+  end
+end
 
 -- Returns the task that an earlier submission of this ID was linked to, if any.
 function adoption.linked(parent_id, id)
@@ -34,6 +41,32 @@ function adoption.is_above(task, state)
   return true
 end
 
+-- Whether a task is in a branch that the parent already counts. False if that is too far to tell.
+function adoption.is_counted(family, parent_id)
+  local MAX_HEIGHT = 100
+  for _ = 1, MAX_HEIGHT do
+    local above = family[TREE] and family[TREE][IS_BRANCH] == 1 and holding_parent(family)
+    if not above then return false end
+    if family[PARENT] == parent_id then return true end
+    family = family_of(above)
+    if position_in(family[TREE][SHARED_WITH], parent_id) then return true end
+  end
+  return false
+end
+
+-- Makes an adopted child and its descendants count as descendants of the parent.
+function adoption.share_branch(family, parent_id, counts)
+  local tree, parent_tree = descendants.tree_of(family), descendants.tree_of(counts)
+  -- Its children from before mesh version 4 are not counted, so the parent's sums do not cover it.
+  if tree[BRANCHES] < family[CHILD_TOTAL] then return end
+  if adoption.is_counted(family, parent_id) then
+    parent_tree[BRANCHES] = parent_tree[BRANCHES] + 1
+  else
+    table.insert(tree[SHARED_WITH], parent_id)
+    descendants.add_branch(counts, SHARED)
+  end
+end
+
 -- Links the submission of `id` to the unfinished task `holder_id`. Returns whether that added a child.
 function adoption.link(entry, parent_id, id, sequence, holder_id)
   -- They bound the work of one transition. Changing them needs a mesh version.
@@ -49,10 +82,14 @@ function adoption.link(entry, parent_id, id, sequence, holder_id)
   end
   steps.append(parent_id, usage, record)
   if is_new then family[KEEPERS] = family[KEEPERS] + 1 end
-  if is_child then table.insert(family[ADOPTERS], parent_id) end
-  set_family(holder, family)
-  touch(entry, holder_id)
+  set_family(holder, family) -- the holder may be the parent
   local counts = adoption.family_of(parent)
+  if is_child then
+    table.insert(family[ADOPTERS], parent_id)
+    adoption.share_branch(family, parent_id, counts)
+    set_family(holder, family)
+  end
+  touch(entry, holder_id)
   counts[HAS_LINKS], counts[CHILD_TOTAL] = 1, counts[CHILD_TOTAL] + (is_child and 1 or 0)
   set_family(parent, counts)
   touch(entry, parent_id)
@@ -60,9 +97,10 @@ function adoption.link(entry, parent_id, id, sequence, holder_id)
 end
 
 -- The parent cannot run again, so it gives up its linked tasks and stops counting the unfinished ones.
+-- Returns the IDs of those whose branches it counted.
 function adoption.release(entry, parent_id, parent)
   local links = redis.call("ZRANGE", ADOPTED .. parent_id, 0, -1, "WITHSCORES")
-  local ids, unfinished = {}, 0
+  local ids, unshared, unfinished = {}, {}, 0
   for i = 1, #links, 2 do ids[#ids + 1] = links[i] end
   load(ids)
   for i, id in ipairs(ids) do
@@ -71,11 +109,12 @@ function adoption.release(entry, parent_id, parent)
     if state and tonumber(state[SEQUENCE]) < math.abs(score) then
       local family = adoption.family_of(state)
       family[KEEPERS] = math.max(0, family[KEEPERS] - 1)
-      for at, adopter in ipairs(family[ADOPTERS]) do
-        if adopter == parent_id then
-          table.remove(family[ADOPTERS], at)
-          break
-        end
+      local at = position_in(family[ADOPTERS], parent_id)
+      if at then table.remove(family[ADOPTERS], at) end
+      at = family[TREE] and position_in(family[TREE][SHARED_WITH], parent_id)
+      if at then
+        table.remove(family[TREE][SHARED_WITH], at)
+        unshared[#unshared + 1] = id
       end
       set_family(state, family)
       touch(entry, id)
@@ -88,4 +127,5 @@ function adoption.release(entry, parent_id, parent)
   local counts = adoption.family_of(parent)
   counts[HAS_LINKS], counts[CHILD_TOTAL] = 0, counts[CHILD_TOTAL] - unfinished
   set_family(parent, counts)
+  return unshared
 end

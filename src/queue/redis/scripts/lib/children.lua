@@ -1,7 +1,9 @@
 -- A parent counts its children, and holds them for as long as it can run again: until it has completed
--- or is removed. Settle then releases them in bounded steps.
+-- or is removed. A completed parent holds them for as long as its own branch is counted. Settle then
+-- releases them in bounded steps.
 --- @include "outcome.lua"
 --- @include "flush.lua"
+--- @include "descendants.lua"
 --- @include "adoption.lua"
 local children = {}
 
@@ -44,7 +46,7 @@ end
 function children.join(entry, state)
   local family = family_of(state)
   if not family or family[PARENT] == "" then return end
-  local is_late, is_ordered, is_parent_ordered = unpack(family[PLACEMENT] or {})
+  local is_late, is_ordered, is_parent_ordered, _, joins_ancestors = unpack(family[PLACEMENT] or {})
   family[PLACEMENT] = nil
   if tasks[family[PARENT]] == nil then load({ family[PARENT] }) end
   local parent = tasks[family[PARENT]]
@@ -57,11 +59,16 @@ function children.join(entry, state)
   if is_parent_ordered and counts[CHILD_TOTAL] == 0 then counts[KEY_HOLD] = KEEPS_KEY end
   if counts[KEY_HOLD] == KEEPS_KEY and order_prefix(state) == order_prefix(parent) then family[SHARES_TURN] = 1 end
   if is_late and counts[CLOSED_BY] ~= 0 then family[CLOSED_BY], family[BY_ANCESTOR] = counts[CLOSED_BY], 1 end
+  if joins_ancestors then
+    descendants.tree_of(family)[IS_BRANCH] = 1
+    descendants.add_branch(counts, OWNED)
+  end
   set_family(state, family)
   counts[CHILD_TOTAL] = counts[CHILD_TOTAL] + 1
   set_family(parent, counts)
   parent.has_new_children = true -- they enter the index at the next flush
   touch(entry, family[PARENT])
+  if has_ended(parent) then descendants.update(entry, family[PARENT]) end
   if (is_ordered and family[SHARES_TURN] == 0) or (family[IS_HOLDING] == 1 and children.waits_outside(state, parent)) then
     children.yield_keys(entry, family)
   end
@@ -100,14 +107,30 @@ function children.count_in(entry, id, status, delta)
   local slot = status == COMPLETED and CHILD_COMPLETED or status == DEAD and CHILD_DEAD or CHILD_CANCELLED
   counts[slot] = math.max(0, counts[slot] + delta)
   set_family(parent, counts)
-  if has_open_children(counts) or not awaits_children(parent) then return touch(entry, id) end
+  local has_open = awaits_descendants(parent) and has_open_descendants or has_open_children
+  if not awaits_children(parent) or has_open(counts) then return touch(entry, id) end
   resume(entry, id)
 end
 
 -- Call it when a task completes, and before one that did not complete is removed.
 function children.begin_release(entry, id, state)
   local family = family_of(state)
-  if family and family[HAS_LINKS] == 1 then adoption.release(entry, id, state) end
+  if not family then return end
+  if family[HAS_LINKS] == 1 then
+    for _, adopted in ipairs(adoption.release(entry, id, state)) do children.release_unless_held(entry, adopted) end
+  end
+  if family[CHILD_TOTAL] == 0 then return end
+  if state[STATUS] == COMPLETED then children.release_unless_held(entry, id) else children.release(entry, id) end
+end
+
+-- Call it when a task may have stopped holding its children, and held them until now.
+function children.release_unless_held(entry, id)
+  if not holds_children(tasks[id]) then children.release(entry, id) end
+end
+
+function children.release(entry, id)
+  local state = tasks[id]
+  local family = family_of(state)
   if not family or family[CHILD_TOTAL] == 0 then return end
   local key, after = CHILDREN_OF .. id, "(" .. state[SEQUENCE]
   if state.has_new_children then flush() end

@@ -117,6 +117,7 @@ local function retry(entry, command)
   for i, id in ipairs(ids) do
     if is_retried[i] then
       if awaits_dependencies then wait_again(entry, id, tasks[id]) end
+      descendants.update(entry, id)
       change(entry, id)
     end
     report(entry, OUTCOME.RETRIED, { id, before[i], is_retried[i] and pack_state(tasks[id]) or "" })

@@ -74,6 +74,7 @@ local function ended(entry, id, state)
       hold_dependencies(entry, state, (dependencies_of(state)), -1, -kept)
     end
     children.count(entry, family, state[STATUS], 1)
+    if family[TREE] then descendants.update(entry, id) end
     if state[STATUS] == COMPLETED then children.begin_release(entry, id, state) end
   end
   if not is_awaited(state) then return end

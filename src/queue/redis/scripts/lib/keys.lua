@@ -31,6 +31,8 @@ local CHILDREN_OF = PREFIX .. "children:" -- of each task: its children, by sequ
 local ADOPTED = PREFIX .. "adopted:" -- of each task: the tasks that its links name, see steps.lua
 local HELD = PREFIX .. "held" -- completed tasks that a dump must read, by sequence
 local RELEASING = PREFIX .. "releasing" -- "<parent> <its sequence>", by the sequence of its first held child
+-- Tasks whose ancestors have an outdated count of their branch; 0: it is counted as closed
+local STALE_BRANCHES = PREFIX .. "stale-branches"
 local EVENTS = PREFIX .. "events"
 -- Hash: the audit that counts tasks, and the sequence that it has come to. See counting-next.lua.
 local COUNTING = PREFIX .. "counting"

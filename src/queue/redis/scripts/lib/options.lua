@@ -19,10 +19,17 @@ local BY_ANCESTOR = 13 -- 1: that task is an ancestor, and this one was unfinish
 local KEY_HOLD = 14 -- whether it blocks its ordered key while it waits for children: 0 or one of
 local KEEPS_KEY, YIELDS_KEY = 1, 2
 local SHARES_TURN = 15 -- 1: it runs in its parent's place while the parent waits
-local PLACEMENT = 16 -- only in a submission: {late, ordered, parent ordered, adopts}
--- Since mesh version 4, and absent unless adoption.lua has set them:
+local PLACEMENT = 16 -- only in a submission: {late, ordered, parent ordered, adopts, joins ancestors}
+-- Since mesh version 4, and absent unless adoption.lua or descendants.lua has set them:
 local HAS_LINKS = 17 -- 1: it counts in KEEPERS of the tasks that its links name
 local ADOPTERS = 18 -- IDs of the other parents that count it, until they have completed or are removed
+local TREE = 19 -- an array of the following. A sum is {total, completed, dead, cancelled}, or 0.
+local IS_BRANCH = 1 -- 1: its parent counts its branch
+local REPORT = 2 -- the sum of its branch as others count it; 0 for open
+local IS_STALE = 3 -- 1: Settle has yet to update REPORT
+local OWNED, SHARED = 4, 5 -- the sums of the branches of its own children, and of its adopted ones
+local BRANCHES = 6 -- number of children that these sums cover
+local SHARED_WITH = 7 -- IDs of the adopters that count its branch
 -- With more WAITS than this a task is "wide", and WAITS may include finished tasks. See index_waits.
 local MAX_EXACT_WAITS = 100
 local ON_FAILURE = ":failure"
@@ -61,15 +68,51 @@ local function has_open_children(family)
   return family[CHILD_TOTAL] > family[CHILD_COMPLETED] + family[CHILD_DEAD] + family[CHILD_CANCELLED]
 end
 
+local function is_open_sum(sum)
+  return sum ~= 0 and sum[1] > sum[2] + sum[3] + sum[4]
+end
+
+local function has_open_descendants(family)
+  local tree = family[TREE]
+  return has_open_children(family) or (tree ~= nil and (is_open_sum(tree[OWNED]) or is_open_sum(tree[SHARED])))
+end
+
+-- Whether a task holds its children: it can run again, or an ancestor or adopter that can counts its branch.
+local function holds_children(state)
+  if state[STATUS] ~= COMPLETED then return true end
+  local family = family_of(state)
+  local tree = family and family[TREE]
+  return tree ~= nil and ((tree[IS_BRANCH] == 1 and family[HELD_BY_PARENT] == 1) or #tree[SHARED_WITH] > 0)
+end
+
+-- The state of a task's parent if it holds its children. Any other parent may be missing in a replay.
+local function holding_parent(family)
+  if family[PARENT_SEQUENCE] == "" then return nil end
+  if tasks[family[PARENT]] == nil then load({ family[PARENT] }) end
+  local parent = tasks[family[PARENT]]
+  return parent and parent[SEQUENCE] == family[PARENT_SEQUENCE] and holds_children(parent) and parent or nil
+end
+
+local function list_stale_branch(id, tree)
+  redis.call("ZADD", STALE_BRANCHES, tree[REPORT] == 0 and 1 or 0, id)
+end
+
 -- A held task is needed by another one: it is in every snapshot, and in no retention index.
 local function is_held(state)
   local family = family_of(state)
-  return family ~= nil and (family[HOLDERS] > 0 or family[HELD_BY_PARENT] == 1 or has_open_children(family)
-    or (family[KEEPERS] > 0 and state[STATUS] == COMPLETED))
+  if not family then return false end
+  local tree = family[TREE]
+  return family[HOLDERS] > 0 or family[HELD_BY_PARENT] == 1 or has_open_children(family)
+    or (family[KEEPERS] > 0 and state[STATUS] == COMPLETED)
+    or (tree ~= nil and (tree[IS_STALE] == 1 or #tree[SHARED_WITH] > 0))
 end
 
 local function awaits_children(state)
-  return state.suspension ~= nil and state.suspension[FOR_CHILDREN] == 1
+  return state.suspension ~= nil and state.suspension[FOR_CHILDREN] ~= 0
+end
+
+local function awaits_descendants(state)
+  return state.suspension ~= nil and state.suspension[FOR_CHILDREN] == ALL_DESCENDANTS
 end
 
 local function has_ended(state)

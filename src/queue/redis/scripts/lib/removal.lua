@@ -34,7 +34,7 @@ local function forget_needs(state)
   set_options(state, options)
   local family = family_of(state)
   if not family then return end
-  family[HOLDERS], family[KEEPERS], family[HELD_BY_PARENT] = 0, 0, 0
+  family[HOLDERS], family[KEEPERS], family[HELD_BY_PARENT], family[TREE] = 0, 0, 0, nil
   if has_open_children(family) then
     for slot = CHILD_TOTAL, CHILD_CANCELLED do family[slot] = 0 end
   end

@@ -24,8 +24,9 @@ local CHANGED = 15
 -- How often its node lived on and had let its lease run out; LOSSES: the task may have been the cause.
 local LAPSES = 17
 -- A suspended task has MessagePack after these fields, unpacked as `state.suspension`:
--- {1 if it resumes at RUN_AT, 1 if it waits for children, {sleep, …}, {event, …}}.
+-- {1 if it resumes at RUN_AT, 0 or the relatives that it waits for, {sleep, …}, {event, …}}.
 local IS_TIMED, FOR_CHILDREN, FOR_SLEEPS, FOR_EVENTS = 1, 2, 3, 4
+local DIRECT_CHILDREN, ALL_DESCENDANTS = 1, 2
 
 local function pack_state(s)
   local packed = struct.pack(LAYOUT, s[1], s[2], s[3], s[4], s[5], s[6], s[7], #s[8], s[8], #s[9], s[9],

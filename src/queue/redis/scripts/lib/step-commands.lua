@@ -84,8 +84,13 @@ local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, ev
   state[LOSSES], state[LAPSES] = 0, 0
   local wake_at = wake_time(entry, id, snooze_ms, sleeps, events)
   if wake_at <= entry[2] then return resume(entry, id) end
-  if for_children == 1 then
-    if not has_open_children(family_of(state, true)) then return resume(entry, id) end
+  if for_children ~= 0 then
+    local has_open = for_children == ALL_DESCENDANTS and has_open_descendants or has_open_children
+    if not has_open(family_of(state, true)) then return resume(entry, id) end
+    -- The turn of an ordered key passes only to direct children.
+    if for_children == ALL_DESCENDANTS then
+      children.yield_keys(entry, { [PARENT] = id, [PARENT_SEQUENCE] = state[SEQUENCE] })
+    end
     release_key(entry, state) -- its children may have the same ordered key
   end
   local is_timed = wake_at < math.huge
@@ -96,7 +101,7 @@ local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, ev
 end
 
 -- Suspend: ends running attempts without counting them. Each task is scheduled until a wait is over.
--- command: kind, items (id, fence, snooze or -1, 1 to wait for children, {sleep, …}, {event, …})
+-- command: kind, items (id, fence, snooze or -1, 0 or the relatives to wait for, {sleep, …}, {event, …})
 local function suspend(entry, command)
   local items = command[2]
   for i = 1, #items, 6 do suspend_one(entry, unpack(items, i, i + 5)) end

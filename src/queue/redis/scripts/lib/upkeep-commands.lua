@@ -76,8 +76,8 @@ transitions[32], strides[32] = overdue, 1
 
 -- Settle: goes through the tasks that wait for tasks that have ended, up to a limit; those that wait
 -- for nothing any more are ready, those whose dependency failed are cancelled unless they run all the
--- same, and so on with those that wait for them. Also releases children, up to the same limit. Reports
--- whether there is more to do.
+-- same, and so on with those that wait for them. Also updates branches and releases children, each up to
+-- the same limit. Reports whether there is more to do.
 -- command: kind, limit
 local function settle_one(entry, id, awaited, completed)
   local state = tasks[id]
@@ -132,6 +132,9 @@ local function release_children(entry, left)
       family[HELD_BY_PARENT], left = 0, left - 1
       set_family(tasks[id], family)
       touch(entry, id)
+      if family[CHILD_TOTAL] > 0 and family[TREE] and family[TREE][IS_BRANCH] == 1 then
+        children.release_unless_held(entry, id)
+      end
     end
   end
 end
@@ -142,6 +145,7 @@ local WAITS_PER_UNIT = 10
 local function settle(entry, command)
   local left = command[2]
   flush()
+  descendants.settle(entry, left)
   release_children(entry, left)
   while left > 0 do
     flush() -- what was made to wait, or cancelled, so far counts

@@ -1,0 +1,55 @@
+// Walks the descendants of a task in pages. The position is in the cursor, so a node keeps nothing.
+import type { Redis } from "ioredis";
+import { QueueError } from "../../contract/errors.js";
+import type { ListTaskResultsRequest } from "../../gen/mesh/v1/task_family.js";
+import { MAX_TASKS_PER_ENTRY } from "../state/committed-entry.js";
+import { callRedis, InvalidCursor } from "./errors.js";
+import type { RedisKeys } from "./keys.js";
+import { decodeRunState, type RunState } from "./records/run-state.js";
+import { RedisScript } from "./script.js";
+
+const script = new RedisScript("descendants-read.lua");
+const START = "-1 -1 -1";
+const POSITION = /^\d{1,16} (-1|\d{1,16}) (-1|\d{1,16})$/;
+const RETRY_AFTER_MS = 100;
+
+/** A task, and some of its relatives. */
+export interface Relatives {
+  readonly state: RunState;
+  /** Each with the cursor that continues after it. */
+  readonly tasks: readonly { readonly id: string; readonly cursor: string }[];
+  /** Empty on the last page. */
+  readonly nextCursor: string;
+  /** The log index that the page reflects. */
+  readonly index?: number;
+}
+
+/** Undefined if there is no such task. @throws InvalidCursor, RedisUnavailable, QueueError "overloaded" */
+export async function readDescendants(
+  redis: Redis,
+  keys: RedisKeys,
+  { id, cursor, limit, maxIndex }: Omit<ListTaskResultsRequest, "minIndex" | "relation">,
+): Promise<Relatives | undefined> {
+  const position = cursor === "" ? START : Buffer.from(cursor, "base64url").toString("latin1");
+  if (cursor !== "" && !POSITION.test(position)) throw new InvalidCursor();
+  const below = maxIndex === undefined ? "+inf" : String((maxIndex + 1) * MAX_TASKS_PER_ENTRY);
+  const reply = await callRedis(() =>
+    script.run(redis, keys.prefix, [id, limit, below, ...position.split(" ")]),
+  );
+  if (reply === null) return undefined;
+  if (!Array.isArray(reply)) {
+    throw new QueueError("overloaded", "descendants are being counted again after a retry", {
+      retryAfterMs: RETRY_AFTER_MS,
+    });
+  }
+  const [state, applied, next, ...rows] = reply as [Buffer, Buffer, Buffer, ...Buffer[]];
+  return {
+    state: decodeRunState(state),
+    tasks: Array.from({ length: rows.length / 2 }, (_, at) => ({
+      id: rows[2 * at]?.toString() ?? "",
+      cursor: rows[2 * at + 1]?.toString("base64url") ?? "",
+    })),
+    nextCursor: next.toString("base64url"),
+    index: Number.parseInt(applied.toString(), 10),
+  };
+}

@@ -1,0 +1,88 @@
+-- Counts the descendants of each task, without visiting all ancestors for every change.
+--
+-- A branch is a task with all the descendants that it owns. It is open while any of them is unfinished.
+-- An open branch counts as one unfinished task in its parent, and a closed one counts exactly. A parent
+-- therefore changes only when a branch opens or closes. See docs/internals/decisions/0028-held-tasks.md.
+--- @include "outcome.lua"
+--- @include "options.lua"
+local descendants = {}
+-- One transition updates this many ancestors, and Settle continues from there.
+local MAX_INLINE_UPDATES = 20
+
+-- Returns the task's record in its family, and creates it if necessary.
+function descendants.tree_of(family)
+  if not family[TREE] then
+    family[PLACEMENT], family[HAS_LINKS], family[ADOPTERS] = 0, family[HAS_LINKS] or 0, family[ADOPTERS] or {}
+    family[TREE] = { 0, 0, 0, 0, 0, 0, {} }
+  end
+  return family[TREE]
+end
+
+-- Replaces a branch's report `before` by `now` in a sum. Either is nil for no branch, and 0 for an open one.
+function descendants.replace(sum, before, now)
+  if sum == 0 then sum = { 0, 0, 0, 0 } end
+  if before == 0 then before = { 1 } end
+  if now == 0 then now = { 1 } end
+  for at = 1, 4 do sum[at] = sum[at] - (before and before[at] or 0) + (now and now[at] or 0) end
+  return sum
+end
+
+-- Starts to count an unfinished child in a sum of its parent: OWNED or SHARED.
+function descendants.add_branch(parent_family, slot)
+  local tree = descendants.tree_of(parent_family)
+  tree[slot], tree[BRANCHES] = descendants.replace(tree[slot], nil, 0), tree[BRANCHES] + 1
+end
+
+-- Passes the changed report of a branch to a task that counts it. The last one wakes that task.
+function descendants.deliver(entry, id, slot, before, now)
+  local state = tasks[id]
+  local family = family_of(state)
+  family[TREE][slot] = descendants.replace(family[TREE][slot], before, now)
+  set_family(state, family)
+  if not awaits_descendants(state) or has_open_descendants(family) then return touch(entry, id) end
+  resume(entry, id)
+end
+
+-- Call it after the status or the OWNED sum of a task has changed. Returns the rest of the budget.
+function descendants.update(entry, id, budget)
+  budget = budget or MAX_INLINE_UPDATES
+  while true do
+    local state = tasks[id]
+    local family = family_of(state)
+    local tree = family and family[TREE]
+    if not tree then return budget end
+    local before, now = tree[REPORT], 0
+    if has_ended(state) and not is_open_sum(tree[OWNED]) then
+      local status = state[STATUS]
+      now = descendants.replace({ 1, status == COMPLETED and 1 or 0, status == DEAD and 1 or 0,
+        status == CANCELLED and 1 or 0 }, nil, tree[OWNED] ~= 0 and tree[OWNED] or nil)
+    end
+    if before == 0 and now == 0 and tree[IS_STALE] == 0 then return budget end
+    if tree[IS_STALE] == 1 then redis.call("ZREM", STALE_BRANCHES, id) end
+    if budget > 0 then tree[REPORT], tree[IS_STALE] = now, 0 else tree[IS_STALE] = 1 end
+    set_family(state, family)
+    touch(entry, id)
+    if tree[IS_STALE] == 1 then
+      list_stale_branch(id, tree)
+      report(entry, OUTCOME.SETTLING, id)
+      return budget
+    end
+    budget = budget - 1 - #tree[SHARED_WITH]
+    load(tree[SHARED_WITH])
+    for _, adopter in ipairs(tree[SHARED_WITH]) do descendants.deliver(entry, adopter, SHARED, before, now) end
+    if tree[IS_BRANCH] == 0 or not holding_parent(family) then return budget end
+    id = family[PARENT]
+    descendants.deliver(entry, id, OWNED, before, now)
+  end
+end
+
+-- Continues the updates that were cut short.
+function descendants.settle(entry, budget)
+  while true do
+    local id = redis.call("ZRANGE", STALE_BRANCHES, 0, 0)[1]
+    if not id then return end
+    if budget <= 0 then return report(entry, OUTCOME.SETTLING, id) end
+    load({ id })
+    budget = descendants.update(entry, id, budget)
+  end
+end
