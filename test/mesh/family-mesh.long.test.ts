@@ -1,7 +1,7 @@
 // Dependents, descendants and their results on a real node, over HTTP and gRPC.
 import { existsSync } from "node:fs";
 import { credentials, Metadata } from "@grpc/grpc-js";
-import { createWorker, type Worker } from "taskmesh/worker";
+import { createWorker, type Handler, type Worker } from "taskmesh/worker";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { TaskResultsJson } from "../../src/contract/resources/task.js";
 import { type SubmitTaskRequest, TaskServiceClient } from "../../src/gen/mesh/v1/task_service.js";
@@ -21,9 +21,18 @@ let mailToken: string;
 let mail: MeshHttp;
 let reader: MeshHttp;
 let worker: Worker;
+let mailWorker: Worker;
 let isBankUp = false;
 const ran: unknown[] = [];
 const albums: unknown[] = [];
+
+/** Submits a child with a unique key, and is replayed after its wait. */
+const share: Handler = async ({ data }, ctx) => {
+  await ctx.submit("photo", "again", { uniqueKey: data as string, queue: "mail" });
+  const { total, cancelled } = await ctx.waitForChildren();
+  await ctx.sleep("replay", 1);
+  return { total, cancelled };
+};
 
 beforeAll(async () => {
   tokens = new TestTokens();
@@ -67,6 +76,7 @@ beforeAll(async () => {
         return (await ctx.waitForChildren()).completed;
       },
       noop: () => undefined,
+      share,
       page: async ({ data, queue }, ctx) => {
         const left = data as number;
         if (left > 1) await ctx.submit("page", left - 1, { queue });
@@ -86,11 +96,19 @@ beforeAll(async () => {
       },
     },
   });
-  await worker.start();
+  mailWorker = createWorker({
+    nodes: mesh.addressOf("n1"),
+    token: mailToken,
+    queues: ["mail"],
+    stopOnSignals: false,
+    log: () => undefined,
+    handlers: { shareScoped: share },
+  });
+  await Promise.all([worker.start(), mailWorker.start()]);
 }, 60_000);
 
 afterAll(async () => {
-  await worker.stop();
+  await Promise.all([worker.stop(), mailWorker.stop()]);
   await mesh.close();
   tokens.remove();
 }, 60_000);
@@ -309,6 +327,36 @@ test("waits for chains of descendants that share an ordered key, and replays eac
     { total: 30, sum: 465 },
     { total: 32, sum: 468 },
   ]);
+});
+
+test.each([
+  ["share", "default"],
+  ["shareScoped", "mail"],
+])("%s waits for the holder of its child's unique key in the queue %s", async (type, queue) => {
+  const uniqueKey = `held in ${queue}`;
+  const holder = await mesh.http.submit({ ...LATER, queue, uniqueKey });
+  const { id } = await mesh.http.submit({ type, queue: "mail", data: uniqueKey });
+  const parent = await waitFor("the parent waits or has finished", async () => {
+    const task = await current(id);
+    return task.status === "pending" || task.status === "running" ? undefined : task;
+  });
+  expect(parent).toMatchObject({ suspension: { children: true } });
+
+  await mesh.http.expectOk("DELETE", `/tasks/${holder.id}`);
+
+  expect((await mesh.http.ended(id)).result).toEqual({ total: 1, cancelled: 1 });
+  expect((await resultsOf(id, "")).results).toMatchObject([{ id: holder.id }]);
+});
+
+test("a wait fails if the token may not see the holder of a child's unique key", async () => {
+  const holder = await mesh.http.submit({ ...LATER, uniqueKey: "hidden" });
+  const { id } = await mail.submit({ type: "shareScoped", queue: "mail", data: "hidden" });
+
+  const parent = await mail.ended(id);
+
+  expect(parent).toMatchObject({ status: "dead", attempts: 1, children: null });
+  expect(parent.error?.message).toContain("uniqueKey");
+  expect(JSON.stringify([parent, await resultsOf(id, "", mail)])).not.toContain(holder.id);
 });
 
 test("dependencies that are too large to copy survive a wipe through an early snapshot", async () => {

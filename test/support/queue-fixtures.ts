@@ -60,6 +60,7 @@ export function taskDefinition(
     keepsResults: undefined,
     placement: undefined,
     adoptsDuplicate: undefined,
+    adoptsWithin: undefined,
     joinsAncestors: undefined,
     ...overrides,
   };

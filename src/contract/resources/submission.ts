@@ -111,6 +111,7 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
       : OnDependencyFailure.UNSPECIFIED,
     parent: "",
     detached: undefined,
+    within: undefined,
     metadata: options.metadata ? { ...options.metadata } : {},
   } satisfies Complete<SubmitTaskRequest>;
 }

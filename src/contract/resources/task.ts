@@ -199,6 +199,7 @@ type NotSchedulable =
   | "parent"
   | "joinsParent"
   | "adoptsDuplicate"
+  | "adoptsWithin"
   | "joinsAncestors"
   | "placement"
   | "keepsResults"

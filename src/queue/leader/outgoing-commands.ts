@@ -198,7 +198,8 @@ function fireCommand({ command }: Fire): Command {
 /** Length of what the client chose. */
 function textOfTask(task: TaskDefinition): number {
   const { data, type, requires, idempotencyKey, traceparent, uniqueKey, after } = task;
-  const names = [...requires, ...after].reduce((sum, name) => sum + name.length, 0);
+  const scope = task.adoptsWithin?.queues ?? [];
+  const names = [...requires, ...after, ...scope].reduce((sum, name) => sum + name.length, 0);
   const keys = idempotencyKey.length + uniqueKey.length + (task.concurrencyKey?.length ?? 0);
   return (
     data.length + type.length + names + keys + traceparent.length + (task.tracestate?.length ?? 0)

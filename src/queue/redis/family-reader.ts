@@ -29,6 +29,14 @@ const IDS_PER_READ = 1_000;
 const reserveScript = new RedisScript("reserve.lua");
 
 const NO_CHILDREN = { total: 0, completed: 0, dead: 0, cancelled: 0 };
+const OMISSION_MESSAGES = {
+  "out-of-scope":
+    "the uniqueKey of a child is in use outside the queues of the worker's token, so this task cannot wait for it: " +
+    "use a different key, or a token that includes that queue",
+  "too-many":
+    "the task that holds the uniqueKey of a child could not become a child of this task, because that exceeds a " +
+    "limit on shared children: use fewer shared keys",
+};
 
 type ResultsQuery = Omit<ListTaskResultsRequest, "minIndex">;
 
@@ -231,7 +239,9 @@ function countsOf(
   { status, options }: RunState,
   relation: TaskRelation,
 ): Pick<ListTaskResultsResponse, "children" | "incomplete"> {
-  const { children = NO_CHILDREN, descendants } = options;
+  const { children = NO_CHILDREN, descendants, omission } = options;
+  if (relation === TaskRelation.DEPENDENCIES) return { children };
+  if (omission !== undefined) return { children, incomplete: OMISSION_MESSAGES[omission] };
   if (relation !== TaskRelation.DESCENDANTS || children.total === 0) return { children };
   if (status === TaskStatus.COMPLETED)
     return { children, incomplete: "a task that has completed no longer counts its descendants" };

@@ -58,14 +58,17 @@ export function asSpoken(definition: TaskDefinition, version: number): TaskDefin
         holdsDependencies: undefined,
         keepsResults: undefined,
         joinsParent: undefined,
+        adoptsWithin: undefined,
       },
       version,
     );
   }
   if (version >= FAMILY_SINCE && definition.joinsParent === true) {
+    const adopts = version >= ADOPTION_SINCE && definition.uniqueKey !== "";
     return {
       ...definition,
-      adoptsDuplicate: (version >= ADOPTION_SINCE && definition.uniqueKey !== "") || undefined,
+      adoptsDuplicate: adopts || undefined,
+      adoptsWithin: adopts ? definition.adoptsWithin : undefined,
       joinsAncestors: version >= DESCENDANTS_SINCE || undefined,
     };
   }

@@ -2,6 +2,7 @@
 // the field at fault.
 import type { Complete } from "../../contract/resources/fields.js";
 import {
+  type AdoptionScope,
   type Backoff,
   BackoffType,
   OnDependencyFailure,
@@ -23,6 +24,7 @@ export const MAX_PRIORITY: number = LIMITS.priority;
 const MAX_SHOWN_LENGTH = 40;
 /** W3C trace context: version 00 has 55 characters, later ones may have more. */
 const MAX_TRACEPARENT_LENGTH = 256;
+const MAX_SCOPE_LENGTH = 65_536;
 
 /** Said of many fields of many tasks: made once. */
 const TYPE_LENGTH_RULE = `must have 1 to ${LIMITS.typeLength} characters`;
@@ -109,11 +111,25 @@ export function defineTask(
     keepsResults: after.length > 0 || undefined,
     placement: undefined,
     adoptsDuplicate: undefined,
+    adoptsWithin: adoptionScope(request),
     joinsAncestors: undefined,
     concurrencyKey: checkedConcurrencyKey(request.concurrencyKey),
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,
   } satisfies Complete<TaskDefinition>;
+}
+
+function adoptionScope({
+  within,
+  parent,
+  uniqueKey,
+  detached,
+}: SubmitTaskRequest): AdoptionScope | undefined {
+  if (within === undefined || parent === "" || detached === true || uniqueKey === "")
+    return undefined;
+  const fits = within.queues.join().length <= MAX_SCOPE_LENGTH;
+  requireThat(fits, "within", `must have at most ${MAX_SCOPE_LENGTH} characters in total`);
+  return within;
 }
 
 /** An empty key is usually a missing tenant id. Ignoring it would exempt the task from its limits. */

@@ -687,3 +687,70 @@ it("reports incomplete counts for children from before mesh version 4", async ()
   await log.append(submit("root", child("old", "root"), descendant("new", "root")));
   expect((await descendantsOf(log, "root")).incomplete).toContain("mesh version 4");
 });
+
+/** A task whose unique key is its ID, and a submission by which `parent` adopts it. */
+const holder = (id: string, fields: Partial<TaskDefinition> = {}): TaskDefinition =>
+  definition(id, { uniqueKey: id, ...fields });
+const adoption = (parent: string, id: string): TaskDefinition =>
+  descendant(`${parent}-to-${id}`, parent, { uniqueKey: id });
+
+it.each<[string, Kind[]]>([
+  ["it has adopted the task", [submit(holder("a"), holder("z"), adoption("a", "z"))]],
+  [
+    "the cycle is longer",
+    [submit(holder("a"), holder("b"), holder("z"), adoption("a", "b"), adoption("b", "z"))],
+  ],
+  [
+    "it has adopted the task's parent",
+    [submit(holder("a"), holder("b"), adoption("a", "b"), descendant("z", "b"))],
+  ],
+  ["it depends on the task", [submit("z", { ...dependent("a", ["z"]), uniqueKey: "a" })]],
+  [
+    "its child depends on the task",
+    [submit("z", holder("a"), descendant("b", "a", { after: ["z"] }))],
+  ],
+  [
+    "it is an ancestor above a completed task",
+    [
+      submit(holder("a"), descendant("b", "a"), descendant("z", "b")),
+      assign(["b"]),
+      finish(completed("b", 1, "0")),
+    ],
+  ],
+])("a task does not adopt one that may wait for it because %s", async (_, commands) => {
+  const { log } = await fresh(0);
+  await log.append(commands);
+
+  const { duplicates } = await log.append(submit(adoption("z", "a")));
+
+  expect(duplicates).toEqual([{ id: "z-to-a", existingId: "a" }]);
+  expect(await childrenOf(log, "z")).not.toHaveProperty("incomplete", expect.any(String));
+  await suspendForDescendants(log, "z");
+  expect(await statusOf(log, "z")).toBe(PENDING);
+});
+
+it("adopts a task that shares an adopted child with the parent", async () => {
+  const { log } = await fresh(0);
+  await log.append(
+    submit(
+      holder("a"),
+      holder("b"),
+      holder("c"),
+      adoption("a", "c"),
+      adoption("b", "c"),
+      adoption("a", "b"),
+    ),
+  );
+  expect(idsOf(await descendantsOf(log, "a"))).toEqual(["c", "b"]);
+});
+
+it("reports incomplete counts to a parent that exceeds the limit on adopters", async () => {
+  const { log } = await fresh(0);
+  const parents = names(1_001);
+  await log.append(submit(holder("a"), ...parents, ...parents.map((id) => adoption(id, "a"))));
+  expect(await descendantsOf(log, "t999")).toMatchObject({ children: { total: 1 } });
+  expect(await childrenOf(log, "t1000")).toHaveProperty(
+    "incomplete",
+    expect.stringContaining("limit"),
+  );
+});

@@ -127,7 +127,9 @@ async function requireSubmission(
   caller.requireQueue(item.queue);
   const isForeign =
     item.parent !== "" && caller.queues !== undefined && (await caller.isHidden(item.parent));
-  return withoutHidden(isForeign ? { ...item, detached: true } : item, caller);
+  if (isForeign) return withoutHidden({ ...item, detached: true }, caller);
+  const mayAdopt = item.parent !== "" && item.uniqueKey !== "";
+  return withoutHidden(mayAdopt ? scoped(item, caller) : item, caller);
 }
 
 async function heldOrRefused(

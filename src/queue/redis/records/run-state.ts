@@ -224,6 +224,8 @@ export interface TaskOptions {
   readonly children?: ChildCounts | undefined;
   /** Undefined if it has no children, or if the counts do not cover them all. See descendants.lua. */
   readonly descendants?: ChildCounts | undefined;
+  /** Why it could not adopt the holder of a child's unique key, if that has happened. */
+  readonly omission?: (typeof OMISSIONS)[number];
   /** The task whose cancellation with descendants reached this one. It may be this task itself. */
   readonly closedBy?: string | undefined;
   /** It was unfinished then, and `closedBy` is an ancestor. */
@@ -243,7 +245,9 @@ const FAMILY = {
   tree: 18,
 };
 /** Positions in its TREE array. */
-const TREE = { owned: 3, shared: 4, branches: 5 };
+const TREE = { owned: 3, shared: 4, branches: 5, omission: 7 };
+/** By the value of OMISSION. */
+const OMISSIONS = [undefined, "out-of-scope", "too-many"] as const;
 
 const NONE: TaskOptions = { deadlineAtMs: 0, waitsFor: [] };
 const NOTHING = new Uint8Array(0);
@@ -269,7 +273,14 @@ export function encodeOptions(task: TaskDefinition): Uint8Array {
 }
 
 function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string): void {
-  const { holdsDependencies, keepsResults, placement, adoptsDuplicate, joinsAncestors } = task;
+  const {
+    holdsDependencies,
+    keepsResults,
+    placement,
+    adoptsDuplicate,
+    adoptsWithin,
+    joinsAncestors,
+  } = task;
   const isPlaced = placement !== undefined || adoptsDuplicate === true || joinsAncestors === true;
   writer.array(FAMILY.length + Number(isPlaced));
   writer
@@ -282,12 +293,15 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
   }
   if (!isPlaced) return;
   writer
-    .array(5)
+    .array(adoptsWithin === undefined ? 5 : 6)
     .boolean(placement?.late === true)
     .boolean(placement?.ordered === true)
     .boolean(placement?.parentOrdered === true)
     .boolean(adoptsDuplicate === true)
     .boolean(joinsAncestors === true);
+  if (adoptsWithin === undefined) return;
+  writer.array(adoptsWithin.queues.length);
+  for (const queue of adoptsWithin.queues) writer.text(queue);
 }
 
 /** @throws MalformedPacked when no script of ours wrote it. */
@@ -302,6 +316,7 @@ function decodeOptions(bytes: Buffer): TaskOptions {
     isAwaited: fields[3] === 1,
     children: childCountsOf(family),
     descendants: descendantCountsOf(family),
+    omission: OMISSIONS[asNumber(asArray(family[FAMILY.tree] ?? [])[TREE.omission] ?? 0)],
     closedBy: closedBy === 0 ? undefined : asText(closedBy),
     isCancelledByAncestor: family[FAMILY.byAncestor] === 1,
   };

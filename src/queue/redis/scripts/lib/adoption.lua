@@ -1,7 +1,9 @@
 -- A child submission whose unique key another task holds makes that task an adopted child. The parent
 -- counts it, lists it and keeps its result, but does not own it: cancelling the parent's descendants
 -- leaves it alone. A link among the parent's steps maps the submitted ID to it, for later submissions.
+-- The limits here bound the work of one transition. Changing them needs a mesh version.
 --- @include "outcome.lua"
+--- @include "flush.lua"
 --- @include "options.lua"
 --- @include "descendants.lua"
 local adoption = {}
@@ -27,17 +29,48 @@ function adoption.family_of(state)
   return family
 end
 
--- Whether `task` is `state` or one of its ancestors, which may be waiting for it. True if that is too far to tell.
-function adoption.is_above(task, state)
-  local MAX_DEPTH = 100
-  for _ = 1, MAX_DEPTH do
-    if state == task then return true end
-    local family = family_of(state)
-    if not family or family[PARENT_SEQUENCE] == "" then return false end
-    if tasks[family[PARENT]] == nil then load({ family[PARENT] }) end
-    state = tasks[family[PARENT]]
-    if not state or state[SEQUENCE] ~= family[PARENT_SEQUENCE] or state[STATUS] == COMPLETED then return false end
+-- The IDs of the tasks that may wait for this one: its parent, its adopters and up to `limit` dependents.
+function adoption.waiters_of(id, limit)
+  local state = tasks[id]
+  local family = family_of(state, true)
+  local ids = { unpack(family[ADOPTERS] or {}) }
+  if holding_parent(family) then ids[#ids + 1] = family[PARENT] end
+  if state[STATUS] == COMPLETED or not is_awaited(state) then return ids end
+  flush() -- the dependents that this batch has added
+  for _, key in ipairs({ DEPENDENTS .. id, DEPENDENTS .. id .. ON_FAILURE }) do
+    for _, dependent in ipairs(redis.call("ZRANGE", key, 0, limit - 1)) do ids[#ids + 1] = dependent end
   end
+  return ids
+end
+
+-- Whether the holder is the parent or may wait for it, directly or through other tasks. Returns nil if
+-- there are too many tasks to tell.
+function adoption.closes_cycle(parent_id, holder_id)
+  local MAX_SEARCHED = 1000
+  if holder_id == parent_id then return true end
+  if family_of(tasks[holder_id], true)[CHILD_TOTAL] == 0 and not is_waiting(tasks[holder_id]) then return false end
+  local found, is_found = { parent_id }, { [parent_id] = true }
+  for _, id in ipairs(found) do
+    if #found > MAX_SEARCHED then return nil end
+    if tasks[id] == nil then load({ id }) end
+    for _, waiter in ipairs(tasks[id] and adoption.waiters_of(id, MAX_SEARCHED) or {}) do
+      if waiter == holder_id then return true end
+      if not is_found[waiter] then found[#found + 1], is_found[waiter] = waiter, true end
+    end
+  end
+  return false
+end
+
+-- Returns whether a holder that is new to the parent becomes its child. If it should but cannot, also
+-- returns the reason. `scope` lists the queues that the submitter may access, or is false for all.
+function adoption.verdict(parent_id, holder_id, scope, has_room)
+  local MAX_ADOPTERS = 1000
+  local family = family_of(tasks[holder_id], true)
+  if family[PARENT_SEQUENCE] == tasks[parent_id][SEQUENCE] then return false end
+  if scope and not position_in(scope, queue_of(tasks[holder_id][LANE])) then return false, OUT_OF_SCOPE end
+  local is_cycle = adoption.closes_cycle(parent_id, holder_id)
+  if is_cycle then return false end
+  if is_cycle == nil or not has_room or #(family[ADOPTERS] or {}) >= MAX_ADOPTERS then return false, TOO_MANY end
   return true
 end
 
@@ -68,29 +101,30 @@ function adoption.share_branch(family, parent_id, counts)
 end
 
 -- Links the submission of `id` to the unfinished task `holder_id`. Returns whether that added a child.
-function adoption.link(entry, parent_id, id, sequence, holder_id)
-  -- They bound the work of one transition. Changing them needs a mesh version.
-  local MAX_LINKS, MAX_ADOPTERS = 10000, 1000
+function adoption.link(entry, parent_id, id, sequence, holder_id, scope)
+  local MAX_LINKS = 10000
   local parent, holder = tasks[parent_id], tasks[holder_id]
   if not parent or parent[STATUS] == COMPLETED then return false end
-  local family, is_new = adoption.family_of(holder), not redis.call("ZSCORE", ADOPTED .. parent_id, holder_id)
-  local is_child = is_new and family[PARENT_SEQUENCE] ~= parent[SEQUENCE] and not adoption.is_above(holder, parent)
   local usage = steps.usage(parent_id)
-  local record = { entry[1], entry[2], STEP_LINK, id, (is_child and "" or "-") .. sequence, 0, -1, holder_id }
-  if usage[steps.charge(usage, record)] > MAX_LINKS or (is_child and #family[ADOPTERS] >= MAX_ADOPTERS) then
-    return false
-  end
-  steps.append(parent_id, usage, record)
-  if is_new then family[KEEPERS] = family[KEEPERS] + 1 end
-  set_family(holder, family) -- the holder may be the parent
-  local counts = adoption.family_of(parent)
+  local record = { entry[1], entry[2], STEP_LINK, id, "-" .. sequence, 0, -1, holder_id }
+  local has_room = usage[steps.charge(usage, record)] <= MAX_LINKS
+  local is_new, is_child, omission = not redis.call("ZSCORE", ADOPTED .. parent_id, holder_id), false, nil
+  if is_new then is_child, omission = adoption.verdict(parent_id, holder_id, scope, has_room) end
+  if is_child then record[STEP_FENCE] = sequence end
+  if has_room then steps.append(parent_id, usage, record) end
+
+  local family = adoption.family_of(holder)
+  local counts = holder == parent and family or adoption.family_of(parent)
+  if is_new and has_room then family[KEEPERS] = family[KEEPERS] + 1 end
   if is_child then
     table.insert(family[ADOPTERS], parent_id)
     adoption.share_branch(family, parent_id, counts)
-    set_family(holder, family)
+    counts[CHILD_TOTAL] = counts[CHILD_TOTAL] + 1
   end
+  if omission then descendants.tree_of(counts)[OMISSION] = omission end
+  counts[HAS_LINKS] = 1
+  set_family(holder, family)
   touch(entry, holder_id)
-  counts[HAS_LINKS], counts[CHILD_TOTAL] = 1, counts[CHILD_TOTAL] + (is_child and 1 or 0)
   set_family(parent, counts)
   touch(entry, parent_id)
   return is_child

@@ -76,13 +76,12 @@ function children.join(entry, state)
 end
 
 -- Returns the existing task that a child submission stands for, if any, and adopts the holder of its
--- unique key. A holder in another queue is not adopted, because the submitter may have no access to it.
-function children.adopt(entry, parent_id, id, lane, sequence, unique)
+-- unique key.
+function children.adopt(entry, parent_id, id, sequence, unique, scope)
   local linked = adoption.linked(parent_id, id)
   if linked then return linked end
   local holder = holder_of(unique)
-  if not holder or queue_of(tasks[holder][LANE]) ~= queue_of(lane) then return holder end
-  if adoption.link(entry, parent_id, id, sequence, holder) then
+  if holder and adoption.link(entry, parent_id, id, sequence, holder, scope) then
     children.yield_keys(entry, { [PARENT] = parent_id, [PARENT_SEQUENCE] = tasks[parent_id][SEQUENCE] })
   end
   return holder

@@ -19,7 +19,7 @@ local BY_ANCESTOR = 13 -- 1: that task is an ancestor, and this one was unfinish
 local KEY_HOLD = 14 -- whether it blocks its ordered key while it waits for children: 0 or one of
 local KEEPS_KEY, YIELDS_KEY = 1, 2
 local SHARES_TURN = 15 -- 1: it runs in its parent's place while the parent waits
-local PLACEMENT = 16 -- only in a submission: {late, ordered, parent ordered, adopts, joins ancestors}
+local PLACEMENT = 16 -- only in a submission: {late, ordered, parent ordered, adopts, joins ancestors, scope}
 -- Since mesh version 4, and absent unless adoption.lua or descendants.lua has set them:
 local HAS_LINKS = 17 -- 1: it counts in KEEPERS of the tasks that its links name
 local ADOPTERS = 18 -- IDs of the other parents that count it, until they have completed or are removed
@@ -30,6 +30,8 @@ local IS_STALE = 3 -- 1: Settle has yet to update REPORT
 local OWNED, SHARED = 4, 5 -- the sums of the branches of its own children, and of its adopted ones
 local BRANCHES = 6 -- number of children that these sums cover
 local SHARED_WITH = 7 -- IDs of the adopters that count its branch
+local OMISSION = 8 -- absent, or why it could not adopt a child: one of
+local OUT_OF_SCOPE, TOO_MANY = 1, 2
 -- With more WAITS than this a task is "wide", and WAITS may include finished tasks. See index_waits.
 local MAX_EXACT_WAITS = 100
 local ON_FAILURE = ":failure"

@@ -17,7 +17,7 @@ local function submit(entry, command)
     local relations = unique ~= "" and unpacked[FAMILY]
     local adopts = relations and relations[PLACEMENT] and relations[PLACEMENT][4]
     local existing = tasks[id] and id or (key ~= "" and task_of_key(key, at_ms))
-      or (adopts and children.adopt(entry, relations[PARENT], id, items[i + 1], items[i + 2], unique))
+      or (adopts and children.adopt(entry, relations[PARENT], id, items[i + 2], unique, relations[PLACEMENT][6]))
       or holder_of(unique)
     if existing then
       report(entry, OUTCOME.DUPLICATES, { id, existing })
