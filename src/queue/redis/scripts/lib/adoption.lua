@@ -2,11 +2,7 @@
 -- counts it, lists it and keeps its result, but does not own it: cancelling the parent's descendants
 -- leaves it alone. A link among the parent's steps maps the submitted ID to it, for later submissions.
 -- The limits here bound the work of one transition. Changing them needs a mesh version.
---- @include "outcome.lua"
---- @include "flush.lua"
---- @include "options.lua"
---- @include "descendants.lua"
-local adoption = {}
+-- family.lua includes this file and provides the table `adoption`.
 
 local function position_in(list, value)
   for at, other in ipairs(list) do

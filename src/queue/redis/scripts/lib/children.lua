@@ -1,17 +1,7 @@
 -- A parent counts its children, and holds them for as long as it can run again: until it has completed
 -- or is removed. A completed parent holds them for as long as its own branch is counted. Settle then
 -- releases them in bounded steps.
---- @include "outcome.lua"
---- @include "flush.lua"
---- @include "descendants.lua"
---- @include "adoption.lua"
-local children = {}
-
--- Reports that the head of a task's key may have changed, so that the leader looks for it.
-local function release_key(entry, state)
-  local prefix = order_prefix(state)
-  if prefix then report(entry, OUTCOME.RELEASED_KEYS, prefix) end
-end
+-- family.lua includes this file and provides the table `children`.
 
 -- Whether a new child waits for a task other than its siblings.
 function children.waits_outside(state, parent)

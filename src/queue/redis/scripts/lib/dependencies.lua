@@ -3,7 +3,7 @@
 --- @include "outcome.lua"
 --- @include "options.lua"
 --- @include "backlog-index.lua"
---- @include "children.lua"
+--- @include "family.lua"
 local AFTER_TAG, POLICY_TAG, POLICY_RUN = 258, 264, 2 -- protobuf tags of TaskDefinition
 
 -- Returns the task's `after`, and its value for CANCELS. Options lose both once it has stopped waiting.

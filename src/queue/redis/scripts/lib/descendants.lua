@@ -3,9 +3,8 @@
 -- A branch is a task with all the descendants that it owns. It is open while any of them is unfinished.
 -- An open branch counts as one unfinished task in its parent, and a closed one counts exactly. A parent
 -- therefore changes only when a branch opens or closes. See docs/internals/decisions/0028-held-tasks.md.
---- @include "outcome.lua"
---- @include "options.lua"
-local descendants = {}
+-- family.lua includes this file and provides the table `descendants`.
+
 -- One transition updates this many ancestors, and Settle continues from there.
 local MAX_INLINE_UPDATES = 20
 
@@ -73,6 +72,7 @@ function descendants.update(entry, id, budget)
     if tree[IS_BRANCH] == 0 or not holding_parent(family) then return budget end
     id = family[PARENT]
     descendants.deliver(entry, id, OWNED, before, now)
+    if not has_ended(tasks[id]) then return budget end
   end
 end
 

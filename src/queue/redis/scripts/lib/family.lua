@@ -1,0 +1,24 @@
+-- The modules for tasks that have a parent or children. Redis creates all functions again for each call,
+-- and most calls have no such tasks, so the modules are defined on first use.
+--- @include "outcome.lua"
+--- @include "flush.lua"
+
+-- Reports that the head of a task's key may have changed, so that the leader looks for it.
+local function release_key(entry, state)
+  local prefix = order_prefix(state)
+  if prefix then report(entry, OUTCOME.RELEASED_KEYS, prefix) end
+end
+
+local children, descendants, adoption = {}, {}, {}
+do
+  local on_first_use = {}
+  function on_first_use.__index(module, name)
+--- @include "descendants.lua"
+--- @include "adoption.lua"
+--- @include "children.lua"
+    return rawget(module, name)
+  end
+  setmetatable(children, on_first_use)
+  setmetatable(descendants, on_first_use)
+  setmetatable(adoption, on_first_use)
+end
