@@ -25,6 +25,7 @@ const isAll = process.env["TASKMESH_ALL_TESTS"] === "true";
  * the clock, under which no other file may have timers, or look at what a module does when it is first used.
  */
 const APART = [
+  "test/model/*.test.ts",
   "test/mesh/presence/*.test.ts",
   "test/worker/generated/*.test.ts",
   "test/queue/leader/**/*.test.ts",

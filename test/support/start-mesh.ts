@@ -47,6 +47,7 @@ export interface MeshOptions {
   readonly raft?: Readonly<Record<string, unknown>>;
   readonly chaos?: Readonly<Record<string, unknown>>;
   readonly tasks?: Readonly<Record<string, unknown>>;
+  readonly retries?: Readonly<Record<string, unknown>>;
   readonly retention?: Readonly<Record<string, unknown>>;
   /** A Redis in place of one of its own, closed with the mesh; and the section `redis`, if not its URL. */
   readonly redis?: {
@@ -120,6 +121,7 @@ export class TestMesh {
       access: { ...tokens?.access, ...options.access },
       encryption: options.encryption ?? {},
       raft: { tickMs: 20, ...options.raft },
+      retries: options.retries ?? {},
       retention: options.retention ?? {},
       tasks: options.tasks ?? {},
       worker: { leaseMs: 1_500, stopGraceMs: 0, ...options.worker },

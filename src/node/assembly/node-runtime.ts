@@ -39,7 +39,7 @@ export interface RunningNode {
   /** What it knows of leadership, members and log, and their changes. */
   readonly raft: Pick<
     RaftNode,
-    "softState" | "onSoftState" | "status" | "onMembership" | "snapshotIndex"
+    "softState" | "onSoftState" | "status" | "onMembership" | "snapshotIndex" | "takeSnapshot"
   >;
   /**
    * Takes up the module of `worker.handlers` as it is now; what runs goes on with the code that it began with.

@@ -1,0 +1,215 @@
+// Commands that break the mesh and recover it. No field of any task that is not running may change.
+import { rm } from "node:fs/promises";
+import path from "node:path";
+import fc from "fast-check";
+import { expect } from "vitest";
+import { backUp } from "../../src/node/recovery/backup.js";
+import {
+  recoverFromRedis,
+  recoverFromSurvivor,
+  unpackAside,
+} from "../../src/node/recovery/recovery.js";
+import { createLogger } from "../../src/platform/telemetry/logger.js";
+import type { TestMesh } from "../support/start-mesh.js";
+import { waitFor } from "../support/wait-for.js";
+import { command } from "./command.js";
+import { inspectSettings } from "./reads.js";
+import type { View, World } from "./world.js";
+
+export const NODES = ["n1", "n2", "n3"];
+
+const nodesFolder = (mesh: TestMesh): string => path.join(mesh.config.nodes.dataDir, "nodes");
+
+/** Every task with its steps, by ID. */
+async function everything(world: World): Promise<Map<string, View>> {
+  const ids = (await world.settle()).map(({ id }) => id);
+  const read = async (id: string): Promise<[string, View]> => {
+    const steps = await world.pages("listTaskSteps", "steps", { path: [id] });
+    return [id, { ...(await world.ok("getTask", { path: [id] })), steps }];
+  };
+  return new Map(await Promise.all(ids.map(read)));
+}
+
+async function expectUnchanged(
+  world: World,
+  before: Map<string, View>,
+  isInterrupted: boolean,
+): Promise<void> {
+  const after = await everything(world);
+  // A slot that an interruption frees can go to another task, which may then finish.
+  const isAtRest =
+    !isInterrupted || [...before.values()].every(({ status }) => status !== "running");
+  for (const [id, view] of before) {
+    const mayChange = !isAtRest && (view.finishedAt === null || view["children"] !== undefined);
+    if (!mayChange) expect(after.get(id)).toEqual(view);
+  }
+  await inspectSettings(world);
+}
+
+function interrupt({ model }: World): void {
+  for (const task of model.tasks(({ phase }) => phase === "running")) model.release(task);
+}
+
+/** @param interrupts running tasks must start again, and may not otherwise */
+function fault(
+  name: string,
+  weight: number,
+  interrupts: boolean,
+  inject: (world: World) => Promise<unknown>,
+) {
+  return command(
+    name,
+    weight,
+    { afterSnapshot: fc.boolean() },
+    async (world, { afterSnapshot }) => {
+      const before = await everything(world);
+      if (afterSnapshot) await snapshot(world);
+      await inject(world);
+      if (interrupts) interrupt(world);
+      await expectUnchanged(world, before, interrupts);
+    },
+  );
+}
+
+async function snapshot({ mesh }: World): Promise<void> {
+  const { redisAppliedIndex } = await mesh.http.cluster();
+  for (const { raft } of mesh.nodes.values()) {
+    await waitFor("the node has a snapshot", async () => {
+      await raft.takeSnapshot();
+      return raft.snapshotIndex >= redisAppliedIndex;
+    });
+  }
+}
+
+async function allVote(world: World): Promise<void> {
+  await waitFor("every node votes and is active, and Redis is current", async () => {
+    const { members, commitIndex, redisAppliedIndex } = await world.ok("getCluster");
+    const { workers } = await world.ok("listWorkers");
+    const voters = members.filter((one: View) => one["voter"] && one["matchIndex"] >= commitIndex);
+    const active = workers.filter(
+      (one: View) => NODES.includes(one.id) && one["state"] === "active",
+    );
+    return (
+      voters.length === NODES.length &&
+      active.length === NODES.length &&
+      redisAppliedIndex === commitIndex
+    );
+  });
+}
+
+async function wipeRedis(world: World): Promise<void> {
+  await world.mesh.wipeRedis();
+  world.eventsFrom.clear();
+  // A write makes the leader notice.
+  await world.ok("pauseQueue", { path: ["unused"] });
+  await allVote(world);
+}
+
+/** Every node stops and loses its disk, except `survivor`. `recover` returns the node that it has prepared. */
+async function disaster(
+  world: World,
+  survivor: string | undefined,
+  recover: () => Promise<string>,
+): Promise<void> {
+  const { mesh } = world;
+  for (const id of NODES) mesh.kill(id);
+  await mesh.ended();
+  for (const id of NODES)
+    if (id !== survivor) await rm(path.join(nodesFolder(mesh), id), { recursive: true });
+  const first = await recover();
+  await mesh.restart(first);
+  await Promise.all(NODES.filter((id) => id !== first).map((id) => mesh.restart(id)));
+  world.eventsFrom.clear();
+  await allVote(world);
+}
+
+async function backUpLeader(world: World): Promise<void> {
+  const { mesh, model } = world;
+  const before = await everything(world);
+  const rollBack = model.checkpoint();
+  const file = path.join(mesh.config.nodes.dataDir, "backup.tgz");
+  const folder = path.join(nodesFolder(mesh), await mesh.leader());
+  await backUp({ folder, file, mesh: mesh.config.mesh, version: "0.0.0", now: () => new Date() });
+  world.restoreBackup = async () => {
+    await disaster(world, undefined, async () => {
+      const { manifest, made } = await unpackAside(file, nodesFolder(mesh));
+      await recoverFromSurvivor(made.aside, mesh.config.mesh);
+      await made.place();
+      return manifest.nodeId;
+    });
+    rollBack();
+    interrupt(world);
+    await expectUnchanged(world, before, true);
+  };
+}
+
+async function fromRedis({ mesh }: World): Promise<string> {
+  const logger = createLogger({ log: { level: "silent", format: "json" } });
+  const place = {
+    endpoint: { url: mesh.redis.url },
+    mesh: mesh.config.mesh,
+    timeoutMs: 5_000,
+    logger,
+  };
+  const folder = path.join(nodesFolder(mesh), "n1");
+  await waitFor("no node is registered", () =>
+    recoverFromRedis({
+      place,
+      folder,
+      nodeId: "n1",
+      address: mesh.addressOf("n1"),
+      nowMs: Date.now(),
+    }),
+  );
+  return "n1";
+}
+
+export const FAULTS = [
+  command("snapshot", 2, {}, snapshot),
+  fault("wipeRedis", 2, false, wipeRedis),
+  fault("killWorker", 1, true, async ({ worker }) => {
+    await worker.kill();
+    await worker.start();
+  }),
+  fault("killLeader", 1, false, async (world) => {
+    const leader = await world.mesh.leader();
+    world.mesh.kill(leader);
+    await world.mesh.leader();
+    await world.mesh.restart(leader);
+    await allVote(world);
+  }),
+  fault("replaceLeader", 1, false, async (world) => {
+    const { mesh } = world;
+    const leader = await mesh.leader();
+    await world.ok("transferLeadership", { body: {} });
+    await world.ok("drainWorker", { path: [leader] });
+    await mesh.stopNode(leader);
+    await mesh.startNode(leader);
+    await allVote(world);
+  }),
+];
+
+export const RECOVERIES = [
+  fault("recoverFromDisk", 1, true, async (world) => {
+    const survivor = await world.mesh.leader();
+    await disaster(world, survivor, async () => {
+      await recoverFromSurvivor(
+        path.join(nodesFolder(world.mesh), survivor),
+        world.mesh.config.mesh,
+      );
+      return survivor;
+    });
+  }),
+  fault("recoverFromRedis", 1, true, async (world) => {
+    const { mesh } = world;
+    const mirrored = () =>
+      mesh.redis.ask((redis) => redis.hget(`{tm:${mesh.config.mesh}}:settings`, "index"));
+    const { commitIndex } = await mesh.http.cluster();
+    // Settings reach Redis up to a second after they change.
+    await world.ok("limitQueue", { path: ["unused"], body: {} });
+    await waitFor("Redis has the settings", async () => Number(await mirrored()) > commitIndex);
+    await disaster(world, undefined, () => fromRedis(world));
+  }),
+  command("backUp", 2, {}, backUpLeader),
+  command("restoreBackup", 2, {}, (world) => world.restoreBackup?.()),
+];

@@ -1,0 +1,143 @@
+// Seeded sequences of every public operation, checked against the reference model. See
+// docs/internals/testing.md.
+import fc from "fast-check";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { OPERATIONS } from "../../src/contract/operations.js";
+import { PENDING_LIMITS } from "../../src/queue/pending/pending-set.js";
+import { RedisDump } from "../../src/queue/redis/dump.js";
+import { buildCli } from "../cli/built-cli.js";
+import { startMesh, type TestMesh } from "../support/start-mesh.js";
+import { BULK } from "./bulk.js";
+import type { Command } from "./command.js";
+import { FAULTS, NODES, RECOVERIES } from "./faults.js";
+import { inspectSettings, READS } from "./reads.js";
+import { ScriptedWorker } from "./scripted-worker.js";
+import { World } from "./world.js";
+import { WRITES } from "./writes.js";
+
+const {
+  MODEL_SEED = "1",
+  MODEL_PATH,
+  MODEL_MINUTES,
+  MODEL_WITHOUT = "",
+  MODEL_SHRINK,
+} = process.env;
+const ALL = [...WRITES, ...BULK, ...READS, ...FAULTS, ...RECOVERIES];
+
+/** Operations that the test reaches through another one. */
+const CARRIED = {
+  streamSubmissions: "submitTasks",
+  recordSteps: "listTaskSteps",
+  streamSteps: "listTaskSteps",
+  countTasks: "changeTasks",
+  watchTasks: "watchEvents",
+};
+/** Operations that neither read nor change a task, queue or schedule. */
+const UNRELATED = `getStatistics getMetrics listMetricsTargets watchCluster watchNode watchOverview
+  getHealth getLiveness getReadiness listLinks setLink healLinks controlNode healAll
+  getSession logIn logOut listCalls getOpenApi readDocs readGrpcDocs`.split(/\s+/);
+
+// Tiny caches, windows and pages, so that a few tasks cross their boundaries.
+vi.mock(import("../../src/queue/state/definition-cache.js"), async (original) => {
+  const module = await original();
+  class DefinitionCache extends module.DefinitionCache {
+    constructor() {
+      super(8_000);
+    }
+  }
+  return { ...module, DefinitionCache };
+});
+Object.assign(PENDING_LIMITS, { maxTasks: 4, minLineCapacity: 2, lowWater: 1, maxLines: 2 });
+const beginDump = RedisDump.begin.bind(RedisDump);
+RedisDump.begin = (options) => beginDump({ ...options, maxItemsPerPiece: 16 });
+
+// The model has no clock, so it cannot predict which suspended tasks the loss of a worker replays.
+vi.mock(import("../../src/queue/state/resumable-suspensions.js"), async (original) => ({
+  ...(await original()),
+  PROVISIONAL_MS: -Infinity,
+}));
+
+let rig: { mesh: TestMesh; worker: ScriptedWorker } | undefined;
+
+async function startRig() {
+  const mesh = await startMesh({
+    worker: { leaseMs: undefined },
+    raft: { keepEntries: 0 },
+    retries: { maxLosses: 1_000, lossDelay: { delayMs: 0 } },
+  });
+  const worker = new ScriptedWorker(NODES.map((id) => mesh.addressOf(id)));
+  await worker.start();
+  return { mesh, worker };
+}
+
+async function stopRig(): Promise<void> {
+  const stopping = rig;
+  rig = undefined;
+  await stopping?.worker.kill();
+  await stopping?.mesh.close();
+}
+
+/** Sequences share a mesh until one fails. */
+async function run(commands: readonly Command[]): Promise<void> {
+  rig ??= await startRig();
+  const world = new World(rig.mesh, rig.worker);
+  let current: Command | undefined;
+  try {
+    await world.open();
+    for (current of commands) {
+      await current.run(world);
+      await world.settle();
+    }
+    await inspectSettings(world);
+    await world.close();
+  } catch (error) {
+    const tasks = await world.describe().catch(String);
+    await stopRig();
+    const place = `at command ${commands.indexOf(current as Command)}:${String(current)}`;
+    throw new Error(
+      `${place}
+${tasks}`,
+      { cause: error },
+    );
+  }
+}
+
+async function check(
+  sequences: fc.Arbitrary<Command[]>,
+  parameters: fc.Parameters<[Command[]]>,
+): Promise<void> {
+  const details = await fc.check(fc.asyncProperty(sequences, run), {
+    ...parameters,
+    seed: Number(MODEL_SEED),
+    ...(MODEL_PATH !== undefined && { path: MODEL_PATH, numRuns: 1 }),
+    endOnFailure: MODEL_SHRINK === undefined,
+  });
+  console.log(`${details.numRuns} sequences`);
+  if (!details.failed) return;
+  const settings = {
+    MODEL_SEED,
+    MODEL_PATH: details.counterexamplePath,
+    MODEL_MINUTES,
+    MODEL_WITHOUT,
+  };
+  const given = Object.entries(settings).flatMap(([name, value]) =>
+    value ? [`${name}=${value}`] : [],
+  );
+  const replay = `${given.join(" ")} npm run model -- -t "${expect.getState().currentTestName}"`;
+  const message = `${String(details.counterexample?.[0])}\nReplay it, or shrink it with MODEL_SHRINK=1:\n  ${replay}`;
+  throw new Error(message, { cause: details.errorInstance });
+}
+
+beforeAll(() => buildCli());
+afterAll(stopRig);
+
+const commands = ALL.filter(({ name }) => !MODEL_WITHOUT.split(",").includes(name));
+
+test("random sequences agree with the model", { timeout: 0 }, async () => {
+  const sequences = fc.array(fc.oneof(...commands), { maxLength: 80, size: "max" });
+  const duration = { numRuns: 1e9, interruptAfterTimeLimit: Number(MODEL_MINUTES) * 60_000 };
+  await check(sequences, {
+    unbiased: true,
+    ...(MODEL_MINUTES === undefined ? { numRuns: 4 } : duration),
+  });
+});

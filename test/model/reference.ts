@@ -1,0 +1,364 @@
+// A reference model of the queue's documented behaviour. It imports nothing from src, and has no clock:
+// a time in a test is either so short that it passes, or so long that it never does.
+
+export type Status = "scheduled" | "pending" | "running" | "completed" | "dead" | "cancelled";
+/** How a run ends. `timeout` waits to be aborted. */
+export type Ending = "complete" | "fail" | "reject" | "snooze" | "timeout";
+
+/** A submission. Tasks are known by their number, which is also their order. */
+export interface Spec {
+  readonly queue: string;
+  readonly priority: number;
+  readonly maxAttempts: number;
+  readonly hasLongBackoff: boolean;
+  readonly isDelayed: boolean;
+  /** No worker has its label. If it is `overdue`, it also has a deadline that passes. */
+  readonly unserved?: "forever" | "overdue";
+  readonly key?: string;
+  readonly uniqueKey?: string;
+  readonly idempotencyKey?: string;
+  readonly after: readonly number[];
+  readonly onDependencyFailure: "cancel" | "run";
+  /** Ends every run that has no more actions. Without one, the handler waits for instructions. */
+  readonly autopilot?: Ending;
+}
+
+/** A durable call of a handler. A replay makes them all again. */
+export type Action =
+  | { readonly kind: "step" | "children" | "sleep" }
+  | { readonly kind: "event"; readonly name: string }
+  | { readonly kind: "child"; readonly spec: Spec; readonly n: number };
+
+export interface Task {
+  readonly n: number;
+  readonly spec: Spec;
+  readonly parent: number | undefined;
+  /** Including those that it adopted for their unique key. */
+  readonly children: number[];
+  readonly actions: Action[];
+  /** What each finished action returned. */
+  readonly outcomes: unknown[];
+  readonly events: Map<string, unknown>;
+  autopilot: Ending | undefined;
+  phase: "waiting" | "running" | "completed" | "dead" | "cancelled";
+  attempts: number;
+  isDelayed: boolean;
+  isSuspended: boolean;
+  isRemoved: boolean;
+  hasRun: boolean;
+  waitsFor: number[];
+  /** Undefined after a wait, which clears the error only if it suspends the task. */
+  error: string | null | undefined;
+  /** The dependency whose failure cancelled it. */
+  failedDependency?: number;
+  /** The task that was cancelled with its descendants, and whether that cancelled this one. */
+  closed?: { readonly by: number; readonly isVictim: boolean };
+}
+
+export interface QueueRules {
+  paused: boolean;
+  concurrency?: number;
+  keyConcurrency?: number;
+  readonly isOrdered: boolean;
+}
+
+export const isFinished = ({ phase }: Task): boolean => phase !== "waiting" && phase !== "running";
+export const hasFailed = ({ phase }: Task): boolean => phase === "dead" || phase === "cancelled";
+
+export class Reference {
+  #state = {
+    tasks: new Map<number, Task>(),
+    queues: new Map<string, QueueRules>(),
+    idempotencyKeys: new Map<string, number>(),
+    /** Settings that do not affect tasks here, by the path that returns them. */
+    settings: new Map<string, object>(),
+  };
+
+  get queues(): Map<string, QueueRules> {
+    return this.#state.queues;
+  }
+
+  get settings(): Map<string, object> {
+    return this.#state.settings;
+  }
+
+  /** Returns the function that goes back to the present state. */
+  checkpoint(): () => void {
+    const saved = structuredClone(this.#state);
+    return () => void (this.#state = structuredClone(saved));
+  }
+
+  /** Oldest first. */
+  tasks(matches: (task: Task) => boolean = () => true): Task[] {
+    return this.everTasks().filter((task) => !task.isRemoved && matches(task));
+  }
+
+  everTasks(): Task[] {
+    return [...this.#state.tasks.values()];
+  }
+
+  task(n: number): Task {
+    const task = this.#state.tasks.get(n);
+    if (task === undefined) throw new Error(`the model has no task ${n}`);
+    return task;
+  }
+
+  status({ phase, isDelayed, isSuspended, waitsFor }: Task): Status {
+    if (phase !== "waiting") return phase;
+    return isDelayed || isSuspended || waitsFor.length > 0 ? "scheduled" : "pending";
+  }
+
+  childCounts({ children }: Task) {
+    const count = (phase: string) => children.filter((n) => this.task(n).phase === phase).length;
+    const [completed, dead, cancelled] = ["completed", "dead", "cancelled"].map(count);
+    return { total: children.length, completed, dead, cancelled };
+  }
+
+  holder(uniqueKey: string | undefined): Task | undefined {
+    if (uniqueKey === undefined) return undefined;
+    return this.tasks((task) => task.spec.uniqueKey === uniqueKey && !isFinished(task))[0];
+  }
+
+  /** The HTTP status, and the task of the response. */
+  submit(n: number, spec: Spec, parent?: Task): { status: number; task?: Task } {
+    const { tasks, idempotencyKeys } = this.#state;
+    const repeated = tasks.get(idempotencyKeys.get(spec.idempotencyKey ?? "") ?? -1);
+    if (repeated?.isRemoved === true) return { status: 410 };
+    if (repeated !== undefined) return { status: 200, task: repeated };
+    const after = spec.after.map((one) => this.task(one));
+    if (after.some(({ isRemoved }) => isRemoved)) return { status: 422 };
+    const holder = this.holder(spec.uniqueKey);
+    if (parent?.children.includes(holder?.n ?? n) === false) parent.children.push(holder?.n ?? n);
+    if (holder !== undefined) return { status: 200, task: holder };
+    const task: Task = {
+      ...{ n, spec, parent: parent?.n, children: [], actions: [], outcomes: [], events: new Map() },
+      ...{ autopilot: spec.autopilot, phase: "waiting", attempts: 0, error: null },
+      ...{ isDelayed: spec.isDelayed, isSuspended: false, isRemoved: false, hasRun: false },
+      waitsFor: after.filter((one) => !isFinished(one)).map((one) => one.n),
+    };
+    tasks.set(n, task);
+    if (spec.idempotencyKey !== undefined) idempotencyKeys.set(spec.idempotencyKey, n);
+    const failed = spec.onDependencyFailure === "cancel" ? after.find(hasFailed) : undefined;
+    if (failed !== undefined) this.#cancelDependent(task, failed);
+    else if (spec.unserved === "overdue") this.#finish([task], "dead", "DeadlineExceeded");
+    return { status: 201, task };
+  }
+
+  /** It waits for a time or for another task, and not only for room. */
+  isBlocked(task: Task): boolean {
+    return this.status(task) === "scheduled" || (this.#head(task) ?? task) !== task;
+  }
+
+  /** The code with which `why` explains that a task cannot start; undefined if it must start. */
+  obstacle(task: Task): string | undefined {
+    const { queue, key, unserved } = task.spec;
+    const { paused, concurrency = Infinity, keyConcurrency = Infinity } = this.#rules(task);
+    const running = this.tasks((one) => one.phase === "running" && one.spec.queue === queue);
+    const ofKey = running.filter((one) => key !== undefined && one.spec.key === key).length;
+    if (this.status(task) !== "pending") return this.status(task);
+    if (paused) return "queue_paused";
+    if (unserved !== undefined) return "no_node_with_labels";
+    if (running.length >= concurrency) return "queue_concurrency";
+    if (this.isBlocked(task)) return "key_order";
+    return ofKey >= (this.#rules(task).isOrdered ? 1 : keyConcurrency)
+      ? "key_concurrency"
+      : undefined;
+  }
+
+  /** A run begins, or continues after a wait that was already over. */
+  start(task: Task): void {
+    Object.assign(task, { phase: "running", attempts: task.attempts + 1, hasRun: true });
+  }
+
+  /** The run ends without using an attempt. */
+  release(task: Task): void {
+    Object.assign(task, { phase: "waiting", attempts: task.attempts - 1 });
+  }
+
+  /** The handler makes its next call for the first time. */
+  perform(task: Task, action: Action): void {
+    if (action.kind === "child") {
+      task.outcomes.push(this.submit(action.n, action.spec, task).task?.n);
+    } else if (action.kind !== "step") {
+      this.release(task);
+      task.error = undefined;
+      task.isSuspended = this.waitOutcome(task) === undefined;
+    }
+  }
+
+  /** What the task's open wait returns; undefined while it must wait. */
+  waitOutcome(task: Task): unknown {
+    const action = task.actions[task.outcomes.length];
+    if (action?.kind === "event") return task.events.get(action.name);
+    if (action?.kind !== "children" || this.#openChildren(task).length > 0) return undefined;
+    return this.childCounts(task);
+  }
+
+  end(task: Task, ending: Ending): void {
+    if (ending === "snooze") {
+      task.error = null;
+      return this.release(task);
+    }
+    if (ending === "complete") return this.#finish([task], "completed", null);
+    const error = { fail: "Boom", reject: "NonRetryableError", timeout: "timeout" }[ending];
+    if (ending === "reject" || task.attempts >= task.spec.maxAttempts) {
+      return this.#finish([task], "dead", error);
+    }
+    Object.assign(task, { phase: "waiting", error, isDelayed: task.spec.hasLongBackoff });
+  }
+
+  sendEvent(task: Task, name: string, value: unknown): { status: number; created?: boolean } {
+    if (task.isRemoved) return { status: 404 };
+    if (task.events.has(name)) return { status: 200, created: false };
+    if (task.phase === "completed" || task.phase === "cancelled") return { status: 409 };
+    task.events.set(name, value);
+    this.#wake();
+    return { status: 200, created: true };
+  }
+
+  /** All at once, so that none of them reacts to another. */
+  cancel(tasks: readonly Task[]): void {
+    this.#finish(
+      tasks.filter((task) => !isFinished(task)),
+      "cancelled",
+    );
+  }
+
+  cancelWithDescendants(roots: readonly Task[]): void {
+    const all = new Set(roots.flatMap((root) => [root, ...this.descendants(root)]));
+    for (const root of roots) {
+      for (const task of [root, ...this.descendants(root)]) {
+        if (task.phase === "completed") continue;
+        task.closed ??= { by: root.n, isVictim: !roots.includes(task) && !isFinished(task) };
+      }
+    }
+    this.cancel([...all]);
+  }
+
+  descendants(task: Task): Task[] {
+    return this.tasks(({ parent }) => parent === task.n).flatMap((child) => [
+      child,
+      ...this.descendants(child),
+    ]);
+  }
+
+  isRetryable(task: Task): boolean {
+    return !task.isRemoved && hasFailed(task) && this.holder(task.spec.uniqueKey) === undefined;
+  }
+
+  /** What a retry with dependents restores besides the task. */
+  cancelledWith(root: Task): Task[] {
+    const below = root.closed === undefined ? [] : this.descendants(root);
+    const causes = [root, ...below.filter(({ closed }) => closed === undefined)];
+    const found = below.filter(
+      ({ closed }) => closed?.isVictim === true && [root.n, root.closed?.by].includes(closed.by),
+    );
+    for (const task of this.tasks(({ phase }) => phase === "cancelled")) {
+      const isCaused = [...causes, ...found].some(({ n }) => n === task.failedDependency);
+      if (isCaused && !found.includes(task)) found.push(task);
+    }
+    return found;
+  }
+
+  retry(tasks: readonly Task[], relatives: readonly Task[] = []): void {
+    const retried = [...tasks, ...relatives].filter((task) => {
+      if (!this.isRetryable(task)) return false;
+      const keepsDelay = relatives.includes(task) && task.closed?.isVictim === true && !task.hasRun;
+      Object.assign(task, { phase: "waiting", attempts: 0, error: null, isSuspended: false });
+      Object.assign(task, { closed: undefined, failedDependency: undefined });
+      task.isDelayed &&= keepsDelay;
+      return true;
+    });
+    for (const task of retried) {
+      const isOver = (one: Task) =>
+        task.spec.onDependencyFailure === "run" ? isFinished(one) : one.phase === "completed";
+      task.waitsFor = task.spec.after.filter(
+        (n) => !this.task(n).isRemoved && !isOver(this.task(n)),
+      );
+    }
+  }
+
+  /** Another task needs it, so neither retention nor a drop removes it. */
+  isHeld(task: Task): boolean {
+    const isNeededBy = (other: Task): boolean =>
+      other.phase !== "completed" &&
+      (other.children.includes(task.n) ||
+        this.#isAncestor(other.n, task) ||
+        (other.spec.after.includes(task.n) && (!isFinished(other) || task.phase === "completed")));
+    const hasOpenChildren = this.#openChildren(task).some(
+      ({ parent }) => parent === task.n || task.phase !== "completed",
+    );
+    return hasOpenChildren || this.tasks(isNeededBy).length > 0;
+  }
+
+  /** Retention keeps no task of this status. */
+  expire(phase: Task["phase"]): void {
+    const removable = this.tasks((task) => task.phase === phase && !this.isHeld(task));
+    for (const task of removable) task.isRemoved = true;
+    if (removable.length > 0) this.expire(phase);
+  }
+
+  /** The tasks that it would wait for if all of them were unfinished. */
+  prerequisites(task: Task): Task[] {
+    const earlier = this.#line(task).filter(({ n }) => n < task.n && !this.#isAncestor(n, task));
+    return [...[...task.spec.after, ...task.children].map((n) => this.task(n)), ...earlier];
+  }
+
+  #isAncestor(n: number, { parent }: Task): boolean {
+    return parent !== undefined && (parent === n || this.#isAncestor(n, this.task(parent)));
+  }
+
+  #rules({ spec }: Task): QueueRules {
+    const rules = this.queues.get(spec.queue);
+    if (rules === undefined) throw new Error(`the model has no queue ${spec.queue}`);
+    return rules;
+  }
+
+  /** The tasks of its ordered key, if it has one. */
+  #line(task: Task): Task[] {
+    const { queue, key } = task.spec;
+    if (key === undefined || !this.#rules(task).isOrdered) return [];
+    return this.tasks(({ spec }) => spec.queue === queue && spec.key === key);
+  }
+
+  /** Whose turn it is in the task's ordered key. Children run in the place of a waiting parent. */
+  #head(task: Task): Task | undefined {
+    const line = this.#line(task).filter((one) => !isFinished(one));
+    let [head] = line;
+    while (head?.isSuspended === true && head.actions.at(-1)?.kind === "children") {
+      const { n } = head;
+      head = line.find(({ parent }) => parent === n);
+    }
+    return head;
+  }
+
+  #openChildren({ children }: Task): Task[] {
+    return children.map((n) => this.task(n)).filter((child) => !isFinished(child));
+  }
+
+  #finish(tasks: readonly Task[], phase: Task["phase"], error?: string | null): void {
+    for (const task of tasks) {
+      Object.assign(task, { phase, isSuspended: false, waitsFor: [] });
+      if (error !== undefined) task.error = error;
+    }
+    for (const task of tasks) {
+      for (const other of this.tasks()) {
+        if (!other.waitsFor.includes(task.n)) continue;
+        other.waitsFor = other.waitsFor.filter((n) => n !== task.n);
+        if (hasFailed(task) && other.spec.onDependencyFailure === "cancel") {
+          this.#cancelDependent(other, task);
+        }
+      }
+    }
+    this.#wake();
+  }
+
+  #cancelDependent(task: Task, failed: Task): void {
+    task.failedDependency = failed.n;
+    this.#finish([task], "cancelled", "DependencyFailed");
+  }
+
+  #wake(): void {
+    for (const task of this.tasks()) task.isSuspended &&= this.waitOutcome(task) === undefined;
+  }
+}

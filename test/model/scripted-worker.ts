@@ -1,0 +1,133 @@
+// Runs worker.mjs in lockstep with the model: it checks each call of a handler and sends the next.
+import { type ChildProcess, fork } from "node:child_process";
+import { once } from "node:events";
+import { expect } from "vitest";
+import type { Action, Ending, Reference, Task } from "./reference.js";
+
+interface Ask {
+  readonly kind: "ask";
+  readonly run: number;
+  readonly n: number;
+  readonly id: string;
+  readonly fence: number;
+  readonly position: number;
+  /** What the call before `position` returned. */
+  readonly previous?: unknown;
+}
+type Message =
+  | Ask
+  | { readonly kind: "effect"; readonly run: number; readonly n: number; readonly position: number }
+  | { readonly kind: "aborted"; readonly run: number };
+
+export interface Script {
+  readonly model: Reference;
+  /** The ID of each task, by its number. */
+  readonly ids: Map<number, string>;
+  instruction(task: Task, next: Action | { readonly kind: Ending }): object;
+}
+
+export class ScriptedWorker {
+  readonly #nodes: readonly string[];
+  #process: ChildProcess | undefined;
+  #inbox: Message[] = [];
+  /** The handlers that wait for an instruction, by task number. */
+  readonly idle = new Map<number, Ask>();
+  /** The highest fence so far, and the highest when the mesh was last at rest. */
+  readonly #fences = { highest: 0, atRest: 0 };
+
+  constructor(nodes: readonly string[]) {
+    this.#nodes = nodes;
+  }
+
+  async start(): Promise<void> {
+    const program = new URL("worker.mjs", import.meta.url);
+    const child = fork(program, this.#nodes, {
+      execArgv: [],
+      stdio: ["ignore", "ignore", "ignore", "ipc"],
+    });
+    this.#process = child;
+    await new Promise<void>((resolve, reject) => {
+      child.once("exit", () => reject(new Error("the worker exited")));
+      child.on("message", (message: Message | { kind: "started" }) => {
+        if (message.kind === "started") resolve();
+        else this.#inbox.push(message);
+      });
+    });
+  }
+
+  async kill(): Promise<void> {
+    const child = this.#process;
+    this.#process = undefined;
+    if (child?.kill("SIGKILL") === true) await once(child, "exit");
+    this.idle.clear();
+    this.#inbox = [];
+  }
+
+  atRest(): void {
+    this.#fences.atRest = this.#fences.highest;
+  }
+
+  /** Handles what the worker has sent. Handlers stand still between calls of this. */
+  serve(script: Script): void {
+    for (const message of this.#inbox.splice(0)) {
+      if (message.kind === "aborted") {
+        for (const [n, { run }] of this.idle) if (run === message.run) this.idle.delete(n);
+      } else if (message.kind === "effect") {
+        const { outcomes } = script.model.task(message.n);
+        expect(
+          outcomes[message.position],
+          `a committed step of ${message.n} ran again`,
+        ).toBeUndefined();
+      } else {
+        if (message.position === 0) this.#started(message, script);
+        else this.#returned(message, script);
+        this.idle.set(message.n, message);
+        this.instruct(script.model.task(message.n), script);
+      }
+    }
+  }
+
+  /** Sends an idle handler its next action, or else the ending, if there is one. */
+  instruct(task: Task, script: Script, ending = task.autopilot): void {
+    const { run, position } = this.idle.get(task.n) as Ask;
+    const action = task.actions[position];
+    const next = action ?? (ending && { kind: ending });
+    if (next === undefined) return;
+    this.idle.delete(task.n);
+    if (action === undefined) script.model.end(task, ending as Ending);
+    else if (position === task.outcomes.length) script.model.perform(task, action);
+    if (next.kind !== "timeout")
+      this.#process?.send({ run, instruction: script.instruction(task, next) });
+  }
+
+  #started({ n, id, fence }: Ask, { model, ids }: Script): void {
+    const task = model.task(n);
+    expect(id, `the ID of ${n}`).toBe(ids.get(n) ?? id);
+    ids.set(n, id);
+    expect(this.idle.has(n), `${n} has two live handlers`).toBe(false);
+    expect(model.obstacle(task), `${n} started despite`).toBeUndefined();
+    expect(fence, `the fence of ${n}`).toBeGreaterThan(this.#fences.atRest);
+    this.#fences.highest = Math.max(this.#fences.highest, fence);
+    model.start(task);
+  }
+
+  #returned({ n, position, previous }: Ask, { model, ids }: Script): void {
+    const task = model.task(n);
+    const { kind } = task.actions[position - 1] as Action;
+    if (position > task.outcomes.length) {
+      task.outcomes.push(kind === "step" ? previous : model.waitOutcome(task));
+      if (kind !== "step") model.start(task);
+    }
+    let expected = task.outcomes[position - 1];
+    if (kind === "child") {
+      const child = expected as number;
+      expected = ids.get(child) ?? previous;
+      ids.set(child, expected as string);
+    }
+    expect({ n, position, previous }).toEqual({
+      n,
+      position,
+      previous: expected ?? "still waiting",
+    });
+  }
+}

@@ -1,0 +1,282 @@
+// Commands that submit, run and change tasks, queues and schedules.
+import fc from "fast-check";
+import { expect } from "vitest";
+import type { BatchView } from "../support/mesh-http.js";
+import { waitFor } from "../support/wait-for.js";
+import { choice, command, type Draft, draft, pick, queueName, rarely, specOf } from "./command.js";
+import { type Action, isFinished, type QueueRules, type Spec, type Task } from "./reference.js";
+import type { World } from "./world.js";
+
+const eventName = fc.constantFrom("a", "b");
+const scheduleName = fc.constantFrom("s", "t");
+
+function running(world: World, at: number): Task | undefined {
+  return pick(
+    world.model.tasks(({ phase }) => phase === "running"),
+    at,
+  );
+}
+
+async function act(world: World, task: Task, action: Action): Promise<void> {
+  task.actions.push(action);
+  world.worker.instruct(task, world);
+  await world.settle();
+}
+
+/** Avoids the families that the guide lists as exceptions: those that could deadlock. */
+function childSpec(world: World, parent: Task, given: Draft): Spec {
+  const isOrdered = parent.spec.queue === world.name("ordered");
+  const queue = isOrdered ? "ordered" : given.queue;
+  const spec = specOf(world, { ...given, queue, idempotencyKey: undefined });
+  const holder = world.model.holder(spec.uniqueKey);
+  const mayAdopt = queue !== "ordered" && holder !== parent && (holder?.children.length ?? 0) === 0;
+  const siblings = world.model.tasks((one) => one.parent === parent.n);
+  return {
+    ...spec,
+    key: parent.spec.key ?? (isOrdered ? undefined : spec.key),
+    uniqueKey: mayAdopt && (holder?.spec.after.length ?? 0) === 0 ? spec.uniqueKey : undefined,
+    after: [...new Set(given.after.flatMap((at) => pick(siblings, at)?.n ?? []))],
+  };
+}
+
+async function submit(world: World, given: Draft): Promise<Task | undefined> {
+  const [n, spec] = [world.nextNumber(), specOf(world, given)];
+  const { status, body } = await world.call("submitTask", { body: world.submission(n, spec) });
+  const expected = world.model.submit(n, spec);
+  expect(status, JSON.stringify(body)).toBe(expected.status);
+  if (status === 201) {
+    world.ids.set(n, body.id);
+    world.eventsFrom.set(n, body["durability"].index);
+  }
+  expect(body.id).toBe(expected.task && world.id(expected.task));
+  return expected.task;
+}
+
+async function submitChildren(
+  world: World,
+  parent: Task,
+  children: Draft[],
+  waits: boolean,
+): Promise<void> {
+  for (const child of children) {
+    const spec = childSpec(world, parent, child);
+    await act(world, parent, { kind: "child", n: world.nextNumber(), spec });
+  }
+  if (!waits) return;
+  parent.autopilot = "complete";
+  await act(world, parent, { kind: "children" });
+}
+
+/** The next occurrence is a second away. Its unique key makes later ones skip. */
+async function fireSchedule(world: World, given: Draft): Promise<void> {
+  const plain = { after: [], delayed: undefined, idempotencyKey: undefined, unserved: undefined };
+  const spec = specOf(world, { ...given, ...plain, autopilot: undefined, uniqueKey: "u" });
+  const [n, path] = [world.nextNumber(), [world.name("every-second")]];
+  await world.ok("putSchedule", {
+    path,
+    body: { cron: "* * * * * *", task: world.submission(n, spec) },
+  });
+  await waitFor(
+    "the schedule fires",
+    async () => (await world.ok("getSchedule", { path }))["fired"] > 0,
+  );
+  const { status } = world.model.submit(n, spec);
+  const { lastTaskId } = await world.ok("deleteSchedule", { path });
+  await world.settle();
+  expect(lastTaskId, "the schedule's last task").toBe(status === 201 ? world.ids.get(n) : null);
+}
+
+const children = fc.array(draft, { minLength: 1, maxLength: 3 });
+
+export const WRITES = [
+  command("submit", 12, { draft }, async (world, input) => void (await submit(world, input.draft))),
+  command(
+    "submitBatch",
+    5,
+    { drafts: fc.array(draft, { minLength: 1, maxLength: 4 }) },
+    async (world, { drafts }) => {
+      const items = drafts.map((one) => [world.nextNumber(), specOf(world, one)] as const);
+      const body = items.map(([n, spec]) => world.submission(n, spec));
+      const { results } = await world.ok<BatchView>("submitTasks", { body });
+      for (const [at, [n, spec]] of items.entries()) {
+        const { status, task } = world.model.submit(n, spec);
+        if (status === 201) world.ids.set(n, results[at]?.task?.id as string);
+        expect(results[at]).toMatchObject(
+          task ? { task: { id: world.id(task) } } : { error: { status } },
+        );
+      }
+    },
+  ),
+  command("submitFamily", 5, { draft, children }, async (world, input) => {
+    const parent = await submit(world, { ...input.draft, after: [], autopilot: undefined });
+    await world.settle();
+    if (parent?.phase === "running") await submitChildren(world, parent, input.children, true);
+  }),
+  command("children", 5, { at: choice, children, waits: fc.boolean() }, async (world, input) => {
+    const task = running(world, input.at);
+    if (task !== undefined) await submitChildren(world, task, input.children, input.waits);
+  }),
+  command("step", 5, { at: choice }, async (world, { at }) => {
+    const task = running(world, at);
+    if (task !== undefined) await act(world, task, { kind: "step" });
+  }),
+  command(
+    "wait",
+    4,
+    { at: choice, name: eventName, sleeps: rarely(5, true) },
+    async (world, { at, name, sleeps }) => {
+      const task = running(world, at);
+      if (
+        task === undefined ||
+        task.actions.some((one) => one.kind === "event" && one.name === name)
+      )
+        return;
+      await act(world, task, sleeps ? { kind: "sleep" } : { kind: "event", name });
+    },
+  ),
+  command(
+    "end",
+    10,
+    {
+      at: choice,
+      ending: fc.constantFrom(...(["complete", "complete", "fail", "reject", "snooze"] as const)),
+    },
+    (world, { at, ending }) => {
+      const task = running(world, at);
+      if (task !== undefined) world.worker.instruct(task, world, ending);
+    },
+  ),
+  command(
+    "sendEvent",
+    5,
+    { at: choice, name: eventName, toSuspended: fc.boolean() },
+    async (world, { at, name, toSuspended }) => {
+      const task = pick(
+        world.model.everTasks().filter((one) => one.isSuspended || !toSuspended),
+        at,
+      );
+      if (task === undefined) return;
+      const value = { event: world.nextNumber() };
+      const { status, body } = await world.call("sendEvent", {
+        path: [world.id(task), name],
+        body: value,
+      });
+      expect({ status, created: body["created"] }).toEqual(
+        world.model.sendEvent(task, name, value),
+      );
+    },
+  ),
+  command(
+    "cancel",
+    6,
+    { at: choice, descendants: fc.boolean() },
+    async (world, { at, descendants }) => {
+      const task = pick(world.model.everTasks(), at);
+      if (task === undefined) return;
+      const { status } = await world.call("cancelTask", {
+        path: [world.id(task)],
+        query: { descendants },
+      });
+      expect(status).toBe(task.isRemoved ? 404 : isFinished(task) && !descendants ? 409 : 200);
+      if (status !== 200) return;
+      if (descendants) world.model.cancelWithDescendants([task]);
+      else world.model.cancel([task]);
+    },
+  ),
+  command(
+    "retry",
+    7,
+    { at: choice, dependents: fc.boolean(), any: rarely(5, true) },
+    async (world, { at, dependents, any }) => {
+      const { model } = world;
+      const task = pick(
+        model.everTasks().filter((one) => any ?? model.isRetryable(one)),
+        at,
+      );
+      if (task === undefined) return;
+      const relatives = dependents ? model.cancelledWith(task) : [];
+      const keys = [task, ...relatives].flatMap(({ spec }) => spec.uniqueKey ?? []);
+      // It is unspecified which of two relatives gets their unique key.
+      if (new Set(keys).size < keys.length) return;
+      const { status } = await world.call("retryTask", {
+        path: [world.id(task)],
+        query: { dependents },
+      });
+      expect(status).toBe(task.isRemoved ? 404 : model.isRetryable(task) ? 200 : 409);
+      if (status === 200) model.retry([task], relatives);
+    },
+  ),
+  command(
+    "pause",
+    4,
+    { queue: queueName, paused: rarely(3, true) },
+    async (world, { queue, paused = false }) => {
+      await world.ok(paused ? "pauseQueue" : "resumeQueue", { path: [world.name(queue)] });
+      (world.model.queues.get(world.name(queue)) as QueueRules).paused = paused;
+    },
+  ),
+  command(
+    "limit",
+    3,
+    {
+      queue: queueName,
+      concurrency: rarely(2, 1, 2, 3),
+      keyConcurrency: rarely(2, 1, 2),
+      weight: fc.integer({ min: 1, max: 3 }),
+    },
+    async (world, { queue, concurrency, keyConcurrency, weight }) => {
+      const rules = world.model.queues.get(world.name(queue)) as QueueRules;
+      const rate = { count: 1_000 * weight, perMs: 1_000, burst: 1_000 };
+      const perKey = rules.isOrdered
+        ? undefined
+        : keyConcurrency === undefined
+          ? null
+          : { concurrency: keyConcurrency };
+      const body = { concurrency, rate, weight, perKey };
+      await world.ok("limitQueue", { path: [world.name(queue)], body });
+      Object.assign(rules, { concurrency, keyConcurrency });
+      world.model.settings.set(`queues/${world.name(queue)}`, { rate, weight });
+    },
+  ),
+  command(
+    "putSchedule",
+    2,
+    { name: scheduleName, hour: fc.nat(3), paused: rarely(2, true, false) },
+    async (world, { name, hour, paused }) => {
+      const key = `schedules/${world.name(name)}`;
+      const body = {
+        cron: `0 ${hour} 29 2 *`,
+        timezone: "Europe/Berlin",
+        task: { type: "scripted", priority: hour },
+        paused,
+      };
+      const { status } = await world.call("putSchedule", { path: [world.name(name)], body });
+      expect(status).toBe(world.model.settings.has(key) ? 200 : 201);
+      world.model.settings.set(key, { ...body, paused: paused ?? false });
+    },
+  ),
+  command("deleteSchedule", 1, { name: scheduleName }, async (world, { name }) => {
+    const { status } = await world.call("deleteSchedule", { path: [world.name(name)] });
+    expect(status).toBe(world.model.settings.delete(`schedules/${world.name(name)}`) ? 200 : 404);
+  }),
+  command("fireSchedule", 1, { draft }, (world, input) => fireSchedule(world, input.draft)),
+  command(
+    "expire",
+    2,
+    { status: fc.constantFrom(...(["completed", "completed", "dead", "cancelled"] as const)) },
+    async (world, { status }) => {
+      // The in-process nodes share this object, so this is a change of their configuration.
+      const bounds = world.mesh.config.retention[status];
+      const { maxCount } = bounds;
+      world.model.expire(status);
+      bounds.maxCount = 0;
+      try {
+        // Retention sleeps until the log grows.
+        await world.ok("pauseQueue", { path: ["unused"] });
+        await world.settle();
+      } finally {
+        bounds.maxCount = maxCount;
+      }
+    },
+  ),
+];
