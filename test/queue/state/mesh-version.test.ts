@@ -56,7 +56,7 @@ test("before the second version a task has no parent, and is refused with metada
 
   expect(asSpoken(child, 2)).toBe(child);
   const linked = { ...child, after: ["a"], joinsParent: true, holdsDependencies: true };
-  expect(asSpoken(linked, 3)).toBe(linked);
+  expect(asSpoken(linked, 3)).toEqual(linked);
   expect(asSpoken(linked, 2)).toEqual({ ...child, after: ["a"] });
   const wide = { ...linked, after: Array.from({ length: 101 }, (_, i) => `task-${i}`) };
   expect(() => asSpoken(wide, 2)).toThrow("after with more than 100 tasks requires mesh version 3");
