@@ -33,10 +33,6 @@ const failed = (what: unknown): never => {
 
 const EMPTY_REDIS: LeaderReader = {
   reflecting: (_index, read) => read(),
-  family: {
-    reserve: () => Promise.resolve(() => Promise.resolve()),
-    copyUnheld: () => Promise.resolve({ tasks: [], rest: [] }),
-  },
   holders: () => Promise.resolve(new Map()),
   getTask: () => Promise.resolve(undefined),
   existing: () => Promise.resolve(new Set()),

@@ -31,10 +31,6 @@ function namesAfter(names: readonly string[], after: string, limit: number): str
 }
 
 export class SimulatedRedis implements Applier, LeaderReader {
-  readonly family: LeaderReader["family"] = {
-    reserve: () => Promise.resolve(() => Promise.resolve()),
-    copyUnheld: () => Promise.resolve({ tasks: [], rest: [] }),
-  };
   down = false;
   calls = 0;
   /** The next calls are done, and their answers lost. */

@@ -50,7 +50,8 @@ export function submissionsLeader(eager: string): {
     ...{ table, definitions, decisions, now: () => NOW_MS },
     proposer: {
       isClosed: false,
-      command: () => Promise.reject(new Error("unexpected command")),
+      lastExpiry: undefined,
+      lastIndex: 0,
       submit: commit,
     },
     intake: new Intake({ monotonicMs: () => 0, redisLagMs: () => 0 }),
@@ -60,10 +61,6 @@ export function submissionsLeader(eager: string): {
       reflecting: (_index, read) => read(),
       getTask: (id) => Promise.resolve(taskOf(id)),
       existing: (ids) => Promise.resolve(new Set(ids.filter((id) => kept.has(id)))),
-      family: {
-        reserve: () => Promise.resolve(() => Promise.resolve()),
-        copyUnheld: () => Promise.resolve({ tasks: [], rest: [] }),
-      },
       holders: (keys) => Promise.resolve(entriesOf(keys, holderOf)),
       idempotent: () => Promise.resolve(new Map()),
     },

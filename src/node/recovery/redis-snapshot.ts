@@ -23,7 +23,6 @@ export interface RedisSnapshot {
   readonly term: number;
   /** Entry of what people had set; undefined where nothing is kept of it. */
   readonly settingsIndex: number | undefined;
-  /** Tasks that have not been completed. */
   readonly tasks: number;
   readonly running: number;
   /** In the format of a snapshot; to be read once. */

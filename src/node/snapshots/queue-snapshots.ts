@@ -1,4 +1,4 @@
-// Takes snapshots of the queue: the tables as they are in this node, and the unfinished tasks as they
+// Takes snapshots of the queue: the tables as they are in this node, and the tasks as they
 // are in Redis, read while the mesh goes on. Every node takes its own, one at a time over the mesh.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Logger } from "../../platform/telemetry/logger.js";
@@ -84,13 +84,14 @@ export class QueueSnapshots implements SnapshotSource {
   }
 }
 
-/** Takes the snapshots that log entries ask for. If all tries fail, the next entry starts them again. */
+/** Replaces a snapshot that may lack completed tasks. If all tries fail, the next entry starts them again. */
 export function takeRequestedSnapshots(
   machine: QueueMachine,
   raft: Pick<RaftNode, "snapshotIndex" | "takeSnapshot">,
 ): void {
   let isTaking = false;
-  const isNeeded = (): boolean => raft.snapshotIndex < machine.snapshotNeededAt;
+  const isNeeded = (): boolean =>
+    raft.snapshotIndex > 0 && raft.snapshotIndex < machine.snapshotNeededAt;
   const take = async (): Promise<void> => {
     isTaking = true;
     for (let tries = 0; tries < REQUESTED_TRIES && isNeeded(); tries += 1) {

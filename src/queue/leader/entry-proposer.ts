@@ -3,6 +3,7 @@
 import type {
   Command,
   CommandBatch,
+  ExpireCommand,
   Finish,
   OperateCommand,
   Release,
@@ -105,6 +106,9 @@ export class EntryProposer {
   #entriesSinceEnd = ENTRIES_BESIDE_ENDS;
   /** What held results wait for: the submissions in flight to commit, and then a timer. */
   #resultWait: "none" | "commit" | "over" | NodeJS.Timeout = "none";
+  /** These resolve when the latest of their kind is committed or lost. */
+  #lastDependents: Promise<unknown> | undefined;
+  #lastExpiry: Promise<unknown> | undefined;
   #closed = false;
 
   constructor(parts: EntryProposerParts) {
@@ -128,7 +132,28 @@ export class EntryProposer {
 
   /** Resolves with the index under which the tasks were committed. */
   submit(tasks: readonly TaskDefinition[]): Promise<number> {
-    return this.#add(() => this.#outgoing.submit(tasks));
+    const committed = this.#add(() => this.#outgoing.submit(tasks));
+    if (tasks.some(({ after }) => after.length > 0))
+      this.#lastDependents = committed.catch(() => 0);
+    return committed;
+  }
+
+  /** Waits for the submissions so far, whose dependencies it could otherwise remove before they are held. */
+  expire(value: ExpireCommand): Promise<number> {
+    const propose = (): Promise<number> => this.command({ $case: "expire", value });
+    const committed = this.#lastDependents?.then(propose) ?? propose();
+    this.#lastExpiry = committed.catch(() => 0);
+    return committed;
+  }
+
+  /** A new promise for each `expire`. */
+  get lastExpiry(): Promise<unknown> | undefined {
+    return this.#lastExpiry;
+  }
+
+  /** The last entry that has been proposed. */
+  get lastIndex(): number {
+    return this.#parts.log.nextIndex() - 1;
   }
 
   /** Resolves with the index by which all of the steps were committed. */

@@ -2,14 +2,12 @@
 // Redis where these may not suffice.
 import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
-import type { KeepCommand } from "../../gen/mesh/v1/command.js";
-import type { FamilyReader } from "../redis/family-reader.js";
 import { isUnserved } from "../redis/errors.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
+import type { EntryProposer } from "./entry-proposer.js";
 import type { Foresight } from "./foresight.js";
 
 export interface SubmissionReader {
-  readonly family: Pick<FamilyReader, "copyUnheld" | "reserve">;
   /** What `read` reads; throws RedisUnavailable where what answers does not reflect the log up to `index`. */
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
   /** Tasks that have not ended, by the unique key that they hold. */
@@ -37,6 +35,7 @@ export interface KnownTasksParts {
   readonly reader: SubmissionReader;
   readonly foresight: Pick<Foresight, "isAtHand">;
   readonly progress: ReadableRedis;
+  readonly proposer: Pick<EntryProposer, "lastExpiry" | "lastIndex">;
   readonly now: () => number;
 }
 
@@ -64,13 +63,9 @@ export interface LookedUp {
   /** Undefined where Redis is needed to know, and does not answer. */
   readonly keys: ReadonlyMap<string, string> | undefined;
   readonly holders: ReadonlyMap<string, string> | undefined;
-  /** Of the tasks that submissions wait for, those that are there. */
-  readonly awaited: ReadonlySet<string> | undefined;
+  /** Whether each task in `after` exists; undefined if Redis was needed and did not respond. */
+  readonly awaited: ReadonlyMap<string, boolean> | undefined;
 }
-
-/** Limits what one request copies into the log, and so the time until it is acknowledged. */
-const MAX_KEPT_BYTES = 16 * 1_048_576;
-const KEPT_PER_READ = 500;
 
 const COMMITTED = Promise.resolve(undefined);
 
@@ -79,7 +74,7 @@ const NOTHING_LOOKED_UP: LookedUp = {
   stored: new Set(),
   keys: new Map(),
   holders: new Map(),
-  awaited: new Set(),
+  awaited: new Map(),
 };
 
 export class KnownTasks {
@@ -122,7 +117,6 @@ export class KnownTasks {
       ...new Set(unknown.flatMap(of).filter((text) => text !== "")),
     ];
     const { reader, now } = this.#parts;
-    const elsewhere = texts(({ after }) => after).filter((id) => !this.#isKnown(id));
     const [stored, keys, holders, awaited] = await Promise.all([
       resend && unknown.length > 0 ? this.#storedIds(unknown) : new Set<string>(),
       this.#asked(
@@ -135,47 +129,30 @@ export class KnownTasks {
         new Map<string, string>(),
         (keys) => reader.holders(keys),
       ),
-      this.#asked(elsewhere, new Set<string>(), (ids) => reader.existing(ids)),
+      this.#existing(texts(({ after }) => after)),
     ]);
     return { stored, keys, holders, awaited };
   }
 
-  /**
-   * Protects dependencies from a loss of Redis until the submission holds them. Snapshots that begin from now on
-   * include them. Earlier ones may have omitted those that have completed, so `keep` copies these into the log.
-   *
-   * @returns the function to call with a log index at or after the submission
-   */
-  async protectDependencies(
-    definitions: readonly TaskDefinition[],
-    keep: (command: KeepCommand) => Promise<unknown>,
-  ): Promise<(index: number) => void> {
-    const { reader, foresight, progress } = this.#parts;
-    const fresh = definitions.filter((definition) => this.recent(definition) === undefined);
-    const all = [...new Set(fresh.flatMap(({ after }) => after))];
-    const reserved = this.#read(() => reader.family.reserve(all)).catch(() => undefined);
-    const maybeCompleted = all.filter((id) => !foresight.isAtHand(id));
-    if (maybeCompleted.length > 0) await reserved;
-    for await (const command of this.#copies(maybeCompleted)) await keep(command);
-    return (index) => {
-      // A reservation that is not removed expires.
-      Promise.all([reserved, progress.reached(index)])
-        .then(([release, isHeld]) => (isHeld ? release?.() : undefined))
-        .catch(() => undefined);
-    };
-  }
-
-  async *#copies(ids: string[]): AsyncIterable<KeepCommand> {
-    const { reader } = this.#parts;
-    for (let bytes = 0; ids.length > 0 && bytes < MAX_KEPT_BYTES;) {
-      const copies = await this.#read(() => reader.family.copyUnheld(ids.splice(-KEPT_PER_READ)));
-      if (copies === undefined) return;
-      ids.push(...copies.rest);
-      for (const { state, data, result } of copies.tasks)
-        bytes += state.length + data.length + result.length;
-      const needsSnapshot = (bytes >= MAX_KEPT_BYTES && ids.length > 0) || undefined;
-      if (copies.tasks.length > 0) yield { tasks: copies.tasks, needsSnapshot };
+  /** The recent log cannot tell whether retention has removed a task, so Redis is asked about it too. */
+  async #existing(ids: readonly string[]): Promise<ReadonlyMap<string, boolean> | undefined> {
+    const { reader, foresight, progress, proposer } = this.#parts;
+    const exists = new Map(ids.map((id) => [id, true]));
+    const asked = ids.filter((id) => !this.#underWayById.has(id) && !foresight.isAtHand(id));
+    if (asked.length === 0) return exists;
+    const wasKnown = new Set(asked.filter((id) => this.#isKnown(id)));
+    await proposer.lastExpiry;
+    const index = proposer.lastIndex;
+    const isReadable = (await this.#read(() => Promise.resolve(true))) ?? false;
+    if (!isReadable || !(await progress.reached(index))) return undefined;
+    const stored = await this.#read(() => reader.existing(asked));
+    if (stored === undefined) return undefined;
+    for (const id of asked) {
+      // An earlier slice of the same request may be submitting an unknown one right now.
+      if (!stored.has(id) && !wasKnown.has(id)) exists.delete(id);
+      else exists.set(id, stored.has(id));
     }
+    return exists;
   }
 
   /** The task that a submission is and that is being proposed. */
@@ -238,7 +215,7 @@ export class KnownTasks {
     }
     if (keys === undefined && idempotencyKey !== "") return redisNeeded("look up the key");
     if (holders === undefined && uniqueKey !== "") return redisNeeded("look up the uniqueKey");
-    const unknown = after.find((id) => !before.has(id) && !this.#isKnown(id) && !awaited?.has(id));
+    const unknown = after.find((id) => !before.has(id) && !(awaited?.get(id) ?? this.#isKnown(id)));
     if (unknown === undefined) return undefined;
     if (awaited === undefined) return redisNeeded("look up the tasks in after");
     return new QueueError(

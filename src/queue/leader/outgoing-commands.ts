@@ -127,7 +127,7 @@ export class OutgoingCommands {
     const submitted = this.#submissions.take(most, MAX_TEXT, textOfTask);
     const steps = this.#steps.take(MAX_STEPS, MAX_TEXT, textOfStep);
     const operations = this.#takeOperations();
-    const others = takeWithin(this.#others, MAX_OTHERS, ({ value }) => textOfOther(value));
+    const others = this.#others.splice(0, MAX_OTHERS);
     const fires = this.#takeFires();
     return {
       submits: [...submitted.items, ...fires.map(({ task }) => task)],
@@ -212,14 +212,6 @@ export function textOfStep({ taskId, name, value }: StepWrite): number {
 
 function textOfRelease({ suspension }: Release): number {
   return suspension === undefined ? 0 : [...suspension.sleeps, ...suspension.events].join().length;
-}
-
-function textOfOther({ kind }: Command): number {
-  if (kind?.$case !== "keep") return 0;
-  return kind.value.tasks.reduce(
-    (sum, { state, data, result }) => sum + state.length + data.length + result.length,
-    0,
-  );
 }
 
 /** Length of what the handler returned or threw. */

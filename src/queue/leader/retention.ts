@@ -62,7 +62,7 @@ export interface RetentionParts {
   readonly memory: Pick<MemoryMonitor, "latest">;
   /** The active mesh version. Default: the latest. */
   readonly version?: (() => number) | undefined;
-  readonly proposer: Pick<EntryProposer, "command">;
+  readonly proposer: Pick<EntryProposer, "expire">;
 }
 
 export class Retention {
@@ -161,7 +161,7 @@ export class Retention {
       }
       if (this.#isStopped()) return;
       const value = { rules, limit: MAX_EXPIRED_PER_ENTRY, ...reclaim };
-      const index = await proposer.command({ $case: "expire", value });
+      const index = await proposer.expire(value);
       if (index > this.#reached) this.#awaited = index;
     } catch {
       // Redis is away, or the leader is closing: there is another look, here or at the next leader.

@@ -31,7 +31,7 @@ export interface SubmissionParts extends KnownTasksParts, SubmissionAnswersParts
   readonly reader: KnownTasksParts["reader"];
   readonly admission: Pick<Admission, "admitSubmission">;
   readonly intake: Pick<Intake, "enqueue" | "sliceBytes">;
-  readonly proposer: Pick<EntryProposer, "submit" | "command" | "isClosed">;
+  readonly proposer: Pick<EntryProposer, "submit" | "isClosed" | "lastExpiry" | "lastIndex">;
   readonly decisions: UniqueDecisions;
   readonly defaults: SubmissionDefaults;
   readonly types: Pick<KnownTypes, "settled" | "takes" | "whyNot">;
@@ -122,19 +122,21 @@ export class Submissions {
       const items = this.#defineAll(call, slice);
       const definitions = items.map(({ definition }) => definition);
       await this.#knownTasks.ready(definitions, resend);
-      const unprotect = definitions.some(({ holdsDependencies }) => holdsDependencies === true)
-        ? await this.#knownTasks.protectDependencies(definitions, (value) =>
-            this.#parts.proposer.command({ $case: "keep", value }),
-          )
-        : undefined;
-      const found = await this.#knownTasks.lookUp(definitions, resend);
-      await previous;
+      const { proposer } = this.#parts;
+      const hasDependencies = definitions.some(({ after }) => after.length > 0);
+      let found: LookedUp;
+      let expiry: unknown;
+      do {
+        // Retention may remove a dependency after it was looked up.
+        expiry = proposer.lastExpiry;
+        found = await this.#knownTasks.lookUp(definitions, resend);
+        await previous;
+      } while (hasDependencies && expiry !== proposer.lastExpiry);
       // From here to the proposal nothing waits, so that no other submission comes in between.
       const taken = this.#refuseUnseen(items, found, call);
       const fresh = this.#reserveFresh(taken);
       markProposed();
       const proposed = await fresh.proposed;
-      unprotect?.(proposed.index);
       await this.#answerAll(taken, proposed, call);
     } finally {
       markProposed();

@@ -1,5 +1,5 @@
-// Reads all tasks but completed ones, and the idempotency keys, as they are after one log entry, while
-// later ones go on being applied: whatever may run yet, or be run again. The scripts dump-*.lua and before-images.lua do it; this is their reader.
+// Reads all tasks and idempotency keys as of one log entry, while later entries are being applied. The
+// scripts dump-*.lua and before-images.lua do the work.
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Redis } from "ioredis";

@@ -1,6 +1,4 @@
 // Reads the relatives of a task: its children, its dependencies and the tasks that its failure cancelled.
-import { randomUUID } from "node:crypto";
-import type { KeptTask } from "../../gen/mesh/v1/command.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import {
   type ListTaskResultsRequest,
@@ -15,18 +13,14 @@ import { callRedis } from "./errors.js";
 import { runPipeline } from "./pipeline.js";
 import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
 import { taskView } from "./records/task-view.js";
-import { RedisScript } from "./script.js";
 import { firstOf, type IndexedTask, type IndexStep } from "./search/sequence-index.js";
 import { cursorOf, decodeCursor } from "./search/task-list.js";
 import type { TaskSearch, TaskSearchParts } from "./search/task-search.js";
 
 const MAX_PAGE_BYTES = 2 * 1_048_576;
-const MAX_COPY_BYTES = 262_144;
 /** The message of `failure_of` in dependencies.lua. */
 const FAILED_DEPENDENCY = /^the task (\S+), which it waited for/;
-const NOTHING = Buffer.alloc(0);
 const IDS_PER_READ = 1_000;
-const reserveScript = new RedisScript("reserve.lua");
 
 const NO_CHILDREN = { total: 0, completed: 0, dead: 0, cancelled: 0 };
 const OMISSION_MESSAGES = {
@@ -49,12 +43,6 @@ export interface CancelledDependents {
 
 interface Cancelled extends IndexedTask {
   readonly isSettled: boolean;
-}
-
-export interface TaskCopies {
-  readonly tasks: KeptTask[];
-  /** The IDs to ask for next. */
-  readonly rest: readonly string[];
 }
 
 /** Every method throws RedisUnavailable if Redis does not respond. */
@@ -171,31 +159,6 @@ export class FamilyReader {
       for (const key of ids.flatMap((id) => keys.dependents(id))) pipeline.zrange(key, 0, "-1");
     });
     return (sets as string[][]).flat();
-  }
-
-  /** Makes snapshots include these tasks until the returned function is called, or for two minutes. */
-  async reserve(ids: readonly string[]): Promise<() => Promise<unknown>> {
-    const { redis, keys } = this.#parts;
-    const member = `${randomUUID()} ${ids.join(" ")}`;
-    await callRedis(() => reserveScript.run(redis, keys.prefix, [member]));
-    return () => callRedis(() => redis.zrem(keys.reserved, member));
-  }
-
-  /** Copies the first of `ids` that snapshots omit: completed tasks that no other task needs. */
-  async copyUnheld(ids: readonly string[]): Promise<TaskCopies> {
-    const { redis, keys } = this.#parts;
-    const scores = await runPipeline(redis, (pipeline) => {
-      for (const id of ids) pipeline.zscore(keys.endedCompleted, id);
-    });
-    const unheld = ids.filter((_, i) => scores[i] !== null);
-    const rows = await this.#readWithin(
-      unheld.map((id) => [keys.task(id), keys.data(id), keys.result(id)]),
-      MAX_COPY_BYTES,
-    );
-    const tasks = rows.flatMap(([state, data = NOTHING, result = NOTHING], i) =>
-      state === undefined ? [] : [{ id: unheld[i] ?? "", state, data, result }],
-    );
-    return { tasks, rest: unheld.slice(rows.length) };
   }
 
   /** Reads the first rows of keys that fit into `maxBytes`, but at least one. */

@@ -41,8 +41,6 @@ export class RedisKeys {
   readonly releasing: string;
   /** ZSET of tasks whose ancestors have an outdated count of their descendants; see descendants.lua. */
   readonly staleBranches: string;
-  /** ZSET of the dependencies of submissions in flight; see reserve.lua. */
-  readonly reserved: string;
   /** ZSET of idempotency keys by their expiry, in milliseconds. */
   readonly idempotentUntil: string;
   /** Stream of the changes of tasks, see event-record.ts. */
@@ -73,7 +71,6 @@ export class RedisKeys {
     this.held = `${this.prefix}held`;
     this.releasing = `${this.prefix}releasing`;
     this.staleBranches = `${this.prefix}stale-branches`;
-    this.reserved = `${this.prefix}reserved`;
     this.idempotentUntil = `${this.prefix}idempotent-until`;
     this.events = `${this.prefix}events`;
     this.settings = `${this.prefix}settings`;
@@ -239,7 +236,6 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(keys.held, "zset", "completed tasks that other tasks still need, by sequence"),
     kind(keys.releasing, "zset", "parents whose children are being released for retention"),
     kind(keys.staleBranches, "zset", "tasks whose ancestors have yet to count their descendants"),
-    kind(keys.reserved, "zset", "dependencies of submissions in flight, for snapshots"),
     kind(keys.settling, "zset", "finished tasks whose dependents have not been updated yet"),
     kind(keys.events, "stream", "task changes for resuming watchers, limited in length"),
     kind(keys.settings, "hash", "mesh settings, for recovery if all disks are lost"),

@@ -36,6 +36,8 @@ export const SUSPENSION_SNAPSHOTS_SINCE = 4;
 export const ADOPTION_SINCE = 4;
 /** From this version on, a task counts and holds all its descendants, and can wait for them. */
 export const DESCENDANTS_SINCE = 4;
+/** From this version on, every node includes completed tasks in its snapshots. */
+export const FULL_SNAPSHOTS_SINCE = 4;
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 
 /** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */

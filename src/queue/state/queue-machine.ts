@@ -6,7 +6,7 @@ import type { QueueChange } from "../../contract/worker-protocol.js";
 import { QueueTable } from "./queue-table.js";
 import { DefinitionCache } from "./definition-cache.js";
 import { DrainTable } from "./drain-table.js";
-import { MeshVersion } from "./mesh-version.js";
+import { FULL_SNAPSHOTS_SINCE, MeshVersion } from "./mesh-version.js";
 import { committedEntry, type CommittedEntry } from "./committed-entry.js";
 import { ScheduleTable } from "./schedule-table.js";
 import {
@@ -130,7 +130,7 @@ export class QueueMachine implements StateMachine {
       if (proposed !== undefined) this.#recent.push(proposed, entry.data.length);
       for (const change of changes) this.#follow(change);
       this.statistics.count(changes);
-      if (committed.batch?.commands.some(needsSnapshot) === true)
+      if (committed.batch?.commands.some(outdatesSnapshots) === true)
         this.#snapshotNeededAt = entry.index;
       const changesSettings = committed.batch?.commands.some(isSetting) === true;
       const applied = { index: entry.index, term: entry.term, changes, changesSettings };
@@ -146,7 +146,7 @@ export class QueueMachine implements StateMachine {
     return this.#source?.take(this, signal) ?? Promise.resolve(undefined);
   }
 
-  /** The last entry that asked every node for a snapshot; 0 for none. */
+  /** A snapshot from before this entry may lack completed tasks; 0 for none. */
   get snapshotNeededAt(): number {
     return this.#snapshotNeededAt;
   }
@@ -299,6 +299,7 @@ function isSetting({ kind }: Command): boolean {
   }
 }
 
-function needsSnapshot({ kind }: Command): boolean {
+function outdatesSnapshots({ kind }: Command): boolean {
+  if (kind?.$case === "activateVersion") return kind.value.version >= FULL_SNAPSHOTS_SINCE;
   return kind?.$case === "keep" && kind.value.needsSnapshot === true;
 }

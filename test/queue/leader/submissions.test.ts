@@ -41,7 +41,8 @@ function leader() {
       get isClosed() {
         return isClosed;
       },
-      command: () => Promise.reject(new Error("unexpected command")),
+      lastExpiry: undefined,
+      lastIndex: 0,
       submit: (tasks: readonly TaskDefinition[]) => {
         proposed.push(...tasks.map(({ id }) => id));
         return new Promise((resolve, reject) => {
@@ -64,10 +65,6 @@ function leader() {
     definitions,
     decisions: new UniqueDecisions(),
     reader: {
-      family: {
-        reserve: () => Promise.resolve(() => Promise.resolve()),
-        copyUnheld: () => Promise.resolve({ tasks: [], rest: [] }),
-      },
       holders: () => Promise.resolve(new Map()),
       reflecting: (_index, read) => read(),
       getTask: () => Promise.resolve(redis.task),

@@ -65,7 +65,15 @@ describe("a dump", () => {
 
           expect(dump.index).toBe(index);
           const expected = await stateOf(other);
-          expect([...found.tasks].sort()).toEqual([...expected.tasks].sort());
+          // A completed task that is removed meanwhile may be omitted.
+          const completedIds = await other.redis.zrange(other.log.keys.completed, 0, "-1");
+          const remaining = await one.log.reader.getStates(completedIds);
+          const atIndex = await other.log.reader.getStates(completedIds);
+          const isRemoved = (id: string) =>
+            remaining.get(id)?.sequence !== atIndex.get(id)?.sequence;
+          const kept = ({ tasks }: StoredContent) =>
+            [...tasks].filter(([id]) => !isRemoved(id)).sort();
+          expect(kept(found)).toEqual(kept(expected));
           expect([...found.keys].sort()).toEqual([...expected.keys].sort());
           expect(await leftovers(one.redis)).toEqual([]);
         },
@@ -110,6 +118,20 @@ describe("a dump", () => {
 
     expect(found?.tasks.size).toBe(1);
     expect(Buffer.from(found?.tasks.get("gone") ?? "", "hex").toString()).toContain(data);
+  });
+
+  it("needs no room for the completed tasks that retention removes meanwhile", async () => {
+    const { redis, log } = await fresh(0);
+    const data = JSON.stringify("large".repeat(1_000));
+    await log.append([submit(definition("old", { data }), "new"), assign(["old", "new"])]);
+    await log.append(finish(completed("old", 1)));
+    await log.append(finish({ ...completed("new", 1), finishedAtMs: 9e12 }));
+    const dump = await RedisDump.begin({ redis, keys: log.keys, maxImageBytes: 10 });
+    await log.append(expire(10, { status: TaskStatus.COMPLETED, endedBeforeMs: 0, maxCount: 1 }));
+
+    const found = dump && (await read(dump, () => Promise.resolve()));
+
+    expect([...(found?.tasks.keys() ?? [])]).toEqual(["new"]);
   });
 
   it.each([false, true])("is exclusive until its lease expires (TTL: %s)", async (hasTtl) => {

@@ -272,18 +272,15 @@ it("keeps a result for a dead dependent until that is removed", async () => {
   expect([...(await log.reader.existing(["a", "b", "c"]))]).toEqual(["c"]);
 });
 
-it("includes a dependency in a snapshot that races its submission, only while it is reserved", async () => {
+it("includes a completed dependency in a snapshot that races its submission", async () => {
   const one = await fresh(0);
   await one.log.append(submit("a", "b"));
-  await one.log.reader.family.reserve(["a"]);
-  const release = await one.log.reader.family.reserve(["a", "b"]);
-  await release();
   await run(one.log, ["a", "b"], LARGE);
   const other = await rebuilt(one, () =>
     one.log.append(submit(dependent("x", ["a"]), dependent("y", ["b"]))),
   );
   const { log } = other;
-  expect([await statusOf(log, "x"), await statusOf(log, "y")]).toEqual([PENDING, CANCELLED]);
+  expect([await statusOf(log, "x"), await statusOf(log, "y")]).toEqual([PENDING, PENDING]);
   expect((await taskOf(log, "a")).result).toBe(LARGE);
   expect(await findings(other)).toEqual([]);
 });

@@ -81,7 +81,9 @@ describe("a full Redis", () => {
         version: () => version,
         reader: log.reader,
         memory: { latest: await log.reader.memory() },
-        proposer: { command: async (kind) => (await log.append(kind, nowMs)).index },
+        proposer: {
+          expire: async (value) => (await log.append({ $case: "expire", value }, nowMs)).index,
+        },
       });
       retention.start();
       onTestFinished(() => retention.stop());
@@ -102,16 +104,9 @@ describe.each(["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"
       await redis.config("SET", "maxmemory", "1kb");
     }
 
-    it("keeps a dump, its images and the reserved dependencies", async () => {
+    it("keeps a dump and its images", async () => {
       await log.append([submit("needed", "changed"), assign(["needed"])]);
       await log.append(finish(completed("needed", 1)));
-      // Left by an older release.
-      await redis
-        .multi()
-        .zadd(log.keys.reserved, Date.now(), "old")
-        .expire(log.keys.reserved, 120)
-        .exec();
-      await log.reader.family.reserve(["needed"]);
       await fill();
 
       const dump = await RedisDump.begin({ redis, keys: log.keys });

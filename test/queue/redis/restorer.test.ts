@@ -106,7 +106,10 @@ describe("restoring Redis from a snapshot", () => {
         await restore(other, content, { index, found: behind });
 
         const [expected, found] = [await stateOf(one), await stateOf(other)];
-        expect([...found.tasks].sort()).toEqual([...expected.tasks].sort());
+        const restored = [...found.tasks].filter(
+          ([id]) => expected.tasks.has(id) || !endedBefore.includes(id),
+        );
+        expect(restored.sort()).toEqual([...expected.tasks].sort());
         expect([...found.keys].sort()).toEqual([...expected.keys].sort());
         expect(await other.log.applier.appliedIndex()).toBe(index);
         expect(await other.log.reader.nextScheduledAtMs()).toBe(

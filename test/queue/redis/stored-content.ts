@@ -2,7 +2,6 @@
 // to compare.
 import { Redis } from "ioredis";
 import { afterAll, beforeAll } from "vitest";
-import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { RedisServer } from "../../support/redis-server.js";
 import { AppliedLog } from "./applied-log.js";
 
@@ -16,13 +15,6 @@ export interface LoggedRedis {
   readonly redis: Redis;
   readonly log: AppliedLog;
 }
-
-/** FAILED is never stored. A status that is new must be in snapshots, unless it is for good. */
-const NOT_STORED = [TaskStatus.UNSPECIFIED, TaskStatus.FAILED, TaskStatus.UNRECOGNIZED];
-const NOT_COMPLETED = Object.values(TaskStatus).filter(
-  (status): status is TaskStatus =>
-    typeof status === "number" && status !== TaskStatus.COMPLETED && !NOT_STORED.includes(status),
-);
 
 /** Call it at the top of a file: two servers for its tests, each given out empty. */
 export function withTwoRedis(): (which: 0 | 1) => Promise<LoggedRedis> {
@@ -50,13 +42,10 @@ export function withTwoRedis(): (which: 0 | 1) => Promise<LoggedRedis> {
 
 export async function stateOf({ redis, log }: LoggedRedis): Promise<StoredContent> {
   const tasks = new Map<string, string>();
-  // Of the completed ones those that others wait for and do not know yet.
-  const ids = await redis.zrangebyscore(log.keys.settling, 1, 1);
-  for (const status of NOT_COMPLETED) {
-    const page = await log.reader.list({ statuses: [status], limit: 1_000 });
-    ids.push(...page.tasks.map(({ id }) => id));
-  }
-  for (const id of ids) {
+  const ids = (await redis.keys(log.keys.task("*"))).map((key) =>
+    key.slice(log.keys.task("").length),
+  );
+  for (const id of ids.sort()) {
     const state = withResult(
       (await redis.getBuffer(log.keys.task(id))) ?? Buffer.alloc(0),
       await redis.getBuffer(log.keys.result(id)),

@@ -138,7 +138,7 @@ async function fromRedis(options: RecoverOptions, config: Config, nodes: string)
   }
   print(
     `recovered ${id} as mesh ${found.meshId} from entry ${found.index} in Redis: ` +
-      `${found.tasks} tasks that have not completed, of which ${found.running} were ` +
+      `${found.tasks} tasks, of which ${found.running} were ` +
       "running and will run again",
   );
   print(

@@ -1,17 +1,16 @@
--- Begins a dump of all tasks but completed ones that nothing needs, and of the idempotency keys, as of the applied index.
+-- Begins a dump of all tasks and idempotency keys, as of the applied index.
 -- From here on before-images.lua keeps what a later entry changes before it is read. One dump at a time: that
 -- of an owner who is gone ends by itself when its lease does.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  owner   ARGV[2] lease in ms   ARGV[3] tasks that one entry may submit
 -- ARGV[4]  most bytes that are kept for it
--- ARGV[5]  "1" to make the lease a TTL, which older releases need; otherwise it is a deadline
+-- ARGV[5]  "1" if an older release may lead: the lease is then a TTL instead of a deadline
 -- Returns  what is applied, "<index> <term>"; "" while another dump, or a restore, is under way or due,
---          and while too many tasks are reserved or to be settled; error "LATERLAYOUT <layout>"
+--          and while an older release has too many tasks to settle; error "LATERLAYOUT <layout>"
 --- @include "applied.lua"
 --- @include "clock.lua"
 --- @include "state.lua"
 local MAX_SETTLING = 1000
-local MAX_RESERVED = 50000
 local has_ttl = ARGV[5] == "1"
 if redis.call("EXISTS", RESTORING) == 1 then return "" end
 if redis.call("EXISTS", DUMP) == 1 then
@@ -22,21 +21,10 @@ local refused = position.open("-")
 if refused then return refused end
 local index = position.index
 if index == NOT_WHOLE then return "" end
--- Of the completed tasks, those that others wait for and do not know yet belong to it.
-local ids, images, bytes = redis.call("ZRANGEBYSCORE", SETTLING, 1, 1, "LIMIT", 0, MAX_SETTLING + 1), {}, 0
+-- An older leader keeps no image of a completed task whose dependents have yet to be updated.
+local ids = has_ttl and redis.call("ZRANGEBYSCORE", SETTLING, 1, 1, "LIMIT", 0, MAX_SETTLING + 1) or {}
 if #ids > MAX_SETTLING then return "" end
--- So do the dependencies of submissions in flight: see reserve.lua.
-local seen, reserved = {}, 0
-for _, id in ipairs(ids) do seen[id] = true end
-for _, names in ipairs(redis.call("ZRANGEBYSCORE", PREFIX .. "reserved", redis.call("TIME")[1], "+inf")) do
-  for id in string.gmatch(names, " (%S+)") do
-    if not seen[id] then
-      seen[id], reserved = true, reserved + 1
-      if reserved > MAX_RESERVED then return "" end
-      if redis.call("ZSCORE", ENDED_INDEX[COMPLETED], id) then ids[#ids + 1] = id end
-    end
-  end
-end
+local images, bytes = {}, 0
 for i, id in ipairs(ids) do
   local state = redis.call("GET", STATE .. id)
   if not state then return "" end

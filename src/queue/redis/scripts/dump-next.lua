@@ -75,7 +75,8 @@ local function read_set(key)
   for i, id in ipairs(ids) do
     local state = unpack_state(states[i])
     if state[CHANGED] <= index then
-      put(id) put(key == HELD and with_result(id, states[i]) or states[i]) put(redis.call("GET", DATA .. id) or "")
+      put(id) put(state[RESULT] == ELSEWHERE and with_result(id, states[i]) or states[i])
+      put(redis.call("GET", DATA .. id) or "")
       put(steps.export(id, index))
     end
     d.after, room = state[SEQUENCE], room - 1
@@ -127,7 +128,7 @@ elseif stage == STAGE.KEPT_KEYS then
 elseif stage == STAGE.PENDING then read_lanes()
 elseif SET_OF_STAGE[stage] then
   if read_set(SET_OF_STAGE[stage]) then
-    stage, d.after = stage == STAGE.CANCELLED and STAGE.HELD or math.floor(stage) + 1, "-1"
+    stage, d.after = stage == STAGE.CANCELLED and STAGE.COMPLETED or math.floor(stage) + 1, "-1"
   end
 elseif stage == STAGE.IMAGES then
   if not read_images() then return redis.error_reply("DUMPLOST images that were kept") end

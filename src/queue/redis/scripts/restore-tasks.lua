@@ -1,5 +1,4 @@
--- Loads tasks of a snapshot. One that Redis has as completed was removed and submitted anew since, or
--- other tasks still need it.
+-- Loads tasks of a snapshot. Redis may already have a completed one: see restore-clear.lua.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  token   ARGV[2] step   ARGV[3…] id, state, data or "", steps or "", and so on
 --- @include "allow-oom.lua"

@@ -29,8 +29,7 @@ if dump then
 
   -- A task that was loaded, in case it changes.
   function hold_image(id, stored, state)
-    local stage = STAGE_OF[state[STATUS]] or (redis.call("ZSCORE", HELD, id) and STAGE.HELD)
-    if stage and state[CHANGED] <= dump.index and not is_passed(stage, state) then
+    if state[CHANGED] <= dump.index and not is_passed(STAGE_OF[state[STATUS]], state) then
       held[id] = stored
     end
   end
@@ -55,7 +54,10 @@ if dump then
   end
 
   -- The data and steps of a task that is being removed: an image of it may be without.
+  -- An unchanged completed task is omitted instead: the log does nothing with it but remove it, and
+  -- retention can remove more during one dump than there is room for.
   function keep_data(id, state)
+    if state[STATUS] == COMPLETED and state[CHANGED] <= dump.index then held[id] = nil end
     if dump.stage > STAGE.IMAGES or (state[CHANGED] <= dump.index and not held[id]) then return end
     -- "" for none: a new task with the id might have some.
     local data = redis.call("GET", DATA .. id) or ""

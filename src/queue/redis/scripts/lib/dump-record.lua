@@ -5,17 +5,18 @@
 local STAGE = {
   KEYS = 1, KEPT_KEYS = 2, -- idempotency keys; those that changed meanwhile
   PENDING = 3, RUNNING = 4, SCHEDULED = 5,
-  DEAD = 6, CANCELLED = 7, -- they may be run again
-  HELD = 7.5, -- older releases share the record, so the other stages keep their numbers
+  DEAD = 6, CANCELLED = 7,
+  COMPLETED = 7.5, -- older releases share the record, so the other stages keep their numbers
   IMAGES = 8, END = 9,
 }
 local STAGE_OF = {
   [PENDING] = STAGE.PENDING, [RUNNING] = STAGE.RUNNING, [SCHEDULED] = STAGE.SCHEDULED,
-  [DEAD] = STAGE.DEAD, [CANCELLED] = STAGE.CANCELLED,
+  [DEAD] = STAGE.DEAD, [CANCELLED] = STAGE.CANCELLED, [COMPLETED] = STAGE.COMPLETED,
 }
 local SET_OF_STAGE = {
   [STAGE.RUNNING] = STATUS_INDEX[RUNNING], [STAGE.SCHEDULED] = STATUS_INDEX[SCHEDULED],
-  [STAGE.DEAD] = STATUS_INDEX[DEAD], [STAGE.CANCELLED] = STATUS_INDEX[CANCELLED], [STAGE.HELD] = HELD,
+  [STAGE.DEAD] = STATUS_INDEX[DEAD], [STAGE.CANCELLED] = STATUS_INDEX[CANCELLED],
+  [STAGE.COMPLETED] = STATUS_INDEX[COMPLETED],
 }
 local DUMP_FIELDS = {
   "index", "stage", "lane", "after", "images", "keys", "bytes", "max_bytes", "lease_ms", "deadline_ms",

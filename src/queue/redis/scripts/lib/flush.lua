@@ -80,7 +80,7 @@ local function flush()
       elseif before == now then
         add(removes.of(ENDED_INDEX[now]), id)
       end
-      -- A dump finds awaited tasks in SETTLING.
+      -- An older release finds awaited tasks in SETTLING.
       if held and now == COMPLETED and not is_awaited(state) then
         add(adds.of(HELD), sequence, id)
       elseif before == COMPLETED then

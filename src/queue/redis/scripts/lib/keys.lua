@@ -29,7 +29,7 @@ local DEPENDENTS = PREFIX .. "dependents:" -- of each task: those that wait for 
 local SETTLING = PREFIX .. "settling" -- tasks that have ended and are waited for; 1: it completed
 local CHILDREN_OF = PREFIX .. "children:" -- of each task: its children, by sequence
 local ADOPTED = PREFIX .. "adopted:" -- of each task: the tasks that its links name, see steps.lua
-local HELD = PREFIX .. "held" -- completed tasks that a dump must read, by sequence
+local HELD = PREFIX .. "held" -- completed tasks that others need, by sequence; for the dumps of older releases
 local RELEASING = PREFIX .. "releasing" -- "<parent> <its sequence>", by the sequence of its first held child
 -- Tasks whose ancestors have an outdated count of their branch; 0: it is counted as closed
 local STALE_BRANCHES = PREFIX .. "stale-branches"

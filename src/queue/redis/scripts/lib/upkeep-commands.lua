@@ -172,7 +172,7 @@ end
 
 transitions[33] = settle
 
--- Keep: restores completed tasks that are missing.
+-- Keep: restores completed tasks that are missing. Only older releases propose it.
 -- command: kind, items (id, state, data or "", result or "")
 local function keep(entry, command)
   local items = command[2]
