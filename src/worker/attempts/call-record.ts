@@ -4,6 +4,7 @@
 // *unprompted* call follows a native timer or I/O, and may be the result of a race against a step. It is
 // stored in a `call:N` marker before it has any effect, and a replay waits for it (replay.ts).
 import { StepKind } from "../../gen/mesh/v1/steps.js";
+import { NonRetryableError } from "./handler.js";
 import type { StepLog, StoredStep } from "./step-log.js";
 
 export interface Call {
@@ -38,8 +39,8 @@ export interface CallMarker {
 
 /** Keeps a marker below the size limit of a step. The next one names the rest. */
 const MAX_LISTED = 3_000;
-/** One for each step that a task can have. Only submissions can reach it. */
-const MAX_MARKERS = 10_000;
+/** The labels of calls whose responses are not stored, and which a replay therefore cannot withhold. */
+const REQUEST_LABEL = /^(?:submit |results$)/;
 
 export class CallRecord {
   /** Calls whose outcome has not reached the handler. */
@@ -48,12 +49,21 @@ export class CallRecord {
   deliveries = 0;
   readonly #log: StepLog;
   readonly #elapsedMs: () => number;
+  readonly #onWriteFailed: (error: Error) => Promise<never>;
+  /** The steps and waits in `open`. */
+  readonly #openSteps = new Set<Call>();
   /** How often each label was called. A step is called again after it has failed. */
   readonly #counts = new Map<string, number>();
   #lastNumber: number | undefined;
   #written: Promise<unknown> | undefined;
 
-  constructor(log: StepLog, elapsedMs: () => number) {
+  /** @param onWriteFailed returns what `written` does from then on */
+  constructor(
+    log: StepLog,
+    elapsedMs: () => number,
+    onWriteFailed: (error: Error) => Promise<never>,
+  ) {
+    this.#onWriteFailed = onWriteFailed;
     this.#log = log;
     this.#elapsedMs = elapsedMs;
   }
@@ -81,7 +91,13 @@ export class CallRecord {
       isListed: false,
     };
     this.open.add(call);
+    if (!REQUEST_LABEL.test(label)) this.#openSteps.add(call);
     return call;
+  }
+
+  /** Whether the call may have won a race against a step or wait. */
+  isContested(call: Call): boolean {
+    return call.isUnprompted && this.#openSteps.size > (this.#openSteps.has(call) ? 1 : 0);
   }
 
   /** Whether the handler has got another outcome since it made the call. */
@@ -90,7 +106,13 @@ export class CallRecord {
   }
 
   close(call: Call): void {
-    if (this.open.delete(call)) this.deliveries += 1;
+    if (this.discard(call)) this.deliveries += 1;
+  }
+
+  /** Removes a call without counting an outcome. Returns whether it was open. */
+  discard(call: Call): boolean {
+    this.#openSteps.delete(call);
+    return this.open.delete(call);
   }
 
   isMade(key: string): boolean {
@@ -99,9 +121,8 @@ export class CallRecord {
 
   mark(call: Call): void {
     this.#lastNumber ??= Math.max(0, ...Array.from(this.#log.markers("call:"), ([n]) => Number(n)));
-    if (this.#lastNumber >= MAX_MARKERS) return;
     const listed: string[] = [];
-    for (const other of this.open) {
+    for (const other of this.#openSteps) {
       if (listed.length >= MAX_LISTED) break;
       if (other === call || !other.isLive || (other.isListed && !other.isSettling)) continue;
       other.isListed = true;
@@ -114,10 +135,28 @@ export class CallRecord {
       open: this.open.size > 1 ? listed : undefined,
     };
     this.#lastNumber += 1;
-    this.#written = this.#log.appendMarker(`call:${this.#lastNumber}`, JSON.stringify(marker));
-    // A call that waits for it reports the failure.
+    this.#written = this.#write(call, `call:${this.#lastNumber}`, marker);
+    // A wait does not await its marker.
     this.#written.catch(() => undefined);
   }
+
+  async #write({ label }: Call, name: string, marker: CallMarker): Promise<void> {
+    try {
+      await Promise.all([this.#written, this.#log.appendMarker(name, JSON.stringify(marker))]);
+    } catch (error) {
+      await this.#onWriteFailed(
+        error instanceof NonRetryableError ? recordFull(label, error) : (error as Error),
+      );
+    }
+  }
+}
+
+function recordFull(label: string, cause: Error): Error {
+  return new NonRetryableError(
+    `the task has no room to record that it reached ${label}: ${cause.message}. ` +
+      "Move loops that mix I/O with ctx.submit inside a step, or split the work into child tasks",
+    { cause },
+  );
 }
 
 export function labelOf(key: string): string {

@@ -64,7 +64,12 @@ export class RunState {
     const elapsedMs = (): number => monotonicMs() - startedAtMs;
     this.options = options;
     this.log = new StepLog(store, plan?.steps);
-    this.calls = new CallRecord(this.log, elapsedMs);
+    this.calls = new CallRecord(this.log, elapsedMs, (error) => {
+      store.signal.throwIfAborted();
+      // A replay could not follow anything that the handler did next, including its catch blocks.
+      this.diverge(error);
+      return never();
+    });
     this.failures = new StepFailures(this.log);
     this.functions = new StepFunctions(() => store.signal);
     this.suspender = new Suspender(
@@ -137,11 +142,11 @@ export class RunState {
   /** The same for a call that the record does not store, which a replay therefore cannot hold back. */
   async admitRequest(call: Call): Promise<void> {
     if (this.isProbe) return;
+    const followsError = this.failures.isFirstSinceError(call.label);
     if (!this.replay.knows(call)) {
       if (this.#restartsFor(call) || !this.replay.allows(call)) return never();
       // It may be the branch that a race or an error has led to.
-      if ((call.isUnprompted && this.calls.open.size > 1) || this.failures.areAnyDelivered)
-        this.calls.mark(call);
+      if (followsError || this.calls.isContested(call)) this.calls.mark(call);
     }
     await this.calls.written;
   }
@@ -169,7 +174,7 @@ export class RunState {
   /** The handler has returned. Resolves if it did so on the course of its record. */
   async admitResult(): Promise<void> {
     const call = this.begin(HANDLER_END);
-    this.calls.open.delete(call);
+    this.calls.discard(call);
     await this.ready();
     if (!this.isProbe && this.#restartsFor(call)) return never();
     await this.replay.admit(call);

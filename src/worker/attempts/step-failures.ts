@@ -36,15 +36,18 @@ export class StepFailures {
   #recent: Failure[] = [];
   /** The last errors of steps that have used all their attempts, with the names of those steps. */
   readonly #final = new Map<unknown, string>();
-
-  #areAnyDelivered = false;
+  /** The labels passed to `isFirstSinceError` since the handler last got an error. */
+  #labelsSinceError: Set<string> | undefined;
 
   constructor(log: StepLog) {
     this.#log = log;
   }
 
-  get areAnyDelivered(): boolean {
-    return this.#areAnyDelivered;
+  /** True once for each label after each error, so that a batch of submissions needs one marker. */
+  isFirstSinceError(label: string): boolean {
+    if (this.#labelsSinceError?.has(label) !== false) return false;
+    this.#labelsSinceError.add(label);
+    return true;
   }
 
   /** The handler made calls after these, but perhaps only in other branches. */
@@ -80,7 +83,7 @@ export class StepFailures {
 
   delivered(failure: Failure, turn: number): void {
     failure.turn = turn;
-    this.#areAnyDelivered = true;
+    this.#labelsSinceError = new Set();
     this.#recent.push(failure);
   }
 

@@ -1,6 +1,7 @@
 // Fixed handlers with native timers, deploys and step options, under the virtual clock.
 import { describe, expect, test, vi } from "vitest";
 import { type HandlerContext, StepTimeoutError } from "../../../src/worker/attempts/handler.js";
+import { StepKind } from "../../../src/gen/mesh/v1/steps.js";
 import { registerErrors } from "../../../src/worker/attempts/step-errors.js";
 import { type SimulatedHandler, SimulatedTask } from "./simulated-task.js";
 import { monotonicMs, pass, startTimer } from "./virtual-clock.js";
@@ -72,6 +73,84 @@ describe("a race against a native timer", () => {
 
     expect(await task.finish()).toMatchObject({ kind: "result" });
     expect(task.finishedAtMs).toBeLessThan(20_000);
+  });
+});
+
+describe("the marker of a call that follows a native timer", () => {
+  const markersOf = ({ records }: SimulatedTask) =>
+    records.filter(({ name }) => name.startsWith("taskmesh:call:"));
+
+  /** The timer wins, and the sleep forces a replay. */
+  function refunding(refund: (ctx: HandlerContext) => Promise<unknown>) {
+    return new SimulatedTask(async (ctx, { native }) => {
+      const check = ctx.step("check", () => native(2_000));
+      if (await Promise.race([check, native(500).then(() => true)])) await refund(ctx);
+      else await ctx.submit("ship");
+      await ctx.sleep("nap", 10_000);
+    });
+  }
+
+  test("is stored after 10,000 earlier ones", async () => {
+    const task = refunding((ctx) => ctx.submit("refund"));
+    const earlier = { kind: StepKind.RUN, durationMs: 0, fence: 1, atMs: 0 };
+    task.records.push(
+      { ...earlier, name: "taskmesh:call:10000", value: '{"key":"1 results"}' },
+      { ...earlier, name: "taskmesh:skipped:10000", value: "" },
+    );
+    // The first run does not read the record.
+    task.injectAt(1, "crash");
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect([...task.children.keys()]).toEqual(["refund #1"]);
+  });
+
+  test.for<[string, (ctx: HandlerContext) => Promise<unknown>]>([
+    ["step", (ctx) => ctx.step("refund", () => 1)],
+    ["sleep", (ctx) => ctx.sleep("refund", 10)],
+    ["submit", (ctx) => ctx.submit("refund")],
+  ])("fails the attempt if it cannot be stored, and a %s cannot catch that", async ([, refund]) => {
+    const caught = vi.fn();
+    const task = refunding((ctx) => refund(ctx).catch(caught));
+    task.rejectWrite = ({ name }) => (name === "taskmesh:call:1" ? "no_leader" : undefined);
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(task.history[0]).toMatchObject({ failure: { retryable: true } });
+    expect(caught).not.toHaveBeenCalled();
+    expect([...task.children.keys()]).toEqual(["ship #1"]);
+  });
+
+  test("names the call and the remedy if the task has no room for it", async () => {
+    const task = refunding((ctx) => ctx.submit("refund"));
+    task.rejectWrite = ({ name }) => (name === "taskmesh:call:1" ? "too_many_items" : undefined);
+
+    const outcome = await task.finish();
+
+    expect(outcome).toHaveProperty("failure.retryable", false);
+    expect(outcome).toHaveProperty(
+      "failure.error.message",
+      expect.stringMatching(/submit "refund".*inside a step/),
+    );
+    expect(task.children.size).toBe(0);
+  });
+
+  test("is not stored for a submission that overlaps only with other submissions", async () => {
+    const task = new SimulatedTask((ctx, { native }) =>
+      Promise.all([1, 2, 3, 4].map((ms) => native(ms).then(() => ctx.submit("child")))),
+    );
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(markersOf(task)).toEqual([]);
+  });
+
+  test("is stored once for a batch of submissions that follows a caught error", async () => {
+    const task = new SimulatedTask(async (ctx, { native }) => {
+      await ctx.step("cache", failing(1)).catch(() => native(10));
+      for (const child of [1, 2, 3]) await ctx.submit("child", child);
+      await ctx.sleep("nap", 1_000);
+    });
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(markersOf(task)).toHaveLength(1);
   });
 });
 

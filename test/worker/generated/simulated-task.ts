@@ -49,6 +49,8 @@ export class SimulatedTask {
   handler: SimulatedHandler;
   /** The task counts as stranded after this. */
   maxMs = 300_000;
+  /** Returns the error code with which the mesh rejects a write, if it does. */
+  rejectWrite: (step: NewStep) => string | undefined = () => undefined;
   readonly #events = new Map<string, number>();
   #process = new WorkerProcess();
   #running: { readonly fence: number; readonly order: StopOrder } | undefined;
@@ -180,10 +182,11 @@ export class SimulatedTask {
   }
 
   #answer(request: MeshRequest, isCurrent: boolean): MeshAnswer {
-    if (!isCurrent)
-      return { kind: "refused", code: "already_ended", message: "", field: "", retryAfterMs: 0 };
+    if (!isCurrent) return rejection("already_ended");
     if (request.kind === "record") {
       const { step } = request;
+      const code = this.rejectWrite(step);
+      if (code !== undefined) return rejection(code);
       if (!this.records.some(({ kind, name }) => kind === step.kind && name === step.name))
         this.records.push({ ...step, fence: this.#fence, atMs: now() });
       return { kind: "recorded" };
@@ -220,4 +223,8 @@ export class SimulatedTask {
     const status = kind === StepKind.SLEEP ? StepStatus.COMPLETED : StepStatus.TIMED_OUT;
     return { ...step, status, wakeAtMs, finishedAtMs: wakeAtMs };
   }
+}
+
+function rejection(code: string): MeshAnswer {
+  return { kind: "refused", code, message: code, field: "", retryAfterMs: 0 };
 }
