@@ -1,21 +1,17 @@
-// A timer for waits longer than Node's 24.8 days: setTimeout fires at once for those.
+// A timer without Node's limit of 24.8 days, beyond which setTimeout fires immediately.
 import { own } from "./own-builtins.js";
 
-/** Longest wait of one setTimeout. */
 const MAX_TIMER_MS = 2_147_483_647;
 
-/** Calls `fire` after `delayMs` unless the returned function was called before. */
-export function startTimeout(delayMs: number, fire: () => void): () => void {
+export type Timers = Pick<typeof own, "setTimeout" | "clearTimeout">;
+
+/** Calls `fire` after `delayMs`. Returns the function that stops the timer. */
+export function startTimeout(delayMs: number, fire: () => void, timers: Timers = own): () => void {
   let timer: NodeJS.Timeout;
   const arm = (leftMs: number): void => {
-    const stepMs = Math.min(leftMs, MAX_TIMER_MS);
-    timer = own.setTimeout(() => {
-      if (leftMs > stepMs) arm(leftMs - stepMs);
-      else fire();
-    }, stepMs);
+    const next = leftMs > MAX_TIMER_MS ? () => arm(leftMs - MAX_TIMER_MS) : fire;
+    timer = timers.setTimeout(next, Math.min(leftMs, MAX_TIMER_MS));
   };
   arm(delayMs);
-  return () => {
-    own.clearTimeout(timer);
-  };
+  return () => timers.clearTimeout(timer);
 }

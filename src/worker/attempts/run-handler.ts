@@ -58,8 +58,12 @@ const WORTHLESS: AttemptResult = { kind: "given-back", reason: "it was told to s
 export async function runHandler(options: RunHandlerOptions): Promise<AttemptResult> {
   const { assignment, order, maxResultBytes } = options;
   const { taskId, type } = assignment;
-  const parsed = parseJson(assignment.dataJson);
-  if (parsed.kind === "failure") return parsed;
+  let data: unknown;
+  try {
+    data = parseData(assignment);
+  } catch {
+    return { kind: "failure", failure: failure("BadData", "the task's data is not JSON", false) };
+  }
   // Checked last, in the thread of the handler: a pause may have been acknowledged after the limit.
   if (isLate(assignment)) return RETURNED;
   // A replay would restart the native timers of such a task, so its runs continue in place if they can.
@@ -70,12 +74,12 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
       ? suspended
       : new AttemptContext(options, undefined, wake);
   try {
-    let value = await callHandler(options, parsed.value, context);
+    let value = await callHandler(options, data, context);
     while (context.run.interruption?.kind === "restart") {
       const plan = { steps: await context.run.mesh.list(), paced: context.run.interruption.paced };
       context.close();
       context = new AttemptContext(options, plan, wake);
-      value = await callHandler(options, freshData(assignment), context);
+      value = await callHandler(options, parseData(assignment), context);
     }
     // Serialising runs the user's toJSON and costs time: not for a result that nobody awaits.
     if (order.voidsResult) return WORTHLESS;
@@ -130,14 +134,14 @@ async function suspensionOf(
 /** Calls the handler without any effect. See `RunState.voidIndependentErrors`. */
 async function probe(options: RunHandlerOptions, plan: ReplayPlan): Promise<boolean> {
   const context = new AttemptContext(options, plan);
-  await callHandler(options, freshData(options.assignment), context).catch(() => undefined);
+  await callHandler(options, parseData(options.assignment), context).catch(() => undefined);
   context.close();
   const { interruption } = context.run;
   return interruption?.kind === "probed" && interruption.isIndependent;
 }
 
-/** An earlier call of the handler may have changed its copy. */
-function freshData({ dataJson }: TaskAssignment): unknown {
+/** Each call of the handler gets its own copy, because it may modify it. */
+function parseData({ dataJson }: TaskAssignment): unknown {
   return dataJson === "" ? null : parse(dataJson);
 }
 
@@ -193,19 +197,4 @@ function requireStorable(result: unknown, maxResultBytes: number): void {
   unusable.set(error, stored.failure);
   // Not enumerable, so that error reporters do not upload it.
   throw Object.defineProperty(error, "result", { value: result });
-}
-
-function parseJson(
-  json: string,
-):
-  | { readonly kind: "value"; readonly value: unknown }
-  | Extract<AttemptResult, { kind: "failure" }> {
-  try {
-    return { kind: "value", value: json === "" ? null : (parse(json) as unknown) };
-  } catch {
-    return {
-      kind: "failure",
-      failure: failure("BadData", "the task's data is not JSON", false),
-    };
-  }
 }
