@@ -66,13 +66,16 @@ export class Executor {
       nowMs: this.#nowMs,
       onSettled: (attempt, result) => this.#settled(attempt, result),
     };
-    for (const place of Object.values(options.places)) place.onChange(() => this.#placeChanged());
+    for (const { events } of Object.values(options.places)) {
+      events.on("changed", () => this.#placeChanged());
+      events.on("woke", (run) => this.#wakes?.woke(run));
+      events.on("lost", (runs) => this.#wakes?.lost(runs));
+    }
   }
 
   /** Sets the one listener for suspended runs, in this thread and in every place. */
   onWake(listener: WakeListener): void {
     this.#wakes = listener;
-    for (const place of Object.values(this.#options.places)) place.onWake(listener);
   }
 
   /**
@@ -262,17 +265,13 @@ export class Executor {
   #runAttempt(attempt: Attempt, order: StopOrder): Promise<AttemptResult> {
     const { assignment, taskType } = attempt;
     const maxResultBytes = this.#maxResultBytes;
-    if (taskType.place !== "node") {
-      return this.#options.places[taskType.place].run(assignment, maxResultBytes, order, attempt);
-    }
+    const placed = { assignment, maxResultBytes, order, listener: attempt };
+    if (taskType.place !== "node") return this.#options.places[taskType.place].run(placed);
     return runHandler({
       handler: taskType.handler,
-      assignment,
-      order,
-      listener: attempt,
-      maxResultBytes,
       nowMs: this.#nowMs,
       wake: this.#wake,
+      ...placed,
     });
   }
 

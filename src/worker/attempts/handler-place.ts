@@ -1,49 +1,55 @@
-// Where handlers run that do not run in the node's own thread: threads of theirs, or a handler host.
+// Where handlers run, other than the executor's own thread: a handler host, the thread pool or the
+// application's thread.
+import { EventEmitter } from "node:events";
 import type { AttemptListener, TaskAssignment } from "./attempt.js";
-import type { AttemptResult } from "./outcome.js";
+import { type AttemptResult, givenBack } from "./outcome.js";
 import type { StopOrder } from "./stop-order.js";
-import type { WakeListener } from "./wake-listener.js";
+import type { SuspendedRun } from "./wake-listener.js";
+
+/** An attempt as the executor passes it to a place. */
+export interface PlacedAttempt {
+  readonly assignment: TaskAssignment;
+  readonly maxResultBytes: number;
+  /** Once it is given, only a result counts, and only if the lease was lost. */
+  readonly order: StopOrder;
+  readonly listener: AttemptListener;
+}
+
+export class PlaceEvents extends EventEmitter<{
+  /** `hasFree` or `refusal` may have changed. */
+  changed: [];
+  /** See `WakeListener`. */
+  woke: [SuspendedRun];
+  lost: [readonly SuspendedRun[]];
+}> {}
 
 export interface HandlerPlace {
-  /** Whether another attempt may start now; otherwise it waits, and others overtake it. */
+  readonly events: PlaceEvents;
+  /** Whether another attempt may start now. Otherwise it waits, and others overtake it. */
   readonly hasFree: boolean;
   /** Whether the task must wait for the thread that holds its suspended run. Default: no. */
   mustWait?(taskId: string): boolean;
-  /** Why nothing can start here for a while, so that what waits is handed back; undefined: it can. */
+  /** Set while nothing can start here for some time. Waiting tasks are handed back with this reason. */
   readonly refusal: string | undefined;
-  /** Calls `listener` whenever one of the two above may have changed. */
-  onChange(listener: () => void): void;
-  /** Sets the one listener for its suspended runs. */
-  onWake(listener: WakeListener): void;
   /** Sets `StopOrder.isDraining` for its handlers, in whichever thread they run. */
   drain(): void;
-  /**
-   * Runs an attempt; never rejects.
-   *
-   * @param order to stop; after that, only a result counts, and only if the lease was lost
-   */
-  run(
-    assignment: TaskAssignment,
-    maxResultBytes: number,
-    order: StopOrder,
-    listener: AttemptListener,
-  ): Promise<AttemptResult>;
-  /** Waits, within bounds, for handlers that were all told to stop, and ends what they run in. */
+  /** Never rejects. */
+  run(attempt: PlacedAttempt): Promise<AttemptResult>;
+  /** Waits a limited time for its handlers, which must all have been aborted, and then shuts down. */
   close(): Promise<void>;
 }
 
+const NO_CAPACITY = "the node has no capacity for the task";
+
 /** No handler runs here. */
 export const NOWHERE: HandlerPlace = {
+  // Executors share this place, and it must not collect their listeners.
+  get events() {
+    return new PlaceEvents();
+  },
   hasFree: false,
-  refusal: "the node has no capacity for the task",
-  onChange: () => undefined,
-  onWake: () => undefined,
+  refusal: NO_CAPACITY,
   drain: () => undefined,
-  run: () =>
-    Promise.resolve({
-      kind: "given-back",
-      reason: "the node has no capacity for the task",
-      lost: false,
-    }),
+  run: () => Promise.resolve(givenBack(NO_CAPACITY)),
   close: () => Promise.resolve(),
 };

@@ -94,6 +94,11 @@ export function describeThrown(thrown: unknown): string {
   return message === "" ? name : message;
 }
 
+/** The task returns to its queue without using an attempt or counting as lost. */
+export function givenBack(reason: string): AttemptResult {
+  return { kind: "given-back", reason, lost: false };
+}
+
 /** The attempt ran longer than its task allows. */
 export function timeoutFailure(timeoutMs: number): TaskFailure {
   return failure("timeout", `the handler did not finish within ${timeoutMs} ms`, true, true);

@@ -13,23 +13,26 @@ import {
   type TaskHandler,
   type WorkerMiddleware,
 } from "./handler.js";
-import { type AttemptResult, describeThrown, failure, failureOf, resultOf } from "./outcome.js";
-import type { AttemptListener, TaskAssignment } from "./attempt.js";
+import {
+  type AttemptResult,
+  describeThrown,
+  failure,
+  failureOf,
+  givenBack,
+  resultOf,
+} from "./outcome.js";
+import type { TaskAssignment } from "./attempt.js";
+import type { PlacedAttempt } from "./handler-place.js";
 import type { ReplayPlan } from "./replay.js";
 import { ResumableRuns } from "./resumable-runs.js";
 import type { Interruption } from "./run-state.js";
-import type { StopOrder } from "./stop-order.js";
 import { isLate, RETURNED } from "./start-limit.js";
 
 /** Handlers may change JSON for themselves. */
 const { parse } = JSON;
 
-export interface RunHandlerOptions {
+export interface RunHandlerOptions extends PlacedAttempt {
   readonly handler: TaskHandler;
-  readonly assignment: TaskAssignment;
-  readonly order: StopOrder;
-  readonly listener: AttemptListener;
-  readonly maxResultBytes: number;
   /** Wall clock, milliseconds since the epoch. */
   readonly nowMs: () => number;
   /** Default: the handler is called as it is. */
@@ -49,7 +52,7 @@ const unusable = new WeakMap<object, TaskFailure>();
 const resumable = new ResumableRuns<AttemptContext>();
 
 /** Of an attempt that was told to stop. */
-const WORTHLESS: AttemptResult = { kind: "given-back", reason: "it was told to stop", lost: false };
+const WORTHLESS = givenBack("it was told to stop");
 
 /**
  * Runs one attempt; its synchronous part runs before this returns. Never rejects. After an order to

@@ -1,14 +1,14 @@
 // A prefetched task must start by a fixed time or go back to its queue, wherever it is waiting.
 import { UNSTARTED } from "../../contract/worker-protocol.js";
 import { machineMs } from "./machine-clock.js";
-import type { AttemptResult } from "./outcome.js";
+import { givenBack } from "./outcome.js";
 
 export interface StartLimited {
   /** Set for prefetched tasks, on the machine's monotonic clock. */
   readonly startByMs?: number | undefined;
 }
 
-export const RETURNED: AttemptResult = { kind: "given-back", reason: UNSTARTED, lost: false };
+export const RETURNED = givenBack(UNSTARTED);
 
 export function isLate({ startByMs }: StartLimited): boolean {
   return startByMs !== undefined && machineMs() >= startByMs;

@@ -1,10 +1,9 @@
 // The supervising end of the host protocol: the attempts that one host was given and has not reported.
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { AttemptListener, TaskAssignment } from "../attempts/attempt.js";
+import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
 import { NOT_ASKED_ANY_MORE } from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
-import type { StopOrder } from "../attempts/stop-order.js";
-import type { WakeListener } from "../attempts/wake-listener.js";
 import type { AttemptCommand, AttemptEvent, AttemptNumber } from "./messages.js";
 import { isResumable, RecentSuspensions } from "./recent-suspensions.js";
 
@@ -18,25 +17,20 @@ export class HostedAttempts {
   /** Oldest first. */
   readonly open = new PassingMap<AttemptNumber, HostedAttempt>();
   readonly #send: (command: AttemptCommand) => void;
-  readonly #wakes: () => WakeListener | undefined;
+  readonly #events: PlaceEvents;
   readonly #suspended = new RecentSuspensions();
   #lastNumber: AttemptNumber = 0;
 
-  constructor(send: (command: AttemptCommand) => void, wakes: () => WakeListener | undefined) {
+  constructor(send: (command: AttemptCommand) => void, events: PlaceEvents) {
     this.#send = send;
-    this.#wakes = wakes;
+    this.#events = events;
   }
 
   get lastNumber(): AttemptNumber {
     return this.#lastNumber;
   }
 
-  run(
-    assignment: TaskAssignment,
-    maxResultBytes: number,
-    order: StopOrder,
-    listener: AttemptListener,
-  ): Promise<AttemptResult> {
+  run({ assignment, maxResultBytes, order, listener }: PlacedAttempt): Promise<AttemptResult> {
     this.#lastNumber += 1;
     const number = this.#lastNumber;
     this.#suspended.delete(assignment.taskId);
@@ -55,7 +49,7 @@ export class HostedAttempts {
 
   take(event: AttemptEvent): void {
     if (event.kind === "wake") {
-      this.#wakes()?.woke(event.run);
+      this.#events.emit("woke", event.run);
       return;
     }
     const attempt = this.open.get(event.number);
@@ -102,6 +96,6 @@ export class HostedAttempts {
       if (result !== undefined) settle(result);
     }
     const runs = this.#suspended.takeAll(performance.now());
-    if (runs.length > 0) this.#wakes()?.lost(runs);
+    if (runs.length > 0) this.#events.emit("lost", runs);
   }
 }

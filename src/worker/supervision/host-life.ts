@@ -1,16 +1,15 @@
 // One life of a handler host, as its node sees it: hands attempts over and takes their ends back,
 // listens for signs of life, and ends it where it gives none.
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { AttemptListener, TaskAssignment } from "../attempts/attempt.js";
+import type { TaskAssignment } from "../attempts/attempt.js";
 import { UserModuleError } from "../attempts/errors.js";
+import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
 import { startTimeout } from "../attempts/long-timeout.js";
 import type { AttemptResult } from "../attempts/outcome.js";
-import type { WakeListener } from "../attempts/wake-listener.js";
 import { BatchSender } from "../protocol/batch-sender.js";
 import { HostedAttempts } from "../protocol/hosted-attempts.js";
 import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
-import type { StopOrder } from "../attempts/stop-order.js";
 import { StuckWatch } from "../protocol/stuck-watch.js";
 import { LOAD_MS } from "../attempts/user-module.js";
 import type { HostCarrier, HostEnd, OpenCarrier } from "./carrier.js";
@@ -43,13 +42,11 @@ export interface HostLifeOptions {
 }
 
 export interface HostLifeListener {
-  /** It has begun, or ceased, to answer. */
-  readonly changed: () => void;
+  readonly events: PlaceEvents;
   /** Its event loop has become stuck, or has recovered. */
   readonly stuckChanged: () => void;
   readonly blocked: (by: Author, forMs: number) => void;
   readonly printed: (assignment: TaskAssignment | undefined, stream: string, text: string) => void;
-  readonly wakes: () => WakeListener | undefined;
   /** Called once; its attempts have been settled. */
   readonly ended: (verdict: HostVerdict) => void;
 }
@@ -108,7 +105,7 @@ export class HostLife {
     this.#attempts = new HostedAttempts((command) => {
       this.#outbox.add(command);
       if (command.kind === "cancel") this.#mustHear ??= this.#sequence + 1;
-    }, listener.wakes);
+    }, listener.events);
     this.#watch = new StuckWatch({
       attempts: this.#attempts.open,
       lastNumber: () => this.#attempts.lastNumber,
@@ -137,14 +134,9 @@ export class HostLife {
     return this.#ready && !this.#ended;
   }
 
-  run(
-    assignment: TaskAssignment,
-    maxResultBytes: number,
-    order: StopOrder,
-    listener: AttemptListener,
-  ): Promise<AttemptResult> {
-    const result = this.#attempts.run(assignment, maxResultBytes, order, listener);
-    this.#watch.assigned(assignment);
+  run(attempt: PlacedAttempt): Promise<AttemptResult> {
+    const result = this.#attempts.run(attempt);
+    this.#watch.assigned(attempt.assignment);
     return result;
   }
 
@@ -225,7 +217,7 @@ export class HostLife {
     this.#settleLoad?.resolve(types);
     this.#grant();
     this.#beat = setInterval(() => this.#listen(), this.#options.beatMs);
-    this.#listener.changed();
+    this.#listener.events.emit("changed");
   }
 
   #refuse(error: UserModuleError): void {
@@ -240,7 +232,7 @@ export class HostLife {
     }
     this.#acknowledged = sequence;
     if (this.#mustHear !== undefined && sequence >= this.#mustHear) this.#mustHear = undefined;
-    if (this.isFree !== wasFree) this.#listener.changed();
+    if (this.isFree !== wasFree) this.#listener.events.emit("changed");
   }
 
   /** Beats are counted, not time: a node that stood still itself has asked for no sign of life meanwhile. */
@@ -258,7 +250,7 @@ export class HostLife {
     this.#sequence += 1;
     this.#assignedBefore.set(this.#sequence, this.#attempts.lastNumber);
     this.#grant();
-    if (this.#silentBeats === SILENT_BEATS) this.#listener.changed();
+    if (this.#silentBeats === SILENT_BEATS) this.#listener.events.emit("changed");
   }
 
   #grant(): void {

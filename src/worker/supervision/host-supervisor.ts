@@ -3,11 +3,8 @@
 import type { BlockingType } from "../../gen/mesh/v1/blocking_type.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { AttemptListener, TaskAssignment } from "../attempts/attempt.js";
-import type { HandlerPlace } from "../attempts/handler-place.js";
+import { type HandlerPlace, type PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
 import type { AttemptResult } from "../attempts/outcome.js";
-import type { StopOrder } from "../attempts/stop-order.js";
-import type { WakeListener } from "../attempts/wake-listener.js";
 import type { HostedType } from "../protocol/messages.js";
 import { machineMs } from "../attempts/machine-clock.js";
 import { NOT_STARTED } from "../protocol/stuck-watch.js";
@@ -43,14 +40,13 @@ export interface HostStatus {
 }
 
 export class HostSupervisor implements HandlerPlace {
+  readonly events = new PlaceEvents();
   readonly #options: HostSupervisorOptions;
   readonly #lifeOptions: HostLifeOptions;
   readonly #blocking = new BlockingTypes();
-  readonly #onChange = new Set<() => void>();
   readonly #onStatus = new Set<() => void>();
   readonly #onRenewed = new Set<() => void>();
   readonly #earlier = new EarlierHosts();
-  #wakes: WakeListener | undefined;
   #life: HostLife;
   /** It loads newer code. */
   #next: HostLife | undefined;
@@ -116,7 +112,7 @@ export class HostSupervisor implements HandlerPlace {
     next.granted(this.#untilMs);
     this.#isSteady();
     for (const listener of this.#onRenewed) listener();
-    this.#changed();
+    this.events.emit("changed");
   }
 
   /** Calls `listener` when newer code, whose types may be others, has taken the place of the code before. */
@@ -137,14 +133,6 @@ export class HostSupervisor implements HandlerPlace {
     if (this.#life.stuck !== undefined) return NOT_STARTED;
     if (this.#life.isReady || this.#endsInARow < 2) return undefined;
     return "the node's handler host is restarting";
-  }
-
-  onChange(listener: () => void): void {
-    this.#onChange.add(listener);
-  }
-
-  onWake(listener: WakeListener): void {
-    this.#wakes = listener;
   }
 
   drain(): void {
@@ -172,16 +160,11 @@ export class HostSupervisor implements HandlerPlace {
     this.#earlier.granted(this.#untilMs);
   }
 
-  async run(
-    assignment: TaskAssignment,
-    maxResultBytes: number,
-    order: StopOrder,
-    listener: AttemptListener,
-  ): Promise<AttemptResult> {
+  async run(attempt: PlacedAttempt): Promise<AttemptResult> {
     const life = this.#life;
     this.#earlier.occupied(life, 1);
     try {
-      return await life.run(assignment, maxResultBytes, order, listener);
+      return await life.run(attempt);
     } finally {
       this.#earlier.occupied(life, -1);
     }
@@ -196,20 +179,19 @@ export class HostSupervisor implements HandlerPlace {
 
   #newLife(): HostLife {
     const listener: HostLifeListener = {
-      changed: () => this.#changed(),
+      events: this.events,
       stuckChanged: () => {
         if (life.stuck !== undefined) {
           this.#options.logger.warn({}, `the handler host takes no new tasks: ${life.stuck}`);
         }
         this.#statusChanged();
-        this.#changed();
+        this.events.emit("changed");
       },
       blocked: ({ type, taskId }, forMs) => this.#blockedBy(type, taskId, forMs),
       printed: (assignment, stream, text) => {
         const { taskId, type: taskType, attempt } = assignment ?? {};
         this.#options.logger.info({ taskId, taskType, attempt, stream }, text);
       },
-      wakes: () => this.#wakes,
       ended: ({ why, culprit }) => {
         if (!this.#closed && life === this.#life) this.#ended(why, culprit);
       },
@@ -239,7 +221,7 @@ export class HostSupervisor implements HandlerPlace {
     const fields = { taskType: culprit?.type, taskId: culprit?.taskId, retryInMs: waitMs };
     this.#options.logger.warn(fields, `the handler host exited and is restarting: ${why}`);
     this.#waiting = setTimeout(() => this.#restart(), waitMs);
-    this.#changed();
+    this.events.emit("changed");
     this.#statusChanged();
   }
 
@@ -269,10 +251,6 @@ export class HostSupervisor implements HandlerPlace {
     this.#endsInARow = 0;
     this.#trouble = "";
     this.#statusChanged();
-  }
-
-  #changed(): void {
-    for (const listener of this.#onChange) listener();
   }
 
   #statusChanged(): void {

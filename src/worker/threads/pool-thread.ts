@@ -1,11 +1,15 @@
 // One thread of the pool, as the node sees it: runs an attempt there, and explains an exit of the thread.
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
-import type { AttemptListener, TaskAssignment } from "../attempts/attempt.js";
+import { type PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
 import { startTimeout } from "../attempts/long-timeout.js";
-import { type AttemptResult, describeThrown, failure, failureOf } from "../attempts/outcome.js";
-import type { StopOrder } from "../attempts/stop-order.js";
-import type { WakeListener } from "../attempts/wake-listener.js";
+import {
+  type AttemptResult,
+  describeThrown,
+  failure,
+  failureOf,
+  givenBack,
+} from "../attempts/outcome.js";
 import { HostedAttempts } from "../protocol/hosted-attempts.js";
 import type { AttemptEvent, FromHost, TypeThreadSetting } from "../protocol/messages.js";
 import { isResumable } from "../protocol/recent-suspensions.js";
@@ -26,13 +30,9 @@ export interface PoolThreadOptions {
   readonly tracing?: TracingSubject | undefined;
 }
 
-export interface PoolThreadListener extends WakeListener {
-  /** The thread takes no more attempts. May be called more than once. */
-  retired(): void;
-}
-
 export class PoolThread {
-  readonly #listener: PoolThreadListener;
+  readonly events = new PlaceEvents();
+  readonly #onRetired: () => void;
   readonly #carrier: HostCarrier;
   readonly #attempts: HostedAttempts;
   readonly #exited: Promise<void>;
@@ -46,35 +46,28 @@ export class PoolThread {
   /** Set if code that another attempt left behind is terminating the thread. */
   #fallen: Extract<FromHost, { kind: "fallen" }> | undefined;
 
-  constructor(options: PoolThreadOptions, listener: PoolThreadListener) {
+  /** @param onRetired the thread takes no more attempts. May be called more than once. */
+  constructor(options: PoolThreadOptions, onRetired: () => void) {
     const { userModule, tracing, heapMb, abortGraceMs } = options;
     const setting: TypeThreadSetting = { userModule, tracing };
-    this.#listener = listener;
+    this.#onRetired = onRetired;
     this.#exited = new Promise((resolve) => (this.#onExited = resolve));
     this.#carrier = openThread(THREAD_FILE, heapMb, setting, {
       batch: (batch) => batch.forEach((message) => this.#take(message)),
       end: (end) => this.#end(end),
     });
-    this.#attempts = new HostedAttempts(
-      (command) => {
-        this.#carrier.send([command]);
-        if (command.kind === "cancel") this.#terminateAfter(abortGraceMs);
-      },
-      () => listener,
-    );
+    this.#attempts = new HostedAttempts((command) => {
+      this.#carrier.send([command]);
+      if (command.kind === "cancel") this.#terminateAfter(abortGraceMs);
+    }, this.events);
   }
 
-  async run(
-    assignment: TaskAssignment,
-    maxResultBytes: number,
-    order: StopOrder,
-    listener: AttemptListener,
-  ): Promise<AttemptResult> {
+  async run(attempt: PlacedAttempt): Promise<AttemptResult> {
     this.#stopTimer?.();
     this.#hasStarted = false;
-    const result = await this.#attempts.run(assignment, maxResultBytes, order, listener);
+    const result = await this.#attempts.run(attempt);
     this.#stopTimer?.();
-    this.#hasSuspendedRuns ||= isResumable(result, assignment.fence);
+    this.#hasSuspendedRuns ||= isResumable(result, attempt.assignment.fence);
     if (!this.#hasSuspendedRuns && !this.#isRetired) this.#terminateAfter(IDLE_MS);
     return result;
   }
@@ -97,7 +90,7 @@ export class PoolThread {
   #retire(): void {
     this.#isRetired = true;
     this.#stopTimer?.();
-    this.#listener.retired();
+    this.#onRetired();
   }
 
   #take(message: FromHost): void {
@@ -114,8 +107,7 @@ export class PoolThread {
   }
 
   #resultOf(end: HostEnd): AttemptResult {
-    if (this.#fallen !== undefined)
-      return { kind: "given-back", reason: this.#fallen.how, lost: false };
+    if (this.#fallen !== undefined) return givenBack(this.#fallen.how);
     if (this.#hasStarted || end.kind !== "failed")
       return { kind: "failure", failure: failureOfEnd(end) };
     const reason = `a thread exited before the handler was called: ${describeThrown(end.error)}`;

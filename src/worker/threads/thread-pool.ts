@@ -1,10 +1,8 @@
-// The threads of a node for handlers that keep the processor busy: started when first needed, ended
-// when idle, and replaced where a handler does not stop when it is told to.
-import type { AttemptListener, TaskAssignment } from "../attempts/attempt.js";
-import type { HandlerPlace } from "../attempts/handler-place.js";
+// A node's threads for CPU-bound handlers. They start on demand, exit when idle, and are terminated if a
+// handler ignores an abort.
+import { once } from "node:events";
+import { type HandlerPlace, type PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
 import { type AttemptResult, failureOf } from "../attempts/outcome.js";
-import type { StopOrder } from "../attempts/stop-order.js";
-import type { WakeListener } from "../attempts/wake-listener.js";
 import { isResumable } from "../protocol/recent-suspensions.js";
 import { PoolThread, type PoolThreadOptions } from "./pool-thread.js";
 
@@ -18,6 +16,7 @@ export interface ThreadPoolOptions extends PoolThreadOptions {
 
 /** Invariant: busy.size <= maxThreads, and a thread runs one attempt at a time. */
 export class ThreadPool implements HandlerPlace {
+  readonly events = new PlaceEvents();
   readonly refusal = undefined;
   readonly #options: ThreadPoolOptions;
   /** The threads that have the newest code. The others exit after their attempt. */
@@ -25,8 +24,6 @@ export class ThreadPool implements HandlerPlace {
   readonly #busy = new Set<PoolThread>();
   /** By task ID, the thread in which a suspended run has woken its task. */
   readonly #pinned = new Map<string, PoolThread>();
-  readonly #onFree = new Set<() => void>();
-  #wakes: WakeListener | undefined;
 
   constructor(options: ThreadPoolOptions) {
     this.#options = options;
@@ -41,27 +38,13 @@ export class ThreadPool implements HandlerPlace {
     return thread !== undefined && this.#busy.has(thread);
   }
 
-  /** Calls `listener` whenever a thread has become free. */
-  onChange(listener: () => void): void {
-    this.#onFree.add(listener);
-  }
-
-  onWake(listener: WakeListener): void {
-    this.#wakes = listener;
-  }
-
   drain(): void {
     for (const thread of this.#busy) thread.drain();
   }
 
   /** Never rejects. The thread stays busy until the handler has returned, or the thread has exited. */
-  async run(
-    assignment: TaskAssignment,
-    maxResultBytes: number,
-    order: StopOrder,
-    listener: AttemptListener,
-  ): Promise<AttemptResult> {
-    const { taskId, fence } = assignment;
+  async run(attempt: PlacedAttempt): Promise<AttemptResult> {
+    const { taskId, fence } = attempt.assignment;
     let thread: PoolThread;
     try {
       thread = this.#pinnedThread(taskId) ?? this.#idleThread() ?? this.#open();
@@ -69,11 +52,11 @@ export class ThreadPool implements HandlerPlace {
       return { kind: "failure", failure: failureOf(error) };
     }
     this.#busy.add(thread);
-    const result = await thread.run(assignment, maxResultBytes, order, listener);
+    const result = await thread.run(attempt);
     this.#busy.delete(thread);
     if (!isResumable(result, fence)) this.#pinned.delete(taskId);
     if (!this.#current.has(thread)) void thread.terminate();
-    this.#changed();
+    this.events.emit("changed");
     return result;
   }
 
@@ -81,12 +64,12 @@ export class ThreadPool implements HandlerPlace {
   renew(): void {
     for (const thread of this.#current) if (!this.#busy.has(thread)) void thread.terminate();
     this.#current.clear();
-    this.#changed();
+    this.events.emit("changed");
   }
 
   /** Waits for handlers, which must all have been told to stop, and terminates the threads. */
   async close(): Promise<void> {
-    while (this.#busy.size > 0) await new Promise<void>((resolve) => this.#onFree.add(resolve));
+    while (this.#busy.size > 0) await once(this.events, "changed");
     await Promise.all(Array.from(this.#current, (thread) => thread.terminate()));
   }
 
@@ -101,23 +84,17 @@ export class ThreadPool implements HandlerPlace {
   }
 
   #open(): PoolThread {
-    const thread: PoolThread = new PoolThread(this.#options, {
-      woke: (run) => {
-        this.#pinned.set(run.taskId, thread);
-        for (const oldest of this.#pinned.keys()) {
-          if (this.#pinned.size <= MAX_PINNED_TASKS) break;
-          this.#pinned.delete(oldest);
-        }
-        this.#wakes?.woke(run);
-      },
-      lost: (runs) => this.#wakes?.lost(runs),
-      retired: () => this.#current.delete(thread),
+    const thread: PoolThread = new PoolThread(this.#options, () => this.#current.delete(thread));
+    thread.events.on("lost", (runs) => this.events.emit("lost", runs));
+    thread.events.on("woke", (run) => {
+      this.#pinned.set(run.taskId, thread);
+      for (const oldest of this.#pinned.keys()) {
+        if (this.#pinned.size <= MAX_PINNED_TASKS) break;
+        this.#pinned.delete(oldest);
+      }
+      this.events.emit("woke", run);
     });
     this.#current.add(thread);
     return thread;
-  }
-
-  #changed(): void {
-    for (const listener of this.#onFree) listener();
   }
 }

@@ -1,25 +1,22 @@
 // The application's own thread, as the thread that speaks to the mesh sees it: handlers run there.
-import type { AttemptListener, TaskAssignment } from "../../../worker/attempts/attempt.js";
-import type { HandlerPlace } from "../../../worker/attempts/handler-place.js";
+import {
+  type HandlerPlace,
+  type PlacedAttempt,
+  PlaceEvents,
+} from "../../../worker/attempts/handler-place.js";
 import type { AttemptResult } from "../../../worker/attempts/outcome.js";
-import type { WakeListener } from "../../../worker/attempts/wake-listener.js";
 import { BatchSender } from "../../../worker/protocol/batch-sender.js";
 import { HostedAttempts } from "../../../worker/protocol/hosted-attempts.js";
 import type { SharedCell } from "../../../worker/protocol/shared-cell.js";
-import type { StopOrder } from "../../../worker/attempts/stop-order.js";
 import { NOT_STARTED, StuckWatch } from "../../../worker/protocol/stuck-watch.js";
 import type { FromApplication, ToApplication } from "../messages.js";
 
 export class ApplicationPlace implements HandlerPlace {
+  readonly events = new PlaceEvents();
   readonly hasFree = true;
   readonly #watch: StuckWatch;
-  readonly #listeners: (() => void)[] = [];
   readonly #outbox: BatchSender<ToApplication>;
-  readonly #attempts = new HostedAttempts(
-    (command) => this.say(command),
-    () => this.#wakes,
-  );
-  #wakes: WakeListener | undefined;
+  readonly #attempts = new HostedAttempts((command) => this.say(command), this.events);
 
   constructor(send: (batch: readonly ToApplication[]) => void, cell: SharedCell) {
     this.#outbox = new BatchSender(send);
@@ -28,7 +25,7 @@ export class ApplicationPlace implements HandlerPlace {
       lastNumber: () => this.#attempts.lastNumber,
       cell,
       ping: () => this.#outbox.add({ kind: "ping" }),
-      onChange: () => this.#listeners.forEach((listener) => listener()),
+      onChange: () => this.events.emit("changed"),
     });
   }
 
@@ -46,26 +43,13 @@ export class ApplicationPlace implements HandlerPlace {
     return this.stuck === undefined ? undefined : NOT_STARTED;
   }
 
-  onChange(listener: () => void): void {
-    this.#listeners.push(listener);
-  }
-
-  onWake(listener: WakeListener): void {
-    this.#wakes = listener;
-  }
-
   drain(): void {
     this.#attempts.drain();
   }
 
-  run(
-    assignment: TaskAssignment,
-    maxResultBytes: number,
-    order: StopOrder,
-    listener: AttemptListener,
-  ): Promise<AttemptResult> {
-    const result = this.#attempts.run(assignment, maxResultBytes, order, listener);
-    this.#watch.assigned(assignment);
+  run(attempt: PlacedAttempt): Promise<AttemptResult> {
+    const result = this.#attempts.run(attempt);
+    this.#watch.assigned(attempt.assignment);
     return result;
   }
 

@@ -115,7 +115,7 @@ export class MeshWorker {
   }
 
   start(): void {
-    this.#options.application.onChange(() => {
+    this.#options.application.events.on("changed", () => {
       this.#announce();
       this.#logStuck();
     });
