@@ -1,5 +1,5 @@
 // What the application's thread and the connection thread share: messages, settings and the lease.
-import type { AttemptCommand, AttemptEvent } from "../../worker/protocol/messages.js";
+import type { AttemptCommand, AttemptEvent, Ping, Pong } from "../../worker/protocol/messages.js";
 import { machineMs } from "../../worker/attempts/machine-clock.js";
 import type { MeshPlace } from "../client/mesh-place.js";
 import type { Proofs } from "../client/secured.js";
@@ -9,7 +9,7 @@ import type { Proofs } from "../client/secured.js";
 
 export type ToApplication =
   | AttemptCommand
-  | { readonly kind: "ping" }
+  | Ping
   | { readonly kind: "attached"; readonly workerId: string }
   | { readonly kind: "said"; readonly line: SaidLine }
   /** The mesh takes no such worker. */
@@ -18,7 +18,7 @@ export type ToApplication =
   | { readonly kind: "stopped" };
 
 export type FromApplication =
-  AttemptEvent | { readonly kind: "pong" } | { readonly kind: "stop"; readonly graceMs: number };
+  AttemptEvent | Pong | { readonly kind: "stop"; readonly graceMs: number };
 
 export interface SaidLine {
   readonly level: "debug" | "info" | "warn" | "error";

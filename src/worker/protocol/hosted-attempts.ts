@@ -14,16 +14,16 @@ export interface HostedAttempt {
 }
 
 export class HostedAttempts {
+  readonly events: PlaceEvents;
   /** Oldest first. */
   readonly open = new PassingMap<AttemptNumber, HostedAttempt>();
   readonly #send: (command: AttemptCommand) => void;
-  readonly #events: PlaceEvents;
   readonly #suspended = new RecentSuspensions();
   #lastNumber: AttemptNumber = 0;
 
   constructor(send: (command: AttemptCommand) => void, events: PlaceEvents) {
     this.#send = send;
-    this.#events = events;
+    this.events = events;
   }
 
   get lastNumber(): AttemptNumber {
@@ -49,7 +49,7 @@ export class HostedAttempts {
 
   take(event: AttemptEvent): void {
     if (event.kind === "wake") {
-      this.#events.emit("woke", event.run);
+      this.events.emit("woke", event.run);
       return;
     }
     const attempt = this.open.get(event.number);
@@ -96,6 +96,6 @@ export class HostedAttempts {
       if (result !== undefined) settle(result);
     }
     const runs = this.#suspended.takeAll(performance.now());
-    if (runs.length > 0) this.#events.emit("lost", runs);
+    if (runs.length > 0) this.events.emit("lost", runs);
   }
 }

@@ -1,20 +1,21 @@
-// What a node and a host of handlers say to each other: plain data, in batches, whatever carries
-// them. A host is whoever runs handlers for a node: a thread, a process, and one day a worker far away.
+// The protocol between a supervisor and a host, which runs handlers for it in another thread or process.
+// Messages are plain data and travel in batches. Every host supports the first group; the second is
+// for a node's handler host.
 //
-//   host → node  hello | refused          its module is loaded, or cannot be
-//   node → host  grant                    how long it may go on without hearing more; also the beat
-//   host → node  acknowledged             everything up to that grant was heard
-//   node → host  assign, cancel           one attempt is to run; is to stop
-//   node → host  drain                    handlers hand their tasks back before their next step
-//   host → node  wake                     a suspended run needs its task back
-//   node → host  ping                     checks that the event loop turns; the response is pong
-//   host → node  started                  an attempt that has a timeout is starting
-//   host → node  progress, line, report   what it says; how it ended: one report for each assign
-//   host → node  ask                      a handler asks something of the mesh
-//   node → host  answer                   one for each ask
-//   host → node  printed, blocked         what it wrote to its output; what let nothing else run
-//   host → node  fallen                   its last words
-//   node → host  stop                     it is to end once nothing runs in it
+//   to host    assign, cancel           run an attempt; abort it
+//   from host  started                  the handler is about to be called, so its timeout starts
+//   from host  progress, line           the handler's output
+//   from host  report                   the outcome; one for each assign that was not recalled
+//   from host  ask                      a handler's request to the mesh; the response is answer
+//   from host  wake                     a suspended run needs its task back
+//   to host    drain                    handlers hand their tasks back before their next step
+//
+//   from host  hello | refused          the user's module has loaded, or has failed to
+//   to host    grant                    extends the lease; the response is acknowledged
+//   to host    ping                     checks the event loop; the response is pong (also in the SDK)
+//   from host  printed, blocked         console output; an attempt that blocked the event loop
+//   from host  fallen                   why the host is about to exit
+//   to host    stop                     exit once no handler is running
 import type { TaskError } from "../../gen/mesh/v1/task.js";
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
@@ -42,6 +43,14 @@ export type AttemptCommand =
   | { readonly kind: "answer"; readonly question: QuestionNumber; readonly answer: MeshAnswer }
   | { readonly kind: "drain" };
 
+export interface Ping {
+  readonly kind: "ping";
+}
+
+export interface Pong {
+  readonly kind: "pong";
+}
+
 export type ToHost =
   | AttemptCommand
   | {
@@ -53,7 +62,7 @@ export type ToHost =
        */
       readonly untilMs: number;
     }
-  | { readonly kind: "ping" }
+  | Ping
   | { readonly kind: "stop" };
 
 /** A type of the user's module, and whether it asks for a thread of its own. */
@@ -92,7 +101,7 @@ export type FromHost =
       readonly type: string | undefined;
     }
   | { readonly kind: "acknowledged"; readonly sequence: number }
-  | { readonly kind: "pong" }
+  | Pong
   | {
       readonly kind: "printed";
       readonly number: AttemptNumber;

@@ -1,8 +1,10 @@
 // Detects, from another thread, that the handlers' event loop is blocked, and returns the attempts that
 // have not started there.
 import type { TaskAssignment } from "../attempts/attempt.js";
-import type { AttemptResult } from "../attempts/outcome.js";
-import type { AttemptNumber } from "./messages.js";
+import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
+import { type AttemptResult, givenBack } from "../attempts/outcome.js";
+import { HostedAttempts } from "./hosted-attempts.js";
+import type { AttemptCommand, AttemptEvent, Ping, Pong } from "./messages.js";
 import type { SharedCell } from "./shared-cell.js";
 import { RETURNED, StartLimitTimer } from "../attempts/start-limit.js";
 
@@ -14,28 +16,12 @@ const MAX_CAUSE_LENGTH = 256;
 /** Why a task is handed back. It does not name the blocking task, which may belong to another tenant. */
 export const NOT_STARTED = "the task had not started, and the worker's event loop was blocked";
 
-interface WatchedAttempt {
-  readonly assignment: TaskAssignment;
-  readonly settle: (result: AttemptResult) => void;
-}
-
-export interface StuckWatchOptions {
-  /** Assigned and not yet reported, oldest first. Recalled attempts are removed. */
-  readonly attempts: Iterable<readonly [AttemptNumber, WatchedAttempt]> & {
-    readonly size: number;
-    delete(number: AttemptNumber): unknown;
-  };
-  readonly lastNumber: () => AttemptNumber;
-  /** Without shared memory, attempts cannot be recalled safely and stay assigned. */
-  readonly cell: SharedCell | undefined;
-  readonly ping: () => void;
-  /** Called when `cause` changes, before any attempt is handed back. */
-  readonly onChange: () => void;
-}
-
-export class StuckWatch {
-  readonly #options: StuckWatchOptions;
-  readonly #timer: NodeJS.Timeout;
+/** The attempts of a host whose handlers share one event loop. */
+export class WatchedAttempts extends HostedAttempts {
+  readonly #send: (ping: Ping) => void;
+  readonly #cell: SharedCell | undefined;
+  readonly #onStuckChange: (() => void) | undefined;
+  readonly #timer = setInterval(() => this.#beat(), BEAT_MS).unref();
   /** Beats since the unanswered ping. A freeze of the whole process adds one, however long it lasts. */
   #missedBeats: number | undefined;
   #cause: string | undefined;
@@ -44,69 +30,79 @@ export class StuckWatch {
     () => this.returnPrefetched(),
   );
 
-  constructor(options: StuckWatchOptions) {
-    this.#options = options;
-    this.#timer = setInterval(() => this.#beat(), BEAT_MS).unref();
+  /**
+   * @param cell without shared memory, attempts cannot be recalled safely and stay assigned
+   * @param onStuckChange called when `stuck` changes, before any attempt is handed back
+   */
+  constructor(
+    send: (command: AttemptCommand | Ping) => void,
+    events: PlaceEvents,
+    cell: SharedCell | undefined,
+    onStuckChange?: () => void,
+  ) {
+    super(send, events);
+    this.#send = send;
+    this.#cell = cell;
+    this.#onStuckChange = onStuckChange;
   }
 
-  /** Undefined while the event loop is responsive. */
-  get cause(): string | undefined {
+  /** Why the host starts nothing. Undefined while its event loop is responsive. */
+  get stuck(): string | undefined {
     return this.#cause;
   }
 
-  /** The event loop responded to the ping. */
-  pong(): void {
-    this.#missedBeats = undefined;
-    if (this.#cause === undefined) return;
-    this.#cause = undefined;
-    this.#options.onChange();
+  override run(attempt: PlacedAttempt): Promise<AttemptResult> {
+    const result = super.run(attempt);
+    this.#startLimit.watch(attempt.assignment);
+    return result;
   }
 
-  /** An attempt was added to `attempts`. */
-  assigned(assignment: TaskAssignment): void {
-    this.#startLimit.watch(assignment);
+  override take(event: AttemptEvent | Pong): void {
+    if (event.kind === "pong") {
+      this.#missedBeats = undefined;
+      if (this.#cause !== undefined) this.#setCause(undefined);
+    } else {
+      super.take(event);
+    }
   }
 
   /** Returns every prefetched attempt that has not started. */
   returnPrefetched(): void {
-    const { attempts, cell, lastNumber, ping } = this.#options;
-    if (cell === undefined) return;
-    const keptThrough = cell.recallPrefetched(lastNumber());
-    for (const [number, { assignment, settle }] of attempts) {
+    if (this.#cell === undefined) return;
+    const keptThrough = this.#cell.recallPrefetched(this.lastNumber);
+    for (const [number, { assignment, settle }] of this.open) {
       if (number <= keptThrough || assignment.startByMs === undefined) continue;
-      attempts.delete(number);
+      this.open.delete(number);
       settle(RETURNED);
     }
     // Wakes the handlers' thread, where other attempts may be waiting behind these.
-    ping();
+    this.#send({ kind: "ping" });
   }
 
-  stop(): void {
+  stopWatching(): void {
     clearInterval(this.#timer);
     this.#cause = undefined;
   }
 
   *#unclaimed(): Iterable<TaskAssignment> {
-    const { attempts, cell } = this.#options;
-    const claimedThrough = cell?.prefetchedThrough ?? Infinity;
-    for (const [number, { assignment }] of attempts) if (number > claimedThrough) yield assignment;
+    const claimedThrough = this.#cell?.prefetchedThrough ?? Infinity;
+    for (const [number, { assignment }] of this.open) if (number > claimedThrough) yield assignment;
   }
 
   #beat(): void {
     if (this.#missedBeats !== undefined) {
       this.#missedBeats += 1;
       if (this.#missedBeats === STUCK_AFTER_MS / BEAT_MS) this.#declareStuck();
-    } else if (this.#options.attempts.size > 0) {
+    } else if (this.open.size > 0) {
       this.#missedBeats = 0;
-      this.#options.ping();
+      this.#send({ kind: "ping" });
     }
   }
 
   #declareStuck(): void {
-    const { attempts, cell, lastNumber, onChange } = this.#options;
     this.returnPrefetched();
-    const keptThrough = cell?.recall(lastNumber()) ?? lastNumber();
-    const all = [...attempts];
+    const keptThrough = this.#cell?.recall(this.lastNumber) ?? this.lastNumber;
+    const all = [...this.open];
     // The most recently started handler is the likeliest cause.
     const suspects = all
       .filter(([number]) => number <= keptThrough)
@@ -114,15 +110,19 @@ export class StuckWatch {
       .reverse();
     const running = suspects.length === 0 ? "" : ` while running ${suspects.join(", ")}`;
     const cause = `the event loop has been blocked for over ${STUCK_AFTER_MS / 1_000} s${running}`;
-    this.#cause =
-      cause.length > MAX_CAUSE_LENGTH ? `${cause.slice(0, MAX_CAUSE_LENGTH - 1)}…` : cause;
-    onChange();
+    this.#setCause(
+      cause.length > MAX_CAUSE_LENGTH ? `${cause.slice(0, MAX_CAUSE_LENGTH - 1)}…` : cause,
+    );
     for (const [number, { assignment, settle }] of all) {
       if (number <= keptThrough) continue;
-      attempts.delete(number);
-      if (assignment.startByMs === undefined)
-        settle({ kind: "given-back", reason: NOT_STARTED, lost: false });
-      else settle(RETURNED);
+      this.open.delete(number);
+      settle(assignment.startByMs === undefined ? givenBack(NOT_STARTED) : RETURNED);
     }
+  }
+
+  #setCause(cause: string | undefined): void {
+    this.#cause = cause;
+    this.#onStuckChange?.();
+    this.events.emit("changed");
   }
 }

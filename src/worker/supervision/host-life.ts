@@ -1,16 +1,14 @@
-// One life of a handler host, as its node sees it: hands attempts over and takes their ends back,
-// listens for signs of life, and ends it where it gives none.
+// One handler host, from its start to its exit, as its node sees it: loads the module, extends the lease,
+// and terminates the host if it stops responding.
 import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
 import { UserModuleError } from "../attempts/errors.js";
-import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
+import type { PlaceEvents } from "../attempts/handler-place.js";
 import { startTimeout } from "../attempts/long-timeout.js";
-import type { AttemptResult } from "../attempts/outcome.js";
 import { BatchSender } from "../protocol/batch-sender.js";
-import { HostedAttempts } from "../protocol/hosted-attempts.js";
 import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
-import { StuckWatch } from "../protocol/stuck-watch.js";
+import { WatchedAttempts } from "../protocol/stuck-watch.js";
 import { LOAD_MS } from "../attempts/user-module.js";
 import type { HostCarrier, HostEnd, OpenCarrier } from "./carrier.js";
 import {
@@ -52,13 +50,12 @@ export interface HostLifeListener {
 }
 
 export class HostLife {
+  readonly attempts: WatchedAttempts;
   readonly #options: HostLifeOptions;
   readonly #listener: HostLifeListener;
   readonly #carrier: HostCarrier;
   readonly #outbox: BatchSender<ToHost>;
   readonly #cell: SharedCell | undefined;
-  readonly #attempts: HostedAttempts;
-  readonly #watch: StuckWatch;
   readonly #before = new EndedAttempts();
   /** Resolves with the types of its module; rejects with a UserModuleError. */
   readonly loaded: Promise<readonly HostedType[]>;
@@ -102,17 +99,11 @@ export class HostLife {
       },
     );
     this.#outbox = new BatchSender((batch) => this.#send(batch));
-    this.#attempts = new HostedAttempts((command) => {
+    const send = (command: ToHost): void => {
       this.#outbox.add(command);
       if (command.kind === "cancel") this.#mustHear ??= this.#sequence + 1;
-    }, listener.events);
-    this.#watch = new StuckWatch({
-      attempts: this.#attempts.open,
-      lastNumber: () => this.#attempts.lastNumber,
-      cell: this.#cell,
-      ping: () => this.#outbox.add({ kind: "ping" }),
-      onChange: listener.stuckChanged,
-    });
+    };
+    this.attempts = new WatchedAttempts(send, listener.events, this.#cell, listener.stuckChanged);
     this.#stopStartTimer = startTimeout(START_MS, () => {
       const reason = `it blocked the event loop for ${START_MS} ms while loading`;
       this.#refuse(new UserModuleError("never_settles", userModule, reason));
@@ -125,23 +116,8 @@ export class HostLife {
     return this.#ready && !this.#ended && this.#silentBeats < SILENT_BEATS;
   }
 
-  /** Why its event loop starts nothing; undefined if it is responsive. */
-  get stuck(): string | undefined {
-    return this.#watch.cause;
-  }
-
   get isReady(): boolean {
     return this.#ready && !this.#ended;
-  }
-
-  run(attempt: PlacedAttempt): Promise<AttemptResult> {
-    const result = this.#attempts.run(attempt);
-    this.#watch.assigned(attempt.assignment);
-    return result;
-  }
-
-  drain(): void {
-    this.#attempts.drain();
   }
 
   /** The node's lease goes on, or has ended. @param untilMs on the clock of the machine */
@@ -179,35 +155,27 @@ export class HostLife {
       case "acknowledged":
         this.#heard(message.sequence);
         break;
-      case "pong":
-        this.#watch.pong();
-        break;
       case "report": {
-        const attempt = this.#attempts.open.get(message.number);
+        const attempt = this.attempts.open.get(message.number);
         if (attempt !== undefined) this.#before.add(message.number, attempt.assignment);
-        this.#attempts.take(message);
+        this.attempts.take(message);
         break;
       }
-      case "started":
-      case "progress":
-      case "line":
-      case "ask":
-      case "wake":
-        this.#attempts.take(message);
-        break;
       case "printed": {
         const { number, stream, text } = message;
-        this.#listener.printed(this.#attempts.open.get(number)?.assignment, stream, text);
+        this.#listener.printed(this.attempts.open.get(number)?.assignment, stream, text);
         break;
       }
       case "blocked": {
-        const attempt = this.#attempts.open.get(message.number);
+        const attempt = this.attempts.open.get(message.number);
         if (attempt !== undefined) this.#listener.blocked(attempt.assignment, message.forMs);
         break;
       }
       case "fallen":
         this.#fallen = message;
         break;
+      default:
+        this.attempts.take(message);
     }
   }
 
@@ -248,7 +216,7 @@ export class HostLife {
       return;
     }
     this.#sequence += 1;
-    this.#assignedBefore.set(this.#sequence, this.#attempts.lastNumber);
+    this.#assignedBefore.set(this.#sequence, this.attempts.lastNumber);
     this.#grant();
     if (this.#silentBeats === SILENT_BEATS) this.#listener.events.emit("changed");
   }
@@ -272,21 +240,21 @@ export class HostLife {
   /** No later attempt has been started: what was said behind a beat was not heard before it is answered. */
   get #startedThrough(): AttemptNumber {
     if (this.#cell !== undefined) return this.#cell.startedThrough;
-    return this.#assignedBefore.get(this.#acknowledged + 1) ?? this.#attempts.lastNumber;
+    return this.#assignedBefore.get(this.#acknowledged + 1) ?? this.attempts.lastNumber;
   }
 
   #end(end: HostEnd): void {
     this.#ended = true;
     this.#stopStartTimer();
     clearInterval(this.#beat);
-    this.#watch.stop();
+    this.attempts.stopWatching();
     const { heapMb, userModule } = this.#options;
     const verdict = verdictOf({
       end,
       fallen: this.#fallen,
       blocked: this.#blocked,
       heapMb,
-      attempts: new Map([...this.#attempts.open].map(([number, one]) => [number, one.assignment])),
+      attempts: new Map([...this.attempts.open].map(([number, one]) => [number, one.assignment])),
       before: this.#before,
       startedThrough: this.#startedThrough,
     });
@@ -295,7 +263,7 @@ export class HostLife {
     }
     const reason = `its handler host exited while loading it: ${verdict.why}`;
     this.#settleLoad?.reject(new UserModuleError("failed_to_load", userModule, reason));
-    this.#attempts.hostExited((number) => verdict.results.get(number), verdict.culprit?.taskId);
+    this.attempts.hostExited((number) => verdict.results.get(number), verdict.culprit?.taskId);
     this.#onOver();
     this.#listener.ended(verdict);
   }

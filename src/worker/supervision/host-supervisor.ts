@@ -130,20 +130,20 @@ export class HostSupervisor implements HandlerPlace {
   }
 
   get refusal(): string | undefined {
-    if (this.#life.stuck !== undefined) return NOT_STARTED;
+    if (this.#life.attempts.stuck !== undefined) return NOT_STARTED;
     if (this.#life.isReady || this.#endsInARow < 2) return undefined;
     return "the node's handler host is restarting";
   }
 
   drain(): void {
-    this.#life.drain();
+    this.#life.attempts.drain();
     this.#earlier.drain();
   }
 
   status(): HostStatus {
     return {
       isHeld: this.refusal !== undefined,
-      trouble: this.#life.stuck ?? this.#trouble,
+      trouble: this.#life.attempts.stuck ?? this.#trouble,
       blockingTypes: this.#blocking.list(),
     };
   }
@@ -164,7 +164,7 @@ export class HostSupervisor implements HandlerPlace {
     const life = this.#life;
     this.#earlier.occupied(life, 1);
     try {
-      return await life.run(attempt);
+      return await life.attempts.run(attempt);
     } finally {
       this.#earlier.occupied(life, -1);
     }
@@ -181,11 +181,13 @@ export class HostSupervisor implements HandlerPlace {
     const listener: HostLifeListener = {
       events: this.events,
       stuckChanged: () => {
-        if (life.stuck !== undefined) {
-          this.#options.logger.warn({}, `the handler host takes no new tasks: ${life.stuck}`);
+        if (life.attempts.stuck !== undefined) {
+          this.#options.logger.warn(
+            {},
+            `the handler host takes no new tasks: ${life.attempts.stuck}`,
+          );
         }
         this.#statusChanged();
-        this.events.emit("changed");
       },
       blocked: ({ type, taskId }, forMs) => this.#blockedBy(type, taskId, forMs),
       printed: (assignment, stream, text) => {
@@ -335,7 +337,7 @@ class EarlierHosts {
   }
 
   drain(): void {
-    for (const life of this.#earlier) life.drain();
+    for (const life of this.#earlier) life.attempts.drain();
   }
 
   /** Ends them, whose handlers were all told to stop. */
