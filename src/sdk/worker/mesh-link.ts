@@ -142,12 +142,6 @@ export class MeshLink {
 
   #take(message: ToApplication): void {
     switch (message.kind) {
-      case "assign":
-      case "cancel":
-      case "answer":
-      case "drain":
-        this.#runner.take(message);
-        break;
       case "ping":
         this.#send([{ kind: "pong" }]);
         this.#runner.resume();
@@ -164,6 +158,8 @@ export class MeshLink {
       case "stopped":
         void this.#thread.terminate();
         break;
+      default:
+        this.#runner.take(message);
     }
   }
 

@@ -1,28 +1,36 @@
-// The executing end of the host protocol, shared by the handler host, pool threads and the SDK. Each of them
-// decides when an attempt starts; this runs it and connects it to the supervisor.
+// The executing end of the host protocol, shared by the handler host, pool threads and the SDK. It takes an
+// attempt from its assignment to its report. Its owner only decides when the attempt starts.
 import type { TaskHandler } from "../attempts/handler.js";
 import { OpenQuestions } from "../attempts/mesh-requests.js";
-import type { AttemptResult } from "../attempts/outcome.js";
+import { type AttemptResult, failureOf, givenBack } from "../attempts/outcome.js";
+import { own } from "../attempts/own-builtins.js";
 import { runHandler, type RunHandlerOptions } from "../attempts/run-handler.js";
 import { StopOrder } from "../attempts/stop-order.js";
+import type { BatchSender } from "../protocol/batch-sender.js";
 import type { Assign, AttemptCommand, AttemptEvent, AttemptNumber } from "../protocol/messages.js";
+import type { SharedCell } from "../protocol/shared-cell.js";
 
-interface Orders extends Iterable<[AttemptNumber, StopOrder]> {
+interface NumberMap<Value> extends Iterable<[number, Value]> {
   readonly size: number;
-  get(number: AttemptNumber): StopOrder | undefined;
-  set(number: AttemptNumber, order: StopOrder): unknown;
-  delete(number: AttemptNumber): boolean;
+  get(number: number): Value | undefined;
+  set(number: number, value: Value): unknown;
+  delete(number: number): boolean;
+  clear(): void;
 }
 
 export interface AttemptRunnerOptions {
-  readonly send: (event: AttemptEvent) => void;
-  /** Wall clock, milliseconds since the epoch. */
-  readonly nowMs: () => number;
+  readonly outbox: Pick<BatchSender<AttemptEvent>, "add" | "flush">;
+  /** For a kind of map that handlers cannot modify, or that is faster than `Map`. */
+  readonly createMap: <Value>() => NumberMap<Value>;
+  readonly questions?: OpenQuestions;
+  /** Lets the supervisor recall attempts that have not started. */
+  readonly cell?: Pick<SharedCell, "claim"> | undefined;
   /** Reads commands that have arrived, for handlers that never yield. Default: they are not read. */
   readonly readNow?: () => void;
-  /** Empty containers, if the default ones are too slow or could be changed by handlers. */
-  readonly running?: Orders;
-  readonly questions?: OpenQuestions;
+  /** Whether reports say when the handler ran, because attempts wait here for a slot. */
+  readonly reportsTimes?: boolean;
+  /** Called after the report of an attempt that had started. */
+  readonly onFinished?: (assign: Assign) => void;
 }
 
 export interface RunOptions extends Pick<RunHandlerOptions, "middleware" | "around"> {
@@ -31,23 +39,36 @@ export interface RunOptions extends Pick<RunHandlerOptions, "middleware" | "arou
   readonly onWake?: () => void;
 }
 
+/** Calls `run` once, in the context that the handler needs. A rejection fails the attempt. */
+export type Execute = (
+  run: (options: RunOptions) => Promise<AttemptResult>,
+) => Promise<AttemptResult>;
+
+/** Invariant: each assign gets one report, unless it is recalled. */
 export class AttemptRunner {
-  /** `open` adds an attempt. The owner removes it when it no longer holds a slot. */
-  readonly running: Orders;
+  /** Assigned and not started, oldest first. */
+  readonly waiting: NumberMap<Assign>;
+  /** Started and not reported, including aborted attempts whose handlers have not returned. */
+  readonly running: NumberMap<StopOrder>;
   readonly #options: AttemptRunnerOptions;
   readonly #questions: OpenQuestions;
   #isDraining = false;
 
   constructor(options: AttemptRunnerOptions) {
     this.#options = options;
-    this.running = options.running ?? new Map<AttemptNumber, StopOrder>();
+    this.waiting = options.createMap();
+    this.running = options.createMap();
     this.#questions = options.questions ?? new OpenQuestions();
   }
 
-  take(command: Exclude<AttemptCommand, Assign>): void {
+  take(command: AttemptCommand): void {
     switch (command.kind) {
+      case "assign":
+        this.waiting.set(command.number, command);
+        break;
       case "cancel":
-        this.running.get(command.number)?.give(command.reason);
+        if (this.waiting.get(command.number)) this.giveBack(command.number, command.reason);
+        else this.running.get(command.number)?.give(command.reason);
         break;
       case "answer":
         this.#questions.answered(command.question, command.answer);
@@ -59,21 +80,55 @@ export class AttemptRunner {
     }
   }
 
-  /** From now on commands reach the attempt, even if its handler is still being loaded. */
-  open(number: AttemptNumber): StopOrder {
-    const order = new StopOrder(this.#options.readNow);
+  /** Calls `execute` synchronously. Returns false instead if the attempt was recalled. */
+  start(assign: Assign, execute: Execute): boolean {
+    const { number, assignment } = assign;
+    const { cell, outbox, readNow } = this.#options;
+    this.waiting.delete(number);
+    if (cell?.claim(number, assignment.startByMs !== undefined) === false) return false;
+    // The supervisor runs the timeout, and must learn of the start before the handler can block.
+    if (assignment.timeoutMs > 0) {
+      outbox.add({ kind: "started", number });
+      outbox.flush();
+    }
+    const order = new StopOrder(readNow);
     order.isDraining = this.#isDraining;
     this.running.set(number, order);
-    return order;
+    void this.#follow(assign, order, execute);
+    return true;
   }
 
-  /** Never rejects. The synchronous part of the handler runs before this returns. */
-  run(
+  /** Returns the attempt's task to its queue. If its handler is running, the outcome is ignored. */
+  giveBack(number: AttemptNumber, reason: string): void {
+    if (!this.waiting.delete(number)) this.running.delete(number);
+    const { outbox, reportsTimes = false } = this.#options;
+    const ran = reportsTimes ? { startedAtMs: own.nowMs(), tookMs: 0 } : undefined;
+    outbox.add({ kind: "report", number, result: givenBack(reason), ran });
+  }
+
+  /** It uses `await`, because handlers may replace `Promise.prototype.then`. */
+  async #follow(assign: Assign, order: StopOrder, execute: Execute): Promise<void> {
+    const { outbox, reportsTimes = false, onFinished } = this.#options;
+    const startedAtMs = own.nowMs();
+    const beganMs = own.elapsedMs();
+    let result: AttemptResult;
+    try {
+      result = await execute((options) => this.#run(assign, order, options));
+    } catch (error) {
+      result = { kind: "failure", failure: failureOf(error) };
+    }
+    if (!this.running.delete(assign.number)) return;
+    const ran = reportsTimes ? { startedAtMs, tookMs: own.elapsedMs() - beganMs } : undefined;
+    outbox.add({ kind: "report", number: assign.number, result, ran });
+    onFinished?.(assign);
+  }
+
+  #run(
     { number, assignment, maxResultBytes }: Assign,
     order: StopOrder,
     { handler, middleware, around, onWake }: RunOptions,
   ): Promise<AttemptResult> {
-    const { send, nowMs } = this.#options;
+    const { outbox } = this.#options;
     return runHandler({
       handler,
       middleware,
@@ -81,16 +136,16 @@ export class AttemptRunner {
       assignment,
       order,
       maxResultBytes,
-      nowMs,
+      nowMs: own.nowMs,
       listener: {
-        progress: (percent) => send({ kind: "progress", number, percent }),
-        line: (line) => send({ kind: "line", number, line }),
+        progress: (percent) => outbox.add({ kind: "progress", number, percent }),
+        line: (line) => outbox.add({ kind: "line", number, line }),
         ask: (request) =>
-          this.#questions.ask((question) => send({ kind: "ask", number, question, request })),
+          this.#questions.ask((question) => outbox.add({ kind: "ask", number, question, request })),
       },
       wake: (taskId, fence) => {
         onWake?.();
-        send({ kind: "wake", run: { taskId, fence } });
+        outbox.add({ kind: "wake", run: { taskId, fence } });
       },
     });
   }

@@ -1,9 +1,9 @@
-// Runs the user's handlers for a node, apart from it: whatever they do, the node's own thread goes on.
+// Runs the user's handlers for a node in a separate thread or process, so that they cannot block the node.
 import { runInNewContext } from "node:vm";
 import type { AbortReason, TaskType } from "../attempts/handler.js";
 import { startTimeout } from "../attempts/long-timeout.js";
 import { OpenQuestions } from "../attempts/mesh-requests.js";
-import { type AttemptResult, failureOf } from "../attempts/outcome.js";
+import { failureOf } from "../attempts/outcome.js";
 import { own } from "../attempts/own-builtins.js";
 import type { AroundHandler } from "../attempts/run-handler.js";
 import { BatchSender } from "../protocol/batch-sender.js";
@@ -13,31 +13,28 @@ import type { SharedCell } from "../protocol/shared-cell.js";
 import { AttemptRunner } from "./attempt-runner.js";
 import { Attribution, type RunOwner } from "./attribution.js";
 
-/** Handlers are started for so long before the event loop turns: what was to stop may be among them. */
+/** After starting handlers for this long, the host reads its messages: some may cancel waiting attempts. */
 const START_SLICE_MS = 10;
 /** Beyond this number, output of the oldest runs is attributed to the attempt that suspended them. */
 const MAX_WOKEN_RUNS = 10_000;
-/** Why attempts are given back where the node let the lease run out. */
+/** Why attempts are handed back when the lease has expired. */
 const NOT_ITS_OWN = "the handler host held no lease";
 
 export interface HandlerHostOptions {
   readonly channel: HostChannel;
   readonly handlers: ReadonlyMap<string, Omit<TaskType, "thread">>;
   readonly cell: SharedCell | undefined;
-  /** Ends the thread or the process. */
+  /** Exits the thread or the process. */
   readonly exit: () => void;
-  /** Asked for at each start: it is there once the user's module is loaded. Default: none. */
+  /** Called at each start, because tracing is loaded after the user's module. Default: none. */
   readonly around?: () => AroundHandler | undefined;
 }
 
-/** Invariant: each assign is answered by one report, unless it is recalled or the host ends before. */
 export class HandlerHost {
   readonly #options: HandlerHostOptions;
   readonly #outbox: BatchSender<FromHost>;
   readonly #attribution: Attribution;
   readonly #lease: HostLease;
-  /** In the order of arrival. */
-  readonly #waiting = new OwnMap<AttemptNumber, Assign>();
   readonly #runner: AttemptRunner;
   /** The owners of the runs that have woken their task, by task ID. */
   readonly #woken = new OwnMap<string, RunOwner>();
@@ -49,15 +46,19 @@ export class HandlerHost {
     const { channel, cell } = options;
     this.#outbox = new BatchSender((batch) => channel.send(batch));
     this.#runner = new AttemptRunner({
-      send: (event) => {
-        this.#outbox.add(event);
-        // Progress is rare, and may be the only output of a handler that never yields.
-        if (event.kind === "progress") this.#outbox.flush();
+      outbox: {
+        add: (event) => {
+          this.#outbox.add(event);
+          // Progress is rare, and may be the only output of a handler that never yields.
+          if (event.kind === "progress") this.flush();
+        },
+        flush: () => this.flush(),
       },
-      nowMs: own.nowMs,
-      readNow: () => channel.readNow(),
-      running: new OwnMap(),
+      createMap: () => new OwnMap(),
       questions: new OpenQuestions(new OwnMap()),
+      cell,
+      readNow: () => channel.readNow(),
+      onFinished: () => this.#maybeExit(),
     });
     this.#attribution = new Attribution(cell, (number, forMs) => {
       this.#outbox.add({ kind: "blocked", number, forMs });
@@ -71,46 +72,37 @@ export class HandlerHost {
     });
   }
 
-  /** Says something of its own, or of the attempt whose code runs. */
+  /** Sends a message with the next batch. */
   say(message: FromHost): void {
     this.#outbox.add(message);
   }
 
-  /** Whose code runs; 0: nobody's. */
+  /** The attempt whose code is executing, or 0. */
   get current(): AttemptNumber {
     return this.#attribution.current;
   }
 
-  /** Last words, as this ends the host: everything said so far leaves before. */
+  /** Reports why the host is about to exit, after all pending messages. */
   fall(how: string, thrown?: { readonly error: unknown }): void {
     const error = thrown === undefined ? undefined : failureOf(thrown.error).error;
     this.#outbox.add({ kind: "fallen", number: this.current, how, error });
     this.#outbox.flush();
   }
 
-  /** Sends what was said. */
   flush(): void {
     this.#outbox.flush();
   }
 
-  /** The node is gone: nothing here is its own any more. */
+  /** The node has exited, so the host no longer owns its attempts. */
   orphaned(): void {
     this.#abortAll("lease-lost", NOT_ITS_OWN);
   }
 
   #take(message: ToHost): void {
     switch (message.kind) {
-      case "assign":
-        this.#waiting.set(message.number, message);
-        this.#schedule();
-        break;
       case "cancel":
-        if (this.#waiting.delete(message.number)) this.#giveBack(message.number, message.reason);
-        this.#abort(message.number, message.reason);
-        break;
-      case "answer":
-      case "drain":
-        this.#runner.take(message);
+        // The signal's listeners are the attempt's own code.
+        this.#attribution.run({ number: message.number }, () => this.#runner.take(message));
         break;
       case "grant":
         this.#lease.granted(message.untilMs);
@@ -128,11 +120,14 @@ export class HandlerHost {
         this.#abortAll("stopping", "the node is stopping");
         this.#maybeExit();
         break;
+      default:
+        this.#runner.take(message);
+        this.#schedule();
     }
   }
 
   #schedule(): void {
-    if (this.#scheduled || this.#waiting.size === 0) return;
+    if (this.#scheduled || this.#runner.waiting.size === 0) return;
     this.#scheduled = true;
     own.setImmediate(() => {
       this.#scheduled = false;
@@ -142,13 +137,12 @@ export class HandlerHost {
   }
 
   #startWaiting(): void {
-    // The node infers from what was not acknowledged what was not started.
+    // The node assumes that attempts sent after an unacknowledged grant have not started.
     this.#outbox.flush();
     const untilMs = own.elapsedMs() + START_SLICE_MS;
-    for (const [number, assign] of this.#waiting) {
-      this.#waiting.delete(number);
+    for (const [number, assign] of this.#runner.waiting) {
       if (this.#lease.isHeld) this.#start(assign);
-      else this.#giveBack(number, NOT_ITS_OWN);
+      else this.#runner.giveBack(number, NOT_ITS_OWN);
       // A finished attempt must not time out because the next handler holds up its report.
       if (assign.assignment.timeoutMs > 0 || own.elapsedMs() >= untilMs) return;
     }
@@ -158,25 +152,21 @@ export class HandlerHost {
     const { number, assignment } = assign;
     const taskType = this.#options.handlers.get(assignment.type);
     if (taskType === undefined) {
-      this.#giveBack(number, `the handler host has no type ${JSON.stringify(assignment.type)}`);
+      this.#runner.giveBack(
+        number,
+        `the handler host has no type ${JSON.stringify(assignment.type)}`,
+      );
       return;
     }
-    if (this.#options.cell?.claim(number, assignment.startByMs !== undefined) === false) return;
-    if (assignment.timeoutMs > 0) {
-      this.#outbox.add({ kind: "started", number });
-      this.#outbox.flush();
-    }
-    const order = this.#runner.open(number);
-    const { taskId } = assignment;
-    const owner = this.#woken.get(taskId) ?? { number };
-    owner.number = number;
-    const { handler, middleware } = taskType;
-    const around = this.#options.around?.();
-    const options = { handler, middleware, around, onWake: () => this.#noteWoken(taskId, owner) };
-    void this.#ended(
-      number,
-      this.#attribution.run(owner, () => this.#runner.run(assign, order, options)),
-    );
+    this.#runner.start(assign, (run) => {
+      const { taskId } = assignment;
+      const owner = this.#woken.get(taskId) ?? { number };
+      owner.number = number;
+      const { handler, middleware } = taskType;
+      const around = this.#options.around?.();
+      const onWake = (): void => this.#noteWoken(taskId, owner);
+      return this.#attribution.run(owner, () => run({ handler, middleware, around, onWake }));
+    });
   }
 
   #noteWoken(taskId: string, owner: RunOwner): void {
@@ -187,38 +177,13 @@ export class HandlerHost {
     }
   }
 
-  /** Awaited, as `then` may be the handlers'. */
-  async #ended(number: AttemptNumber, running: Promise<AttemptResult>): Promise<void> {
-    const result = await running;
-    if (!this.#runner.running.delete(number)) return;
-    this.#outbox.add({ kind: "report", number, result });
-    this.#maybeExit();
-  }
-
-  #giveBack(number: AttemptNumber, reason: string): void {
-    const result = { kind: "given-back", reason, lost: false } as const;
-    this.#outbox.add({ kind: "report", number, result });
-  }
-
   #abortAll(reason: AbortReason, why: string): void {
-    for (const number of this.#waiting.keys()) {
-      this.#waiting.delete(number);
-      this.#giveBack(number, why);
-    }
+    for (const [number] of this.#runner.waiting) this.#runner.giveBack(number, why);
     for (const [number, order] of this.#runner.running) {
-      this.#abort(number, reason);
-      // On a stop the handlers are waited for. So is one whose result may still count.
-      if (this.#stopping || !order.voidsResult) continue;
-      this.#runner.running.delete(number);
-      this.#giveBack(number, why);
+      this.#take({ kind: "cancel", number, reason });
+      // A stop waits for the handlers. So does a lost lease, if the result may still count.
+      if (!this.#stopping && order.voidsResult) this.#runner.giveBack(number, why);
     }
-  }
-
-  /** What listens to the signal is the attempt's own code. */
-  #abort(number: AttemptNumber, reason: AbortReason): void {
-    const order = this.#runner.running.get(number);
-    if (order === undefined) return;
-    this.#attribution.run({ number }, () => order.give(reason));
   }
 
   #maybeExit(): void {
@@ -228,10 +193,10 @@ export class HandlerHost {
   }
 }
 
-// How long a host may take its attempts for its own without hearing from its node: while that stands
-// still, or is gone, they are given to others.
+// How long a host owns its attempts without a message from its node. If the node stalls or exits, the
+// leader reassigns them.
 
-/** Turns of the event loop in which a newer grant may arrive that has been waiting to be read. */
+/** Turns of the event loop to wait for a grant that has arrived but has not been read. */
 const TURNS_TO_READ = 2;
 
 class HostLease {
@@ -241,8 +206,8 @@ class HostLease {
   #stopTimer: (() => void) | undefined;
 
   /**
-   * @param readNow takes what has arrived: a host that was blocked has not read its newest grants
-   * @param onLost nothing in the host is its own any more
+   * @param readNow reads pending messages: a host that was blocked has not seen its newest grants
+   * @param onLost the lease has expired
    */
   constructor(readNow: () => void, onLost: () => void) {
     this.#readNow = readNow;
@@ -270,7 +235,5 @@ class HostLease {
   }
 }
 
-// The Map of a realm of its own, which no handler reaches: what they do to `Map.prototype` changes nothing of the
-// books that their host keeps, nor of how it goes through them.
-
+/** The `Map` of a separate realm, so that a handler that modifies `Map.prototype` cannot affect the host. */
 export const OwnMap = runInNewContext("Map") as MapConstructor;

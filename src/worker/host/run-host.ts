@@ -1,30 +1,24 @@
-// Sets a host going in this thread or process: watches for what would end it, loads the user's module,
-// says which types it has, and takes work.
-import { getPriority, setPriority } from "node:os";
+// Starts a handler host in this thread or process: loads the user's module and reports its types.
 import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
-import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import { UserModuleError } from "../attempts/errors.js";
 import type { TaskType } from "../attempts/handler.js";
 import { LineAllowance, LINES_PER_SECOND, MAX_LINE_LENGTH } from "../attempts/log-line.js";
 import { describeThrown, cutText, MAX_READ_LENGTH } from "../attempts/outcome.js";
 import { keepBuiltins } from "../attempts/own-builtins.js";
-import { isOwnProcess } from "../attempts/own-process.js";
 import { loadUserTypes } from "../attempts/user-module.js";
 import type { HostChannel, HostedType, HostSetting } from "../protocol/messages.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 import { HandlerHost, OwnMap } from "./handler-host.js";
+import { interceptOwnSignals, loadHandlerSpans, raiseNiceness } from "./host-setup.js";
 
-/** How much nicer a host is than the node's own thread, which holds leases and votes. */
-const NICER = 5;
-const NICEST = 19;
+const NICENESS = 5;
 
-/** @returns the host, once its module is loaded; undefined where it cannot be */
+/** @returns the host, once its module is loaded; undefined if loading failed */
 export async function runHost(
   { userModule, cell, tracing }: HostSetting,
   channel: HostChannel,
 ): Promise<HandlerHost | undefined> {
-  // Linux alone keeps a priority for each thread; elsewhere this would slow the whole node down.
-  if (process.platform === "linux") setPriority(Math.min(NICEST, getPriority() + NICER));
+  raiseNiceness(NICENESS);
   keepBuiltins();
   const types = new OwnMap<string, TaskType>();
   const exit = process.exit.bind(process);
@@ -52,12 +46,6 @@ export async function runHost(
   for (const [name, { thread }] of types) hosted[hosted.length] = { name, thread };
   host.say({ kind: "hello", types: hosted });
   return host;
-}
-
-/** Loads OpenTelemetry only where it is used. */
-async function loadHandlerSpans(tracing: TracingSubject): Promise<HandlerSpans> {
-  const { openHandlerSpans } = await import("../../platform/tracing/handler-spans.js");
-  return openHandlerSpans(tracing);
 }
 
 function refusalOf(error: unknown) {
@@ -100,12 +88,10 @@ function watchForTheEnd(host: HandlerHost, exit: Exit): void {
     host.fall("called process.abort()");
     return exit(1);
   };
-  const kill = process.kill.bind(process);
-  process.kill = (pid, signal) => {
-    if (signal === 0 || !isOwnProcess(pid)) return kill(pid, signal);
+  interceptOwnSignals((pid, signal) => {
     host.fall(`called process.kill(${pid}${signal === undefined ? "" : `, ${signal}`})`);
     return exit(1);
-  };
+  });
 }
 
 // What the user's code prints, `console.log` and all, line by line and within bounds: unread it would

@@ -1,40 +1,41 @@
-// What runs in a thread: one attempt at a time, with the same handlers as the node has.
+// The entry point of a pool thread. It runs one attempt at a time, with the same handlers as the node.
 import { AsyncLocalStorage } from "node:async_hooks";
-import { getPriority, setPriority } from "node:os";
 import type { HandlerSpans } from "../../platform/tracing/handler-spans.js";
-import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
 import { BUILTIN_TYPES } from "../attempts/builtin-handlers.js";
 import type { TaskType } from "../attempts/handler.js";
-import { type AttemptResult, describeThrown, failureOf } from "../attempts/outcome.js";
-import { keepBuiltins, own } from "../attempts/own-builtins.js";
-import { refuseOwnSignals } from "../attempts/own-process.js";
+import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
+import { keepBuiltins } from "../attempts/own-builtins.js";
 import { loadUserTypes } from "../attempts/user-module.js";
-import type { StopOrder } from "../attempts/stop-order.js";
-import { AttemptRunner } from "../host/attempt-runner.js";
+import { AttemptRunner, type RunOptions } from "../host/attempt-runner.js";
+import { interceptOwnSignals, loadHandlerSpans, raiseNiceness } from "../host/host-setup.js";
 import { takeThreadChannel } from "../host/thread-channel.js";
-import type { Assign, AttemptCommand, FromHost, TypeThreadSetting } from "../protocol/messages.js";
+import type { AttemptCommand, FromHost, TypeThreadSetting } from "../protocol/messages.js";
 
-/** How much nicer a thread is than the node's own, which holds leases and votes. */
-const NICER = 10;
-const NICEST = 19;
+const NICENESS = 10;
 
-// Linux alone keeps a priority for each thread; elsewhere this would slow the whole node down.
-if (process.platform === "linux") setPriority(Math.min(NICEST, getPriority() + NICER));
-
-// Before a user's module is loaded.
+// Before the user's module is loaded.
+raiseNiceness(NICENESS);
 keepBuiltins();
-refuseOwnSignals();
+interceptOwnSignals((pid) => {
+  throw new Error(
+    `process.kill(${pid}) would signal the node: return or throw from the handler instead`,
+  );
+});
 
 const { channel, setting } = takeThreadChannel();
 const { userModule, tracing } = setting as TypeThreadSetting;
 /** Not batched: a handler here may never yield. */
 const send = (message: FromHost): void => channel.send([message]);
-const runner = new AttemptRunner({ send, nowMs: own.nowMs, readNow: () => channel.readNow() });
+const runner = new AttemptRunner({
+  outbox: { add: send, flush: () => undefined },
+  createMap: () => new Map(),
+  readNow: () => channel.readNow(),
+});
 let types: Promise<ReadonlyMap<string, TaskType>> | undefined;
 let spans: Promise<HandlerSpans> | undefined;
 
-/** Whose code runs: what an attempt sets going may outlive it, and end the thread under the next one. */
+/** The attempt whose code is executing. Its callbacks may terminate the thread during a later attempt. */
 const author = new AsyncLocalStorage<TaskAssignment>();
 let running: TaskAssignment | undefined;
 process.on("uncaughtExceptionMonitor", (error: unknown) => blameLeftover(describeThrown(error)));
@@ -51,25 +52,19 @@ function blameLeftover(cause: string): void {
 
 channel.onBatch((batch) => {
   for (const command of batch as readonly AttemptCommand[]) {
-    if (command.kind === "assign") void report(command);
-    else runner.take(command);
+    runner.take(command);
+    if (command.kind !== "assign") continue;
+    // The pool needs this for every attempt, to tell whether a handler can have caused an exit.
+    send({ kind: "started", number: command.number });
+    runner.start(command, (run) => execute(command.assignment, run));
   }
 });
 
-async function report(assign: Assign): Promise<void> {
-  const { number } = assign;
-  send({ kind: "started", number });
-  try {
-    send({ kind: "report", number, result: await run(assign, runner.open(number)) });
-  } catch (error) {
-    send({ kind: "report", number, result: { kind: "failure", failure: failureOf(error) } });
-  }
-  runner.running.delete(number);
-}
-
 /** Rejects if the user's module does not load. */
-async function run(assign: Assign, order: StopOrder): Promise<AttemptResult> {
-  const { assignment } = assign;
+async function execute(
+  assignment: TaskAssignment,
+  run: (options: RunOptions) => Promise<AttemptResult>,
+): Promise<AttemptResult> {
   types ??= loadTypes();
   const taskType = (await types).get(assignment.type);
   if (taskType === undefined) {
@@ -77,21 +72,15 @@ async function run(assign: Assign, order: StopOrder): Promise<AttemptResult> {
       `no handler for ${assignment.type}: the module loaded differently in this thread than in the node`,
     );
   }
-  // Loads OpenTelemetry, for the first task that is traced.
   const isTraced = tracing !== undefined && assignment.traceparent !== "";
   const traced = isTraced ? await (spans ??= loadHandlerSpans(tracing)) : undefined;
   running = assignment;
   const options = { ...taskType, around: traced?.around };
-  const result = await author.run(running, () => runner.run(assign, order, options));
+  const result = await author.run(running, () => run(options));
   running = undefined;
-  // The next one may keep this thread busy for long, or the pool may end it.
+  // The next attempt may block this thread, or the pool may terminate it.
   traced?.flush();
   return result;
-}
-
-async function loadHandlerSpans(subject: TracingSubject): Promise<HandlerSpans> {
-  const { openHandlerSpans } = await import("../../platform/tracing/handler-spans.js");
-  return openHandlerSpans(subject);
 }
 
 async function loadTypes(): Promise<ReadonlyMap<string, TaskType>> {
