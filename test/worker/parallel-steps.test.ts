@@ -97,7 +97,7 @@ test("a run that shows life after its suspension continues in the next attempt",
   const ask = vi.fn(() => "asked");
   let finishIo = (): void => undefined;
   const handler = vi.fn<TaskHandler>(async (_, ctx) => {
-    const reply = ctx.waitForEvent("reply");
+    const reply = ctx.waitForEvent("reply").then(String);
     await new Promise<void>((resolve) => (finishIo = resolve));
     ctx.log.info("done");
     return [await ctx.step("ask", ask), await reply, ctx.fence];

@@ -1,6 +1,7 @@
 // One run of a handler and its middleware. A suspension unwinds the middleware and ends the attempt, but
 // leaves the handler where it is, so that a later attempt can continue it.
 import { AsyncLocalStorage } from "node:async_hooks";
+import { AwaitedCalls } from "./awaited-calls.js";
 import { Children } from "./children.js";
 import type { AttemptListener, TaskAssignment } from "./attempt.js";
 import type { AttemptAborted } from "./handler.js";
@@ -47,6 +48,8 @@ export class HandlerRun {
   #lazyMesh: MeshRequests | undefined;
   #lazySteps: Steps | undefined;
   #lazyChildren: Children | undefined;
+  /** Used only if there is middleware. */
+  #awaited: AwaitedCalls | undefined;
   #frame: Frame | undefined;
   /** The frame that was interrupted, until an attempt continues it. */
   #interrupted: Frame | undefined;
@@ -95,6 +98,7 @@ export class HandlerRun {
       plan: this.#plan,
       startedAtMs: this.#startedAtMs,
       isDraining: () => this.#attempt.order.isDraining,
+      minLingerMs: () => this.#awaited?.lingerMs ?? 0,
       onInterrupted: (interruption) => {
         this.#interruption = interruption;
         this.#interrupted = this.#frame;
@@ -130,25 +134,11 @@ export class HandlerRun {
     });
   }
 
-  /** Makes a call of the context. Middleware runs once per attempt, and gets the results of its first time. */
+  /** Makes a call of the context. */
   call<Value>(label: string, make: () => Promise<Value>): Promise<Value> {
-    const caller = this.#handlerLevel === 0 ? undefined : levels.getStore();
-    if (caller?.run !== this || caller.level === this.#handlerLevel) return make();
-    const isOutside = caller.level < (this.#interrupted?.level ?? 0);
-    if (isOutside && this.#interruption !== undefined) {
-      this.#unwind();
-      return never();
-    }
-    this.#middlewareCalls ??= new Map();
-    const calls = this.#middlewareCalls.get(label) ?? { results: [], repeated: 0 };
-    this.#middlewareCalls.set(label, calls);
-    const earlier = isOutside ? calls.results[calls.repeated++] : undefined;
-    if (earlier !== undefined) return earlier as Promise<Value>;
-    // The run is still suspended, and this call cannot wait for the handler's turn.
-    if (isOutside) this.steps.run.resume();
-    const result = make();
-    calls.results.push(result);
-    return result;
+    if (this.#handlerLevel === 0) return make();
+    this.#awaited ??= new AwaitedCalls(() => this.#lazySteps?.run.suspender.check());
+    return this.#awaited.watch(this.#callOnce(label, make));
   }
 
   /** Moves the suspended run to a new attempt. Returns false if the task has moved on without it. */
@@ -178,6 +168,27 @@ export class HandlerRun {
 
   get #handlerLevel(): number {
     return this.#attempt.middleware?.length ?? 0;
+  }
+
+  /** Middleware runs once per attempt, and gets the results of its first time. */
+  #callOnce<Value>(label: string, make: () => Promise<Value>): Promise<Value> {
+    const caller = levels.getStore();
+    if (caller?.run !== this || caller.level === this.#handlerLevel) return make();
+    const isOutside = caller.level < (this.#interrupted?.level ?? 0);
+    if (isOutside && this.#interruption !== undefined) {
+      this.#unwind();
+      return never();
+    }
+    this.#middlewareCalls ??= new Map();
+    const calls = this.#middlewareCalls.get(label) ?? { results: [], repeated: 0 };
+    this.#middlewareCalls.set(label, calls);
+    const earlier = isOutside ? calls.results[calls.repeated++] : undefined;
+    if (earlier !== undefined) return earlier as Promise<Value>;
+    // The run is still suspended, and this call cannot wait for the handler's turn.
+    if (isOutside) this.steps.run.resume();
+    const result = make();
+    calls.results.push(result);
+    return result;
   }
 
   async #follow(frame: Frame, code: () => unknown): Promise<void> {

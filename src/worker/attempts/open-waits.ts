@@ -94,11 +94,10 @@ export class OpenWaits {
     if (this.#suspender.isEnding) return;
     const waits = [...this.#checks.keys()];
     const nowMs = monotonicMs();
+    const keepsSlot = this.#suspender.isBusy || this.#suspender.isHeld;
     // An idle run is about to be suspended, which a poll would only postpone.
     const isWorthwhile = ({ dueMs = Infinity, sleeps, lingerMs }: WatchedWait<unknown>): boolean =>
-      this.#suspender.isBusy
-        ? sleeps === undefined || dueMs <= nowMs
-        : lingerMs !== undefined && dueMs <= nowMs;
+      keepsSlot ? sleeps === undefined || dueMs <= nowMs : lingerMs !== undefined && dueMs <= nowMs;
     if (waits.some(isWorthwhile)) void this.poll();
     else
       for (const { dueMs = Infinity } of waits) this.#pollBy(Math.max(dueMs, nowMs + RECHECK_MS));

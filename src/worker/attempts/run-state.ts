@@ -28,6 +28,8 @@ export interface RunOptions {
   readonly startedAtMs: number;
   /** In a unit test time is simulated, so an idle run is suspended immediately. */
   readonly isSimulated?: boolean;
+  /** How long an idle run must keep its slot, at least. Default: 0. */
+  readonly minLingerMs?: () => number;
   /** Whether the worker is shutting down. */
   readonly isDraining: () => boolean;
   readonly onInterrupted: (interruption: Interruption) => void;
@@ -81,6 +83,7 @@ export class RunState {
         showedLife: options.onLife,
       },
       options.isSimulated !== true,
+      options.minLingerMs,
     );
     this.waits = new OpenWaits(store, this.suspender);
     this.replay = new Replay(this.log, this.calls, plan, elapsedMs, {

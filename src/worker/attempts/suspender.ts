@@ -46,6 +46,7 @@ export class Suspender {
   constructor(
     listener: SuspenderListener,
     readonly mayLinger: boolean,
+    readonly minLingerMs: () => number = () => 0,
   ) {
     this.#listener = listener;
   }
@@ -61,6 +62,11 @@ export class Suspender {
 
   get isBusy(): boolean {
     return this.#inFlight + this.#running.size > 0;
+  }
+
+  /** The run keeps its slot until its handler awaits a call. See awaited-calls.ts. */
+  get isHeld(): boolean {
+    return !this.isEnding && this.minLingerMs() === Infinity;
   }
 
   /** The handler is active. If the run is suspended, this resolves when it has been resumed. */
@@ -143,13 +149,14 @@ export class Suspender {
     if (this.isEnding || !this.mayLinger) return 0;
     let ms = this.isAboutToWait && !this.#hasShownLife ? 0 : LINGER_MS;
     for (const { lingerMs = 0 } of this.waits) ms = Math.max(ms, lingerMs);
-    return ms;
+    return Math.max(ms, this.minLingerMs());
   }
 
   #endIfIdle(lingerMs: number): void {
     this.#stopLinger?.();
     if (this.isBusy || this.isSuspended) return;
     const suspension = this.#isClosed ? undefined : this.#suspension();
+    if (suspension !== undefined && this.isHeld) return;
     if (suspension !== undefined && lingerMs > 0) {
       this.#stopLinger = startTimer(lingerMs, () => this.#endIfIdle(0));
     } else if (suspension !== undefined) {

@@ -91,6 +91,7 @@ export async function check(seed: number, run: typeof interpret): Promise<string
       if (count <= failures) throw new Error(`${name} failed`);
     }),
   );
+  if (seed % 3 === 0) task.middleware = [(_task, _ctx, next) => next()];
   for (const { kind, id, ms } of flatten(program)) {
     if (kind.endsWith("event") && ms < Infinity) task.sendEventAt(random.below(5_000), id);
   }

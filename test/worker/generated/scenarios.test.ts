@@ -1,4 +1,5 @@
 // Fixed handlers with native timers, deploys and step options, under the virtual clock.
+import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, expect, test, vi } from "vitest";
 import { type HandlerContext, StepTimeoutError } from "../../../src/worker/attempts/handler.js";
 import { StepKind } from "../../../src/gen/mesh/v1/steps.js";
@@ -151,6 +152,78 @@ describe("the marker of a call that follows a native timer", () => {
 
     expect(await task.finish()).toMatchObject({ kind: "result" });
     expect(markersOf(task)).toHaveLength(1);
+  });
+});
+
+describe("middleware that holds a connection", () => {
+  type Query = (ms?: number) => Promise<void>;
+
+  /** A query fails unless the connection of its async context is open from its start to its end. */
+  function connected(handler: (ctx: HandlerContext, query: Query) => Promise<unknown>) {
+    const connections = new AsyncLocalStorage<{ isOpen: boolean }>();
+    const task = new SimulatedTask((ctx, { native }) =>
+      handler(ctx, async (ms = 3_000) => {
+        await native(ms);
+        if (connections.getStore()?.isOpen !== true) throw new Error("the connection is closed");
+      }),
+    );
+    task.middleware = [
+      (_task, _ctx, next) => {
+        const connection = { isOpen: true };
+        return connections.run(connection, next).finally(() => (connection.isOpen = false));
+      },
+    ];
+    task.sendEventAt(60_000, "reply");
+    return task;
+  }
+
+  test.for<[string, Parameters<typeof connected>[0]]>([
+    [
+      "before a wait is awaited",
+      async (ctx, query) => {
+        const reply = ctx.waitForEvent("reply");
+        await query();
+        await ctx.step("save", query);
+        await reply;
+      },
+    ],
+    [
+      "after a wait has lost a race",
+      async (ctx, query) => {
+        await Promise.race([ctx.waitForEvent("never").then(() => 1), ctx.sleep("limit", 60_000)]);
+        await query();
+        await ctx.step("save", query);
+      },
+    ],
+    [
+      "that is short and parallel to a wait",
+      (ctx, query) => Promise.all([ctx.waitForEvent("reply"), query(400).then(() => 1)]),
+    ],
+  ])("keeps it during I/O %s, and still frees the slot", async ([, handler]) => {
+    const task = connected(handler);
+
+    await task.finish();
+
+    expect(task.history.map(({ kind }) => kind)).toEqual(["suspended", "result"]);
+    expect(task.slotMs).toBeLessThan(10_000);
+  });
+
+  test("does not delay the suspension of a sequential wait", async () => {
+    const task = connected(async (ctx) => await ctx.waitForEvent("reply"));
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(task.slotMs).toBeLessThan(100);
+  });
+
+  test("does not strand a handler that waits for a callback of a race's loser", async () => {
+    const task = connected(
+      (ctx) =>
+        new Promise((resolve) => {
+          void Promise.race([ctx.waitForEvent("reply").then(resolve), ctx.step("a", () => 1)]);
+        }),
+    );
+
+    expect(await task.finish()).toMatchObject({ json: "true" });
   });
 });
 

@@ -1,6 +1,6 @@
 // One task in a simulated mesh, under the virtual clock. Its worker can crash, stall and shut down.
 import { StepKind, StepStatus, type Suspension } from "../../../src/gen/mesh/v1/steps.js";
-import type { HandlerContext } from "../../../src/worker/attempts/handler.js";
+import type { HandlerContext, WorkerMiddleware } from "../../../src/worker/attempts/handler.js";
 import type { MeshAnswer, MeshRequest } from "../../../src/worker/attempts/mesh-requests.js";
 import type { AttemptResult } from "../../../src/worker/attempts/outcome.js";
 import { runHandler } from "../../../src/worker/attempts/run-handler.js";
@@ -47,6 +47,7 @@ export class SimulatedTask {
   finishedAtMs = Infinity;
   outcome: AttemptResult | undefined;
   handler: SimulatedHandler;
+  middleware: readonly WorkerMiddleware[] = [];
   /** The task counts as stranded after this. */
   maxMs = 300_000;
   /** Returns the error code with which the mesh rejects a write, if it does. */
@@ -119,6 +120,7 @@ export class SimulatedTask {
         this.calls += 1;
         return this.handler(ctx, process);
       },
+      middleware: this.middleware,
       order,
       assignment: assignmentOf("job", {
         taskId,
