@@ -1,9 +1,10 @@
-// Durable steps: throughput compared with DBOS on PostgreSQL, a parent with many children, and node memory
-// with many sleeping jobs. npm run bench -- steps
+// Durable steps: throughput compared with DBOS on PostgreSQL, a parent with many children, and the memory of
+// nodes and a worker with many sleeping jobs. npm run bench -- steps
 import { spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { Argument } from "commander";
 import { integer } from "../src/cli/context.js";
+import { ExitError } from "../src/cli/exit.js";
 import { print, printError } from "../src/cli/terminal/output.js";
 import { ended } from "../test/cli/built-cli.js";
 import { MissingTool } from "./headline/environments.js";
@@ -29,9 +30,14 @@ interface Options extends OutputOptions {
 }
 
 const TASKMESH = "taskmesh";
+/** For each node and for the worker, with sleeping jobs. */
+const MEMORY_LIMIT_MB = 350;
+const WORKER_PEAK = "worker and client, peak, MB";
 const APPLICATION = fileURLToPath(new URL("steps/application.mjs", import.meta.url));
 const CASES = { throughput, children, sleepers };
 type Case = keyof typeof CASES;
+/** Reported after the results have been printed. */
+const exceeded: string[] = [];
 
 const command = benchmark("steps", "Durable steps. DBOS needs PostgreSQL.")
   .addArgument(
@@ -67,6 +73,8 @@ const command = benchmark("steps", "Durable steps. DBOS needs PostgreSQL.")
     for (const name of cases) await CASES[name](results, options);
     results.print();
     results.write(options);
+    if (exceeded.length > 0)
+      throw new ExitError(`${exceeded.join(" and ")}; the limit is ${MEMORY_LIMIT_MB} MB`);
   });
 await run(command);
 
@@ -106,20 +114,24 @@ async function sleepers(results: Results, options: Options): Promise<void> {
   const count = options.sleepers;
   const work = `${count.toLocaleString("en")} sleeping jobs`;
   await withMesh(options, async (nodes, { mesh }) => {
-    const record = (figure: string, field: "now" | "peak"): void => {
-      const sizes = mesh.nodeIds.map((id) => residentMemory(mesh.nodePid(id))[field]);
-      results.add(TASKMESH, work, `largest node, ${figure}, MB`, Math.max(...sizes));
+    const record = (figure: string, field: "now" | "peak"): number => {
+      const mb = Math.max(...mesh.nodeIds.map((id) => residentMemory(mesh.nodePid(id))[field]));
+      results.add(TASKMESH, work, `largest node, ${figure}, MB`, mb);
+      return mb;
     };
     record("empty", "now");
-    await runApplication(results, TASKMESH, work, { mode: "sleepers", nodes, count });
+    const settings = { mode: "sleepers", nodes, count };
+    const figures = await runApplication(results, TASKMESH, work, settings);
     record("all asleep", "now");
-    record("peak", "peak");
+    const peaks = { "a node": record("peak", "peak"), "the worker": figures[WORKER_PEAK] ?? NaN };
+    for (const [who, mb] of Object.entries(peaks))
+      if (!(mb <= MEMORY_LIMIT_MB)) exceeded.push(`${who} used ${mb} MB`);
   });
 }
 
 async function withMesh(
   { nodes }: Options,
-  use: (addresses: readonly string[], system: Taskmesh) => Promise<void>,
+  use: (addresses: readonly string[], system: Taskmesh) => Promise<unknown>,
 ): Promise<void> {
   const system = await Taskmesh.start({ workers: nodes, concurrency: 1, redisSync: "everysec" });
   try {
@@ -135,7 +147,7 @@ async function runApplication(
   system: string,
   work: string,
   settings: object,
-): Promise<void> {
+): Promise<Record<string, number>> {
   print(`${system}: ${work}`);
   const child = spawn(process.execPath, [APPLICATION, JSON.stringify(settings)], {
     stdio: ["ignore", "pipe", "inherit"],
@@ -147,4 +159,5 @@ async function runApplication(
   if (code !== 0) throw new Error(`the application exited with ${String(code)}: ${stdout}`);
   const figures = JSON.parse(stdout.trim().split("\n").at(-1) ?? "") as Record<string, number>;
   for (const [figure, value] of Object.entries(figures)) results.add(system, work, figure, value);
+  return figures;
 }

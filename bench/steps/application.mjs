@@ -1,6 +1,7 @@
 // The measured application: one process that submits and runs jobs, checks their results and prints its
 // figures as JSON.
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "taskmesh/client";
@@ -118,7 +119,11 @@ function startSleepers() {
     // With a single attempt, a scheduled task cannot be one that waits for a retry.
     await inBatches(count, () => client.submit("sleeper", null, { maxAttempts: 1 }));
     await untilAsleep(count);
-    return { "until all sleep, s": (performance.now() - startMs) / 1_000 };
+    const peakKb = /VmHWM:\s+(\d+) kB/.exec(readFileSync("/proc/self/status", "utf8"))?.[1];
+    return {
+      "until all sleep, s": (performance.now() - startMs) / 1_000,
+      "worker and client, peak, MB": Math.round(Number(peakKb) / 1_024),
+    };
   });
 }
 
