@@ -33,9 +33,9 @@ const HANDLERS = `{
   loops: async (task, ctx) => {
     for (let n = 0; ; n += 1) await ctx.step("step " + n, () => new Promise((resolve) => setTimeout(resolve, 5)));
   },
-  holds: (task, ctx) => ctx.signal.aborted || new Promise((resolve) => ctx.signal.addEventListener("abort", resolve)),
-  "exits later": (task, ctx) => { ${LATER}.then(() => setTimeout(() => process.exit(1), 500)); return ctx.waitForEvent("never"); },
-  "throws later": (task, ctx) => { ${LATER}.then(() => setTimeout(() => { throw new Error("loose"); }, 500)); return ctx.waitForEvent("never"); },
+  holds: (task, { signal }) => signal.aborted || new Promise((resolve) => signal.addEventListener("abort", resolve)),
+  "exits later": (task, ctx) => { ${LATER}.then(() => process.exit(1)); return ctx.waitForEvent("never"); },
+  "throws later": (task, ctx) => { ${LATER}.then(() => setTimeout(() => { throw new Error("loose"); })); return ctx.waitForEvent("never"); },
   exits: () => process.exit(1),
 }`;
 const moduleOf = (thread: boolean): string =>
