@@ -1,4 +1,4 @@
-// A node's end of the way to a host, whatever carries it: one host, from its start to its end.
+// The node's end of the connection to one host, in a thread or in a process.
 import { spawn } from "node:child_process";
 import type { Socket } from "node:net";
 import { fileURLToPath } from "node:url";
@@ -12,7 +12,7 @@ import {
   HOST_PIPE_FD,
 } from "../protocol/messages.js";
 
-/** How a host ended, as far as the system tells. */
+/** How a host exited, as far as the system reports it. */
 export type HostEnd =
   | { readonly kind: "exited"; readonly how: string; readonly code?: number }
   | { readonly kind: "out-of-memory" }
@@ -20,60 +20,58 @@ export type HostEnd =
 
 export interface HostCarrier {
   send(batch: readonly ToHost[]): void;
-  /** Ends the host at once, whatever it does. */
+  /** Terminates the host immediately. */
   terminate(): void;
 }
 
 export interface CarrierListener {
   readonly batch: (batch: readonly FromHost[]) => void;
-  /** Called once, after everything that the host said. */
+  /** Called once, after all of the host's messages. */
   readonly end: (end: HostEnd) => void;
 }
 
-/** Starts a host. */
-export type OpenCarrier = (setting: HostSetting, listener: CarrierListener) => HostCarrier;
+// A host in a separate process, for code that may crash a process or needs one to itself.
 
-// A host in a process of its own: for code that may bring a whole process down, or must have it for
-// itself.
-
-/** What the process runs: compiled, as the node is when it is started well. */
+/** The compiled entry point of the process. */
 const PROCESS_FILE = fileURLToPath(
   new URL("../../../dist/worker/host/host-process.js", import.meta.url),
 );
 
-/** @param heapMb bound of its JavaScript heap */
-export function processCarrier(heapMb: number): OpenCarrier {
-  return ({ userModule, tracing }, listener) => {
-    const flags = process.execArgv.filter((flag) => !flag.startsWith("--inspect"));
-    const args = [PROCESS_FILE, userModule, JSON.stringify({ tracing })];
-    const child = spawn(process.execPath, [...flags, `--max-old-space-size=${heapMb}`, ...args], {
-      stdio: ["ignore", "inherit", "inherit", "pipe", "pipe"],
-    });
-    holdLifeline(child);
-    let ended = false;
-    let garbled: HostEnd | undefined;
-    const end = (how: HostEnd): void => {
-      if (ended) return;
-      ended = true;
-      listener.end(how);
-    };
-    const pipe = child.stdio[HOST_PIPE_FD] as Socket;
-    const send = openMessagePipe(
-      pipe,
-      (batch) => listener.batch(batch as readonly FromHost[]),
-      (cause) => {
-        const what = `something else wrote to file descriptor ${HOST_PIPE_FD}, its pipe to the node`;
-        garbled = { kind: "failed", error: new Error(what, { cause }) };
-        child.kill("SIGKILL");
-      },
-    );
-    child.on("error", (error) => end({ kind: "failed", error }));
-    // Only then everything it said has been read.
-    child.on("close", (code, signal) => end(garbled ?? endOf(code, signal)));
-    return {
-      send,
-      terminate: () => void child.kill("SIGKILL"),
-    };
+/** @param heapMb the limit of its JavaScript heap */
+export function processCarrier(
+  heapMb: number,
+  { userModule, tracing }: HostSetting,
+  listener: CarrierListener,
+): HostCarrier {
+  const flags = process.execArgv.filter((flag) => !flag.startsWith("--inspect"));
+  const args = [PROCESS_FILE, userModule, JSON.stringify({ tracing })];
+  const child = spawn(process.execPath, [...flags, `--max-old-space-size=${heapMb}`, ...args], {
+    stdio: ["ignore", "inherit", "inherit", "pipe", "pipe"],
+  });
+  holdLifeline(child);
+  let ended = false;
+  let garbled: HostEnd | undefined;
+  const end = (how: HostEnd): void => {
+    if (ended) return;
+    ended = true;
+    listener.end(how);
+  };
+  const pipe = child.stdio[HOST_PIPE_FD] as Socket;
+  const send = openMessagePipe(
+    pipe,
+    (batch) => listener.batch(batch as readonly FromHost[]),
+    (cause) => {
+      const what = `something else wrote to file descriptor ${HOST_PIPE_FD}, its pipe to the node`;
+      garbled = { kind: "failed", error: new Error(what, { cause }) };
+      child.kill("SIGKILL");
+    },
+  );
+  child.on("error", (error) => end({ kind: "failed", error }));
+  // Unlike "exit", this follows its last message.
+  child.on("close", (code, signal) => end(garbled ?? endOf(code, signal)));
+  return {
+    send,
+    terminate: () => void child.kill("SIGKILL"),
   };
 }
 
@@ -88,12 +86,16 @@ function endOf(code: number | null, signal: NodeJS.Signals | null): HostEnd {
 
 // A host in a thread of the node's process.
 
-/** What the thread runs: compiled, as threads load no TypeScript. */
+/** The compiled entry point, because threads cannot load TypeScript. */
 const THREAD_FILE = new URL("../../../dist/worker/host/host-thread.js", import.meta.url);
 
-/** @param heapMb bound of its heap; `--max-old-space-size` of the process wins over it */
-export function threadCarrier(heapMb: number): OpenCarrier {
-  return (setting, listener) => openThread(THREAD_FILE, heapMb, setting, listener);
+/** @param heapMb the limit of its heap; `--max-old-space-size` of the process overrides it */
+export function threadCarrier(
+  heapMb: number,
+  setting: HostSetting,
+  listener: CarrierListener,
+): HostCarrier {
+  return openThread(THREAD_FILE, heapMb, setting, listener);
 }
 
 /** Starts a thread that runs `file`, which gets `setting` from `takeThreadChannel`. */
@@ -103,7 +105,7 @@ export function openThread(
   setting: object,
   listener: CarrierListener,
 ): HostCarrier {
-  // Not the thread's own port, on which any code in it can speak.
+  // Not the thread's own port, which any code in it can use.
   const { port1: port, port2 } = new MessageChannel();
   const thread = new Worker(file, {
     workerData: { ...setting, port: port2 },
@@ -116,7 +118,7 @@ export function openThread(
     failure = isOutOfMemory(error) ? { kind: "out-of-memory" } : { kind: "failed", error };
   });
   thread.on("exit", (code) => {
-    // Its last words may have to be read yet.
+    // Its last messages may still be unread.
     for (let last = receive(); last !== undefined; last = receive()) listener.batch(last.message);
     port.close();
     listener.end(failure ?? { kind: "exited", how: `its thread exited with code ${code}`, code });

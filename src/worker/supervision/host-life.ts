@@ -10,7 +10,7 @@ import type { AttemptNumber, FromHost, HostedType, ToHost } from "../protocol/me
 import { SharedCell } from "../protocol/shared-cell.js";
 import { WatchedAttempts } from "../protocol/stuck-watch.js";
 import { LOAD_MS } from "../attempts/user-module.js";
-import type { HostCarrier, HostEnd, OpenCarrier } from "./carrier.js";
+import { type HostCarrier, type HostEnd, processCarrier, threadCarrier } from "./carrier.js";
 import {
   type Author,
   EndedAttempts,
@@ -25,18 +25,17 @@ const START_MS = LOAD_MS + 2_000;
 const SILENT_BEATS = 2;
 
 export interface HostLifeOptions {
-  readonly open: OpenCarrier;
-  /** Whether it shares this process's memory. */
-  readonly sharesMemory: boolean;
+  readonly isolation: "thread" | "process";
   readonly userModule: string;
   readonly heapMb: number;
-  /** Signs of life are asked for this often. */
+  /** The interval between heartbeats. */
   readonly beatMs: number;
-  /** A host that has given no sign of life for this long is ended. */
+  /** A host that has not responded for this long is terminated. */
   readonly maxBlockMs: number;
-  /** The same, where an attempt was told to stop; and how long it may take to end. */
+  /** The same limit once an attempt has been aborted. Also the time that the host gets to exit. */
   readonly abortGraceMs: number;
-  readonly tracing: TracingSubject | undefined;
+  /** The service that handlers' spans belong to. Default: the node does not trace. */
+  readonly tracing?: TracingSubject | undefined;
 }
 
 export interface HostLifeListener {
@@ -83,15 +82,17 @@ export class HostLife {
     this.#options = options;
     this.#listener = listener;
     this.#untilMs = untilMs;
-    const { userModule, tracing } = options;
-    this.#cell = options.sharesMemory ? new SharedCell() : undefined;
+    const { isolation, heapMb, userModule, tracing } = options;
+    const open = isolation === "thread" ? threadCarrier : processCarrier;
+    this.#cell = isolation === "thread" ? new SharedCell() : undefined;
     this.loaded = new Promise((resolve, reject) => {
       this.#settleLoad = { resolve, reject };
     });
     this.#over = new Promise((resolve) => {
       this.#onOver = resolve;
     });
-    this.#carrier = options.open(
+    this.#carrier = open(
+      heapMb,
       { userModule, cell: this.#cell?.buffer, tracing },
       {
         batch: (batch) => batch.forEach((message) => this.#take(message)),

@@ -1,14 +1,11 @@
-// Keeps the handler host of a node going: starts it, starts it again when it has ended, later each
-// time where that happens again and again, and says so. Puts one with newer code in its place.
+// Keeps a node's handler host running: restarts it with a backoff, and replaces it when the code changes.
 import type { BlockingType } from "../../gen/mesh/v1/blocking_type.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
-import type { TracingSubject } from "../../platform/tracing/tracing.js";
 import { type HandlerPlace, type PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { HostedType } from "../protocol/messages.js";
 import { machineMs } from "../attempts/machine-clock.js";
 import { NOT_STARTED } from "../protocol/stuck-watch.js";
-import { processCarrier, threadCarrier } from "./carrier.js";
 import { HostLife, type HostLifeListener, type HostLifeOptions } from "./host-life.js";
 import type { Author } from "./host-verdict.js";
 
@@ -18,15 +15,7 @@ const MAX_WAIT_MS = 30_000;
 /** A host that has lived for so long does not count as one that ends again and again. */
 const STEADY_MS = 30_000;
 
-export interface HostSupervisorOptions {
-  readonly isolation: "thread" | "process";
-  readonly userModule: string;
-  readonly heapMb: number;
-  readonly beatMs: number;
-  readonly maxBlockMs: number;
-  readonly abortGraceMs: number;
-  /** Whose spans the handlers' are. Default: the node does not trace. */
-  readonly tracing?: TracingSubject | undefined;
+export interface HostSupervisorOptions extends HostLifeOptions {
   readonly logger: Pick<Logger, "info" | "warn">;
 }
 
@@ -42,7 +31,6 @@ export interface HostStatus {
 export class HostSupervisor implements HandlerPlace {
   readonly events = new PlaceEvents();
   readonly #options: HostSupervisorOptions;
-  readonly #lifeOptions: HostLifeOptions;
   readonly #blocking = new BlockingTypes();
   readonly #onStatus = new Set<() => void>();
   readonly #onRenewed = new Set<() => void>();
@@ -60,11 +48,6 @@ export class HostSupervisor implements HandlerPlace {
 
   private constructor(options: HostSupervisorOptions) {
     this.#options = options;
-    const { isolation, heapMb, userModule, beatMs, maxBlockMs, abortGraceMs, tracing } = options;
-    const sharesMemory = isolation === "thread";
-    const open = sharesMemory ? threadCarrier(heapMb) : processCarrier(heapMb);
-    const bounds = { beatMs, maxBlockMs, abortGraceMs };
-    this.#lifeOptions = { open, sharesMemory, userModule, heapMb, tracing, ...bounds };
     this.#life = this.#newLife();
   }
 
@@ -198,7 +181,7 @@ export class HostSupervisor implements HandlerPlace {
         if (!this.#closed && life === this.#life) this.#ended(why, culprit);
       },
     };
-    const life = new HostLife(this.#lifeOptions, this.#untilMs, listener);
+    const life = new HostLife(this.#options, this.#untilMs, listener);
     // Its end tells of it, too.
     life.loaded.catch(() => undefined);
     return life;
