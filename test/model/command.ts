@@ -4,6 +4,7 @@ import type { Spec, Task } from "./reference.js";
 import { QUEUES, type World } from "./world.js";
 
 export interface Command {
+  readonly name: string;
   run(world: World): Promise<void> | void;
   toString(): string;
 }
@@ -16,7 +17,8 @@ export function command<Input>(
   run: (world: World, input: Input) => Promise<void> | void,
 ): fc.WeightedArbitrary<Command> & { readonly name: string } {
   const arbitrary = fc.record(input).map((given) => ({
-    run: (world: World) => run(world, given as Input),
+    name,
+    run: (world: World) => run(world, given),
     toString: () => `\n  ${name} ${JSON.stringify(given)}`,
   }));
   return { name, weight, arbitrary };

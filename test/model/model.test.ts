@@ -2,7 +2,6 @@
 // docs/internals/testing.md.
 import fc from "fast-check";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
-import { OPERATIONS } from "../../src/contract/operations.js";
 import { PENDING_LIMITS } from "../../src/queue/pending/pending-set.js";
 import { RedisDump } from "../../src/queue/redis/dump.js";
 import { buildCli } from "../cli/built-cli.js";
@@ -23,19 +22,6 @@ const {
   MODEL_SHRINK,
 } = process.env;
 const ALL = [...WRITES, ...BULK, ...READS, ...FAULTS, ...RECOVERIES];
-
-/** Operations that the test reaches through another one. */
-const CARRIED = {
-  streamSubmissions: "submitTasks",
-  recordSteps: "listTaskSteps",
-  streamSteps: "listTaskSteps",
-  countTasks: "changeTasks",
-  watchTasks: "watchEvents",
-};
-/** Operations that neither read nor change a task, queue or schedule. */
-const UNRELATED = `getStatistics getMetrics listMetricsTargets watchCluster watchNode watchOverview
-  getHealth getLiveness getReadiness listLinks setLink healLinks controlNode healAll
-  getSession logIn logOut listCalls getOpenApi readDocs readGrpcDocs`.split(/\s+/);
 
 // Tiny caches, windows and pages, so that a few tasks cross their boundaries.
 vi.mock(import("../../src/queue/state/definition-cache.js"), async (original) => {
@@ -112,7 +98,7 @@ async function check(
     ...(MODEL_PATH !== undefined && { path: MODEL_PATH, numRuns: 1 }),
     endOnFailure: MODEL_SHRINK === undefined,
   });
-  console.log(`${details.numRuns} sequences`);
+  if (MODEL_MINUTES !== undefined) process.stdout.write(`${details.numRuns} sequences\n`);
   if (!details.failed) return;
   const settings = {
     MODEL_SEED,
@@ -133,10 +119,17 @@ afterAll(stopRig);
 
 const commands = ALL.filter(({ name }) => !MODEL_WITHOUT.split(",").includes(name));
 
+/** Half of the sequences leave out some commands, which lets the others reach deeper states. */
+function sequencesOf(kinds: typeof ALL): fc.Arbitrary<Command[]> {
+  const omitted = fc.option(fc.subarray(kinds.map(({ name }) => name).slice(1)), { freq: 2 });
+  return fc
+    .tuple(fc.array(fc.oneof(...kinds), { maxLength: 100, size: "max" }), omitted)
+    .map(([all, names]) => all.filter(({ name }) => names?.includes(name) !== true));
+}
+
 test("random sequences agree with the model", { timeout: 0 }, async () => {
-  const sequences = fc.array(fc.oneof(...commands), { maxLength: 80, size: "max" });
   const duration = { numRuns: 1e9, interruptAfterTimeLimit: Number(MODEL_MINUTES) * 60_000 };
-  await check(sequences, {
+  await check(sequencesOf(commands), {
     unbiased: true,
     ...(MODEL_MINUTES === undefined ? { numRuns: 4 } : duration),
   });

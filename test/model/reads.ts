@@ -4,7 +4,7 @@ import { expect, vi } from "vitest";
 import { EventClient } from "../support/event-client.js";
 import { choice, command, pageSize, pick, queueName, rarely } from "./command.js";
 import { isFinished, type Status, type Task } from "./reference.js";
-import { World } from "./world.js";
+import type { World } from "./world.js";
 
 const STATUSES: Status[] = ["scheduled", "pending", "running", "completed", "dead", "cancelled"];
 
@@ -50,9 +50,8 @@ async function inspectTask(world: World, task: Task, limit: number): Promise<voi
 }
 
 async function inspectEvents(world: World, task: Task, from: number): Promise<void> {
-  World.called.add("watchEvents");
   const id = world.id(task);
-  const events = new EventClient(`${world.mesh.http.url}/events?id=${id}&from=${from}`);
+  const events = new EventClient(world.url("watchEvents", { query: { id, from } }));
   try {
     await vi.waitFor(() => expect(events.statusesOf(id).at(-1)).toBe(world.model.status(task)));
     expect(events.statusesOf(id).slice(0, -1)).not.toContain("completed");

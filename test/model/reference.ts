@@ -62,6 +62,8 @@ export interface QueueRules {
   readonly isOrdered: boolean;
 }
 
+const ERRORS = { fail: "Boom", reject: "NonRetryableError", timeout: "timeout" };
+
 export const isFinished = ({ phase }: Task): boolean => phase !== "waiting" && phase !== "running";
 export const hasFailed = ({ phase }: Task): boolean => phase === "dead" || phase === "cancelled";
 
@@ -197,14 +199,15 @@ export class Reference {
   end(task: Task, ending: Ending): void {
     if (ending === "snooze") {
       task.error = null;
-      return this.release(task);
+      this.release(task);
+    } else if (ending === "complete") {
+      this.#finish([task], "completed", null);
+    } else if (ending === "reject" || task.attempts >= task.spec.maxAttempts) {
+      this.#finish([task], "dead", ERRORS[ending]);
+    } else {
+      const isDelayed = task.spec.hasLongBackoff;
+      Object.assign(task, { phase: "waiting", error: ERRORS[ending], isDelayed });
     }
-    if (ending === "complete") return this.#finish([task], "completed", null);
-    const error = { fail: "Boom", reject: "NonRetryableError", timeout: "timeout" }[ending];
-    if (ending === "reject" || task.attempts >= task.spec.maxAttempts) {
-      return this.#finish([task], "dead", error);
-    }
-    Object.assign(task, { phase: "waiting", error, isDelayed: task.spec.hasLongBackoff });
   }
 
   sendEvent(task: Task, name: string, value: unknown): { status: number; created?: boolean } {

@@ -22,11 +22,24 @@ const SETTLE_MS = Number(process.env["MODEL_SETTLE_MS"] ?? 30_000);
 /** Above the size at which Redis stores data and results in keys of their own. */
 const LARGE = "x".repeat(3_000);
 
-export type View = TaskView & Record<string, any>;
+/** The fields that the model reads from responses. Each response has some of them. */
+export interface View extends TaskView {
+  readonly [field: string]: unknown;
+  readonly data: { readonly n: number };
+  readonly name: string;
+  readonly count: number;
+  readonly fired: number;
+  readonly ids: readonly string[];
+  readonly nextCursor: string | null;
+  readonly durability: { readonly index: number };
+  readonly lines: readonly { readonly message: string }[];
+  readonly reasons: readonly { readonly code: string }[];
+}
+
 interface Request {
   /** The route's parameters, in order. */
   readonly path?: readonly string[];
-  readonly query?: Record<string, unknown>;
+  readonly query?: Record<string, string | number | boolean | undefined>;
   readonly body?: unknown;
 }
 
@@ -34,8 +47,6 @@ interface Request {
 let lastNumber = 0;
 
 export class World implements Script {
-  /** The operations that any sequence has called. */
-  static readonly called = new Set<string>();
   readonly model = new Reference();
   readonly ids = new Map<number, string>();
   /** Where each task's events begin, if Redis has kept them. */
@@ -86,22 +97,30 @@ export class World implements Script {
     return this.ids.get(n) as string;
   }
 
-  /** Repeats the call after a 503, as a client does. Its `Idempotency-Key` makes that safe. */
-  async call<T = View>(
-    name: RoutedName,
-    { path = [], query = {}, body }: Request = {},
-  ): Promise<Answer<T>> {
-    World.called.add(name);
-    const [method = "", pattern = ""] = OPERATIONS[name].route.split(" ");
+  url(name: RoutedName, { path = [], query = {} }: Request): string {
     const parameters = [...path];
-    const given = Object.entries(query).filter(([, value]) => value !== undefined);
-    const search = new URLSearchParams(given.map(([key, value]) => [key, String(value)]));
-    const url = `${pattern.replaceAll(/:\w+/g, () => parameters.shift() ?? "")}?${search.toString()}`;
+    const [, pattern = ""] = OPERATIONS[name].route.split(" ");
+    const url = new URL(
+      pattern.replaceAll(/:\w+/g, () => parameters.shift() ?? ""),
+      this.mesh.http.url,
+    );
+    for (const [key, value] of Object.entries(query)) {
+      if (value !== undefined) url.searchParams.set(key, String(value));
+    }
+    return url.href;
+  }
+
+  /** Repeats the call after a 503, as a client does. Its `Idempotency-Key` makes that safe. */
+  async call<T = View>(name: RoutedName, request: Request = {}): Promise<Answer<T>> {
+    const { http } = this.mesh;
+    const [method = ""] = OPERATIONS[name].route.split(" ");
+    const path = this.url(name, request).slice(http.url.length);
     const hasKey = "changes" in OPERATIONS[name] || name === "submitTask";
     const headers = hasKey ? { "idempotency-key": randomUUID() } : {};
-    for (const untilMs = Date.now() + SETTLE_MS; ; await sleep(50)) {
-      const response = await this.mesh.http.call<T>(method, url, body, headers);
+    for (const untilMs = Date.now() + SETTLE_MS; ;) {
+      const response = await http.call<T>(method, path, request.body, headers);
       if (response.status !== 503 || Date.now() > untilMs) return response;
+      await sleep(50);
     }
   }
 
@@ -169,7 +188,7 @@ export class World implements Script {
 
   /** Runs handlers until the model has nothing left to start, and the mesh agrees with it. */
   async settle(): Promise<View[]> {
-    for (const untilMs = Date.now() + SETTLE_MS; ; await sleep(5)) {
+    for (const untilMs = Date.now() + SETTLE_MS; ;) {
       this.worker.serve(this);
       try {
         const views = await this.#compare();
@@ -178,6 +197,7 @@ export class World implements Script {
       } catch (error) {
         if (Date.now() > untilMs) throw error;
       }
+      await sleep(5);
     }
   }
 
@@ -185,7 +205,7 @@ export class World implements Script {
   async describe(): Promise<string> {
     const lines = this.model.everTasks().map(async (task) => {
       const { n, spec, parent, children, actions, isRemoved } = task;
-      const { body } = await this.mesh.http.call<View>("GET", `/tasks/${this.id(task)}`);
+      const { body } = await this.mesh.http.call<Partial<View>>("GET", `/tasks/${this.id(task)}`);
       const { key, uniqueKey, after, onDependencyFailure } = spec;
       const relations = Object.entries({ key, uniqueKey, parent, children, after });
       return [

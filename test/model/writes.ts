@@ -89,7 +89,9 @@ async function fireSchedule(world: World, given: Draft): Promise<void> {
 const children = fc.array(draft, { minLength: 1, maxLength: 3 });
 
 export const WRITES = [
-  command("submit", 12, { draft }, async (world, input) => void (await submit(world, input.draft))),
+  command("submit", 12, { draft }, async (world, input) => {
+    await submit(world, input.draft);
+  }),
   command(
     "submitBatch",
     5,

@@ -1,0 +1,19 @@
+import { readFileSync } from "node:fs";
+import { expect, test } from "vitest";
+import { OPERATIONS } from "../../src/contract/operations.js";
+
+/** The gateway or the worker calls these for an operation that the model does name. */
+const INDIRECT = ["streamSubmissions", "recordSteps", "streamSteps", "countTasks", "watchTasks"];
+/** These neither read nor change a task, queue or schedule. */
+const UNRELATED = `getStatistics getMetrics listMetricsTargets watchCluster watchNode watchOverview
+  getHealth getLiveness getReadiness listLinks setLink healLinks controlNode healAll
+  getSession logIn logOut listCalls getOpenApi readDocs readGrpcDocs`.split(/\s+/);
+
+test("the model's commands call every operation of the contract", () => {
+  const source = ["writes", "bulk", "reads", "faults"]
+    .map((name) => readFileSync(new URL(`${name}.ts`, import.meta.url), "utf8"))
+    .join();
+  const missing = Object.keys(OPERATIONS).filter((name) => !source.includes(`"${name}"`));
+
+  expect(missing.toSorted()).toEqual([...INDIRECT, ...UNRELATED].toSorted());
+});
