@@ -1,50 +1,67 @@
 """Generated handlers must behave as if they had run without interruption.
 
-TASKMESH_PROGRAMS sets the number of programs. A failure names its seed.
+TASKMESH_PROGRAMS sets the number of programs, and TASKMESH_SEED the first seed.
 """
 
 import asyncio
+import functools
 import itertools
 import os
-from collections.abc import Awaitable, Callable
-from functools import partial
+from collections import Counter
+from collections.abc import Awaitable, Callable, Generator
 from random import Random
 from typing import Any
 
-from simulation import Simulation
+from simulation import Retry, Simulation, io
 from test_races import with_sleep, with_timeout, with_wait, with_wait_for
 
 from taskmesh import Backoff, Step, current_task
-from taskmesh.gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_RUN
+from taskmesh.gen.steps_pb2 import STEP_KIND_RUN
 
 Code = Callable[[], Awaitable[Any]]
 #: The decisions that lead to some code, by name.
 Path = dict[str, bool]
 
 
+class Opaque:
+    """Hides a coroutine's frames, as a compiled or instrumented wrapper does."""
+
+    def __init__(self, code: Code) -> None:
+        self._code = code
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return (yield from self._code().__await__())
+
+
 class Program:
-    """Each step checks that it has not committed before, and that no decision has changed."""
+    """The task must finish, no step may run after its commit, and no decision may change."""
 
     def __init__(self, seed: int) -> None:
         self.simulation, self._random = Simulation(seed), Random(-seed - 1)
         self._names = map(str, itertools.count())
         self.violations: list[str] = []
         self._acted_on: Path = {}
-        self._code = self._sequence(3, {})
+        self._children: Counter[str] = Counter()
+        parts = [self._sequence(3, {})]
+        if self._random.random() < 0.3:
+            parts.insert(self._random.randint(0, 1), self._settled())
+        self._parts = parts
 
     def run(self) -> None:
         async def handler() -> str:
-            await self._code()
+            for part in self._parts:
+                await part()
             await current_task().asleep("end", 600)
             return "done"
 
         assert self.simulation.run(handler) == "done"
+        assert max(self._children.values(), default=1) == 1, "a child was submitted twice"
 
     def _any(self, depth: int, path: Path) -> Code:
-        leaves = [self._step, self._sleep, self._event, self._io, self._retried]
         if depth == 0:
-            return self._random.choice(leaves)(path)
-        nodes = [self._sequence, self._gather, self._timed, self._race, self._caught]
+            leaves = [self._step, self._sleep, self._event, self._io, self._timer, self._retried]
+            return self._random.choice([*leaves, self._child, self._flaky])(path)
+        nodes = [self._sequence, self._all, self._timed, self._race, self._caught, self._wrapped]
         return self._random.choice(nodes)(depth - 1, path)
 
     def _follow(self, path: Path) -> None:
@@ -53,38 +70,56 @@ class Program:
                 self.violations.append(f"decision {name} has changed")
 
     async def _latency(self) -> None:
-        await asyncio.sleep(self.simulation.random.uniform(0, 0.4))
+        await io(self.simulation.random.uniform(0, 0.4))
 
     def _step(self, path: Path, failure_rate: float = 0, **options: Any) -> Code:
-        name = next(self._names)
+        name, is_slow = next(self._names), not failure_rate and self._random.random() < 0.1
 
         async def effect() -> None:
             self._follow(path)
             if (STEP_KIND_RUN, name) in self.simulation.mesh.steps:
                 self.violations.append(f"step {name} ran after its commit")
-            await self._latency()
+            await (io(4) if is_slow else self._latency())
             if self.simulation.random.random() < failure_rate:
                 raise ConnectionError(name)
 
         return lambda: current_task().astep(Step(name, **options), effect)
 
     def _sleep(self, _: Path) -> Code:
-        name, seconds = next(self._names), self._random.uniform(2, 100)
+        name, seconds = next(self._names), self._random.choice([0.2, 2, 30, 100])
         return lambda: current_task().asleep(name, seconds)
 
     def _event(self, _: Path) -> Code:
         name, seconds = next(self._names), self._random.uniform(2, 100)
-        if self._random.random() < 0.5:
-            self.simulation.mesh.add(STEP_KIND_EVENT, name, "1")
+        if self._random.random() < 0.6:
+            self.simulation.mesh.arrivals[name] = self._random.choice([0, 1, 5, 60, 200])
         return lambda: current_task().await_for_event(name, seconds)
 
+    def _never(self, _: Path) -> Code:
+        name = next(self._names)
+        return lambda: current_task().await_for_event(name)
+
     def _io(self, _: Path) -> Code:
-        return self._latency
+        return functools.partial(io, 7) if self._random.random() < 0.05 else self._latency
+
+    def _timer(self, _: Path) -> Code:
+        return functools.partial(asyncio.sleep, self._random.choice([0.1, 0.3, 2]))
+
+    def _child(self, path: Path) -> Code:
+        name, waits = next(self._names), self._random.random() < 0.7
+
+        async def run() -> None:
+            handle = await self.simulation.app.asubmit("child", name)
+            self._children[name] += handle.created
+            if waits:
+                await current_task().await_for_children()
+
+        return run
 
     def _retried(self, path: Path) -> Code:
+        delay = self._random.choice([0.2, 2])
         if self._random.random() < 0.5:
-            backoff = Backoff(self._random.choice([0.1, 5]), "fixed")
-            return self._step(path, 0.4, max_attempts=100, backoff=backoff)
+            return self._step(path, 0.4, max_attempts=100, backoff=Backoff(delay, "fixed"))
         step = self._step(path, 0.4)
 
         async def retry() -> None:
@@ -92,12 +127,37 @@ class Program:
                 try:
                     return await step()
                 except ConnectionError:
-                    await asyncio.sleep(0.2)
+                    await asyncio.sleep(delay * self.simulation.random.uniform(1, 1.5))
 
         return retry
 
-    def _sequence(self, depth: int, path: Path) -> Code:
-        parts = [self._any(self._random.randint(0, depth), path) for _ in range(3)]
+    def _flaky(self, path: Path) -> Code:
+        """Fails the attempt, so that the next one must run the step again."""
+        step = self._step(path, 0.3)
+
+        async def run() -> None:
+            try:
+                await step()
+            except ConnectionError as error:
+                raise Retry from error
+
+        return run
+
+    def _settled(self) -> Code:
+        """The same, but only a probe shows that the siblings' calls ignored the error."""
+        parts = [self._step({}, 0.5), self._step({}, 0.3), self._sequence(1, {})]
+
+        async def run() -> None:
+            results = await asyncio.gather(*(one() for one in parts), return_exceptions=True)
+            if isinstance(results[-1], Exception):
+                raise results[-1]
+            if any(results):
+                raise Retry
+
+        return run
+
+    def _sequence(self, depth: int, path: Path, length: int = 3) -> Code:
+        parts = [self._any(self._random.randint(0, depth), path) for _ in range(length)]
 
         async def run() -> None:
             for part in parts:
@@ -105,19 +165,46 @@ class Program:
 
         return run
 
-    def _gather(self, depth: int, path: Path) -> Code:
+    def _all(self, depth: int, path: Path) -> Code:
         parts, slots = [self._any(depth, path) for _ in range(3)], self._random.randint(1, 3)
+        join, reads_first = (
+            self._random.choice(["gather", "settled", "group"]),
+            self._random.random(),
+        )
 
         async def run() -> None:
             semaphore = asyncio.Semaphore(slots)
 
             async def limited(part: Code) -> None:
+                if reads_first < 0.2:
+                    await self._latency()
                 async with semaphore:
                     await part()
 
-            await asyncio.gather(*map(limited, parts))
+            if join == "group":
+                async with asyncio.TaskGroup() as group:
+                    for part in parts:
+                        group.create_task(limited(part))
+                return
+            results = await asyncio.gather(*map(limited, parts), return_exceptions=join != "gather")
+            if errors := [one for one in results if isinstance(one, Exception)]:
+                raise ExceptionGroup("settled", errors)
 
         return run
+
+    def _wrapped(self, depth: int, path: Path) -> Code:
+        code = self._any(depth, path)
+
+        async def in_task() -> None:
+            await asyncio.create_task(plain())
+
+        async def plain() -> None:
+            await code()
+
+        async def opaque() -> None:
+            await Opaque(plain)
+
+        return self._random.choice([plain, in_task, opaque])
 
     def _decision(self, depth: int, path: Path, decide: Code) -> Code:
         name = next(self._names)
@@ -132,50 +219,56 @@ class Program:
 
         return run
 
-    def _contender(self, path: Path) -> Code:
-        return self._random.choice(
-            [self._step, self._step, self._sleep, self._event, self._retried]
-        )(path)
+    def _contender(self, path: Path, may_hang: bool) -> Code:
+        kinds = [self._step, self._step, self._sleep, self._event, self._retried, self._io]
+        kinds += [self._never] * (2 if may_hang else 0)
+        parts = [self._random.choice(kinds)(path) for _ in range(self._random.choice([1, 1, 2]))]
+
+        async def run() -> None:
+            for part in parts:
+                await part()
+
+        return self._random.choice([run, parts[0]])
 
     def _timed(self, depth: int, path: Path) -> Code:
         in_time = self._random.choice([with_wait_for, with_timeout, with_wait, with_sleep])
-        seconds = self._random.choice([self._random.uniform(0.05, 0.4), 50])
-        contender = self._contender(path)
-        if self._random.random() < 0.2:
-            name = next(self._names)
-
-            def contender() -> Any:
-                return current_task().await_for_event(name)
-
+        seconds = self._random.choice([self._random.uniform(0.05, 0.4), 2, 50])
+        contender = self._contender(path, may_hang=True)
         return self._decision(depth, path, lambda: in_time(contender(), seconds))
 
     def _race(self, depth: int, path: Path) -> Code:
-        contenders = [self._contender(path), self._contender(path)]
+        contenders = [self._contender(path, may_hang) for may_hang in (True, False)]
+        cancels = self._random.random() < 0.5
 
         async def decide() -> bool:
             tasks = [asyncio.create_task(one()) for one in contenders]
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            done, pending = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            for task in pending if cancels else ():
+                task.cancel()
             return tasks[0] in done
 
         return self._decision(depth, path, decide)
 
     def _caught(self, depth: int, path: Path) -> Code:
-        async def decide(step: Code, cleanup: Code) -> bool:
+        step = self._step(path, 0.5, timeout=self._random.choice([None, 0.2]))
+        cleanup = self._step(path) if self._random.random() < 0.5 else self._timer(path)
+        has_task = self._random.random() < 0.3
+
+        async def decide() -> bool:
             try:
-                await step()
+                await (asyncio.create_task(step()) if has_task else step())
             except (ConnectionError, TimeoutError):
                 return False
             finally:
                 await cleanup()
             return True
 
-        step = self._step(path, 0.5, timeout=self._random.choice([None, 0.2]))
-        return self._decision(depth, path, partial(decide, step, self._step(path)))
+        return self._decision(depth, path, decide)
 
 
 def test_suspension_and_replay_are_invisible() -> None:
-    failures = {}
-    for seed in range(int(os.environ.get("TASKMESH_PROGRAMS", "50"))):
+    failures, first = {}, int(os.environ.get("TASKMESH_SEED", "0"))
+    for seed in range(first, first + int(os.environ.get("TASKMESH_PROGRAMS", "50"))):
         program = Program(seed)
         try:
             program.run()

@@ -2,15 +2,17 @@
 
 import asyncio
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from simulation import Simulation, io
 
 from taskmesh import App, ReplayDivergedError, current_task
-from taskmesh.testing import FakeContext, Snoozed, TemporaryMesh
+from taskmesh.testing import FakeContext, TemporaryMesh
 
 
 def run(handler: Any, context: FakeContext | None = None) -> Any:
@@ -140,21 +142,173 @@ def test_a_reraised_timeout_runs_the_step_again() -> None:
     assert run(handler, context) == "ok"
 
 
-def test_a_replay_that_cannot_repeat_a_race_fails(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmesh.call_record.WITHHOLD_SECONDS", 0)
-    refunded, limit = asyncio.Event(), Mock(side_effect=[0.01, 60])
+def test_a_timer_that_won_fires_again_whatever_its_length() -> None:
+    refunded, limit = asyncio.Event(), Mock(side_effect=[0.01, 3600])
 
-    async def handler() -> None:
+    async def handler() -> bool:
         ctx = current_task()
         is_ok = await with_wait(ctx.astep("check", refunded.wait), limit())
         await ctx.astep("ship" if is_ok else "refund", refunded.set)
-        await ctx.asnooze(1)
+        await ctx.asleep("pause", 1)
+        return is_ok
 
-    with pytest.raises(Snoozed):
-        run(handler, context := FakeContext())
+    assert run(handler) is False
+
+
+def test_a_deploy_that_removes_the_winner_of_a_race_fails() -> None:
+    refunded, has_limit = asyncio.Event(), Mock(side_effect=[True, False])
+
+    async def handler() -> None:
+        ctx = current_task()
+        check = asyncio.create_task(ctx.astep("check", refunded.wait))
+        done, _ = await asyncio.wait([check], timeout=0.01 if has_limit() else None)
+        await ctx.astep("ship" if done else "refund", refunded.set)
+        await check
+        await ctx.asleep("pause", 1)
+
     with pytest.raises(ReplayDivergedError, match=r"step 'refund'.*step 'ship'"):
-        run(handler, context)
+        run(handler, context := FakeContext())
     assert "ship" not in context.steps
+
+
+@pytest.mark.parametrize(("before", "after"), [("ab", "acb"), ("abc", "ac"), ("ab", "ba")])
+def test_a_deploy_can_change_the_steps_of_parallel_branches(before: str, after: str) -> None:
+    versions, calls = Mock(side_effect=[before, after]), []
+
+    async def branch(prefix: str, names: str) -> None:
+        for name in names:
+            step = current_task().astep(prefix + name, calls.append, prefix + name)
+            await asyncio.wait_for(step, 3600)
+
+    async def handler() -> None:
+        names = versions()
+        await asyncio.gather(branch("1", names), branch("2", names))
+        await current_task().asleep("pause", 1)
+        await current_task().astep("last", int)
+
+    run(handler, context := FakeContext())
+    assert sorted(calls) == sorted(prefix + name for prefix in "12" for name in {*before, *after})
+    assert "last" in context.steps
+
+
+def test_a_sleep_wins_against_a_step_that_is_still_running() -> None:
+    released = asyncio.Event()
+
+    async def handler() -> bool:
+        ctx = current_task()
+        tasks = [ctx.asleep("limit", 0.01), ctx.astep("slow", released.wait)]
+        limit, slow = map(asyncio.create_task, tasks)
+        done, _ = await asyncio.wait([limit, slow], return_when=asyncio.FIRST_COMPLETED)
+        await ctx.astep("release", released.set)
+        await slow
+        await ctx.asleep("pause", 1)
+        return done == {limit}
+
+    assert run(handler) is True
+
+
+def test_io_that_outlasts_the_grace_period_wins_against_an_event() -> None:
+    async def handler() -> bool:
+        tasks = list(map(asyncio.create_task, [current_task().await_for_event("cancel"), io(30)]))
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        return done == {tasks[1]}
+
+    assert Simulation(0).run(handler) is True
+
+
+@pytest.mark.parametrize("is_timer", [False, True])
+def test_an_endless_background_task_does_not_keep_the_slot(is_timer: bool) -> None:
+    async def background() -> None:
+        while True:
+            await (asyncio.sleep(10) if is_timer else io(10))
+
+    async def handler() -> None:
+        task = asyncio.create_task(background())
+        await current_task().asleep("pause", 7_200)
+        task.cancel()
+
+    (simulation := Simulation(0)).run(handler)
+    assert len(simulation.runs) < 30
+    assert sum(simulation.runs) < 720
+
+
+def test_a_timer_in_a_thread_keeps_its_win_when_the_pool_joins_the_loser(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("taskmesh.replay.THREAD_PATIENCE_SECONDS", 0)
+    timed_out, ship = threading.Event(), Mock(return_value=None)
+
+    def check() -> None:
+        timed_out.wait()
+        time.sleep(0.5)
+
+    def handler() -> None:
+        ctx = current_task()
+        with ThreadPoolExecutor() as pool:
+            done, _ = wait([pool.submit(ctx.step, "check", check)], 0.01)
+            timed_out.set()
+        ctx.step("ship", ship) if done else ctx.step("refund", int)
+        ctx.sleep("pause", 1)
+
+    run(handler)
+    ship.assert_not_called()
+
+
+def test_a_timer_ends_a_wait_in_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("taskmesh.suspender.GRACE_SECONDS", 60)
+
+    def handler() -> bool:
+        ctx, pool = current_task(), ThreadPoolExecutor()
+        done, _ = wait([pool.submit(ctx.wait_for_event, "approval")], 0.02)
+        pool.shutdown(wait=False)
+        return ctx.step("decide", bool, done)
+
+    assert run(handler) is False
+
+
+def test_a_suspension_does_not_strand_a_sibling_thread() -> None:
+    is_suspended = threading.Event()
+
+    def handler() -> None:
+        ctx = current_task()
+        with ThreadPoolExecutor() as pool:
+            asked = pool.submit(lambda: is_suspended.wait() and ctx.step("ask", int))
+            if is_suspended.is_set():
+                asked.result()
+            try:
+                ctx.wait_for_event("reply")
+            finally:
+                is_suspended.set()
+
+    with pytest.raises(AssertionError, match="forever for event 'reply'"):
+        run(handler, context := FakeContext())
+    assert context.steps == {"ask": 0}
+
+
+@pytest.mark.parametrize("has_fallback", [False, True])
+def test_a_retry_does_not_depend_on_sibling_threads(
+    has_fallback: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("taskmesh.suspender.GRACE_SECONDS", 0.05 if has_fallback else 60)
+    monkeypatch.setattr("taskmesh.replay.PROBE_PATIENCE_SECONDS", 0)
+    charge, has_failed = Mock(side_effect=[OSError(), "paid"]), threading.Event()
+
+    def handler() -> None:
+        ctx = current_task()
+        with ThreadPoolExecutor() as pool:
+            charged = pool.submit(ctx.step, "charge", charge)
+            charged.add_done_callback(lambda _: has_failed.set())
+            has_failed.wait()
+            if has_fallback:
+                charged.exception()
+            ctx.step("other", int)
+        raise RuntimeError
+
+    context = FakeContext()
+    for _ in range(2):
+        with pytest.raises(RuntimeError):
+            run(handler, context)
+    assert charge.call_count == (1 if has_fallback else 2)
 
 
 @pytest.mark.parametrize("has_fallback", [False, True])

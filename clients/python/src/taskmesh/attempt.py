@@ -8,14 +8,15 @@ import math
 import threading
 import time
 import traceback
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from .app import App, Task
 from .current_task import CurrentTask, Link, ObservedTask, plain, running
 from .errors import (
     NonRetryableError,
+    RefusedError,
     RetryAfterError,
     TaskmeshError,
     leaves_of,
@@ -26,8 +27,10 @@ from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_pb2 import TaskError
 from .gen.worker_service_pb2 import TaskFailure, TaskReport
 from .lease import Lease
+from .probe import aprobe, probe
 from .round_trip import FOR_ANY_READER, encode_as
 from .run import Run
+from .steps import Steps
 from .task_info import time_of
 from .values import native_json
 
@@ -200,25 +203,30 @@ def run_function(task: Task[..., Any], assigned: TaskToRun, current: ObservedTas
 async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
     """Runs the middleware and the handler, and then lets their steps commit."""
     link, run = current._mesh, current._mesh.run
-    run.owner = asyncio.current_task()
+    run.own_current_task()
     try:
         with running(current), task.app._worker_chain.around(current), ReportedError(current), run:
             if run.assigned.resumed:
                 # Otherwise a short timer could beat a stored outcome that is still being read.
                 # The handler's first step or wait reports any error.
                 with suppress(TaskmeshError):
-                    await link.steps.aprepare()
+                    await link.steps.aload()
             return result_of(task, await task.bind(current.data)())
     finally:
-        if (steps := link.used_steps) and steps.log.needs_flush:
-            # If this fails, the next attempt replays the error and gets here again.
-            with suppress(Exception, asyncio.CancelledError):
-                await run.connection.background.arun(steps.log.flush_markers())
-        limit = drain_limit(run)
-        while run.has_steps_in_flight and time.monotonic() < limit:
-            with suppress(asyncio.CancelledError):
-                await asyncio.sleep(DRAIN_SECONDS)
-        run.close()
+        try:
+            limit = drain_limit(run)
+            while run.has_steps_in_flight and time.monotonic() < limit:
+                with suppress(asyncio.CancelledError):
+                    await asyncio.sleep(DRAIN_SECONDS)
+            if steps := link.used_steps:
+                with suppress(asyncio.CancelledError):
+                    if steps.needs_probe:
+                        await aprobe(current, lambda: task.bind(current.data)())
+                    with last_markers(run, steps):
+                        if steps.log.needs_flush:
+                            await run.connection.background.arun(steps.log.flush_markers())
+        finally:
+            run.close()
 
 
 def call_function(task: Task[..., Any], current: CurrentTask) -> str:
@@ -227,13 +235,34 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
         with running(current), task.app._worker_chain.around(current), ReportedError(current), run:
             return result_of(task, task.bind(current.data)())
     finally:
-        if (steps := link.used_steps) and steps.log.needs_flush:
-            with suppress(Exception):
-                run.connection.background.run(steps.log.flush_markers())
-        limit = drain_limit(run)
-        while run.has_steps_in_flight and time.monotonic() < limit:
-            time.sleep(DRAIN_SECONDS)
-        run.close()
+        try:
+            limit = drain_limit(run)
+            while run.has_steps_in_flight and time.monotonic() < limit:
+                time.sleep(DRAIN_SECONDS)
+            if steps := link.used_steps:
+                if steps.needs_probe:
+                    probe(current, lambda: task.bind(current.data)())
+                with last_markers(run, steps):
+                    if steps.log.needs_flush:
+                        run.connection.background.run(steps.log.flush_markers())
+        finally:
+            run.close()
+
+
+@contextmanager
+def last_markers(run: Run, steps: Steps) -> Iterator[None]:
+    """Encloses the run's last write to the log."""
+    is_waiting = run.suspension is not None and not run.suspension.HasField("snooze_ms")
+    if is_waiting and run.has_cut_off_thread:
+        steps.suspender.plan_revisit()
+    try:
+        yield
+    except Exception as error:
+        # Without its markers, a waiting task might never wake up. Any other run repeats them.
+        if is_waiting:
+            run.suspension = None
+            run.is_superseded |= isinstance(error, RefusedError) and error.code == "already_ended"
+            raise
 
 
 def drain_limit(run: Run) -> float:
@@ -253,9 +282,8 @@ class ReportedError:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if self._current._timeout is not None:
             raise self._current._timeout
-        if isinstance(error, Exception) and (steps := self._current._mesh.used_steps):
-            steps.failures.escape(error)
-            steps.calls.escape(error)
+        if steps := self._current._mesh.used_steps:
+            steps.finish(error)
         if isinstance(error, BaseExceptionGroup) and error.subgroup(NonRetryableError):
             raise NonRetryableError(message_of(error)) from error
 

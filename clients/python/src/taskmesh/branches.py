@@ -1,253 +1,296 @@
-"""Finds out what the asyncio tasks of a handler are waiting for.
+"""Tracks the asyncio tasks and timers that a handler starts outside its steps.
 
-Before Python 3.14 there is no public API for this, so this module reads the frames and private
-attributes of asyncio. Whatever it does not recognize counts as I/O.
+Each gets a key that is the same in every run, so that a replay can repeat the order in which
+timers fired and tasks finished. asyncio has no hook for timers, so `observe` wraps the methods of
+the handler's loop. Calls from any other context pass straight through.
 """
 
 from __future__ import annotations
 
 import asyncio
-import gc
-import inspect
-from collections.abc import Callable, Collection, Iterator
-from contextvars import Context
-from functools import cached_property
-from types import FrameType, MethodType
-from typing import Any
+import dataclasses
+import hashlib
+import sys
+from collections import Counter
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import Context, ContextVar, copy_context
+from itertools import islice
+from types import FrameType
+from typing import Any, Protocol
+from uuid import UUID
 
-ASYNC_GENERATOR_CALLS = ("async_generator_asend", "async_generator_athrow")
+#: With more open tasks and timers than this, races among them alone are not recorded.
+MAX_UNLISTED = 1_000
+MAX_NAME_PARTS = 20
+
+_branch: ContextVar[Branch | None] = ContextVar("taskmesh_branch", default=None)
+
+
+class Sequencer(Protocol):
+    """Decides when the handler learns that a timer is due or a task has finished."""
+
+    def timer_set(self, timer: Timer) -> None: ...
+    def timer_due(self, timer: Timer) -> None: ...
+    async def task_finished(self, key: str) -> None: ...
+    def release(self) -> None: ...
+
+
+class Branch:
+    """The handler itself, or one of its asyncio tasks."""
+
+    def __init__(self, branches: Branches, parent: Branch | None = None, key: str = "") -> None:
+        self.branches, self.parent, self.key = branches, parent, key
+        self.task: asyncio.Task[Any] | None = None
+        #: The open calls of this branch and its descendants.
+        self.open_calls = 0
+        #: Whether one of them was cancelled since this branch's last call.
+        self.has_cancelled = False
+        #: Whether an ancestor had left a call behind when it started this branch.
+        self.follows_race: bool = parent is not None and parent.has_raced
+        self._counts: Counter[str] = Counter()
+
+    @property
+    def has_raced(self) -> bool:
+        """Whether the branch continues without the outcome of a call that it has started."""
+        return self.open_calls > 0 or self.has_cancelled or self.follows_race
+
+    def lineage(self) -> Iterator[Branch]:
+        """This branch and its ancestors."""
+        branch: Branch | None = self
+        while branch is not None:
+            yield branch
+            branch = branch.parent
+
+    def next_key(self, name: str) -> str:
+        """Counts by name, so that the tasks and timers of libraries do not shift other keys."""
+        self._counts[name] += 1
+        return digest(f"{self.key} {name} {self._counts[name]}")
+
+
+class Timer(asyncio.TimerHandle):
+    def __init__(
+        self,
+        branch: Branch,
+        when: float,
+        callback: Callable[..., object],
+        args: tuple[Any, ...],
+        loop: asyncio.AbstractEventLoop,
+        context: Context,
+    ) -> None:
+        super().__init__(when, callback, args, loop, context)
+        self.branch, self.loop = branch, loop
+        #: The code that has set it. The key omits the line, which a deploy would change.
+        self.frame = _caller()
+        self.line = self.frame.f_lineno
+        self.key = branch.next_key(f"timer {self.frame.f_code.co_qualname}")
+        self.is_sleep = getattr(callback, "__name__", "") == "_set_result_unless_cancelled"
+        self.native: asyncio.Handle | None = None
+        self.is_over = self.is_due = False
+
+    def cancel(self) -> None:
+        unlisted = self.branch.branches.unlisted
+        # A timeout that I/O has beaten must lose in a replay too, so the next marker lists it.
+        if self.is_sleep or len(unlisted) > MAX_UNLISTED:
+            unlisted.pop(self.key, None)
+        self._finish()
+        asyncio.Handle.cancel(self)
+
+    def fire(self) -> None:
+        if not self.is_over:
+            self.branch.branches.unlisted.pop(self.key, None)
+            self._finish()
+            self._run()
+
+    def become_due(self) -> None:
+        self.is_due = True
+        if (sequencer := self.branch.branches.sequencer_for(self)) is None:
+            self.fire()
+        else:
+            sequencer.timer_due(self)
+
+    def _finish(self) -> None:
+        self.is_over = True
+        self.branch.branches.timers.pop(self.key, None)
+        if self.native is not None:
+            self.native.cancel()
 
 
 class Branches:
-    """A snapshot. Create it in the handler's event loop.
+    """The unfinished tasks and timers of one run."""
 
-    :param owner: the handler's own task, unless the handler has started this loop
-    :param waits: the futures of the durable waits that are not over
-    :param is_member: whether a task with this context belongs to the handler
-    :param durable: the timers that a durable sleep already stands for
+    def __init__(self) -> None:
+        self.root = Branch(self)
+        self.tasks: dict[asyncio.Task[Any], Branch] = {}
+        self.timers: dict[str, Timer] = {}
+        #: The keys of the tasks, timers and open calls that the call record does not list yet.
+        self.unlisted: dict[str, None] = {}
+        self.sequencer: Sequencer | None = None
+        #: Sets `sequencer`, if the record is available.
+        self.start_sequencer: Callable[[], object] = bool
+        #: Timers that the handler's own loop had before it was observed.
+        self.foreign_timers: list[asyncio.TimerHandle] = []
+        self.is_closed = False
+
+    def is_contested(self, timer: Timer | None) -> bool:
+        """Whether it may decide a race if this timer fires, or with None, if a task finishes."""
+        if timer is None:
+            return len(self.tasks) > 2 or bool(self.timers)
+        return not timer.is_sleep or len(self.tasks) > 1 or len(self.timers) > 1
+
+    def sequencer_for(self, timer: Timer | None) -> Sequencer | None:
+        if self.sequencer is None and not self.is_closed and self.is_contested(timer):
+            self.start_sequencer()
+        return self.sequencer
+
+    def current(self) -> Branch:
+        """A thread that lacks the handler's context counts as the handler itself."""
+        branch = _branch.get()
+        return branch if branch is not None and branch.branches is self else self.root
+
+    def adopt_running_loop(self) -> None:
+        """Observes a loop that the handler has started itself, as with `asyncio.run`."""
+        loop = asyncio.get_running_loop()
+        if observe(loop):
+            self.foreign_timers += getattr(loop, "_scheduled", ())
+            for task in asyncio.all_tasks():
+                self.add(task, self.root)
+
+    def add(self, task: asyncio.Task[Any], branch: Branch) -> None:
+        def remove(_: object) -> None:
+            del self.tasks[task]
+            self.unlisted.pop(branch.key, None)
+
+        self.tasks[task] = branch
+        task.add_done_callback(remove)
+
+    def close(self) -> None:
+        """Tasks that outlive the run, such as those of a connection pool, are left alone."""
+        if self.sequencer is not None:
+            self.sequencer.release()
+        self.is_closed, self.sequencer, self.start_sequencer = True, None, bool
+        for timer in list(self.timers.values()):
+            if timer.is_due:
+                with suppress(RuntimeError):  # The handler has closed its own loop.
+                    timer.loop.call_soon_threadsafe(timer.fire)
+
+
+@contextmanager
+def inside(branch: Branch | None) -> Iterator[None]:
+    """Attributes new tasks and timers to the branch. With None, they are not observed."""
+    token = _branch.set(branch)
+    try:
+        yield
+    finally:
+        _branch.reset(token)
+
+
+def observe(loop: Any) -> bool:
+    """Returns False if the loop is observed already."""
+    if "_is_observed_by_taskmesh" in vars(loop):
+        return False
+    loop._is_observed_by_taskmesh = True
+    call_at, call_later, create_task = loop.call_at, loop.call_later, loop.create_task
+
+    def observed_call_at(when: float, callback: Any, *args: Any, context: Any = None) -> Any:
+        if (branch := _observed_branch(context)) is None:
+            return call_at(when, callback, *args, context=context)
+        timer = Timer(branch, when, callback, args, loop, context or copy_context())
+        branches = branch.branches
+        with inside(None):
+            timer.native = call_at(when, timer.become_due)
+        branches.timers[timer.key], branches.unlisted[timer.key] = timer, None
+        if branches.sequencer is not None:
+            branches.sequencer.timer_set(timer)
+        return timer
+
+    def observed_call_later(delay: float, callback: Any, *args: Any, context: Any = None) -> Any:
+        if _observed_branch(context) is None:
+            return call_later(delay, callback, *args, context=context)
+        return observed_call_at(loop.time() + delay, callback, *args, context=context)
+
+    def observed_create_task(coro: Any, **options: Any) -> Any:
+        parent = _observed_branch(options.get("context"))
+        if parent is None or not asyncio.iscoroutine(coro):
+            return create_task(coro, **options)
+        name = _name_of(coro, _is_in_as_completed())
+        branch = Branch(parent.branches, parent, parent.next_key(f"task {name}"))
+        parent.branches.unlisted[branch.key] = None
+        wrapper: Any = _run_branch(branch, coro)
+        wrapper.__qualname__ = getattr(coro, "__qualname__", "")
+        task = branch.task = create_task(wrapper, **options)
+        # A task that is cancelled before it starts never awaits its coroutine.
+        task.add_done_callback(lambda _: coro.close())
+        parent.branches.add(task, branch)
+        return task
+
+    loop.call_at, loop.call_later = observed_call_at, observed_call_later
+    loop.create_task = observed_create_task
+    return True
+
+
+def digest(text: str) -> str:
+    return hashlib.blake2s(text.encode(errors="replace"), digest_size=6).hexdigest()
+
+
+def _observed_branch(context: Context | None) -> Branch | None:
+    branch = _branch.get() if context is None else context.get(_branch)
+    return None if branch is None or branch.branches.is_closed else branch
+
+
+async def _run_branch(branch: Branch, coro: Coroutine[Any, Any, Any]) -> Any:
+    _branch.set(branch)
+    try:
+        result = await coro
+    except Exception:
+        await _finish(branch)
+        raise
+    await _finish(branch)
+    return result
+
+
+async def _finish(branch: Branch) -> None:
+    if (sequencer := branch.branches.sequencer_for(None)) is not None:
+        await sequencer.task_finished(branch.key)
+
+
+def _name_of(value: Any, has_arguments: bool, depth: int = 4) -> str:
+    """Tells a coroutine from its siblings, whose order may differ between runs.
+
+    Arguments may differ too, so only the name of a step or wait is always included.
     """
-
-    def __init__(
-        self,
-        owner: asyncio.Task[Any] | None,
-        waits: Collection[asyncio.Future[Any]],
-        is_member: Callable[[Context], bool],
-        durable: Collection[asyncio.TimerHandle],
-    ) -> None:
-        #: Whether the handler awaits one of the waits, or a signal that might follow one.
-        self.needs_wait = False
-        #: Whether it cannot continue before some I/O has finished.
-        self.needs_io = False
-        #: Whether any branch, awaited or not, may continue by itself.
-        self.is_busy = False
-        #: The other timers that race against a wait, with the name of the code that set each.
-        self.timers: dict[asyncio.TimerHandle, str] = {}
-        #: Whether one of them belongs to an event loop whose timers cannot be inspected.
-        self.has_opaque_timer = False
-        self._durable = durable
-        self._waits, self._is_member = waits, is_member
-        self._seen: set[asyncio.Future[Any]] = set()
-        self._waiters: dict[asyncio.Future[Any], list[asyncio.Future[Any]]] = {}
-        self._awaits_signal = False
-        is_here = owner is not None and owner.get_loop() is asyncio.get_running_loop()
-        roots = [owner] if owner and is_here else list(filter(_is_main, self._tasks))
-        for task in roots or self._tasks:
-            self._visit(task, is_awaited=True, is_required=bool(roots))
-        if not self.needs_io:
-            self._visit_others()
-            self.needs_wait |= self._awaits_signal and any(map(self._may_signal, self._tasks))
-
-    def dependents(self) -> list[asyncio.Task[Any]]:
-        """The tasks that await one of the waits, directly or not."""
-        self._visit_others()
-        found = list(self._waits)
-        for future in found:
-            found += self._waiters.pop(future, ())
-        return [one for one in dict.fromkeys(found) if isinstance(one, asyncio.Task)]
-
-    @cached_property
-    def _tasks(self) -> list[asyncio.Task[Any]]:
-        """Lazy, because it scans the tasks of every handler."""
-        return [task for task in asyncio.all_tasks() if self._is_member(_context_of(task))]
-
-    def _visit_others(self) -> None:
-        for task in self._tasks:
-            self._visit(task, is_awaited=False, is_required=False)
-
-    def _visit(self, root: asyncio.Future[Any], is_awaited: bool, is_required: bool) -> None:
-        stack: list[tuple[asyncio.Future[Any], bool, dict[Any, str]]] = [(root, is_required, {})]
-        while stack:
-            future, is_required, timers = stack.pop()
-            if future in self._seen or future.done():
-                continue
-            self._seen.add(future)
-            if future in self._waits:
-                self.needs_wait |= is_awaited
-                self._add_timers(timers)
-                continue
-            calls = dict(_calls_of(future))
-            frames = list(calls.values())
-            own = dict(_timers_of(calls))
-            if (frames and _module(frames[-1]) == f"{__package__}.turns") or _is_withheld(frames):
-                self._add_timers(timers | own)
-            elif children := self._awaited_by(future, frames):
-                is_required = is_required and not any(map(_is_race, frames))
-                for child in children:
-                    self._waiters.setdefault(child, []).append(future)
-                    stack.append((child, is_required, timers | own))
-            elif is_awaited and not is_required and _is_sleeping(frames):
-                self._add_timers(own)
-                self.is_busy |= any(timer not in self._durable for timer in own)
-            elif not (
-                _is_sleeping(frames)
-                and any(timer in self._durable for timer in own)
-                and not is_required
-            ):
-                self.is_busy = True
-                if not _is_synchronizing(frames):
-                    self.needs_io |= is_required
-                elif frames[-1].f_code.co_name != "acquire":
-                    self._awaits_signal |= is_awaited
-
-    def _add_timers(self, timers: dict[Any, str]) -> None:
-        for timer, site in timers.items():
-            if not isinstance(timer, asyncio.TimerHandle):
-                self.has_opaque_timer = True
-            elif timer not in self._durable and not timer.cancelled():
-                self.timers[timer] = site
-
-    def _awaited_by(self, future: Any, frames: list[FrameType]) -> list[Any]:
-        """The unfinished tasks, groups and waits that `future` is blocked on."""
-        if not frames:
-            return [one for one in _wrapped_by(future) if not one.done()]
-        waiter = future._fut_waiter
-        if waiter is None or waiter.done():
-            return []
-        if waiter in self._waits or isinstance(waiter, asyncio.Task) or _wrapped_by(waiter):
-            return [waiter]
-        found: Any = ()
-        for frame in frames:
-            match _module(frame), frame.f_code.co_name:
-                case "asyncio.tasks", "_wait":
-                    found = frame.f_locals["fs"]
-                case "asyncio.tasks", "wait_for":
-                    found = [frame.f_locals["fut"]]
-                case "asyncio.tasks", "_wait_for_one":
-                    queue = frames[-1].f_locals.get("self")
-                    found = [task for task in self._tasks if _completes_into(task, queue)]
-                case _ if frame.f_code.co_qualname == "TaskGroup.__aexit__":
-                    found = getattr(frame.f_locals.get("self"), "_tasks", ())
-        return [one for one in found if asyncio.isfuture(one) and not one.done()]
-
-    def _may_signal(self, task: Any) -> bool:
-        """Whether any code would run after the task's wait."""
-        frames = [frame for _, frame in _calls_of(task)]
-        return task._fut_waiter in self._waits and bool(_callbacks(task) or _packages(frames))
+    if depth == 0:
+        return ""
+    if (frame := getattr(value, "cr_frame", None)) is not None:
+        package, arguments = frame.f_globals.get("__package__"), frame.f_locals
+        if package == __package__ and (name := arguments.get("name")) is not None:
+            return f"{value.__qualname__}({getattr(name, 'name', name)})"
+        parts = [one for one in arguments.values() if has_arguments or hasattr(one, "cr_frame")]
+        return f"{value.__qualname__}{_name_of(parts, has_arguments, depth)}"
+    if dataclasses.is_dataclass(value):
+        value = [getattr(value, field.name, None) for field in dataclasses.fields(value)]
+    if isinstance(value, list | tuple | dict):
+        parts = list(islice(value.values() if isinstance(value, dict) else value, MAX_NAME_PARTS))
+        return f"({','.join(_name_of(one, has_arguments, depth - 1) for one in parts)})"
+    return str(value) if isinstance(value, str | int | UUID) else ""
 
 
-def held_by_gather(error: Exception) -> Callable[[], bool]:
-    """Returns a test of whether `error` has ended the current task, unseen outside its `gather`."""
-    task: Any = asyncio._get_running_loop() and asyncio.current_task()
-    callbacks = _callbacks(task)
-    if callbacks.keys() != {"_done_callback"}:
-        return bool
-    outer = _captured(callbacks["_done_callback"], "outer")
-    return lambda: outer is not None and not outer.done() and task._exception is error
+def _is_in_as_completed() -> bool:
+    """`as_completed` starts its coroutines in the order of a set."""
+    frame: FrameType | None = sys._getframe(2)
+    while frame is not None and frame.f_globals.get("__name__") == "asyncio.tasks":
+        if frame.f_code.co_qualname.startswith(("as_completed", "_AsCompleted")):
+            return True
+        frame = frame.f_back
+    return False
 
 
-def is_raced(task: Any) -> bool:
-    """Whether an `asyncio.wait` is waiting for the task."""
-    return "_on_completion" in _callbacks(task)
-
-
-def _context_of(task: Any) -> Context:
-    # Python 3.11 has no get_context.
-    found = [task.get_context()] if hasattr(task, "get_context") else gc.get_referents(task)
-    contexts = (one for one in found if isinstance(one, Context))
-    return next(contexts, None) or getattr(task, "_context", Context())
-
-
-def _calls_of(future: Any) -> Iterator[tuple[Any, FrameType]]:
-    """A task's coroutines and their frames, outermost first."""
-    call = future.get_coro() if hasattr(future, "get_coro") else None
-    while frame := getattr(call, "cr_frame", None) or getattr(call, "ag_frame", None):
-        yield call, frame
-        call = getattr(call, "cr_await", None) or getattr(call, "ag_await", None)
-        if type(call).__name__ in ASYNC_GENERATOR_CALLS:
-            call = next(filter(inspect.isasyncgen, gc.get_referents(call)), None)
-
-
-def _callbacks(future: Any) -> dict[str, Any]:
-    pairs = getattr(future, "_callbacks", None) or ()
-    return {getattr(callback, "__name__", ""): callback for callback, _ in pairs}
-
-
-def _captured(function: Any, name: str) -> Any:
-    cells = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True))
-    return cells[name].cell_contents if name in cells else None
-
-
-def _is_main(task: Any) -> bool:
-    return "_run_until_complete_cb" in _callbacks(task)
-
-
-def _wrapped_by(future: Any) -> list[Any]:
-    """The arguments of the `gather` or `shield` that returned this future."""
-    shield = _callbacks(future).get("_outer_done_callback")
-    inner = shield and _captured(shield, "inner")
-    return [inner] if inner else getattr(future, "_children", [])
-
-
-def _completes_into(task: Any, queue: Any) -> bool:
-    """Whether the task was passed to the `as_completed` that reads this queue."""
-    callbacks = _callbacks(task)
-    if method := callbacks.get("_handle_completion"):  # Python 3.13 and later.
-        return getattr(method.__self__, "_done", None) is queue
-    function = callbacks.get("_on_completion")
-    return function is not None and _captured(function, "done") is queue
-
-
-def _module(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))
-
-
-def _packages(frames: list[FrameType]) -> set[str]:
-    return {_module(frame).partition(".")[0] for frame in frames} - {"asyncio", __package__}
-
-
-def _is_synchronizing(frames: list[FrameType]) -> bool:
-    """Whether the application awaits a lock, event or queue. Libraries use them to await I/O."""
-    return len(_packages(frames)) <= 1 and any(
-        _module(frame) in ("asyncio.locks", "asyncio.queues") for frame in frames
-    )
-
-
-def _is_race(frame: FrameType) -> bool:
-    is_wait = frame.f_code is asyncio.wait.__code__
-    return is_wait and frame.f_locals["return_when"] == asyncio.FIRST_COMPLETED
-
-
-def _is_sleeping(frames: list[FrameType]) -> bool:
-    return bool(frames) and frames[-1].f_code is asyncio.sleep.__code__
-
-
-def _is_withheld(frames: list[FrameType]) -> bool:
-    return any(_module(frame) == f"{__package__}.call_record" for frame in frames)
-
-
-def _timers_of(calls: dict[Any, FrameType]) -> Iterator[tuple[Any, str]]:
-    """A task's timers. Each is named without a line number, which a deploy would change."""
-    caller = ""
-    for call, frame in calls.items():
-        if _module(frame) in (f"{__package__}.steps", f"{__package__}.family"):
-            return
-        if _module(frame) == "asyncio.tasks":
-            if timer := frame.f_locals.get("timeout_handle") or frame.f_locals.get("h"):
-                yield timer, caller or "asyncio"
-        else:
-            caller = frame.f_code.co_qualname
-        # `async with` keeps its manager, or the bound __aexit__, on the coroutine's stack.
-        for one in gc.get_referents(call):
-            held = one.__self__ if type(one) is MethodType else one
-            if type(held) is asyncio.Timeout and (timer := vars(held).get("_timeout_handler")):
-                yield timer, caller or "asyncio"
+def _caller() -> FrameType:
+    """The innermost frame outside asyncio and the timer's own code."""
+    frame = sys._getframe(3)
+    while frame.f_back is not None and frame.f_code is not _run_branch.__code__:
+        module = str(frame.f_globals.get("__name__"))
+        if module != __name__ and not module.startswith("asyncio."):
+            break
+        frame = frame.f_back
+    return frame

@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
+from copy import copy
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
@@ -26,6 +27,7 @@ from .step_function import awaited
 from .step_options import Step, step_of, wait_ms
 from .step_values import step_json, step_result
 from .steps import Steps
+from .suspender import OpenWait
 from .task_info import Duration
 from .values import Match, MismatchError, annotation_of, restore
 
@@ -46,6 +48,14 @@ class Link:
         self._result_types = result_types
         self._steps: Steps | None = None
         self._family: Family | None = None
+        run.branches.start_sequencer = lambda: self.steps
+
+    def for_probe(self) -> Link:
+        assigned = copy(self.run.assigned)
+        assigned.resumed = True
+        run = Run(self.run.connection, assigned, self.run.is_stopped, bool)
+        run.is_probe, run.began = True, self.run.began
+        return Link(run, self._result_types)
 
     @property
     def steps(self) -> Steps:
@@ -220,12 +230,15 @@ class CurrentTask:
         """Runs the handler again after a delay, without using an attempt."""
         run, wait = self._mesh.run, Suspension(snooze_ms=wait_ms("duration", duration))
         run.run(run.require_support("snooze"))
+        run.is_snoozed = True
         run.suspend(wait)
 
     async def asnooze(self, duration: Duration) -> NoReturn:
         run, wait = self._mesh.run, Suspension(snooze_ms=wait_ms("duration", duration))
         await run.arun(run.require_support("snooze"))
-        await run.asuspend(wait)
+        run.is_snoozed = True
+        await self._mesh.steps.suspender.park(OpenWait(wait))
+        run.suspend(wait)
 
     def results(self) -> list[TaskResult]:
         """The outcomes of the tasks in `after`, in order."""

@@ -13,7 +13,6 @@ from .attempt import call_coroutine, call_function, current_of, start_run
 from .channel import Channels
 from .connection import Connection
 from .current_task import CurrentTask
-from .durable_timers import TIMER_PREFIX
 from .errors import RefusedError
 from .forks import PerProcess
 from .gen import steps_pb2 as pb
@@ -33,7 +32,7 @@ from .gen.task_service_pb2 import (
 from .mesh import Mesh
 from .node import Method
 from .options import Submission
-from .step_log import RESERVED_PREFIX
+from .step_log import RESERVED_PREFIX, REVISIT_PREFIX, TIMER_PREFIX
 from .step_values import step_json, step_result
 from .values import json_of, restore
 
@@ -104,7 +103,7 @@ class FakeContext:
         return {
             name: (step.wake_at_ms - step.started_at_ms) / 1000
             for (kind, name), step in self._mesh.steps.items()
-            if kind == pb.STEP_KIND_SLEEP and not name.startswith(TIMER_PREFIX)
+            if kind == pb.STEP_KIND_SLEEP and not name.startswith((TIMER_PREFIX, REVISIT_PREFIX))
         }
 
     @property
@@ -166,7 +165,9 @@ class FakeContext:
         except asyncio.CancelledError:
             if run.suspension is None:
                 raise
-        if run.suspension is not None:
+        if run.suspension is not None and (
+            run.is_snoozed or not run.suspension.HasField("snooze_ms")
+        ):
             self._mesh.resume(run.suspension)
 
 
@@ -201,6 +202,9 @@ class MemoryMesh(Connection):
         waits += [self.steps[pb.STEP_KIND_EVENT, name] for name in suspension.events]
         timed = [wait for wait in waits if wait.HasField("wake_at_ms")]
         missing = [wait.name for wait in waits if not wait.HasField("wake_at_ms")]
+        revisits = [wait for wait in timed if wait.name.startswith(REVISIT_PREFIX)]
+        # Each revisit takes real time, so a test gets only the immediate one.
+        timed = [wait for wait in timed if wait not in revisits or wait.wake_at_ms <= self._now_ms]
         self._wakes_without_event = self._wakes_without_event + 1 if missing else 0
         if not timed or self._wakes_without_event > MAX_WAKES_WITHOUT_EVENT:
             raise AssertionError(
@@ -220,7 +224,10 @@ class MemoryMesh(Connection):
             return
         stored = self.add(step.kind, step.name, step.value)
         stored.fence, stored.started_at_ms = step.fence, self._now_ms
-        if step.kind != pb.STEP_KIND_RUN:
+        if step.kind == pb.STEP_KIND_RUN:
+            stored.started_at_ms -= step.duration_ms
+            stored.finished_at_ms = self._now_ms
+        else:
             stored.status = pb.STEP_STATUS_WAITING
             if step.HasField("duration_ms"):
                 stored.wake_at_ms = self._now_ms + step.duration_ms

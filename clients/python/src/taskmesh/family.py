@@ -9,8 +9,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from functools import partial
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
+from .branches import Branch, digest
+from .call_record import Call
 from .connection import Connection
 from .errors import NonRetryableError, RefusedError, require_readable
 from .gen import task_pb2
@@ -26,6 +28,7 @@ from .listing import Listing, Page
 from .run import Run, current_branch, step_scope
 from .step_log import RESERVED_PREFIX
 from .steps import Steps, stored_value
+from .suspender import OpenWait
 from .task_info import ChildCounts, Status, status_of
 from .values import json_of, restore
 from .writes import CROCKFORD
@@ -75,7 +78,9 @@ class Place:
     #: Whether the child is outside of steps and identified only by its input.
     is_unnamed: bool
     is_in_step: bool
-    branch: object
+    #: The asyncio task or thread.
+    caller: object
+    branch: Branch
 
 
 @dataclass(frozen=True)
@@ -87,13 +92,16 @@ class Wait:
     listed: list[str]
     #: Those of the other submissions outside steps, or None if they exceed the size limit.
     others: list[str] | None
-    has_created: bool
+    #: Names the branches that have created unnamed children since the last wait, if any have.
+    creators: str
+    #: The key of the waiting branch.
+    branch: str
 
 
 def child_id(parent: str, type: str, identity: str) -> str:
     """The TypeScript SDK derives the same ID from the same identity."""
-    digest = hashlib.sha256(json_of([parent, type, identity]).encode()).digest()
-    return parent[:TIMESTAMP_LENGTH] + "".join(CROCKFORD[byte % 32] for byte in digest[:16])
+    hashed = hashlib.sha256(json_of([parent, type, identity]).encode()).digest()
+    return parent[:TIMESTAMP_LENGTH] + "".join(CROCKFORD[byte % 32] for byte in hashed[:16])
 
 
 def input_digest(task: SubmitTaskRequest) -> str:
@@ -110,15 +118,16 @@ class Family:
         #: A read at this log index sees every child submitted so far.
         self._index = run.assigned.fence
         self._waits = 0
-        #: Unnamed children since the last wait: their ID suffixes, and whether any is new.
+        #: Unnamed children since the last wait: their ID suffixes, and who has created any.
         self._confirmed: list[str] = []
-        self._has_created = False
+        self._creators: set[str] = set()
         #: The ID suffixes of all submissions outside steps since the last wait.
         self._adopted: set[str] = set()
         self._listing_budget = MAX_LISTED_PER_TASK
         #: The ID suffixes that earlier runs recorded, by checkpoint.
         self._listed: dict[str, set[str]] = {}
-        self._others: dict[str, set[str]] = {}
+        #: The same for its other submissions, with the key of the branch that had waited.
+        self._others: dict[str, tuple[set[str], str]] = {}
 
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> Place:
         """Makes the submission a child, with an ID that is the same in every attempt."""
@@ -131,40 +140,57 @@ class Family:
             task.concurrency_key = parent.concurrency_key
         is_in_step = step_scope.get() is not None
         if not is_in_step:
-            self._steps.failures.commit()
-            self._steps.calls.begin(f"submit {task.type!r} {task.id}")
+            self._steps.submission(f"submit {task.type!r} {task.id}")
             with self._run.lock:
                 self._adopted.add(task.id[TIMESTAMP_LENGTH:])
-        return Place(self._checkpoint, is_unnamed, is_in_step, current_branch())
+        return Place(
+            self._checkpoint, is_unnamed, is_in_step, current_branch(), self._run.branches.current()
+        )
 
     def _identity(self, task: SubmitTaskRequest, key: str | None) -> tuple[str, bool]:
         if key is not None:
             return f"key {key}", False
         if task.idempotency_key:
             return f"idempotency {task.idempotency_key}", False
-        scope, digest = step_scope.get() or self._run.scope, input_digest(task)
-        count = scope.occurrences[digest] = scope.occurrences.get(digest, 0) + 1
+        scope, content = step_scope.get() or self._run.scope, input_digest(task)
+        count = scope.occurrences[content] = scope.occurrences.get(content, 0) + 1
         prefix = "" if scope.step is None else f"step {json_of(scope.step)} "
-        return f"{prefix}input {digest} #{count}", not prefix and not task.unique_key
+        return f"{prefix}input {content} #{count}", not prefix and not task.unique_key
 
     def wait(self) -> Children:
-        with self._waiting() as (wait, key):
-            self._steps.prepare()
-            finished = self._run.run(self._finished(wait))
-            children, _ = finished or self._run.suspend(Suspension(children=True))
-            self._steps.calls.withhold(key)
-            return children
+        steps = self._steps
+        steps.load()
+        with self._waiting() as (wait, call):
+            rank = self._rank_of(wait)
+            if rank is None:
+                steps.replay.admit_blocking(call, is_started=True)
+            steps.prepare()
+            children = self._run.run(self._finished(wait))
+            children = children or steps.suspender.park_blocking(self._open_wait(wait))
+            steps.replay.deliver_blocking(call, rank, None)
+            return cast(Children, children)
 
     async def await_(self) -> Children:
-        with self._waiting() as (wait, key):
-            with self._steps.turns.held():
-                await self._steps.aprepare()
-                self._steps.timers.restore(key)
-                finished = await self._run.arun(self._finished(wait))
-            children, position = finished or await self._run.asuspend(Suspension(children=True))
-            await self._steps.calls.awithhold(key)
-            await self._steps.turn(position)
-            return children
+        steps = self._steps
+        await steps.aload()
+        # Checkpoints are numbered, so parallel branches must start their waits in the same order.
+        await steps.replay.take_place(self._label)
+        with self._waiting() as (wait, call):
+            rank = self._rank_of(wait)
+            if rank is None:
+                await steps.replay.admit(call, is_started=True)
+            await steps.aprepare()
+            children = await self._run.arun(self._finished(wait))
+            children = children or await steps.suspender.park(self._open_wait(wait))
+            await steps.replay.deliver(call, rank)
+            return cast(Children, children)
+
+    def _rank_of(self, wait: Wait) -> int | None:
+        stored = self._log.find(wait.checkpoint)
+        return stored.position if stored else None
+
+    def _open_wait(self, wait: Wait) -> OpenWait:
+        return OpenWait(Suspension(children=True), lambda *_: self._finished(wait, is_poll=True))
 
     def dependencies(self) -> Listing[TaskResult]:
         return Listing(self._run, self._dependencies_page)
@@ -173,25 +199,27 @@ class Family:
     def _checkpoint(self) -> str:
         return f"{RESERVED_PREFIX}children:{self._waits + 1}"
 
+    @property
+    def _label(self) -> str:
+        return f"wait_for_children {self._run.branches.current().key}".rstrip()
+
     @contextmanager
-    def _waiting(self) -> Iterator[tuple[Wait, str]]:
-        """Yields the wait and the key of its call."""
-        with self._steps.pending():
-            wait = self._next_wait()
-            is_stored = self._log.has(wait.checkpoint)
-            with self._steps.calls.track("wait_for_children", is_stored) as key:
-                yield wait, key
+    def _waiting(self) -> Iterator[tuple[Wait, Call]]:
+        self._run.require_outside_step("wait for children")
+        with self._steps.call(self._label) as call:
+            yield self._next_wait(), call
 
     def _next_wait(self) -> Wait:
-        self._run.require_outside_step("wait for children")
         with self._run.lock:
             limit = min(MAX_LISTED_PER_WAIT, self._listing_budget)
             listed = self._confirmed[:limit]
             fits = len(self._adopted.union(listed)) <= limit
             others = sorted(self._adopted.difference(listed)) if fits else None
-            wait = Wait(self._checkpoint, listed, others, self._has_created)
+            creators = digest(f"{len(listed)} {sorted(self._creators)}") if self._creators else ""
+            branch = self._run.branches.current().key
+            wait = Wait(self._checkpoint, listed, others, creators, branch)
             self._listing_budget -= len(listed) + len(others or ())
-            self._confirmed, self._adopted, self._has_created = [], set(), False
+            self._confirmed, self._adopted, self._creators = [], set(), set()
             self._waits += 1
         return wait
 
@@ -201,6 +229,8 @@ class Family:
         self, connection: Connection, task: SubmitTaskRequest, place: Place
     ) -> SubmitTaskResponse:
         """The response is empty for a child that is known to come from an earlier run."""
+        if self._run.is_probe:
+            return SubmitTaskResponse()
         if self._log.needs_flush:
             await self._run.connection.background.arun(self._log.flush_markers())
         stored = None
@@ -213,7 +243,10 @@ class Family:
             checkpoint = json.loads(stored.step.value)
             self._listed[place.checkpoint] = set(checkpoint.get("ids", ()))
             if checkpoint.get("others") is not None:
-                self._others[place.checkpoint] = set(checkpoint["others"])
+                self._others[place.checkpoint] = (
+                    set(checkpoint["others"]),
+                    checkpoint.get("branch", ""),
+                )
         response, suffix = SubmitTaskResponse(), task.id[TIMESTAMP_LENGTH:]
         if suffix not in self._listed.get(place.checkpoint, ()):
             await self._require_covered(task, place)
@@ -225,15 +258,19 @@ class Family:
         self._index = max(self._index, response.index)
         if place.is_unnamed:
             self._confirmed.append(suffix)
-            self._has_created |= response.created
+            if response.created:
+                self._creators.add(place.branch.key)
             if response.created and self._run.assigned.resumed:
-                self._steps.new_children[place.branch] = task.type
+                self._steps.new_children[place.caller] = task.type
         return response
 
     async def _require_covered(self, task: SubmitTaskRequest, place: Place) -> None:
         """A wait that is over would not wait for a child that is added before it."""
-        others = self._others.get(place.checkpoint)
-        if others is None or place.is_in_step or task.id[TIMESTAMP_LENGTH:] in others:
+        if place.checkpoint not in self._others or place.is_in_step:
+            return
+        others, waiter = self._others[place.checkpoint]
+        is_before_wait = any(branch.key == waiter for branch in place.branch.lineage())
+        if not is_before_wait or task.id[TIMESTAMP_LENGTH:] in others:
             return
         # In the earlier run, a parallel branch may have submitted it after the wait began.
         if isinstance(await self._get(task.id), RelatedResult):
@@ -243,9 +280,9 @@ class Family:
                 "arguments in a step, or let such tasks finish on the earlier code"
             )
 
-    async def _finished(self, wait: Wait) -> tuple[Children, int] | None:
+    async def _finished(self, wait: Wait, is_poll: bool = False) -> Children | None:
         """Records a checkpoint, so that a replay neither sends the same children again nor sees
-        those submitted after the wait. Also returns the checkpoint's position."""
+        those submitted after the wait."""
         name = wait.checkpoint
         if stored := self._log.find(name):
             counts = await self._recount(restore(json.loads(stored.step.value), ChildCounts, name))
@@ -254,21 +291,23 @@ class Family:
                 (await self._list(relation=TASK_RELATION_CHILDREN, limit=1)).children
             )
         if counts.completed + counts.dead + counts.cancelled < counts.total:
-            if wait.has_created and self._run.assigned.resumed:
-                await self._require_stable_children(name)
+            if wait.creators and self._run.assigned.resumed and not is_poll:
+                await self._require_stable_children(wait)
             return None
         page = self._children_page
         children = Children(counts, Listing(self._run, page, limit=counts.total))
-        if stored:
-            return children, stored.position
-        checkpoint = self._log.append(
-            name, json_of(asdict(counts) | {"ids": wait.listed, "others": wait.others})
-        )
-        return children, await self._log.flush(checkpoint)
+        if not stored:
+            checkpoint = asdict(counts) | {
+                "ids": wait.listed,
+                "others": wait.others,
+                "branch": wait.branch,
+            }
+            await self._log.flush(self._log.append(name, json_of(checkpoint)))
+        return children
 
-    async def _require_stable_children(self, checkpoint: str) -> None:
+    async def _require_stable_children(self, wait: Wait) -> None:
         """A handler that submits a new child on every replay would never get past the wait."""
-        marker = f"{checkpoint}:attempt:{self._run.assigned.attempt}"
+        marker = f"{wait.checkpoint}:attempt:{self._run.assigned.attempt}:{wait.creators}"
         if self._log.find(marker):
             raise NonRetryableError(
                 "each replay submits different children before wait_for_children; "

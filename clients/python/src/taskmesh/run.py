@@ -1,4 +1,4 @@
-"""One run of a handler: its calls to the mesh, and when it may be suspended."""
+"""One run of a handler: its calls to the mesh, and how it ends."""
 
 from __future__ import annotations
 
@@ -7,30 +7,23 @@ import math
 import os
 import threading
 import time
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, NoReturn, TypeVar
 
-from .branches import Branches
+from .branches import Branches, inside, observe
 from .connection import Connection
-from .errors import (
-    NonRetryableError,
-    RefusedError,
-    ReplayDivergedError,
-    UnavailableError,
-    warn_once,
-)
+from .errors import NonRetryableError, RefusedError, ReplayDivergedError, UnavailableError
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.steps_pb2 import Suspension
-from .turns import POLL_SECONDS, when_quiet
 
 T = TypeVar("T")
 
 RETRY_SECONDS = 0.2
-#: How long a suspension is postponed for a busy branch that might never finish.
-GRACE_SECONDS = 5.0
+#: The SDK stops waiting for a handler when this share of the attempt's timeout has passed.
+TIMEOUT_SHARE = 0.9
 
 
 class Interrupted(asyncio.CancelledError):
@@ -52,8 +45,6 @@ class Scope:
 
 
 step_scope: ContextVar[Scope | None] = ContextVar("taskmesh_step", default=None)
-#: Inherited by the asyncio tasks that a handler starts.
-_current_run: ContextVar[Run] = ContextVar("taskmesh_run")
 
 
 def is_step_aborted() -> bool:
@@ -94,30 +85,55 @@ class Run:
         self.owner: asyncio.Task[Any] | None = None
         #: Whether the mesh has rejected the attempt's fence.
         self.is_superseded = False
-        #: The asyncio timers that durable sleeps stand for.
-        self.durable_timers: Collection[asyncio.TimerHandle] = ()
-        #: Called before a suspension, with whether it is overdue. Returns True to postpone it.
-        self.record_timer: Callable[[Branches, bool], bool] = lambda *_: False
-        self._is_stopped = is_stopped
-        self._has_returned = False
+        #: The thread that has called the handler.
+        self.thread: threading.Thread | None = None
+        self.branches = Branches()
+        #: What the handler's branches are waiting for.
+        self.parked: dict[Any, Suspension] = {}
+        #: Set once the run is suspended, has diverged or has returned.
+        self.ended = threading.Event()
+        #: Whether the suspension is a snooze that the handler has asked for.
+        self.is_snoozed = False
+        #: Whether a thread made a call after another one had suspended the run.
+        self.has_cut_off_thread = False
+        #: Whether the run must have no effects (see probe.py).
+        self.is_probe = False
+        self.on_change: Callable[[], object] = bool
+        self.on_exit: Callable[[], object] = bool
+        self.is_stopped = is_stopped
         self.began = time.monotonic()
-        self._in_flight = self._changes = 0
-        self._parked: dict[asyncio.Future[NoReturn], Suspension] = {}
+        self._has_returned = False
+        self._in_flight = 0
+        self._interrupted: set[threading.Thread] = set()
 
     @property
     def has_steps_in_flight(self) -> bool:
-        return bool(self.open_steps) and not self._is_stopped()
+        return bool(self.open_steps) and not self.is_stopped()
+
+    @property
+    def is_working(self) -> bool:
+        return self._in_flight > 0
+
+    def own_current_task(self) -> None:
+        """Call it in the task of an `async def` handler."""
+        observe(asyncio.get_running_loop())
+        self.owner = self.branches.root.task = asyncio.current_task()
+        if self.owner is not None:
+            self.branches.tasks[self.owner] = self.branches.root
 
     def __enter__(self) -> None:
         """Encloses the handler. Afterwards, steps in flight may commit, but no others start."""
-        self._token = _current_run.set(self)
+        self.thread = threading.current_thread()
+        self._inside = inside(self.branches.root)
+        self._inside.__enter__()
 
     def __exit__(self, *_: object) -> None:
-        _current_run.reset(self._token)
+        self._inside.__exit__(None, None, None)
         with self.lock:
             self._has_returned, self.owner = True, None
-            if self._parked:
-                self._cancel_parked(self.branches() if asyncio._get_running_loop() else None)
+            self.ended.set()
+            self.on_exit()
+            self.branches.close()
         if self.divergence is not None:
             self.suspension = None
             raise self.divergence
@@ -126,7 +142,7 @@ class Run:
 
     def close(self) -> None:
         """Aborts the steps that are still running."""
-        self._is_stopped = lambda: True
+        self.is_stopped = lambda: True
         for scope in self.open_steps.copy():
             scope.is_aborted = True
             if isinstance(task := scope.branch, asyncio.Task):
@@ -137,14 +153,14 @@ class Run:
         """Unwinds the handler, and prevents any further step, wait or submission."""
         with self.lock:
             self.divergence = self.divergence or ReplayDivergedError(message)
-            if self.owner is not None:
-                self.owner.get_loop().call_soon_threadsafe(self._cancel_owner)
+            self.ended.set()
+            self.cancel_owner()
         raise Interrupted("the replay has diverged")
 
     def check(self) -> None:
         """:raises Interrupted: if the handler must not start another step or wait"""
         is_over = self._has_returned and step_scope.get() is None
-        if is_over or self.is_superseded or self._is_stopped() or is_step_aborted():
+        if is_over or self.is_superseded or self.is_stopped() or is_step_aborted():
             raise Interrupted("the attempt has ended")
 
     def require_outside_step(self, call: str) -> None:
@@ -158,14 +174,20 @@ class Run:
             if self.divergence is not None and step_scope.get() is None:
                 raise Interrupted("the replay has diverged")
             if self.suspension is not None and step_scope.get() is None:
-                raise Interrupted("the task is suspended")
+                thread = threading.current_thread()
+                self.has_cut_off_thread |= thread not in (self.thread, *self._interrupted)
+                self.interrupt("the task is suspended")
             self._in_flight += 1
         try:
             yield
         finally:
             with self.lock:
                 self._in_flight -= 1
-                self._changed()
+                self.changed()
+
+    def changed(self) -> None:
+        """The run may have become idle."""
+        self.on_change()
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         with self._calling(work):
@@ -197,114 +219,45 @@ class Run:
             except UnavailableError as error:
                 if error.code == "not_upgraded":
                     raise
-                if self._is_stopped():
+                if self.is_stopped():
                     raise RefusedError("already_ended", "the attempt has ended") from error
                 await asyncio.sleep(max(RETRY_SECONDS, error.retry_after or 0))
 
     async def require_support(self, feature: str) -> None:
         await self.retrying(lambda: self.connection.require_version(feature))
 
+    def time_limit(self, since: float, seconds: float) -> float:
+        """By the monotonic clock. It leaves time to suspend before the attempt's timeout."""
+        timeout = self.assigned.timeout_ms / 1000 or math.inf
+        return min(since + seconds, self.began + timeout * TIMEOUT_SHARE)
+
     def suspend(self, wait: Suspension) -> NoReturn:
         with self.lock:
-            self._add_waits(wait)
-        raise Interrupted("the task is suspended")
+            self.add_waits(wait)
+            self.changed()
+        self.interrupt("the task is suspended")
 
-    async def asuspend(self, wait: Suspension) -> NoReturn:
-        """Parks this branch, and suspends the task once the handler has nothing else to do."""
-        if step_scope.get() is not None:
-            self.suspend(wait)
-        parked: asyncio.Future[NoReturn] = asyncio.get_running_loop().create_future()
-        with self.lock:
-            self.check()
-            self._parked[parked] = wait
-            self._changed()
-        try:
-            await parked
-        finally:
-            with self.lock:
-                del self._parked[parked]
-                self._changed()
+    def interrupt(self, reason: str) -> NoReturn:
+        self._interrupted.add(threading.current_thread())
+        raise Interrupted(reason)
 
-    def branches(self) -> Branches:
-        """Tasks that a step has started, such as those of a connection pool, are not branches."""
-        return Branches(
-            self.owner,
-            self._parked,
-            lambda context: context.get(_current_run) is self and not context.get(step_scope),
-            self.durable_timers,
-        )
-
-    def end_of_grace(self) -> float:
-        """By the monotonic clock. It leaves half of the time until the attempt's timeout."""
-        now = time.monotonic()
-        left = self.began + (self.assigned.timeout_ms / 1000 or math.inf) - now
-        return now + min(GRACE_SECONDS, left / 2)
-
-    def _changed(self) -> None:
-        self._changes += 1
-        if self._parked and self._in_flight == 0:
-            self._check_soon(next(iter(self._parked)).get_loop(), self._changes, None)
-
-    def _check_soon(
-        self, loop: asyncio.AbstractEventLoop, changes: int, limit: float | None
-    ) -> None:
-        when_quiet(loop, lambda: changes == self._changes, lambda: self._suspend_if_idle(limit))
-
-    def _suspend_if_idle(self, limit: float | None) -> None:
-        """:param limit: the end of the grace period, if one has begun"""
-        with self.lock:
-            waits = [wait for parked, wait in self._parked.items() if not parked.done()]
-            if self._in_flight or self._has_returned or not waits:
-                return
-            branches = self.branches()
-            if self.suspension is None and not any(wait.HasField("snooze_ms") for wait in waits):
-                is_blocked = branches.needs_wait and not branches.needs_io
-                limit = (limit or self.end_of_grace()) if is_blocked else None
-                is_overdue = limit is not None and time.monotonic() >= limit
-                try:
-                    if is_blocked and self.record_timer(branches, is_overdue):
-                        return
-                except Interrupted:
-                    self._cancel_parked(branches)
-                    return
-                if limit is None or ((branches.is_busy or branches.timers) and not is_overdue):
-                    loop = asyncio.get_running_loop()
-                    loop.call_later(POLL_SECONDS, self._check_soon, loop, self._changes, limit)
-                    return
-                self._warn_of(branches)
-            self._add_waits()
-            if self.owner is not None:
-                self.owner.get_loop().call_soon_threadsafe(self._cancel_owner)
-            self._cancel_parked(branches)
-
-    def _warn_of(self, branches: Branches) -> None:
-        if branches.has_opaque_timer:
-            warn_once(
-                f"{self.assigned.type}: this event loop's timers stop while a task is suspended; "
-                "use await_for_event(name, timeout=...), or race the wait against asleep"
-            )
-        if branches.is_busy:
-            warn_once(
-                f"{self.assigned.type}: suspended while one of its asyncio tasks was unfinished; "
-                "put that work in a step, or cancel it before the wait"
-            )
-
-    def _add_waits(self, *waits: Suspension) -> None:
+    def add_waits(self, *waits: Suspension) -> None:
+        """Fixes the run's outcome as a suspension. Hold the lock."""
         if self.suspension is None:
             self.suspension = Suspension()
-            waits += tuple(wait for parked, wait in self._parked.items() if not parked.done())
+            self.ended.set()
+            waits += tuple(
+                wait
+                for parked, wait in self.parked.items()
+                if wait not in waits and not (asyncio.isfuture(parked) and parked.cancelled())
+            )
         for wait in waits:
             self.suspension.MergeFrom(wait)
 
-    def _cancel_owner(self) -> None:
-        if self.owner is not None:
-            self.owner.cancel()
+    def cancel_owner(self) -> None:
+        def cancel() -> None:
+            if self.owner is not None:
+                self.owner.cancel()
 
-    def _cancel_parked(self, branches: Branches | None) -> None:
-        # A task in `asyncio.wait` would take a cancelled wait for a finished one.
-        for task in branches.dependents() if branches else ():
-            if not task.cancelling() and task is not self.owner:
-                task.get_loop().call_soon(task.cancel)
-        for parked in self._parked:
-            with suppress(RuntimeError):  # The handler has closed its own loop.
-                parked.get_loop().call_soon_threadsafe(parked.cancel)
+        if self.owner is not None:
+            self.owner.get_loop().call_soon_threadsafe(cancel)

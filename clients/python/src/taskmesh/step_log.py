@@ -9,13 +9,23 @@ from functools import partial
 from typing import NamedTuple
 
 from .errors import NonRetryableError, RefusedError, require_readable
-from .gen.steps_pb2 import STEP_KIND_RUN, ListTaskStepsRequest, Step, StepKind, StepWrite
+from .gen.steps_pb2 import (
+    STEP_KIND_RUN,
+    STEP_STATUS_COMPLETED,
+    STEP_STATUS_WAITING,
+    ListTaskStepsRequest,
+    Step,
+    StepKind,
+    StepWrite,
+)
 from .run import Run
 from .turns import END_OF_REPLAY
 
 #: Starts the name of a marker, which is a step that the SDK records for itself.
 RESERVED_PREFIX = "taskmesh:"
-ORDER_PREFIX = f"{RESERVED_PREFIX}order:"
+#: The sleeps that stand for asyncio timers, and those after which a task is revisited.
+TIMER_PREFIX = f"{RESERVED_PREFIX}timer:"
+REVISIT_PREFIX = f"{RESERVED_PREFIX}revisit:"
 
 
 class Stored(NamedTuple):
@@ -37,10 +47,12 @@ class StepLog:
         self._run = run
         self.is_loaded = False
         self._stored: dict[tuple[int, str], Stored] = {}
-        #: Positions of the outcomes that the handler has not asked for, in order, by name.
-        self._unclaimed: dict[str, int] = {}
-        #: The names of all steps, by position.
-        self.names: dict[float, str] = {}
+        #: The positions of the stored steps and waits that the handler has not asked for.
+        self._unreached: dict[tuple[int, str], int] = {}
+        #: The latest time in the stored steps, by the mesh's clock.
+        self.newest_at_ms = 0
+        #: All writes of this run.
+        self.writes: list[Write] = []
         self._positions = itertools.count(END_OF_REPLAY + 1)
         self._unsent: list[Write] = []
         self._markers: list[Write] = []
@@ -50,18 +62,20 @@ class StepLog:
 
     def find(self, name: str, kind: StepKind = STEP_KIND_RUN) -> Stored | None:
         """Returns what an earlier run stored. Requires `load`."""
-        if kind == STEP_KIND_RUN:
-            with self._run.lock:
-                self._unclaimed.pop(name, None)
+        with self._run.lock:
+            self._unreached.pop((kind, name), None)
         return self._stored.get((kind, name))
 
     def has(self, name: str, kind: StepKind = STEP_KIND_RUN) -> bool:
         return (kind, name) in self._stored
 
-    def is_recorded(self, name: str, kind: StepKind) -> bool:
-        """Whether a run has stored the wait. An event can be stored before any run gets there."""
-        stored = self._stored.get((kind, name))
-        return stored is not None and stored.step.fence != 0
+    def results(self) -> list[Stored]:
+        """The stored results of the handler's steps."""
+        return [
+            stored
+            for (kind, name), stored in self._stored.items()
+            if kind == STEP_KIND_RUN and not name.startswith(RESERVED_PREFIX)
+        ]
 
     def with_prefix(self, prefix: str, kind: StepKind = STEP_KIND_RUN) -> list[tuple[str, Stored]]:
         """Returns the stored markers with this prefix, in order, and the rest of each name."""
@@ -76,9 +90,19 @@ class StepLog:
         stored = self._stored.get((STEP_KIND_RUN, name))
         return stored.position if stored else -1
 
-    def has_unclaimed_before(self, position: float) -> bool:
+    def has_unreached_after(self, position: float) -> bool:
         with self._run.lock:
-            return next(iter(self._unclaimed.values()), position) < position
+            return any(one > position for one in self._unreached.values())
+
+    def copy_from(self, log: StepLog, writes: int) -> None:
+        """Loads what another run has read, and its first writes."""
+        steps = [stored.step for stored in log._stored.values()]
+        for write in log.writes[:writes]:
+            kind, name = write.step.kind, write.step.name
+            if not log.has(name, kind):
+                status = STEP_STATUS_COMPLETED if kind == STEP_KIND_RUN else STEP_STATUS_WAITING
+                steps.append(Step(kind=kind, name=name, value=write.step.value, status=status))
+        self._index(steps)
 
     def append(
         self,
@@ -99,13 +123,15 @@ class StepLog:
         )
         with self._run.lock:
             self._unsent.append(write := Write(step, next(self._positions)))
-            self.names[write.position] = name
+            self.writes.append(write)
         return write
 
-    def append_marker(self, name: str, value: str = "") -> None:
+    def append_marker(
+        self, name: str, value: str = "", duration_ms: int = 0, kind: StepKind = STEP_KIND_RUN
+    ) -> None:
         """Appends a marker that must be durable before the handler's next effect."""
         with self._run.lock:
-            self._markers.append(self.append(name, value))
+            self._markers.append(self.append(name, value, duration_ms, kind))
 
     @property
     def needs_flush(self) -> bool:
@@ -136,28 +162,35 @@ class StepLog:
             raise error
         return write.position
 
-    async def _read(self) -> None:
+    async def fetch(self) -> list[Step]:
+        """Returns the task's steps as they are now."""
         run = self._run
-        await run.require_support("a step or wait")
         request = ListTaskStepsRequest(id=run.assigned.task_id, fence=run.assigned.fence)
         read = partial(run.connection.read, lambda node: node.tasks.ListTaskSteps, request)
         steps: list[Step] = []
-        has_more = run.assigned.resumed
+        has_more = True
         while has_more:
             page = await run.retrying(read)
             require_readable(page, "the task's steps")
             steps += page.steps
             request.cursor, has_more = page.next_cursor, bool(page.next_cursor)
+        return steps
+
+    async def _read(self) -> None:
+        await self._run.require_support("a step or wait")
+        self._index(await self.fetch() if self._run.assigned.resumed else [])
+
+    def _index(self, steps: list[Step]) -> None:
         for position, step in enumerate(steps):
             name = step.name
             self._stored[step.kind, name] = Stored(step, position)
-            self.names[position] = name
+            self.newest_at_ms = max(self.newest_at_ms, step.started_at_ms, step.finished_at_ms)
             if name.startswith(RESERVED_PREFIX):
                 family = step.kind, name.split(":")[1]
                 self._families.setdefault(family, []).append(Stored(step, position))
-            is_outcome = name.startswith(ORDER_PREFIX) or not name.startswith(RESERVED_PREFIX)
-            if step.kind == STEP_KIND_RUN and is_outcome:
-                self._unclaimed[name] = position
+            # An event can be stored before any run has come this far.
+            elif step.fence:
+                self._unreached[step.kind, name] = position
         self.is_loaded = True
 
     async def _send_group(self, write: Write) -> None:
@@ -171,7 +204,8 @@ class StepLog:
 
     async def _send(self, write: Write) -> None:
         try:
-            await self._run.retrying(partial(self._run.connection.record_step, write.step))
+            if not self._run.is_probe:
+                await self._run.retrying(partial(self._run.connection.record_step, write.step))
         except Exception as error:
             write.error = error
         write.is_finished = True

@@ -61,13 +61,16 @@ def step_result(name: str, text: str, annotation: Any) -> Any:
 
 
 def error_json(error: Exception, **more: str) -> str:
-    text = json.dumps(_describe(error) | more)
-    if (kind := type(stored_error(text))) is not type(error):
+    stored = _describe(error) | more
+    copy = stored_error(json.dumps(stored))
+    if type(copy) is not type(error) or vars(copy).keys() != vars(error).keys():
+        stored["inexact"] = True
+    if (kind := type(copy)) is not type(error):
         warn_once(
             f"a replay will raise {kind.__name__} in place of {type(error).__qualname__}, which "
             "cannot be rebuilt; catch it inside the step, or raise a module-level exception class"
         )
-    return text
+    return json.dumps(stored)
 
 
 def stored_error(text: str) -> Exception:

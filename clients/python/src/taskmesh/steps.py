@@ -4,37 +4,45 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import random
 import re
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
-from functools import partial
 from typing import Any
 
-from .branches import Branches
-from .call_record import CallRecord
-from .durable_timers import DurableTimers
+from .branches import digest, inside
+from .call_record import Call
 from .errors import NonRetryableError, warn_once
 from .gen.steps_pb2 import (
     STEP_KIND_EVENT,
     STEP_KIND_RUN,
     STEP_KIND_SLEEP,
+    STEP_STATUS_COMPLETED,
+    STEP_STATUS_TIMED_OUT,
     STEP_STATUS_WAITING,
     StepKind,
     Suspension,
 )
 from .gen.steps_pb2 import Step as StoredStep
+from .replay import Replay
 from .run import Run, Scope, current_branch, step_scope
 from .step_failures import Failure, StepFailures
 from .step_function import call_async, call_blocking
-from .step_log import ORDER_PREFIX, RESERVED_PREFIX, StepLog, Stored, Write
+from .step_log import RESERVED_PREFIX, StepLog, Stored, Write
 from .step_options import Step, retry_delay_ms
 from .step_values import step_json, step_result
-from .turns import END_OF_REPLAY, UNPOSITIONED, Turns
+from .suspender import OpenWait, ReadSteps, Suspender
+from .turns import UNRECORDED
 from .values import MismatchError, annotation_of, restore
 
 NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]{1,256}")
+#: Earlier SDKs record the end of a wait in such a marker.
+ORDER_PREFIX = f"{RESERVED_PREFIX}order:"
+#: Marks a wait that a run has ended by its own clock. The mesh may still show it as waiting.
+EXPIRED_PREFIX = f"{RESERVED_PREFIX}expired:"
 #: A backoff up to this long keeps its slot.
 SHORT_BACKOFF_MS = 1_000
 WAIT_AGAIN = (
@@ -56,20 +64,19 @@ class Steps:
         self._run = run
         self.log = StepLog(run)
         self.failures = StepFailures(run, self.log)
-        self.turns = Turns()
-        self.calls = CallRecord(run, self.log)
-        self.timers = DurableTimers(run, self.log, self.turns, self._sleep_for_timer)
-        run.durable_timers, run.record_timer = self.timers.bound, self._record_timer
+        self.replay = Replay(run, self.log)
+        self.suspender = Suspender(run, self.log, self.replay)
         #: The type of the last child without a key that each branch has created.
         self.new_children: dict[object, str] = {}
         #: The branch that has used each name.
         self._used: dict[tuple[int, str], object] = {}
-        #: Steps and waits whose outcome has not reached the handler.
-        self._pending = 0
-        #: The name of the last stored outcome that had its turn.
-        self._last_outcome = ""
-        #: By the monotonic clock: until when waits let slower branches catch up with the replay.
-        self._catch_up_until: float | None = None
+        #: The number of writes that preceded the end of the handler.
+        self._writes_at_end = 0
+        self.needs_probe = False
+        #: For a probe: the outcomes that it withholds, and the calls of the failed run.
+        self._withheld: set[str] = set()
+        self._unrepeated: Counter[str] = Counter()
+        self.replay.read()
 
     def step(self, step: Step, call: Callable[[], Any]) -> Any:
         try:
@@ -80,7 +87,7 @@ class Steps:
     async def astep(self, step: Step, call: Callable[[], Any]) -> Any:
         with suppress(Draining):
             return await self._aretrying(step, call)
-        await self._run.asuspend(Suspension(snooze_ms=0))
+        await self.suspender.park(OpenWait(Suspension(snooze_ms=0)))
 
     def _retrying(self, step: Step, call: Callable[[], Any]) -> Any:
         annotation, attempt = annotation_of(call, "return"), 1
@@ -102,52 +109,52 @@ class Steps:
             if name:
                 await self.await_(STEP_KIND_SLEEP, name, delay_ms, is_internal=True)
             else:
-                with self._run.working():
+                with self._run.working(), inside(None):
                     await self.aprepare()
                     await asyncio.sleep(delay_ms / 1000)
             attempt += 1
         return step_result(step.name, outcome.step.value, annotation)
 
-    def _attempt(self, step: Step, call: Callable[[], Any], annotation: Any) -> Outcome:
+    def _attempt(self, step: Step, function: Callable[[], Any], annotation: Any) -> Outcome:
         name = step.name
-        with self._inside(name) as key:
-            is_nested = not key
-            self.prepare()
+        self.load()
+        with self._run.working(), self._claimed(name) as call:
             outcome: Outcome | None = self._replay(name)
-            if outcome is None:
-                self._stop_if_draining(is_nested)
-                began = time.monotonic()
-                try:
-                    text = step_json(name, call_blocking(step, call), annotation)
-                    outcome = self.log.append(name, text, elapsed_ms(began))
-                    self._run.run(self.log.flush(outcome))
-                except Exception as error:
-                    outcome = Failure(name, error)
-            self.calls.withhold(key)
-            return self._deliver(outcome, is_nested)
+            if not self._is_withheld(call, outcome):
+                if outcome is None:
+                    if call:
+                        self.replay.admit_blocking(call, is_started=False)
+                    with self._scope(name):
+                        self.prepare()
+                        self._stop_if_draining(call)
+                        outcome = self._execute(step, function, annotation)
+                if call:
+                    stored = outcome if isinstance(outcome, Stored) else None
+                    self.replay.deliver_blocking(call, _rank_of(outcome), stored)
+                return self._received(outcome, call)
+        return self.suspender.park_blocking(OpenWait(Suspension()))  # type: ignore[no-any-return]
 
-    async def _aattempt(self, step: Step, call: Callable[[], Any], annotation: Any) -> Outcome:
-        with self._inside(step.name, can_hold=True) as key:
-            is_nested = not key
-            await self.aprepare()
-            outcome: Outcome | None = self._replay(step.name)
+    async def _aattempt(self, step: Step, function: Callable[[], Any], annotation: Any) -> Outcome:
+        name = step.name
+        await self.aload()
+        with self._claimed(name) as call:
+            outcome: Outcome | None = self._replay(name)
+            if self._is_withheld(call, outcome):
+                await self.suspender.park(OpenWait(Suspension()))
             if outcome is None:
-                if self.calls.is_held(key):
-                    await self.calls.awithhold(key)
+                if call:
+                    await self.replay.admit(call, is_started=False)
+                with self._scope(name):
                     await self.aprepare()
-                if self._run.assigned.resumed and not is_nested:
-                    # A step that lost a race is cancelled again before it can start.
-                    await self.turn(END_OF_REPLAY)
-                self._stop_if_draining(is_nested)
-                outcome = await self._execute(step, call, annotation)
-            if not is_nested:
-                await self.calls.awithhold(key)
-                await self.turn(outcome.position)
-            return self._deliver(outcome, is_nested)
+                    self._stop_if_draining(call)
+                    outcome = await self._aexecute(step, function, annotation)
+            if call:
+                await self.replay.deliver(call, _rank_of(outcome))
+            return self._received(outcome, call)
 
-    def _stop_if_draining(self, is_nested: bool) -> None:
+    def _stop_if_draining(self, call: Call | None) -> None:
         """Hands the task back before a step that the shutdown might cut off."""
-        if not is_nested and self._run.is_draining():
+        if call and self._run.is_draining():
             raise Draining
 
     def _backoff(self, step: Step, attempt: int, failure: Failure) -> tuple[str, int]:
@@ -162,7 +169,7 @@ class Steps:
             raise failure.error
         if is_nested:
             return "", delay_ms
-        self.failures.commit()
+        self.failures.continued()
         name = f"{RESERVED_PREFIX}backoff:{failure.id}"
         if self.log.find(name, STEP_KIND_SLEEP):
             return name, delay_ms
@@ -175,92 +182,176 @@ class Steps:
         self, kind: StepKind, name: str, duration_ms: int | None, is_internal: bool = False
     ) -> StoredStep:
         """Returns the finished wait, or suspends the task."""
-        with self._waiting(kind, name, is_internal) as key:
+        self.load()
+        with self._waiting(kind, name, is_internal) as call:
+            stored = self._find(name, kind)
+            if stored and (step := self._finished(stored)):
+                self.replay.deliver_blocking(call, self._rank_of_end(stored), None)
+                return step
+            if not self._run.is_probe:
+                self.replay.admit_blocking(call, is_started=stored is not None)
             self.prepare()
-            if (stored := self._find(name, kind)) is None:
+            if stored is None:
                 self._run.run(self.log.flush(self.log.append(name, "", duration_ms, kind)))
-            elif stored.step.status != STEP_STATUS_WAITING:
-                self.calls.withhold(key)
-                return stored.step
-            self._run.suspend(_suspension(kind, name))
+            step = self.suspender.park_blocking(self._open_wait(kind, name, duration_ms, stored))
+            self.replay.deliver_blocking(call, None, None)
+            return self._ended_in_place(step)
 
     async def await_(
         self, kind: StepKind, name: str, duration_ms: int | None, is_internal: bool = False
     ) -> StoredStep:
-        with self._waiting(kind, name, is_internal) as key:
+        await self.aload()
+        with self._waiting(kind, name, is_internal) as call:
+            stored = self._find(name, kind)
+            if stored and (step := self._finished(stored)):
+                await self.replay.deliver(call, self._rank_of_end(stored))
+                return step
+            if not self._run.is_probe:
+                await self.replay.admit(call, is_started=stored is not None)
             await self.aprepare()
-            self.timers.restore(key)
-            return await self._park(kind, name, duration_ms, key)
+            if stored is None:
+                await self._flush(self.log.append(name, "", duration_ms, kind))
+            step = await self.suspender.park(self._open_wait(kind, name, duration_ms, stored))
+            step = self._ended_in_place(step)
+            await self.replay.deliver(call, None)
+            return step
 
-    async def _park(
-        self, kind: StepKind, name: str, duration_ms: int | None, key: str
-    ) -> StoredStep:
-        if (stored := self._find(name, kind)) is None:
-            await self._flush(self.log.append(name, "", duration_ms, kind))
-        elif stored.step.status != STEP_STATUS_WAITING:
-            if key:
-                await self.calls.awithhold(key)
-            else:
-                await self.calls.catch_up(self._position_of_end(stored))
-            await self._turn_of_wait(stored)
-            return stored.step
-        await self._run.asuspend(_suspension(kind, name))
+    def _finished(self, stored: Stored) -> StoredStep | None:
+        if self.log.has(_expiry_marker(stored.step)):
+            return _expired(stored.step)
+        return None if stored.step.status == STEP_STATUS_WAITING else stored.step
 
-    async def _sleep_for_timer(self, name: str, duration_ms: int) -> None:
-        """The handler has not made this call, so it does not count as catching an error."""
-        with self._counted():
-            await self._park(STEP_KIND_SLEEP, name, duration_ms, key="")
-            self.calls.prompt()
+    def _ended_in_place(self, step: StoredStep) -> StoredStep:
+        if step.status != STEP_STATUS_WAITING:
+            return step
+        self.log.append_marker(_expiry_marker(step))
+        return _expired(step)
 
-    def _record_timer(self, branches: Branches, is_overdue: bool) -> bool:
-        return self.timers.record(next(reversed(self.calls.open), ""), branches, is_overdue)
+    def _open_wait(
+        self, kind: StepKind, name: str, duration_ms: int | None, stored: Stored | None
+    ) -> OpenWait:
+        async def check(read: ReadSteps, is_due: bool) -> StoredStep | None:
+            if kind == STEP_KIND_SLEEP:
+                return (
+                    StoredStep(kind=kind, name=name, status=STEP_STATUS_WAITING) if is_due else None
+                )
+            step = (await read()).get((kind, name))
+            return step if step and (is_due or step.status != STEP_STATUS_WAITING) else None
+
+        if stored:
+            has_limit = stored.step.HasField("wake_at_ms")
+            duration_ms = stored.step.wake_at_ms - self.log.newest_at_ms if has_limit else None
+        due = math.inf if duration_ms is None else time.monotonic() + duration_ms / 1000
+        waits = Suspension(sleeps=[name]) if kind == STEP_KIND_SLEEP else Suspension(events=[name])
+        return OpenWait(waits, check, due)
+
+    def _rank_of_end(self, wait: Stored) -> int:
+        """A wait's own position is that of its start."""
+        position = self.log.position_of(f"{ORDER_PREFIX}{wait.position}")
+        if position >= 0:
+            return position
+        step = wait.step
+        return UNRECORDED + min(step.finished_at_ms or step.wake_at_ms, step.wake_at_ms or 2**62)
 
     @contextmanager
-    def pending(self) -> Iterator[None]:
-        """Encloses a step or wait."""
-        with self._run.working(), self._run.lock:
+    def call(self, label: str) -> Iterator[Call]:
+        """Encloses a step or wait outside any step."""
+        with self._run.working():
             self._run.check()
-            if step_scope.get() is None:
-                self.failures.commit()
-        with self._counted():
-            yield
+            self.failures.continued()
+        with self.replay.call(label) as call:
+            self._count(label)
+            try:
+                yield call
+            finally:
+                self.suspender.touch()
 
-    @contextmanager
-    def _counted(self) -> Iterator[None]:
-        with self._run.lock:
-            self._pending += 1
-        try:
-            yield
-        finally:
-            with self._run.lock:
-                self._pending -= 1
+    def submission(self, label: str) -> None:
+        """The handler submits a child outside any step."""
+        self.failures.continued()
+        self.replay.submission(label)
+        self._count(label)
+
+    def load(self) -> None:
+        """Reads what earlier runs have stored."""
+        if self._run.assigned.resumed and not self.log.is_loaded:
+            self._run.run(self.log.load())
+        self.replay.read()
+
+    async def aload(self) -> None:
+        if self._run.owner is None and step_scope.get() is None:
+            self._run.branches.adopt_running_loop()
+        if self._run.assigned.resumed and not self.log.is_loaded:
+            await self._run.arun(self.log.load())
+        self.replay.read()
 
     def prepare(self) -> None:
-        """Loads the stored steps, and makes caught errors durable before the handler acts."""
+        """Makes the markers durable before the handler acts."""
         if not self.log.is_loaded or self.log.needs_flush:
             self._run.run(self._synchronize())
 
     async def aprepare(self) -> None:
         if not self.log.is_loaded or self.log.needs_flush:
-            with self.turns.held():
-                await self._run.arun(self._synchronize())
+            await self._run.arun(self._synchronize())
 
-    async def turn(self, position: float, is_early: Callable[[], bool] | None = None) -> None:
-        # Any other branch had time to start its step while this one was being written.
-        if not (self._is_alone and END_OF_REPLAY < position < UNPOSITIONED):
-            with self._run.working():
-                await self.turns.take(position, self._is_alone, is_early)
-        self._last_outcome = self.log.names.get(position, self._last_outcome)
+    def finish(self, error: BaseException | None) -> None:
+        """Appends the markers that the end of the handler requires."""
+        run = self._run
+        with run.lock:
+            if run.divergence is not None:
+                return
+            if run.suspension is not None and not run.is_snoozed:
+                self.failures.store()
+                self.replay.store()
+            elif run.is_snoozed or isinstance(error, Exception):
+                self._writes_at_end = len(self.log.writes)
+                cause = error if run.suspension is None and isinstance(error, Exception) else None
+                self.void(self.failures.unhandled(cause), cause)
+                self.needs_probe = bool(self.failures.doubtful)
+
+    def void(self, failures: list[Failure], error: Exception | None = None) -> None:
+        # The record goes first: a void error must never keep its place in it.
+        self.replay.void([one.call for one in failures if one.call], error)
+        self.failures.void(failures)
+
+    def start_probe(self, failed: Steps, withheld: list[Failure]) -> None:
+        self.log.copy_from(failed.log, failed._writes_at_end)
+        self.replay.read()
+        self._withheld = {one.call.key for one in withheld if one.call}
+        self._unrepeated = failed.replay.record.counts.copy()
 
     @property
-    def _is_alone(self) -> bool:
-        return self._pending == 1 and asyncio.current_task() is self._run.owner
+    def has_repeated_all_calls(self) -> bool:
+        return not self._unrepeated
+
+    def _count(self, label: str) -> None:
+        self.suspender.touch()
+        if self._run.is_probe:
+            with self._run.lock:
+                self._unrepeated[label] -= 1
+                if self._unrepeated[label] <= 0:
+                    del self._unrepeated[label]
+                if not self._unrepeated:
+                    self._run.cancel_owner()
+                    self._run.suspend(Suspension())
+
+    def _is_withheld(self, call: Call | None, outcome: Outcome | None) -> bool:
+        return self._run.is_probe and (outcome is None or (call and call.key) in self._withheld)
 
     async def _synchronize(self) -> None:
         await self.log.load()
         await self.log.flush_markers()
 
-    async def _execute(
+    def _execute(self, step: Step, call: Callable[[], Any], annotation: Any) -> Write | Failure:
+        name, began = step.name, time.monotonic()
+        try:
+            text = step_json(name, call_blocking(step, call), annotation)
+            self._run.run(self.log.flush(write := self.log.append(name, text, elapsed_ms(began))))
+        except Exception as error:
+            return Failure(name, error)
+        return write
+
+    async def _aexecute(
         self, step: Step, call: Callable[[], Any], annotation: Any
     ) -> Write | Failure:
         name, began = step.name, time.monotonic()
@@ -273,25 +364,6 @@ class Steps:
 
     async def _flush(self, write: Write) -> int:
         return await self._run.arun(self.log.flush(write))
-
-    def _position_of_end(self, wait: Stored) -> int:
-        """A wait's own position is that of its start, so a marker records its end."""
-        position = self.log.position_of(f"{ORDER_PREFIX}{wait.position}")
-        return position if position >= 0 else UNPOSITIONED + wait.step.finished_at_ms
-
-    async def _turn_of_wait(self, wait: Stored) -> None:
-        name = f"{ORDER_PREFIX}{wait.position}"
-        marker, position = self.log.find(name), self._position_of_end(wait)
-        await self.turn(position, None if self._is_alone else partial(self._is_early, position))
-        if marker is None and not self._is_alone:
-            await self.turn(await self._flush(self.log.append(name)))
-
-    def _is_early(self, position: int) -> bool:
-        """Whether a branch that is busy with I/O may be on its way to an earlier outcome."""
-        if not self.log.has_unclaimed_before(position) or not self._run.branches().is_busy:
-            return False
-        self._catch_up_until = self._catch_up_until or self._run.end_of_grace()
-        return time.monotonic() < self._catch_up_until
 
     def _replay(self, name: str) -> Failure | Stored | None:
         return self.failures.find(name) or self._find(name, STEP_KIND_RUN)
@@ -307,52 +379,48 @@ class Steps:
             )
         return stored
 
-    def _deliver(self, outcome: Outcome, is_nested: bool) -> Outcome:
-        self.calls.has_failed = isinstance(outcome, Failure)
+    def _received(self, outcome: Outcome, call: Call | None) -> Outcome:
         if isinstance(outcome, Failure):
-            if not is_nested:
-                outcome.after = self._last_outcome
-                self.failures.raised(outcome)
+            if call:
+                self.failures.received(outcome, call)
             # The step may be tried again.
             del self._used[STEP_KIND_RUN, outcome.step]
         return outcome
 
     @contextmanager
-    def _inside(self, name: str, can_hold: bool = False) -> Iterator[str]:
-        """Yields the key of the call, or "" if the step is nested."""
-        is_nested = step_scope.get() is not None
-        with self._run.working(), self.pending():
+    def _claimed(self, name: str) -> Iterator[Call | None]:
+        """Yields None for a nested step."""
+        self._claim(STEP_KIND_RUN, name)
+        with nullcontext() if step_scope.get() else self.call(f"step {name!r}") as call:
+            yield call
+
+    @contextmanager
+    def _scope(self, name: str) -> Iterator[None]:
+        """Encloses the function of a step. Its tasks and timers are not the handler's."""
+        with self._run.working(), inside(None):
             scope = Scope(name, parent=step_scope.get(), branch=current_branch())
             with self._run.lock:
-                self._claim(STEP_KIND_RUN, name)
+                self._run.check()
                 self._run.open_steps.add(scope)
-            is_stored = self.log.has(name) or self.failures.has_next(name)
-            call = (
-                nullcontext("")
-                if is_nested
-                else self.calls.track(f"step {name!r}", is_stored, can_hold)
-            )
             token = step_scope.set(scope)
             try:
-                with call as key:
-                    yield key
+                yield
             finally:
                 self._run.open_steps.discard(scope)
                 step_scope.reset(token)
 
     @contextmanager
-    def _waiting(self, kind: StepKind, name: str, is_internal: bool) -> Iterator[str]:
+    def _waiting(self, kind: StepKind, name: str, is_internal: bool) -> Iterator[Call]:
         is_sleep = kind == STEP_KIND_SLEEP
         self._run.require_outside_step("sleep" if is_sleep else "wait for an event")
-        with self.pending():
-            if not is_internal:
-                self._claim(kind, name)
-            label = f"{'sleep' if is_sleep else 'event'} {name!r}"
-            with self.calls.track(label, self.log.is_recorded(name, kind)) as key:
-                yield key
+        if not is_internal:
+            self._claim(kind, name)
+        with self.call(f"{'sleep' if is_sleep else 'event'} {name!r}") as call:
+            yield call
 
     def _claim(self, kind: StepKind, name: str) -> None:
-        self._run.check()
+        with self._run.working():
+            self._run.check()
         if not isinstance(name, str) or not NAME.fullmatch(name):
             raise NonRetryableError(
                 f"name must be 1 to 256 characters without control characters, not {name!r}"
@@ -369,8 +437,18 @@ class Steps:
             self._used[kind, name] = current_branch()
 
 
-def _suspension(kind: StepKind, name: str) -> Suspension:
-    return Suspension(sleeps=[name]) if kind == STEP_KIND_SLEEP else Suspension(events=[name])
+def _rank_of(outcome: Outcome) -> float | None:
+    """None for an outcome of this run."""
+    return None if isinstance(outcome, Write) else outcome.position
+
+
+def _expiry_marker(wait: StoredStep) -> str:
+    return EXPIRED_PREFIX + digest(f"{wait.kind} {wait.name}")
+
+
+def _expired(wait: StoredStep) -> StoredStep:
+    status = STEP_STATUS_COMPLETED if wait.kind == STEP_KIND_SLEEP else STEP_STATUS_TIMED_OUT
+    return StoredStep(kind=wait.kind, name=wait.name, status=status)
 
 
 def stored_value(subject: str, text: str, annotation: Any) -> Any:

@@ -17,7 +17,6 @@ from .family import ResultTypes
 from .handle import Handle
 from .middleware import Chain
 from .options import Submission, child_key, submission_of
-from .run import step_scope
 
 #: How many tasks of `submit_many` are in flight together.
 GROUP_SIZE = 4_000
@@ -56,8 +55,6 @@ class Outgoing:
             link = parent_link(self._connection)
             if link is not None:
                 stack.enter_context(link.run.working())
-                if step_scope.get() is None:
-                    stack.enter_context(link.steps.turns.held())
             self._parent = None if task.options.get("child") is False else link
             key = child_key(task.options, self._parent is not None)
             if self._parent is not None:

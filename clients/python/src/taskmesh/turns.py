@@ -1,24 +1,24 @@
-"""Passes outcomes to an async handler in an order that every replay repeats.
-
-Outcomes are delivered one at a time, by position, and the handler reacts to each before it gets
-the next. A race therefore keeps its winner.
-"""
+"""Passes events to an async handler one at a time. The handler reacts to each before the next."""
 
 from __future__ import annotations
 
 import asyncio
 import heapq
 import itertools
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from typing import NamedTuple
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import Context
+from dataclasses import dataclass
+from typing import Protocol
 
-#: Stored outcomes come before this position, and the writes of this run after it.
+from .run import Run
+
+#: Recorded events come before this rank, and new work starts at it.
 END_OF_REPLAY = 2**20
-#: Followed by finished waits that have no position yet, by time.
-UNPOSITIONED = 2**32
-NEW_ERROR = 2**64
+#: Followed by waits and timers that ended after the last record, by time.
+UNRECORDED = 2**32
 
 #: An outcome takes a few loop iterations to pass through each `gather` or task.
 QUIET_ITERATIONS = 32
@@ -27,10 +27,7 @@ POLL_SECONDS = 0.1
 
 
 def when_quiet(
-    loop: asyncio.AbstractEventLoop,
-    is_current: Callable[[], bool],
-    action: Callable[[], None],
-    iterations: int = QUIET_ITERATIONS,
+    loop: asyncio.AbstractEventLoop, is_current: Callable[[], bool], action: Callable[[], None]
 ) -> None:
     """Calls `action` once the handler has reacted to what it received, unless it is outdated."""
 
@@ -44,74 +41,127 @@ def when_quiet(
             action()
 
     is_own = asyncio._get_running_loop() is loop
+    call_soon = loop.call_soon if is_own else loop.call_soon_threadsafe
     with suppress(RuntimeError):  # The handler has closed its own loop.
-        (loop.call_soon if is_own else loop.call_soon_threadsafe)(check, iterations)
+        call_soon(check, QUIET_ITERATIONS, context=Context())
 
 
-class Turn(NamedTuple):
-    position: float
-    number: int
-    ready: asyncio.Future[None]
-    is_early: Callable[[], bool] | None
+@dataclass(eq=False)
+class Turn:
+    loop: asyncio.AbstractEventLoop
+    deliver: Callable[[], None]
+    is_cancelled: Callable[[], bool]
+    #: Whether it starts work that no earlier run knew, such as a step that a deploy has added.
+    is_added: bool = False
+
+
+class Expectations(Protocol):
+    """The recorded events that the replay has not reached."""
+
+    def patience_before(self, rank: float) -> float | None:
+        """Seconds to wait for the first of them, or None if none precedes the rank."""
+
+    def is_stalled(self, is_added: bool) -> bool:
+        """Whether none of them can come unless the handler gets another event."""
+
+    def overtake(self, rank: float, is_added: bool, is_overdue: bool) -> None: ...
 
 
 class Turns:
     """Safe to use from any thread."""
 
-    def __init__(self) -> None:
-        self._lock = threading.RLock()
-        self._heap: list[Turn] = []
+    def __init__(self, run: Run, expected: Expectations) -> None:
+        self._run, self._expected = run, expected
+        self._ranked: list[tuple[float, int, Turn]] = []
+        self._live: deque[Turn] = deque()
         self._numbers = itertools.count()
-        self._holds = self._version = 0
+        self._version = 0
+        #: By the monotonic clock.
+        self._blocked_since: float | None = None
 
-    @contextmanager
-    def held(self) -> Iterator[None]:
-        """Delays turns during a call to the mesh, whose duration differs between runs."""
-        with self._lock:
-            self._holds += 1
-        try:
-            yield
-        finally:
-            with self._lock:
-                self._holds -= 1
-                self._schedule()
+    @property
+    def is_empty(self) -> bool:
+        with self._run.lock:
+            return self._first() is None
 
-    async def take(
-        self, position: float, is_alone: bool, is_early: Callable[[], bool] | None = None
-    ) -> None:
-        """Returns when the outcome at `position` may reach the handler.
+    def add(self, rank: float | None, turn: Turn) -> None:
+        """:param rank: None for an event that the record does not constrain"""
+        with self._run.lock:
+            if rank is None:
+                self._live.append(turn)
+            else:
+                heapq.heappush(self._ranked, (rank, next(self._numbers), turn))
+            self.schedule()
 
-        :param is_alone: whether the handler has no other branch that could still be reacting
-        :param is_early: delays this turn and later ones for as long as it returns True
-        """
-        ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        with self._lock:
-            heapq.heappush(self._heap, Turn(position, next(self._numbers), ready, is_early))
-            self._schedule(0 if is_alone else QUIET_ITERATIONS)
-        try:
-            await ready
-        finally:
-            self._schedule()
-
-    def _schedule(self, iterations: int = QUIET_ITERATIONS) -> None:
-        with self._lock:
+    def schedule(self) -> None:
+        """Call it whenever another turn may have become possible."""
+        with self._run.lock:
             version = self._version = self._version + 1
-            while self._heap and self._heap[0].ready.done():
-                heapq.heappop(self._heap)
-            if self._heap:
-                turn = self._heap[0]
-                when_quiet(
-                    turn.ready.get_loop(),
-                    lambda: version == self._version,
-                    lambda: self._deliver(turn),
-                    iterations,
-                )
+            if (turn := self._first()) is not None:
+                when_quiet(turn.loop, lambda: version == self._version, self._advance)
 
-    def _deliver(self, turn: Turn) -> None:
-        with self._lock:
-            if turn.ready.done() or self._holds:
+    def release(self) -> None:
+        """The run is over, so nothing is held back any longer."""
+        with self._run.lock:
+            turns = [turn for *_, turn in sorted(self._ranked)] + list(self._live)
+            self._ranked, self._live = [], deque()
+        for turn in turns:
+            with suppress(RuntimeError):  # The handler has closed its own loop.
+                turn.loop.call_soon_threadsafe(_deliver, turn)
+
+    def _first(self) -> Turn | None:
+        while self._ranked and _is_gone(self._ranked[0][2]):
+            heapq.heappop(self._ranked)
+        while self._live and _is_gone(self._live[0]):
+            self._live.popleft()
+        return self._ranked[0][2] if self._ranked else next(iter(self._live), None)
+
+    def _advance(self) -> None:
+        with self._run.lock:
+            if (first := self._first()) is None:
                 return
-        if turn.is_early is not None and turn.is_early():
-            turn.ready.get_loop().call_later(POLL_SECONDS, self._schedule)
+            if (turn := self._take()) is None:
+                version = self._version
+                first.loop.call_later(POLL_SECONDS, self._poll, version, context=Context())
+                return
+        if turn.loop is asyncio.get_running_loop():
+            _deliver(turn)
         else:
-            turn.ready.set_result(None)
+            turn.loop.call_soon_threadsafe(_deliver, turn)
+        self.schedule()
+        self._run.changed()
+
+    def _poll(self, version: int) -> None:
+        if version == self._version:
+            self.schedule()
+
+    def _take(self) -> Turn | None:
+        if not self._ranked:
+            return self._live.popleft()
+        rank = self._ranked[0][0]
+        if (patience := self._expected.patience_before(rank)) is None:
+            self._blocked_since = None
+            return heapq.heappop(self._ranked)[2]
+        now = time.monotonic()
+        self._blocked_since = now if self._blocked_since is None else self._blocked_since
+        is_overdue = now >= self._run.time_limit(self._blocked_since, patience)
+        if self._live and not is_overdue:
+            return self._live.popleft()
+        # The missing event may follow an added step, so that goes first and keeps the order.
+        added = [one for one in self._ranked if one[2].is_added and not _is_gone(one[2])]
+        if not is_overdue and not self._expected.is_stalled(bool(added)):
+            return None
+        self._blocked_since = None
+        self._expected.overtake(rank, bool(added), is_overdue)
+        self._ranked.remove(item := min(added or self._ranked))
+        heapq.heapify(self._ranked)
+        return item[2]
+
+
+def _is_gone(turn: Turn) -> bool:
+    return turn.is_cancelled() or turn.loop.is_closed()
+
+
+def _deliver(turn: Turn) -> None:
+    if not turn.is_cancelled():
+        turn.deliver()

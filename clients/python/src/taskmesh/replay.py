@@ -1,0 +1,490 @@
+"""Keeps a replay on the course of its record, which timers and I/O could otherwise change.
+
+1. Outcomes, timers and the ends of tasks reach the handler in their recorded order. A timer that
+   had fired fires at its turn, and one that had not is held back.
+2. New work waits until the handler has repeated the whole record.
+3. If an entry does not come, the code has changed, and later events overtake it. That is allowed,
+   unless it was a call that followed a race, and its branch now does something new instead.
+
+Threads have timers that the SDK cannot see. Their outcomes also keep the recorded order, and if
+the handler still does something new, it is replayed with its steps at their original pace.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+from .branches import MAX_UNLISTED, Timer
+from .call_record import Call, CallRecord, Entry
+from .gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
+from .idleness import Idleness
+from .run import Run, current_branch
+from .step_failures import sources_of
+from .step_log import RESERVED_PREFIX, TIMER_PREFIX, StepLog, Stored
+from .turns import END_OF_REPLAY, UNRECORDED, Turn, Turns
+
+PACED = f"{RESERVED_PREFIX}paced"
+#: How long a replay waits for a stored step that has no entry, while the handler may be busy.
+STEP_PATIENCE_SECONDS = 5.0
+#: How long a thread waits for an entry while no other thread has an open call.
+THREAD_PATIENCE_SECONDS = 1.0
+#: While a probe withholds an error, entries are missing, so it does not wait long for them.
+PROBE_PATIENCE_SECONDS = 1.0
+#: Between two steps or waits, further timers and tasks are recorded only if they are listed.
+MAX_EVENTS_BETWEEN_CALLS = 1_000
+
+
+class Replay:
+    """Safe to use from any thread."""
+
+    def __init__(self, run: Run, log: StepLog) -> None:
+        self._run, self._log = run, log
+        self.record = CallRecord(run, log)
+        self.turns = Turns(run, self)
+        #: The calls whose outcomes have not reached the handler.
+        self.open: set[Call] = set()
+        #: The futures on which branches await their turns.
+        self.waiting: set[asyncio.Future[None]] = set()
+        #: The number of durable timers that have fired since the handler's last call.
+        self.idle_wakes = 0
+        self._is_read = False
+        #: Whether this run has gone beyond the record.
+        self._is_live = False
+        #: The entries that this run has not repeated, by key and in order.
+        self._missing: dict[str, Entry] = {}
+        self._queue: list[tuple[float, str]] = []
+        #: Entries that are overdue, and that the replay no longer waits for.
+        self._abandoned: dict[str, Entry] = {}
+        self._was_overdue = False
+        #: Missing calls that had followed a race, and that a later event has overtaken.
+        self._overtaken: dict[str, Entry] = {}
+        self._events_since_call = 0
+        #: The timers that have cancelled calls, with those calls.
+        self._timeouts: list[tuple[Timer, list[Call]]] = []
+        self._last_timer: Timer | None = None
+        self._progress = threading.Condition(run.lock)
+
+    def read(self) -> None:
+        """Has no effect until the log of a resumed task is loaded."""
+        with self._run.lock:
+            if self._is_read or (self._run.assigned.resumed and not self._log.is_loaded):
+                return
+            self._is_read = True
+            self.record.read()
+            self._missing = dict(self.record.entries)
+            # Earlier SDKs kept no record, so the positions of the steps stand in for entries.
+            first = min((entry.rank for entry in self._missing.values()), default=END_OF_REPLAY)
+            for stored in self._log.results():
+                if stored.position < first:
+                    key = self.record.first_key(f"step {stored.step.name!r}")
+                    self._missing.setdefault(
+                        key, Entry(key, stored.position, STEP_PATIENCE_SECONDS)
+                    )
+            self._queue = sorted((entry.rank, key) for key, entry in self._missing.items())
+            if not self._run.branches.is_closed:
+                self._run.branches.sequencer = self
+
+    # Calls
+
+    @contextmanager
+    def call(self, label: str) -> Iterator[Call]:
+        """Encloses a step or wait."""
+        with self._run.lock:
+            call = self._begin(label)
+            self._events_since_call = 0
+            self.open.add(call)
+            self._run.branches.unlisted[call.key] = None
+            for branch in call.branch.lineage():
+                branch.open_calls += 1
+            if not call.is_alone and self._first_missing() is None:
+                self._add_call(call)
+        is_cancelled = False
+        try:
+            yield call
+        except asyncio.CancelledError:
+            is_cancelled = True
+            raise
+        finally:
+            self._close(call, is_cancelled)
+
+    def submission(self, label: str) -> None:
+        """A submission cannot be held back, because the mesh may have it from an earlier run."""
+        with self._run.lock:
+            call = self._begin(label)
+            if not self.record.knows(call.start_key) and not self._run.is_probe:
+                self._require_same_path(call)
+                if self.open or self.record.has_news:
+                    self._add_call(call)
+                    self.store()
+
+    async def take_place(self, label: str) -> None:
+        """Returns when the next call with this label is due, for calls whose order matters."""
+        if self.record.entries and not self._is_alone:
+            entry = self.record.entries.get(f"+{self.record.next_key(label)}")
+            await self._turn(entry.rank if entry else END_OF_REPLAY, lambda: None, entry is None)
+
+    async def admit(self, call: Call, is_started: bool) -> None:
+        """Returns when a call without a stored outcome may take effect.
+
+        :param is_started: whether the log has the start of the wait
+        """
+        self._discard(call.key)
+        is_known = self.record.knows(call.start_key)
+        if is_started and not is_known and self._first_missing() is not None:
+            return
+        if not is_started and self._run.assigned.resumed and not self._is_sequential(call):
+            # A call that had lost a race is cancelled again before it can start.
+            await self._turn(END_OF_REPLAY, lambda: None, is_added=not is_known)
+        self._start(call, is_started)
+
+    def admit_blocking(self, call: Call, is_started: bool) -> None:
+        self._discard(call.key)
+        if is_started:
+            return
+        if (entry := self._block(END_OF_REPLAY)) and not (entry.is_optional or self._is_paced):
+            self._log.append_marker(PACED)
+            self._run.suspend(Suspension(snooze_ms=0))
+        self._start(call, is_started)
+
+    async def deliver(self, call: Call, rank: float | None) -> None:
+        """Returns when the outcome may reach the handler.
+
+        :param rank: applies if the record lacks the call. None for an outcome of this run
+        """
+        if self._is_sequential(call):
+            self._delivered(call, rank)
+            if rank is not None and rank < END_OF_REPLAY:
+                self._discard_steps_before(rank)
+        elif rank is not None and rank >= UNRECORDED and self._is_only(call):
+            return
+        elif rank is None and not call.is_admitted and call.key in self.record.listed:
+            await self._turn(_after_record(), partial(self._delivered, call, None))
+        else:
+            await self._turn(self._rank(call.key, rank), partial(self._delivered, call, rank))
+
+    def deliver_blocking(self, call: Call, rank: float | None, stored: Stored | None) -> None:
+        if stored and self._is_paced and threading.current_thread() is not self._run.thread:
+            took_ms = stored.step.finished_at_ms - stored.step.started_at_ms
+            self._run.ended.wait(took_ms / 1000)
+        if rank is not None and self.record.knows(call.key):
+            self._block(self._rank(call.key, rank) or 0)
+        self._delivered(call, rank)
+
+    def store(self) -> None:
+        """Appends what has happened to the log's markers."""
+        with self._run.lock:
+            self.record.store()
+
+    def void(self, calls: list[Call], error: BaseException | None) -> None:
+        """Voids these outcomes, and the timeouts that the handler has raised again as `error`."""
+        keys = []
+        with self._run.lock:
+            for timer, cancelled in self._timeouts:
+                if error is not None and _has_raised(timer, error):
+                    keys += [timer.key, *(one.branch.key for one in cancelled)]
+                    calls = calls + cancelled
+            self.record.void(keys + [key for one in calls for key in (one.key, one.start_key)])
+
+    def _begin(self, label: str) -> Call:
+        branch = self._run.branches.current()
+        is_alone = self._is_alone and not self.open and not self._run.branches.unlisted
+        call = Call(label, self.record.next_key(label), branch, branch.has_raced, is_alone)
+        self.record.counts[label] += 1
+        branch.has_cancelled = False
+        self.idle_wakes = 0
+        self._repeated(call.start_key)
+        if self._overtaken and (entry := self.record.entries.get(call.start_key)):
+            # The branch has rejoined its record, so a deploy has only removed those calls.
+            for missed in self._overtaken_in(call):
+                if missed.rank < entry.rank:
+                    del self._overtaken[missed.key]
+        return call
+
+    def _close(self, call: Call, is_cancelled: bool) -> None:
+        with self._run.lock:
+            self.open.discard(call)
+            self._run.branches.unlisted.pop(call.key, None)
+            for branch in call.branch.lineage():
+                branch.open_calls -= 1
+                branch.has_cancelled |= is_cancelled
+            if is_cancelled and (timer := self._last_timer) is not None:
+                if not self._timeouts or self._timeouts[-1][0] is not timer:
+                    self._timeouts.append((timer, []))
+                self._timeouts[-1][1].append(call)
+
+    def _start(self, call: Call, is_started: bool) -> None:
+        with self._run.lock:
+            if not is_started and not self.record.knows(call.start_key):
+                self._require_same_path(call)
+            call.is_admitted = not is_started
+            self._is_live |= call.is_admitted
+            if not call.is_alone or self.record.has_unstored:
+                self._add_call(call)
+            if not is_started:
+                self.store()
+
+    def _add_call(self, call: Call) -> None:
+        if not call.is_recorded and call.start_key not in self.record.entries:
+            call.is_recorded = self.record.has_news = True
+            self.record.add_call(call)
+
+    def _delivered(self, call: Call, rank: float | None) -> None:
+        with self._run.lock:
+            is_known = self.record.knows(call.key)
+            is_replayed = rank is not None and (
+                call.key in self.record.entries or (rank < END_OF_REPLAY and not is_known)
+            )
+            self._repeated(call.key)
+            self._last_timer = None
+            is_listed = call.key not in self._run.branches.unlisted
+            if not is_replayed and (is_known or is_listed or not call.is_alone):
+                self._add(call.key)
+
+    def _require_same_path(self, call: Call) -> None:
+        for missed in self._overtaken_in(call):
+            self._run.diverge(
+                f"an earlier run reached {missed.race and missed.race[0]} while other steps or "
+                f"waits were unfinished, but this replay reached {call.label} instead. "
+                "Restore the earlier code, or cancel the task and submit it again"
+            )
+
+    def _overtaken_in(self, call: Call) -> list[Entry]:
+        """Those of the call's branch, its ancestors and its descendants."""
+        lineage = [branch.key for branch in call.branch.lineage()]
+        return [
+            entry
+            for entry in self._overtaken.values()
+            if entry.race and (entry.race[1][0] in lineage or lineage[0] in entry.race[1])
+        ]
+
+    @property
+    def _is_alone(self) -> bool:
+        """Whether the caller is the handler itself, and nothing else could happen to it."""
+        branches = self._run.branches
+        is_handler = current_branch() is (self._run.owner or self._run.thread)
+        return is_handler and len(branches.tasks) <= 1 and not branches.timers
+
+    def _is_only(self, call: Call) -> bool:
+        """A wait that was the handler's only call has no entry, however early it ended."""
+        is_handler = current_branch() is self._run.owner
+        return is_handler and len(self.open) == 1 and not self._is_recorded(call)
+
+    def _is_recorded(self, call: Call) -> bool:
+        return call.is_recorded or self.record.knows(call.key)
+
+    def _is_sequential(self, call: Call) -> bool:
+        is_alone = call.is_alone and len(self.open) == 1 and self._is_alone
+        return is_alone and not self.record.knows(call.key)
+
+    @property
+    def _is_paced(self) -> bool:
+        return self._log.has(PACED)
+
+    # Timers and tasks
+
+    def may_fire(self, timer: Timer) -> bool:
+        """A timer that had not fired must not stand in for the error that a probe withholds."""
+        return not self._run.is_probe or timer.key not in self.record.listed
+
+    def release(self) -> None:
+        self.turns.release()
+
+    def timer_set(self, timer: Timer) -> None:
+        sleep = self._log.find(TIMER_PREFIX + timer.key, STEP_KIND_SLEEP)
+        if entry := self.record.entries.get(timer.key):
+            self._queue_timer(timer, entry.rank)
+        elif sleep and sleep.step.status != STEP_STATUS_WAITING and self.may_fire(timer):
+            self._queue_timer(timer, UNRECORDED + sleep.step.wake_at_ms)
+        self._run.changed()
+
+    def timer_due(self, timer: Timer) -> None:
+        if timer.key in self.record.entries or not self.may_fire(timer):
+            return
+        if timer.key in self.record.listed:
+            self._queue_timer(timer, _after_record())
+        elif self.open or not self.turns.is_empty:
+            self._queue_timer(timer, None)
+        else:
+            self._fire(timer)
+
+    async def task_finished(self, key: str) -> None:
+        if not (self.record.knows(key) or self.open or not self.turns.is_empty):
+            self._happened(key)
+            return
+        is_delivered = False
+
+        def deliver() -> None:
+            nonlocal is_delivered
+            is_delivered = True
+            self._happened(key)
+
+        rank = self._rank(key, 0) if self.record.knows(key) else None
+        try:
+            await self._turn(rank, deliver)
+        except asyncio.CancelledError:
+            # The task has done its work, so only a replay of its cancellation discards the result.
+            if rank is not None and key not in self.record.entries and not is_delivered:
+                raise
+            if not is_delivered:
+                deliver()
+
+    def _queue_timer(self, timer: Timer, rank: float | None) -> None:
+        self.turns.add(rank, Turn(timer.loop, partial(self._fire, timer), lambda: timer.is_over))
+
+    def _fire(self, timer: Timer) -> None:
+        with self._run.lock:
+            self.idle_wakes += self._log.has(TIMER_PREFIX + timer.key, STEP_KIND_SLEEP)
+            self._happened(timer.key, timer)
+            self._last_timer = timer
+        timer.fire()
+        self._run.changed()
+
+    def _happened(self, key: str, timer: Timer | None = None) -> None:
+        with self._run.lock:
+            self._repeated(key)
+            if key in self.record.entries:
+                return
+            branches = self._run.branches
+            self._events_since_call += 1
+            is_listed = key in self.record.listed or key not in branches.unlisted
+            # What only this replay does, such as a library's retry, does not belong in the record.
+            is_live = self._is_live or self._first_missing() is None
+            fits = self._events_since_call <= MAX_EVENTS_BETWEEN_CALLS and (
+                bool(self.open) or len(branches.unlisted) <= MAX_UNLISTED
+            )
+            if is_listed or (is_live and fits and (self.open or branches.is_contested(timer))):
+                self._add(key, is_news=bool(self.open))
+
+    def _add(self, key: str, is_news: bool = True) -> None:
+        self.record.add(key)
+        self.record.has_news |= is_news
+
+    # The order of events
+
+    def _rank(self, key: str, rank: float | None) -> float | None:
+        if rank is None:
+            return None
+        if entry := self.record.entries.get(key):
+            return entry.rank
+        is_late = key in self.record.listed and rank < END_OF_REPLAY
+        return rank + END_OF_REPLAY + 1 if is_late else rank
+
+    async def _turn(
+        self, rank: float | None, deliver: Callable[[], None], is_added: bool = False
+    ) -> None:
+        loop = asyncio.get_running_loop()
+        ready: asyncio.Future[None] = loop.create_future()
+
+        def resume() -> None:
+            deliver()
+            ready.set_result(None)
+
+        self.waiting.add(ready)
+        self.turns.add(rank, Turn(loop, resume, ready.done, is_added))
+        try:
+            await ready
+        finally:
+            self.waiting.discard(ready)
+            self.turns.schedule()
+            self._run.changed()
+
+    def _block(self, rank: float) -> Entry | None:
+        """Blocks a thread until the entries before the rank have come. Returns one that has not."""
+        if asyncio._get_running_loop():
+            return None
+        with self._run.working(), self._progress:
+            missed, since, last = None, 0.0, None
+            while (entry := self._first_missing()) is not None and entry.rank < rank:
+                if entry is not last:
+                    since, last = time.monotonic(), entry
+                is_quick = len(self.open) <= 1 or (rank == END_OF_REPLAY and not self._is_paced)
+                patience = THREAD_PATIENCE_SECONDS if is_quick else self.patience_before(rank) or 0
+                left = self._run.time_limit(since, patience) - time.monotonic()
+                if entry.key not in self.record.entries:
+                    self._discard(entry.key)
+                elif left > 0 and not self._run.ended.is_set():
+                    self._progress.wait(min(left, THREAD_PATIENCE_SECONDS))
+                else:
+                    missed = entry
+                    self.overtake(rank, is_added=rank == END_OF_REPLAY, is_overdue=True)
+            return missed
+
+    def _repeated(self, key: str) -> None:
+        self._overtaken.pop(key, None)
+        if self._abandoned.pop(key, None) is not None:
+            # The branch was only late, perhaps behind a semaphore, so its order applies again.
+            after = self.record.entries[key].rank
+            for entry in [one for one in self._abandoned.values() if one.rank > after]:
+                self._missing[entry.key] = self._abandoned.pop(entry.key)
+                heapq.heappush(self._queue, (entry.rank, entry.key))
+        self._discard(key)
+
+    def _discard(self, key: str) -> None:
+        with self._progress:
+            self._abandoned.pop(key, None)
+            if self._missing.pop(key, None) is not None:
+                self._progress.notify_all()
+                self.turns.schedule()
+
+    def _discard_steps_before(self, rank: float) -> None:
+        """Drops the stand-ins of steps that will not come, such as those inside other steps."""
+        with self._run.lock:
+            while (entry := self._first_missing()) and entry.rank < rank:
+                if entry.key in self.record.entries:
+                    break
+                self._discard(entry.key)
+
+    def _first_missing(self) -> Entry | None:
+        while self._queue and self._queue[0][1] not in self._missing:
+            heapq.heappop(self._queue)
+        return self._missing[self._queue[0][1]] if self._queue else None
+
+    def patience_before(self, rank: float) -> float | None:
+        entry = self._first_missing()
+        if entry is None or entry.rank >= rank:
+            return None
+        return PROBE_PATIENCE_SECONDS if self._run.is_probe else entry.patience
+
+    def is_stalled(self, is_added: bool) -> bool:
+        run, record = self._run, self.record
+        # An unknown timer may lead to the entry, unless it may be the timeout of new work.
+        if not (is_added or self._is_live) and not all(map(record.knows, run.branches.timers)):
+            return False
+        if run.is_working:
+            return False
+        idleness = Idleness(run.branches, self.waiting.union(run.parked))
+        return idleness.is_proven or (self._was_overdue and not idleness.has_io)
+
+    def overtake(self, rank: float, is_added: bool, is_overdue: bool) -> None:
+        for entry in [one for one in self._missing.values() if one.rank < rank]:
+            if entry.race and not entry.is_optional and not is_added:
+                self._overtaken[entry.key] = entry
+            if is_overdue:
+                self._discard(entry.key)
+                if entry.key in self.record.entries:
+                    self._abandoned[entry.key] = entry
+        if is_overdue:
+            self._was_overdue = True
+            self._discard_steps_before(END_OF_REPLAY)
+
+
+def _after_record() -> float:
+    """The rank of something that happens now, and that the recorded runs had waited for in vain."""
+    return UNRECORDED + time.time() * 1000
+
+
+def _has_raised(timer: Timer, error: BaseException) -> bool:
+    """Whether `error` is or wraps a TimeoutError from the line that has set the timer."""
+    for source in sources_of(error):
+        trace = source.__traceback__ if isinstance(source, TimeoutError) else None
+        while trace is not None:
+            if trace.tb_frame is timer.frame and trace.tb_lineno == timer.line:
+                return True
+            trace = trace.tb_next
+    return False
