@@ -7,6 +7,7 @@ import asyncio
 import functools
 import itertools
 import os
+import types
 from collections import Counter
 from collections.abc import Awaitable, Callable, Generator
 from random import Random
@@ -27,10 +28,16 @@ class Opaque:
     """Hides a coroutine's frames, as a compiled or instrumented wrapper does."""
 
     def __init__(self, code: Code) -> None:
-        self._code = code
+        self._coroutine: Any = code()
 
-    def __await__(self) -> Generator[Any, None, Any]:
-        return (yield from self._code().__await__())
+    def __await__(self) -> Any:
+        return self
+
+    def __next__(self) -> Any:
+        return self._coroutine.send(None)
+
+    def throw(self, *error: Any) -> Any:
+        return self._coroutine.throw(*error)
 
 
 class Program:
@@ -111,6 +118,7 @@ class Program:
         async def run() -> None:
             handle = await self.simulation.app.asubmit("child", name)
             self._children[name] += handle.created
+            self._follow(path)
             if waits:
                 await current_task().await_for_children()
 
@@ -204,7 +212,14 @@ class Program:
         async def opaque() -> None:
             await Opaque(plain)
 
-        return self._random.choice([plain, in_task, opaque])
+        @types.coroutine
+        def generator() -> Generator[Any, None, None]:
+            yield from plain().__await__()
+
+        async def decorated() -> None:
+            await generator()
+
+        return self._random.choice([plain, in_task, opaque, decorated])
 
     def _decision(self, depth: int, path: Path, decide: Code) -> Code:
         name = next(self._names)

@@ -290,7 +290,7 @@ def test_a_retry_does_not_depend_on_sibling_threads(
     has_fallback: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("taskmesh.suspender.GRACE_SECONDS", 0.05 if has_fallback else 60)
-    monkeypatch.setattr("taskmesh.replay.PROBE_PATIENCE_SECONDS", 0)
+    monkeypatch.setattr("taskmesh.replay.THREAD_PATIENCE_SECONDS", 0)
     charge, has_failed = Mock(side_effect=[OSError(), "paid"]), threading.Event()
 
     def handler() -> None:

@@ -14,6 +14,7 @@ import pytest
 from taskmesh import App, InvalidEventError, NonRetryableError, RetryAfterError, current_task
 from taskmesh.attempt import failure_of
 from taskmesh.errors import warn_once
+from taskmesh.gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_RUN
 from taskmesh.step_values import error_json, stored_error
 from taskmesh.testing import FakeContext, Snoozed
 
@@ -269,6 +270,42 @@ def test_branches_that_depend_on_a_wait_do_not_prevent_suspension() -> None:
     assert run(handler) == ["a", "b", "c"]
 
 
+def test_a_task_that_an_earlier_sdk_suspended_keeps_its_path() -> None:
+    context = FakeContext()
+    for kind, name, value in [
+        (STEP_KIND_EVENT, "a", '"a"'),
+        (STEP_KIND_EVENT, "b", '"b"'),
+        (STEP_KIND_RUN, "taskmesh:order:1", ""),
+        (STEP_KIND_RUN, "slow", '"slow"'),
+        (STEP_KIND_RUN, "taskmesh:failed:1:card", error_json(Declined(), after="taskmesh:order:1")),
+        (STEP_KIND_RUN, "invoice", '"sent"'),
+    ]:
+        context._mesh.add(kind, name, value).fence = 1
+
+    async def handler() -> list[str]:
+        ctx = current_task()
+        winner = await first(ctx.await_for_event("a"), ctx.await_for_event("b"))
+        try:
+            return [await first(ctx.astep("slow", pytest.fail), ctx.astep("card", pytest.fail))]
+        except Declined:
+            return [winner, await ctx.astep("invoice", pytest.fail)]
+
+    assert run(handler, context) == ["b", "sent"]
+
+
+def test_tasks_that_finish_together_are_reported_together() -> None:
+    async def handler() -> int:
+        tasks = [asyncio.create_task(asyncio.sleep(0)) for _ in range(3)]
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        sizes.append(len(done))
+        await nap("pause")
+        return len(done)
+
+    sizes: list[int] = []
+    run(handler)
+    assert sizes == [3, 3]
+
+
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_reminder_loop(restarts: bool) -> None:
     async def handler() -> int:
@@ -321,6 +358,18 @@ def test_a_group_reports_its_members() -> None:
     failed = failure_of(ExceptionGroup("all", [Declined(), RetryAfterError(2, "busy")]))
     assert failed.error.message == "all: Declined: declined 5; RetryAfterError: busy"
     assert (failed.retryable, failed.retry_after_ms) == (True, 2000)
+
+
+def test_the_fake_context_supplies_descendants() -> None:
+    app = App()
+
+    @app.task
+    async def parent() -> list[Any]:
+        await app.asubmit("page")
+        pages = await current_task().await_for_children(descendants=True)
+        return [pages.dead, *[one.result async for one in pages.results()]]
+
+    assert FakeContext(children=[1], descendants=[2, OSError()]).run(parent) == [1, 1, 2, None]
 
 
 def test_the_fake_context_supplies_and_records() -> None:

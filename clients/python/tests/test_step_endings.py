@@ -10,7 +10,8 @@ import pytest
 import workflow_handlers as tasks
 from conftest import eventually
 
-from taskmesh import App, ReplayDivergedError, current_task
+from taskmesh import App, NonRetryableError, RefusedError, ReplayDivergedError, current_task
+from taskmesh.fake_context import MemoryMesh
 from taskmesh.testing import FakeContext, Snoozed, TemporaryMesh
 
 
@@ -65,6 +66,34 @@ def test_a_finished_coroutine_cancels_a_hung_step(monkeypatch: pytest.MonkeyPatc
         return steps[0].cancelled()
 
     assert asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("code", "expected"), [("too_many_items", NonRetryableError), ("forbidden", RefusedError)]
+)
+def test_a_rejected_marker_fails_the_attempt_before_another_effect(
+    code: str, expected: type[Exception], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    record_step, fallback = MemoryMesh.record_step, Mock(return_value=None)
+
+    async def reject_markers(mesh: MemoryMesh, step: Any) -> None:
+        if step.name.startswith("taskmesh:"):
+            raise RefusedError(code, "rejected")
+        await record_step(mesh, step)
+
+    async def handler() -> int:
+        try:
+            return await asyncio.wait_for(current_task().astep("charge", int), 3600)
+        except Exception:
+            return await current_task().astep("fallback", fallback)
+
+    context, task = FakeContext(), App().task(handler)
+    with monkeypatch.context() as patch, pytest.raises(expected, match="rejected"):
+        patch.setattr(MemoryMesh, "record_step", reject_markers)
+        context.run(task)
+    assert context.steps == {}
+    assert context.run(task) == 0
+    fallback.assert_not_called()
 
 
 @pytest.mark.parametrize("options", [{}, {"key": "new"}])

@@ -168,6 +168,15 @@ class TestWithWorker:
         parent.retry()
         assert parent.result(60) == [1, {"total": 2, "completed": 2, "dead": 0, "cancelled": 0}]
 
+    def test_a_wait_for_descendants_sees_retried_ones_but_not_later_ones(self, file: Path) -> None:
+        parent = tasks.all_pages.submit(file)
+        assert parent.wait(60).error == "NonRetryableError: 1 of 3 pages failed"
+        file.touch()
+        (last,) = app.list(type="page", status="dead")
+        app.handle(last.id).retry()
+        parent.retry()
+        assert parent.result(60) == [1, 2, 3]
+
     def test_a_retried_dependant_reads_the_result(self, file: Path) -> None:
         first = tasks.read.submit(file)
         second = tasks.collect.with_options(after=[first]).submit()

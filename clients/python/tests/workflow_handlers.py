@@ -132,6 +132,27 @@ def phases(file: Path) -> list[Any]:
     return [first.completed, second]
 
 
+@app.task(max_attempts=1)
+def page(number: int, file: Path) -> int:
+    if number < 3:
+        page.submit(number + 1, file)
+    elif not file.exists():
+        raise OSError("the last page is missing")
+    return number
+
+
+@app.task(max_attempts=1)
+def all_pages(file: Path) -> list[int]:
+    ctx = current_task()
+    page.submit(1, file)
+    pages = ctx.wait_for_children(descendants=True)
+    if pages.dead:
+        raise NonRetryableError(f"{pages.dead} of {pages.total} pages failed")
+    page.submit(2, file)
+    ctx.wait_for_children()
+    return [one.result for one in pages.results()]
+
+
 @app.task
 def collect() -> list[Any]:
     return [one.result for one in current_task().results()]

@@ -23,6 +23,8 @@ from uuid import UUID
 #: With more open tasks and timers than this, races among them alone are not recorded.
 MAX_UNLISTED = 1_000
 MAX_NAME_PARTS = 20
+#: How many nested timeouts count their calls.
+MAX_TIMEOUTS = 20
 
 _branch: ContextVar[Branch | None] = ContextVar("taskmesh_branch", default=None)
 
@@ -32,7 +34,7 @@ class Sequencer(Protocol):
 
     def timer_set(self, timer: Timer) -> None: ...
     def timer_due(self, timer: Timer) -> None: ...
-    async def task_finished(self, key: str) -> None: ...
+    async def task_finished(self, branch: Branch) -> None: ...
     def release(self) -> None: ...
 
 
@@ -48,6 +50,8 @@ class Branch:
         self.has_cancelled = False
         #: Whether an ancestor had left a call behind when it started this branch.
         self.follows_race: bool = parent is not None and parent.has_raced
+        #: Its pending timers other than sleeps, and those of its ancestors when they started it.
+        self.timeouts: dict[str, Timer] = {} if parent is None else parent.timeouts.copy()
         self._counts: Counter[str] = Counter()
 
     @property
@@ -87,12 +91,17 @@ class Timer(asyncio.TimerHandle):
         self.is_sleep = getattr(callback, "__name__", "") == "_set_result_unless_cancelled"
         self.native: asyncio.Handle | None = None
         self.is_over = self.is_due = False
+        #: The number of calls that were made under this timeout.
+        self.calls = 0
+        if not self.is_sleep and len(branch.timeouts) < MAX_TIMEOUTS:
+            branch.timeouts[self.key] = self
 
     def cancel(self) -> None:
         unlisted = self.branch.branches.unlisted
         # A timeout that I/O has beaten must lose in a replay too, so the next marker lists it.
         if self.is_sleep or len(unlisted) > MAX_UNLISTED:
             unlisted.pop(self.key, None)
+        self.branch.branches.has_beaten_timer |= self.key in unlisted
         self._finish()
         asyncio.Handle.cancel(self)
 
@@ -111,6 +120,7 @@ class Timer(asyncio.TimerHandle):
 
     def _finish(self) -> None:
         self.is_over = True
+        self.branch.timeouts.pop(self.key, None)
         self.branch.branches.timers.pop(self.key, None)
         if self.native is not None:
             self.native.cancel()
@@ -125,6 +135,8 @@ class Branches:
         self.timers: dict[str, Timer] = {}
         #: The keys of the tasks, timers and open calls that the call record does not list yet.
         self.unlisted: dict[str, None] = {}
+        #: Whether they include a timeout that is cancelled.
+        self.has_beaten_timer = False
         self.sequencer: Sequencer | None = None
         #: Sets `sequencer`, if the record is available.
         self.start_sequencer: Callable[[], object] = bool
@@ -159,7 +171,8 @@ class Branches:
     def add(self, task: asyncio.Task[Any], branch: Branch) -> None:
         def remove(_: object) -> None:
             del self.tasks[task]
-            self.unlisted.pop(branch.key, None)
+            if not task.cancelled() or len(self.unlisted) > MAX_UNLISTED:
+                self.unlisted.pop(branch.key, None)
 
         self.tasks[task] = branch
         task.add_done_callback(remove)
@@ -251,7 +264,7 @@ async def _run_branch(branch: Branch, coro: Coroutine[Any, Any, Any]) -> Any:
 
 async def _finish(branch: Branch) -> None:
     if (sequencer := branch.branches.sequencer_for(None)) is not None:
-        await sequencer.task_finished(branch.key)
+        await sequencer.task_finished(branch)
 
 
 def _name_of(value: Any, has_arguments: bool, depth: int = 4) -> str:

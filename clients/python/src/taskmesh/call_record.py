@@ -13,14 +13,16 @@ from __future__ import annotations
 import json
 import time
 from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
 from .branches import Branch, digest
 from .run import Run
-from .step_log import RESERVED_PREFIX, StepLog
+from .step_log import RECORD_PREFIX, StepLog
 
-RECORD_PREFIX = f"{RESERVED_PREFIX}record:"
+#: Precedes an entry that reached the handler together with the previous one.
+TOGETHER = "="
 #: Keeps a marker below the size limit of a step. Further markers hold the rest.
 MAX_KEYS_PER_MARKER = 10_000
 MAX_RACES_PER_MARKER = 100
@@ -63,6 +65,8 @@ class Entry:
     race: tuple[str, list[str]] | None = None
     #: Whether an error or timeout before it was voided, so that a retry may take another path.
     is_optional: bool = False
+    #: For a timeout that interrupted I/O: the number of calls that were made under it.
+    calls: int | None = None
 
 
 @dataclass
@@ -72,6 +76,7 @@ class Batch:
     entries: list[str] = field(default_factory=list)
     open: list[str] = field(default_factory=list)
     races: dict[str, tuple[str, list[str]]] = field(default_factory=dict)
+    interruptions: dict[str, int] = field(default_factory=dict)
 
 
 class CallRecord:
@@ -83,8 +88,10 @@ class CallRecord:
         self.counts: Counter[str] = Counter()
         #: The entries of earlier runs.
         self.entries: dict[str, Entry] = {}
-        #: What earlier runs have listed as open.
-        self.listed: set[str] = set()
+        #: The keys of entries that reached the handler together, by their common rank.
+        self.groups: dict[float, list[str]] = {}
+        #: What earlier runs have listed as open, with the position of the first such marker.
+        self.listed: dict[str, int] = {}
         #: Whether a step or wait took part in the entries that are not stored yet.
         self.has_news = False
         self._batch = Batch()
@@ -108,19 +115,31 @@ class CallRecord:
         for _, stored in self._log.with_prefix(RECORD_PREFIX):
             value = json.loads(stored.step.value)
             self._void(value.get("void", ()))
-            self.listed.update(value.get("open", ()))
+            for key in value.get("open", ()):
+                self.listed.setdefault(key, stored.position)
             keys, races = value.get("entries", ()), value.get("races", {})
             patience = value.get("seconds", 0) * SLOWDOWN + PATIENCE_SECONDS
+            rank: float = stored.position
             for index, key in enumerate(keys):
-                rank = stored.position + index / len(keys)
+                if key.startswith(TOGETHER):
+                    key = key.removeprefix(TOGETHER)
+                    self.groups.setdefault(rank, [keys[index - 1]]).append(key)
+                else:
+                    rank = stored.position + index / len(keys)
                 self.entries[key] = Entry(key, rank, patience, races.get(key))
+                self.entries[key].calls = value.get("interruptions", {}).get(key)
 
-    def add(self, key: str) -> None:
+    def add(self, key: str, is_with_previous: bool = False) -> None:
         unlisted = self._run.branches.unlisted
         unlisted.pop(key, None)
         self._batch.open += [one for one in list(unlisted) if one not in self.listed]
         unlisted.clear()
-        self._batch.entries.append(key)
+        self._run.branches.has_beaten_timer = False
+        self._batch.entries.append(TOGETHER + key if is_with_previous else key)
+
+    def note_interruption(self, key: str, calls: int) -> None:
+        if len(self._batch.interruptions) < MAX_KEYS_PER_MARKER:
+            self._batch.interruptions[key] = calls
 
     def add_call(self, call: Call) -> None:
         self.add(call.start_key)
@@ -129,32 +148,48 @@ class CallRecord:
 
     def store(self) -> None:
         """Appends the new entries to the log. Flush its markers before the next effect."""
-        batch, self._batch, self.has_news = self._batch, Batch(), False
-        happened = set(batch.entries)
+        for value in self.unstored():
+            self._append(value)
+        self._batch, self.has_news = Batch(), False
+
+    def unstored(self) -> Iterator[str]:
+        """The values of the markers that would hold the new entries."""
+        batch = self._batch
+        happened = {key.removeprefix(TOGETHER) for key in batch.entries}
         still_open = [key for key in batch.open if key not in happened]
         seconds = round(time.monotonic() - self._run.began, 3)
         for at in range(0, max(len(batch.entries), len(still_open)), MAX_KEYS_PER_MARKER):
             part = slice(at, at + MAX_KEYS_PER_MARKER)
             entries = batch.entries[part]
             races = {key: batch.races[key] for key in entries if key in batch.races}
-            self._append(entries=entries, open=still_open[part], races=races, seconds=seconds)
+            cut = {key: batch.interruptions[key] for key in entries if key in batch.interruptions}
+            yield _json(
+                entries=entries,
+                open=still_open[part],
+                races=races,
+                interruptions=cut,
+                seconds=seconds,
+            )
 
     def void(self, keys: list[str]) -> None:
         """Lets the next attempt decide these again."""
         if self.entries or self._written:
             for at in range(0, len(keys), MAX_KEYS_PER_MARKER):
-                self._append(void=keys[at : at + MAX_KEYS_PER_MARKER])
+                self._append(_json(void=keys[at : at + MAX_KEYS_PER_MARKER]))
 
     def _void(self, keys: list[str]) -> None:
-        self.listed.difference_update(keys)
+        for key in keys:
+            self.listed.pop(key, None)
         voided = [self.entries.pop(key) for key in keys if key in self.entries]
         if outcomes := [entry.rank for entry in voided if not entry.key.startswith("+")]:
             first = min(outcomes)
             for entry in self.entries.values():
                 entry.is_optional |= entry.rank > first
 
-    def _append(self, **value: Any) -> None:
+    def _append(self, value: str) -> None:
         self._written += 1
-        name = f"{RECORD_PREFIX}{self._run.assigned.fence}:{self._written}"
-        text = json.dumps({key: one for key, one in value.items() if one}, separators=(",", ":"))
-        self._log.append_marker(name, text)
+        self._log.append_marker(f"{RECORD_PREFIX}{self._run.assigned.fence}:{self._written}", value)
+
+
+def _json(**fields: Any) -> str:
+    return json.dumps({name: one for name, one in fields.items() if one}, separators=(",", ":"))

@@ -13,7 +13,7 @@ from .errors import TimedOutError
 from .forks import PerProcess
 from .gen.steps_pb2 import StepWrite
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from .mesh import Mesh, not_upgraded
+from .mesh import REQUIRED_VERSION, Mesh, not_upgraded
 from .node import Method
 from .transfer_clock import TransferClock
 from .writes import Writes
@@ -68,12 +68,12 @@ class Connection:
     async def record_step(self, step: StepWrite) -> None:
         await self._writes.get().record_step(step)
 
-    async def is_upgraded(self) -> bool:
-        return await self.mesh.is_upgraded(self.retry_for)
+    async def is_upgraded(self, version: int = REQUIRED_VERSION) -> bool:
+        return await self.mesh.is_upgraded(self.retry_for, version)
 
-    async def require_version(self, field: str) -> None:
-        if not await self.is_upgraded():
-            raise not_upgraded(field)
+    async def require_version(self, field: str, version: int = REQUIRED_VERSION) -> None:
+        if not await self.is_upgraded(version):
+            raise not_upgraded(field, version)
 
     async def read(self, method: Method, request: Any) -> Any:
         return await self.mesh.call(method, lambda _: request, retry_for=self.retry_for)

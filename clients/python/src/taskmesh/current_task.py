@@ -219,12 +219,15 @@ class CurrentTask:
         ms = None if timeout is None else wait_ms("timeout", timeout)
         return _event(await self._mesh.steps.await_(STEP_KIND_EVENT, name, ms), default, type)
 
-    def wait_for_children(self) -> Children:
-        """Suspends the task until every task that it has submitted has finished."""
-        return self._mesh.family.wait()
+    def wait_for_children(self, *, descendants: bool = False) -> Children:
+        """Suspends the task until every task that it has submitted has finished.
 
-    async def await_for_children(self) -> Children:
-        return await self._mesh.family.await_()
+        :param descendants: also wait for, count and list the children of children, at any depth
+        """
+        return self._mesh.family.wait(descendants)
+
+    async def await_for_children(self, *, descendants: bool = False) -> Children:
+        return await self._mesh.family.await_(descendants)
 
     def snooze(self, duration: Duration) -> NoReturn:
         """Runs the handler again after a delay, without using an attempt."""

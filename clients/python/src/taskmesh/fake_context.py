@@ -19,6 +19,7 @@ from .gen import steps_pb2 as pb
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_family_pb2 import (
     TASK_RELATION_DEPENDENCIES,
+    TASK_RELATION_DESCENDANTS,
     ListTaskResultsRequest,
     ListTaskResultsResponse,
     RelatedResult,
@@ -57,6 +58,7 @@ class FakeContext:
     :param events: values by name. A wait for any other event times out, or fails the test
     :param steps: results of steps that have already run, by name
     :param children: a result or an exception for each child, in order. Default: None for each
+    :param descendants: the same for further descendants, which follow the children
     :param results: the same for the task's dependencies
     """
 
@@ -66,12 +68,13 @@ class FakeContext:
         events: Mapping[str, Any] | None = None,
         steps: Mapping[str, Any] | None = None,
         children: Sequence[Any] = (),
+        descendants: Sequence[Any] = (),
         results: Sequence[Any] = (),
         attempt: int = 1,
         max_attempts: int = 3,
         metadata: Mapping[str, str] | None = None,
     ) -> None:
-        self._mesh = MemoryMesh(children, results)
+        self._mesh = MemoryMesh(children, results, descendants)
         self._submitted: list[Submission] = []
         self._assigned = TaskToRun(
             task_id="test",
@@ -176,11 +179,16 @@ def _restored(task: Task[..., Any], text: str) -> Any:
 
 
 class MemoryMesh(Connection):
-    def __init__(self, children: Sequence[Any], dependencies: Sequence[Any]) -> None:
+    def __init__(
+        self, children: Sequence[Any], dependencies: Sequence[Any], descendants: Sequence[Any] = ()
+    ) -> None:
         super().__init__(["memory"], Channels(), timeout=60)
         self.steps: dict[tuple[int, str], pb.Step] = {}
         self.dependencies = [
             _related(f"dependency-{number}", "", one) for number, one in enumerate(dependencies, 1)
+        ]
+        self._descendants = [
+            _related(f"descendant-{number}", "", one) for number, one in enumerate(descendants, 1)
         ]
         self._outcomes = iter(children)
         self._children: dict[str, RelatedResult] = {}
@@ -216,7 +224,7 @@ class MemoryMesh(Connection):
         is_sleep = first.kind == pb.STEP_KIND_SLEEP
         first.status = pb.STEP_STATUS_COMPLETED if is_sleep else pb.STEP_STATUS_TIMED_OUT
 
-    async def is_upgraded(self) -> bool:
+    async def is_upgraded(self, version: int = 0) -> bool:
         return True
 
     async def record_step(self, step: pb.StepWrite) -> None:
@@ -253,6 +261,8 @@ class MemoryMesh(Connection):
         if request.relation == TASK_RELATION_DEPENDENCIES:
             return ListTaskResultsResponse(results=self.dependencies)
         page = ListTaskResultsResponse(results=self._children.values())
+        if request.relation == TASK_RELATION_DESCENDANTS:
+            page.results.extend(self._descendants)
         counts = page.children
         counts.total = len(page.results)
         counts.dead = sum(child.HasField("error") for child in page.results)

@@ -7,7 +7,7 @@ import json
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from typing import Any, Literal, cast
 
@@ -20,13 +20,14 @@ from .gen.steps_pb2 import Suspension
 from .gen.task_family_pb2 import (
     TASK_RELATION_CHILDREN,
     TASK_RELATION_DEPENDENCIES,
+    TASK_RELATION_DESCENDANTS,
     ListTaskResultsRequest,
     RelatedResult,
 )
 from .gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
 from .listing import Listing, Page
 from .run import Run, current_branch, step_scope
-from .step_log import RESERVED_PREFIX
+from .step_log import RESERVED_PREFIX, Stored
 from .steps import Steps, stored_value
 from .suspender import OpenWait
 from .task_info import ChildCounts, Status, status_of
@@ -41,6 +42,8 @@ MAX_LISTED_PER_WAIT = 50_000
 MAX_LISTED_PER_TASK = 100_000
 #: A child's ID starts with the timestamp of its parent's.
 TIMESTAMP_LENGTH = 10
+#: The mesh version that introduced waits for descendants.
+DESCENDANTS_VERSION = 4
 
 
 @dataclass(frozen=True)
@@ -88,6 +91,7 @@ class Wait:
     """One wait for children."""
 
     checkpoint: str
+    descendants: bool
     #: ID suffixes of the children since the last wait that a replay need not send again.
     listed: list[str]
     #: Those of the other submissions outside steps, or None if they exceed the size limit.
@@ -98,10 +102,25 @@ class Wait:
     branch: str
 
 
+@dataclass(frozen=True)
+class Tally:
+    """The outcome of a wait, as its checkpoint stores it."""
+
+    counts: ChildCounts
+    #: For descendants: the log index at which they were counted, and the number of children.
+    tree: tuple[int, int] | None = None
+    #: How often the wait has ended again, with other counts.
+    revision: int = 0
+
+
 def child_id(parent: str, type: str, identity: str) -> str:
     """The TypeScript SDK derives the same ID from the same identity."""
     hashed = hashlib.sha256(json_of([parent, type, identity]).encode()).digest()
     return parent[:TIMESTAMP_LENGTH] + "".join(CROCKFORD[byte % 32] for byte in hashed[:16])
+
+
+def _revised(checkpoint: str, revision: int) -> str:
+    return f"{checkpoint}:{revision}" if revision else checkpoint
 
 
 def input_digest(task: SubmitTaskRequest) -> str:
@@ -157,10 +176,10 @@ class Family:
         prefix = "" if scope.step is None else f"step {json_of(scope.step)} "
         return f"{prefix}input {content} #{count}", not prefix and not task.unique_key
 
-    def wait(self) -> Children:
+    def wait(self, descendants: bool) -> Children:
         steps = self._steps
         steps.load()
-        with self._waiting() as (wait, call):
+        with self._waiting(descendants) as (wait, call):
             rank = self._rank_of(wait)
             if rank is None:
                 steps.replay.admit_blocking(call, is_started=True)
@@ -170,12 +189,12 @@ class Family:
             steps.replay.deliver_blocking(call, rank, None)
             return cast(Children, children)
 
-    async def await_(self) -> Children:
+    async def await_(self, descendants: bool) -> Children:
         steps = self._steps
         await steps.aload()
         # Checkpoints are numbered, so parallel branches must start their waits in the same order.
         await steps.replay.take_place(self._label)
-        with self._waiting() as (wait, call):
+        with self._waiting(descendants) as (wait, call):
             rank = self._rank_of(wait)
             if rank is None:
                 await steps.replay.admit(call, is_started=True)
@@ -190,7 +209,8 @@ class Family:
         return stored.position if stored else None
 
     def _open_wait(self, wait: Wait) -> OpenWait:
-        return OpenWait(Suspension(children=True), lambda *_: self._finished(wait, is_poll=True))
+        suspension = Suspension(children=True, descendants=wait.descendants)
+        return OpenWait(suspension, lambda *_: self._finished(wait, is_poll=True))
 
     def dependencies(self) -> Listing[TaskResult]:
         return Listing(self._run, self._dependencies_page)
@@ -204,12 +224,12 @@ class Family:
         return f"wait_for_children {self._run.branches.current().key}".rstrip()
 
     @contextmanager
-    def _waiting(self) -> Iterator[tuple[Wait, Call]]:
+    def _waiting(self, descendants: bool) -> Iterator[tuple[Wait, Call]]:
         self._run.require_outside_step("wait for children")
         with self._steps.call(self._label) as call:
-            yield self._next_wait(), call
+            yield self._next_wait(descendants), call
 
-    def _next_wait(self) -> Wait:
+    def _next_wait(self, descendants: bool) -> Wait:
         with self._run.lock:
             limit = min(MAX_LISTED_PER_WAIT, self._listing_budget)
             listed = self._confirmed[:limit]
@@ -217,7 +237,7 @@ class Family:
             others = sorted(self._adopted.difference(listed)) if fits else None
             creators = digest(f"{len(listed)} {sorted(self._creators)}") if self._creators else ""
             branch = self._run.branches.current().key
-            wait = Wait(self._checkpoint, listed, others, creators, branch)
+            wait = Wait(self._checkpoint, descendants, listed, others, creators, branch)
             self._listing_budget -= len(listed) + len(others or ())
             self._confirmed, self._adopted, self._creators = [], set(), set()
             self._waits += 1
@@ -232,7 +252,7 @@ class Family:
         if self._run.is_probe:
             return SubmitTaskResponse()
         if self._log.needs_flush:
-            await self._run.connection.background.arun(self._log.flush_markers())
+            await self._run.connection.background.arun(self._log.require_markers())
         stored = None
         # Another App has its own loop. Without the checkpoint, the mesh deduplicates the child.
         if self._run.assigned.resumed and connection is self._run.connection:
@@ -283,27 +303,56 @@ class Family:
     async def _finished(self, wait: Wait, is_poll: bool = False) -> Children | None:
         """Records a checkpoint, so that a replay neither sends the same children again nor sees
         those submitted after the wait."""
-        name = wait.checkpoint
-        if stored := self._log.find(name):
-            counts = await self._recount(restore(json.loads(stored.step.value), ChildCounts, name))
+        stored, earlier = self._latest_checkpoint(wait.checkpoint)
+        if stored is None or earlier is None:
+            tally = await self._count(wait.descendants)
+        elif earlier.tree is None:
+            tally = Tally(await self._recount(earlier.counts))
         else:
-            counts = ChildCounts.of(
-                (await self._list(relation=TASK_RELATION_CHILDREN, limit=1)).children
-            )
+            tally = await self._recount_tree(earlier, stored)
+        counts = tally.counts
         if counts.completed + counts.dead + counts.cancelled < counts.total:
             if wait.creators and self._run.assigned.resumed and not is_poll:
                 await self._require_stable_children(wait)
             return None
-        page = self._children_page
-        children = Children(counts, Listing(self._run, page, limit=counts.total))
-        if not stored:
-            checkpoint = asdict(counts) | {
-                "ids": wait.listed,
-                "others": wait.others,
-                "branch": wait.branch,
-            }
-            await self._log.flush(self._log.append(name, json_of(checkpoint)))
-        return children
+        if earlier is None or tally.revision != earlier.revision:
+            more = {"tree": tally.tree, "ids": wait.listed, "others": wait.others}
+            value = json_of(asdict(counts) | more | {"branch": wait.branch})
+            await self._log.flush(
+                self._log.append(_revised(wait.checkpoint, tally.revision), value)
+            )
+        page = partial(self._children_page, tally.tree)
+        return Children(counts, Listing(self._run, page, limit=counts.total))
+
+    def _latest_checkpoint(self, name: str) -> tuple[Stored, Tally] | tuple[None, None]:
+        revision = 0
+        while self._log.has(_revised(name, revision + 1)):
+            revision += 1
+        if (stored := self._log.find(_revised(name, revision))) is None:
+            return None, None
+        value = json.loads(stored.step.value)
+        return stored, Tally(restore(value, ChildCounts, name), value.get("tree"), revision)
+
+    async def _count(self, descendants: bool) -> Tally:
+        page = children = await self._list(relation=TASK_RELATION_CHILDREN, limit=1)
+        if descendants:
+            await self._run.require_support("descendants", DESCENDANTS_VERSION)
+            page = await self._list(relation=TASK_RELATION_DESCENDANTS, limit=1)
+        if page.HasField("incomplete"):
+            raise NonRetryableError(f"wait_for_children: {page.incomplete}")
+        tree = (page.index, children.children.total) if descendants else None
+        return Tally(ChildCounts.of(page.children), tree)
+
+    async def _recount_tree(self, earlier: Tally, stored: Stored) -> Tally:
+        """Other counts could lead to another branch, so they apply only if nothing has followed."""
+        is_complete = earlier.counts.completed == earlier.counts.total
+        if is_complete or self._run.is_probe or self._log.has_calls_after(stored.position):
+            return earlier
+        current = await self._count(descendants=True)
+        has_same_children = earlier.tree and current.tree and current.tree[1] == earlier.tree[1]
+        if current.counts == earlier.counts or not has_same_children:
+            return earlier
+        return replace(current, revision=earlier.revision + 1)
 
     async def _require_stable_children(self, wait: Wait) -> None:
         """A handler that submits a new child on every replay would never get past the wait."""
@@ -334,8 +383,9 @@ class Family:
             return stored
         return ChildCounts(seen.total(), seen["completed"], seen["dead"], seen["cancelled"])
 
-    async def _children_page(self, cursor: str) -> Page[TaskResult]:
-        page = await self._list(relation=TASK_RELATION_CHILDREN, cursor=cursor)
+    async def _children_page(self, tree: tuple[int, int] | None, cursor: str) -> Page[TaskResult]:
+        relation = TASK_RELATION_DESCENDANTS if tree else TASK_RELATION_CHILDREN
+        page = await self._list(relation=relation, cursor=cursor, max_index=tree and tree[0])
         return map(self._result_of, page.results), page.next_cursor
 
     async def _dependencies_page(self, cursor: str) -> Page[TaskResult]:

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import inspect
 from collections.abc import Collection, Iterator
+from inspect import isasyncgen, iscoroutine
 from types import FrameType
 from typing import Any
 
 from .branches import Branches
 
-ASYNC_GENERATOR_CALLS = ("async_generator_asend", "async_generator_athrow")
+#: The attribute that holds what a coroutine, async generator or generator awaits, by prefix.
+AWAITED = {"cr": "await", "ag": "await", "gi": "yieldfrom"}
+PROXIES = ("async_generator_asend", "async_generator_athrow", "coroutine_wrapper")
 
 
 class Idleness:
@@ -66,7 +68,7 @@ class Idleness:
                 self._awaits_signal = True
                 continue
             frames = list(_frames_of(future)) if future in self._tasks else []
-            if children := self._awaited_by(future, frames):
+            if children := _awaited_by(future, frames, self._tasks, self._waits):
                 is_required = is_required and not any(map(_is_race, frames))
                 for child in children:
                     self._waiters.setdefault(child, []).append(future)
@@ -81,38 +83,51 @@ class Idleness:
                     self.has_io = True
                     self.needs_io |= is_required
 
-    def _awaited_by(self, future: Any, frames: list[FrameType]) -> list[Any]:
-        """The unfinished tasks, groups and waits that `future` is blocked on."""
-        if not frames:
-            return [one for one in _wrapped_by(future) if not one.done()]
-        waiter = getattr(future, "_fut_waiter", None)
-        if waiter is None or waiter.done():
-            return []
-        if waiter in self._waits or isinstance(waiter, asyncio.Task) or _wrapped_by(waiter):
-            return [waiter]
-        found: Any = ()
-        for frame in frames[-2:]:
-            match _module(frame), frame.f_code.co_name:
-                case "asyncio.tasks", "_wait":
-                    found = frame.f_locals.get("fs", ())
-                case "asyncio.tasks", "wait_for":
-                    found = [frame.f_locals.get("fut")]
-                case "asyncio.tasks", "_wait_for_one":
-                    queue = frames[-1].f_locals.get("self")
-                    found = [task for task in self._tasks if _completes_into(task, queue)]
-                case "asyncio.taskgroups", "__aexit__" | "_aexit":
-                    found = getattr(frame.f_locals.get("self"), "_tasks", ())
-        return [one for one in found if asyncio.isfuture(one) and not one.done()]
+
+def is_in_io(task: Any, branches: Branches, waits: Collection[asyncio.Future[Any]]) -> bool:
+    """Whether the task is blocked, and not on one of the waits or on another task."""
+    waiter = getattr(task, "_fut_waiter", None)
+    if waiter is None or waiter.done():
+        return False
+    awaited = [waiter, *_awaited_by(task, list(_frames_of(task)), branches.tasks, waits)]
+    return not any(one in waits or one in branches.tasks or _wrapped_by(one) for one in awaited)
+
+
+def _awaited_by(
+    future: Any, frames: list[FrameType], tasks: Collection[Any], waits: Collection[Any]
+) -> list[Any]:
+    """The unfinished tasks, groups and waits that `future` is blocked on."""
+    if not frames:
+        return [one for one in _wrapped_by(future) if not one.done()]
+    waiter = getattr(future, "_fut_waiter", None)
+    if waiter is None or waiter.done():
+        return []
+    if waiter in waits or isinstance(waiter, asyncio.Task) or _wrapped_by(waiter):
+        return [waiter]
+    found: Any = ()
+    for frame in frames[-2:]:
+        match _module(frame), frame.f_code.co_name:
+            case "asyncio.tasks", "_wait":
+                found = frame.f_locals.get("fs", ())
+            case "asyncio.tasks", "wait_for":
+                found = [frame.f_locals.get("fut")]
+            case "asyncio.tasks", "_wait_for_one":
+                queue = frames[-1].f_locals.get("self")
+                found = [task for task in tasks if _completes_into(task, queue)]
+            case "asyncio.taskgroups", "__aexit__" | "_aexit":
+                found = getattr(frame.f_locals.get("self"), "_tasks", ())
+    return [one for one in found if asyncio.isfuture(one) and not one.done()]
 
 
 def _frames_of(task: Any) -> Iterator[FrameType]:
     """Outermost first."""
     call = task.get_coro()
-    while frame := getattr(call, "cr_frame", None) or getattr(call, "ag_frame", None):
-        yield frame
-        call = getattr(call, "cr_await", None) or getattr(call, "ag_await", None)
-        if type(call).__name__ in ASYNC_GENERATOR_CALLS:
-            call = next(filter(inspect.isasyncgen, gc.get_referents(call)), None)
+    while kind := next((kind for kind in AWAITED if getattr(call, f"{kind}_frame", None)), None):
+        yield getattr(call, f"{kind}_frame")
+        call = getattr(call, f"{kind}_{AWAITED[kind]}")
+        if type(call).__name__ in PROXIES:
+            found = gc.get_referents(call)
+            call = next((one for one in found if isasyncgen(one) or iscoroutine(one)), None)
 
 
 def _callbacks(future: Any) -> dict[str, Any]:

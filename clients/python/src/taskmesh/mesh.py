@@ -155,15 +155,15 @@ class Mesh:
 
         return await self.in_log_time(send)
 
-    async def is_upgraded(self, retry_for: float) -> bool:
-        """Older nodes would silently ignore the fields that REQUIRED_VERSION introduced."""
-        if self._version < REQUIRED_VERSION:
+    async def is_upgraded(self, retry_for: float, version: int = REQUIRED_VERSION) -> bool:
+        """Older nodes would silently ignore the fields that this version introduced."""
+        if self._version < version:
             request = GetClusterRequest(without_counts=True)
             cluster = await self.call(
                 lambda node: node.cluster.GetCluster, lambda _: request, retry_for=retry_for
             )
             self._version = cluster.version
-        return self._version >= REQUIRED_VERSION
+        return self._version >= version
 
     async def in_log_time(self, send: Callable[[int], Awaitable[T]]) -> T:
         """Sends what has an expiry; once more where that is refused, as log time is another one."""
@@ -327,7 +327,7 @@ class Mesh:
         return True
 
 
-def not_upgraded(field: str) -> UnavailableError:
+def not_upgraded(field: str, version: int = REQUIRED_VERSION) -> UnavailableError:
     remedy = "upgrade and start every node, or omit it"
-    message = f"{field} requires mesh version {REQUIRED_VERSION}: {remedy}"
+    message = f"{field} requires mesh version {version}: {remedy}"
     return UnavailableError("not_upgraded", message, field=field, retry_after=1.0)

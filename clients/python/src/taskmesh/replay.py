@@ -20,10 +20,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from .branches import MAX_UNLISTED, Timer
+from .branches import MAX_UNLISTED, Branch, Timer
 from .call_record import Call, CallRecord, Entry
 from .gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
-from .idleness import Idleness
+from .idleness import Idleness, is_in_io
 from .run import Run, current_branch
 from .step_failures import sources_of
 from .step_log import RESERVED_PREFIX, TIMER_PREFIX, StepLog, Stored
@@ -34,10 +34,10 @@ PACED = f"{RESERVED_PREFIX}paced"
 STEP_PATIENCE_SECONDS = 5.0
 #: How long a thread waits for an entry while no other thread has an open call.
 THREAD_PATIENCE_SECONDS = 1.0
-#: While a probe withholds an error, entries are missing, so it does not wait long for them.
-PROBE_PATIENCE_SECONDS = 1.0
 #: Between two steps or waits, further timers and tasks are recorded only if they are listed.
 MAX_EVENTS_BETWEEN_CALLS = 1_000
+#: After this many, races without a step or wait are stored only before the next step or wait.
+MAX_SUBMISSION_MARKERS = 100
 
 
 class Replay:
@@ -61,13 +61,19 @@ class Replay:
         self._queue: list[tuple[float, str]] = []
         #: Entries that are overdue, and that the replay no longer waits for.
         self._abandoned: dict[str, Entry] = {}
-        self._was_overdue = False
+        #: Whether a branch that awaits a lock is known to be stuck, as it is in a probe.
+        self._was_overdue = run.is_probe
         #: Missing calls that had followed a race, and that a later event has overtaken.
         self._overtaken: dict[str, Entry] = {}
-        self._events_since_call = 0
+        self._events_since_call = self._submission_markers = 0
+        #: Unknown timers and tasks that ended during the replay, such as a library's retries.
+        self._tentative: list[tuple[str, Branch, bool]] = []
         #: The timers that have cancelled calls, with those calls.
         self._timeouts: list[tuple[Timer, list[Call]]] = []
         self._last_timer: Timer | None = None
+        #: The tasks that wait for their turns to finish, and the delivery of the last that has.
+        self._finished_tasks: set[str] = set()
+        self._last_delivery = -1
         self._progress = threading.Condition(run.lock)
 
     def read(self) -> None:
@@ -117,11 +123,20 @@ class Replay:
         """A submission cannot be held back, because the mesh may have it from an earlier run."""
         with self._run.lock:
             call = self._begin(label)
-            if not self.record.knows(call.start_key) and not self._run.is_probe:
-                self._require_same_path(call)
-                if self.open or self.record.has_news:
-                    self._add_call(call)
-                    self.store()
+            if self.record.knows(call.start_key) or self._run.is_probe:
+                return
+            self._require_same_path(call)
+            branches = self._run.branches
+            has_native_race = (
+                self.record.has_unstored or self._tentative or branches.has_beaten_timer
+            )
+            if not (self.open or self.record.has_news):
+                if not has_native_race or self._submission_markers == MAX_SUBMISSION_MARKERS:
+                    return
+                self._submission_markers += 1
+            if not branches.is_closed:
+                self._add_call(call)
+                self.store()
 
     async def take_place(self, label: str) -> None:
         """Returns when the next call with this label is due, for calls whose order matters."""
@@ -135,7 +150,7 @@ class Replay:
         :param is_started: whether the log has the start of the wait
         """
         self._discard(call.key)
-        is_known = self.record.knows(call.start_key)
+        is_known = self.record.knows(call.start_key) or self.record.knows(call.key)
         if is_started and not is_known and self._first_missing() is not None:
             return
         if not is_started and self._run.assigned.resumed and not self._is_sequential(call):
@@ -187,9 +202,10 @@ class Replay:
         with self._run.lock:
             for timer, cancelled in self._timeouts:
                 if error is not None and _has_raised(timer, error):
-                    keys += [timer.key, *(one.branch.key for one in cancelled)]
+                    keys.append(timer.key)
                     calls = calls + cancelled
-            self.record.void(keys + [key for one in calls for key in (one.key, one.start_key)])
+            keys += [key for one in calls for key in (one.key, one.start_key, one.branch.key)]
+            self.record.void(keys)
 
     def _begin(self, label: str) -> Call:
         branch = self._run.branches.current()
@@ -197,8 +213,13 @@ class Replay:
         call = Call(label, self.record.next_key(label), branch, branch.has_raced, is_alone)
         self.record.counts[label] += 1
         branch.has_cancelled = False
+        for timer in branch.timeouts.values():
+            timer.calls += 1
         self.idle_wakes = 0
+        self._revive(call.key)
         self._repeated(call.start_key)
+        if call.start_key in self.record.entries:
+            self._drop_tentative(call)
         if self._overtaken and (entry := self.record.entries.get(call.start_key)):
             # The branch has rejoined its record, so a deploy has only removed those calls.
             for missed in self._overtaken_in(call):
@@ -209,7 +230,8 @@ class Replay:
     def _close(self, call: Call, is_cancelled: bool) -> None:
         with self._run.lock:
             self.open.discard(call)
-            self._run.branches.unlisted.pop(call.key, None)
+            if not is_cancelled:
+                self._run.branches.unlisted.pop(call.key, None)
             for branch in call.branch.lineage():
                 branch.open_calls -= 1
                 branch.has_cancelled |= is_cancelled
@@ -224,7 +246,7 @@ class Replay:
                 self._require_same_path(call)
             call.is_admitted = not is_started
             self._is_live |= call.is_admitted
-            if not call.is_alone or self.record.has_unstored:
+            if not call.is_alone or self.record.has_unstored or self._tentative:
                 self._add_call(call)
             if not is_started:
                 self.store()
@@ -232,6 +254,7 @@ class Replay:
     def _add_call(self, call: Call) -> None:
         if not call.is_recorded and call.start_key not in self.record.entries:
             call.is_recorded = self.record.has_news = True
+            self._keep_tentative()
             self.record.add_call(call)
 
     def _delivered(self, call: Call, rank: float | None) -> None:
@@ -242,6 +265,8 @@ class Replay:
             )
             self._repeated(call.key)
             self._last_timer = None
+            if is_replayed:
+                self._drop_tentative(call)
             is_listed = call.key not in self._run.branches.unlisted
             if not is_replayed and (is_known or is_listed or not call.is_alone):
                 self._add(call.key)
@@ -296,9 +321,12 @@ class Replay:
         self.turns.release()
 
     def timer_set(self, timer: Timer) -> None:
+        self._revive(timer.key)
         sleep = self._log.find(TIMER_PREFIX + timer.key, STEP_KIND_SLEEP)
         if entry := self.record.entries.get(timer.key):
-            self._queue_timer(timer, entry.rank)
+            # Nothing can hold back I/O, so the timeout that had interrupted it cannot wait either.
+            is_urgent = None if entry.calls is None else partial(self._is_in_io, timer, entry.calls)
+            self._queue_timer(timer, entry.rank, is_urgent)
         elif sleep and sleep.step.status != STEP_STATUS_WAITING and self.may_fire(timer):
             self._queue_timer(timer, UNRECORDED + sleep.step.wake_at_ms)
         self._run.changed()
@@ -308,44 +336,69 @@ class Replay:
             return
         if timer.key in self.record.listed:
             self._queue_timer(timer, _after_record())
-        elif self.open or not self.turns.is_empty:
+        elif self._takes_turns(timer):
             self._queue_timer(timer, None)
         else:
             self._fire(timer)
 
-    async def task_finished(self, key: str) -> None:
-        if not (self.record.knows(key) or self.open or not self.turns.is_empty):
-            self._happened(key)
+    async def task_finished(self, branch: Branch) -> None:
+        self._revive(key := branch.key)
+        if not (self.record.knows(key) or self._takes_turns(None)):
+            self._happened(key, branch)
             return
         is_delivered = False
 
         def deliver() -> None:
             nonlocal is_delivered
             is_delivered = True
-            self._happened(key)
+            is_together = self._last_delivery == self.turns.deliveries
+            self._last_delivery = self.turns.deliveries
+            self._happened(key, branch, is_together=is_together)
 
         rank = self._rank(key, 0) if self.record.knows(key) else None
+        self._finished_tasks.add(key)
         try:
-            await self._turn(rank, deliver)
+            await self._turn(rank, deliver, is_task_end=True)
         except asyncio.CancelledError:
             # The task has done its work, so only a replay of its cancellation discards the result.
             if rank is not None and key not in self.record.entries and not is_delivered:
                 raise
             if not is_delivered:
-                deliver()
+                self._happened(key, branch)
+        finally:
+            self._finished_tasks.discard(key)
 
-    def _queue_timer(self, timer: Timer, rank: float | None) -> None:
-        self.turns.add(rank, Turn(timer.loop, partial(self._fire, timer), lambda: timer.is_over))
+    def _takes_turns(self, timer: Timer | None) -> bool:
+        return bool(self.open) or self._run.branches.is_contested(timer) or not self.turns.is_empty
+
+    def _queue_timer(
+        self, timer: Timer, rank: float | None, is_urgent: Callable[[], bool] | None = None
+    ) -> None:
+        fire = partial(self._fire, timer)
+        self.turns.add(rank, Turn(timer.loop, fire, lambda: timer.is_over, is_urgent=is_urgent))
+
+    def _is_in_io(self, timer: Timer, calls: int) -> bool:
+        """Whether the timer's task awaits I/O, after this many calls under the timer."""
+        branch = timer.branch
+        if timer.key not in branch.timeouts or timer.calls < calls:
+            return False
+        if any(call.branch is branch for call in self.open):
+            return False
+        return is_in_io(branch.task, self._run.branches, self.waiting)
 
     def _fire(self, timer: Timer) -> None:
         with self._run.lock:
+            if timer.key not in self.record.entries and self._is_in_io(timer, 0):
+                self.record.note_interruption(timer.key, timer.calls)
             self.idle_wakes += self._log.has(TIMER_PREFIX + timer.key, STEP_KIND_SLEEP)
-            self._happened(timer.key, timer)
+            self._happened(timer.key, timer.branch, timer)
             self._last_timer = timer
         timer.fire()
         self._run.changed()
 
-    def _happened(self, key: str, timer: Timer | None = None) -> None:
+    def _happened(
+        self, key: str, branch: Branch, timer: Timer | None = None, is_together: bool = False
+    ) -> None:
         with self._run.lock:
             self._repeated(key)
             if key in self.record.entries:
@@ -353,16 +406,27 @@ class Replay:
             branches = self._run.branches
             self._events_since_call += 1
             is_listed = key in self.record.listed or key not in branches.unlisted
-            # What only this replay does, such as a library's retry, does not belong in the record.
-            is_live = self._is_live or self._first_missing() is None
             fits = self._events_since_call <= MAX_EVENTS_BETWEEN_CALLS and (
                 bool(self.open) or len(branches.unlisted) <= MAX_UNLISTED
             )
-            if is_listed or (is_live and fits and (self.open or branches.is_contested(timer))):
-                self._add(key, is_news=bool(self.open))
+            if not (is_listed or (fits and (self.open or branches.is_contested(timer)))):
+                return
+            if is_listed or self._is_live or self._first_missing() is None:
+                self._add(key, bool(self.open), is_together)
+            else:
+                self._tentative.append((key, branch, is_together))
 
-    def _add(self, key: str, is_news: bool = True) -> None:
-        self.record.add(key)
+    def _drop_tentative(self, call: Call) -> None:
+        """The branch is still on its recorded path, so its earlier events decided nothing new."""
+        self._tentative = [one for one in self._tentative if call.branch not in one[1].lineage()]
+
+    def _keep_tentative(self) -> None:
+        for index, (key, _, is_together) in enumerate(self._tentative):
+            self.record.add(key, is_together and index > 0)
+        self._tentative = []
+
+    def _add(self, key: str, is_news: bool = True, is_together: bool = False) -> None:
+        self.record.add(key, is_together)
         self.record.has_news |= is_news
 
     # The order of events
@@ -376,7 +440,11 @@ class Replay:
         return rank + END_OF_REPLAY + 1 if is_late else rank
 
     async def _turn(
-        self, rank: float | None, deliver: Callable[[], None], is_added: bool = False
+        self,
+        rank: float | None,
+        deliver: Callable[[], None],
+        is_added: bool = False,
+        is_task_end: bool = False,
     ) -> None:
         loop = asyncio.get_running_loop()
         ready: asyncio.Future[None] = loop.create_future()
@@ -386,7 +454,7 @@ class Replay:
             ready.set_result(None)
 
         self.waiting.add(ready)
-        self.turns.add(rank, Turn(loop, resume, ready.done, is_added))
+        self.turns.add(rank, Turn(loop, resume, ready.done, is_added, is_task_end))
         try:
             await ready
         finally:
@@ -403,8 +471,9 @@ class Replay:
             while (entry := self._first_missing()) is not None and entry.rank < rank:
                 if entry is not last:
                     since, last = time.monotonic(), entry
-                is_quick = len(self.open) <= 1 or (rank == END_OF_REPLAY and not self._is_paced)
-                patience = THREAD_PATIENCE_SECONDS if is_quick else self.patience_before(rank) or 0
+                is_new = rank == END_OF_REPLAY and not self._is_paced
+                is_quick = is_new or len(self.open) <= 1 or self._run.is_probe
+                patience = THREAD_PATIENCE_SECONDS if is_quick else entry.patience
                 left = self._run.time_limit(since, patience) - time.monotonic()
                 if entry.key not in self.record.entries:
                     self._discard(entry.key)
@@ -417,13 +486,20 @@ class Replay:
 
     def _repeated(self, key: str) -> None:
         self._overtaken.pop(key, None)
-        if self._abandoned.pop(key, None) is not None:
-            # The branch was only late, perhaps behind a semaphore, so its order applies again.
-            after = self.record.entries[key].rank
-            for entry in [one for one in self._abandoned.values() if one.rank > after]:
+        if key in self._abandoned:
+            self._revive(key)
+        self._discard(key)
+
+    def _revive(self, key: str) -> None:
+        """A branch that was only late, perhaps behind a semaphore, keeps its recorded order."""
+        if not self._abandoned or not self.record.knows(key):
+            return
+        with self._run.lock:
+            since = self.record.listed.get(key)
+            since = int(self.record.entries[key].rank) if since is None else since
+            for entry in [one for one in self._abandoned.values() if one.rank >= since]:
                 self._missing[entry.key] = self._abandoned.pop(entry.key)
                 heapq.heappush(self._queue, (entry.rank, entry.key))
-        self._discard(key)
 
     def _discard(self, key: str) -> None:
         with self._progress:
@@ -447,9 +523,13 @@ class Replay:
 
     def patience_before(self, rank: float) -> float | None:
         entry = self._first_missing()
-        if entry is None or entry.rank >= rank:
+        if entry is None or entry.rank > rank:
             return None
-        return PROBE_PATIENCE_SECONDS if self._run.is_probe else entry.patience
+        group = self.record.groups.get(rank, ())
+        is_ready = all(key in self._finished_tasks or key not in self._missing for key in group)
+        if entry.rank == rank and is_ready:
+            return None
+        return entry.patience
 
     def is_stalled(self, is_added: bool) -> bool:
         run, record = self._run, self.record
@@ -460,6 +540,12 @@ class Replay:
             return False
         idleness = Idleness(run.branches, self.waiting.union(run.parked))
         return idleness.is_proven or (self._was_overdue and not idleness.has_io)
+
+    def may_follow_added(self) -> bool:
+        """Otherwise, the new call may belong to a branch that is about to lose its race."""
+        entry, waits = self._first_missing(), self.waiting.union(self._run.parked)
+        is_required = entry is not None and not entry.is_optional
+        return is_required and Idleness(self._run.branches, waits).is_proven
 
     def overtake(self, rank: float, is_added: bool, is_overdue: bool) -> None:
         for entry in [one for one in self._missing.values() if one.rank < rank]:

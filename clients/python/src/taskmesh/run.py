@@ -18,6 +18,7 @@ from .connection import Connection
 from .errors import NonRetryableError, RefusedError, ReplayDivergedError, UnavailableError
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.steps_pb2 import Suspension
+from .mesh import REQUIRED_VERSION
 
 T = TypeVar("T")
 
@@ -80,7 +81,7 @@ class Run:
         #: Once set, this is the outcome, whatever the handler returns or raises.
         self.suspension: Suspension | None = None
         #: Once set, the attempt fails with it, whatever the handler returns or raises.
-        self.divergence: ReplayDivergedError | None = None
+        self.fatal_error: Exception | None = None
         #: The task of an `async def` handler.
         self.owner: asyncio.Task[Any] | None = None
         #: Whether the mesh has rejected the attempt's fence.
@@ -90,7 +91,7 @@ class Run:
         self.branches = Branches()
         #: What the handler's branches are waiting for.
         self.parked: dict[Any, Suspension] = {}
-        #: Set once the run is suspended, has diverged or has returned.
+        #: Set once the run is suspended, was aborted or has returned.
         self.ended = threading.Event()
         #: Whether the suspension is a snooze that the handler has asked for.
         self.is_snoozed = False
@@ -134,9 +135,9 @@ class Run:
             self.ended.set()
             self.on_exit()
             self.branches.close()
-        if self.divergence is not None:
+        if self.fatal_error is not None:
             self.suspension = None
-            raise self.divergence
+            raise self.fatal_error
         if self.suspension is not None:
             raise Interrupted("the task is suspended")
 
@@ -150,12 +151,15 @@ class Run:
                     task.get_loop().call_soon_threadsafe(task.cancel)
 
     def diverge(self, message: str) -> NoReturn:
+        self.abort(ReplayDivergedError(message))
+
+    def abort(self, error: Exception) -> NoReturn:
         """Unwinds the handler, and prevents any further step, wait or submission."""
         with self.lock:
-            self.divergence = self.divergence or ReplayDivergedError(message)
+            self.fatal_error = self.fatal_error or error
             self.ended.set()
             self.cancel_owner()
-        raise Interrupted("the replay has diverged")
+        raise Interrupted("the attempt has failed")
 
     def check(self) -> None:
         """:raises Interrupted: if the handler must not start another step or wait"""
@@ -171,8 +175,8 @@ class Run:
     def working(self) -> Iterator[None]:
         """Postpones a suspension until the block exits."""
         with self.lock:
-            if self.divergence is not None and step_scope.get() is None:
-                raise Interrupted("the replay has diverged")
+            if self.fatal_error is not None and step_scope.get() is None:
+                raise Interrupted("the attempt has failed")
             if self.suspension is not None and step_scope.get() is None:
                 thread = threading.current_thread()
                 self.has_cut_off_thread |= thread not in (self.thread, *self._interrupted)
@@ -223,8 +227,8 @@ class Run:
                     raise RefusedError("already_ended", "the attempt has ended") from error
                 await asyncio.sleep(max(RETRY_SECONDS, error.retry_after or 0))
 
-    async def require_support(self, feature: str) -> None:
-        await self.retrying(lambda: self.connection.require_version(feature))
+    async def require_support(self, feature: str, version: int = REQUIRED_VERSION) -> None:
+        await self.retrying(lambda: self.connection.require_version(feature, version))
 
     def time_limit(self, since: float, seconds: float) -> float:
         """By the monotonic clock. It leaves time to suspend before the attempt's timeout."""
@@ -252,7 +256,11 @@ class Run:
                 if wait not in waits and not (asyncio.isfuture(parked) and parked.cancelled())
             )
         for wait in waits:
+            # A wait for children alone ends no later than one for descendants.
+            is_direct = any(one.children and not one.descendants for one in (self.suspension, wait))
             self.suspension.MergeFrom(wait)
+            if is_direct:
+                self.suspension.ClearField("descendants")
 
     def cancel_owner(self) -> None:
         def cancel() -> None:

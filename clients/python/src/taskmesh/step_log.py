@@ -23,6 +23,7 @@ from .turns import END_OF_REPLAY
 
 #: Starts the name of a marker, which is a step that the SDK records for itself.
 RESERVED_PREFIX = "taskmesh:"
+RECORD_PREFIX = f"{RESERVED_PREFIX}record:"
 #: The sleeps that stand for asyncio timers, and those after which a task is revisited.
 TIMER_PREFIX = f"{RESERVED_PREFIX}timer:"
 REVISIT_PREFIX = f"{RESERVED_PREFIX}revisit:"
@@ -94,14 +95,25 @@ class StepLog:
         with self._run.lock:
             return any(one > position for one in self._unreached.values())
 
-    def copy_from(self, log: StepLog, writes: int) -> None:
-        """Loads what another run has read, and its first writes."""
+    def has_calls_after(self, position: int) -> bool:
+        """Whether a run has stored a step, wait or error since."""
+        return any(
+            one.position > position
+            and one.step.fence
+            and not one.step.name.startswith(RECORD_PREFIX)
+            for one in self._stored.values()
+        )
+
+    def copy_from(self, log: StepLog, writes: int, records: list[str]) -> None:
+        """Loads what another run has read, its first writes, and the records it has not stored."""
         steps = [stored.step for stored in log._stored.values()]
         for write in log.writes[:writes]:
             kind, name = write.step.kind, write.step.name
             if not log.has(name, kind):
                 status = STEP_STATUS_COMPLETED if kind == STEP_KIND_RUN else STEP_STATUS_WAITING
                 steps.append(Step(kind=kind, name=name, value=write.step.value, status=status))
+        for number, value in enumerate(records):
+            steps.append(Step(kind=STEP_KIND_RUN, name=f"{RECORD_PREFIX}{number}", value=value))
         self._index(steps)
 
     def append(
@@ -138,6 +150,15 @@ class StepLog:
         return bool(self._markers)
 
     # The remaining methods run in the background loop.
+
+    async def require_markers(self) -> None:
+        """Fails the attempt if a marker is rejected, as a replay could not follow the handler."""
+        try:
+            await self.flush_markers()
+        except Exception as error:
+            if isinstance(error, RefusedError) and error.code == "already_ended":
+                raise
+            self._run.abort(error)
 
     async def flush_markers(self) -> None:
         while self._markers:

@@ -28,7 +28,7 @@ from .gen.steps_pb2 import (
 )
 from .gen.steps_pb2 import Step as StoredStep
 from .replay import Replay
-from .run import Run, Scope, current_branch, step_scope
+from .run import Interrupted, Run, Scope, current_branch, step_scope
 from .step_failures import Failure, StepFailures
 from .step_function import call_async, call_blocking
 from .step_log import RESERVED_PREFIX, StepLog, Stored, Write
@@ -72,7 +72,7 @@ class Steps:
         self._used: dict[tuple[int, str], object] = {}
         #: The number of writes that preceded the end of the handler.
         self._writes_at_end = 0
-        self.needs_probe = False
+        self.needs_probe = self._has_failed = False
         #: For a probe: the outcomes that it withholds, and the calls of the failed run.
         self._withheld: set[str] = set()
         self._unrepeated: Counter[str] = Counter()
@@ -268,6 +268,9 @@ class Steps:
 
     def submission(self, label: str) -> None:
         """The handler submits a child outside any step."""
+        if self._has_failed:
+            # The record has ended, so the retry might not take this branch.
+            raise Interrupted("the attempt has ended")
         self.failures.continued()
         self.replay.submission(label)
         self._count(label)
@@ -298,12 +301,13 @@ class Steps:
         """Appends the markers that the end of the handler requires."""
         run = self._run
         with run.lock:
-            if run.divergence is not None:
+            if run.fatal_error is not None:
                 return
             if run.suspension is not None and not run.is_snoozed:
                 self.failures.store()
                 self.replay.store()
             elif run.is_snoozed or isinstance(error, Exception):
+                self._has_failed = True
                 self._writes_at_end = len(self.log.writes)
                 cause = error if run.suspension is None and isinstance(error, Exception) else None
                 self.void(self.failures.unhandled(cause), cause)
@@ -315,7 +319,7 @@ class Steps:
         self.failures.void(failures)
 
     def start_probe(self, failed: Steps, withheld: list[Failure]) -> None:
-        self.log.copy_from(failed.log, failed._writes_at_end)
+        self.log.copy_from(failed.log, failed._writes_at_end, list(failed.replay.record.unstored()))
         self.replay.read()
         self._withheld = {one.call.key for one in withheld if one.call}
         self._unrepeated = failed.replay.record.counts.copy()
@@ -340,7 +344,7 @@ class Steps:
 
     async def _synchronize(self) -> None:
         await self.log.load()
-        await self.log.flush_markers()
+        await self.log.require_markers()
 
     def _execute(self, step: Step, call: Callable[[], Any], annotation: Any) -> Write | Failure:
         name, began = step.name, time.monotonic()

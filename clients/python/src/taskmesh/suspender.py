@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from .branches import Timer
+from .call_record import SLOWDOWN
 from .gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
 from .gen.steps_pb2 import Step as StoredStep
 from .idleness import Idleness
@@ -63,7 +64,7 @@ class Suspender:
         self._waits: dict[asyncio.Future[Any], OpenWait] = {}
         self._version = 0
         #: By the monotonic clock: since when the handler has not started or finished a call.
-        self._quiet_since = time.monotonic()
+        self._quiet_since = self._created = time.monotonic()
         self._watcher: asyncio.Task[None] | None = None
         self._watch_seconds = WATCH_SECONDS
         self._watch_at = math.inf
@@ -180,6 +181,9 @@ class Suspender:
         timers = [one for one in run.branches.timers.values() if self._replay.may_fire(one)]
         is_busy = not idleness.is_proven or any(_left(one) <= SHORT_SECONDS for one in timers)
         grace = IO_GRACE_SECONDS if idleness.needs_io else GRACE_SECONDS
+        if run.is_probe and idleness.has_io:
+            # A probe shares `began` with the failed run, and may need as long as that did.
+            grace = GRACE_SECONDS + (self._created - run.began) * SLOWDOWN
         if is_busy and now < self._end_of_grace(grace):
             return False
         if not idleness.is_proven:

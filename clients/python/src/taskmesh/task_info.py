@@ -86,11 +86,15 @@ class SuspensionInfo:
     children: bool
     #: None if the task can wait indefinitely.
     wake_at: datetime | None
+    #: With `children`: whether it waits for all their descendants too.
+    descendants: bool = False
 
     @classmethod
     def of(cls, waits: task_pb2.TaskSuspension) -> SuspensionInfo:
         wake_at = time_of(waits.wake_at_ms) if waits.HasField("wake_at_ms") else None
-        return cls(tuple(waits.sleeps), tuple(waits.events), waits.children, wake_at)
+        return cls(
+            tuple(waits.sleeps), tuple(waits.events), waits.children, wake_at, waits.descendants
+        )
 
 
 @dataclass(frozen=True)

@@ -53,6 +53,10 @@ class Turn:
     is_cancelled: Callable[[], bool]
     #: Whether it starts work that no earlier run knew, such as a step that a deploy has added.
     is_added: bool = False
+    #: Tasks that finish at the same time stay together, as `asyncio.wait` would report them.
+    is_task_end: bool = False
+    #: Whether it must not wait any longer for the events of other branches.
+    is_urgent: Callable[[], bool] | None = None
 
 
 class Expectations(Protocol):
@@ -64,6 +68,9 @@ class Expectations(Protocol):
     def is_stalled(self, is_added: bool) -> bool:
         """Whether none of them can come unless the handler gets another event."""
 
+    def may_follow_added(self) -> bool:
+        """Whether a deploy may have added a step before them. Running it first keeps the order."""
+
     def overtake(self, rank: float, is_added: bool, is_overdue: bool) -> None: ...
 
 
@@ -74,8 +81,12 @@ class Turns:
         self._run, self._expected = run, expected
         self._ranked: list[tuple[float, int, Turn]] = []
         self._live: deque[Turn] = deque()
+        self._live_ends: deque[Turn] = deque()
+        self._urgent: list[Turn] = []
         self._numbers = itertools.count()
         self._version = 0
+        #: Changes between one delivery and the next.
+        self.deliveries = 0
         #: By the monotonic clock.
         self._blocked_since: float | None = None
 
@@ -88,9 +99,11 @@ class Turns:
         """:param rank: None for an event that the record does not constrain"""
         with self._run.lock:
             if rank is None:
-                self._live.append(turn)
+                (self._live_ends if turn.is_task_end else self._live).append(turn)
             else:
                 heapq.heappush(self._ranked, (rank, next(self._numbers), turn))
+            if turn.is_urgent is not None:
+                self._urgent.append(turn)
             self.schedule()
 
     def schedule(self) -> None:
@@ -103,8 +116,8 @@ class Turns:
     def release(self) -> None:
         """The run is over, so nothing is held back any longer."""
         with self._run.lock:
-            turns = [turn for *_, turn in sorted(self._ranked)] + list(self._live)
-            self._ranked, self._live = [], deque()
+            turns = [turn for *_, turn in sorted(self._ranked)] + [*self._live_ends, *self._live]
+            self._ranked, self._live, self._live_ends = [], deque(), deque()
         for turn in turns:
             with suppress(RuntimeError):  # The handler has closed its own loop.
                 turn.loop.call_soon_threadsafe(_deliver, turn)
@@ -112,22 +125,27 @@ class Turns:
     def _first(self) -> Turn | None:
         while self._ranked and _is_gone(self._ranked[0][2]):
             heapq.heappop(self._ranked)
-        while self._live and _is_gone(self._live[0]):
-            self._live.popleft()
-        return self._ranked[0][2] if self._ranked else next(iter(self._live), None)
+        for live in (self._live_ends, self._live):
+            while live and _is_gone(live[0]):
+                live.popleft()
+        if self._ranked:
+            return self._ranked[0][2]
+        return next(iter(self._live_ends or self._live), None)
 
     def _advance(self) -> None:
         with self._run.lock:
             if (first := self._first()) is None:
                 return
-            if (turn := self._take()) is None:
+            if not (turns := self._take()):
                 version = self._version
                 first.loop.call_later(POLL_SECONDS, self._poll, version, context=Context())
                 return
-        if turn.loop is asyncio.get_running_loop():
-            _deliver(turn)
-        else:
-            turn.loop.call_soon_threadsafe(_deliver, turn)
+        self.deliveries += 1
+        for turn in turns:
+            if turn.loop is asyncio.get_running_loop():
+                _deliver(turn)
+            else:
+                turn.loop.call_soon_threadsafe(_deliver, turn)
         self.schedule()
         self._run.changed()
 
@@ -135,27 +153,39 @@ class Turns:
         if version == self._version:
             self.schedule()
 
-    def _take(self) -> Turn | None:
-        if not self._ranked:
-            return self._live.popleft()
+    def _take(self) -> list[Turn]:
+        if self._live_ends or not self._ranked:
+            return self._take_live()
         rank = self._ranked[0][0]
         if (patience := self._expected.patience_before(rank)) is None:
             self._blocked_since = None
-            return heapq.heappop(self._ranked)[2]
+            turns = [heapq.heappop(self._ranked)[2]]
+            while turns[0].is_task_end and self._ranked and self._ranked[0][0] == rank:
+                turns.append(heapq.heappop(self._ranked)[2])
+            return turns
+        self._urgent = [turn for turn in self._urgent if not _is_gone(turn)]
+        for turn in self._urgent:
+            if turn.is_urgent is not None and turn.is_urgent():
+                return [turn]
         now = time.monotonic()
         self._blocked_since = now if self._blocked_since is None else self._blocked_since
         is_overdue = now >= self._run.time_limit(self._blocked_since, patience)
         if self._live and not is_overdue:
-            return self._live.popleft()
-        # The missing event may follow an added step, so that goes first and keeps the order.
+            return self._take_live()
         added = [one for one in self._ranked if one[2].is_added and not _is_gone(one[2])]
         if not is_overdue and not self._expected.is_stalled(bool(added)):
-            return None
+            return []
         self._blocked_since = None
-        self._expected.overtake(rank, bool(added), is_overdue)
-        self._ranked.remove(item := min(added or self._ranked))
+        item = min(added) if added and self._expected.may_follow_added() else self._ranked[0]
+        self._expected.overtake(rank, item[2].is_added, is_overdue)
+        self._ranked.remove(item)
         heapq.heapify(self._ranked)
-        return item[2]
+        return [item[2]]
+
+    def _take_live(self) -> list[Turn]:
+        """Finished tasks go first, because they are part of the reaction to the last event."""
+        ends, self._live_ends = list(self._live_ends), deque()
+        return ends or [self._live.popleft()]
 
 
 def _is_gone(turn: Turn) -> bool:
