@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from typing import Any
@@ -232,21 +231,19 @@ def test_an_endless_background_task_does_not_keep_the_slot(is_timer: bool) -> No
     assert sum(simulation.runs) < 720
 
 
-def test_a_timer_in_a_thread_keeps_its_win_when_the_pool_joins_the_loser(
+def test_a_timer_in_a_thread_keeps_its_win_over_a_step_that_finished_before_the_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("taskmesh.replay.THREAD_PATIENCE_SECONDS", 0)
+    monkeypatch.setattr("taskmesh.call_record.PATIENCE_SECONDS", 0)
+    monkeypatch.setattr("taskmesh.steps.elapsed_ms", lambda _: 3_600_000)
     timed_out, ship = threading.Event(), Mock(return_value=None)
 
-    def check() -> None:
-        timed_out.wait()
-        time.sleep(0.5)
-
     def handler() -> None:
-        ctx = current_task()
-        with ThreadPoolExecutor() as pool:
-            done, _ = wait([pool.submit(ctx.step, "check", check)], 0.01)
-            timed_out.set()
+        ctx, pool, is_first = current_task(), ThreadPoolExecutor(), not timed_out.is_set()
+        done, _ = wait([pool.submit(ctx.step, "check", timed_out.wait)], 0.05)
+        timed_out.set()
+        pool.shutdown(wait=is_first)
         ctx.step("ship", ship) if done else ctx.step("refund", int)
         ctx.sleep("pause", 1)
 

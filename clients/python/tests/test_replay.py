@@ -223,7 +223,7 @@ def test_a_step_after_io_keeps_its_win_over_a_sleep() -> None:
         return await current_task().astep("work", str, "work")
 
     async def handler() -> str:
-        winner = await first(nap("limit"), branch())
+        winner = await first(nap("limit", 3600), branch())
         await nap("pause", 5)
         return winner
 

@@ -11,7 +11,6 @@ import asyncio
 import dataclasses
 import hashlib
 import sys
-from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context, ContextVar, copy_context
@@ -52,7 +51,7 @@ class Branch:
         self.follows_race: bool = parent is not None and parent.has_raced
         #: Its pending timers other than sleeps, and those of its ancestors when they started it.
         self.timeouts: dict[str, Timer] = {} if parent is None else parent.timeouts.copy()
-        self._counts: Counter[str] = Counter()
+        self._counts: dict[str, int] = {}
 
     @property
     def has_raced(self) -> bool:
@@ -68,8 +67,8 @@ class Branch:
 
     def next_key(self, name: str) -> str:
         """Counts by name, so that the tasks and timers of libraries do not shift other keys."""
-        self._counts[name] += 1
-        return digest(f"{self.key} {name} {self._counts[name]}")
+        count = self._counts[name] = self._counts.get(name, 0) + 1
+        return digest(f"{self.key} {name} {count}")
 
 
 class Timer(asyncio.TimerHandle):
@@ -154,6 +153,13 @@ class Branches:
         if self.sequencer is None and not self.is_closed and self.is_contested(timer):
             self.start_sequencer()
         return self.sequencer
+
+    def enter(self) -> None:
+        """Attributes the caller's tasks and timers to the handler, until `leave`."""
+        self._token = _branch.set(self.root)
+
+    def leave(self) -> None:
+        _branch.reset(self._token)
 
     def current(self) -> Branch:
         """A thread that lacks the handler's context counts as the handler itself."""

@@ -21,7 +21,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from .branches import MAX_UNLISTED, Branch, Timer
-from .call_record import Call, CallRecord, Entry
+from .call_record import PATIENCE_SECONDS, Call, CallRecord, Entry
 from .gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
 from .idleness import Idleness, is_in_io
 from .run import Run, current_branch
@@ -54,6 +54,8 @@ class Replay:
         #: The number of durable timers that have fired since the handler's last call.
         self.idle_wakes = 0
         self._is_read = False
+        #: By the monotonic clock: when the replay, or its last late branch, started.
+        self._started = time.monotonic()
         #: Whether this run has gone beyond the record.
         self._is_live = False
         #: The entries that this run has not repeated, by key and in order.
@@ -495,6 +497,8 @@ class Replay:
         if not self._abandoned or not self.record.knows(key):
             return
         with self._run.lock:
+            if key in self._abandoned:
+                self._started = time.monotonic()
             since = self.record.listed.get(key)
             since = int(self.record.entries[key].rank) if since is None else since
             for entry in [one for one in self._abandoned.values() if one.rank >= since]:
@@ -521,7 +525,7 @@ class Replay:
             heapq.heappop(self._queue)
         return self._missing[self._queue[0][1]] if self._queue else None
 
-    def patience_before(self, rank: float) -> float | None:
+    def deadline_before(self, rank: float, since: float) -> float | None:
         entry = self._first_missing()
         if entry is None or entry.rank > rank:
             return None
@@ -529,7 +533,8 @@ class Replay:
         is_ready = all(key in self._finished_tasks or key not in self._missing for key in group)
         if entry.rank == rank and is_ready:
             return None
-        return entry.patience
+        left = self._started + entry.patience - since
+        return self._run.time_limit(since, max(left, min(entry.patience, PATIENCE_SECONDS)))
 
     def is_stalled(self, is_added: bool) -> bool:
         run, record = self._run, self.record

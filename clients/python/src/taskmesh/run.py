@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, NoReturn, TypeVar
 
-from .branches import Branches, inside, observe
+from .branches import Branches, observe
 from .connection import Connection
 from .errors import NonRetryableError, RefusedError, ReplayDivergedError, UnavailableError
 from .gen.external_worker_service_pb2 import TaskToRun
@@ -125,11 +125,10 @@ class Run:
     def __enter__(self) -> None:
         """Encloses the handler. Afterwards, steps in flight may commit, but no others start."""
         self.thread = threading.current_thread()
-        self._inside = inside(self.branches.root)
-        self._inside.__enter__()
+        self.branches.enter()
 
     def __exit__(self, *_: object) -> None:
-        self._inside.__exit__(None, None, None)
+        self.branches.leave()
         with self.lock:
             self._has_returned, self.owner = True, None
             self.ended.set()

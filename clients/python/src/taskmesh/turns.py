@@ -62,8 +62,8 @@ class Turn:
 class Expectations(Protocol):
     """The recorded events that the replay has not reached."""
 
-    def patience_before(self, rank: float) -> float | None:
-        """Seconds to wait for the first of them, or None if none precedes the rank."""
+    def deadline_before(self, rank: float, since: float) -> float | None:
+        """Until when to wait for the first of them, or None if none precedes the rank."""
 
     def is_stalled(self, is_added: bool) -> bool:
         """Whether none of them can come unless the handler gets another event."""
@@ -130,6 +130,7 @@ class Turns:
                 live.popleft()
         if self._ranked:
             return self._ranked[0][2]
+        self._blocked_since = None
         return next(iter(self._live_ends or self._live), None)
 
     def _advance(self) -> None:
@@ -157,7 +158,9 @@ class Turns:
         if self._live_ends or not self._ranked:
             return self._take_live()
         rank = self._ranked[0][0]
-        if (patience := self._expected.patience_before(rank)) is None:
+        now = time.monotonic()
+        since = now if self._blocked_since is None else self._blocked_since
+        if (deadline := self._expected.deadline_before(rank, since)) is None:
             self._blocked_since = None
             turns = [heapq.heappop(self._ranked)[2]]
             while turns[0].is_task_end and self._ranked and self._ranked[0][0] == rank:
@@ -167,9 +170,7 @@ class Turns:
         for turn in self._urgent:
             if turn.is_urgent is not None and turn.is_urgent():
                 return [turn]
-        now = time.monotonic()
-        self._blocked_since = now if self._blocked_since is None else self._blocked_since
-        is_overdue = now >= self._run.time_limit(self._blocked_since, patience)
+        self._blocked_since, is_overdue = since, now >= deadline
         if self._live and not is_overdue:
             return self._take_live()
         added = [one for one in self._ranked if one[2].is_added and not _is_gone(one[2])]
