@@ -11,7 +11,7 @@ import pytest
 from simulation import Simulation, io
 
 from taskmesh import App, ReplayDivergedError, current_task
-from taskmesh.testing import FakeContext, TemporaryMesh
+from taskmesh.testing import FakeContext, Snoozed, TemporaryMesh
 
 
 def run(handler: Any, context: FakeContext | None = None) -> Any:
@@ -139,6 +139,28 @@ def test_a_reraised_timeout_runs_the_step_again() -> None:
     with pytest.raises(TimeoutError):
         run(handler, context := FakeContext())
     assert run(handler, context) == "ok"
+
+
+@pytest.mark.parametrize("ending", ["raise", "translate", "snooze"])
+def test_a_timeout_of_plain_io_does_not_outlast_its_attempt(ending: str) -> None:
+    limit, fetch = Mock(side_effect=[0.01, 3600]), Mock(side_effect=[io(3600), io(0.01)])
+
+    async def handler() -> str:
+        try:
+            async with asyncio.timeout(limit()):
+                await fetch()
+        except TimeoutError:
+            await current_task().astep("alert", int)
+            if ending == "snooze":
+                await current_task().asnooze(1)
+            if ending == "translate":
+                raise ConnectionError from None
+            raise
+        return "fetched"
+
+    with pytest.raises((OSError, Snoozed)):
+        run(handler, context := FakeContext())
+    assert run(handler, context) == "fetched"
 
 
 def test_a_timer_that_won_fires_again_whatever_its_length() -> None:

@@ -67,7 +67,7 @@ class Idleness:
             if future in self._waits:
                 self._awaits_signal = True
                 continue
-            frames = list(_frames_of(future)) if future in self._tasks else []
+            frames = list(frames_of(future)) if future in self._tasks else []
             if children := _awaited_by(future, frames, self._tasks, self._waits):
                 is_required = is_required and not any(map(_is_race, frames))
                 for child in children:
@@ -89,7 +89,7 @@ def is_in_io(task: Any, branches: Branches, waits: Collection[asyncio.Future[Any
     waiter = getattr(task, "_fut_waiter", None)
     if waiter is None or waiter.done():
         return False
-    awaited = [waiter, *_awaited_by(task, list(_frames_of(task)), branches.tasks, waits)]
+    awaited = [waiter, *_awaited_by(task, list(frames_of(task)), branches.tasks, waits)]
     return not any(one in waits or one in branches.tasks or _wrapped_by(one) for one in awaited)
 
 
@@ -119,7 +119,7 @@ def _awaited_by(
     return [one for one in found if asyncio.isfuture(one) and not one.done()]
 
 
-def _frames_of(task: Any) -> Iterator[FrameType]:
+def frames_of(task: Any) -> Iterator[FrameType]:
     """Outermost first."""
     call = task.get_coro()
     while kind := next((kind for kind in AWAITED if getattr(call, f"{kind}_frame", None)), None):

@@ -25,8 +25,8 @@ from .call_record import PATIENCE_SECONDS, Call, CallRecord, Entry
 from .gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
 from .idleness import Idleness, is_in_io
 from .run import Run, current_branch
-from .step_failures import sources_of
 from .step_log import RESERVED_PREFIX, TIMER_PREFIX, StepLog, Stored
+from .timeouts import Timeouts
 from .turns import END_OF_REPLAY, UNRECORDED, Turn, Turns
 
 PACED = f"{RESERVED_PREFIX}paced"
@@ -70,9 +70,7 @@ class Replay:
         self._events_since_call = self._submission_markers = 0
         #: Unknown timers and tasks that ended during the replay, such as a library's retries.
         self._tentative: list[tuple[str, Branch, bool]] = []
-        #: The timers that have cancelled calls, with those calls.
-        self._timeouts: list[tuple[Timer, list[Call]]] = []
-        self._last_timer: Timer | None = None
+        self._timeouts = Timeouts()
         #: The tasks that wait for their turns to finish, and the delivery of the last that has.
         self._finished_tasks: set[str] = set()
         self._last_delivery = -1
@@ -200,12 +198,10 @@ class Replay:
 
     def void(self, calls: list[Call], error: BaseException | None) -> None:
         """Voids these outcomes, and the timeouts that the handler has raised again as `error`."""
-        keys = []
         with self._run.lock:
-            for timer, cancelled in self._timeouts:
-                if error is not None and _has_raised(timer, error):
-                    keys.append(timer.key)
-                    calls = calls + cancelled
+            raised = [] if error is None else self._timeouts.raised_as(error, not calls)
+            keys = [timeout.timer.key for timeout in raised]
+            calls = calls + [call for timeout in raised for call in timeout.cancelled]
             keys += [key for one in calls for key in (one.key, one.start_key, one.branch.key)]
             self.record.void(keys)
 
@@ -237,10 +233,8 @@ class Replay:
             for branch in call.branch.lineage():
                 branch.open_calls -= 1
                 branch.has_cancelled |= is_cancelled
-            if is_cancelled and (timer := self._last_timer) is not None:
-                if not self._timeouts or self._timeouts[-1][0] is not timer:
-                    self._timeouts.append((timer, []))
-                self._timeouts[-1][1].append(call)
+            if is_cancelled and self._timeouts.current is not None:
+                self._timeouts.current.cancelled.append(call)
 
     def _start(self, call: Call, is_started: bool) -> None:
         with self._run.lock:
@@ -266,7 +260,7 @@ class Replay:
                 call.key in self.record.entries or (rank < END_OF_REPLAY and not is_known)
             )
             self._repeated(call.key)
-            self._last_timer = None
+            self._timeouts.current = None
             if is_replayed:
                 self._drop_tentative(call)
             is_listed = call.key not in self._run.branches.unlisted
@@ -394,7 +388,7 @@ class Replay:
                 self.record.note_interruption(timer.key, timer.calls)
             self.idle_wakes += self._log.has(TIMER_PREFIX + timer.key, STEP_KIND_SLEEP)
             self._happened(timer.key, timer.branch, timer)
-            self._last_timer = timer
+            self._timeouts.fires(timer)
         timer.fire()
         self._run.changed()
 
@@ -568,14 +562,3 @@ class Replay:
 def _after_record() -> float:
     """The rank of something that happens now, and that the recorded runs had waited for in vain."""
     return UNRECORDED + time.time() * 1000
-
-
-def _has_raised(timer: Timer, error: BaseException) -> bool:
-    """Whether `error` is or wraps a TimeoutError from the line that has set the timer."""
-    for source in sources_of(error):
-        trace = source.__traceback__ if isinstance(source, TimeoutError) else None
-        while trace is not None:
-            if trace.tb_frame is timer.frame and trace.tb_lineno == timer.line:
-                return True
-            trace = trace.tb_next
-    return False

@@ -168,10 +168,10 @@ class StepFailures:
         return f"{self._counts[step] + 1}:{name}"
 
 
-def sources_of(error: BaseException) -> list[BaseException]:
+def sources_of(error: BaseException, follows_context: bool = False) -> list[BaseException]:
     """The error and all that it wraps.
 
-    `__context__` does not count: a compensation that fails must not void the error it handles.
+    `__context__` counts only on request: a failed compensation must not void the error it handles.
     """
     seen: dict[int, BaseException] = {}
     stack = [error]
@@ -179,5 +179,6 @@ def sources_of(error: BaseException) -> list[BaseException]:
         if id(one := stack.pop()) not in seen:
             seen[id(one)] = one
             stack += [] if one.__cause__ is None else [one.__cause__]
+            stack += [one.__context__] if follows_context and one.__context__ is not None else []
             stack += one.exceptions if isinstance(one, BaseExceptionGroup) else ()
     return list(seen.values())

@@ -310,10 +310,10 @@ class Steps:
                 self._has_failed = True
                 self._writes_at_end = len(self.log.writes)
                 cause = error if run.suspension is None and isinstance(error, Exception) else None
-                self.void(self.failures.unhandled(cause), cause)
+                self.void(self.failures.unhandled(cause), error)
                 self.needs_probe = bool(self.failures.doubtful)
 
-    def void(self, failures: list[Failure], error: Exception | None = None) -> None:
+    def void(self, failures: list[Failure], error: BaseException | None = None) -> None:
         # The record goes first: a void error must never keep its place in it.
         self.replay.void([one.call for one in failures if one.call], error)
         self.failures.void(failures)
