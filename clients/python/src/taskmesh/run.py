@@ -157,7 +157,7 @@ class Run:
         with self.lock:
             self.fatal_error = self.fatal_error or error
             self.ended.set()
-            self.cancel_owner()
+            self.unwind()
         raise Interrupted("the attempt has failed")
 
     def check(self) -> None:
@@ -261,10 +261,13 @@ class Run:
             if is_direct:
                 self.suspension.ClearField("descendants")
 
-    def cancel_owner(self) -> None:
+    def unwind(self) -> None:
+        """Cancels the handler. The timers of its `finally` blocks are not recorded or held."""
+
         def cancel() -> None:
             if self.owner is not None:
                 self.owner.cancel()
 
         if self.owner is not None:
             self.owner.get_loop().call_soon_threadsafe(cancel)
+        self.branches.close()

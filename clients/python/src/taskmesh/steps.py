@@ -336,7 +336,7 @@ class Steps:
                 if self._unrepeated[label] <= 0:
                     del self._unrepeated[label]
                 if not self._unrepeated:
-                    self._run.cancel_owner()
+                    self._run.unwind()
                     self._run.suspend(Suspension())
 
     def _is_withheld(self, call: Call | None, outcome: Outcome | None) -> bool:

@@ -171,7 +171,7 @@ class Suspender:
                     loop.call_later(POLL_SECONDS, self._check_soon, loop, self._version)
                     return
                 run.add_waits()
-            run.cancel_owner()
+            run.unwind()
             self._cancel_parked()
 
     def _prepare(self) -> bool:
