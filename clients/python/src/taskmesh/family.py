@@ -84,6 +84,8 @@ class Place:
     #: The asyncio task or thread.
     caller: object
     branch: Branch
+    #: If set, the attempt fails with this message unless the child exists.
+    divergence: str
 
 
 @dataclass(frozen=True)
@@ -158,12 +160,18 @@ class Family:
         if parent.concurrency_key and not task.HasField("concurrency_key"):
             task.concurrency_key = parent.concurrency_key
         is_in_step = step_scope.get() is not None
+        divergence = ""
         if not is_in_step:
-            self._steps.submission(f"submit {task.type!r} {task.id}")
+            divergence = self._steps.submission(f"submit {task.type!r} {task.id}")
             with self._run.lock:
                 self._adopted.add(task.id[TIMESTAMP_LENGTH:])
         return Place(
-            self._checkpoint, is_unnamed, is_in_step, current_branch(), self._run.branches.current()
+            self._checkpoint,
+            is_unnamed,
+            is_in_step,
+            current_branch(),
+            self._run.branches.current(),
+            divergence,
         )
 
     def _identity(self, task: SubmitTaskRequest, key: str | None) -> tuple[str, bool]:
@@ -269,6 +277,8 @@ class Family:
                 )
         response, suffix = SubmitTaskResponse(), task.id[TIMESTAMP_LENGTH:]
         if suffix not in self._listed.get(place.checkpoint, ()):
+            if place.divergence and isinstance(await self._get(task.id), RelatedResult):
+                self._run.diverge(place.divergence)
             await self._require_covered(task, place)
             try:
                 response = await connection.submit(task)

@@ -119,24 +119,29 @@ class Replay:
         finally:
             self._close(call, is_cancelled)
 
-    def submission(self, label: str) -> None:
-        """A submission cannot be held back, because the mesh may have it from an earlier run."""
+    def submission(self, label: str) -> str:
+        """A submission cannot be held back, because the mesh may have it from an earlier run.
+
+        Returns why the replay has diverged if the child turns out to be new, or "".
+        """
         with self._run.lock:
             call = self._begin(label)
             if self.record.knows(call.start_key) or self._run.is_probe:
-                return
-            self._require_same_path(call)
+                return ""
+            if divergence := self._divergence(call):
+                return divergence
             branches = self._run.branches
             has_native_race = (
                 self.record.has_unstored or self._tentative or branches.has_beaten_timer
             )
             if not (self.open or self.record.has_news):
                 if not has_native_race or self._submission_markers == MAX_SUBMISSION_MARKERS:
-                    return
+                    return ""
                 self._submission_markers += 1
             if not branches.is_closed:
                 self._add_call(call)
                 self.store()
+            return ""
 
     async def take_place(self, label: str) -> None:
         """Returns when the next call with this label is due, for calls whose order matters."""
@@ -238,8 +243,9 @@ class Replay:
 
     def _start(self, call: Call, is_started: bool) -> None:
         with self._run.lock:
-            if not is_started and not self.record.knows(call.start_key):
-                self._require_same_path(call)
+            is_new = not is_started and not self.record.knows(call.start_key)
+            if is_new and (divergence := self._divergence(call)):
+                self._run.diverge(divergence)
             call.is_admitted = not is_started
             self._is_live |= call.is_admitted
             if not call.is_alone or self.record.has_unstored or self._tentative:
@@ -267,13 +273,15 @@ class Replay:
             if not is_replayed and (is_known or is_listed or not call.is_alone):
                 self._add(call.key)
 
-    def _require_same_path(self, call: Call) -> None:
+    def _divergence(self, call: Call) -> str:
+        """Why a new call may be on the wrong side of a race. Empty if it is not."""
         for missed in self._overtaken_in(call):
-            self._run.diverge(
+            return (
                 f"an earlier run reached {missed.race and missed.race[0]} while other steps or "
                 f"waits were unfinished, but this replay reached {call.label} instead. "
                 "Restore the earlier code, or cancel the task and submit it again"
             )
+        return ""
 
     def _overtaken_in(self, call: Call) -> list[Entry]:
         """Those of the call's branch, its ancestors and its descendants."""

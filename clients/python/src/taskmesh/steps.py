@@ -266,14 +266,15 @@ class Steps:
             finally:
                 self.suspender.touch()
 
-    def submission(self, label: str) -> None:
-        """The handler submits a child outside any step."""
+    def submission(self, label: str) -> str:
+        """The handler submits a child outside any step. See `Replay.submission` for the result."""
         if self._has_failed:
             # The record has ended, so the retry might not take this branch.
             raise Interrupted("the attempt has ended")
         self.failures.continued()
-        self.replay.submission(label)
+        divergence = self.replay.submission(label)
         self._count(label)
+        return divergence
 
     def load(self) -> None:
         """Reads what earlier runs have stored."""
