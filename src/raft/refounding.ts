@@ -52,28 +52,29 @@ export function remainsOf(storage: RaftStorage): Remains {
 const TERMS_APART = 1_000_000;
 
 /**
- * Makes the server of this folder the only voter of a new cluster that begins with all that it has: what it
- * does not know to be decided is decided now. The new identity comes first: a folder that was left half
- * way, by a crash, is of no use to the old cluster any more, and is refounded anew.
- * @param meshId of the new cluster, never used before: servers of the old one cannot take part in it
- * @param meshName what people call it from now on; undefined: as before
- * @throws StorageFailure, LogCorrupt
+ * Makes the server of this folder the only voter of a new cluster, whose log starts after `state`. The
+ * identity changes first, so the old cluster cannot use a folder that a crash left half done. Such a
+ * folder can be refounded again.
+ * @param mesh the new cluster, with an ID that was never used, and any other clusters that it replaces
+ * @param state replaces the snapshot and the log, which its content may read
+ * @throws StorageFailure, LogCorrupt, and what the content throws
  */
 export async function refound(
   storage: RaftStorage,
-  meshId: string,
-  meshName?: string,
+  mesh: Parameters<RaftStorage["supersede"]>[0],
+  state: FoundState,
 ): Promise<void> {
   const { identity } = storage;
   invariant(identity !== undefined, "a folder without state has nothing to be refounded from");
   const remains = remainsOf(storage);
+  invariant(state.index > remains.lastIndex, "the new log must start after the old one");
   const id = nodeId(identity.serverId);
   const { voters, outgoing, learners } = remains.membership;
   const self = [...voters, ...outgoing, ...learners].find((member) => member.id === id);
   invariant(self !== undefined, `${id} is no member of the configuration in its own log`);
-  const last = { index: remains.lastIndex, term: remains.term };
-  await storage.supersede({ meshId, meshName }, firstTerm(last));
-  await beginAlone(storage, self, last);
+  await storage.supersede(mesh, firstTerm(remains));
+  await installState(storage, self, state);
+  await beginAlone(storage, self, { index: logIndex(state.index), term: remains.term });
 }
 
 /**
@@ -84,7 +85,7 @@ export function isHalfRefounded({ identity, hardState }: RaftStorage): boolean {
   return hardState.term < (identity?.beginsAtTerm ?? 0);
 }
 
-/** A state of the state machine, from elsewhere than a log. */
+/** The snapshot with which a new cluster starts. */
 export interface FoundState {
   /** The entry that it is of, and its term. */
   readonly index: number;
@@ -103,9 +104,15 @@ export async function foundFromState(
   mesh: Pick<StorageIdentity, "meshId" | "meshName" | "supersedes">,
   state: FoundState,
 ): Promise<void> {
+  await storage.initialise({ serverId: self.id, ...mesh }, membershipOf(self));
+  await installState(storage, self, state);
+  await beginAlone(storage, self, { index: logIndex(state.index), term: term(state.term) });
+}
+
+/** Atomically replaces the snapshot and the log, as a snapshot from a leader does. */
+async function installState(storage: RaftStorage, self: Member, state: FoundState): Promise<void> {
   const alone = membershipOf(self);
   const index = logIndex(state.index);
-  await storage.initialise({ serverId: self.id, ...mesh }, alone);
   const meta = { index, term: term(state.term), membership: alone, sizeBytes: 0, checksum: 0 };
   for await (const data of state.content) {
     await storage.write([chunkWrite({ meta, offset: meta.sizeBytes, data, done: false })]);
@@ -115,7 +122,6 @@ export async function foundFromState(
   const end = { meta, offset: meta.sizeBytes, data: new Uint8Array(), done: true };
   const [outcome] = await storage.write([chunkWrite(end)]);
   invariant(outcome === "durable", "the snapshot is corrupt");
-  await beginAlone(storage, self, { index, term: meta.term });
 }
 
 function firstTerm(last: { readonly term: Term }): Term {

@@ -4,12 +4,8 @@ import path from "node:path";
 import fc from "fast-check";
 import { expect } from "vitest";
 import { backUp } from "../../src/node/recovery/backup.js";
-import {
-  recoverFromRedis,
-  recoverFromSurvivor,
-  unpackAside,
-} from "../../src/node/recovery/recovery.js";
-import { createLogger } from "../../src/platform/telemetry/logger.js";
+import { recoverFromRedis, unpackAside } from "../../src/node/recovery/recovery.js";
+import { killAllNodes, recoverFolder, redisPlaceOf } from "../support/recovery.js";
 import type { TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 import { command } from "./command.js";
@@ -112,8 +108,7 @@ async function disaster(
   recover: () => Promise<string>,
 ): Promise<void> {
   const { mesh } = world;
-  for (const id of NODES) mesh.kill(id);
-  await mesh.ended();
+  await killAllNodes(mesh, NODES);
   for (const id of NODES)
     if (id !== survivor) await rm(path.join(nodesFolder(mesh), id), { recursive: true });
   const first = await recover();
@@ -133,7 +128,7 @@ async function backUpLeader(world: World): Promise<void> {
   world.restoreBackup = async () => {
     await disaster(world, undefined, async () => {
       const { manifest, made } = await unpackAside(file, nodesFolder(mesh));
-      await recoverFromSurvivor(made.aside, mesh.config.mesh);
+      await recoverFolder(mesh, made.aside);
       await made.place();
       return manifest.nodeId;
     });
@@ -144,23 +139,13 @@ async function backUpLeader(world: World): Promise<void> {
 }
 
 async function fromRedis({ mesh }: World): Promise<string> {
-  const logger = createLogger({ log: { level: "silent", format: "json" } });
-  const place = {
-    endpoint: { url: mesh.redis.url },
-    mesh: mesh.config.mesh,
-    timeoutMs: 5_000,
-    logger,
-  };
-  const folder = path.join(nodesFolder(mesh), "n1");
-  await waitFor("no node is registered", () =>
-    recoverFromRedis({
-      place,
-      folder,
-      nodeId: "n1",
-      address: mesh.addressOf("n1"),
-      nowMs: Date.now(),
-    }),
-  );
+  await recoverFromRedis({
+    place: redisPlaceOf(mesh),
+    folder: path.join(nodesFolder(mesh), "n1"),
+    nodeId: "n1",
+    address: mesh.addressOf("n1"),
+    nowMs: Date.now(),
+  });
   return "n1";
 }
 
@@ -193,10 +178,7 @@ export const RECOVERIES = [
   fault("recoverFromDisk", 1, true, async (world) => {
     const survivor = await world.mesh.leader();
     await disaster(world, survivor, async () => {
-      await recoverFromSurvivor(
-        path.join(nodesFolder(world.mesh), survivor),
-        world.mesh.config.mesh,
-      );
+      await recoverFolder(world.mesh, path.join(nodesFolder(world.mesh), survivor));
       return survivor;
     });
   }),

@@ -2,13 +2,13 @@ import path from "node:path";
 import { rm } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import {
+  type FoundState,
   isHalfRefounded,
   nodeId,
   openRaftStorage,
   type RaftStorage,
   refound,
   remainsOf,
-  term,
 } from "../../src/raft/index.js";
 import { nodeFileSystem } from "../../src/raft/storage/index.js";
 import { InMemoryCluster, type Server } from "./in-memory-cluster.js";
@@ -50,6 +50,17 @@ async function withStorage<Result>(
   }
 }
 
+const NEW_MESH = { meshId: "another" };
+
+/** A state far beyond the old log, and beyond 32 bits. */
+function stateAt(index: number, failure?: Error): FoundState {
+  async function* content(): AsyncGenerator<Uint8Array> {
+    yield await Promise.resolve(Buffer.from("recovered"));
+    if (failure !== undefined) throw failure;
+  }
+  return { index: 2 ** 38 + index, term: 1, content: content() };
+}
+
 describe("a server whose cluster is lost", () => {
   test("tells what it has, and how much of it was surely decided", async () => {
     const folder = await survivorFolder();
@@ -61,20 +72,21 @@ describe("a server whose cluster is lost", () => {
     expect(remains.lastIndex).toBeGreaterThanOrEqual(4);
   });
 
-  test("goes on alone with all that its log holds, under another name, and takes new commands", async () => {
+  test("continues alone from the given state, under a new ID, and accepts commands", async () => {
     const folder = await survivorFolder();
     const id = nodeId(path.basename(folder));
 
     const before = await withStorage(folder, async (storage) => {
       const remains = remainsOf(storage);
-      await refound(storage, "another");
+      await refound(storage, NEW_MESH, stateAt(0));
       return remains;
     });
 
     const server = await cluster.startServer(id);
     await vi.waitFor(() => expect(server.node.softState.role).toBe("leader"), PATIENCE);
     await committed(server, "four");
-    expect(server.applied).toEqual(["one", "two", "three", "four"]);
+    expect(server.applied).toEqual(["recovered", "four"]);
+    expect(server.storage.lastIndex()).toBeGreaterThan(2 ** 38);
     expect(server.storage.identity).toMatchObject({ meshId: "another", supersedes: ["test"] });
     expect(server.node.status().membership.voters.map((member) => member.id)).toEqual([id]);
     expect(server.node.softState.term).toBeGreaterThan(before.term);
@@ -82,15 +94,17 @@ describe("a server whose cluster is lost", () => {
 
   test("is of no use to its old cluster once it was begun, and can be refounded again", async () => {
     const folder = await survivorFolder();
-    // The crash comes behind the new identity and before the new entry.
-    await withStorage(folder, (storage) =>
-      storage.supersede({ meshId: "half-way" }, term(2_000_000)),
+    const before = await withStorage(folder, remainsOf);
+    const interrupted = withStorage(folder, (storage) =>
+      refound(storage, { meshId: "half-way" }, stateAt(0, new Error("interrupted"))),
     );
+    await expect(interrupted).rejects.toThrow("interrupted");
+    expect(await withStorage(folder, remainsOf)).toEqual(before);
 
     const { identity, remains } = await withStorage(folder, async (storage) => {
       const half = storage.identity;
       expect(isHalfRefounded(storage)).toBe(true);
-      await refound(storage, "another");
+      await refound(storage, NEW_MESH, stateAt(1));
       expect(isHalfRefounded(storage)).toBe(false);
       return { identity: half, remains: remainsOf(storage) };
     });
@@ -105,7 +119,7 @@ describe("a server whose cluster is lost", () => {
   test("that never had a log has nothing to be refounded from", async () => {
     const dir = path.join(cluster.folderOf(nodeId("a")), "new");
     const storage = await openRaftStorage({ dir, files: nodeFileSystem });
-    await expect(refound(storage, "another")).rejects.toThrow("without state");
+    await expect(refound(storage, NEW_MESH, stateAt(0))).rejects.toThrow("without state");
     await storage.close();
     await rm(dir, { recursive: true });
   });

@@ -294,6 +294,7 @@ function openLeader(
     snapshots: new RedisRestore({
       storage,
       restorer: redis.restorer,
+      applier: redis.applier,
       leaderTerm: () => raft.softState.term,
       onRestored: () => settings.changed(),
       logger,

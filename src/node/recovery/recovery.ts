@@ -19,6 +19,7 @@ import { whoAnswers } from "../api/peers/sighting.js";
 import { type BackupManifest, readManifest, unpackBackup } from "./backup-file.js";
 import { disksIn, objectionOf, NewFolder } from "./disks.js";
 import { RecoveryRefused, refusalFrom } from "./errors.js";
+import { recoveredState, salvageOf } from "./recovered-state.js";
 import {
   connectRedis,
   type RedisEvidence,
@@ -79,26 +80,52 @@ export function obstacleOf(plan: SurvivorPlan): string | undefined {
     );
   }
   if (plan.objection !== undefined) return plan.objection;
-  const registered = plan.redis?.registered.find(
-    ({ id, meshId }) =>
-      meshId === plan.meshId && plan.others.some((other) => other.isVoter && other.id === id),
+  const successors = successorsOf(plan.meshId, plan.redis);
+  const registered = plan.redis?.registered.find(({ id, meshId = "" }) =>
+    meshId === plan.meshId
+      ? plan.others.some((other) => other.isVoter && other.id === id)
+      : successors.includes(meshId),
   );
   if (registered === undefined) return undefined;
   return `${registered.id} was registered in Redis a moment ago and may still be running; retry in 10 s`;
 }
 
+/** The meshes that earlier recoveries made of this one, if the last of them still owns Redis. */
+function successorsOf(meshId: string, redis: RedisEvidence | undefined): readonly string[] {
+  if (redis?.meshId === undefined || !redis.supersedes.includes(meshId)) return [];
+  return [...redis.supersedes, redis.meshId];
+}
+
+export interface RecoveryOptions {
+  readonly nowMs: number;
+  /** New fences are higher than this one, whatever the recovery estimates. */
+  readonly aboveFence?: number | undefined;
+}
+
+export interface Recovered {
+  readonly meshId: string;
+  /** The new log starts after this index. */
+  readonly recoveredIndex: number;
+}
+
 /**
- * No node starts on a folder that this was ended on half way, and it can be done again.
- * @param meshName what the new mesh is called; the old one may have had another name
- * @returns id of the new mesh
- * @throws RecoveryRefused, DataFolderLocked, StorageFailure
+ * If it is interrupted, no node starts on the folder, and it can be repeated.
+ * @param meshName the name of the new mesh; the old one may have had another
+ * @throws RecoveryRefused, DataFolderLocked, StorageFailure, VersionTooNew
  */
-export async function recoverFromSurvivor(folder: string, meshName: string): Promise<string> {
+export async function recoverFromSurvivor(
+  { folder, redis }: Pick<SurvivorPlan, "folder" | "redis">,
+  meshName: string,
+  { nowMs, aboveFence = 0 }: RecoveryOptions,
+): Promise<Recovered> {
   const storage = await openRaftStorage({ dir: folder });
   try {
+    const knownIndex = Math.max(aboveFence, redis?.index ?? 0);
+    const state = await recoveredState(salvageOf(storage), { nowMs, knownIndex });
     const meshId = ulid();
-    await refound(storage, meshId, meshName);
-    return meshId;
+    const supersedes = successorsOf(storage.identity?.meshId ?? "", redis);
+    await refound(storage, { meshId, meshName, supersedes }, state);
+    return { meshId, recoveredIndex: state.index };
   } catch (error) {
     throw refusalFrom(error, `recovery of ${folder} failed and must be run again`);
   } finally {
@@ -126,29 +153,28 @@ export async function unpackAside(
   }
 }
 
-export interface RecoveredFromRedis {
-  readonly meshId: string;
+export interface RecoveredFromRedis extends Recovered {
+  /** The last entry that Redis had applied. */
   readonly index: number;
   readonly tasks: number;
   readonly running: number;
   readonly settingsIndex: number | undefined;
 }
 
-export interface RedisRecoveryOptions {
+export interface RedisRecoveryOptions extends RecoveryOptions {
   readonly place: RedisPlace;
   /** Folder that the node's state goes to: empty, or not there. */
   readonly folder: string;
   readonly nodeId: string;
   /** host:port at which the node will be reached. */
   readonly address: string;
-  readonly nowMs: number;
   /** For calls to members that may live. Default: no TLS. */
   readonly channel?: ChannelCredentials | undefined;
 }
 
 /** @throws RecoveryRefused, RedisUnavailable, StorageFailure */
 export async function recoverFromRedis(options: RedisRecoveryOptions): Promise<RecoveredFromRedis> {
-  const { place, folder, address } = options;
+  const { place, folder, address, nowMs, aboveFence = 0 } = options;
   const evidence = await redisEvidence(place, 0);
   if (evidence.index <= 0) {
     throw new RecoveryRefused(
@@ -164,19 +190,29 @@ export async function recoverFromRedis(options: RedisRecoveryOptions): Promise<R
   const redis = await connectRedis(place);
   try {
     const source = { redis, keys: new RedisKeys(place.mesh) };
-    const state = await snapshotFromRedis(source, content, options.nowMs);
+    const found = await snapshotFromRedis(source, content, nowMs);
+    const state = await recoveredState(found, { nowMs, knownIndex: aboveFence });
     const meshId = ulid();
     const storage = await openRaftStorage({ dir: made.aside });
     try {
-      const known = [evidence.meshId, evidence.queueMeshId].filter((one) => one !== undefined);
+      const known = [...evidence.supersedes, evidence.meshId, evidence.queueMeshId].filter(
+        (one) => one !== undefined,
+      );
       const mesh = { meshId, meshName: place.mesh, supersedes: [...new Set(known)] };
       await foundFromState(storage, { id: nodeId(options.nodeId), address }, mesh, state);
     } finally {
       await storage.close();
     }
     await made.place();
-    const { index, tasks, running, settingsIndex } = state;
-    return { meshId, index, tasks, running, settingsIndex };
+    const { last, tasks, running, settingsIndex } = found;
+    return {
+      meshId,
+      recoveredIndex: state.index,
+      index: last.index,
+      tasks,
+      running,
+      settingsIndex,
+    };
   } catch (error) {
     throw refusalFrom(error, `${folder} could not be created`);
   } finally {

@@ -22,6 +22,8 @@ export interface RedisEvidence {
   readonly tasksPast: { readonly count: number; readonly ids: readonly string[] };
   /** The mesh that the registry knows; undefined where it knows none. */
   readonly meshId: string | undefined;
+  /** The meshes that it replaced in earlier recoveries. */
+  readonly supersedes: readonly string[];
   /** Its first members, with their addresses of then. */
   readonly members: readonly { readonly id: string; readonly address: string }[];
   /** The mesh whose log Redis reflects; undefined where nobody said. */
@@ -86,7 +88,8 @@ async function registered({ endpoint, mesh, timeoutMs, logger }: RedisPlace) {
     await registry.start();
     const nodes = registry.watch.records().map(({ id, meshId }) => ({ id, meshId }));
     const { formation } = registry.watch;
-    return { meshId: formation?.meshId, members: formation?.members ?? [], registered: nodes };
+    const { meshId, members = [], supersedes = [] } = formation ?? {};
+    return { meshId, members, supersedes, registered: nodes };
   } finally {
     registry.close();
   }

@@ -1,32 +1,22 @@
-// A snapshot of the queue from what Redis alone holds, where every disk is lost: tasks and keys as they are
-// there, who ran what as their records tell it, and what people had set as the last leader kept it.
+// Reads the tasks, keys and settings in Redis as a snapshot, for a recovery without any disk.
 import { createReadStream, createWriteStream } from "node:fs";
 import { pipeline } from "node:stream/promises";
 import type { Redis } from "ioredis";
-import { RunningRecord } from "../../gen/mesh/v1/snapshot.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
-import { RedisDump, type StoredTask } from "../../queue/redis/dump.js";
+import { RedisDump } from "../../queue/redis/dump.js";
 import type { RedisKeys } from "../../queue/redis/keys.js";
 import { decodeRunState, definitionOf } from "../../queue/redis/records/run-state.js";
 import { readSettings } from "../../queue/redis/apply/background-writes.js";
-import {
-  encodeFrame,
-  SNAPSHOT_FORMAT,
-  STATE_LAYOUT,
-  tableFrames,
-} from "../../queue/state/snapshot-format.js";
+import { encodeFrame, SNAPSHOT_FORMAT, STATE_LAYOUT } from "../../queue/state/snapshot-format.js";
+import { logIndex } from "../../raft/index.js";
 import { RecoveryRefused } from "./errors.js";
+import type { Salvage } from "./recovered-state.js";
 
-export interface RedisSnapshot {
-  /** Last entry that Redis reflects, and its term. */
-  readonly index: number;
-  readonly term: number;
+export interface RedisSnapshot extends Salvage {
   /** Entry of what people had set; undefined where nothing is kept of it. */
   readonly settingsIndex: number | undefined;
   readonly tasks: number;
   readonly running: number;
-  /** In the format of a snapshot; to be read once. */
-  readonly content: AsyncIterable<Uint8Array>;
 }
 
 /**
@@ -45,8 +35,7 @@ export async function snapshotFromRedis(
   if (dump === undefined) {
     throw new RecoveryRefused("Redis is only partially restored and cannot be used for recovery");
   }
-  const running: Uint8Array[] = [];
-  const seen = { tasks: 0, keys: 0, lastAtMs: nowMs };
+  const seen = { tasks: 0, keys: 0, running: 0, lastAtMs: 0 };
   const body = createWriteStream(aside, { mode: 0o600 });
   await pipeline(async function* () {
     for await (const piece of dump.pieces()) {
@@ -58,9 +47,10 @@ export async function snapshotFromRedis(
       }
       seen.tasks += piece.tasks.length;
       for (const task of piece.tasks) {
-        const { lastAtMs, record } = read(task);
-        seen.lastAtMs = Math.max(seen.lastAtMs, lastAtMs);
-        if (record !== undefined) running.push(record);
+        const run = decodeRunState(task.state);
+        const { createdAtMs } = definitionOf(run);
+        seen.lastAtMs = Math.max(seen.lastAtMs, createdAtMs, run.startedAtMs, run.finishedAtMs);
+        if (run.status === TaskStatus.RUNNING) seen.running += 1;
       }
       const tasks = piece.tasks.map((task) => ({ ...task }));
       yield encodeFrame({ $case: "tasks", value: { tasks } });
@@ -76,50 +66,20 @@ export async function snapshotFromRedis(
       stateLayout: STATE_LAYOUT,
       redisIndex: index,
       tableIndex: index,
-      lastAtMs: seen.lastAtMs,
+      lastAtMs: Math.max(seen.lastAtMs, nowMs),
     },
   });
-  const tables = [...tableFrames("assignments", running), settings?.tables ?? new Uint8Array()];
+  async function* read(): AsyncGenerator<Uint8Array, void, void> {
+    yield* [header, settings?.tables ?? new Uint8Array()];
+    yield* createReadStream(aside) as AsyncIterable<Buffer>;
+  }
   return {
-    index,
-    term,
+    // The last change of a task is no later than the last entry.
+    last: { index, term, atMs: seen.lastAtMs || nowMs },
+    snapshot: { index: logIndex(index), read },
+    entries: () => [],
     settingsIndex: settings?.index,
     tasks: seen.tasks,
-    running: running.length,
-    content: (async function* () {
-      yield* [header, ...tables];
-      yield* createReadStream(aside) as AsyncIterable<Buffer>;
-    })(),
+    running: seen.running,
   };
-}
-
-/** When the log last stamped something of the task, and its assignment where it runs. */
-function read({ state }: StoredTask): { lastAtMs: number; record: Uint8Array | undefined } {
-  const run = decodeRunState(state);
-  const task = definitionOf(run);
-  const lastAtMs = Math.max(task.createdAtMs, run.startedAtMs, run.finishedAtMs);
-  if (run.status !== TaskStatus.RUNNING) return { lastAtMs, record: undefined };
-  const record = RunningRecord.encode({
-    nodeId: run.workerId,
-    fence: run.fence,
-    assignedAtMs: run.startedAtMs,
-    assignment: {
-      taskId: task.id,
-      type: task.type,
-      queue: run.queue,
-      priority: run.priority,
-      sequence: run.sequence,
-      attempt: run.attempts,
-      maxAttempts: task.maxAttempts,
-      backoff: task.backoff,
-      timeoutMs: task.timeoutMs,
-      requires: task.requires,
-      losses: run.losses,
-      lapses: run.lapses,
-      resumed: run.history.length > 0 || undefined,
-      runAtMs: run.runAtMs,
-      deadlineAtMs: run.options.deadlineAtMs,
-    },
-  }).finish();
-  return { lastAtMs, record };
 }

@@ -2,16 +2,22 @@
 // are in Redis, read while the mesh goes on. Every node takes its own, one at a time over the mesh.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Logger } from "../../platform/telemetry/logger.js";
-import type { SnapshotRestorer } from "../../queue/leader/redis-sync.js";
+import type { Applier, SnapshotRestorer } from "../../queue/leader/redis-sync.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import { RedisDump, type RedisDumpOptions } from "../../queue/redis/dump.js";
-import { RedisUnavailable, RestoreInterrupted } from "../../queue/redis/errors.js";
-import type { RedisRestorer } from "../../queue/redis/restorer.js";
+import {
+  AppliedIndexMismatch,
+  RedisUnavailable,
+  RestoreInterrupted,
+} from "../../queue/redis/errors.js";
+import type { RedisRestorer, RestoreOptions } from "../../queue/redis/restorer.js";
 import { DUMP_DEADLINE_SINCE } from "../../queue/state/mesh-version.js";
 import type { QueueMachine, SnapshotSource, TableImage } from "../../queue/state/queue-machine.js";
 import {
   encodeFrame,
+  entriesOf,
   SNAPSHOT_FORMAT,
+  SnapshotUnreadable,
   STATE_LAYOUT,
   readFrames,
   redisContent,
@@ -22,6 +28,7 @@ import {
   type RaftStorage,
   type StateSnapshot,
   SnapshotContent,
+  type SnapshotMeta,
   SnapshotReplaced,
 } from "../../raft/index.js";
 
@@ -84,7 +91,7 @@ export class QueueSnapshots implements SnapshotSource {
   }
 }
 
-/** Replaces a snapshot that may lack completed tasks. If all tries fail, the next entry starts them again. */
+/** Replaces a snapshot that the machine reports as outdated. If all tries fail, the next entry starts them again. */
 export function takeRequestedSnapshots(
   machine: QueueMachine,
   raft: Pick<RaftNode, "snapshotIndex" | "takeSnapshot">,
@@ -170,6 +177,7 @@ function ignoreOutage(error: unknown): void {
 export interface RedisRestoreOptions {
   readonly storage: Pick<RaftStorage, "snapshot" | "snapshotChunk">;
   readonly restorer: RedisRestorer;
+  readonly applier: Pick<Applier, "apply">;
   readonly leaderTerm: () => number;
   /** What Redis kept beside the tasks is gone. */
   readonly onRestored: () => void;
@@ -196,21 +204,44 @@ export class RedisRestore implements SnapshotRestorer {
     const { storage, restorer, leaderTerm, onRestored, logger } = this.#options;
     const meta = storage.snapshot();
     const startMs = performance.now();
-    // Without a snapshot the log reaches back to its first entry: Redis begins empty.
-    const { index, term } = meta ?? { index: 0, term: 0 };
-    const content = meta
-      ? redisContent(readFrames(new SnapshotContent(storage, meta, signal)))
-      : [];
+    const index = meta?.index ?? 0;
     logger.warn({ snapshotIndex: index, redisIndex: found }, "restoring Redis from a snapshot");
+    const options = { found, leaderTerm: leaderTerm(), signal };
     try {
-      const source = { index, term, content };
-      await restorer.restore(source, { found, leaderTerm: leaderTerm(), signal });
+      // Without a snapshot the log reaches back to its first entry: Redis begins empty.
+      if (meta === undefined) await restorer.restore({ index, term: 0, content: [] }, options);
+      else await this.#load(meta, options);
     } catch (error) {
-      if (!(error instanceof SnapshotReplaced)) throw error;
-      throw new RestoreInterrupted(error.message, { cause: error });
+      const isOvertaken =
+        error instanceof SnapshotReplaced || error instanceof AppliedIndexMismatch;
+      throw isOvertaken ? new RestoreInterrupted(error.message, { cause: error }) : error;
     }
     onRestored();
     const tookMs = Math.round(performance.now() - startMs);
     logger.info({ snapshotIndex: index, tookMs }, "restored Redis from a snapshot");
+  }
+
+  /**
+   * Loads the tasks, then applies the entries that follow them in a recovered snapshot. Until the last
+   * of those, Redis is behind the start of the log, so the next leader starts an interrupted load over.
+   */
+  async #load(meta: SnapshotMeta, options: RestoreOptions): Promise<void> {
+    const { storage, restorer, applier } = this.#options;
+    const { term } = meta;
+    const frames = readFrames(new SnapshotContent(storage, meta, options.signal));
+    const first = await frames.next();
+    if (first.value?.$case !== "header") throw new SnapshotUnreadable("it is empty");
+    let index = first.value.value.redisIndex;
+    // This view has no `return`, so `frames` stays open after the end marker.
+    const tasks = { [Symbol.asyncIterator]: () => ({ next: () => frames.next() }) };
+    await restorer.restore({ index, term, content: redisContent(tasks) }, options);
+    for await (const { $case, value } of frames) {
+      if ($case !== "entries") throw new SnapshotUnreadable("it continues after its end marker");
+      options.signal.throwIfAborted();
+      if (value.firstIndex > index + 1) await restorer.skip(index, value.firstIndex - 1, term);
+      await applier.apply(entriesOf(value, term));
+      index = value.firstIndex + value.batches.length - 1;
+    }
+    if (index !== meta.index) throw new SnapshotUnreadable(`it ends at entry ${index}`);
   }
 }

@@ -16,6 +16,7 @@ const clearScript = new RedisScript("restore-clear.lua");
 const tasksScript = new RedisScript("restore-tasks.lua");
 const keysScript = new RedisScript("restore-keys.lua");
 const endScript = new RedisScript("restore-end.lua");
+const skipScript = new RedisScript("restore-skip.lua");
 
 const RESTORE_INTERRUPTED = {
   code: "RESTOREINTERRUPTED",
@@ -90,6 +91,14 @@ export class RedisRestorer {
       }
     }
     await next(endScript, [source.index, source.term, mesh]);
+  }
+
+  /**
+   * Moves the applied index across the indexes that a recovery skipped.
+   * @throws RestoreInterrupted if Redis is not at `from`, RedisUnavailable, RedisRefused
+   */
+  async skip(from: number, to: number, term: number): Promise<void> {
+    await this.#call(skipScript, [from, to, term, ownerArgument(this.#owner())]);
   }
 
   #call(script: RedisScript, args: readonly (string | number | Buffer)[]): Promise<unknown> {

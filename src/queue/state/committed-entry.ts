@@ -31,7 +31,7 @@ export function committedEntry(entry: Entry): CommittedEntry {
 export const MAX_TASKS_PER_ENTRY = 16_384;
 
 /** Above this index a sequence would not fit into the 53 bits that Redis scores keep exactly. */
-const MAX_INDEX = 2 ** 39 - 1;
+export const MAX_INDEX = 2 ** 39 - 1;
 
 /**
  * Sequence of the task at `position` (from 0) among all tasks that the entry at `index` submits,

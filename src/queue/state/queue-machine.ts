@@ -27,7 +27,7 @@ import { type Step, stepsOf, pendingAnswer } from "./operation-steps.js";
 import { OperationTable } from "./operation-table.js";
 import { replicatedTables } from "./replicated-tables.js";
 import { ResumableSuspensions } from "./resumable-suspensions.js";
-import { tableFrames, readTables } from "./snapshot-format.js";
+import { readTables, RECOVERED_FORMAT, tableFrames } from "./snapshot-format.js";
 import { TypeTable } from "./type-table.js";
 import { WorkerStatistics } from "./worker-stats.js";
 
@@ -35,6 +35,8 @@ import { WorkerStatistics } from "./worker-stats.js";
 const MAX_DEFINITION_BYTES = 24 * 1024 * 1024;
 /** Some 40,000 submissions. */
 const MAX_DECODED_BYTES = 4 * 1024 * 1024;
+
+type SnapshotIndex = Pick<SnapshotMeta, "index">;
 
 export interface AppliedEntry {
   readonly index: number;
@@ -73,7 +75,7 @@ export class QueueMachine implements StateMachine {
   readonly definitions = new DefinitionCache(MAX_DEFINITION_BYTES);
   readonly statistics = new WorkerStatistics();
   readonly #tables = replicatedTables(this);
-  readonly #restoreListeners = new Set<(meta: SnapshotMeta, tableIndex: number) => void>();
+  readonly #restoreListeners = new Set<(meta: SnapshotIndex, tableIndex: number) => void>();
   /** The tables hold what entries up to here did, where they come from a snapshot. */
   #tableIndex = 0;
   readonly #recent = new DecodedEntries(MAX_DECODED_BYTES);
@@ -109,7 +111,7 @@ export class QueueMachine implements StateMachine {
   }
 
   /** Calls the listener when a snapshot has taken the place of everything; returns how to end that. */
-  onRestored(listener: (meta: SnapshotMeta, tableIndex: number) => void): () => void {
+  onRestored(listener: (meta: SnapshotIndex, tableIndex: number) => void): () => void {
     this.#restoreListeners.add(listener);
     return () => this.#restoreListeners.delete(listener);
   }
@@ -146,7 +148,7 @@ export class QueueMachine implements StateMachine {
     return this.#source?.take(this, signal) ?? Promise.resolve(undefined);
   }
 
-  /** A snapshot from before this entry may lack completed tasks; 0 for none. */
+  /** A snapshot from before this entry may lack completed tasks, or is from a recovery; 0 for none. */
   get snapshotNeededAt(): number {
     return this.#snapshotNeededAt;
   }
@@ -176,13 +178,14 @@ export class QueueMachine implements StateMachine {
    * refused changes nothing.
    * @throws SnapshotUnreadable, VersionTooNew, and what `content` throws
    */
-  async restore(meta: SnapshotMeta, content: AsyncIterable<Uint8Array>): Promise<void> {
+  async restore(meta: SnapshotIndex, content: AsyncIterable<Uint8Array>): Promise<void> {
     const { header, restore } = await readTables(content, this.#tables);
     restore();
     this.#recent.clear();
     this.#proposed.clear();
     this.#appliedIndex = meta.index;
     this.#tableIndex = header.tableIndex;
+    if (header.format === RECOVERED_FORMAT) this.#snapshotNeededAt = meta.index + 1;
     this.#lastAtMs = Math.max(this.#lastAtMs, header.lastAtMs);
     for (const listener of this.#restoreListeners) listener(meta, header.tableIndex);
   }

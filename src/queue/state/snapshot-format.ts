@@ -1,16 +1,21 @@
 // The bytes of a snapshot of the queue: frames behind their lengths, read and written as a stream.
 import { MeteredReader } from "../../contract/input/metered-reader.js";
 import {
+  type SnapshotEntries,
   SnapshotFrame,
   type SnapshotHeader,
   type SnapshotKey,
   type SnapshotTask,
 } from "../../gen/mesh/v1/snapshot.js";
+import type { CommittedEntry } from "./committed-entry.js";
+import { decodeBatch } from "./entry-codec.js";
 import { VersionTooNew } from "./mesh-version.js";
 import type { ReplicatedTable } from "./replicated-tables.js";
 
-/** Counted up with a change that older versions could not read. */
+/** The format of the snapshots that nodes take. */
 export const SNAPSHOT_FORMAT = 1;
+/** The format of a snapshot that a recovery wrote, which ends with log entries. Older releases reject it. */
+export const RECOVERED_FORMAT = 2;
 
 /**
  * Layout of a task's state, which a snapshot holds as Redis stores it (redis/run-state.ts,
@@ -96,6 +101,8 @@ export async function* redisContent(
         tasks += value.tasks.length;
         yield { kind: "tasks", tasks: value.tasks };
         break;
+      case "entries":
+        throw new SnapshotUnreadable("it has log entries before its end marker");
       case "keys":
         keys += value.keys.length;
         yield { kind: "keys", keys: value.keys };
@@ -110,16 +117,28 @@ export async function* redisContent(
   throw new SnapshotUnreadable("it has no end");
 }
 
+/** The entries of a frame. A snapshot keeps no terms, so they all get `term`. */
+export function entriesOf(
+  { firstIndex, batches }: SnapshotEntries,
+  term: number,
+): CommittedEntry[] {
+  return batches.map((data, at) => ({
+    index: firstIndex + at,
+    term,
+    batch: data.length === 0 ? undefined : decodeBatch(data),
+  }));
+}
+
 function checkHeader(content: SnapshotContent): asserts content is HeaderContent {
   if (content.$case !== "header") throw new SnapshotUnreadable("it does not begin with a header");
   const { format, stateLayout } = content.value;
-  if (format > SNAPSHOT_FORMAT || stateLayout > STATE_LAYOUT) {
+  if (format > RECOVERED_FORMAT || stateLayout > STATE_LAYOUT) {
     throw new VersionTooNew("the snapshot", undefined);
   }
-  if (format !== SNAPSHOT_FORMAT || stateLayout < OLDEST_STATE_LAYOUT) {
+  if (format < SNAPSHOT_FORMAT || stateLayout < OLDEST_STATE_LAYOUT) {
     throw new SnapshotUnreadable(
-      `it has format ${format} and layout ${stateLayout}; this version reads format ${SNAPSHOT_FORMAT} and ` +
-        `layouts ${OLDEST_STATE_LAYOUT} to ${STATE_LAYOUT}`,
+      `it has format ${format} and layout ${stateLayout}; this version reads formats ${SNAPSHOT_FORMAT} to ` +
+        `${RECOVERED_FORMAT} and layouts ${OLDEST_STATE_LAYOUT} to ${STATE_LAYOUT}`,
     );
   }
 }

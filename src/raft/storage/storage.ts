@@ -99,18 +99,22 @@ export class RaftStorage implements DurableLog {
 
   /**
    * From now on the folder is of another mesh, which has taken the place of its own: see refounding.ts.
-   * @param mesh its name, where that is undefined, stays
+   * @param mesh without a name, the old one stays; `supersedes` adds to the meshes that it replaces
    * @param beginsAtTerm first term of that mesh
    * @throws StorageFailure
    */
   async supersede(
-    { meshId, meshName }: Pick<StorageIdentity, "meshId" | "meshName">,
+    {
+      meshId,
+      meshName,
+      supersedes: others = [],
+    }: Pick<StorageIdentity, "meshId" | "meshName"> & Partial<Pick<StorageIdentity, "supersedes">>,
     beginsAtTerm: Term,
   ): Promise<void> {
     const contents = this.#contents;
     invariant(contents !== undefined, "the data folder is not initialised");
     const { identity, membership } = contents.stored;
-    const supersedes = [...identity.supersedes, identity.meshId];
+    const supersedes = [...new Set([...identity.supersedes, identity.meshId, ...others])];
     const mesh = { meshId, meshName: meshName ?? identity.meshName, supersedes, beginsAtTerm };
     const stored = { identity: { ...identity, ...mesh }, membership };
     const { dir, files } = this.#foundation;

@@ -96,9 +96,12 @@ test("a call for another mesh of the same name is refused by its id", async () =
   expect(problemOf(refused)?.message).toMatch(/with id .*, but the caller's mesh id is 01ANOTHER/);
 });
 
+const recover = (folder: string) =>
+  recoverFromSurvivor({ folder, redis: undefined }, "test", { nowMs: Date.now() });
+
 test("a node whose mesh was given up is told which one has taken its place", async () => {
   await mesh.stopNode("n1");
-  const meshId = await recoverFromSurvivor(path.join(foldersOfNodes(), "n1"), "test");
+  const { meshId } = await recover(path.join(foldersOfNodes(), "n1"));
   const storage = await identityIn(path.join(foldersOfNodes(), "n1"));
   await mesh.startNode("n1");
   const told: string[] = [];
@@ -130,7 +133,7 @@ test("a data folder that a recovery was ended on does not start", async () => {
     'n1 is incomplete because "taskmesh recover" was interrupted: run it again with --id n1',
   );
 
-  await recoverFromSurvivor(dir, "test");
+  await recover(dir);
   await mesh.startNode("n1");
   await mesh.whole(1);
 });

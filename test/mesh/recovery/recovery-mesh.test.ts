@@ -8,12 +8,10 @@ import {
   obstacleOf,
   planFromSurvivor,
   recoverFromRedis,
-  recoverFromSurvivor,
   unpackAside,
 } from "../../../src/node/recovery/recovery.js";
-import type { RedisPlace } from "../../../src/node/recovery/redis-evidence.js";
-import { createLogger } from "../../../src/platform/telemetry/logger.js";
 import { COMPACTING } from "../../support/compacting.js";
+import { killAllNodes, recoverFolder, redisPlaceOf } from "../../support/recovery.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
@@ -25,34 +23,14 @@ afterEach(() => mesh.close(), 60_000);
 
 const folders = (): string => path.join(mesh.config.nodes.dataDir, "nodes");
 const folderOf = (id: string): string => path.join(folders(), id);
-const place = (): RedisPlace => ({
-  endpoint: { url: mesh.redis.url },
-  mesh: "test",
-  timeoutMs: 2_000,
-  logger: createLogger({ log: { level: "silent", format: "json" } }),
-});
 
-/** Every process ends; the disks of those that are named are lost with them. */
+/** Every node is killed, and the named ones lose their disks. */
 async function disaster(...lost: readonly string[]): Promise<void> {
-  const all = [...mesh.nodes.keys()];
-  for (const id of all) mesh.kill(id);
-  await mesh.ended();
+  await killAllNodes(mesh, ["n1", "n2", "n3"]);
   for (const id of lost) await rm(folderOf(id), { recursive: true });
 }
 
-/** Registrations outlive a process for some seconds. */
-async function planOf(id: string) {
-  return waitFor(
-    "nobody is seen alive",
-    async () => {
-      const plan = await planFromSurvivor(folderOf(id), place());
-      const obstacle = obstacleOf(plan);
-      if (obstacle !== undefined) throw new Error(obstacle);
-      return plan;
-    },
-    PATIENCE_MS,
-  );
-}
+const planOf = (id: string) => planFromSurvivor(folderOf(id), redisPlaceOf(mesh));
 
 async function statusesOf(ids: readonly string[]): Promise<string[]> {
   const tasks = await Promise.all(ids.map((id) => mesh.http.task(id)));
@@ -72,7 +50,7 @@ test("a survivor's disk becomes a mesh that has all that was acknowledged, and g
     "n1 does not respond",
     "n3 does not respond",
   ]);
-  await recoverFromSurvivor(folderOf("n2"), "test");
+  await recoverFolder(mesh, folderOf("n2"));
 
   await mesh.restart("n2");
   await Promise.all([mesh.restart("n1"), mesh.restart("n3")]);
@@ -90,7 +68,7 @@ test("a survivor is left alone while another voter lives", async () => {
   mesh.kill("n2");
   await mesh.ended();
 
-  const plan = await planFromSurvivor(folderOf("n2"), place());
+  const plan = await planOf("n2");
 
   expect(obstacleOf(plan)).toContain("is running as n1");
 });
@@ -113,7 +91,7 @@ test("what a survivor lacks is told by Redis, and Redis then shows what the surv
   const plan = await planOf(behind);
   expect(plan.redis?.index).toBeGreaterThan(plan.remains.lastIndex);
   expect(plan.redis?.tasksPast.ids).toEqual(expect.arrayContaining(lost));
-  await recoverFromSurvivor(folderOf(behind), "test");
+  await recoverFolder(mesh, folderOf(behind));
 
   mesh.faults.heal();
   await mesh.restart(behind);
@@ -149,7 +127,7 @@ test("a backup that was made under load is restored whole, whatever became of Re
 
   const { manifest, made } = await unpackAside(file, folders());
   expect(existsSync(folderOf(leader))).toBe(false);
-  await recoverFromSurvivor(made.aside, "test");
+  await recoverFolder(mesh, made.aside);
   await made.place();
 
   expect(manifest.nodeId).toBe(leader);
@@ -177,22 +155,18 @@ test("where no disk is left, Redis gives back the tasks, what ran runs again, an
   });
   await disaster("n1", "n2", "n3");
 
-  const options = { place: place(), folder: folderOf("n1"), nodeId: "n1", nowMs: Date.now() };
+  const options = {
+    place: redisPlaceOf(mesh),
+    address: mesh.addressOf("n1"),
+    folder: folderOf("n1"),
+    nodeId: "n1",
+    nowMs: Date.now(),
+  };
   await mkdir(folderOf("n3"));
   await writeFile(path.join(folderOf("n3"), "identity"), "that of a disk");
-  await waitFor("only the disk of n3 is in the way", async () => {
-    const recovery = recoverFromRedis({ ...options, address: mesh.addressOf("n1") });
-    return recovery.then(
-      () => Promise.reject(new Error("it was done all the same")),
-      (error: unknown) => String(error).includes("has the disk of n3"),
-    );
-  });
+  await expect(recoverFromRedis(options)).rejects.toThrow("has the disk of n3");
   await rm(folderOf("n3"), { recursive: true });
-  await waitFor(
-    "nobody is registered any more",
-    () => recoverFromRedis({ ...options, address: mesh.addressOf("n1") }),
-    PATIENCE_MS,
-  );
+  await recoverFromRedis(options);
 
   await mesh.restart("n1");
   await mesh.whole(1);

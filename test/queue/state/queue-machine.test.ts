@@ -9,6 +9,7 @@ import {
 import { VersionTooNew } from "../../../src/queue/state/mesh-version.js";
 import {
   encodeFrame,
+  RECOVERED_FORMAT,
   SNAPSHOT_FORMAT,
   SnapshotUnreadable,
   tableFrames,
@@ -146,7 +147,7 @@ describe("the queue's state machine", () => {
     const image = new QueueMachine().tableImage();
     const machine = new QueueMachine();
 
-    const other = machine.restore(snapshotMeta(2), snapshotOf(image, 2, SNAPSHOT_FORMAT + 1));
+    const other = machine.restore(snapshotMeta(2), snapshotOf(image, 2, RECOVERED_FORMAT + 1));
     await expect(other).rejects.toThrow(VersionTooNew);
     const frames = [...tableFrames("of-tomorrow", [new Uint8Array([1])])];
     const newer = machine.restore(snapshotMeta(2), snapshotOf({ ...image, frames }, 2));

@@ -2,12 +2,12 @@
 import path from "node:path";
 import type { Command } from "commander";
 import { joinHostPort } from "../../../contract/input/host-port.js";
-import type { SurvivorPlan } from "../../../node/recovery/recovery.js";
+import type { Recovered, SurvivorPlan } from "../../../node/recovery/recovery.js";
 import type { RedisPlace } from "../../../node/recovery/redis-evidence.js";
 import type { Config } from "../../../platform/config/schema.js";
 import { channelOf } from "../../connect/credentials.js";
 import { advertisedPort, nodePlaces } from "../../connect/places.js";
-import { baseCommand, type CommonOptions, serverConfigOf } from "../../context.js";
+import { baseCommand, type CommonOptions, integer, serverConfigOf } from "../../context.js";
 import { ExitError, exitCode } from "../../exit.js";
 import { print, printJson } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -17,6 +17,7 @@ interface RecoverOptions extends CommonOptions {
   readonly data?: string;
   readonly fromRedis?: boolean;
   readonly fromBackup?: string;
+  readonly aboveFence?: number;
   readonly yes?: boolean;
   readonly json?: boolean;
 }
@@ -28,6 +29,11 @@ export function recoverCommand(): Command {
     .option("--data <folder>", "data directory (default: nodes.dataDir)")
     .option("--from-backup <file>", "restore a file created by taskmesh backup")
     .option("--from-redis", "recover from Redis if no disk survives")
+    .option(
+      "--above-fence <n>",
+      "make new fences higher than this one",
+      integer("--above-fence", 0, Number.MAX_SAFE_INTEGER),
+    )
     .option("--yes", "perform the recovery; otherwise only show the plan and the data loss")
     .option("--json", "print the plan as JSON")
     .action((options: RecoverOptions) => recover(options));
@@ -90,12 +96,12 @@ async function fromDisk(
     if (options.json !== true) print("Nothing has been changed. Add --yes to recover.");
     return;
   }
-  const meshId = await withProgress("recovering the mesh", () =>
-    recoverFromSurvivor(folder, config.mesh),
+  const recovered = await withProgress("recovering the mesh", () =>
+    recoverFromSurvivor(plan, config.mesh, { nowMs: Date.now(), aboveFence: options.aboveFence }),
   );
   await place?.();
-  if (options.json === true) printJson({ meshId });
-  else for (const line of nextSteps(config, plan, meshId)) print(line);
+  if (options.json === true) printJson(recovered);
+  else for (const line of nextSteps(config, plan, recovered)) print(line);
 }
 
 async function fromRedis(options: RecoverOptions, config: Config, nodes: string): Promise<void> {
@@ -126,6 +132,7 @@ async function fromRedis(options: RecoverOptions, config: Config, nodes: string)
         advertisedPort(config, place) ?? place.port,
       ),
       nowMs: Date.now(),
+      aboveFence: options.aboveFence,
       channel,
     });
   };
@@ -146,6 +153,7 @@ async function fromRedis(options: RecoverOptions, config: Config, nodes: string)
       ? "Redis had no record of schedules, paused queues or limits: set them again."
       : `Schedules, queues and drained nodes are as of entry ${found.settingsIndex}.`,
   );
+  print(fencesLine(found));
   print("Start it: taskmesh up, or taskmesh node --id " + id);
 }
 
@@ -171,11 +179,16 @@ async function survivorIn(nodes: string, id: string | undefined): Promise<string
   return path.join(nodes, only);
 }
 
-function nextSteps(config: Config, plan: SurvivorPlan, meshId: string): string[] {
+function fencesLine({ recoveredIndex }: Recovered): string {
+  return `Running tasks will be resumed, with fences above ${recoveredIndex}.`;
+}
+
+function nextSteps(config: Config, plan: SurvivorPlan, recovered: Recovered): string[] {
   const nodes = path.join(config.nodes.dataDir, "nodes");
   const old = plan.others.map(({ id }) => path.join(nodes, id));
   return [
-    `${plan.nodeId} is now the only member of mesh ${meshId}.`,
+    `${plan.nodeId} is now the only member of mesh ${recovered.meshId}.`,
+    fencesLine(recovered),
     ...(old.length === 0
       ? []
       : [`Disks of the old mesh cannot join it: move ${old.join(" and ")} away if still present.`]),

@@ -1,0 +1,169 @@
+// Builds the snapshot with which a recovered mesh starts, for every kind of recovery. It has the tasks of
+// the surviving snapshot, the log entries after it, and final entries that release every running task.
+// Task data is copied unchanged, so this needs neither Redis nor the encryption keys.
+import { CommandBatch } from "../../gen/mesh/v1/command.js";
+import type { SnapshotEntries } from "../../gen/mesh/v1/snapshot.js";
+import { AttemptOutcome, TaskStatus } from "../../gen/mesh/v1/task.js";
+import { decodeRunState } from "../../queue/redis/records/run-state.js";
+import { QueueMachine } from "../../queue/state/queue-machine.js";
+import {
+  encodeFrame,
+  entriesOf,
+  readFrames,
+  RECOVERED_FORMAT,
+  type SnapshotContent as Frame,
+  STATE_LAYOUT,
+} from "../../queue/state/snapshot-format.js";
+import {
+  type Entry,
+  type FoundState,
+  type LogIndex,
+  logIndex,
+  type RaftStorage,
+  remainsOf,
+  SnapshotContent,
+} from "../../raft/index.js";
+import { type JumpEvidence, recoveredIndex } from "./index-jump.js";
+
+const ENTRY_FRAME_BYTES = 1024 * 1024;
+const RELEASES_PER_ENTRY = 1_000;
+/** Stored with each interrupted attempt. */
+const RECOVERED = "the mesh was recovered";
+/** A start time that no worker reports. */
+const NO_PROCESS = -1;
+
+/** What remains of the lost mesh. Its content is read twice. */
+export interface Salvage {
+  /** The last entry. Its time is needed only if the snapshot and the entries do not give it. */
+  readonly last: { readonly index: number; readonly term: number; readonly atMs?: number };
+  readonly snapshot: { readonly index: LogIndex; read(): AsyncIterable<Uint8Array> } | undefined;
+  /** The entries after the snapshot, in pages. */
+  readonly entries: () => Iterable<readonly Entry[]>;
+}
+
+/** Includes the entries that the node does not know to be committed. */
+export function salvageOf(storage: RaftStorage): Salvage {
+  const { snapshotIndex, lastIndex, lastTerm } = remainsOf(storage);
+  const meta = storage.snapshot();
+  return {
+    last: { index: lastIndex, term: lastTerm },
+    snapshot: meta && {
+      index: meta.index,
+      read: () => new SnapshotContent(storage, meta, new AbortController().signal),
+    },
+    *entries() {
+      for (let next = snapshotIndex + 1; next <= lastIndex;) {
+        const page = storage.entries(logIndex(next), logIndex(lastIndex + 1), ENTRY_FRAME_BYTES);
+        yield page;
+        next += page.length;
+      }
+    },
+  };
+}
+
+/** @throws RecoveryRefused, SnapshotUnreadable, VersionTooNew, LogCorrupt */
+export async function recoveredState(from: Salvage, evidence: JumpEvidence): Promise<FoundState> {
+  const machine = await tablesOf(from);
+  // A log without commands has no time.
+  const atMs = from.last.atMs ?? (machine.lastAtMs || evidence.nowMs);
+  const index = recoveredIndex({ index: from.last.index, atMs }, evidence);
+  return { index, term: from.last.term, content: contentOf(from, machine, index) };
+}
+
+/** The replicated tables after the last entry, with nothing assigned to any worker. */
+async function tablesOf({ snapshot, entries }: Salvage): Promise<QueueMachine> {
+  const machine = new QueueMachine();
+  if (snapshot !== undefined) await machine.restore(snapshot, snapshot.read());
+  for (const page of entries()) machine.apply(page);
+  machine.table.restore([]);
+  // A suspended run may have continued in the lost mesh. Treat its worker as gone, so the leader replays it.
+  const suspensions = machine.suspensions.toSnapshot(machine.lastAtMs);
+  machine.suspensions.restore(
+    suspensions.map((one) => ({ ...one, workerStartedAtMs: NO_PROCESS })),
+  );
+  return machine;
+}
+
+async function* contentOf(
+  from: Salvage,
+  machine: QueueMachine,
+  index: number,
+): AsyncGenerator<Uint8Array, void, void> {
+  const { lastAtMs, frames: tables } = machine.tableImage();
+  const running = new RunningFences();
+  for await (const frame of framesOf(from)) {
+    running.follow(frame);
+    if (frame.$case === "header") {
+      const value = { ...frame.value, format: RECOVERED_FORMAT, tableIndex: index, lastAtMs };
+      yield encodeFrame({ $case: "header", value });
+      yield* tables;
+    } else if (frame.$case !== "table") {
+      yield encodeFrame(frame);
+    }
+  }
+  yield encodeFrame({ $case: "entries", value: running.releases(index, lastAtMs) });
+}
+
+/** The surviving snapshot, or an empty one, followed by the surviving entries. */
+async function* framesOf({ snapshot, entries }: Salvage): AsyncGenerator<Frame, void, void> {
+  if (snapshot === undefined) {
+    const layout = { format: RECOVERED_FORMAT, stateLayout: STATE_LAYOUT };
+    yield { $case: "header", value: { ...layout, redisIndex: 0, tableIndex: 0, lastAtMs: 0 } };
+    yield { $case: "end", value: { tasks: 0, keys: 0 } };
+  } else {
+    yield* readFrames(snapshot.read());
+  }
+  for (const page of entries()) {
+    const batches = page.map(({ kind, data }) => Buffer.from(kind === "command" ? data : []));
+    yield { $case: "entries", value: { firstIndex: page[0]?.index ?? 0, batches } };
+  }
+}
+
+/**
+ * The attempts that Redis may show as running once it has loaded the frames. The assignment table cannot
+ * tell: Redis has no copy of it, and that of a snapshot can be ahead of the surviving log. Cancelled
+ * attempts stay listed, because releasing them changes nothing.
+ */
+class RunningFences {
+  readonly #byTask = new Map<string, number>();
+
+  follow({ $case, value }: Frame): void {
+    if ($case === "tasks") {
+      for (const { id, state } of value.tasks) {
+        const { status, fence } = decodeRunState(state);
+        if (status === TaskStatus.RUNNING) this.#byTask.set(id, fence);
+      }
+    } else if ($case === "entries") {
+      for (const { index, batch } of entriesOf(value, 0)) this.#apply(index, batch?.commands ?? []);
+    }
+  }
+
+  /** At least one entry, ending at `lastIndex`. A hand-back counts neither as an attempt nor as a loss. */
+  releases(lastIndex: number, atMs: number): SnapshotEntries {
+    const handBack = { reason: AttemptOutcome.HANDED_BACK, cause: RECOVERED, runAtMs: 0 };
+    const all = Array.from(this.#byTask, ([taskId, fence]) => ({ taskId, fence, ...handBack }));
+    const batches: Buffer[] = [];
+    do {
+      const value = { releases: all.splice(0, RELEASES_PER_ENTRY) };
+      const batch = CommandBatch.encode({
+        atMs,
+        commands: [{ kind: { $case: "release", value } }],
+      });
+      batches.push(Buffer.from(batch.finish()));
+    } while (all.length > 0);
+    return { firstIndex: lastIndex - batches.length + 1, batches };
+  }
+
+  #apply(index: number, commands: CommandBatch["commands"]): void {
+    for (const { kind } of commands) {
+      if (kind?.$case === "assign") {
+        for (const { taskId } of kind.value.assignments) this.#byTask.set(taskId, index);
+      } else if (kind?.$case === "finish" || kind?.$case === "release") {
+        const ended = kind.$case === "finish" ? kind.value.outcomes : kind.value.releases;
+        for (const { taskId, fence } of ended) {
+          if (this.#byTask.get(taskId) === fence) this.#byTask.delete(taskId);
+        }
+      }
+    }
+  }
+}

@@ -1,0 +1,32 @@
+// Recovers a test mesh whose nodes were killed, as `taskmesh recover` does.
+import {
+  obstacleOf,
+  planFromSurvivor,
+  type Recovered,
+  recoverFromSurvivor,
+} from "../../src/node/recovery/recovery.js";
+import type { RedisPlace } from "../../src/node/recovery/redis-evidence.js";
+import { RegistryKeys } from "../../src/platform/discovery/keys.js";
+import { createLogger } from "../../src/platform/telemetry/logger.js";
+import type { TestMesh } from "./start-mesh.js";
+
+export function redisPlaceOf({ redis, config }: TestMesh): RedisPlace {
+  const logger = createLogger({ log: { level: "silent", format: "json" } });
+  return { endpoint: { url: redis.url }, mesh: config.mesh, timeoutMs: 10_000, logger };
+}
+
+/** Kills every node, and deletes the registrations, which would take 10 s to expire. */
+export async function killAllNodes(mesh: TestMesh, ids: readonly string[]): Promise<void> {
+  for (const id of ids) if (mesh.nodes.has(id)) mesh.kill(id);
+  await mesh.ended();
+  const keys = new RegistryKeys(mesh.config.mesh);
+  const records = ids.flatMap((id) => [keys.node(id), `${keys.prefix}copy:node:${id}`]);
+  await mesh.redis.ask((redis) => redis.del(records));
+}
+
+export async function recoverFolder(mesh: TestMesh, folder: string): Promise<Recovered> {
+  const plan = await planFromSurvivor(folder, redisPlaceOf(mesh));
+  const obstacle = obstacleOf(plan);
+  if (obstacle !== undefined) throw new Error(obstacle);
+  return recoverFromSurvivor(plan, mesh.config.mesh, { nowMs: Date.now() });
+}
