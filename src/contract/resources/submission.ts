@@ -110,6 +110,7 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
       ? DEPENDENCY_POLICIES[onDependencyFailure]
       : OnDependencyFailure.UNSPECIFIED,
     parent: "",
+    parentFence: undefined,
     detached: undefined,
     within: undefined,
     metadata: options.metadata ? { ...options.metadata } : {},

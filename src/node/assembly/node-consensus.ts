@@ -310,6 +310,7 @@ function openLeader(
     types: machine.types,
     suspensions: machine.suspensions,
     previousTermEndMs: machine.lastAtMs,
+    recoveredIndex: machine.recoveredIndex,
     definitions: machine.definitions,
     now,
     monotonicMs: () => clocks.monotonicMs(),

@@ -95,7 +95,7 @@ async function* contentOf(
     running.follow(frame);
     if (frame.$case === "header") {
       const value = { ...frame.value, format: RECOVERED_FORMAT, tableIndex: index, lastAtMs };
-      yield encodeFrame({ $case: "header", value });
+      yield encodeFrame({ $case: "header", value: { ...value, recoveredIndex: index } });
       yield* tables;
     } else if (frame.$case !== "table") {
       yield encodeFrame(frame);

@@ -63,7 +63,7 @@ export class QueueSnapshots implements SnapshotSource {
       const newest = this.#options.storage.snapshot()?.index ?? 0;
       if (dump.index > newest && (await isReached(machine, dump.index, signal))) {
         if (this.#options.storage.term(logIndex(dump.index)) === dump.term) {
-          const content = contentOf(dump, machine.tableImage());
+          const content = contentOf(dump, machine.tableImage(), machine.recoveredIndex);
           return { index: logIndex(dump.index), content };
         }
       }
@@ -116,6 +116,7 @@ export function takeRequestedSnapshots(
 async function* contentOf(
   dump: RedisDump,
   { tableIndex, lastAtMs, frames }: TableImage,
+  recoveredIndex: number | undefined,
 ): AsyncGenerator<Uint8Array, void, void> {
   let tasks = 0;
   let keys = 0;
@@ -129,6 +130,7 @@ async function* contentOf(
         redisIndex: dump.index,
         tableIndex,
         lastAtMs,
+        recoveredIndex,
       },
     });
     yield* frames;

@@ -80,6 +80,8 @@ export interface LeaderParts {
   readonly suspensions?: ResumableSuspensions;
   /** The time of the last entry before this term. Default: unknown. */
   readonly previousTermEndMs?: number;
+  /** Fences up to this index are from before a recovery. Default: there was none. */
+  readonly recoveredIndex?: number | undefined;
   readonly definitions: DefinitionCache;
   /** Log time, milliseconds since the epoch: it never goes back and never stands. */
   readonly now: () => number;

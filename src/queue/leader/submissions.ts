@@ -7,7 +7,7 @@ import type {
   SubmitTaskResult,
   SubmitTasksRequest,
 } from "../../gen/mesh/v1/task_service.js";
-import { expired, QueueError } from "../../contract/errors.js";
+import { attemptEnded, expired, QueueError } from "../../contract/errors.js";
 import { bulkBytes, ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import { isUnserved } from "../redis/errors.js";
 import { asSpoken } from "../state/definition-rules.js";
@@ -37,6 +37,8 @@ export interface SubmissionParts extends KnownTasksParts, SubmissionAnswersParts
   readonly types: Pick<KnownTypes, "settled" | "takes" | "whyNot">;
   /** The version that the mesh speaks. Default: the latest. */
   readonly version?: () => number;
+  /** Fences up to this index are from before a recovery. Default: there was none. */
+  readonly recoveredIndex?: number | undefined;
   /** One place that turns an error into what the client is told. */
   readonly refusal: (error: unknown) => SubmitTaskResult;
 }
@@ -183,9 +185,12 @@ export class Submissions {
   }
 
   #define(asked: SubmitTaskRequest, nowMs: number): TaskDefinition {
-    const { defaults, types } = this.#parts;
+    const { defaults, types, recoveredIndex = 0 } = this.#parts;
     const id = asked.id === "" ? ulid(nowMs) : asked.id;
     const definition = defineTask(asked, id, nowMs, defaults);
+    // Such a child could be based on steps, or belong to a parent, that the recovery has discarded.
+    const { parentFence = Infinity } = asked;
+    if (parentFence <= recoveredIndex) throw attemptEnded(definition.parent, parentFence);
     if (!types.takes(definition.type)) {
       throw new QueueError("unknown_type", types.whyNot(definition.type), { field: "type" });
     }

@@ -84,6 +84,7 @@ export class QueueMachine implements StateMachine {
   #appliedIndex = 0;
   #lastAtMs = 0;
   #snapshotNeededAt = 0;
+  #recoveredIndex: number | undefined;
 
   /**
    * @param source none: no snapshots are taken
@@ -102,6 +103,11 @@ export class QueueMachine implements StateMachine {
   /** Leader's time of the newest entry: a new leader's clock must not be behind it. */
   get lastAtMs(): number {
     return this.#lastAtMs;
+  }
+
+  /** Fences up to this index are from before the latest recovery; undefined if there was none. */
+  get recoveredIndex(): number | undefined {
+    return this.#recoveredIndex;
   }
 
   /** Calls the listener after each entry; returns how to end that. */
@@ -185,6 +191,7 @@ export class QueueMachine implements StateMachine {
     this.#proposed.clear();
     this.#appliedIndex = meta.index;
     this.#tableIndex = header.tableIndex;
+    this.#recoveredIndex = header.recoveredIndex;
     if (header.format === RECOVERED_FORMAT) this.#snapshotNeededAt = meta.index + 1;
     this.#lastAtMs = Math.max(this.#lastAtMs, header.lastAtMs);
     for (const listener of this.#restoreListeners) listener(meta, header.tableIndex);

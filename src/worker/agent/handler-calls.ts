@@ -309,7 +309,8 @@ function childOf(parent: AskingTask, { type, dataJson, optionsJson, child }: Chi
     traceparent: context === undefined ? "" : formatTraceparent(context),
     tracestate: parent.tracestate,
   });
-  return { ...request, id: childId(parent.taskId, type, child), parent: parent.taskId };
+  const id = childId(parent.taskId, type, child);
+  return { ...request, id, parent: parent.taskId, parentFence: parent.fence };
 }
 
 function problemIn(error: unknown): Problem {

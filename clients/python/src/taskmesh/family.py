@@ -156,6 +156,7 @@ class Family:
         with self._run.lock:
             identity, is_unnamed = self._identity(task, key)
         task.parent = parent.task_id
+        task.parent_fence = parent.fence
         task.id = child_id(parent.task_id, task.type, identity)
         if parent.concurrency_key and not task.HasField("concurrency_key"):
             task.concurrency_key = parent.concurrency_key
