@@ -2,15 +2,19 @@
 import { existsSync } from "node:fs";
 import { mkdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { afterEach, expect, test, vi } from "vitest";
+import { afterEach, expect, onTestFinished, test, vi } from "vitest";
+import type { TaskToRun } from "../../../src/gen/mesh/v1/external_worker_service.js";
 import { backUp } from "../../../src/node/recovery/backup.js";
 import {
   obstacleOf,
   planFromSurvivor,
   recoverFromRedis,
+  recoverFromSurvivor,
   unpackAside,
 } from "../../../src/node/recovery/recovery.js";
 import { COMPACTING } from "../../support/compacting.js";
+import { EventClient } from "../../support/event-client.js";
+import { RawWorker } from "../../support/raw-worker.js";
 import { killAllNodes, recoverFolder, redisPlaceOf } from "../../support/recovery.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
@@ -51,13 +55,17 @@ test("a survivor's disk becomes a mesh that has all that was acknowledged, and g
     "n3 does not respond",
   ]);
   await recoverFolder(mesh, folderOf("n2"));
+  // A repeat, as after an interruption, must keep the entries of the first. Its indexes need 39 bits.
+  await recoverFromSurvivor(plan, "test", { nowMs: Date.now(), aboveFence: 4e11 });
 
   await mesh.restart("n2");
   await Promise.all([mesh.restart("n1"), mesh.restart("n3")]);
   await mesh.whole(3);
   expect(await statusesOf(later)).toEqual(["scheduled"]);
   for (const { id } of await mesh.submitMany(20, { type: "note" })) {
-    expect((await mesh.http.ended(id)).status).toBe("completed");
+    const { status, fence } = await mesh.http.ended(id);
+    expect(status).toBe("completed");
+    expect(fence).toBeGreaterThan(4e11);
   }
   expect(await mesh.contradictions()).toEqual([]);
   expect(await mesh.http.expectOk("GET", "/queues/mail")).toMatchObject({ paused: true });
@@ -174,4 +182,57 @@ test("where no disk is left, Redis gives back the tasks, what ran runs again, an
   for (const id of running) expect((await mesh.http.ended(id)).status).toBe("completed");
   expect(await mesh.http.expectOk("GET", "/queues/mail")).toMatchObject({ paused: true });
   expect(await mesh.contradictions()).toEqual([]);
+});
+
+test("restoring a backup ends a live worker's attempts, and never repeats a fence", async () => {
+  mesh = await startMesh({ nodes: 1 });
+  const assigned: TaskToRun[] = [];
+  const workers: RawWorker[] = [];
+  onTestFinished(() => workers.forEach((worker) => worker.close()));
+  /** Attaches as the same session, which still holds its latest attempt. */
+  const attach = async (): Promise<RawWorker> => {
+    const held = assigned.slice(-1).map(({ taskId, fence }) => ({ taskId, fence }));
+    const worker = new RawWorker(mesh.addressOf("n1"), (task) => assigned.push(task));
+    worker.hello({ types: ["outside"], held, attachment: workers.push(worker) });
+    worker.live();
+    await waitFor("it has a lease", () => worker.heard.some(({ $case }) => $case === "lease"));
+    return worker;
+  };
+  await attach();
+  const { id } = await mesh.http.expectOk<{ id: string }>("POST", "/tasks", { type: "outside" });
+  await waitFor("the task runs", () => assigned.length === 1);
+  const file = path.join(mesh.config.nodes.dataDir, "backup.tgz");
+  const now = (): Date => new Date();
+  await backUp({ folder: folderOf("n1"), file, mesh: "test", version: "0.0.0", now });
+  const events = new EventClient(`${mesh.http.url}/events`);
+  onTestFinished(() => events.close());
+  await waitFor("the watcher is connected", () => events.isOpen);
+  const [lost] = await mesh.submitMany(1, LATER);
+  await waitFor("it sees a task that is not in the backup", () => events.told.length > 0);
+
+  // The second restore finds the mesh of the first in Redis, and the third finds nothing.
+  for (const losesRedis of [false, false, true]) {
+    const old = assigned.at(-1) as TaskToRun;
+    await disaster("n1");
+    if (losesRedis) await mesh.wipeRedis();
+    const { made } = await unpackAside(file, folders());
+    await recoverFolder(mesh, made.aside);
+    await made.place();
+    await mesh.restart("n1");
+    const worker = await attach();
+    worker.report(old, { $case: "result", value: "1" });
+
+    await waitFor("the task is assigned again", () => assigned.at(-1) !== old);
+    expect(assigned.at(-1)).toMatchObject({ taskId: id, attempt: 1, resumed: true });
+    expect(assigned.at(-1)?.fence).toBeGreaterThan(old.fence);
+    expect(worker.heard.find(({ $case }) => $case === "endings")).toMatchObject({
+      value: { attempts: [{ taskId: id, fence: old.fence }] },
+    });
+    const child = mesh.submitAt("n1", { type: "note", parent: id, parentFence: old.fence });
+    await expect(child).rejects.toThrow("no running attempt");
+    await waitFor("it runs", async () => (await statusesOf([id]))[0] === "running");
+    expect((await mesh.http.task(id)).history).toMatchObject([{ outcome: "handed_back" }]);
+    expect((await mesh.http.call("GET", `/tasks/${lost?.id}`)).status).toBe(404);
+    await waitFor("the watcher was reset", () => events.resets > 0);
+  }
 });
