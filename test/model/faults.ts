@@ -5,6 +5,7 @@ import fc from "fast-check";
 import { expect } from "vitest";
 import { backUp } from "../../src/node/recovery/backup.js";
 import { recoverFromRedis, unpackAside } from "../../src/node/recovery/recovery.js";
+import type { ClusterView } from "../support/mesh-http.js";
 import { killAllNodes, recoverFolder, redisPlaceOf } from "../support/recovery.js";
 import type { TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
@@ -79,12 +80,10 @@ async function snapshot({ mesh }: World): Promise<void> {
 
 async function allVote(world: World): Promise<void> {
   await waitFor("every node votes and is active, and Redis is current", async () => {
-    const { members, commitIndex, redisAppliedIndex } = await world.ok("getCluster");
-    const { workers } = await world.ok("listWorkers");
-    const voters = members.filter((one: View) => one["voter"] && one["matchIndex"] >= commitIndex);
-    const active = workers.filter(
-      (one: View) => NODES.includes(one.id) && one["state"] === "active",
-    );
+    const { members, commitIndex, redisAppliedIndex } = await world.ok<ClusterView>("getCluster");
+    const { workers } = await world.ok<{ workers: { id: string; state: string }[] }>("listWorkers");
+    const voters = members.filter(({ voter, matchIndex }) => voter && matchIndex >= commitIndex);
+    const active = workers.filter(({ id, state }) => NODES.includes(id) && state === "active");
     return (
       voters.length === NODES.length &&
       active.length === NODES.length &&
