@@ -92,7 +92,7 @@ async function check(
   sequences: fc.Arbitrary<Command[]>,
   parameters: fc.Parameters<[Command[]]>,
 ): Promise<void> {
-  const details = await fc.check(fc.asyncProperty(sequences, run), {
+  const details = await fc.check(fc.asyncProperty(fc.noBias(sequences), run), {
     ...parameters,
     seed: Number(MODEL_SEED),
     ...(MODEL_PATH !== undefined && { path: MODEL_PATH, numRuns: 1 }),
@@ -130,7 +130,6 @@ function sequencesOf(kinds: typeof ALL): fc.Arbitrary<Command[]> {
 test("random sequences agree with the model", { timeout: 0 }, async () => {
   const duration = { numRuns: 1e9, interruptAfterTimeLimit: Number(MODEL_MINUTES) * 60_000 };
   await check(sequencesOf(commands), {
-    unbiased: true,
     ...(MODEL_MINUTES === undefined ? { numRuns: 4 } : duration),
   });
 });
