@@ -21,6 +21,8 @@ export class RedisKeys {
   readonly queues: string;
   /** ZSET of the lanes that hold a pending task, by name; see `laneName`. */
   readonly lanes: string;
+  /** ZSET of the tasks that block their concurrency key; see backlog-index.lua. */
+  readonly keyOrder: string;
   /** ZSETs of tasks by sequence, one for each status but pending, whose tasks are in lanes. */
   readonly scheduled: string;
   readonly running: string;
@@ -58,6 +60,7 @@ export class RedisKeys {
     this.due = `${this.prefix}due`;
     this.queues = `${this.prefix}queues`;
     this.lanes = `${this.prefix}lanes`;
+    this.keyOrder = `${this.prefix}key-order`;
     this.scheduled = `${this.prefix}scheduled`;
     this.running = `${this.prefix}running`;
     this.completed = `${this.prefix}completed`;
@@ -202,7 +205,7 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
       "progress of rebuilding the backlog index after an upgrade",
     ),
     kind(
-      own("key-order"),
+      keys.keyOrder,
       "zset",
       "unfinished tasks that have a concurrency key, by queue, key and sequence",
     ),

@@ -38,6 +38,7 @@ import {
   countTasks,
   type TaskCount,
 } from "./search/task-list.js";
+import { BulkSelector } from "./search/bulk-selector.js";
 import { type GroupPage, type GroupQuery, groupDeadLetters } from "./search/dead-letter-groups.js";
 import { TaskSearch } from "./search/task-search.js";
 import { type TaskReading, TaskStore } from "./task-store.js";
@@ -87,6 +88,7 @@ export interface EndedTasks {
 /** Every method throws RedisUnavailable when Redis does not serve. */
 export class TaskReader {
   readonly family: FamilyReader;
+  readonly bulk: BulkSelector;
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
   readonly #store: TaskStore;
@@ -100,6 +102,7 @@ export class TaskReader {
     this.#store = new TaskStore(redis, keys, seals);
     this.#search = new TaskSearch({ redis, keys, seals, store: this.#store });
     this.family = new FamilyReader({ redis, keys, seals, store: this.#store }, this.#search);
+    this.bulk = new BulkSelector({ redis, keys, seals, store: this.#store }, this.#search);
   }
 
   /**

@@ -230,6 +230,14 @@ export interface TaskOptions {
   readonly closedBy?: string | undefined;
   /** It was unfinished then, and `closedBy` is an ancestor. */
   readonly isCancelledByAncestor?: boolean;
+  /** The parent that counts it. */
+  readonly parent?: string | undefined;
+  /** The other tasks that count it as a child. */
+  readonly adopters?: readonly string[];
+  /** It blocks its ordered key while it waits for children. */
+  readonly keepsKey?: boolean;
+  /** It runs in its parent's place in an ordered key while the parent waits. */
+  readonly sharesTurn?: boolean;
 }
 
 /** As in options.lua. */
@@ -237,11 +245,16 @@ export const MAX_EXACT_WAITS = 100;
 
 /** Positions in the FAMILY array of options.lua, from 0. */
 const FAMILY = {
+  parent: 2,
+  parentSequence: 3,
   childCounts: 5,
   isKeeping: 10,
   closedBy: 11,
   byAncestor: 12,
+  keyHold: 13,
+  sharesTurn: 14,
   length: 15,
+  adopters: 17,
   tree: 18,
 };
 /** Positions in its TREE array. */
@@ -305,11 +318,12 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
 }
 
 /** @throws MalformedPacked when no script of ours wrote it. */
-function decodeOptions(bytes: Buffer): TaskOptions {
+export function decodeOptions(bytes: Buffer): TaskOptions {
   if (bytes.length === 0) return NONE;
   const fields = asArray(readPacked(bytes));
   const family = (fields[5] ?? 0) === 0 ? [] : asArray(fields[5]);
   const closedBy = family[FAMILY.closedBy] ?? 0;
+  const isCounted = family.length > 0 && asText(family[FAMILY.parentSequence]) !== "";
   return {
     deadlineAtMs: asNumber(fields[0]),
     waitsFor: asArray(fields[4]).map(asText),
@@ -319,6 +333,10 @@ function decodeOptions(bytes: Buffer): TaskOptions {
     omission: OMISSIONS[asNumber(asArray(family[FAMILY.tree] ?? [])[TREE.omission] ?? 0)],
     closedBy: closedBy === 0 ? undefined : asText(closedBy),
     isCancelledByAncestor: family[FAMILY.byAncestor] === 1,
+    parent: isCounted ? asText(family[FAMILY.parent]) : undefined,
+    adopters: asArray(family[FAMILY.adopters] ?? []).map(asText),
+    keepsKey: family[FAMILY.keyHold] === 1,
+    sharesTurn: family[FAMILY.sharesTurn] === 1,
   };
 }
 

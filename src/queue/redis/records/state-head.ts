@@ -4,13 +4,14 @@
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { TaskDefinition, type TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { parseLaneName } from "../keys.js";
-import { FINISHED_AT, STRINGS_AT } from "./run-state.js";
+import { decodeOptions, FINISHED_AT, STRINGS_AT, type TaskOptions } from "./run-state.js";
 import { storedStatus } from "./stored-enums.js";
 
 /** Field numbers of TaskDefinition. */
 const TYPE_FIELD = 2;
 const DATA_FIELD = 3;
 const CREATED_AT_FIELD = 11;
+const AFTER_FIELD = 32;
 const PARENT_FIELD = 41;
 const CONCURRENCY_KEY_FIELD = 45;
 
@@ -59,6 +60,10 @@ export class StateHead {
     return this.#definitionFrom(PARENT_FIELD)?.string();
   }
 
+  get hasDependencies(): boolean {
+    return this.#definitionFrom(AFTER_FIELD) !== undefined;
+  }
+
   get concurrencyKey(): string | undefined {
     return this.#definitionFrom(CONCURRENCY_KEY_FIELD)?.string();
   }
@@ -82,6 +87,15 @@ export class StateHead {
   get error(): Buffer {
     const start = this.#errorAt + 2;
     return this.#bytes.subarray(start, start + this.#bytes.readUInt16BE(this.#errorAt));
+  }
+
+  get options(): TaskOptions {
+    const bytes = this.#bytes;
+    const resultAt = this.#errorAt + 2 + bytes.readUInt16BE(this.#errorAt);
+    const historyAt = resultAt + 4 + bytes.readUInt32BE(resultAt);
+    const changedIndexAt = historyAt + 4 + bytes.readUInt32BE(historyAt);
+    const start = changedIndexAt + 8 + 4;
+    return decodeOptions(bytes.subarray(start, start + bytes.readUInt32BE(start - 4)));
   }
 
   #definitionBytes(): Buffer {

@@ -15,7 +15,6 @@ import {
   behind,
   firstOf,
   type IndexedTask,
-  isBehind,
   type Order,
   type SequenceRange,
   EVERY_SEQUENCE,
@@ -31,8 +30,12 @@ export interface SearchQuery extends TaskFilter {
   readonly order?: Order | undefined;
   /** Sequence behind which it goes on; undefined from the beginning. */
   readonly after?: number | undefined;
+  /** Only tasks with these sequences. */
+  readonly within?: SequenceRange | undefined;
   /** No further step begins after so long. */
   readonly patienceMs: number;
+  /** No further step begins after this many tasks. */
+  readonly maxSearched?: number | undefined;
 }
 
 /**
@@ -86,7 +89,9 @@ export class TaskSearch {
       sequencesOf(reading, query),
     ]);
     if (sources.length === 0) return { next: undefined, searched: 0 };
-    return this.#walk(sources, range, query, visit);
+    const { above, below } = query.within ?? EVERY_SEQUENCE;
+    const both = { above: Math.max(above, range.above), below: Math.min(below, range.below) };
+    return this.#walk(sources, both, query, visit);
   }
 
   async #walk(
@@ -95,7 +100,7 @@ export class TaskSearch {
     query: SearchQuery,
     visit: Visitor,
   ): Promise<SearchEnd> {
-    const { order = "newest", after } = query;
+    const { order = "newest", after, maxSearched = Infinity } = query;
     const matcher = new TaskMatcher(query, this.#seals);
     const endsAtMs = performance.now() + query.patienceMs;
     let range = after === undefined ? within : behind(within, after, order);
@@ -110,20 +115,22 @@ export class TaskSearch {
       const last = judged[seen - 1]?.sequence;
       const isEnd = isLastStep && seen === judged.length;
       if (isEnd || last === undefined) return { next: undefined, searched };
-      if (isFull || performance.now() >= endsAtMs) return { next: last, searched };
+      const isSpent = searched >= maxSearched || performance.now() >= endsAtMs;
+      if (isFull || isSpent) return { next: last, searched };
       range = behind(range, last, order);
     }
   }
 
   /** Looks at these tasks alone. */
   async #amongFew(ids: readonly string[], query: SearchQuery, visit: Visitor): Promise<SearchEnd> {
-    const { order = "newest", after } = query;
+    const { order = "newest", after, within = EVERY_SEQUENCE } = query;
+    const { above, below } = after === undefined ? within : behind(within, after, order);
     const matcher = new TaskMatcher(query, this.#seals);
     const tasks: IndexedTask[] = [];
     for (const [i, state] of (await this.#store.stored(ids)).entries()) {
       if (state === null) continue;
       const { sequence } = new StateHead(state);
-      if (after === undefined || isBehind(sequence, after, order)) {
+      if (sequence > above && sequence < below) {
         tasks.push({ id: ids[i] ?? "", sequence });
       }
     }

@@ -1,0 +1,184 @@
+// The order in which a bulk action changes related tasks, so that no page starts or wakes a task that a
+// later page has yet to change. See docs/internals/decisions/0031-bulk-order.md.
+
+/** How far above a retried task to look for an ancestor in its ordered key. */
+const MAX_HOST_HEIGHT = 100;
+
+export interface RelatedTask {
+  readonly id: string;
+  readonly sequence: number;
+  /** False if it only connects selected tasks. */
+  readonly isSelected: boolean;
+  readonly isFinished: boolean;
+  /** Identifies its queue and key, if they are ordered. */
+  readonly orderedKey: string | undefined;
+  readonly parent: string | undefined;
+  readonly adopters: readonly string[];
+  /** The dependencies that it waits for, or would wait for after a retry. */
+  readonly dependencies: readonly string[];
+  readonly runsAfterFailure: boolean;
+  /** It is suspended until its children or descendants finish. */
+  readonly awaitsChildren: boolean;
+  /** It blocks its ordered key while it waits for children. */
+  readonly keepsKey: boolean;
+  /** It runs in its parent's place while the parent waits. */
+  readonly sharesTurn: boolean;
+}
+
+export type RelatedTasks = ReadonlyMap<string, RelatedTask>;
+
+interface Constraint {
+  readonly first: RelatedTask;
+  readonly second: RelatedTask;
+  /** It gives way if it forms a cycle with other constraints. */
+  readonly isOptional?: boolean;
+}
+
+/** A task comes before everything that it waits for. */
+export function cancelOrder(tasks: RelatedTasks, withDescendants: boolean): string[] {
+  const constraints: Constraint[] = [];
+  for (const task of tasks.values()) {
+    for (const parent of parentsOf(tasks, task)) {
+      // A finished parent passes the news on to ancestors that wait for descendants.
+      const isWaiting = parent.awaitsChildren || parent.isFinished;
+      constraints.push({ first: parent, second: task, isOptional: !isWaiting });
+    }
+    for (const dependency of task.isFinished ? [] : among(tasks, task.dependencies)) {
+      constraints.push({ first: task, second: dependency });
+    }
+  }
+  const blocksKey = (task: RelatedTask): boolean =>
+    !task.isFinished && (task.keepsKey || !task.awaitsChildren);
+  const hostOf = (task: RelatedTask): RelatedTask | undefined => {
+    const parent = task.sharesTurn ? parentOf(tasks, task) : undefined;
+    return parent?.awaitsChildren === true && blocksKey(parent) ? parent : undefined;
+  };
+  for (const [earlier, later] of keyNeighbours([...tasks.values()].filter(blocksKey), hostOf)) {
+    constraints.push({ first: later, second: earlier });
+  }
+  const inherited = withDescendants ? constraints.flatMap((one) => forAncestors(tasks, one)) : [];
+  return sorted(tasks, [...constraints, ...inherited]);
+}
+
+/** A task comes after everything that it would wait for, unless it stays blocked without it. */
+export function retryOrder(tasks: RelatedTasks): string[] {
+  const constraints: Constraint[] = [];
+  for (const task of tasks.values()) {
+    for (const parent of parentsOf(tasks, task)) constraints.push({ first: task, second: parent });
+    for (const dependency of task.isSelected ? among(tasks, task.dependencies) : []) {
+      // A dependent that needs a success waits for a failed dependency. It goes first, so that a
+      // second failure of the dependency cancels it.
+      constraints.push(
+        task.runsAfterFailure
+          ? { first: dependency, second: task }
+          : { first: task, second: dependency, isOptional: true },
+      );
+    }
+  }
+  const hostOf = (task: RelatedTask): RelatedTask | undefined => {
+    let above = parentOf(tasks, task);
+    for (let height = 0; above !== undefined && height < MAX_HOST_HEIGHT; height += 1) {
+      if (above.isSelected && above.orderedKey === task.orderedKey) return above;
+      above = parentOf(tasks, above);
+    }
+    return undefined;
+  };
+  const selected = [...tasks.values()].filter(({ isSelected }) => isSelected);
+  for (const [first, second] of keyNeighbours(selected, hostOf)) {
+    constraints.push({ first, second });
+  }
+  return sorted(tasks, constraints);
+}
+
+/** Cancelling a task also cancels its descendants, so their waiters outside its branch precede it. */
+function forAncestors(tasks: RelatedTasks, constraint: Constraint): Constraint[] {
+  const found: Constraint[] = [];
+  let waiter: RelatedTask | undefined = constraint.first;
+  for (let above = parentOf(tasks, constraint.second); above; above = parentOf(tasks, above)) {
+    while (waiter && waiter.sequence > above.sequence) waiter = parentOf(tasks, waiter);
+    if (waiter === above) break;
+    if (above.isSelected) found.push({ ...constraint, second: above });
+  }
+  return found;
+}
+
+/**
+ * The pairs of tasks that finish one after the other in an ordered key.
+ * @param hostOf the older task of the same key in whose place a task runs
+ */
+function keyNeighbours(
+  tasks: readonly RelatedTask[],
+  hostOf: (task: RelatedTask) => RelatedTask | undefined,
+): [RelatedTask, RelatedTask][] {
+  const oldestFirst = tasks
+    .filter(({ orderedKey }) => orderedKey !== undefined)
+    .sort((a, b) => a.sequence - b.sequence);
+  const guests = new Map<RelatedTask, RelatedTask[]>();
+  const unhosted = oldestFirst.filter((task) => {
+    const host = hostOf(task);
+    if (host !== undefined) append(guests, host, task);
+    return host === undefined;
+  });
+  const latest = new Map<string | undefined, RelatedTask>();
+  return postOrder(unhosted, guests).flatMap((task) => {
+    const previous = latest.get(task.orderedKey);
+    latest.set(task.orderedKey, task);
+    return previous === undefined ? [] : [[previous, task]];
+  });
+}
+
+/** The selected tasks, newest first as far as the constraints allow. */
+function sorted(tasks: RelatedTasks, constraints: readonly Constraint[]): string[] {
+  const all = new Map<RelatedTask, RelatedTask[]>();
+  const required = new Map<RelatedTask, RelatedTask[]>();
+  for (const { first, second, isOptional } of constraints) {
+    append(all, second, first);
+    if (isOptional !== true) append(required, second, first);
+  }
+  const newestFirst = [...tasks.values()]
+    .filter(({ isSelected }) => isSelected)
+    .sort((a, b) => b.sequence - a.sequence);
+  // The second pass changes nothing unless the first broke a cycle at a required constraint.
+  return postOrder(postOrder(newestFirst, all), required).flatMap(({ id, isSelected }) =>
+    isSelected ? [id] : [],
+  );
+}
+
+/** Depth first, without recursion: a chain can be longer than the call stack. */
+function postOrder<T>(roots: readonly T[], predecessors: ReadonlyMap<T, readonly T[]>): T[] {
+  const order: T[] = [];
+  const seen = new Set<T>();
+  const stack: { item?: T; rest: Iterator<T> }[] = [{ rest: roots.values() }];
+  for (let top = stack.at(-1); top !== undefined; top = stack.at(-1)) {
+    const next = top.rest.next();
+    if (next.done === true) {
+      stack.pop();
+      if (top.item !== undefined) order.push(top.item);
+    } else if (!seen.has(next.value)) {
+      seen.add(next.value);
+      stack.push({ item: next.value, rest: (predecessors.get(next.value) ?? []).values() });
+    }
+  }
+  return order;
+}
+
+/** A younger task has only reused the ID of a removed parent. */
+function parentOf(tasks: RelatedTasks, task: RelatedTask): RelatedTask | undefined {
+  const parent = tasks.get(task.parent ?? "");
+  return parent !== undefined && parent.sequence < task.sequence ? parent : undefined;
+}
+
+function parentsOf(tasks: RelatedTasks, task: RelatedTask): RelatedTask[] {
+  const parent = parentOf(tasks, task);
+  return [...(parent === undefined ? [] : [parent]), ...among(tasks, task.adopters)];
+}
+
+function among(tasks: RelatedTasks, ids: readonly string[]): RelatedTask[] {
+  return ids.flatMap((id) => tasks.get(id) ?? []);
+}
+
+function append<K, V>(lists: Map<K, V[]>, key: K, value: V): void {
+  const list = lists.get(key);
+  if (list === undefined) lists.set(key, [value]);
+  else list.push(value);
+}

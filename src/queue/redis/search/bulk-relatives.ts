@@ -1,0 +1,162 @@
+// Reads the tasks that connect those of a bulk action: ancestors, dependents and the rest of an ordered key.
+import { OnDependencyFailure, TaskStatus } from "../../../gen/mesh/v1/task.js";
+import { runPipeline } from "../pipeline.js";
+import { decodeRunState, definitionOf } from "../records/run-state.js";
+import type { RelatedTask, RelatedTasks } from "./bulk-order.js";
+import type { TaskSearchParts } from "./task-search.js";
+
+const TASKS_PER_READ = 1_000;
+const SETS_PER_READ = 100;
+const MEMBERS_PER_READ = 250;
+/** Limits the work and memory of one plan. Relatives beyond it do not affect the order. */
+const MAX_RELATIVES = 30_000;
+const MAX_READ_IDS = 200_000;
+
+export interface RelativesQuery {
+  /** Follows dependents and successors in an ordered key. Parents and adopters are always followed. */
+  readonly followsWaiters: boolean;
+  readonly followsChildren: boolean;
+  /** Which of these relatives the action selects too. */
+  readonly select: (ids: readonly string[]) => Promise<ReadonlySet<string>>;
+}
+
+/** The unread part of a set of task IDs by score, or of a key in the index of backlog-index.lua. */
+type SetRead =
+  | { readonly kind: "ids"; readonly key: string; readonly min: string }
+  | { readonly kind: "key"; readonly prefix: string; readonly min: string; readonly max: string };
+
+/** Every method throws RedisUnavailable if Redis does not respond. */
+export class RelativesReader {
+  readonly #parts: TaskSearchParts;
+  readonly #isOrdered: (queue: string) => boolean;
+  readonly #tasks = new Map<string, RelatedTask>();
+  readonly #awaited = new Set<string>();
+  readonly #parents = new Set<string>();
+  /** By ordered key, the sequence above which its tasks are read. */
+  readonly #keysReadAbove = new Map<string, number>();
+
+  constructor(parts: TaskSearchParts, isOrdered: (queue: string) => boolean) {
+    this.#parts = parts;
+    this.#isOrdered = isOrdered;
+  }
+
+  add(id: string, stored: Buffer, isSelected: boolean): RelatedTask {
+    const state = decodeRunState(stored);
+    const { status, sequence, queue, options, suspension } = state;
+    const { concurrencyKey, after, onDependencyFailure } = definitionOf(state);
+    const hasFailed = status === TaskStatus.DEAD || status === TaskStatus.CANCELLED;
+    const isOrdered = concurrencyKey !== undefined && this.#isOrdered(queue);
+    const task: RelatedTask = {
+      id,
+      sequence,
+      isSelected,
+      isFinished: hasFailed || status === TaskStatus.COMPLETED,
+      orderedKey: isOrdered ? `${queue}\0${concurrencyKey}\0` : undefined,
+      parent: options.parent,
+      adopters: options.adopters ?? [],
+      dependencies: hasFailed ? after : options.waitsFor,
+      runsAfterFailure: onDependencyFailure === OnDependencyFailure.RUN,
+      awaitsChildren: suspension?.children === true,
+      keepsKey: options.keepsKey === true,
+      sharesTurn: options.sharesTurn === true,
+    };
+    this.#tasks.set(id, task);
+    if (options.isAwaited === true) this.#awaited.add(id);
+    if (options.children !== undefined) this.#parents.add(id);
+    return task;
+  }
+
+  /** The tasks that were added, and their relatives, nearest first. */
+  async read(query: RelativesQuery): Promise<RelatedTasks> {
+    const maxTasks = this.#tasks.size + MAX_RELATIVES;
+    const seen = new Set(this.#tasks.keys());
+    const unread: string[] = [];
+    const sets: SetRead[] = [];
+    let readIds = 0;
+    const reach = (id: string | undefined): void => {
+      if (id === undefined || seen.has(id)) return;
+      seen.add(id);
+      unread.push(id);
+    };
+    const follow = (tasks: readonly RelatedTask[]): void => {
+      // Oldest first, so that one read covers an ordered key.
+      for (const task of tasks.toSorted((a, b) => a.sequence - b.sequence)) {
+        reach(task.parent);
+        task.adopters.forEach(reach);
+        sets.push(...this.#setsOf(task, query));
+      }
+    };
+    follow([...this.#tasks.values()]);
+    while (this.#tasks.size < maxTasks && readIds < MAX_READ_IDS) {
+      if (unread.length > 0) {
+        follow(await this.#load(unread.splice(0, TASKS_PER_READ), query));
+      } else if (sets.length > 0) {
+        const { ids, rest } = await this.#members(sets.splice(0, SETS_PER_READ));
+        ids.forEach(reach);
+        sets.push(...rest);
+        readIds += ids.length;
+      } else break;
+    }
+    return this.#tasks;
+  }
+
+  async #load(ids: readonly string[], { select }: RelativesQuery): Promise<RelatedTask[]> {
+    const [states, selected] = await Promise.all([this.#parts.store.stored(ids), select(ids)]);
+    return ids.flatMap((id, i) => {
+      const stored = states[i];
+      return stored ? [this.add(id, stored, selected.has(id))] : [];
+    });
+  }
+
+  #setsOf(task: RelatedTask, { followsWaiters, followsChildren }: RelativesQuery): SetRead[] {
+    const { keys } = this.#parts;
+    const { id, sequence, orderedKey: prefix } = task;
+    const sets = [
+      ...(followsChildren && this.#parents.has(id) ? [keys.children(id), keys.adopted(id)] : []),
+      ...(followsWaiters && this.#awaited.has(id) ? keys.dependents(id) : []),
+    ].map((key): SetRead => ({ kind: "ids", key, min: "-inf" }));
+    if (!followsWaiters || prefix === undefined || task.isFinished) return sets;
+    const readAbove = this.#keysReadAbove.get(prefix) ?? Number.MAX_SAFE_INTEGER;
+    if (readAbove <= sequence) return sets;
+    this.#keysReadAbove.set(prefix, sequence);
+    const [min, max] = [`[${prefix}${placeOf(sequence + 1)}`, `(${prefix}${placeOf(readAbove)}`];
+    return [...sets, { kind: "key", prefix, min, max }];
+  }
+
+  async #members(sets: readonly SetRead[]): Promise<{ ids: string[]; rest: SetRead[] }> {
+    const { redis, keys } = this.#parts;
+    const replies = (await runPipeline(redis, (pipeline) => {
+      for (const set of sets) {
+        if (set.kind === "key") {
+          pipeline.zrangebylex(keys.keyOrder, set.min, set.max, "LIMIT", 0, MEMBERS_PER_READ);
+        } else {
+          const { key, min } = set;
+          pipeline.zrangebyscore(key, min, "+inf", "WITHSCORES", "LIMIT", 0, MEMBERS_PER_READ);
+        }
+      }
+    })) as string[][];
+    const rest: SetRead[] = [];
+    const ids = sets.flatMap((set, i) => {
+      const reply = replies[i] ?? [];
+      const found =
+        set.kind === "key"
+          ? reply.map((member) => idAfterPlace(member.slice(set.prefix.length)))
+          : reply.filter((_, at) => at % 2 === 0);
+      if (found.length === MEMBERS_PER_READ) rest.push({ ...set, min: `(${reply.at(-1) ?? ""}` });
+      return found;
+    });
+    return { ids, rest };
+  }
+}
+
+const PLACE_LENGTH_BASE = 64;
+
+/** As `place_of` in backlog-index.lua. */
+function placeOf(sequence: number): string {
+  const digits = String(sequence);
+  return String.fromCharCode(PLACE_LENGTH_BASE + digits.length) + digits;
+}
+
+function idAfterPlace(text: string): string {
+  return text.slice(1 + text.charCodeAt(0) - PLACE_LENGTH_BASE);
+}

@@ -1,0 +1,182 @@
+// Selects the pages of a bulk action. Independent tasks come straight from a scan, newest first. A page
+// with related tasks starts a plan, which puts many pages in order.
+import { createHash, randomInt } from "node:crypto";
+import type { TaskStatus } from "../../../gen/mesh/v1/task.js";
+import { decodeRunState } from "../records/run-state.js";
+import { StateHead } from "../records/state-head.js";
+import {
+  type BulkCursor,
+  decodeBulkCursor,
+  encodeBulkCursor,
+  type LogMoment,
+} from "./bulk-cursor.js";
+import { cancelOrder, retryOrder } from "./bulk-order.js";
+import { RelativesReader } from "./bulk-relatives.js";
+import { behind, type Order, type SequenceRange } from "./sequence-index.js";
+import type { TaskFilter } from "./task-filter.js";
+import type { IdPage } from "./task-list.js";
+import type { TaskSearch, TaskSearchParts, Visitor } from "./task-search.js";
+
+/** A plan covers this many matching tasks, and scans this many to find them. */
+export const PLAN_LIMITS = { tasks: 20_000, searched: 200_000 };
+const MAX_PLANS = 16;
+
+export interface BulkQuery {
+  readonly action: "cancel" | "retry" | "drop";
+  readonly filter: TaskFilter & { readonly statuses: readonly TaskStatus[] };
+  readonly withDescendants: boolean;
+  readonly limit: number;
+  /** Empty for the first page. */
+  readonly cursor: string;
+  /** Redis must reflect it. */
+  readonly now: LogMoment;
+  /** How long to scan for independent tasks. */
+  readonly patienceMs: number;
+  readonly isOrdered: (queue: string) => boolean;
+}
+
+interface Plan {
+  readonly ids: readonly string[];
+  /** What remains after it; undefined for nothing. */
+  readonly rest: SequenceRange | undefined;
+}
+
+interface ScanLimits {
+  readonly order: Order;
+  readonly patienceMs: number;
+  readonly maxSearched?: number;
+}
+
+export class BulkSelector {
+  readonly #parts: TaskSearchParts;
+  readonly #search: TaskSearch;
+  /** Least recently used first. */
+  readonly #plans = new Map<string, Plan>();
+
+  constructor(parts: TaskSearchParts, search: TaskSearch) {
+    this.#parts = parts;
+    this.#search = search;
+  }
+
+  /** The next page assumes that this one was applied. @throws InvalidCursor, RedisUnavailable */
+  async page(query: BulkQuery): Promise<IdPage> {
+    const cursor = decodeBulkCursor(query.cursor, query.now);
+    const known = cursor.plan && this.#plans.get(planKey(query, cursor.plan.id));
+    if (known !== undefined) return this.#pageOf(known, query, cursor);
+
+    const ids: string[] = [];
+    let newest: number | undefined;
+    let isIndependent = true;
+    const limits = { order: "newest", patienceMs: query.patienceMs } as const;
+    const rest = await this.#scan(query, cursor, limits, (id, stored) => {
+      const head = new StateHead(stored);
+      newest ??= head.sequence;
+      isIndependent = !mayHaveToWait(head, query);
+      return isIndependent && ids.push(id) < query.limit;
+    });
+    const { startedAt } = cursor;
+    // A single task needs no order, and its relatives can be many.
+    if (!isIndependent && query.filter.ids?.length === 1) {
+      return { ids: query.filter.ids, nextCursor: undefined };
+    }
+    if (isIndependent || newest === undefined) {
+      return { ids, nextCursor: rest && encodeBulkCursor({ range: rest, startedAt }) };
+    }
+    const pinned = { range: { ...cursor.range, below: newest + 1 }, startedAt };
+    return this.#pageOf(await this.#plan(query, pinned), query, pinned);
+  }
+
+  async #plan(query: BulkQuery, cursor: BulkCursor): Promise<Plan> {
+    const { action, withDescendants, isOrdered } = query;
+    const relatives = new RelativesReader(this.#parts, isOrdered);
+    // Failed tasks have no index by key, so consecutive plans of a retry must start at the old end.
+    const order = action === "retry" ? "oldest" : "newest";
+    const limits = { order, patienceMs: Infinity, maxSearched: PLAN_LIMITS.searched } as const;
+    let count = 0;
+    const rest = await this.#scan(query, cursor, limits, (id, stored) => {
+      relatives.add(id, stored, true);
+      return (count += 1) < PLAN_LIMITS.tasks;
+    });
+    const tasks = await relatives.read({
+      followsWaiters: action === "cancel",
+      followsChildren: action === "cancel" ? withDescendants : rest !== undefined,
+      select: (ids) => this.#selectAmong(ids, query, rest && { ...cursor, range: rest }),
+    });
+    const ids = action === "cancel" ? cancelOrder(tasks, withDescendants) : retryOrder(tasks);
+    return { ids, rest };
+  }
+
+  async #pageOf(plan: Plan, query: BulkQuery, cursor: BulkCursor): Promise<IdPage> {
+    const { id = randomInt(1, 2 ** 48), offset = 0 } = cursor.plan ?? {};
+    const end = offset + query.limit;
+    const planned = plan.ids.slice(offset, end);
+    const states = await this.#parts.store.stored(planned);
+    const ids = planned.filter((_, i) => {
+      const stored = states[i];
+      if (!stored || hasFinishedSince(stored, cursor.startedAt)) return false;
+      return query.filter.statuses.includes(new StateHead(stored).status);
+    });
+    const key = planKey(query, id);
+    this.#plans.delete(key);
+    if (end >= plan.ids.length) {
+      const { startedAt } = cursor;
+      return { ids, nextCursor: plan.rest && encodeBulkCursor({ range: plan.rest, startedAt }) };
+    }
+    this.#plans.set(key, plan);
+    const [oldest = ""] = this.#plans.keys();
+    if (this.#plans.size > MAX_PLANS) this.#plans.delete(oldest);
+    return { ids, nextCursor: encodeBulkCursor({ ...cursor, plan: { id, offset: end } }) };
+  }
+
+  async #selectAmong(
+    candidates: readonly string[],
+    query: BulkQuery,
+    cursor: BulkCursor | undefined,
+  ): Promise<ReadonlySet<string>> {
+    const selected = new Set<string>();
+    const named = new Set(query.filter.ids);
+    const ids = candidates.filter((id) => named.size === 0 || named.has(id));
+    if (cursor === undefined || ids.length === 0) return selected;
+    const narrowed = { ...query, filter: { ...query.filter, ids } };
+    const limits = { order: "newest", patienceMs: Infinity } as const;
+    await this.#scan(narrowed, cursor, limits, (id) => selected.add(id).size > 0);
+    return selected;
+  }
+
+  /** Visits the selected tasks of the cursor's range. @returns the rest of the range, if any */
+  async #scan(
+    { filter }: BulkQuery,
+    { range, startedAt }: BulkCursor,
+    limits: ScanLimits,
+    visit: Visitor,
+  ): Promise<SequenceRange | undefined> {
+    const { order } = limits;
+    const { next } = await this.#search.run(
+      { ...filter, ...limits, within: range },
+      (id, stored) => hasFinishedSince(stored, startedAt) || visit(id, stored),
+    );
+    return next === undefined ? undefined : behind(range, next, order);
+  }
+}
+
+/** Whether a task that the scan has not reached may have to be changed before this one. */
+function mayHaveToWait(head: StateHead, { action, isOrdered }: BulkQuery): boolean {
+  if (action === "drop") return false;
+  if (isOrdered(head.queue) && head.concurrencyKey !== undefined) return true;
+  const { parent, adopters = [], isAwaited, children } = head.options;
+  if (action === "retry") return children !== undefined || head.hasDependencies;
+  return (
+    parent !== undefined || adopters.length > 0 || isAwaited === true || children !== undefined
+  );
+}
+
+/** The time alone is too coarse, and the index also changes when another task holds this one. */
+function hasFinishedSince(stored: Buffer, { index, atMs }: LogMoment): boolean {
+  return new StateHead(stored).finishedAtMs >= atMs && decodeRunState(stored).changedIndex > index;
+}
+
+/** Includes the selection, so that a cursor cannot reach tasks outside the caller's filter. */
+function planKey({ action, filter, withDescendants }: BulkQuery, id: number): string {
+  const text = JSON.stringify([id, action, filter, withDescendants]);
+  return createHash("sha256").update(text).digest("base64");
+}
