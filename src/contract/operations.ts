@@ -187,7 +187,7 @@ export const RPCS = {
   changeTasks: {
     route: "POST /tasks/actions",
     right: "operate",
-    scope: "filter",
+    scope: "custom",
     runsOn: "leader",
     changes: true,
     tryMs: SLOW_TRY_MS,

@@ -18,6 +18,8 @@ export type ActionPage = Page<{ count: number }>;
 export interface TakenJson {
   readonly ids: readonly string[];
   readonly more: boolean;
+  /** Absent or null before mesh version 4. */
+  readonly nextCursor?: string | null;
 }
 
 /** RFC 9457. A proxy's error may lack any of these fields. */

@@ -64,7 +64,11 @@ export interface Progress {
 export const manyProgress = signal<Progress | undefined>(undefined);
 
 /** Resolves once it is over, with how many were changed; 0 where it was let be. Tells by itself how it went. */
-export async function changeMany(action: ManyAction, meant: Meant): Promise<number> {
+export async function changeMany(
+  action: ManyAction,
+  meant: Meant,
+  descendants?: true,
+): Promise<number> {
   if (manyProgress.peek() !== undefined) return 0;
   const { doing, done, can } = WORDS[action];
   try {
@@ -74,8 +78,8 @@ export async function changeMany(action: ManyAction, meant: Meant): Promise<numb
       tell(`There is nothing to ${action}. ${can}`);
       return 0;
     }
-    if (!(await confirmed(questionFor(action, counted.count, meant)))) return 0;
-    const { count, problem } = await walk(doing, { action }, meant);
+    if (!(await confirmed(questionFor(action, counted.count, meant, descendants)))) return 0;
+    const { count, problem } = await walk(doing, { action, descendants }, meant);
     askAgain();
     const outcome = `${tasksText(count)} ${done}`;
     if (problem === undefined) tell(`${outcome}.`);
@@ -87,12 +91,17 @@ export async function changeMany(action: ManyAction, meant: Meant): Promise<numb
   }
 }
 
-function questionFor(action: ManyAction, count: number, { ids }: Meant): Question {
+function questionFor(
+  action: ManyAction,
+  count: number,
+  { ids }: Meant,
+  descendants?: true,
+): Question {
   const { verb, consequence, can } = WORDS[action];
   const others = (ids?.size ?? count) - count;
   const rest = others === 0 ? "" : ` ${can} The other ${formatNumber(others)} are not affected.`;
   return {
-    title: `${verb} ${tasksText(count)}?`,
+    title: `${verb} ${tasksText(count)}${descendants ? " and all descendants" : ""}?`,
     consequence: consequence + rest,
     action: `${verb} ${formatNumber(count)}`,
   };
@@ -108,7 +117,11 @@ interface Walked {
 /** Calls until all that are meant are through. @throws CallFailed by the first call */
 async function walk(
   doing: string,
-  asked: { readonly action: ManyAction; readonly dryRun?: true },
+  asked: {
+    readonly action: ManyAction;
+    readonly dryRun?: true;
+    readonly descendants?: true | undefined;
+  },
   meant: Meant,
 ): Promise<Walked> {
   let count = 0;

@@ -39,7 +39,8 @@ export const group = schemaOf(DEAD_LETTER_GROUP);
 
 export const taken = {
   ids: z.array(anId).describe("Dead tasks affected by the call."),
-  more: z.boolean().describe("More tasks match; repeat the call to process them."),
+  more: z.boolean().describe("More tasks may match; repeat the call with `nextCursor`."),
+  nextCursor: z.string().nullable().describe("Null on the last page, and before mesh version 4."),
 };
 
 const unreachable = z.array(z.object({ id: aNode, reason: z.string() })).meta({ examples: [[]] });

@@ -6,7 +6,7 @@ import { splitList } from "../../contract/input/text-rule.js";
 import { DEAD_LETTER_GROUP, deadLetterJson, pageEnd } from "../../contract/resources/task.js";
 import type { DeadLetterSelection } from "../../gen/mesh/v1/task_service.js";
 import { validated } from "../http/validated.js";
-import { name, pageLimit, plainText } from "../schemas/query-schema.js";
+import { name, pageLimit, pageQuery, plainText } from "../schemas/query-schema.js";
 import {
   deadLettersRequestFrom,
   groupsRequestFrom,
@@ -30,7 +30,8 @@ const filter = {
 const deadLetterBody = z.strictObject({
   ids: ids.describe("Task ids. Cannot be combined with other fields.").optional(),
   ...filter,
-  limit: z.int().min(1).max(MAX_SELECTED).describe("Default 1,000, newest first.").optional(),
+  limit: z.int().min(1).max(MAX_SELECTED).describe("Default 1,000.").optional(),
+  cursor: pageQuery.cursor.nullable(),
 });
 
 /** As a query string. */
@@ -42,7 +43,8 @@ const deadLetterQuery = z.strictObject({
     .describe("Comma-separated task ids. Cannot be combined with other parameters.")
     .optional(),
   ...filter,
-  limit: pageLimit.describe("Default 1,000, newest first.").optional(),
+  limit: pageLimit.describe("Default 1,000.").optional(),
+  cursor: pageQuery.cursor,
 });
 
 /**
@@ -53,7 +55,7 @@ function selectionFrom(body: unknown, query?: unknown): DeadLetterSelection {
   const inQuery = query !== undefined && (body === undefined || body === null);
   const asked = inQuery ? validated(deadLetterQuery, query) : validated(deadLetterBody, body ?? {});
   const { ids: chosen = [], type = "", queue = "", limit = 0 } = asked;
-  return { ids: chosen, type, queue, limit };
+  return { ids: chosen, type, queue, limit, cursor: asked.cursor ?? undefined };
 }
 
 export const deadLetterSection = {
@@ -100,10 +102,15 @@ export const deadLetterSection = {
         examples: { "From one queue": { queue: "mail" }, "From any queue": { limit: 1_000 } },
       },
       response: ({ count, taken }) => z.object({ retried: count, ...taken }),
+      errors: ["invalid_cursor", "not_upgraded"],
       preHandler: [],
       handle: async ({ rpc, request }) => {
-        const { ids, more } = await rpc({ selection: selectionFrom(request.body) });
-        return { retried: ids.length, ids, more };
+        const {
+          ids,
+          more,
+          nextCursor = null,
+        } = await rpc({ selection: selectionFrom(request.body) });
+        return { retried: ids.length, ids, more, nextCursor };
       },
     },
     dropDeadLetters: {
@@ -116,9 +123,14 @@ export const deadLetterSection = {
         examples: { "Ten of one type": { type: "process", limit: 10 } },
       },
       response: ({ count, taken }) => z.object({ dropped: count, ...taken }),
+      errors: ["invalid_cursor", "not_upgraded"],
       handle: async ({ rpc, request }) => {
-        const { ids, more } = await rpc({ selection: selectionFrom(request.body, request.query) });
-        return { dropped: ids.length, ids, more };
+        const {
+          ids,
+          more,
+          nextCursor = null,
+        } = await rpc({ selection: selectionFrom(request.body, request.query) });
+        return { dropped: ids.length, ids, more, nextCursor };
       },
     },
   },

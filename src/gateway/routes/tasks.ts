@@ -25,6 +25,7 @@ import { z } from "zod";
 import type { TaskPage, SchemaKeys } from "../../contract/resources/responses.js";
 import { TaskRelation } from "../../gen/mesh/v1/task_family.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
+import { DESCENDANTS_RULE } from "../../contract/input/bulk-actions.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import { present } from "../../rpc/calls/answers.js";
 import type { Call, Section } from "./endpoint.js";
@@ -41,6 +42,10 @@ const taskActionBody = z.strictObject({
   action: z.enum(Object.keys(actionByName) as [keyof typeof actionByName]),
   ids: z.array(z.string().min(1).max(64)).min(1).max(SEARCH_LIMITS.ids).optional(),
   filter: filterBody.optional(),
+  descendants: z
+    .boolean()
+    .describe("With `cancel`: also cancel the unfinished descendants of each task.")
+    .optional(),
   dryRun: z.boolean().describe("Count the matching tasks without changing them.").optional(),
   limit: z.int().min(1).max(SEARCH_LIMITS.ids).optional(),
   cursor: pageQuery.cursor.nullable(),
@@ -272,11 +277,14 @@ export const taskSection = {
 async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise<object> {
   requireBody(request.body, "a JSON object");
   const asked = validated(taskActionBody, request.body);
-  const { ids, limit = 0 } = asked;
+  const { ids, descendants, limit = 0 } = asked;
   const cursor = asked.cursor ?? "";
   if (ids === undefined && asked.filter === undefined) {
     const message = "send ids or a filter; {} matches every task";
     throw invalidFields([{ field: "filter", message }]);
+  }
+  if (descendants === true && asked.action !== "cancel") {
+    throw invalidFields([{ field: "descendants", message: DESCENDANTS_RULE }]);
   }
   const action = actionByName[asked.action];
   const filter = filterOf(asked.filter ?? {}, ids);
@@ -288,7 +296,7 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
     });
     return { count, nextCursor: nextCursor || null, searched };
   }
-  const changed = await rpc({ action, filter, limit, cursor });
+  const changed = await rpc({ action, filter, limit, cursor, descendants });
   const { nextCursor } = changed;
   return { count: changed.ids.length, ids: changed.ids, nextCursor: nextCursor || null };
 }

@@ -1,25 +1,23 @@
 // The handler type of each operation, and the task and cluster handlers with the backends they need.
-import type {
-  ChangeTasksRequest,
-  ChangeTasksResponse,
-  CountTasksRequest,
-  CountTasksResponse,
-  GroupDeadLettersRequest,
-  GroupDeadLettersResponse,
+import {
+  type ChangeTasksRequest,
+  type ChangeTasksResponse,
+  type CountTasksRequest,
+  type CountTasksResponse,
+  type GroupDeadLettersRequest,
+  type GroupDeadLettersResponse,
+  TaskAction,
 } from "../../gen/mesh/v1/task_selection.js";
 import {
   type CancelTaskRequest,
-  type DropDeadLettersRequest,
   type GetTaskRequest,
   type ListTasksRequest,
   type ListTasksResponse,
-  type RetryDeadLettersRequest,
   type RetryTaskRequest,
   type SubmitTaskResult,
   type SubmitTasksRequest,
   type WatchTasksRequest,
   type WatchTasksResponse,
-  DeadLetterSelection,
 } from "../../gen/mesh/v1/task_service.js";
 import type {
   DrainWorkerRequest,
@@ -35,6 +33,7 @@ import type {
 import type { WatchNodeRequest, WatchNodeResponse } from "../../gen/mesh/v1/node_watch.js";
 import type { GetStatisticsRequest, GetStatisticsResponse } from "../../gen/mesh/v1/statistics.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
+import { changeDeadLetters } from "./dead-letters.js";
 import type {
   ListTaskResultsRequest,
   ListTaskResultsResponse,
@@ -51,7 +50,6 @@ import type {
   UnaryName,
 } from "../../contract/operations.js";
 import { type CallContext, timeLeftMs, type UnaryMethod } from "./server/unary-call.js";
-import { requireThat } from "../../contract/errors.js";
 
 type Handler<Name extends RpcName> = Name extends UnaryName
   ? (request: RequestOf<Name>, context: CallContext) => ResponseOf<Name> | Promise<ResponseOf<Name>>
@@ -97,27 +95,12 @@ export interface LeaderTaskOperations {
     timeoutMs: number,
   ): Promise<ResponseOf<"recordSteps">>;
   sendEvent(request: RequestOf<"sendEvent">): Promise<ResponseOf<"sendEvent">>;
-  readonly deadLetters: DeadLetters;
   readonly bulk: BulkTaskOperations;
 }
 
 /** Many tasks at a time, by id or by filter; done by the leader. */
 export interface BulkTaskOperations {
   change(request: ChangeTasksRequest): Promise<ChangeTasksResponse>;
-}
-
-/** Dead tasks as a whole; done by the leader. */
-export interface DeadLetters {
-  /** Runs them again. */
-  retry(request: RetryDeadLettersRequest): Promise<TakenDeadLetters>;
-  /** Removes them for good. */
-  drop(request: DropDeadLettersRequest): Promise<TakenDeadLetters>;
-}
-
-export interface TakenDeadLetters {
-  readonly ids: string[];
-  /** More tasks match the filter than were taken. */
-  readonly more: boolean;
 }
 
 /** Done by any node. */
@@ -198,8 +181,10 @@ export function taskHandlers(
     changeTasks: (request) => leader.bulk.change(request),
     watchTasks: (request, signal) => reads.watch(request, signal),
     groupDeadLetters: (request) => reads.deadLetterGroups(request),
-    retryDeadLetters: (request) => leader.deadLetters.retry(request),
-    dropDeadLetters: (request) => leader.deadLetters.drop(request),
+    retryDeadLetters: (request) =>
+      changeDeadLetters(TaskAction.RETRY, request, (page) => leader.bulk.change(page)),
+    dropDeadLetters: (request) =>
+      changeDeadLetters(TaskAction.DROP, request, (page) => leader.bulk.change(page)),
   };
 }
 
@@ -218,19 +203,4 @@ export function clusterHandlers(
     watchCluster: (_, signal) => reads.watchCluster(signal),
     watchNode: (request, signal) => self.watch(request, signal),
   };
-}
-
-/**
- * What is selected: tasks by id, or by what they have in common.
- * @throws QueueError "invalid_field" where it is neither or both
- */
-export function requireSelection(asked: DeadLetterSelection | undefined): DeadLetterSelection {
-  const selection = asked ?? DeadLetterSelection.decode(new Uint8Array());
-  const { ids, type, queue, limit } = selection;
-  const hasFilter = type !== "" || queue !== "" || limit > 0;
-  const one = "cannot be combined with type, queue or limit";
-  requireThat(ids.length === 0 || !hasFilter, "ids", one);
-  const none = "or at least one of type, queue and limit is required";
-  requireThat(ids.length > 0 || hasFilter, "ids", none);
-  return selection;
 }

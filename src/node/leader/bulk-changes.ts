@@ -1,27 +1,25 @@
-// Many tasks at a time: run again, cancelled or dropped. The leader resolves what is asked for into ids by
-// reading Redis, so that the command in the log names each task, and Redis decides over each as it applies
-// it: one that has moved on meanwhile is left alone.
+// Retries, cancels or drops many tasks. The leader resolves the selection into IDs, so the command in the log
+// names each task. Redis skips those whose state has changed by the time it applies the command.
 import { requireThat } from "../../contract/errors.js";
+import {
+  BULK_SINCE,
+  bulkNotSupported,
+  DESCENDANTS_RULE,
+} from "../../contract/input/bulk-actions.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import type { Command } from "../../gen/mesh/v1/command.js";
-import type { Operation } from "../../gen/mesh/v1/operation.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import {
   type ChangeTasksRequest,
   type ChangeTasksResponse,
   TaskAction,
-  TaskFilter,
 } from "../../gen/mesh/v1/task_selection.js";
-import type {
-  DeadLetterSelection,
-  DropDeadLettersRequest,
-  RetryDeadLettersRequest,
-} from "../../gen/mesh/v1/task_service.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
+import type { IdPage } from "../../queue/redis/search/task-list.js";
 import type { RaftNode } from "../../raft/index.js";
-import { requireSelection, type DeadLetters, type TakenDeadLetters } from "../api/handlers.js";
 import { type ChangeableTasks, changeableBy, taskFilterOf } from "../reads/task-filter.js";
 import { refusal } from "../reads/task-reads.js";
+import type { FamilyChanges } from "./family-changes.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 import type { TaskChanges } from "./task-changes.js";
 
@@ -31,8 +29,11 @@ const SEARCH_MS = 1_000;
 export interface BulkChangesOptions {
   readonly raft: Pick<RaftNode, "status">;
   readonly leadership: LeadershipTracker;
-  readonly reader: Pick<TaskReader, "listIds">;
+  readonly reader: Pick<TaskReader, "listIds" | "bulk">;
   readonly changes: TaskChanges;
+  readonly family: FamilyChanges;
+  /** The active mesh version. */
+  readonly version: () => number;
 }
 
 export class BulkChanges {
@@ -47,31 +48,50 @@ export class BulkChanges {
    *   operation is refused with
    */
   async change(request: ChangeTasksRequest): Promise<ChangeTasksResponse> {
-    const { action, filter, operation, cursor } = request;
-    const { leadership, raft, changes } = this.#options;
+    const { action, filter, operation, descendants = false } = request;
+    const { leadership, changes, family, version } = this.#options;
     const { operations, recall } = leadership.requireLeader();
     const wanted = changeableBy(action, taskFilterOf(filter));
     const limit = request.limit === 0 ? SEARCH_LIMITS.ids : request.limit;
     requireThat(limit <= SEARCH_LIMITS.ids, "limit", `must be at most ${SEARCH_LIMITS.ids}`);
-    await changes.reflected(raft.status().commit, "Redis does not have all tasks yet");
-    const { ids, nextCursor = "" } = await this.#find(wanted, limit, cursor);
+    requireThat(!descendants || action === TaskAction.CANCEL, "descendants", DESCENDANTS_RULE);
+    if (descendants && version() < BULK_SINCE) throw bulkNotSupported("descendants");
+    const { ids, nextCursor = "" } = await this.#find({ ...request, limit }, wanted);
     // Where to go on is part of what the first try did: a repeated call is told the same.
     const note = Buffer.from(nextCursor);
     const { known } = await operations.run(
       operation,
-      commandOf(action, ids, wanted, changes),
+      commandOf(request, ids, wanted, changes),
       note,
     );
     const { changed } = await changes.answerTo(known);
     if (action === TaskAction.CANCEL) await recall.ofCancelled(changed, known.index);
+    if (descendants) await family.cancelDescendants(changed, request);
     return { ids: [...changed], nextCursor: Buffer.from(known.note).toString() };
   }
 
-  async #find(wanted: ChangeableTasks, limit: number, cursor: string) {
-    const place = cursor === "" ? undefined : cursor;
-    const query = { ...wanted, limit, cursor: place, patienceMs: SEARCH_MS };
+  async #find(request: ChangeTasksRequest, filter: ChangeableTasks): Promise<IdPage> {
+    const { leadership, raft, reader, changes, version } = this.#options;
+    const { operations, queues } = leadership.requireLeader();
+    const { action, limit, cursor } = request;
+    const now = { index: raft.status().commit, atMs: Math.floor(operations.nowMs()) };
+    await changes.reflected(now.index, "Redis does not have all tasks yet");
     try {
-      return await this.#options.reader.listIds(query);
+      const page = { limit, patienceMs: SEARCH_MS };
+      // The next page may reach an older leader, which reads only the cursor of a listing.
+      if (version() < BULK_SINCE) {
+        return await reader.listIds({ ...filter, ...page, cursor: cursor || undefined });
+      }
+      return await reader.bulk.page({
+        ...page,
+        action:
+          action === TaskAction.CANCEL ? "cancel" : action === TaskAction.RETRY ? "retry" : "drop",
+        filter,
+        cursor,
+        now,
+        withDescendants: request.descendants === true,
+        isOrdered: (queue) => queues.get(queue).limits?.perKey?.ordered === true,
+      });
     } catch (error) {
       throw refusal(error);
     }
@@ -79,58 +99,15 @@ export class BulkChanges {
 }
 
 function commandOf(
-  action: TaskAction,
+  { action, descendants }: ChangeTasksRequest,
   ids: readonly string[],
   { statuses }: ChangeableTasks,
   changes: TaskChanges,
 ): NonNullable<Command["kind"]> {
   const taskIds = [...ids];
-  if (action === TaskAction.CANCEL) return { $case: "cancel", value: { taskIds } };
+  const root = descendants === true ? "" : undefined;
+  if (action === TaskAction.CANCEL) return { $case: "cancel", value: { taskIds, root } };
   if (action === TaskAction.DROP) return { $case: "drop", value: { taskIds } };
   const onlyDead = !statuses.includes(TaskStatus.CANCELLED);
   return changes.retryCommand(taskIds, onlyDead);
-}
-
-// Dead tasks as a whole: run them again, or drop them.
-
-const EVERY_TASK = TaskFilter.decode(new Uint8Array());
-
-export class LeaderDeadLetters implements DeadLetters {
-  readonly #changes: BulkChanges;
-  constructor(changes: BulkChanges) {
-    this.#changes = changes;
-  }
-
-  /**
-   * Runs those chosen again; answers once Redis shows it.
-   * @throws QueueError as BulkChanges does
-   */
-  retry({ selection, operation }: RetryDeadLettersRequest): Promise<TakenDeadLetters> {
-    return this.#take(TaskAction.RETRY, selection, operation);
-  }
-
-  /**
-   * Removes those chosen for good; answers once Redis shows it.
-   * @throws QueueError as BulkChanges does
-   */
-  drop({ selection, operation }: DropDeadLettersRequest): Promise<TakenDeadLetters> {
-    return this.#take(TaskAction.DROP, selection, operation);
-  }
-
-  async #take(
-    action: TaskAction,
-    selection: DeadLetterSelection | undefined,
-    operation: Operation | undefined,
-  ): Promise<TakenDeadLetters> {
-    const { ids, type, queue, limit } = requireSelection(selection);
-    const filter = {
-      ...EVERY_TASK,
-      ids,
-      statuses: [TaskStatus.DEAD],
-      types: type === "" ? [] : [type],
-      queues: queue === "" ? [] : [queue],
-    };
-    const taken = await this.#changes.change({ action, filter, limit, cursor: "", operation });
-    return { ids: taken.ids, more: taken.nextCursor !== "" };
-  }
 }

@@ -5,6 +5,7 @@ import { QueueError } from "../../contract/errors.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
+import type { ChangeTasksRequest } from "../../gen/mesh/v1/task_selection.js";
 import type { CancelTaskRequest, RetryTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import type { IndexedTask } from "../../queue/redis/search/sequence-index.js";
@@ -15,6 +16,8 @@ import { unavailable } from "../reads/task-reads.js";
 import type { TaskChanges, TaskChangesOptions } from "./task-changes.js";
 
 const TASKS_PER_ENTRY = SEARCH_LIMITS.ids;
+/** Branches that are cancelled concurrently share log entries. */
+const BRANCHES_IN_FLIGHT = 32;
 /** How long to let a failure spread before looking for its dependents again. */
 const SETTLE_PAUSE_MS = 50;
 
@@ -41,7 +44,7 @@ interface CancelledDescendants {
 export class FamilyChanges {
   readonly #options: FamilyChangesOptions;
   /** A large change outlasts a client's try. The next try joins it. */
-  readonly #inFlight = new Map<string, Promise<Task>>();
+  readonly #inFlight = new Map<string, Promise<unknown>>();
 
   constructor(options: FamilyChangesOptions) {
     this.#options = options;
@@ -74,22 +77,46 @@ export class FamilyChanges {
         if (task === undefined) throw error;
         return task;
       });
-      await this.#cancelBelow(id, within?.queues);
+      await this.#cancelBelow(id, parentsAmong(await this.#states([id])), within?.queues);
       return (await this.#read(() => reader.getTask(id))) ?? before;
     });
   }
 
-  async #once(
+  /** Cancels what is below the tasks that a page of a bulk action has closed. */
+  cancelDescendants(
+    ids: readonly string[],
+    { operation, within }: ChangeTasksRequest,
+  ): Promise<void> {
+    return this.#once("descendants", operation, async () => {
+      const states = await this.#states(ids);
+      const branches = new Map<string, IndexedTask[]>();
+      for (const parent of parentsAmong(states)) {
+        const { closedBy, parent: above = "" } = states.get(parent.id)?.options ?? {};
+        // Without a root it has been retried since. Below another task of the page, that one reaches it.
+        if (closedBy === undefined || states.get(above)?.options.closedBy === closedBy) continue;
+        branches.set(closedBy, [...(branches.get(closedBy) ?? []), parent]);
+      }
+      for (const rest = [...branches]; rest.length > 0;) {
+        const some = rest.splice(0, BRANCHES_IN_FLIGHT);
+        await Promise.all(
+          some.map(([root, parents]) => this.#cancelBelow(root, parents, within?.queues)),
+        );
+      }
+    });
+  }
+
+  async #once<T>(
     field: string,
     operation: Operation | undefined,
-    change: () => Promise<Task>,
-  ): Promise<Task> {
+    change: () => Promise<T>,
+  ): Promise<T> {
     this.#options.leadership.requireLeader();
     if (this.#options.version() < FAMILY_SINCE) throw familyNotSupported(field);
     const key = JSON.stringify([operation?.id, operation?.fingerprint]);
     const running = this.#inFlight.get(key) ?? change().finally(() => this.#inFlight.delete(key));
     this.#inFlight.set(key, running);
-    return running;
+    // The fingerprint in the key stands for one kind of request.
+    return running as Promise<T>;
   }
 
   /** Empty if this call will not retry the task itself. */
@@ -151,9 +178,13 @@ export class FamilyChanges {
     );
   }
 
-  async #cancelBelow(id: string, queues: readonly string[] | undefined): Promise<void> {
+  async #cancelBelow(
+    root: string,
+    tops: readonly IndexedTask[],
+    queues: readonly string[] | undefined,
+  ): Promise<void> {
     const { operations, recall } = this.#options.leadership.requireLeader();
-    let parents = parentsAmong(await this.#states([id]));
+    let parents = tops;
     while (parents.length > 0) {
       const next: IndexedTask[] = [];
       const open: string[] = [];
@@ -161,7 +192,7 @@ export class FamilyChanges {
         const taskIds = open.splice(0, TASKS_PER_ENTRY);
         const { known } = await operations.runPart({
           $case: "cancel",
-          value: { taskIds, root: id },
+          value: { taskIds, root },
         });
         await recall.ofCancelled(taskIds, known.index);
         next.push(...parentsAmong(await this.#states(taskIds)));

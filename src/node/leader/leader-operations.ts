@@ -38,7 +38,7 @@ import type { LeaderClusterOperations, LeaderTaskOperations } from "../api/handl
 import type { MembershipKeeper } from "../membership/membership-keeper.js";
 import type { WorkerView } from "../reads/worker-view.js";
 import type { Audit } from "./audit.js";
-import { BulkChanges, LeaderDeadLetters } from "./bulk-changes.js";
+import { BulkChanges } from "./bulk-changes.js";
 import { FamilyChanges } from "./family-changes.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
 import { TaskChanges } from "./task-changes.js";
@@ -70,7 +70,6 @@ export class LeaderOperations
   implements LeaderTaskOperations, LeaderClusterOperations, LeaderAdmissions
 {
   readonly #options: LeaderOperationsOptions;
-  readonly deadLetters: LeaderDeadLetters;
   readonly bulk: BulkChanges;
   readonly #changes: TaskChanges;
   readonly #family: FamilyChanges;
@@ -81,8 +80,7 @@ export class LeaderOperations
     this.#options = options;
     this.#changes = new TaskChanges({ ...options, slackMs: () => options.raft.slackMs });
     this.#family = new FamilyChanges({ ...options, changes: this.#changes });
-    this.bulk = new BulkChanges({ ...options, changes: this.#changes });
-    this.deadLetters = new LeaderDeadLetters(this.bulk);
+    this.bulk = new BulkChanges({ ...options, changes: this.#changes, family: this.#family });
   }
 
   /**

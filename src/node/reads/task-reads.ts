@@ -4,6 +4,7 @@ import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { TaskReads } from "../api/handlers.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
+import { listCursorOf } from "../../queue/redis/search/bulk-cursor.js";
 import type {
   CountTasksRequest,
   CountTasksResponse,
@@ -131,7 +132,11 @@ export class NodeTaskReads implements TaskReads {
       throw unavailable(new RedisBehind(appliedWatch.applied, shows));
     }
     const { count, nextCursor, searched } = await this.#search((reader) =>
-      reader.count({ ...filter, cursor: cursorOf(request), patienceMs: COUNT_MS }),
+      reader.count({
+        ...filter,
+        cursor: listCursorOf(request.cursor) || undefined,
+        patienceMs: COUNT_MS,
+      }),
     );
     return { count, nextCursor: nextCursor ?? "", searched };
   }

@@ -69,6 +69,11 @@ export class Operations {
     return operated;
   }
 
+  /** No entry that is proposed from now on has an earlier time. */
+  nowMs(): number {
+    return this.#parts.now();
+  }
+
   /** Whether no earlier try has taken effect. @throws QueueError "invalid_field", "expired" */
   isNew(operation: Operation | undefined): boolean {
     const nowMs = this.#parts.now();

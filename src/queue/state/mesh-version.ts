@@ -38,6 +38,7 @@ export const ADOPTION_SINCE = 4;
 export const DESCENDANTS_SINCE = 4;
 /** From this version on, every node includes completed tasks in its snapshots. */
 export const FULL_SNAPSHOTS_SINCE = 4;
+export { BULK_SINCE } from "../../contract/input/bulk-actions.js";
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 
 /** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */

@@ -1,5 +1,6 @@
 // What can be asked of the mesh: submissions that stay one task however often they are sent, reads, changes, and
 // power over the cluster. Made once for everybody, or for each caller whose calls are handed on.
+import { BULK_SINCE, bulkNotSupported } from "../../contract/input/bulk-actions.js";
 import { KEYS_SINCE, keysNotSupported } from "../../contract/input/concurrency-keys.js";
 import type { PeerPool } from "../transport/client-pool.js";
 import { stubOf } from "../transport/unary-client.js";
@@ -30,6 +31,7 @@ import {
   WAIT_SLACK_MS,
 } from "./fixed-bounds.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
+import { bulkFieldOf } from "./bulk-support.js";
 import { checkingKeys, keyFieldOf } from "./key-support.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 import { problemFrom } from "../transport/status.js";
@@ -93,7 +95,7 @@ export class MeshCalls {
 
   #openLane(maxWaitMs: number): Lane {
     const { recent, spans } = this.#parts;
-    const send = checkingKeys(batchSender(this.#caller), () => this.#supportsKeys());
+    const send = checkingKeys(batchSender(this.#caller), () => this.#supports(KEYS_SINCE));
     const batcher = new SubmissionBatcher(spans?.calling(send) ?? send, { maxWaitMs });
     const submit: Submit = (item, signal) => batcher.submit(item, signal);
     const traced = spans?.submitting(submit);
@@ -116,8 +118,12 @@ export class MeshCalls {
     request: RequestOf<Name>,
     limits?: CallLimits,
   ): Promise<ResponseOf<Name>> {
+    const bulkField = bulkFieldOf(name, request);
+    if (bulkField !== undefined && !(await this.#supports(BULK_SINCE, limits))) {
+      throw new MeshRefusal(problemFrom(bulkNotSupported(bulkField)));
+    }
     const field = keyFieldOf(request);
-    if (field !== undefined && !(await this.#supportsKeys(limits))) {
+    if (field !== undefined && !(await this.#supports(KEYS_SINCE, limits))) {
       throw new MeshRefusal(problemFrom(keysNotSupported(field)));
     }
     const invoke = (): Promise<ResponseOf<Name>> => this.#caller.invoke(name, request, limits);
@@ -143,12 +149,12 @@ export class MeshCalls {
     }
   }
 
-  async #supportsKeys(limits?: CallLimits): Promise<boolean> {
+  async #supports(version: number, limits?: CallLimits): Promise<boolean> {
     const { leaders } = this.#parts;
-    if (leaders.version >= KEYS_SINCE) return true;
+    if (leaders.version >= version) return true;
     const cluster = await this.#caller.invoke("getCluster", { withoutCounts: true }, limits);
     leaders.learn(cluster);
-    return cluster.version >= KEYS_SINCE;
+    return cluster.version >= version;
   }
 
   /**

@@ -16,7 +16,6 @@ import {
   type BulkTaskOperations,
   type ClusterReads,
   type SelfReads,
-  type DeadLetters,
   type LeaderClusterOperations,
   type LeaderTaskOperations,
   type Leadership,
@@ -117,11 +116,6 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
   why: LeaderTaskOperations["why"] = ({ id }) => {
     this.calls.push(`why ${id}`);
     return Promise.resolve({ ...WhyTaskResponse.decode(new Uint8Array()), id });
-  };
-
-  readonly deadLetters: DeadLetters = {
-    retry: ({ selection }) => this.#onceForAll("retry", selection?.ids ?? []),
-    drop: ({ selection }) => this.#onceForAll("drop", selection?.ids ?? []),
   };
 
   readonly bulk: BulkTaskOperations = {

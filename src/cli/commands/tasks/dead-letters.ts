@@ -103,12 +103,14 @@ async function take(action: "retry" | "drop", options: DeadLetterOptions): Promi
   const ids: string[] = [];
   const standing = () => ({ text: `${ids.length.toLocaleString("en")} ${DONE[action]}` });
   const isMore = await withProgress(standing, async () => {
-    for (;;) {
-      const { ids: taken, more: hasMore } = await call(gateway, action, body);
-      if (Array.isArray(taken)) ids.push(...taken.map(textOf));
-      // One that took none will take none the next time either.
-      const goesOn = options.all === true && hasMore && Array.isArray(taken) && taken.length > 0;
-      if (!goesOn) return hasMore;
+    for (let cursor: string | undefined; ;) {
+      const page = await call(gateway, action, { ...body, cursor });
+      const taken = Array.isArray(page.ids) ? page.ids.map(textOf) : [];
+      ids.push(...taken);
+      cursor = textOf(page.nextCursor) || undefined;
+      // An older mesh returns no cursor, and would skip the same tasks again.
+      const canContinue = cursor !== undefined || taken.length > 0;
+      if (options.all !== true || !page.more || !canContinue) return page.more;
     }
   });
   tell(action, ids, isMore, options);

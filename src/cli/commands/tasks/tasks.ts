@@ -17,6 +17,7 @@ interface TasksOptions extends ClientOptions, TaskFilterOptions {
   readonly oldest?: boolean;
   readonly limit?: number;
   readonly cursor?: string;
+  readonly descendants?: boolean;
   readonly yes?: boolean;
 }
 
@@ -29,10 +30,14 @@ export function tasksCommand(): Command {
     .option("--oldest", "oldest first")
     .option("--limit <count>", "tasks to list", integer("--limit", 1, 1_000))
     .option("--cursor <cursor>", "continue a previous listing or action")
+    .option("--descendants", "with cancel: also cancel the unfinished descendants of each task")
     .option("--yes", "perform the action; otherwise only count the matching tasks")
     .action((action: (typeof ACTIONS)[number], options: TasksOptions) => {
+      const { ids, limit, oldest, cursor, descendants, yes = false } = options;
+      if (descendants !== undefined && action !== "cancel") {
+        throw new ExitError("--descendants applies only to cancel", exitCode.usage);
+      }
       if (action === "list") return listTasks(options);
-      const { ids, limit, oldest, cursor, yes = false } = options;
       if (limit !== undefined || oldest !== undefined) {
         throw new ExitError("--limit and --oldest apply only to list", exitCode.usage);
       }
@@ -40,7 +45,7 @@ export function tasksCommand(): Command {
       if (ids === undefined && Object.keys(filter).length === 0) {
         throw new ExitError("select tasks with --ids or a filter such as --type", exitCode.usage);
       }
-      return changeTasks({ action, ids, filter, cursor }, yes, options);
+      return changeTasks({ action, ids, filter, cursor, descendants }, yes, options);
     });
 }
 
@@ -88,6 +93,7 @@ export interface TaskChange {
   readonly ids: readonly string[] | undefined;
   readonly filter: Readonly<Record<string, string>>;
   readonly cursor: string | undefined;
+  readonly descendants: boolean | undefined;
 }
 
 /** @param isMeant false: it is only said how many tasks would be changed */
@@ -98,9 +104,10 @@ async function changeTasks(
 ): Promise<void> {
   const count = await countOf(gatewayOf(options), change, isMeant);
   const done = DONE[change.action];
+  const also = change.descendants === true ? ", with their descendants" : "";
   if (options.json === true) printJson({ count, [done]: isMeant });
-  else if (isMeant) print(`${count} ${done}`);
-  else print(`${count} would be ${done}: add --yes to confirm`);
+  else if (isMeant) print(`${count} ${done}${also}`);
+  else print(`${count} would be ${done}${also}: add --yes to confirm`);
 }
 
 async function countOf(

@@ -8,14 +8,18 @@ import { formatNumber } from "../../pieces/figure.js";
 /** Ids, or all that the filters find, loaded or not. */
 export type Selection = ReadonlySet<string> | "all";
 
+const UNFINISHED: readonly TaskStatusWord[] = ["scheduled", "pending", "running", "failed"];
+
 const ACTIONS: readonly {
   readonly action: ManyAction;
   readonly title: string;
+  readonly descendants?: true;
   /** States of the tasks that it can change. */
   readonly of: readonly TaskStatusWord[];
 }[] = [
   { action: "retry", title: "Retry", of: ["dead", "cancelled"] },
-  { action: "cancel", title: "Cancel", of: ["scheduled", "pending", "running", "failed"] },
+  { action: "cancel", title: "Cancel", of: UNFINISHED },
+  { action: "cancel", title: "Cancel with descendants", descendants: true, of: UNFINISHED },
   { action: "drop", title: "Drop", of: ["dead"] },
 ];
 
@@ -40,8 +44,12 @@ export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBa
     );
   }
   const isNone = chosen !== "all" && chosen.size === 0;
-  const act = async (action: ManyAction): Promise<void> => {
-    const count = await changeMany(action, chosen === "all" ? { filter } : { ids: chosen });
+  const act = async (action: ManyAction, descendants?: true): Promise<void> => {
+    const count = await changeMany(
+      action,
+      chosen === "all" ? { filter } : { ids: chosen },
+      descendants,
+    );
     if (count === 0) return;
     selection.value = new Set();
     onChanged();
@@ -51,16 +59,18 @@ export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBa
       {isNone ? null : (
         <>
           <span>{chosen === "all" ? "All matching" : formatNumber(chosen.size)} selected</span>
-          {ACTIONS.filter(({ of }) => canBe(of, chosen, rows, filter)).map(({ action, title }) => (
-            <button
-              key={action}
-              type="button"
-              class={action === "drop" ? "danger" : undefined}
-              onClick={() => void act(action)}
-            >
-              {title}…
-            </button>
-          ))}
+          {ACTIONS.filter(({ of }) => canBe(of, chosen, rows, filter)).map(
+            ({ action, title, descendants }) => (
+              <button
+                key={title}
+                type="button"
+                class={action === "drop" ? "danger" : undefined}
+                onClick={() => void act(action, descendants)}
+              >
+                {title}…
+              </button>
+            ),
+          )}
           <button type="button" class="quiet" onClick={() => (selection.value = new Set())}>
             Select none
           </button>

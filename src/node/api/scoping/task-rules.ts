@@ -1,7 +1,6 @@
 // mesh.v1.TaskService for callers who reach some queues only.
 import { QueueError } from "../../../contract/errors.js";
 import { SUBMISSION_LIMITS } from "../../../contract/input/request-limits.js";
-import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import {
   type QueueScope,
   type RelatedResult,
@@ -9,18 +8,19 @@ import {
 } from "../../../gen/mesh/v1/task_family.js";
 import { goneResult } from "../../../queue/redis/family-reader.js";
 import { HIDDEN_PAYLOAD } from "../../../security/access/grants.js";
-import { TaskAction } from "../../../gen/mesh/v1/task_selection.js";
+import {
+  type ChangeTasksRequest,
+  type ChangeTasksResponse,
+  TaskAction,
+} from "../../../gen/mesh/v1/task_selection.js";
 import type {
-  DeadLetterSelection,
-  RetryDeadLettersRequest,
-  RetryDeadLettersResponse as TakenDeadLetters,
   SubmitTaskRequest,
   SubmitTaskResponse,
   SubmitTaskResult,
 } from "../../../gen/mesh/v1/task_service.js";
 import { problemFrom } from "../../../rpc/transport/status.js";
 import { taskIds } from "../../../rpc/transport/task-ids.js";
-import { requireSelection } from "../handlers.js";
+import { changeDeadLetters } from "../dead-letters.js";
 import type { Ask, ScopeRules, NarrowCaller } from "./caller.js";
 
 export const TASK_RULES = {
@@ -93,8 +93,11 @@ export const TASK_RULES = {
     if (filter === undefined) return { tasks: [], nextCursor: "", searched: 0 };
     return ask("listTasks", { ...request, queue: "", filter });
   },
-  retryDeadLetters: (request, caller, ask) => takeDead(TaskAction.RETRY, request, caller, ask),
-  dropDeadLetters: (request, caller, ask) => takeDead(TaskAction.DROP, request, caller, ask),
+  changeTasks,
+  retryDeadLetters: (request, caller, ask) =>
+    changeDeadLetters(TaskAction.RETRY, request, (page) => changeTasks(page, caller, ask)),
+  dropDeadLetters: (request, caller, ask) =>
+    changeDeadLetters(TaskAction.DROP, request, (page) => changeTasks(page, caller, ask)),
   watchTasks: (message, caller) => {
     if (message.queue !== "") return caller.reaches(message.queue) ? message : undefined;
     // Several changes together, or none: then it tells how far the watch has come.
@@ -209,20 +212,15 @@ function shownResult(
   }
 }
 
-/** Dead tasks of several queues at a time can be changed by filter alone. */
-async function takeDead(
-  action: TaskAction,
-  { selection, operation }: RetryDeadLettersRequest,
+async function changeTasks(
+  request: ChangeTasksRequest,
   caller: NarrowCaller,
   ask: Ask,
-): Promise<TakenDeadLetters> {
-  const { ids, type, queue, limit }: DeadLetterSelection = requireSelection(selection);
-  const filter = caller.filter(undefined, queue);
-  if (filter === undefined) return { ids: [], more: false };
-  const types = type === "" ? [] : [type];
-  const dead = { ...filter, ids, types, statuses: [TaskStatus.DEAD] };
-  const taken = await ask("changeTasks", { action, filter: dead, limit, cursor: "", operation });
-  return { ids: taken.ids, more: taken.nextCursor !== "" };
+): Promise<ChangeTasksResponse> {
+  const filter = caller.filter(request.filter);
+  if (filter === undefined) return { ids: [], nextCursor: "" };
+  const narrowed = { ...request, filter };
+  return ask("changeTasks", request.descendants === true ? scoped(narrowed, caller) : narrowed);
 }
 
 // Tasks in `after` that the caller must not know of. The mesh looks at many other things before it misses a task, and so

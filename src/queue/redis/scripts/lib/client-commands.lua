@@ -2,10 +2,16 @@
 
 -- Cancel: a task that has not ended is cancelled. Reports for each: id, status that it had (0: no
 -- such task). Returns the ids of those that were cancelled.
--- command: kind, items (id), the task that is being cancelled with its descendants (optional)
+-- command: kind, items (id), the task that is being cancelled with its descendants (optional),
+--          or "" if each is: then a task joins the cancellation that has closed its parent, if any
 local function close_family(entry, id, state, root)
   local family = family_of(state, true)
   if family[CLOSED_BY] ~= 0 then return end
+  if root == "" then
+    local parent = holding_parent(family)
+    local above = parent and family_of(parent, true)[CLOSED_BY] or 0
+    root = above ~= 0 and above or id
+  end
   family[CLOSED_BY], family[BY_ANCESTOR] = root, (id == root or has_ended(state)) and 0 or 1
   set_family(state, family)
   touch(entry, id)

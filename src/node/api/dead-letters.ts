@@ -1,0 +1,49 @@
+// Retrying or dropping dead letters is a bulk action on dead tasks.
+import { requireThat } from "../../contract/errors.js";
+import { TaskStatus } from "../../gen/mesh/v1/task.js";
+import {
+  type ChangeTasksRequest,
+  type ChangeTasksResponse,
+  type TaskAction,
+  TaskFilter,
+} from "../../gen/mesh/v1/task_selection.js";
+import {
+  DeadLetterSelection,
+  type RetryDeadLettersRequest,
+  type RetryDeadLettersResponse,
+} from "../../gen/mesh/v1/task_service.js";
+import { isBulkCursor } from "../../queue/redis/search/bulk-cursor.js";
+
+const EVERY_TASK = TaskFilter.decode(new Uint8Array());
+const NO_SELECTION = DeadLetterSelection.decode(new Uint8Array());
+
+/** @throws QueueError "invalid_field", and what `change` throws */
+export async function changeDeadLetters(
+  action: TaskAction,
+  { selection = NO_SELECTION, operation }: RetryDeadLettersRequest,
+  change: (request: ChangeTasksRequest) => Promise<ChangeTasksResponse>,
+): Promise<RetryDeadLettersResponse> {
+  const { ids, type, queue, limit, cursor = "" } = selection;
+  const hasFilter = type !== "" || queue !== "" || limit > 0;
+  requireThat(
+    ids.length === 0 || !hasFilter,
+    "ids",
+    "cannot be combined with type, queue or limit",
+  );
+  requireThat(
+    ids.length > 0 || hasFilter,
+    "ids",
+    "or at least one of type, queue and limit is required",
+  );
+  const filter = {
+    ...EVERY_TASK,
+    ids,
+    statuses: [TaskStatus.DEAD],
+    types: type === "" ? [] : [type],
+    queues: queue === "" ? [] : [queue],
+  };
+  const page = await change({ action, filter, limit, cursor, operation });
+  // Other cursors come from a mesh with older nodes, which would ignore one in this request.
+  const nextCursor = isBulkCursor(page.nextCursor) ? page.nextCursor : undefined;
+  return { ids: page.ids, more: page.nextCursor !== "", nextCursor };
+}
