@@ -2,14 +2,45 @@
 // the outcome must be that of changing all matching tasks at once.
 import fc from "fast-check";
 import { expect } from "vitest";
-import { command, pageSize, queueName, rarely } from "./command.js";
-import { hasFailed, isFinished, type Task } from "./reference.js";
+import {
+  choice,
+  command,
+  type Draft,
+  draft,
+  pageSize,
+  pick,
+  queueName,
+  rarely,
+  specOf,
+} from "./command.js";
+import { type Action, hasFailed, isFinished, type Spec, type Task } from "./reference.js";
 import type { World } from "./world.js";
 
 type BulkAction = "cancel" | "retry" | "drop";
 interface Page {
   readonly ids: readonly string[];
   readonly nextCursor: string | null;
+}
+
+/** Whether `task` would wait for `other`, directly or not. Tasks that wait for each other have no order. */
+function waitsFor({ model }: World, task: Task, other: Task): boolean {
+  const reached = new Set([task]);
+  for (const one of reached) for (const next of model.prerequisites(one)) reached.add(next);
+  return reached.has(other);
+}
+
+/** A task whose parent is closed counts as cancelled with that parent, whichever page it is on. */
+function cancelWithDescendants({ model }: World, tasks: readonly Task[]): void {
+  for (const task of tasks) {
+    const above = task.parent === undefined ? undefined : model.task(task.parent).closed;
+    task.closed ??= { by: above?.by ?? task.n, isVictim: above !== undefined };
+  }
+  for (const task of tasks) {
+    for (const below of model.descendants(task).filter(({ phase }) => phase !== "completed")) {
+      below.closed ??= { by: task.closed?.by ?? task.n, isVictim: !isFinished(below) };
+    }
+  }
+  model.cancel([...new Set(tasks.flatMap((task) => [task, ...model.descendants(task)]))]);
 }
 
 async function inPages(
@@ -35,7 +66,7 @@ async function inPages(
     );
     for (const task of tasks) expect(left.delete(task), `${task.n} matched, once`).toBe(true);
     if (action === "cancel") {
-      if (descendants) model.cancelWithDescendants(tasks);
+      if (descendants) cancelWithDescendants(world, tasks);
       else model.cancel(tasks);
     } else if (action === "retry") {
       expect(tasks.filter((task) => !model.isRetryable(task))).toEqual([]);
@@ -43,7 +74,10 @@ async function inPages(
       const later = wasRetryable.filter((one) => left.has(one) && one.spec.uniqueKey === undefined);
       const early = tasks.filter(
         (task) =>
-          model.prerequisites(task).some((one) => later.includes(one)) && !model.isBlocked(task),
+          !model.isBlocked(task) &&
+          model
+            .prerequisites(task)
+            .some((one) => later.includes(one) && !waitsFor(world, one, task)),
       );
       expect(
         early.map(({ n }) => n),
@@ -75,7 +109,65 @@ async function inPages(
   ).toEqual([]);
 }
 
+/** Submits a task that runs, unless its key is taken, and whose children are the next level. */
+async function growFamily(world: World, given: Draft, widths: readonly number[]): Promise<void> {
+  const { model } = world;
+  const spec = { ...plainSpec(world, given), autopilot: undefined };
+  let parent: Task | undefined = await submit(world, spec);
+  for (const width of widths) {
+    if (parent?.phase !== "running") return;
+    const children = Array.from({ length: width }, () => world.nextNumber());
+    const actions = children.map((n): Action => ({ kind: "child", n, spec }));
+    for (const action of [...actions, { kind: "children" } as const]) {
+      if (action.kind === "children") parent.autopilot = "complete";
+      parent.actions.push(action);
+      world.worker.instruct(parent, world);
+      await world.settle();
+    }
+    parent = children.map((n) => model.task(n)).find(({ phase }) => phase === "running");
+  }
+}
+
+/** Each task depends on the one before it, the first on any task. */
+async function growChain(world: World, at: number, drafts: readonly Draft[]): Promise<void> {
+  let previous = pick(world.model.tasks(), at);
+  for (const given of drafts) {
+    const after = previous === undefined ? [] : [previous.n];
+    previous = await submit(world, { ...plainSpec(world, given), after });
+  }
+}
+
+function plainSpec(world: World, given: Draft): Spec {
+  const none = { uniqueKey: undefined, idempotencyKey: undefined, unserved: undefined };
+  return specOf(world, { ...given, ...none, after: [], delayed: undefined });
+}
+
+async function submit(world: World, spec: Spec): Promise<Task> {
+  const n = world.nextNumber();
+  const { id } = await world.ok("submitTask", { body: world.submission(n, spec) });
+  world.ids.set(n, id);
+  world.model.submit(n, spec);
+  await world.settle();
+  return world.model.task(n);
+}
+
+const drafts = fc.array(draft, { minLength: 2, maxLength: 4 });
+
 export const BULK = [
+  command(
+    "deepFamily",
+    2,
+    { draft, widths: fc.array(fc.integer({ min: 1, max: 2 }), { minLength: 2, maxLength: 3 }) },
+    (world, input) => growFamily(world, input.draft, input.widths),
+  ),
+  command("chain", 2, { at: choice, drafts }, (world, input) =>
+    growChain(world, input.at, input.drafts),
+  ),
+  command("orderedKey", 2, { drafts }, async (world, input) => {
+    for (const given of input.drafts) {
+      await submit(world, plainSpec(world, { ...given, queue: "ordered", key: "k" }));
+    }
+  }),
   command(
     "bulk",
     7,
@@ -131,12 +223,11 @@ export const BULK = [
         ({ phase, spec }) => phase === "dead" && spec.queue === queue,
       );
       await inPages(world, drops ? "drop" : "retry", matching, async (cursor) => {
-        const body = { queue, limit, cursor: cursor === "" ? undefined : cursor };
-        const page = await world.ok(drops ? "dropDeadLetters" : "retryDeadLetters", { body });
-        return {
-          ids: page["ids"],
-          nextCursor: page["more"] === true ? (page["nextCursor"] ?? "") : null,
-        };
+        const body = { queue, limit, cursor };
+        const name = drops ? "dropDeadLetters" : "retryDeadLetters";
+        const page = await world.ok<Page & { more: boolean }>(name, { body });
+        expect(page.more).toBe(page.nextCursor !== null);
+        return page;
       });
     },
   ),
