@@ -73,9 +73,11 @@ export class BulkChanges {
   async #find(request: ChangeTasksRequest, filter: ChangeableTasks): Promise<IdPage> {
     const { leadership, raft, reader, changes, version } = this.#options;
     const { operations, queues } = leadership.requireLeader();
-    const { action, limit, cursor } = request;
-    const now = { index: raft.status().commit, atMs: Math.floor(operations.nowMs()) };
-    await changes.reflected(now.index, "Redis does not have all tasks yet");
+    const { action, limit, cursor, operation } = request;
+    // An earlier try has selected the page. Planning it again could outlast this try too.
+    if (!operations.isNew(operation)) return { ids: [], nextCursor: undefined };
+    const nowMs = Math.floor(operations.nowMs());
+    await changes.reflected(raft.status().commit, "Redis does not have all tasks yet");
     try {
       const page = { limit, patienceMs: SEARCH_MS };
       // The next page may reach an older leader, which reads only the cursor of a listing.
@@ -88,7 +90,7 @@ export class BulkChanges {
           action === TaskAction.CANCEL ? "cancel" : action === TaskAction.RETRY ? "retry" : "drop",
         filter,
         cursor,
-        now,
+        nowMs,
         withDescendants: request.descendants === true,
         isOrdered: (queue) => queues.get(queue).limits?.perKey?.ordered === true,
       });

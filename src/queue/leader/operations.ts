@@ -69,7 +69,7 @@ export class Operations {
     return operated;
   }
 
-  /** No entry that is proposed from now on has an earlier time. */
+  /** The log time. No committed entry has a later one. */
   nowMs(): number {
     return this.#parts.now();
   }

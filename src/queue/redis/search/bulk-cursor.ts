@@ -3,26 +3,20 @@ import { InvalidCursor } from "../errors.js";
 import { EVERY_SEQUENCE, type SequenceRange } from "./sequence-index.js";
 import { decodeCursor, encodeCursor } from "./task-list.js";
 
-/** When the first page was selected. */
-export interface LogMoment {
-  readonly index: number;
-  /** Log time, in milliseconds since the epoch. */
-  readonly atMs: number;
-}
-
 export interface BulkCursor {
   /** The sequences that are not done yet. */
   readonly range: SequenceRange;
-  readonly startedAt: LogMoment;
+  /** The log time of the first page. Tasks that finished later are not selected. */
+  readonly startedAtMs: number;
   /** A plan in the leader's memory. If it is gone, the range is planned again. */
   readonly plan?: { readonly id: number; readonly offset: number } | undefined;
 }
 
-const FORMAT = /^2(:[0-9]{1,16}){6}$/;
+const FORMAT = /^2(:[0-9]{1,16}){5}$/;
 
-export function encodeBulkCursor({ range, startedAt, plan }: BulkCursor): string {
+export function encodeBulkCursor({ range, startedAtMs, plan }: BulkCursor): string {
   const { id = 0, offset = 0 } = plan ?? {};
-  const numbers = [2, range.above + 1, range.below, startedAt.index, startedAt.atMs, id, offset];
+  const numbers = [2, range.above + 1, range.below, startedAtMs, id, offset];
   return Buffer.from(numbers.join(":")).toString("base64url");
 }
 
@@ -31,16 +25,16 @@ export function isBulkCursor(cursor: string): boolean {
   return FORMAT.test(textOf(cursor));
 }
 
-/** An empty cursor, or that of a listing, starts an action at `now`. @throws InvalidCursor */
-export function decodeBulkCursor(cursor: string, now: LogMoment): BulkCursor {
-  if (cursor === "") return { range: EVERY_SEQUENCE, startedAt: now };
+/** An empty cursor, or that of a listing, starts an action at `nowMs`. @throws InvalidCursor */
+export function decodeBulkCursor(cursor: string, nowMs: number): BulkCursor {
+  if (cursor === "") return { range: EVERY_SEQUENCE, startedAtMs: nowMs };
   if (!isBulkCursor(cursor)) {
-    return { range: { ...EVERY_SEQUENCE, below: decodeCursor(cursor) }, startedAt: now };
+    return { range: { ...EVERY_SEQUENCE, below: decodeCursor(cursor) }, startedAtMs: nowMs };
   }
   const numbers = textOf(cursor).split(":").map(Number);
-  const [, from = 0, below = 0, index = 0, atMs = 0, id = 0, offset = 0] = numbers;
+  const [, from = 0, below = 0, startedAtMs = 0, id = 0, offset = 0] = numbers;
   const plan = id === 0 ? undefined : { id, offset };
-  const decoded = { range: { above: from - 1, below }, startedAt: { index, atMs }, plan };
+  const decoded = { range: { above: from - 1, below }, startedAtMs, plan };
   if (encodeBulkCursor(decoded) !== cursor) throw new InvalidCursor();
   return decoded;
 }
@@ -48,7 +42,7 @@ export function decodeBulkCursor(cursor: string, now: LogMoment): BulkCursor {
 /** The cursor from which a dry run counts the rest of an action. @throws InvalidCursor */
 export function listCursorOf(cursor: string): string {
   if (!isBulkCursor(cursor)) return cursor;
-  return encodeCursor(decodeBulkCursor(cursor, { index: 0, atMs: 0 }).range.below);
+  return encodeCursor(decodeBulkCursor(cursor, 0).range.below);
 }
 
 function textOf(cursor: string): string {

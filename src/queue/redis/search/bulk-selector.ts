@@ -2,14 +2,8 @@
 // with related tasks starts a plan, which puts many pages in order.
 import { createHash, randomInt } from "node:crypto";
 import type { TaskStatus } from "../../../gen/mesh/v1/task.js";
-import { decodeRunState } from "../records/run-state.js";
 import { StateHead } from "../records/state-head.js";
-import {
-  type BulkCursor,
-  decodeBulkCursor,
-  encodeBulkCursor,
-  type LogMoment,
-} from "./bulk-cursor.js";
+import { type BulkCursor, decodeBulkCursor, encodeBulkCursor } from "./bulk-cursor.js";
 import { cancelOrder, retryOrder } from "./bulk-order.js";
 import { RelativesReader } from "./bulk-relatives.js";
 import { behind, type Order, type SequenceRange } from "./sequence-index.js";
@@ -28,8 +22,8 @@ export interface BulkQuery {
   readonly limit: number;
   /** Empty for the first page. */
   readonly cursor: string;
-  /** Redis must reflect it. */
-  readonly now: LogMoment;
+  /** Log time. */
+  readonly nowMs: number;
   /** How long to scan for independent tasks. */
   readonly patienceMs: number;
   readonly isOrdered: (queue: string) => boolean;
@@ -60,29 +54,26 @@ export class BulkSelector {
 
   /** The next page assumes that this one was applied. @throws InvalidCursor, RedisUnavailable */
   async page(query: BulkQuery): Promise<IdPage> {
-    const cursor = decodeBulkCursor(query.cursor, query.now);
+    const cursor = decodeBulkCursor(query.cursor, query.nowMs);
     const known = cursor.plan && this.#plans.get(planKey(query, cursor.plan.id));
     if (known !== undefined) return this.#pageOf(known, query, cursor);
 
-    const ids: string[] = [];
-    let newest: number | undefined;
-    let isIndependent = true;
+    const found: { id: string; sequence: number; mayWait: boolean }[] = [];
     const limits = { order: "newest", patienceMs: query.patienceMs } as const;
     const rest = await this.#scan(query, cursor, limits, (id, stored) => {
       const head = new StateHead(stored);
-      newest ??= head.sequence;
-      isIndependent = !mayHaveToWait(head, query);
-      return isIndependent && ids.push(id) < query.limit;
+      const mayWait = mayHaveToWait(head, query);
+      return found.push({ id, sequence: head.sequence, mayWait }) < query.limit && !mayWait;
     });
-    const { startedAt } = cursor;
+    const { startedAtMs } = cursor;
+    const [newest] = found;
     // A single task needs no order, and its relatives can be many.
-    if (!isIndependent && query.filter.ids?.length === 1) {
-      return { ids: query.filter.ids, nextCursor: undefined };
+    const needsPlan = found.at(-1)?.mayWait === true && query.filter.ids?.length !== 1;
+    if (newest === undefined || !needsPlan) {
+      const nextCursor = rest && encodeBulkCursor({ range: rest, startedAtMs });
+      return { ids: found.map(({ id }) => id), nextCursor };
     }
-    if (isIndependent || newest === undefined) {
-      return { ids, nextCursor: rest && encodeBulkCursor({ range: rest, startedAt }) };
-    }
-    const pinned = { range: { ...cursor.range, below: newest + 1 }, startedAt };
+    const pinned = { range: { ...cursor.range, below: newest.sequence + 1 }, startedAtMs };
     return this.#pageOf(await this.#plan(query, pinned), query, pinned);
   }
 
@@ -113,14 +104,14 @@ export class BulkSelector {
     const states = await this.#parts.store.stored(planned);
     const ids = planned.filter((_, i) => {
       const stored = states[i];
-      if (!stored || hasFinishedSince(stored, cursor.startedAt)) return false;
+      if (!stored || hasFinishedSince(stored, cursor.startedAtMs)) return false;
       return query.filter.statuses.includes(new StateHead(stored).status);
     });
     const key = planKey(query, id);
     this.#plans.delete(key);
     if (end >= plan.ids.length) {
-      const { startedAt } = cursor;
-      return { ids, nextCursor: plan.rest && encodeBulkCursor({ range: plan.rest, startedAt }) };
+      const { startedAtMs } = cursor;
+      return { ids, nextCursor: plan.rest && encodeBulkCursor({ range: plan.rest, startedAtMs }) };
     }
     this.#plans.set(key, plan);
     const [oldest = ""] = this.#plans.keys();
@@ -146,14 +137,14 @@ export class BulkSelector {
   /** Visits the selected tasks of the cursor's range. @returns the rest of the range, if any */
   async #scan(
     { filter }: BulkQuery,
-    { range, startedAt }: BulkCursor,
+    { range, startedAtMs }: BulkCursor,
     limits: ScanLimits,
     visit: Visitor,
   ): Promise<SequenceRange | undefined> {
     const { order } = limits;
     const { next } = await this.#search.run(
       { ...filter, ...limits, within: range },
-      (id, stored) => hasFinishedSince(stored, startedAt) || visit(id, stored),
+      (id, stored) => hasFinishedSince(stored, startedAtMs) || visit(id, stored),
     );
     return next === undefined ? undefined : behind(range, next, order);
   }
@@ -170,9 +161,8 @@ function mayHaveToWait(head: StateHead, { action, isOrdered }: BulkQuery): boole
   );
 }
 
-/** The time alone is too coarse, and the index also changes when another task holds this one. */
-function hasFinishedSince(stored: Buffer, { index, atMs }: LogMoment): boolean {
-  return new StateHead(stored).finishedAtMs >= atMs && decodeRunState(stored).changedIndex > index;
+function hasFinishedSince(stored: Buffer, atMs: number): boolean {
+  return new StateHead(stored).finishedAtMs > atMs;
 }
 
 /** Includes the selection, so that a cursor cannot reach tasks outside the caller's filter. */

@@ -1,0 +1,174 @@
+// The order of the pages of a bulk action, and what its cursor pins.
+import { afterEach, expect, it } from "vitest";
+import {
+  AttemptOutcome,
+  OnDependencyFailure,
+  type TaskDefinition,
+  TaskStatus,
+} from "../../../src/gen/mesh/v1/task.js";
+import { type BulkQuery, PLAN_LIMITS } from "../../../src/queue/redis/search/bulk-selector.js";
+import { TaskReader } from "../../../src/queue/redis/reader.js";
+import {
+  type AppliedLog,
+  assign,
+  AT_MS,
+  cancel,
+  dead,
+  definition,
+  finish,
+  retry,
+  submit,
+} from "./applied-log.js";
+import { withFreshRedis } from "./fresh-redis.js";
+
+let log: AppliedLog;
+let newReader: () => TaskReader;
+withFreshRedis((redis, fresh) => {
+  log = fresh;
+  newReader = () => new TaskReader({ redis, keys: fresh.keys });
+});
+const DEFAULT_LIMITS = { ...PLAN_LIMITS };
+afterEach(() => void Object.assign(PLAN_LIMITS, DEFAULT_LIMITS));
+
+const { SCHEDULED, PENDING, RUNNING, DEAD, CANCELLED } = TaskStatus;
+const IN_KEY = { queue: "ordered", concurrencyKey: "k" };
+const childOf = (parent: string) => ({ parent, joinsParent: true });
+const after = (id: string, onDependencyFailure: OnDependencyFailure = OnDependencyFailure.RUN) => ({
+  after: [id],
+  onDependencyFailure,
+  holdsDependencies: true,
+});
+
+async function submitAll(tasks: Record<string, Partial<TaskDefinition>>): Promise<void> {
+  await log.append(submit(...Object.entries(tasks).map(([id, fields]) => definition(id, fields))));
+}
+
+async function awaitChildren(taskId: string): Promise<void> {
+  await log.append(assign([taskId]));
+  const suspension = { sleeps: [], events: [], children: true };
+  const attempt = { taskId, fence: log.lastIndex, cause: "", runAtMs: 0, suspension };
+  await log.append({
+    $case: "release",
+    value: { releases: [{ ...attempt, reason: AttemptOutcome.SUSPENDED }] },
+  });
+}
+
+function query(action: "cancel" | "retry", more: Partial<BulkQuery> = {}): BulkQuery {
+  const statuses = action === "cancel" ? [SCHEDULED, PENDING, RUNNING] : [DEAD, CANCELLED];
+  return {
+    action,
+    filter: { statuses, types: ["process"] },
+    withDescendants: false,
+    limit: 1,
+    cursor: "",
+    nowMs: AT_MS,
+    patienceMs: Infinity,
+    isOrdered: (queue) => queue === "ordered",
+    ...more,
+  };
+}
+
+/** Applies every page, and returns the IDs in order. */
+async function applied(first: BulkQuery, reader = () => log.reader): Promise<string> {
+  const all: string[] = [];
+  for (let cursor: string | undefined = first.cursor; cursor !== undefined;) {
+    const { ids, nextCursor } = await reader().bulk.page({ ...first, cursor });
+    expect(ids.length).toBeLessThanOrEqual(first.limit);
+    if (ids.length > 0)
+      await log.append(first.action === "cancel" ? cancel(...ids) : retry(...ids));
+    all.push(...ids);
+    cursor = nextCursor;
+  }
+  return all.join(" ");
+}
+
+const CONDITIONS = [
+  ["one plan", DEFAULT_LIMITS.tasks, () => log.reader],
+  ["plans of two tasks", 2, () => log.reader],
+  ["a new leader for each page", DEFAULT_LIMITS.tasks, () => newReader()],
+] as const;
+
+it.each(CONDITIONS)(
+  "cancels waiters first, through tasks that do not match, with %s",
+  async (_, tasks, reader) => {
+    PLAN_LIMITS.tasks = tasks;
+    await submitAll({ root: IN_KEY, next: IN_KEY, dependent: after("root") });
+    await submitAll({
+      middle: { ...childOf("root"), type: "other" },
+      leaf: childOf("middle"),
+      plain: {},
+    });
+    const placement = { late: false, ordered: false, parentOrdered: true };
+    await submitAll({ sibling: { ...childOf("root"), placement, type: "other" } });
+    await awaitChildren("middle");
+
+    expect(await applied(query("cancel"), reader)).toMatch(
+      /^plain (next dependent|dependent next) root leaf$/,
+    );
+  },
+);
+
+it("cancels the successors of a waiting parent, then the parent, then the children in its key", async () => {
+  const placement = { late: false, ordered: true, parentOrdered: true };
+  const child = { ...IN_KEY, ...childOf("parent"), placement };
+  await submitAll({ parent: IN_KEY, next: IN_KEY, one: child, two: child });
+  await awaitChildren("parent");
+
+  expect(await applied(query("cancel"))).toBe("next parent two one");
+});
+
+it("cancels the waiters of a descendant before the task that takes it along", async () => {
+  await submitAll({ adopter: {}, root: {}, child: { ...childOf("root"), type: "other" } });
+  await submitAll({ waiter: { ...after("child"), ...childOf("adopter"), type: "other" } });
+  await awaitChildren("adopter");
+
+  expect(await applied(query("cancel", { withDescendants: true }))).toBe("adopter root");
+});
+
+it.each(CONDITIONS)(
+  "retries a key in order and children before their parent, with %s",
+  async (_, tasks, reader) => {
+    PLAN_LIMITS.tasks = tasks;
+    const child = { ...IN_KEY, ...childOf("a") };
+    await submitAll({ a: IN_KEY, b: IN_KEY, c: IN_KEY, a1: child, a2: child, last: after("c") });
+    await log.append(cancel("a", "b", "c", "a1", "a2", "last"));
+
+    expect(await applied(query("retry"), reader)).toBe("a1 a2 a b c last");
+  },
+);
+
+it("retries a dependent that needs a success before its dependency", async () => {
+  await submitAll({ first: {}, second: after("first", OnDependencyFailure.CANCEL) });
+  await log.append(cancel("first", "second"));
+
+  expect(await applied(query("retry"))).toBe("second first");
+});
+
+it("excludes tasks that failed after the first page, even if the plan is lost", async () => {
+  await submitAll({ a: IN_KEY, b: IN_KEY, running: {} });
+  await log.append(cancel("a", "b"));
+  const first = query("retry");
+  const { ids, nextCursor = "" } = await log.reader.bulk.page(first);
+  await log.append(retry(...ids));
+  await log.append(assign(["a", "running"]));
+  await log.append(finish(dead("a", log.lastIndex), dead("running", log.lastIndex)), AT_MS + 1);
+
+  expect(ids).toEqual(["a"]);
+  expect(await applied(query("retry", { cursor: nextCursor }), newReader)).toBe("b");
+});
+
+it("does not follow a plan that was made for another filter", async () => {
+  await submitAll({ a: IN_KEY, b: IN_KEY });
+  const { nextCursor = "" } = await log.reader.bulk.page(query("cancel"));
+  const filter = { statuses: [PENDING], queues: ["mail"] };
+
+  expect(nextCursor).not.toBe("");
+  expect(await applied(query("cancel", { filter, cursor: nextCursor }))).toBe("");
+});
+
+it("continues from the cursor of an older release", async () => {
+  await submitAll({ a: {}, b: {}, c: {} });
+  const { nextCursor = "" } = await log.reader.listIds({ limit: 1 });
+
+  expect(await applied(query("cancel", { cursor: nextCursor }))).toBe("b a");
+});
