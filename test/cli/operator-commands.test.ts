@@ -102,6 +102,23 @@ describe("taskmesh dead-letters", () => {
     expect(JSON.parse(all.stdout)).toEqual({ retried: 3, ids: ["a", "b", "c"], more: false });
   });
 
+  test("--all follows the cursor past a page of skipped tasks", async () => {
+    const own = await FakeGateway.start((_, asked) =>
+      asked.length === 1
+        ? [200, { ids: [], more: true, nextCursor: "abc" }]
+        : [200, { ids: ["a"], more: false, nextCursor: null }],
+    );
+    onTestFinished(() => own.close());
+
+    const { stdout } = await cli(["dead-letters", "retry", "--all", "--url", own.url]);
+
+    expect(stdout).toBe("1 retried\n");
+    expect(own.asked.map(({ body }) => body)).toEqual([
+      { limit: 1_000 },
+      { limit: 1_000, cursor: "abc" },
+    ]);
+  });
+
   test("drops those that are named", async () => {
     const { stdout } = await run("dead-letters", "drop", "--ids", "a,b");
 

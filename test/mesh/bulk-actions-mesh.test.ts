@@ -129,6 +129,7 @@ test.each([
   [{ action: "retry", filter: { colour: "red" } }, "filter.colour"],
   [{ action: "retry", filter: {}, limit: 1_001 }, "limit"],
   [{ action: "retry", ids: [] }, "ids"],
+  [{ action: "retry", filter: {}, descendants: true }, "descendants"],
   [{ action: "retry", filter: {}, cursor: "x" }, "cursor"],
 ])("%j is refused and names %s", async (body, field) => {
   const answer = await mesh.http.call<ProblemView>("POST", "/tasks/actions", body);

@@ -15,6 +15,7 @@ interface Taken {
   readonly dropped?: number;
   readonly ids: readonly string[];
   readonly more: boolean;
+  readonly nextCursor: string | null;
 }
 
 let mesh: TestMesh;
@@ -71,6 +72,7 @@ describe("dead letters", () => {
       retried: 2,
       ids: [...ids].sort(),
       more: false,
+      nextCursor: null,
     });
     for (const id of ids) {
       const task = await mesh.http.ended(id);
@@ -78,6 +80,26 @@ describe("dead letters", () => {
       const failed = task.history.filter(({ outcome }) => outcome === "failed");
       expect(failed).toHaveLength(2);
     }
+  });
+
+  test("a cursor passes skipped tasks, and does not return to those that failed again", async () => {
+    const ids = await deadTasks("paged", 2);
+    const keyed = { type: "sleep", data: "no number", queue: "paged", uniqueKey: "taken" };
+    await mesh.http.ended((await mesh.http.submit(keyed)).id);
+    await mesh.http.submit({ ...keyed, delayMs: 3_600_000 });
+
+    const pages: (readonly string[])[] = [];
+    let cursor: string | null = null;
+    do {
+      const body = { queue: "paged", limit: 1, cursor };
+      const page: Taken = await mesh.http.expectOk<Taken>("POST", "/dead-letters/retry", body);
+      for (const id of page.ids) await mesh.http.ended(id);
+      pages.push(page.ids);
+      cursor = page.nextCursor;
+    } while (cursor !== null);
+
+    expect(pages[0]).toEqual([]);
+    expect(pages.flat().sort()).toEqual([...ids].sort());
   });
 
   test("are dropped by filter up to a limit, the rest in the next call; then each is 404", async () => {

@@ -376,3 +376,35 @@ test("dependencies that are too large to copy survive a wipe through an early sn
   const { results } = await resultsOf(id, "of=dependencies");
   expect(results.map(({ status }) => status)).toEqual(after.map(() => "completed"));
 }, 60_000);
+
+test.each([1, 10])(
+  "a bulk cancel with descendants in pages of %i stays in scope, and a retry undoes it",
+  async (limit) => {
+    const concurrencyKey = `bulk-${limit}`;
+    const later = async (fields: Partial<SubmitTaskRequest>): Promise<string> =>
+      (await submitAll([{ ...LATER, queue: "mail", ...fields }]))[0] ?? "";
+    const root = await later({ concurrencyKey });
+    const child = await later({ concurrencyKey, parent: root });
+    const all = [
+      root,
+      child,
+      await later({ parent: child }),
+      await later({ parent: child, queue: "reports" }),
+    ];
+    const statuses = () => Promise.all(all.map(async (id) => (await mesh.http.task(id)).status));
+    const body = { action: "cancel", filter: { concurrencyKey }, descendants: true, limit };
+
+    const page = await mail.expectOk<{ ids: string[]; nextCursor: string | null }>(
+      "POST",
+      "/tasks/actions",
+      body,
+    );
+
+    expect(page.ids).toEqual([root, child].slice(0, limit));
+    expect(await statuses()).toEqual(["cancelled", "cancelled", "cancelled", "scheduled"]);
+    const rest = { ...body, cursor: page.nextCursor, dryRun: true };
+    expect(await mail.expectOk("POST", "/tasks/actions", rest)).toMatchObject({ count: 0 });
+    await mesh.http.expectOk("POST", `/tasks/${root}/retry?dependents=true`);
+    expect(await statuses()).not.toContain("cancelled");
+  },
+);
