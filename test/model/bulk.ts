@@ -52,7 +52,7 @@ async function inPages(
 ): Promise<void> {
   const { model } = world;
   const left = new Set(matching);
-  const blocked = matching.filter((task) => model.isBlocked(task));
+  const blocked = matching.filter((task) => task.phase === "waiting" && model.isBlocked(task));
   const due = matching.filter((task) => action !== "drop" || !model.isHeld(task));
   const wasRetryable = matching.filter((task) => model.isRetryable(task));
   let cursor: string | undefined;
