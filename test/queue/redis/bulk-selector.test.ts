@@ -117,6 +117,13 @@ it("cancels the successors of a waiting parent, then the parent, then the childr
   expect(await applied(query("cancel"))).toBe("next parent two one");
 });
 
+it("cancels the running task of a key after an older one that was retried", async () => {
+  await submitAll({ retried: IN_KEY, running: IN_KEY, last: IN_KEY });
+  await log.append([cancel("retried"), assign(["running"]), retry("retried")]);
+
+  expect(await applied(query("cancel"))).toBe("last retried running");
+});
+
 it("cancels the waiters of a descendant before the task that takes it along", async () => {
   await submitAll({ adopter: {}, root: {}, child: { ...childOf("root"), type: "other" } });
   await submitAll({ waiter: { ...after("child"), ...childOf("adopter"), type: "other" } });

@@ -10,6 +10,7 @@ export interface RelatedTask {
   /** False if it only connects selected tasks. */
   readonly isSelected: boolean;
   readonly isFinished: boolean;
+  readonly isRunning: boolean;
   /** Identifies its queue and key, if they are ordered. */
   readonly orderedKey: string | undefined;
   readonly parent: string | undefined;
@@ -120,7 +121,9 @@ function keyNeighbours(
     return host === undefined;
   });
   const latest = new Map<string | undefined, RelatedTask>();
-  return postOrder(unhosted, guests).flatMap((task) => {
+  // A retried task regains its place, but starts after the one that is running.
+  const running = oldestFirst.filter(({ isRunning }) => isRunning);
+  return postOrder([...running, ...unhosted], guests).flatMap((task) => {
     const previous = latest.get(task.orderedKey);
     latest.set(task.orderedKey, task);
     return previous === undefined ? [] : [[previous, task]];

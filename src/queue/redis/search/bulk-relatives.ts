@@ -51,6 +51,7 @@ export class RelativesReader {
       sequence,
       isSelected,
       isFinished: hasFailed || status === TaskStatus.COMPLETED,
+      isRunning: status === TaskStatus.RUNNING,
       orderedKey: isOrdered ? `${queue}\0${concurrencyKey}\0` : undefined,
       parent: options.parent,
       adopters: options.adopters ?? [],
@@ -110,7 +111,9 @@ export class RelativesReader {
 
   #setsOf(task: RelatedTask, { followsWaiters, followsChildren }: RelativesQuery): SetRead[] {
     const { keys } = this.#parts;
-    const { id, sequence, orderedKey: prefix } = task;
+    const { id, orderedKey: prefix } = task;
+    // A running task also blocks older tasks that were retried.
+    const sequence = task.isRunning ? -1 : task.sequence;
     const sets = [
       ...(followsChildren && this.#parents.has(id) ? [keys.children(id), keys.adopted(id)] : []),
       ...(followsWaiters && this.#awaited.has(id) ? keys.dependents(id) : []),
