@@ -122,8 +122,10 @@ function keyNeighbours(
   });
   const latest = new Map<string | undefined, RelatedTask>();
   // A retried task regains its place, but starts after the one that is running.
-  const running = oldestFirst.filter(({ isRunning }) => isRunning);
-  return postOrder([...running, ...unhosted], guests).flatMap((task) => {
+  // Its hosts stay next to it, because cancelling one with its descendants frees the key too.
+  const holders = new Set(oldestFirst.filter(({ isRunning }) => isRunning));
+  for (const holder of holders) holders.add(hostOf(holder) ?? holder);
+  return postOrder([...holders, ...unhosted], guests).flatMap((task) => {
     const previous = latest.get(task.orderedKey);
     latest.set(task.orderedKey, task);
     return previous === undefined ? [] : [[previous, task]];
