@@ -55,7 +55,7 @@ export const LEASE_LOST = "the lease was lost";
 export const LEASE_HAD_RUN_OUT = "the lease had run out";
 export const DISCONNECTED = "all connections to the mesh were closed";
 export const LEASE_REVOKED = "the leader did not hear of the node";
-/** The hand-back reason of a prefetched task that never started. No attempt is recorded. */
+/** The hand-back reason of a prefetched or recalled task that never started. No attempt is recorded. */
 export const UNSTARTED = "unstarted";
 
 const CAUSE_TEXTS: ReadonlyMap<string, string> = new Map([
@@ -85,12 +85,24 @@ export function attemptErrorText({
 export const MAX_PREFETCH = 1_000;
 /** A prefetched task starts within this time of reaching its worker, or is returned. */
 export const PREFETCH_WAIT_MS = 100;
-/** Prefetched tasks may start for this long after the worker sent a keepalive that was granted. */
-export const PREFETCH_PERMIT_MS = 800;
+/** Tasks may start for this long after the worker sent a keepalive that was granted. */
+export const PERMIT_MS = 800;
+/** The longest permit that a worker with slow round trips can ask for. */
+export const MAX_PERMIT_MS = 8_000;
+/** An ordered key waits this long at most for a handler that was aborted and has not returned. */
+export const KEY_HOLD_MS = 30_000;
 
 /** Whether the task was assigned ahead of a free slot. It may have started since. */
 export function isPrefetched({ assignment }: RunningTask): boolean {
   return assignment.behindSlots !== undefined;
+}
+
+/** Whether the next task of the same key must wait for this one's handler. */
+export function hasOrderedKey(
+  { assignment }: RunningTask,
+  isOrdered: ((queue: string) => boolean) | undefined,
+): boolean {
+  return assignment.concurrencyKey !== undefined && isOrdered?.(assignment.queue) === true;
 }
 
 /**

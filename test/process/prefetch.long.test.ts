@@ -1,12 +1,13 @@
-// The guarantees that prefetch could break, with real workers on a real mesh.
+// Prefetch, recalls and ordered keys, with real workers on a real mesh.
 import { setTimeout as delay } from "node:timers/promises";
 import { createWorker } from "taskmesh/worker";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { PREFETCH_SINCE } from "../../src/queue/state/mesh-version.js";
+import { START_PERMITS_SINCE } from "../../src/queue/state/mesh-version.js";
 import { ExternalWorkerProcess } from "../support/external-worker.js";
 import { Journal } from "../support/journal.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
+import { deferred } from "../worker/support.js";
 
 const PATIENCE_MS = 90_000;
 vi.setConfig({ testTimeout: 2 * PATIENCE_MS });
@@ -18,7 +19,7 @@ const workers: ExternalWorkerProcess[] = [];
 
 beforeAll(async () => {
   mesh = await MeshProcess.start({ config: { retries: { maxLosses: 2 } } });
-  await waitFor("the mesh supports prefetch", () => mesh.http.speaks(PREFETCH_SINCE));
+  await waitFor("the mesh supports permits", () => mesh.http.speaks(START_PERMITS_SINCE));
   nodes = (await mesh.http.workers()).map(({ address }) => address);
 }, 120_000);
 afterEach(() => Promise.all(workers.splice(0).map((worker) => worker.close())));
@@ -27,31 +28,32 @@ afterAll(async () => {
   journal.remove();
 }, 60_000);
 
-function launch(type: string): ExternalWorkerProcess {
+function launch(type: string, concurrency = 1): ExternalWorkerProcess {
   const worker = ExternalWorkerProcess.launch({
     name: type,
     nodes,
     types: [type],
-    concurrency: 1,
+    concurrency,
     journal,
   });
   workers.push(worker);
   return worker;
 }
 
-async function attach(type: string): Promise<ExternalWorkerProcess> {
-  const worker = launch(type);
+async function attach(type: string, concurrency = 1): Promise<ExternalWorkerProcess> {
+  const worker = launch(type, concurrency);
   await worker.attached();
   return worker;
 }
 
-/** Each type has a queue of the same name. */
+/** By default, each type has a queue of the same name. */
 async function submit(
   type: string,
   length: number,
   dataAt: (at: number) => unknown = () => null,
+  queue = type,
 ): Promise<string[]> {
-  const items = Array.from({ length }, (_, at) => ({ type, queue: type, data: dataAt(at) }));
+  const items = Array.from({ length }, (_, at) => ({ type, queue, data: dataAt(at) }));
   const { results } = await mesh.http.expectOk<{ results: { task: { id: string } }[] }>(
     "POST",
     "/tasks/batch",
@@ -129,6 +131,114 @@ test("a frozen worker starts no prefetched task after a pause, and shows one run
   expect(journal.starts().size - before).toBeLessThanOrEqual(1);
   expect(Math.max(...shown.map(({ running }) => running))).toBeLessThanOrEqual(1);
 });
+
+/** Returns how many of the tasks have started since the call was acknowledged. */
+async function stop(call: string, queue: string, ids: string[]): Promise<() => number> {
+  if (call === "pause") await mesh.http.expectOk("POST", `/queues/${queue}/pause`);
+  else await Promise.all(ids.map((id) => mesh.http.call("DELETE", `/tasks/${id}`)));
+  const ackNs = process.hrtime.bigint();
+  return () =>
+    ids.flatMap((id) => journal.of(id, "started")).filter(({ atNs }) => BigInt(atNs) > ackNs)
+      .length;
+}
+
+/** Once this task has run, the worker has started or dropped everything that it was assigned before. */
+async function runOneMore(type: string, queue: string): Promise<void> {
+  await submit(type, 1, () => ({ ms: 0 }), `${queue}-later`);
+  await reaches(`${queue}-later`, "completed", 1);
+}
+
+test.each(["pause", "cancel"])(
+  "tasks behind a synchronous handler do not start after a %s",
+  async (call) => {
+    const queue = `blocked-${call}`;
+    await attach("block", 10);
+    const ids = await submit("block", 10, () => ({ ms: 180 }), queue);
+    await waitFor("one has started", () => ids.some((id) => journal.starts().has(id)), PATIENCE_MS);
+
+    const lateStarts = await stop(call, queue, ids);
+    await runOneMore("block", queue);
+
+    // One handler may have been called, and descheduled before it wrote to the journal.
+    expect(lateStarts()).toBeLessThanOrEqual(1);
+  },
+);
+
+test("a frozen worker starts no assigned task after a pause, and returns them without a trace", async () => {
+  const worker = await attach("note", 10);
+  const ids: string[] = [];
+  // The leader assigns nothing to a worker that has been silent for a second.
+  await waitFor(
+    "it is frozen with tasks in its socket",
+    async () => {
+      worker.signal("SIGSTOP");
+      ids.push(...(await submit("note", 10)));
+      if ((await count("note", "running")) > 1) return true;
+      worker.signal("SIGCONT");
+      await reaches("note", "completed", ids.length);
+      return false;
+    },
+    PATIENCE_MS,
+  );
+
+  const lateStarts = await stop("pause", "note", ids);
+  worker.signal("SIGCONT");
+  await reaches("note", "running", 0);
+
+  expect(lateStarts()).toBe(0);
+  const pending = await mesh.http.tasksOf("note", "pending");
+  expect(pending).toMatchObject(Array(10).fill({ attempts: 0, history: [] }));
+});
+
+test.each(["timeout", "cancel"])(
+  "an ordered key waits for a handler that ignores a %s",
+  async (cause) => {
+    const queue = `ordered-${cause}`;
+    await mesh.http.expectOk("PUT", `/queues/${queue}`, { perKey: { ordered: true } });
+    const writes: unknown[] = [];
+    const [started, aborted, mayReturn] = [deferred(), deferred(), deferred()];
+    const worker = createWorker({
+      nodes,
+      stopOnSignals: false,
+      handlers: {
+        [queue]: async ({ data }: { data: unknown }, { signal }: { signal: AbortSignal }) => {
+          if (data === "stale") {
+            signal.addEventListener("abort", aborted.resolve);
+            started.resolve(undefined);
+            await mayReturn.promise;
+          }
+          writes.push(data);
+        },
+      },
+    });
+    onTestFinished(() => worker.stop());
+    await worker.start();
+    const post = (data: string, concurrencyKey: string, more = {}) =>
+      mesh.http.expectOk<{ id: string }>("POST", "/tasks", {
+        type: queue,
+        queue,
+        data,
+        concurrencyKey,
+        ...more,
+      });
+
+    const { id } = await post(
+      "stale",
+      "a",
+      cause === "timeout" ? { timeoutMs: 100, maxAttempts: 1 } : {},
+    );
+    await post("next", "a");
+    await started.promise;
+    if (cause === "cancel") await mesh.http.expectOk("DELETE", `/tasks/${id}`);
+    await aborted.promise;
+    await post("other key", "b");
+    await waitFor("another key has run", () => writes.includes("other key"), PATIENCE_MS);
+    mayReturn.resolve(undefined);
+    await reaches(queue, "completed", 2);
+
+    expect(writes).toEqual(["other key", "stale", "next"]);
+  },
+);
 
 test("a poison task dies, and the tasks that were prefetched with it complete", async () => {
   let isOver = false;

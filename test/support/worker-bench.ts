@@ -2,7 +2,7 @@
 import { vi } from "vitest";
 import { CommandBatch } from "../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskDefinition } from "../../src/gen/mesh/v1/task.js";
-import type { TaskReport } from "../../src/gen/mesh/v1/worker_service.js";
+import type { TaskReport, WorkerKeepalive } from "../../src/gen/mesh/v1/worker_service.js";
 import { QueueMachine } from "../../src/queue/state/queue-machine.js";
 import { WorkerAgent, type LeaderChannel } from "../../src/worker/agent/worker-agent.js";
 import { logIndex, term } from "../../src/raft/index.js";
@@ -18,9 +18,12 @@ type Kind = NonNullable<CommandBatch["commands"][number]["kind"]>;
 
 export class FakeChannel implements LeaderChannel {
   readonly keepalives: number[] = [];
+  /** The latest keepalive. */
+  last: WorkerKeepalive | undefined;
   readonly sent: TaskReport[] = [];
-  keepalive(sequence: number): void {
-    this.keepalives.push(sequence);
+  keepalive(keepalive: WorkerKeepalive): void {
+    this.keepalives.push(keepalive.sequence);
+    this.last = keepalive;
   }
   progress = (): void => undefined;
   logs = (): void => undefined;

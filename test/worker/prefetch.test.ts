@@ -1,16 +1,12 @@
 // The worker's side of prefetch, on a fake clock.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import {
-  PREFETCH_PERMIT_MS,
-  PREFETCH_WAIT_MS,
-  UNSTARTED,
-} from "../../src/contract/worker-protocol.js";
+import { PERMIT_MS, PREFETCH_WAIT_MS, UNSTARTED } from "../../src/contract/worker-protocol.js";
 import { TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { HandlerRunner } from "../../src/sdk/worker/handler-runner.js";
 import type { ToApplication } from "../../src/sdk/worker/messages.js";
 import { ApplicationPlace } from "../../src/sdk/worker/thread/application-place.js";
 import { AwaitingTasks } from "../../src/worker/agent/awaiting-tasks.js";
-import { MAX_PREFETCH_LENGTH, PrefetchPermit } from "../../src/worker/agent/prefetch-permit.js";
+import { MAX_PREFETCH_LENGTH, StartPermit } from "../../src/worker/agent/start-permit.js";
 import type { TaskHandler } from "../../src/worker/attempts/handler.js";
 import { NOWHERE } from "../../src/worker/attempts/handler-place.js";
 import { machineMs } from "../../src/worker/attempts/machine-clock.js";
@@ -168,27 +164,26 @@ test("prefetched tasks are returned in time while the handlers' thread is blocke
 });
 
 describe("a permit", () => {
-  let permit: PrefetchPermit;
+  let permit: StartPermit;
   beforeEach(() => {
-    permit = new PrefetchPermit();
-    permit.granted(5, 0);
+    permit = new StartPermit();
+    permit.recall({ recallIndex: 5 });
+    permit.granted({ recallIndex: 5 }, 0, 0);
   });
 
   test("allows no start after it expires", () => {
     expect(permit.accept(6, 1, 0)).toBe(PREFETCH_WAIT_MS);
-    expect(permit.accept(6, 1, PREFETCH_PERMIT_MS - 1)).toBe(PREFETCH_PERMIT_MS);
-    expect(permit.accept(6, 1, PREFETCH_PERMIT_MS)).toBeUndefined();
+    expect(permit.accept(6, 1, PERMIT_MS - 1)).toBe(PERMIT_MS);
+    expect(permit.accept(6, 1, PERMIT_MS)).toBeUndefined();
   });
 
-  test("confirms a recall only when accepted tasks can no longer start", () => {
+  test("rejects recalled tasks, and knows when the accepted ones can no longer start", () => {
     permit.accept(6, 1, 0);
-    permit.granted(7, 10);
-    permit.granted(5, 20);
+    expect([7, 5].map((recallIndex) => permit.recall({ recallIndex }))).toEqual([true, false]);
+    expect(permit.lastStartByMs).toBe(PREFETCH_WAIT_MS);
 
     expect(permit.accept(7, 1, 30)).toBeUndefined();
     expect(permit.accept(8, 1, 30)).toBeDefined();
-    expect(permit.recalledIndex(PREFETCH_WAIT_MS - 1)).toBeLessThan(6);
-    expect(permit.recalledIndex(PREFETCH_WAIT_MS)).toBe(7);
   });
 
   test("limits the size of waiting payloads", () => {

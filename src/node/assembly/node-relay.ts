@@ -16,6 +16,7 @@ export function createExternalWorkers(
     ...{ nodeId: id, address, meshId, machine, seals, logger },
     leaseMs: shortLeaseMs(config.worker),
     longLeaseMs: longLeaseMs(config.worker),
+    isOrdered: (queue) => machine.queues.isOrdered(queue),
     fastTakeover: config.worker.fastTakeover,
     addresses: () => [
       ...new Set([address, ...members(raft).flatMap((member) => addressOf(member.id) ?? [])]),

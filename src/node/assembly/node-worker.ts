@@ -1,5 +1,6 @@
 // The wiring of what a node works: its handlers, the agent that runs them while it holds the lease, the
 // stream to the leader, and the end of all that when the node is to leave.
+import { hasOrderedKey } from "../../contract/worker-protocol.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
@@ -39,6 +40,7 @@ export function createAgent(
     leaseMs: shortLeaseMs(config.worker),
     table: machine.table,
     definitions: machine.definitions,
+    hasOrderedKey: (running) => hasOrderedKey(running, (queue) => machine.queues.isOrdered(queue)),
     bornAtIndex: storage.lastIndex(),
     executor: (report, progress, mayStart, keepLine) =>
       new Executor({

@@ -3,10 +3,12 @@
 import { requireSuccessor } from "../api/workers/worker-succession.js";
 import type { WorkerSession, WorkerSessions } from "../api/workers/worker-attach-service.js";
 import type {
+  LeaseGrant,
   TaskLog,
   TaskProgress,
   TaskReport,
   WorkerHello,
+  WorkerKeepalive,
 } from "../../gen/mesh/v1/worker_service.js";
 import { QueueError } from "../../contract/errors.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
@@ -23,13 +25,22 @@ export interface LeaderSessionsOptions {
   readonly lookForStall?: () => void;
 }
 
+/** A keepalive and the lease that it was granted. */
+interface Granted {
+  readonly keepalive: WorkerKeepalive;
+  readonly lease: Pick<LeaseGrant, "leaseMs" | "term" | "index">;
+  readonly permitMs: number | undefined;
+}
+
 export class LeaderSessions implements WorkerSessions {
   readonly #options: LeaderSessionsOptions;
   /** The newest session of each worker; bounded by the nodes and by what they relay. */
   readonly #sessions = new Map<string, WorkerSession>();
+  /** The latest of each session in this term. */
+  #granted = new WeakMap<WorkerSession, Granted>();
   #leader: QueueLeader | undefined;
   /** What asked for a lease since the leadership is doubted; undefined: it is not. */
-  #unanswered: Map<WorkerSession, number> | undefined;
+  #unanswered: Map<WorkerSession, WorkerKeepalive> | undefined;
   #doubts = 0;
   /** The doubt about which a quorum is being asked. */
   #confirming: number | undefined;
@@ -43,7 +54,10 @@ export class LeaderSessions implements WorkerSessions {
     this.#leader = leader;
     this.#unanswered = undefined;
     this.#confirming = undefined;
+    this.#granted = new WeakMap();
     if (leader === undefined) return;
+    // A recall begins while an entry is being applied, and this node's own worker would respond synchronously.
+    leader.recall.onBegin((workerId) => queueMicrotask(() => this.#announceRecall(workerId)));
     for (const { hello } of this.#sessions.values()) leader.attach(hello);
     this.#options.onHello?.();
   }
@@ -79,24 +93,37 @@ export class LeaderSessions implements WorkerSessions {
    * A worker asks for a lease. After a stall it is granted only once a quorum has confirmed that
    * this node still leads.
    */
-  keepalive(session: WorkerSession, sequence: number, recalledIndex = 0): void {
+  keepalive(session: WorkerSession, keepalive: WorkerKeepalive): void {
     this.#options.lookForStall?.();
-    if (this.#leader === undefined || !this.#isCurrent(session)) return;
-    const { recall } = this.#leader;
-    recall.confirmed(session.nodeId, recalledIndex);
+    const leader = this.#leader;
+    if (leader === undefined || !this.#isCurrent(session)) return;
+    const { nodeId } = session;
+    const { recalledIndex = 0, permit } = keepalive;
+    leader.recall.confirmed(nodeId, recalledIndex);
+    leader.holds.confirmed(nodeId, recalledIndex, permit?.runningTaskIds ?? []);
     if (this.#unanswered !== undefined) {
-      this.#unanswered.set(session, sequence);
-      void this.#confirm(this.#leader);
+      this.#unanswered.set(session, keepalive);
+      void this.#confirm(leader);
       return;
     }
-    const leaseMs = this.#leader.granted(session.nodeId);
     const { term, lastIndex } = this.#options;
-    session.sendLease(sequence, {
-      leaseMs,
-      term: term(),
-      index: lastIndex(),
-      recallIndex: recall.index,
-    });
+    const lease = { leaseMs: leader.granted(nodeId), term: term(), index: lastIndex() };
+    const granted = { keepalive, lease, permitMs: leader.recall.grant(nodeId, permit) };
+    this.#granted.set(session, granted);
+    this.#send(session, granted);
+  }
+
+  /** Repeats the worker's latest grant with the new recall. That extends neither its lease nor its permit. */
+  #announceRecall(workerId: string): void {
+    const session = this.#sessions.get(workerId);
+    const granted = session && this.#granted.get(session);
+    if (session !== undefined && granted?.permitMs !== undefined) this.#send(session, granted);
+  }
+
+  #send(session: WorkerSession, { keepalive, lease, permitMs }: Granted): void {
+    const { sequence, recalledIndex = 0 } = keepalive;
+    const terms = this.#leader?.recall.terms(session.nodeId, permitMs, recalledIndex);
+    session.sendLease(sequence, { ...lease, ...terms });
   }
 
   /**
@@ -138,7 +165,7 @@ export class LeaderSessions implements WorkerSessions {
     if (!confirmed || this.#leader !== leader) return;
     const unanswered = this.#unanswered ?? [];
     this.#unanswered = undefined;
-    for (const [session, sequence] of unanswered) this.keepalive(session, sequence);
+    for (const [session, keepalive] of unanswered) this.keepalive(session, keepalive);
   }
 
   /**

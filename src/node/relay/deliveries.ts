@@ -4,7 +4,7 @@ import { bulkBytes } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import type { RunningTask } from "../../contract/worker-protocol.js";
+import { hasOrderedKey, type RunningTask } from "../../contract/worker-protocol.js";
 import { openedDefinition } from "../../security/encryption/opened.js";
 import { CannotOpen, NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
@@ -25,6 +25,8 @@ export interface DeliveriesOptions extends DefinitionSources {
   readonly refuse: (running: RunningTask, reason: CannotOpen) => void;
   /** A prefetched task could not be sent in time. */
   readonly giveBack: (running: RunningTask) => void;
+  /** Whether the queue runs the tasks of each key in order. Default: none does. */
+  readonly isOrdered?: ((queue: string) => boolean) | undefined;
   /** Default: nothing of definitions is sealed. */
   readonly seals?: Seals | undefined;
   readonly logger: Pick<Logger, "debug" | "info">;
@@ -49,7 +51,8 @@ export class Deliveries extends DefinitionQueue {
       if (batch.length > 0 && (length > this.#maxLength || batch.length >= MESSAGE_TASKS))
         return false;
       const definition = this.#opened(running, known);
-      if (definition !== undefined) batch.push(taskToRun(running, definition));
+      if (definition !== undefined)
+        batch.push(taskToRun(running, definition, hasOrderedKey(running, this.#options.isOrdered)));
       return true;
     });
     this.#maxLength = Math.min(MESSAGE_LENGTH, 2 * this.#maxLength);
@@ -73,7 +76,11 @@ export class Deliveries extends DefinitionQueue {
   }
 }
 
-function taskToRun({ assignment, fence }: RunningTask, definition: TaskDefinition): TaskToRun {
+function taskToRun(
+  { assignment, fence }: RunningTask,
+  definition: TaskDefinition,
+  isOrdered: boolean,
+): TaskToRun {
   const { taskId, attempt, maxAttempts, deadlineAtMs } = assignment;
   const { type, data, timeoutMs, traceparent, tracestate, after } = definition;
   return withHandlerFields(definition, {
@@ -89,6 +96,7 @@ function taskToRun({ assignment, fence }: RunningTask, definition: TaskDefinitio
     tracestate,
     after,
     resumed: assignment.resumed,
+    ordered: isOrdered ? true : undefined,
     prefetched: assignment.behindSlots === undefined ? undefined : true,
   });
 }

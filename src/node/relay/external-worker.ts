@@ -185,7 +185,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     if (channel === undefined) return;
     switch (message.$case) {
       case "keepalive":
-        channel.keepalive(message.value.sequence, message.value.recalledIndex);
+        channel.keepalive(message.value);
         break;
       case "reports": {
         const ours = message.value.reports.filter((one) => this.#isOurs(one));

@@ -21,7 +21,7 @@ const RETRY_AFTER_MS = 1_000;
 
 export interface ExternalWorkersOptions extends Pick<
   ExternalWorkerOptions,
-  "fetchDefinitions" | "seals" | "link" | "logger"
+  "fetchDefinitions" | "seals" | "isOrdered" | "link" | "logger"
 > {
   readonly nodeId: string;
   /** host:port of this node. */
@@ -66,6 +66,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     const leaseMs = hello.longLeaseMs === 0 ? this.#options.longLeaseMs : hello.longLeaseMs;
     const worker = new ExternalWorker({
       ...{ id, connection, fetchDefinitions, seals, link, logger },
+      isOrdered: this.#options.isOrdered,
       hello: this.#ofThisMesh(hello),
       table: machine.table,
       appliedIndex: () => machine.appliedIndex,

@@ -137,8 +137,7 @@ export class LeaderLink {
       get isFull() {
         return connection.isFull();
       },
-      keepalive: (sequence, recalledIndex) =>
-        send({ $case: "keepalive", value: { sequence, recalledIndex } }),
+      keepalive: (value) => send({ $case: "keepalive", value }),
       progress: (tasks) => send({ $case: "progress", value: { tasks: [...tasks] } }),
       logs: (tasks) => send({ $case: "logs", value: { tasks: [...tasks] } }),
       reports: (reports) => {

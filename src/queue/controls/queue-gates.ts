@@ -79,7 +79,7 @@ export class QueueGates implements QueueGate {
   }
 
   isOrdered(queue: string): boolean {
-    return this.#ahead.limitsOf(queue).perKey?.ordered === true;
+    return this.#ahead.isOrdered(queue);
   }
 
   keyOpensAtMs(queue: string, key: string, nowMs: number): number {
@@ -124,6 +124,16 @@ export class QueueGates implements QueueGate {
   /** The end of a running task is proposed. Returns whether its key drops below its concurrency limit. */
   ended(queue: string, key?: string): boolean {
     return this.#count(queue, key, -1) === this.#keyConcurrency(queue) - 1;
+  }
+
+  /** Counts a handler that outlives its attempt against its key, but not against its queue. */
+  holdKey(queue: string, key: string): void {
+    addTo(this.#runningByKey, `${queue}:${key}`, 1);
+  }
+
+  /** Undoes `holdKey`. Returns whether the key drops below its concurrency limit. */
+  releaseKey(queue: string, key: string): boolean {
+    return addTo(this.#runningByKey, `${queue}:${key}`, -1) === this.#keyConcurrency(queue) - 1;
   }
 
   /** The command is proposed with an entry of this time. */

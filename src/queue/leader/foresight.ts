@@ -13,6 +13,7 @@ import type { AssignmentTable } from "../state/assignment-table.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import { keyOf } from "../task/backlog-query.js";
 import { isOverdue, pendingFromDefinition, pendingFromRelease } from "../task/pending-task.js";
+import type { KeyHolds } from "./key-holds.js";
 import type { Outgoing } from "./outgoing-commands.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import type { WorkerDirectory } from "./worker-directory.js";
@@ -26,6 +27,8 @@ export interface ForesightParts {
   readonly promotions: PromotionClock;
   /** The calls that took effect. */
   readonly operations: Pick<OperationTable, "admits">;
+  /** Default: a key is free as soon as its attempt ends. */
+  readonly holds?: Pick<KeyHolds, "begin">;
 }
 
 export class Foresight {
@@ -177,6 +180,7 @@ export class Foresight {
         case "overdue":
           // Its assignment may have been on its way when the end was asked for: no slot was freed.
           if (change.running !== undefined && !this.#ending.has(change.taskId)) {
+            this.#parts.holds?.begin(change.running);
             this.#freeSlot(change.running);
           }
           this.#ending.delete(change.taskId);
@@ -253,9 +257,12 @@ export class Foresight {
   }
 
   #cancelMade(id: string, index: number): void {
-    const { table, pending } = this.#parts;
+    const { table, pending, holds } = this.#parts;
     const running = table.get(id);
-    if (running !== undefined) this.#end(id, running.fence);
+    if (running !== undefined && !this.#ending.has(id)) {
+      holds?.begin(running);
+      this.#end(id, running.fence);
+    }
     this.#cancelling.set(id, index);
     // This very entry may submit or release it: the cancellation comes after that.
     pending.remove(id);

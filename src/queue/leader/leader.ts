@@ -4,7 +4,7 @@ import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
-import { SPOKEN_VERSION, PREFETCH_SINCE } from "../state/mesh-version.js";
+import { SPOKEN_VERSION, PREFETCH_SINCE, START_PERMITS_SINCE } from "../state/mesh-version.js";
 import { Admission } from "./admission.js";
 import { Affinity } from "./affinity.js";
 import { Backlog } from "./backlog.js";
@@ -34,7 +34,8 @@ import { HoldUps } from "../why/hold-ups.js";
 import { Placements } from "../why/placements.js";
 import { type AttachedWorker, WorkerDirectory } from "./worker-directory.js";
 import { PrefetchCredit } from "./prefetch-credit.js";
-import { PrefetchRecall } from "./prefetch-recall.js";
+import { KeyHolds } from "./key-holds.js";
+import { TaskRecall } from "./task-recall.js";
 import { StepRecorder } from "./step-recorder.js";
 import { SuspensionRecoverer } from "./suspension-recoverer.js";
 import { ResumableSuspensions } from "../state/resumable-suspensions.js";
@@ -56,7 +57,8 @@ export class QueueLeader {
   readonly steps: StepRecorder;
   readonly placements = new Placements();
   readonly holdUps: HoldUps;
-  readonly recall: PrefetchRecall;
+  readonly recall: TaskRecall;
+  readonly holds: KeyHolds;
   readonly #credit: PrefetchCredit;
   readonly #monotonicMs: () => number;
   readonly #types: KnownTypes;
@@ -93,8 +95,9 @@ export class QueueLeader {
     const log = new CountedLog(parts.log);
     const turn = this.#turn;
     const promotions = new PromotionClock(now, () => turn.request());
+    const holds = (this.holds = createHolds(gates, workers, pending, turn, this.#monotonicMs));
     const foresight = new Foresight({
-      ...{ table, workers, gates, pending, promotions },
+      ...{ table, workers, gates, pending, promotions, holds },
       operations: parts.operations,
     });
     const credit = (this.#credit = createCredit(parts, gates));
@@ -147,7 +150,7 @@ export class QueueLeader {
     this.#recoverer = createRecoverer(parts, suspensions, workers, this.steps);
     this.#sync = new RedisSync(committedLog, parts.applier, progress, parts.snapshots);
     this.attempts = new RunningAttempts({ ...parts, workers, proposer, credit });
-    this.recall = createRecall(parts, gates, this.#monotonicMs);
+    this.recall = createRecall(parts, gates, workers, this.#monotonicMs);
     this.holdUps = new HoldUps({
       ...{ gates, policy, workers, now },
       isAtHand: (id) => pending.get(id) !== undefined,
@@ -178,6 +181,7 @@ export class QueueLeader {
     this.#sweep = setInterval(() => {
       this.#releaseSilent();
       this.recall.sweep();
+      this.holds.sweep();
       this.#recoverer.sweep();
       this.intake.sweep();
       // Scans and listings become due without a log entry.
@@ -269,6 +273,7 @@ export class QueueLeader {
     this.#foresight.committed(changes);
     this.#credit.committed(changes);
     this.recall.committed(changes);
+    this.holds.committed(changes, this.#parts.committedLog.appliedIndex());
     this.#recoverer.committed(changes);
     this.attempts.committed();
     if (this.#configuredVersion !== undefined) this.#followConfiguration();
@@ -343,22 +348,32 @@ function createCredit({ settings, version, now }: LeaderParts, gates: QueueGates
 }
 
 function createRecall(
-  parts: LeaderParts,
+  { table, queues, log, committedLog, settings, version }: LeaderParts,
   gates: QueueGates,
+  workers: WorkerDirectory,
   monotonicMs: () => number,
-): PrefetchRecall {
-  const {
-    table,
-    log,
-    settings: { handoverMs },
-  } = parts;
-  return new PrefetchRecall({
-    table,
-    gates,
-    handoverMs,
-    monotonicMs,
+): TaskRecall {
+  return new TaskRecall({
+    ...{ table, queues, gates, workers, monotonicMs },
+    coversAllTasks: () => (version?.() ?? SPOKEN_VERSION) >= START_PERMITS_SINCE,
+    appliedIndex: () => committedLog.appliedIndex(),
     startIndex: log.nextIndex() - 1,
+    handoverMs: settings.handoverMs,
   });
+}
+
+function createHolds(
+  gates: QueueGates,
+  workers: WorkerDirectory,
+  pending: PendingSet,
+  turn: EndOfTurn,
+  monotonicMs: () => number,
+): KeyHolds {
+  const onOpened = (queue: string, key: string): void => {
+    pending.unblock(queue, key);
+    turn.request();
+  };
+  return new KeyHolds({ gates, workers, onOpened, monotonicMs });
 }
 
 function createSchedules(

@@ -48,6 +48,10 @@ export interface AttachedWorker extends Candidate {
   reachability: Reachability;
   /** Leader's monotonic clock when it last granted a lease, or attached. */
   lastGrantMs: number;
+  /** Whether it starts every task under a permit. Undefined before its first lease in this term. */
+  needsPermit?: boolean;
+  /** When all its permits have certainly expired, on the same clock. */
+  permitExpiresAtMs?: number;
   running: number;
   draining: boolean;
   /** Assignments of about the last two seconds. */

@@ -38,6 +38,8 @@ export const ADOPTION_SINCE = 4;
 export const DESCENDANTS_SINCE = 4;
 /** From this version on, every node includes completed tasks in its snapshots. */
 export const FULL_SNAPSHOTS_SINCE = 4;
+/** From this version on, every start needs a permit, and any task can be returned without an attempt. */
+export const START_PERMITS_SINCE = 4;
 export { BULK_SINCE } from "../../contract/input/bulk-actions.js";
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 

@@ -45,6 +45,10 @@ export class QueueTable {
     return this.#byName.get(name)?.controls;
   }
 
+  isOrdered(name: string): boolean {
+    return this.limitsOf(name).perKey?.ordered === true;
+  }
+
   isPaused(name: string): boolean {
     return this.#byName.get(name)?.controls.paused === true;
   }

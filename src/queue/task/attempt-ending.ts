@@ -18,7 +18,7 @@ import {
   isPrefetched,
   UNSTARTED,
 } from "../../contract/worker-protocol.js";
-import { SPOKEN_VERSION, STEPS_SINCE } from "../state/mesh-version.js";
+import { SPOKEN_VERSION, START_PERMITS_SINCE, STEPS_SINCE } from "../state/mesh-version.js";
 import { STEPS_NOT_SUPPORTED, suspensionFault } from "./step-rules.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 
@@ -70,7 +70,7 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
     case "result":
       return finish(running, report, rules, { $case: "completed", value: outcome.value });
     case "handedBack":
-      if (outcome.value === UNSTARTED && isPrefetched(running)) {
+      if (outcome.value === UNSTARTED && isReturnable(running, rules)) {
         const ending = release(running, AttemptOutcome.HANDED_BACK, "", 0);
         ending.release.unstarted = true;
         return ending;
@@ -95,6 +95,10 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
       return finish(running, report, rules, { $case: "retry", value });
     }
   }
+}
+
+function isReturnable(running: RunningTask, { version = SPOKEN_VERSION }: EndingRules): boolean {
+  return isPrefetched(running) || version >= START_PERMITS_SINCE;
 }
 
 function endingOfSuspension(

@@ -13,7 +13,7 @@ export interface HandlerRunnerOptions {
   readonly handlers: ReadonlyMap<string, TaskHandler>;
   readonly middleware?: readonly WorkerMiddleware[];
   readonly lease: Pick<LeaseCell, "isHeld">;
-  readonly cell: Pick<SharedCell, "claim" | "prefetchedThrough">;
+  readonly cell: Pick<SharedCell, "claim" | "recallsSent" | "prefetchedThrough">;
   readonly slots: number;
   readonly send: (batch: readonly FromApplication[]) => void;
 }
@@ -82,6 +82,7 @@ export class HandlerRunner {
   #startNext(): void {
     this.#scheduled -= 1;
     for (const [number, assign] of this.#runner.waiting) {
+      if (!this.#runner.mayStart) return;
       // Nothing may overtake a late task. The other thread is about to recall it, and then sends a ping.
       if (isLate(assign.assignment) && number > this.#options.cell.prefetchedThrough) return;
       if (this.#start(assign)) return;

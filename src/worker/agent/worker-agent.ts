@@ -8,6 +8,7 @@ import type {
   TaskReport,
   TaskLog,
   TaskProgress,
+  WorkerKeepalive,
 } from "../../gen/mesh/v1/worker_service.js";
 import {
   type QueueChange,
@@ -33,7 +34,7 @@ import {
   unopenedReport,
   handBackReport,
 } from "./outboxes.js";
-import { PrefetchPermit } from "./prefetch-permit.js";
+import { StartPermit } from "./start-permit.js";
 import { type SendWake, WakeSender } from "./wake-sender.js";
 import { machineMs } from "../attempts/machine-clock.js";
 import { payloadText } from "../../wire/payload.js";
@@ -57,7 +58,9 @@ export class WorkerAgent {
   readonly #awaiting: AwaitingTasks;
   readonly #wakes: WakeSender;
   #channel: LeaderChannel | undefined;
-  #permit = new PrefetchPermit();
+  #permit = new StartPermit();
+  /** No task that this index recalls can start any more. */
+  #recalledIndex = 0;
 
   constructor(options: WorkerAgentOptions) {
     this.#options = options;
@@ -141,7 +144,8 @@ export class WorkerAgent {
 
   /** The worker has joined a mesh with a different log, so the indexes that it remembers are void. */
   meshChanged(): void {
-    this.#permit = new PrefetchPermit();
+    this.#permit = new StartPermit();
+    this.#recalledIndex = 0;
   }
 
   /** The stream to the leader ended; the lease that it granted runs on. */
@@ -155,12 +159,16 @@ export class WorkerAgent {
   }
 
   /** A node that was frozen or cut off applies assignments that others have long since been given. */
-  leaseGranted({ sequence, leaseMs, index, recallIndex }: LeaseGrant): void {
+  leaseGranted(grant: LeaseGrant): void {
+    const { sequence, leaseMs, index, recallIndex = 0 } = grant;
     this.#options.lookForStall?.();
     const wasHeld = this.#lease.check();
+    // Before the permit is renewed, and even if the grant is a repeat.
+    if (this.#permit.recall(grant)) void this.#recall(recallIndex);
     if (!this.#lease.granted(sequence, leaseMs)) return;
-    if (recallIndex !== undefined)
-      this.#permit.granted(recallIndex, machineMs() - this.#lease.ageMs());
+    const nowMs = machineMs();
+    this.#permit.granted(grant, nowMs - this.#lease.ageMs(), nowMs);
+    this.executor.permit(this.#permit.untilMs);
     this.#options.onLease?.(this.#lease.leftMs());
     if (!wasHeld) this.#awaiting.doubtThrough(index);
     this.#awaiting.startAll();
@@ -263,12 +271,14 @@ export class WorkerAgent {
   #run(running: RunningTask, sealed: TaskDefinition): void {
     const { assignment, fence } = running;
     let startByMs: number | undefined;
-    if (isPrefetched(running)) {
+    if (isPrefetched(running))
       startByMs = this.#permit.accept(fence, sealed.data.length, machineMs());
-      if (startByMs === undefined) {
-        this.#handBack(running, UNSTARTED);
-        return;
-      }
+    const isReturned = isPrefetched(running)
+      ? startByMs === undefined
+      : this.#permit.isRecalled({ taskId: assignment.taskId, fence });
+    if (isReturned) {
+      this.#handBack(running, UNSTARTED);
+      return;
     }
     let definition: TaskDefinition;
     try {
@@ -291,12 +301,36 @@ export class WorkerAgent {
       tracestate: definition.tracestate,
       after: definition.after,
       startByMs,
+      hasOrderedKey: this.#options.hasOrderedKey?.(running),
     });
     this.executor.run(toRun);
   }
 
+  /** Returns the recalled tasks that have not started, and confirms the index once none can start. */
+  async #recall(index: number): Promise<void> {
+    const permit = this.#permit;
+    const { lastStartByMs } = permit;
+    await this.executor.recall((assignment) => permit.isRecalled(assignment));
+    // Prefetched tasks that were accepted start or are returned by their start limit.
+    while (machineMs() < lastStartByMs) {
+      await new Promise((resolve) => setTimeout(resolve, Math.ceil(lastStartByMs - machineMs())));
+    }
+    if (permit !== this.#permit || index <= this.#recalledIndex) return;
+    this.#recalledIndex = index;
+    this.#keepalive();
+  }
+
   #keepalive(): void {
-    this.#channel?.keepalive(this.#lease.nextKeepalive(), this.#permit.recalledIndex(machineMs()));
+    if (this.#channel === undefined) return;
+    const runningTaskIds = this.executor
+      .unreturned()
+      .filter((one) => one.concurrencyKey !== undefined && this.#permit.isRecalled(one))
+      .map(({ taskId }) => taskId);
+    this.#channel.keepalive({
+      sequence: this.#lease.nextKeepalive(),
+      recalledIndex: this.#recalledIndex,
+      permit: { permitMs: this.#permit.neededMs, runningTaskIds },
+    });
   }
 
   #giveUp(reason: string): void {
@@ -341,7 +375,7 @@ export class WorkerAgent {
 
 /** The way to the leader, while there is one. */
 export interface LeaderChannel {
-  keepalive(sequence: number, recalledIndex?: number): void;
+  keepalive(keepalive: WorkerKeepalive): void;
   reports(reports: readonly TaskReport[]): void;
   progress(progress: readonly TaskProgress[]): void;
   logs(logs: readonly TaskLog[]): void;
@@ -355,6 +389,8 @@ export interface WorkerAgentOptions {
     ofNode(nodeId: string): Iterable<RunningTask>;
   };
   readonly definitions: { get(taskId: string): TaskDefinition | undefined };
+  /** Default: no task has one. */
+  readonly hasOrderedKey?: (running: RunningTask) => boolean;
   /** Newest entry that was on disk when this process started: what it assigned ran in an older one. */
   readonly bornAtIndex: number;
   readonly executor: (

@@ -1,5 +1,6 @@
 // One run of a handler: started once, settled once, whatever the handler does in between or after.
 import type { HandlerFields } from "../../contract/resources/submission.js";
+import { KEY_HOLD_MS } from "../../contract/worker-protocol.js";
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import type { AbortReason } from "./handler.js";
 import type { RegisteredType } from "./handler-registry.js";
@@ -30,12 +31,24 @@ export interface TaskAssignment extends HandlerFields, StartLimited {
   readonly tracestate?: string | undefined;
   /** Tasks whose end it has waited for. */
   readonly after: readonly string[];
+  /** A timeout is then reported only once the handler has returned, so that the key stays closed. */
+  readonly hasOrderedKey?: boolean | undefined;
 }
 
 export type AttemptTimes = Pick<TaskReport, "startedAtMs" | "finishedAtMs">;
 
+/** Another thread or process, in which an attempt may have to wait before it starts. */
+export interface AttemptHost {
+  /** No attempt may start there from this time on, by the machine's monotonic clock. */
+  permit(untilMs: number): void;
+  /** Has the attempt returned unless it has started. Resolves once it can no longer start. */
+  recall(number: number): Promise<void>;
+}
+
 /** Who hears what a running handler says. */
 export interface AttemptListener {
+  /** The attempt is about to be sent to a host, which knows it by this number. */
+  hosted?(host: AttemptHost, number: number): void;
   /** A host is about to call the handler. Reported only for attempts that have a timeout. */
   started?(): void;
   /** When the handler really ran, from a host in which attempts wait for a slot. */
@@ -60,6 +73,10 @@ export interface AttemptOwner {
     signal: AbortSignal,
   ) => Promise<MeshAnswer>;
   readonly nowMs: () => number;
+  /** The current end of the permit to start attempts. */
+  readonly permitUntilMs: () => number;
+  /** The handler has returned, or will never be called. */
+  readonly onReturned: (attempt: Attempt) => void;
   /** Called once, unless the attempt was aborted before. A lost lease does not suppress a result. */
   readonly onSettled: (attempt: Attempt, result: AttemptResult) => void;
 }
@@ -78,6 +95,10 @@ export class Attempt implements AttemptListener {
   /** Once true nothing of the handler's is heard any more. */
   #over = false;
   #hasLostLease = false;
+  #host: AttemptHost | undefined;
+  #number = 0;
+  /** A timeout that waits for the handler to return. */
+  #heldFailure: AttemptResult | undefined;
 
   constructor(assignment: TaskAssignment, taskType: RegisteredType, owner: AttemptOwner) {
     this.#owner = owner;
@@ -109,11 +130,23 @@ export class Attempt implements AttemptListener {
     if (timeoutMs > 0 && !this.#over) {
       this.#startedAtMs = this.#owner.nowMs();
       this.#beganMs = own.elapsedMs();
-      this.#stopTimeout = startTimeout(timeoutMs, () => {
-        this.#settle({ kind: "failure", failure: timeoutFailure(timeoutMs) });
-        this.#order.give("timed-out");
-      });
+      this.#stopTimeout = startTimeout(timeoutMs, () => this.#timedOut());
     }
+  }
+
+  hosted(host: AttemptHost, number: number): void {
+    this.#host = host;
+    this.#number = number;
+    this.renewPermit();
+  }
+
+  renewPermit(): void {
+    this.#host?.permit(this.#owner.permitUntilMs());
+  }
+
+  /** See `AttemptHost.recall`. In the executor's own thread, the handler has already started. */
+  async recall(): Promise<void> {
+    await this.#host?.recall(this.#number);
   }
 
   ran(startedAtMs: number, tookMs: number): void {
@@ -127,6 +160,7 @@ export class Attempt implements AttemptListener {
 
   /** Tells the handler to stop. */
   abort(reason: AbortReason): void {
+    this.#takeHeldFailure();
     if (!this.#end()) return;
     this.#hasLostLease = reason === "lease-lost";
     this.#order.give(reason);
@@ -148,7 +182,33 @@ export class Attempt implements AttemptListener {
   async #run(): Promise<void> {
     const result = await this.#owner.run(this, this.#order);
     if (this.#hasLostLease && result.kind === "result") this.#owner.onSettled(this, result);
-    else this.#settle(result);
+    else if (this.#heldFailure === undefined) this.#settle(result);
+    else this.#reportHeldFailure();
+    this.#owner.onReturned(this);
+  }
+
+  #timedOut(): void {
+    const { timeoutMs, hasOrderedKey } = this.assignment;
+    const result: AttemptResult = { kind: "failure", failure: timeoutFailure(timeoutMs) };
+    if (hasOrderedKey !== true) this.#settle(result);
+    else if (this.#end()) {
+      // The task stays running in the log, which holds its key under any leader.
+      this.#heldFailure = result;
+      this.#stopTimeout = startTimeout(KEY_HOLD_MS, () => this.#reportHeldFailure());
+    }
+    this.#order.give("timed-out");
+  }
+
+  #reportHeldFailure(): void {
+    const result = this.#takeHeldFailure();
+    if (result !== undefined) this.#owner.onSettled(this, result);
+  }
+
+  #takeHeldFailure(): AttemptResult | undefined {
+    const result = this.#heldFailure;
+    this.#heldFailure = undefined;
+    this.#stopTimeout?.();
+    return result;
   }
 
   #settle(result: AttemptResult): void {

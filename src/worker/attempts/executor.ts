@@ -12,9 +12,10 @@ import { NOT_ASKED_ANY_MORE, type MeshAnswer, type MeshRequest } from "./mesh-re
 import { type AttemptResult, DEFAULT_MAX_RESULT_BYTES } from "./outcome.js";
 import { runHandler } from "./run-handler.js";
 import type { StopOrder } from "./stop-order.js";
+import { machineMs } from "./machine-clock.js";
 import { isLate, StartLimitTimer } from "./start-limit.js";
 import type { WakeListener } from "./wake-listener.js";
-import { MAX_PREFETCH, UNSTARTED } from "../../contract/worker-protocol.js";
+import { KEY_HOLD_MS, MAX_PREFETCH, UNSTARTED } from "../../contract/worker-protocol.js";
 
 /** Assignments that wait for a slot, per slot; past it one is handed back. */
 export const MAX_WAITING_PER_SLOT = 4;
@@ -30,6 +31,8 @@ export class Executor {
   readonly #nowMs: () => number;
   readonly #owner: AttemptOwner;
   readonly #running = new PassingMap<string, Attempt>();
+  /** Taken away before their handlers returned, each with the time of that. Oldest first. */
+  readonly #aborted = new Map<Attempt, number>();
   /** In the order of arrival. */
   readonly #waiting = new PassingMap<string, TaskAssignment>();
   readonly #startLimit = new StartLimitTimer(
@@ -40,6 +43,7 @@ export class Executor {
   readonly #capacity: number;
   readonly #wake = (taskId: string, fence: number): void => this.#wakes?.woke({ taskId, fence });
   #wakes: WakeListener | undefined;
+  #permitUntilMs = Number.POSITIVE_INFINITY;
   #completed = 0;
   #failed = 0;
   #scheduled: NodeJS.Immediate | undefined;
@@ -64,6 +68,8 @@ export class Executor {
       ask: (assignment, request, signal) =>
         ask?.(assignment, request, signal) ?? Promise.resolve(NOT_ASKED_ANY_MORE),
       nowMs: this.#nowMs,
+      permitUntilMs: () => this.#permitUntilMs,
+      onReturned: (attempt) => this.#aborted.delete(attempt),
       onSettled: (attempt, result) => this.#settled(attempt, result),
     };
     for (const { events } of Object.values(options.places)) {
@@ -109,8 +115,46 @@ export class Executor {
     const attempt = this.#running.get(taskId);
     if (attempt?.assignment.fence !== fence) return false;
     this.#release(attempt);
+    this.#aborted.set(attempt, machineMs());
     attempt.abort(reason);
     return true;
+  }
+
+  /** No handler starts from this time on, in any place, until a later call. Tasks wait meanwhile. */
+  permit(untilMs: number): void {
+    this.#permitUntilMs = untilMs;
+    for (const attempt of this.#running.values()) attempt.renewPermit();
+    this.#schedule();
+  }
+
+  /**
+   * Returns the matching tasks that have not started, and resolves once none of them can start. Prefetched
+   * tasks are left to their start limit, which keeps them in order.
+   */
+  async recall(matches: (assignment: TaskAssignment) => boolean): Promise<void> {
+    const isRecalled = (one: TaskAssignment): boolean =>
+      one.startByMs === undefined && matches(one);
+    for (const [taskId, assignment] of this.#waiting) {
+      if (!isRecalled(assignment)) continue;
+      this.#waiting.delete(taskId);
+      this.#handBack(assignment, UNSTARTED);
+    }
+    // A host may not have read yet that an attempt was aborted.
+    const placed = this.#placed().filter(({ assignment }) => isRecalled(assignment));
+    await Promise.all(placed.map((attempt) => attempt.recall()));
+  }
+
+  /** The tasks whose handlers may be running, including those aborted in the last KEY_HOLD_MS. */
+  unreturned(): readonly TaskAssignment[] {
+    return this.#placed().map(({ assignment }) => assignment);
+  }
+
+  #placed(): Attempt[] {
+    for (const [attempt, atMs] of this.#aborted) {
+      if (machineMs() - atMs < KEY_HOLD_MS) break;
+      this.#aborted.delete(attempt);
+    }
+    return [...this.#running.values(), ...this.#aborted.keys()];
   }
 
   /** Takes every task away, such as when the lease is lost; returns how many there were. */
@@ -216,7 +260,7 @@ export class Executor {
   #startWaiting(): void {
     for (const [taskId, assignment] of this.#waiting) {
       if (this.#running.size >= this.#capacity) return;
-      if (this.#options.mayStart?.() === false) return;
+      if (this.#options.mayStart?.() === false || machineMs() >= this.#permitUntilMs) return;
       const taskType = this.#options.handlers.get(assignment.type);
       if (taskType === undefined) {
         throw new Error(`no handler for ${assignment.type}: it was accepted without one`);

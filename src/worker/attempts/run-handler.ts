@@ -77,6 +77,8 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
       ? suspended
       : new AttemptContext(options, undefined, wake);
   try {
+    // The task may have been cancelled during the wait above.
+    if (suspended !== undefined && order.isGiven) return WORTHLESS;
     let value = await callHandler(options, data, context);
     while (context.run.interruption?.kind === "restart") {
       const plan = { steps: await context.run.mesh.list(), paced: context.run.interruption.paced };

@@ -1,6 +1,8 @@
 // The executing end of the host protocol, shared by the handler host, pool threads and the SDK. It takes an
 // attempt from its assignment to its report. Its owner only decides when the attempt starts.
+import { UNSTARTED } from "../../contract/worker-protocol.js";
 import type { TaskHandler } from "../attempts/handler.js";
+import { machineMs } from "../attempts/machine-clock.js";
 import { OpenQuestions } from "../attempts/mesh-requests.js";
 import { type AttemptResult, failureOf, givenBack } from "../attempts/outcome.js";
 import { own } from "../attempts/own-builtins.js";
@@ -24,7 +26,7 @@ export interface AttemptRunnerOptions {
   readonly createMap: <Value>() => NumberMap<Value>;
   readonly questions?: OpenQuestions;
   /** Lets the supervisor recall attempts that have not started. */
-  readonly cell?: Pick<SharedCell, "claim"> | undefined;
+  readonly cell?: Pick<SharedCell, "claim" | "recallsSent"> | undefined;
   /** Reads commands that have arrived, for handlers that never yield. Default: they are not read. */
   readonly readNow?: () => void;
   /** Whether reports say when the handler ran, because attempts wait here for a slot. */
@@ -53,12 +55,20 @@ export class AttemptRunner {
   readonly #options: AttemptRunnerOptions;
   readonly #questions: OpenQuestions;
   #isDraining = false;
+  #permitUntilMs = Number.POSITIVE_INFINITY;
+  #recallsRead = 0;
 
   constructor(options: AttemptRunnerOptions) {
     this.#options = options;
     this.waiting = options.createMap();
     this.running = options.createMap();
     this.#questions = options.questions ?? new OpenQuestions();
+  }
+
+  /** Check it immediately before each start. If it is false, a later command makes it true again. */
+  get mayStart(): boolean {
+    const recallsSent = this.#options.cell?.recallsSent ?? 0;
+    return this.#recallsRead >= recallsSent && machineMs() < this.#permitUntilMs;
   }
 
   take(command: AttemptCommand): void {
@@ -69,6 +79,14 @@ export class AttemptRunner {
       case "cancel":
         if (this.waiting.get(command.number)) this.giveBack(command.number, command.reason);
         else this.running.get(command.number)?.give(command.reason);
+        break;
+      case "permit":
+        this.#permitUntilMs = command.untilMs;
+        break;
+      case "recall":
+        this.#recallsRead += 1;
+        if (this.waiting.get(command.number)) this.giveBack(command.number, UNSTARTED);
+        this.#options.outbox.add({ kind: "recalled" });
         break;
       case "answer":
         this.#questions.answered(command.question, command.answer);

@@ -127,7 +127,7 @@ export class HandlerHost {
   }
 
   #schedule(): void {
-    if (this.#scheduled || this.#runner.waiting.size === 0) return;
+    if (this.#scheduled || this.#runner.waiting.size === 0 || !this.#runner.mayStart) return;
     this.#scheduled = true;
     own.setImmediate(() => {
       this.#scheduled = false;
@@ -141,6 +141,7 @@ export class HandlerHost {
     this.#outbox.flush();
     const untilMs = own.elapsedMs() + START_SLICE_MS;
     for (const [number, assign] of this.#runner.waiting) {
+      if (!this.#runner.mayStart) return;
       if (this.#lease.isHeld) this.#start(assign);
       else this.#runner.giveBack(number, NOT_ITS_OWN);
       // A finished attempt must not time out because the next handler holds up its report.

@@ -1,11 +1,12 @@
 // The supervising end of the host protocol: the attempts that one host was given and has not reported.
 import { PassingMap } from "../../platform/collections/passing-map.js";
-import type { AttemptListener, TaskAssignment } from "../attempts/attempt.js";
+import type { AttemptHost, AttemptListener, TaskAssignment } from "../attempts/attempt.js";
 import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
 import { NOT_ASKED_ANY_MORE } from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { AttemptCommand, AttemptEvent, AttemptNumber } from "./messages.js";
 import { isResumable, RecentSuspensions } from "./recent-suspensions.js";
+import type { SharedCell } from "./shared-cell.js";
 
 export interface HostedAttempt {
   readonly assignment: TaskAssignment;
@@ -13,15 +14,21 @@ export interface HostedAttempt {
   readonly settle: (result: AttemptResult) => void;
 }
 
-export class HostedAttempts {
+export class HostedAttempts implements AttemptHost {
   readonly events: PlaceEvents;
   /** Oldest first. */
   readonly open = new PassingMap<AttemptNumber, HostedAttempt>();
   readonly #send: (command: AttemptCommand) => void;
   readonly #suspended = new RecentSuspensions();
+  readonly #cell: SharedCell | undefined;
+  /** For each recall that the host has not answered, oldest first. */
+  readonly #onRecalled: (() => void)[] = [];
   #lastNumber: AttemptNumber = 0;
+  #sentPermitMs = Number.POSITIVE_INFINITY;
 
-  constructor(send: (command: AttemptCommand) => void, events: PlaceEvents) {
+  /** @param cell without shared memory, a recall takes effect only when the host reads it */
+  constructor(send: (command: AttemptCommand) => void, events: PlaceEvents, cell?: SharedCell) {
+    this.#cell = cell;
     this.#send = send;
     this.events = events;
   }
@@ -36,11 +43,29 @@ export class HostedAttempts {
     this.#suspended.delete(assignment.taskId);
     return new Promise((settle) => {
       this.open.set(number, { assignment, listener, settle });
+      listener.hosted?.(this, number);
       this.#send({ kind: "assign", number, assignment, maxResultBytes });
       order.onGiven((reason) => {
         if (this.open.has(number)) this.#send({ kind: "cancel", number, reason });
       });
     });
+  }
+
+  permit(untilMs: number): void {
+    if (untilMs === this.#sentPermitMs || !this.#mayBeWaiting(this.#lastNumber)) return;
+    this.#sentPermitMs = untilMs;
+    this.#send({ kind: "permit", untilMs });
+  }
+
+  async recall(number: AttemptNumber): Promise<void> {
+    if (!this.open.has(number) || !this.#mayBeWaiting(number)) return;
+    this.#cell?.countRecall();
+    this.#send({ kind: "recall", number });
+    if (this.#cell === undefined) await new Promise<void>((done) => this.#onRecalled.push(done));
+  }
+
+  #mayBeWaiting(number: AttemptNumber): boolean {
+    return number > (this.#cell?.startedThrough ?? 0);
   }
 
   drain(): void {
@@ -50,6 +75,10 @@ export class HostedAttempts {
   take(event: AttemptEvent): void {
     if (event.kind === "wake") {
       this.events.emit("woke", event.run);
+      return;
+    }
+    if (event.kind === "recalled") {
+      this.#onRecalled.shift()?.();
       return;
     }
     const attempt = this.open.get(event.number);
@@ -95,6 +124,7 @@ export class HostedAttempts {
       const result = resultOf(number);
       if (result !== undefined) settle(result);
     }
+    for (const done of this.#onRecalled.splice(0)) done();
     const runs = this.#suspended.takeAll(performance.now());
     if (runs.length > 0) this.events.emit("lost", runs);
   }

@@ -3,6 +3,8 @@
 // for a node's handler host.
 //
 //   to host    assign, cancel           run an attempt; abort it
+//   to host    permit                   until when attempts may start; they wait without one
+//   to host    recall                   return an attempt unless it has started; the response is recalled
 //   from host  started                  the handler is about to be called, so its timeout starts
 //   from host  progress, line           the handler's output
 //   from host  report                   the outcome; one for each assign that was not recalled
@@ -41,6 +43,9 @@ export type AttemptCommand =
   | Assign
   | { readonly kind: "cancel"; readonly number: AttemptNumber; readonly reason: AbortReason }
   | { readonly kind: "answer"; readonly question: QuestionNumber; readonly answer: MeshAnswer }
+  /** On the machine's monotonic clock. Before the first one, there is no limit. */
+  | { readonly kind: "permit"; readonly untilMs: number }
+  | { readonly kind: "recall"; readonly number: AttemptNumber }
   | { readonly kind: "drain" };
 
 export interface Ping {
@@ -89,6 +94,7 @@ export type AttemptEvent =
       /** When the handler really ran, from a host in which attempts wait for a slot. */
       readonly ran?: { readonly startedAtMs: number; readonly tookMs: number } | undefined;
     }
+  | { readonly kind: "recalled" }
   | { readonly kind: "wake"; readonly run: SuspendedRun };
 
 export type FromHost =
@@ -134,7 +140,7 @@ export interface HostSetting {
 }
 
 /** What the thread of `thread: true` types is told when it is started. */
-export interface TypeThreadSetting extends Pick<HostSetting, "tracing"> {
+export interface TypeThreadSetting extends Pick<HostSetting, "tracing" | "cell"> {
   /** Undefined if there are only built-in types. */
   readonly userModule: string | undefined;
 }

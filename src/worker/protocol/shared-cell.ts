@@ -3,7 +3,7 @@
 import type { AttemptNumber } from "./messages.js";
 
 /** Handlers may replace globals. */
-const { compareExchange, exchange, load } = Atomics;
+const { add, compareExchange, exchange, load } = Atomics;
 const toBigInt = BigInt;
 const WORD_BYTES = 8;
 
@@ -11,12 +11,14 @@ const WORD_BYTES = 8;
 export class SharedCell {
   readonly buffer: SharedArrayBuffer;
   readonly #current: Int32Array;
+  readonly #recallsSent: Int32Array;
   readonly #decided: BigInt64Array;
   readonly #prefetched: BigInt64Array;
 
   constructor(buffer = new SharedArrayBuffer(3 * WORD_BYTES)) {
     this.buffer = buffer;
     this.#current = new Int32Array(buffer, 0, 1);
+    this.#recallsSent = new Int32Array(buffer, Int32Array.BYTES_PER_ELEMENT, 1);
     this.#decided = new BigInt64Array(buffer, WORD_BYTES, 1);
     this.#prefetched = new BigInt64Array(buffer, 2 * WORD_BYTES, 1);
   }
@@ -28,6 +30,15 @@ export class SharedCell {
 
   set current(number: AttemptNumber) {
     this.#current[0] = number;
+  }
+
+  /** The number of `recall` messages sent. The host starts nothing until it has read them all. */
+  get recallsSent(): number {
+    return load(this.#recallsSent, 0);
+  }
+
+  countRecall(): void {
+    add(this.#recallsSent, 0, 1);
   }
 
   /** No later attempt has started. */

@@ -40,7 +40,7 @@ export class WatchedAttempts extends HostedAttempts {
     cell: SharedCell | undefined,
     onStuckChange?: () => void,
   ) {
-    super(send, events);
+    super(send, events, cell);
     this.#send = send;
     this.#cell = cell;
     this.#onStuckChange = onStuckChange;

@@ -13,6 +13,7 @@ import {
 import { HostedAttempts } from "../protocol/hosted-attempts.js";
 import type { AttemptEvent, FromHost, TypeThreadSetting } from "../protocol/messages.js";
 import { isResumable } from "../protocol/recent-suspensions.js";
+import { SharedCell } from "../protocol/shared-cell.js";
 import { type HostCarrier, type HostEnd, openThread } from "../supervision/carrier.js";
 
 /** What a thread runs: compiled, as threads load no TypeScript. */
@@ -49,17 +50,22 @@ export class PoolThread {
   /** @param onRetired the thread takes no more attempts. May be called more than once. */
   constructor(options: PoolThreadOptions, onRetired: () => void) {
     const { userModule, tracing, heapMb, abortGraceMs } = options;
-    const setting: TypeThreadSetting = { userModule, tracing };
+    const cell = new SharedCell();
+    const setting: TypeThreadSetting = { userModule, tracing, cell: cell.buffer };
     this.#onRetired = onRetired;
     this.#exited = new Promise((resolve) => (this.#onExited = resolve));
     this.#carrier = openThread(THREAD_FILE, heapMb, setting, {
       batch: (batch) => batch.forEach((message) => this.#take(message)),
       end: (end) => this.#end(end),
     });
-    this.#attempts = new HostedAttempts((command) => {
-      this.#carrier.send([command]);
-      if (command.kind === "cancel") this.#terminateAfter(abortGraceMs);
-    }, this.events);
+    this.#attempts = new HostedAttempts(
+      (command) => {
+        this.#carrier.send([command]);
+        if (command.kind === "cancel") this.#terminateAfter(abortGraceMs);
+      },
+      this.events,
+      cell,
+    );
   }
 
   async run(attempt: PlacedAttempt): Promise<AttemptResult> {

@@ -10,9 +10,15 @@ import { loadUserTypes } from "../attempts/user-module.js";
 import { AttemptRunner, type RunOptions } from "../host/attempt-runner.js";
 import { interceptOwnSignals, loadHandlerSpans, raiseNiceness } from "../host/host-setup.js";
 import { takeThreadChannel } from "../host/thread-channel.js";
-import type { AttemptCommand, FromHost, TypeThreadSetting } from "../protocol/messages.js";
+import type { Assign, AttemptCommand, FromHost, TypeThreadSetting } from "../protocol/messages.js";
+import { SharedCell } from "../protocol/shared-cell.js";
 
 const NICENESS = 10;
+
+interface Code {
+  readonly taskType: TaskType;
+  readonly traced: HandlerSpans | undefined;
+}
 
 // Before the user's module is loaded.
 raiseNiceness(NICENESS);
@@ -24,16 +30,19 @@ interceptOwnSignals((pid) => {
 });
 
 const { channel, setting } = takeThreadChannel();
-const { userModule, tracing } = setting as TypeThreadSetting;
+const { userModule, tracing, cell } = setting as TypeThreadSetting;
 /** Not batched: a handler here may never yield. */
 const send = (message: FromHost): void => channel.send([message]);
 const runner = new AttemptRunner({
   outbox: { add: send, flush: () => undefined },
   createMap: () => new Map(),
+  cell: cell && new SharedCell(cell),
   readNow: () => channel.readNow(),
 });
 let types: Promise<ReadonlyMap<string, TaskType>> | undefined;
 let spans: Promise<HandlerSpans> | undefined;
+/** The waiting attempt, once its code has loaded or failed to. */
+let loaded: { readonly assign: Assign; readonly code: Promise<Code> } | undefined;
 
 /** The attempt whose code is executing. Its callbacks may terminate the thread during a later attempt. */
 const author = new AsyncLocalStorage<TaskAssignment>();
@@ -53,18 +62,37 @@ function blameLeftover(cause: string): void {
 channel.onBatch((batch) => {
   for (const command of batch as readonly AttemptCommand[]) {
     runner.take(command);
-    if (command.kind !== "assign") continue;
-    // The pool needs this for every attempt, to tell whether a handler can have caused an exit.
-    send({ kind: "started", number: command.number });
-    runner.start(command, (run) => execute(command.assignment, run));
+    if (command.kind === "assign") void prepare(command);
   }
+  // This may be a read by a running handler, but then no attempt is waiting.
+  startIfPermitted();
 });
 
+/** Loading can take seconds, so the permit is checked after it. */
+async function prepare(assign: Assign): Promise<void> {
+  // The pool needs this for every attempt, to tell whether the user's code can have caused an exit.
+  send({ kind: "started", number: assign.number });
+  const code = load(assign.assignment);
+  try {
+    await code;
+  } catch {
+    // The attempt fails with this error when it starts.
+  }
+  if (runner.waiting.get(assign.number) === undefined) return;
+  loaded = { assign, code };
+  startIfPermitted();
+}
+
+function startIfPermitted(): void {
+  if (loaded === undefined || !runner.mayStart) return;
+  const { assign, code } = loaded;
+  loaded = undefined;
+  if (runner.waiting.get(assign.number) === undefined) return;
+  runner.start(assign, async (run) => execute(assign.assignment, await code, run));
+}
+
 /** Rejects if the user's module does not load. */
-async function execute(
-  assignment: TaskAssignment,
-  run: (options: RunOptions) => Promise<AttemptResult>,
-): Promise<AttemptResult> {
+async function load(assignment: TaskAssignment): Promise<Code> {
   types ??= loadTypes();
   const taskType = (await types).get(assignment.type);
   if (taskType === undefined) {
@@ -73,7 +101,14 @@ async function execute(
     );
   }
   const isTraced = tracing !== undefined && assignment.traceparent !== "";
-  const traced = isTraced ? await (spans ??= loadHandlerSpans(tracing)) : undefined;
+  return { taskType, traced: isTraced ? await (spans ??= loadHandlerSpans(tracing)) : undefined };
+}
+
+async function execute(
+  assignment: TaskAssignment,
+  { taskType, traced }: Code,
+  run: (options: RunOptions) => Promise<AttemptResult>,
+): Promise<AttemptResult> {
   running = assignment;
   const options = { ...taskType, around: traced?.around };
   const result = await author.run(running, () => run(options));

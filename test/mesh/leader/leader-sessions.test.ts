@@ -5,13 +5,16 @@ import { LeaderSessions } from "../../../src/node/leader/leader-sessions.js";
 import type { QueueLeader } from "../../../src/queue/leader/leader.js";
 import { taskReport, turns, workerHello } from "../../support/queue-fixtures.js";
 
+const ignore = (): undefined => undefined;
+
 function fakeLeader() {
   const calls: string[] = [];
   const leader = {
     attach: ({ nodeId }: { nodeId: string }) => calls.push(`attach ${nodeId}`),
     detach: (nodeId: string) => calls.push(`detach ${nodeId}`),
     granted: (nodeId: string) => calls.push(`granted ${nodeId}`),
-    recall: { index: 0, confirmed: () => undefined },
+    recall: { confirmed: ignore, onBegin: ignore, grant: ignore, terms: ignore },
+    holds: { confirmed: ignore },
     attempts: { report: (nodeId: string) => calls.push(`report ${nodeId}`) },
   } as unknown as QueueLeader;
   return { leader, calls };
@@ -42,12 +45,12 @@ describe("a leader's sessions", () => {
     const all = sessions();
     const { one, leases } = session("n1");
     all.attached(one);
-    all.keepalive(one, 1);
+    all.keepalive(one, { sequence: 1 });
     const { leader, calls } = fakeLeader();
     all.serve(leader);
-    all.keepalive(one, 2);
+    all.keepalive(one, { sequence: 2 });
     all.serve(undefined);
-    all.keepalive(one, 3);
+    all.keepalive(one, { sequence: 3 });
 
     expect(leases).toEqual([2]);
     expect(calls).toEqual(["attach n1", "granted n1"]);
@@ -62,7 +65,7 @@ describe("a leader's sessions", () => {
 
     all.quorumOverdue();
     all.quorumOverdue();
-    all.keepalive(one, 1);
+    all.keepalive(one, { sequence: 1 });
     await turns();
     expect([leases, confirmations.length]).toEqual([[], 1]);
 
@@ -79,10 +82,10 @@ describe("a leader's sessions", () => {
     all.attached(old.one);
     all.attached(fresh.one);
 
-    all.keepalive(old.one, 1);
+    all.keepalive(old.one, { sequence: 1 });
     all.hello(old.one, old.one.hello);
     all.detached(old.one);
-    all.keepalive(fresh.one, 2);
+    all.keepalive(fresh.one, { sequence: 2 });
 
     expect(old.closed).toHaveLength(1);
     expect(old.leases).toEqual([]);
@@ -121,8 +124,8 @@ describe("the sessions of a leader that stood still", () => {
     all.attached(one);
 
     all.doubt();
-    all.keepalive(one, 1);
-    all.keepalive(one, 2);
+    all.keepalive(one, { sequence: 1 });
+    all.keepalive(one, { sequence: 2 });
     expect([leases, all.isDoubted]).toEqual([[], true]);
     asked[0]?.yes();
     await turns();
@@ -140,7 +143,7 @@ describe("the sessions of a leader that stood still", () => {
     all.doubt();
     asked[0]?.no();
     await turns();
-    all.keepalive(one, 1);
+    all.keepalive(one, { sequence: 1 });
     expect([leases, all.isDoubted]).toEqual([[], true]);
     asked[1]?.yes();
     await turns();
@@ -156,7 +159,7 @@ describe("the sessions of a leader that stood still", () => {
     all.attached(one);
     all.doubt();
     all.doubt();
-    all.keepalive(one, 1);
+    all.keepalive(one, { sequence: 1 });
 
     asked[0]?.yes();
     await turns();
@@ -176,7 +179,7 @@ describe("the sessions of a leader that stood still", () => {
 
     all.serve(undefined);
     all.serve(fakeLeader().leader);
-    all.keepalive(one, 1);
+    all.keepalive(one, { sequence: 1 });
 
     expect(leases).toEqual([1]);
   });

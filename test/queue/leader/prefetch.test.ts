@@ -1,7 +1,7 @@
 // The leader's side of prefetch: who gets credit for which tasks, and when a recall is complete.
 import { ulid } from "ulid";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { PREFETCH_PERMIT_MS, startedBy, UNSTARTED } from "../../../src/contract/worker-protocol.js";
+import { PERMIT_MS, startedBy, UNSTARTED } from "../../../src/contract/worker-protocol.js";
 import { AttemptOutcome } from "../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
@@ -242,9 +242,9 @@ describe.each(["pause", "limit", "cancel"])("the recall after a %s", (call) => {
   test("outlasts the permit of a frozen worker", async () => {
     const state = (await change())();
 
-    await mesh.pass(PREFETCH_PERMIT_MS);
+    await mesh.pass(PERMIT_MS);
     expect(state.outcome).toBe("waiting");
-    await mesh.pass(PREFETCH_PERMIT_MS / 2);
+    await mesh.pass(PERMIT_MS / 2);
     expect(state.outcome).toBe("complete");
   });
 
@@ -256,10 +256,10 @@ describe.each(["pause", "limit", "cancel"])("the recall after a %s", (call) => {
     await mesh.changeLeader(0);
     const second = wait();
 
-    await mesh.pass(1.5 * PREFETCH_PERMIT_MS);
+    await mesh.pass(1.5 * PERMIT_MS);
     expect([first.outcome, second.outcome]).toEqual(["interrupted", "waiting"]);
     expect(mesh.leader.recall.index).toBeGreaterThanOrEqual(recalled);
-    await mesh.pass(PREFETCH_PERMIT_MS);
+    await mesh.pass(PERMIT_MS);
     expect(second.outcome).toBe("complete");
   });
 });

@@ -88,12 +88,12 @@ function attach(
     onWelcome: (_, opened) => {
       channel = opened;
       inARow = 0;
-      opened.keepalive(1);
+      opened.keepalive({ sequence: 1 });
     },
     onMessage: () => {
       inARow += 1;
       onLease(inARow);
-      channel?.keepalive(inARow + 1);
+      channel?.keepalive({ sequence: inARow + 1 });
     },
     onBroken: () => undefined,
     onReset: () => undefined,

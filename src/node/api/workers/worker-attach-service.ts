@@ -9,6 +9,7 @@ import {
   type TaskProgress,
   type TaskReport,
   type WorkerHello,
+  type WorkerKeepalive,
   type WorkerServiceServer,
   WorkerServiceService,
 } from "../../../gen/mesh/v1/worker_service.js";
@@ -45,7 +46,7 @@ export interface WorkerSessions {
   attached(session: WorkerSession): void;
   /** The worker's description changed. */
   hello(session: WorkerSession, hello: WorkerHello): void;
-  keepalive(session: WorkerSession, sequence: number, recalledIndex?: number): void;
+  keepalive(session: WorkerSession, keepalive: WorkerKeepalive): void;
   reports(session: WorkerSession, reports: readonly TaskReport[]): void;
   progress(session: WorkerSession, progress: readonly TaskProgress[]): void;
   /** What its handlers have written down. */
@@ -83,7 +84,7 @@ export function deliverToSession(
       sessions.hello(session, message.value);
       return;
     case "keepalive":
-      sessions.keepalive(session, message.value.sequence, message.value.recalledIndex);
+      sessions.keepalive(session, message.value);
       return;
     case "reports":
       sessions.reports(session, message.value.reports);

@@ -15,6 +15,7 @@ import { withHandlerFields } from "../../../contract/resources/submission.js";
 interface AssignedTask {
   readonly running: RunningTask;
   readonly definition: TaskDefinition;
+  readonly hasOrderedKey: boolean;
 }
 
 const NO_ASSIGNMENT = Assignment.decode(new Uint8Array());
@@ -53,6 +54,10 @@ export class AssignedTasks {
     return this.#tasks.get(taskId)?.definition;
   }
 
+  hasOrderedKey(taskId: string): boolean {
+    return this.#tasks.get(taskId)?.hasOrderedKey === true;
+  }
+
   /** As the next node is to be told. */
   held(): HeldAttempt[] {
     return [...this.#tasks].map(([taskId, { running }]) => ({ taskId, fence: running.fence }));
@@ -86,7 +91,7 @@ export class AssignedTasks {
         after,
       });
       this.#seenIndex = Math.max(this.#seenIndex, fence);
-      this.#tasks.set(taskId, { running, definition });
+      this.#tasks.set(taskId, { running, definition, hasOrderedKey: task.ordered === true });
       return { kind: "assigned", running };
     });
   }

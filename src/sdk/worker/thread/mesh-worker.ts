@@ -247,6 +247,7 @@ export class MeshWorker {
       leaseMs,
       table: this.#tasks,
       definitions: { get: (taskId) => this.#tasks.definitionOf(taskId) },
+      hasOrderedKey: ({ assignment }) => this.#tasks.hasOrderedKey(assignment.taskId),
       bornAtIndex: 0,
       executor: (report, progress, mayStart, keepLine) =>
         new Executor({

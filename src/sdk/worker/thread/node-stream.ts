@@ -343,9 +343,9 @@ export class NodeStream {
 
 function channelOf(tie: Tie): LeaderChannel {
   return {
-    keepalive: (sequence, recalledIndex) => {
-      tie.asked.set(sequence, { atMs: performance.now(), sentBytes: tie.sentBytes });
-      send(tie, { $case: "keepalive", value: { sequence, recalledIndex } });
+    keepalive: (value) => {
+      tie.asked.set(value.sequence, { atMs: performance.now(), sentBytes: tie.sentBytes });
+      send(tie, { $case: "keepalive", value });
     },
     progress: (tasks) => send(tie, { $case: "progress", value: { tasks: [...tasks] } }),
     logs: (tasks) => send(tie, { $case: "logs", value: { tasks: [...tasks] } }),

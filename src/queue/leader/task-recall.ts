@@ -1,0 +1,205 @@
+// Delays the response to a pause, limit or cancel until no affected task can start.
+//
+// A worker starts tasks only under a short permit, which comes with each lease. The permit excludes fences
+// up to `index`, except for the tasks that it lists as kept. A recall raises the index. It is complete when
+// the worker confirms that, or when every earlier permit has expired.
+//
+// The kept tasks are derived from the committed state, so a new leader repeats its predecessor's recalls
+// without knowing them.
+import { QueueError } from "../../contract/errors.js";
+import {
+  isPrefetched,
+  MAX_PERMIT_MS,
+  PERMIT_MS,
+  type QueueChange,
+  type RunningTask,
+} from "../../contract/worker-protocol.js";
+import type { LeaseGrant, PermitRequest } from "../../gen/mesh/v1/worker_service.js";
+import type { QueueGates } from "../controls/queue-gates.js";
+import type { AssignmentTable } from "../state/assignment-table.js";
+import type { QueueTable } from "../state/queue-table.js";
+import { LEASE_MARGIN, type WorkerDirectory } from "./worker-directory.js";
+
+const PERMIT_EXPIRY_MS = PERMIT_MS * (1 + LEASE_MARGIN);
+
+export interface TaskRecallParts {
+  readonly table: Pick<AssignmentTable, "all" | "ofNode">;
+  /** The committed state of the queues. */
+  readonly queues: Pick<QueueTable, "isPaused">;
+  readonly gates: Pick<QueueGates, "isUnrestricted">;
+  readonly workers: Pick<WorkerDirectory, "get">;
+  /** Whether the mesh version allows permits for tasks that were not prefetched. */
+  readonly coversAllTasks: () => boolean;
+  readonly appliedIndex: () => number;
+  /** Entries up to this index were proposed by earlier leaders. */
+  readonly startIndex: number;
+  /** How long an earlier leader may still grant permits. */
+  readonly handoverMs: number;
+  readonly monotonicMs: () => number;
+}
+
+interface Recall {
+  readonly index: number;
+  /** The workers that have yet to confirm the index. Undefined if the workers are unknown. */
+  readonly unconfirmed: Set<string> | undefined;
+  readonly taskIds: ReadonlySet<string>;
+  readonly expiresAtMs: number;
+  readonly waiters: { readonly resolve: () => void; readonly reject: (error: Error) => void }[];
+}
+
+export class TaskRecall {
+  readonly #parts: TaskRecallParts;
+  /** Each lasts no longer than a permit. */
+  readonly #open = new Set<Recall>();
+  /** Covers whatever an earlier leader was recalling. */
+  readonly #inherited: Recall;
+  #index: number;
+  #onBegin: ((workerId: string) => void) | undefined;
+  #closed = false;
+
+  constructor(parts: TaskRecallParts) {
+    this.#parts = parts;
+    this.#index = parts.startIndex;
+    const expiresAtMs = parts.monotonicMs() + parts.handoverMs + PERMIT_EXPIRY_MS;
+    this.#inherited = {
+      index: this.#index,
+      unconfirmed: undefined,
+      taskIds: new Set(),
+      expiresAtMs,
+      waiters: [],
+    };
+    this.#open.add(this.#inherited);
+  }
+
+  /** Sent with every lease. */
+  get index(): number {
+    return this.#index;
+  }
+
+  /** Sets the one listener that announces a recall to a worker ahead of its next keepalive. */
+  onBegin(listener: (workerId: string) => void): void {
+    this.#onBegin = listener;
+  }
+
+  /** Grants the permit that a keepalive asks for. Returns its length; undefined if it covers only prefetched tasks. */
+  grant(workerId: string, request: PermitRequest | undefined): number | undefined {
+    const { workers, coversAllTasks, monotonicMs } = this.#parts;
+    const worker = workers.get(workerId);
+    if (worker === undefined) return undefined;
+    const isGranted = request !== undefined && coversAllTasks();
+    worker.needsPermit = isGranted;
+    if (!isGranted) return undefined;
+    const permitMs = Math.min(Math.max(request.permitMs, PERMIT_MS), MAX_PERMIT_MS);
+    const expiresAtMs = monotonicMs() + permitMs * (1 + LEASE_MARGIN);
+    worker.permitExpiresAtMs = Math.max(worker.permitExpiresAtMs ?? 0, expiresAtMs);
+    return permitMs;
+  }
+
+  /** The part of a lease grant that says which tasks may start. */
+  terms(
+    workerId: string,
+    permitMs: number | undefined,
+    recalledIndex: number,
+  ): Pick<LeaseGrant, "recallIndex" | "permit"> {
+    const { table, queues } = this.#parts;
+    const recallIndex = this.#index;
+    if (permitMs === undefined) return { recallIndex };
+    const keptTaskIds: string[] = [];
+    for (const running of recalledIndex < recallIndex ? table.ofNode(workerId) : []) {
+      if (running.fence > recallIndex || isPrefetched(running)) continue;
+      const { taskId, queue } = running.assignment;
+      if (!queues.isPaused(queue)) keptTaskIds.push(taskId);
+    }
+    return { recallIndex, permit: { permitMs, keptTaskIds } };
+  }
+
+  /** Call it after a change to the queue has committed. @throws QueueError "outcome_unknown" */
+  async ofQueue(queue: string): Promise<void> {
+    const { table, queues, gates } = this.#parts;
+    const isPaused = queues.isPaused(queue);
+    if (!isPaused && gates.isUnrestricted(queue)) return;
+    // A new limit does not affect the tasks that already have a slot.
+    const affects = (running: RunningTask): boolean =>
+      isPaused ? this.#needsPermit(running) : isPrefetched(running);
+    const tasks = [...table.all()].filter((one) => one.assignment.queue === queue && affects(one));
+    if (tasks.length > 0) await this.#wait(this.#begin(tasks));
+  }
+
+  /** Call it after the entry at `index` has cancelled the tasks. @throws QueueError "outcome_unknown" */
+  async ofCancelled(taskIds: readonly string[], index: number): Promise<void> {
+    const affects = (recall: Recall): boolean =>
+      recall === this.#inherited
+        ? index <= this.#parts.startIndex
+        : taskIds.some((id) => recall.taskIds.has(id));
+    await Promise.all([...this.#open].filter(affects).map((recall) => this.#wait(recall)));
+  }
+
+  /** Cancelled and overdue tasks leave the table, so their recall must begin here. */
+  committed(changes: readonly QueueChange[]): void {
+    const tasks: RunningTask[] = [];
+    for (const change of changes) {
+      if (change.kind !== "cancelled" && change.kind !== "overdue") continue;
+      if (change.running !== undefined && this.#needsPermit(change.running))
+        tasks.push(change.running);
+    }
+    if (tasks.length > 0) this.#begin(tasks);
+  }
+
+  confirmed(workerId: string, index: number): void {
+    for (const recall of this.#open) {
+      const { unconfirmed } = recall;
+      if (unconfirmed === undefined || index < recall.index) continue;
+      unconfirmed.delete(workerId);
+      if (unconfirmed.size === 0) this.#complete(recall);
+    }
+  }
+
+  /** Completes the recalls whose permits have expired. */
+  sweep(): void {
+    const nowMs = this.#parts.monotonicMs();
+    for (const recall of this.#open) if (nowMs >= recall.expiresAtMs) this.#complete(recall);
+  }
+
+  close(): void {
+    this.#closed = true;
+    for (const { waiters } of this.#open) for (const { reject } of waiters) reject(interrupted());
+  }
+
+  /** A worker that has not asked this leader for a lease may hold a permit from the previous one. */
+  #needsPermit(running: RunningTask): boolean {
+    const { workers, coversAllTasks } = this.#parts;
+    return isPrefetched(running) || (workers.get(running.nodeId)?.needsPermit ?? coversAllTasks());
+  }
+
+  #begin(tasks: readonly RunningTask[]): Recall {
+    const { workers, appliedIndex, monotonicMs } = this.#parts;
+    // Above every earlier index, because a worker reads the kept tasks once for each.
+    this.#index = Math.max(this.#index, appliedIndex());
+    const unconfirmed = new Set(tasks.map(({ nodeId }) => nodeId));
+    let expiresAtMs = Math.max(this.#inherited.expiresAtMs, monotonicMs() + PERMIT_EXPIRY_MS);
+    for (const workerId of unconfirmed) {
+      expiresAtMs = Math.max(expiresAtMs, workers.get(workerId)?.permitExpiresAtMs ?? 0);
+      this.#onBegin?.(workerId);
+    }
+    const taskIds = new Set(tasks.map(({ assignment }) => assignment.taskId));
+    const recall: Recall = { index: this.#index, unconfirmed, taskIds, expiresAtMs, waiters: [] };
+    this.#open.add(recall);
+    return recall;
+  }
+
+  #wait({ waiters }: Recall): Promise<void> {
+    if (this.#closed) return Promise.reject(interrupted());
+    return new Promise((resolve, reject) => {
+      waiters.push({ resolve, reject });
+    });
+  }
+
+  #complete(recall: Recall): void {
+    this.#open.delete(recall);
+    for (const { resolve } of recall.waiters) resolve();
+  }
+}
+
+function interrupted(): QueueError {
+  return new QueueError("outcome_unknown", "leadership was lost while tasks were being recalled");
+}

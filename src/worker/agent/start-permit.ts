@@ -1,0 +1,94 @@
+// Decides until when a worker may start tasks, and which ones the leader has recalled.
+// The leader's side is queue/leader/task-recall.ts.
+import { MAX_PERMIT_MS, PERMIT_MS, PREFETCH_WAIT_MS } from "../../contract/worker-protocol.js";
+import type { HeldAttempt } from "../../gen/mesh/v1/external_worker_service.js";
+import type { LeaseGrant } from "../../gen/mesh/v1/worker_service.js";
+
+/** A permit must outlast its own round trip and the wait for the next one. */
+const PERMIT_SLACK_MS = 500;
+/** Payload length accepted per PREFETCH_WAIT_MS. No task waits longer, so at most twice as much is waiting. */
+export const MAX_PREFETCH_LENGTH = 8 * 1024 * 1024;
+
+type PermitTerms = Pick<LeaseGrant, "recallIndex" | "permit">;
+
+/** Pure: all times are arguments, from one monotonic clock. */
+export class StartPermit {
+  #untilMs = Number.NEGATIVE_INFINITY;
+  /** False under an older leader, whose permits cover only prefetched tasks. */
+  #coversAllTasks = false;
+  #recallIndex = 0;
+  /** The tasks up to the recall index that may still start; undefined: all that were not prefetched. */
+  #kept: ReadonlySet<string> | undefined;
+  #lastRoundTripMs = 0;
+  #neededMs = PERMIT_MS;
+  #lastStartByMs = Number.NEGATIVE_INFINITY;
+  /** The latest return that the log does not show yet. */
+  #returning: HeldAttempt | undefined;
+  /** Tasks assigned before this entry would overtake returned ones. */
+  #returnedAtIndex = 0;
+  #windowEndMs = Number.NEGATIVE_INFINITY;
+  #windowLength = 0;
+
+  /** No task may start from this time on. */
+  get untilMs(): number {
+    return this.#coversAllTasks ? this.#untilMs : Number.POSITIVE_INFINITY;
+  }
+
+  /** The length to ask for. A permit that expired on its way would keep a distant worker idle. */
+  get neededMs(): number {
+    return this.#neededMs;
+  }
+
+  /** The start limit of the last prefetched task that was accepted. */
+  get lastStartByMs(): number {
+    return this.#lastStartByMs;
+  }
+
+  /** @param sentAtMs when the granted keepalive was sent */
+  granted({ recallIndex, permit }: PermitTerms, sentAtMs: number, nowMs: number): void {
+    this.#coversAllTasks = permit !== undefined;
+    if (recallIndex !== undefined) this.#untilMs = sentAtMs + (permit?.permitMs ?? PERMIT_MS);
+    // One slow round trip is a stall. It must not lengthen the wait of a later pause or cancel.
+    const roundTripMs = Math.min(nowMs - sentAtMs, this.#lastRoundTripMs);
+    this.#lastRoundTripMs = nowMs - sentAtMs;
+    const neededMs = Math.ceil(2 * roundTripMs) + PERMIT_SLACK_MS;
+    this.#neededMs = Math.min(Math.max(neededMs, PERMIT_MS), MAX_PERMIT_MS);
+  }
+
+  /** Returns whether the grant has a new recall. */
+  recall({ recallIndex = 0, permit }: PermitTerms): boolean {
+    if (recallIndex <= this.#recallIndex) return false;
+    this.#recallIndex = recallIndex;
+    this.#kept = permit && new Set(permit.keptTaskIds);
+    return true;
+  }
+
+  isRecalled({ taskId, fence }: HeldAttempt): boolean {
+    return fence <= this.#recallIndex && this.#kept?.has(taskId) === false;
+  }
+
+  /** Returns the start limit of an arriving prefetched task, or undefined if it must be returned. */
+  accept(fence: number, dataLength: number, nowMs: number): number | undefined {
+    if (nowMs >= this.#untilMs || fence <= this.#recallIndex) return undefined;
+    if (this.#returning !== undefined || fence < this.#returnedAtIndex) return undefined;
+    if (nowMs >= this.#windowEndMs) {
+      this.#windowEndMs = nowMs + PREFETCH_WAIT_MS;
+      this.#windowLength = 0;
+    }
+    this.#windowLength += dataLength;
+    if (this.#windowLength > MAX_PREFETCH_LENGTH) return undefined;
+    this.#lastStartByMs = Math.min(nowMs + PREFETCH_WAIT_MS, this.#untilMs);
+    return this.#lastStartByMs;
+  }
+
+  returned(attempt: HeldAttempt): void {
+    this.#returning = attempt;
+  }
+
+  /** The worker has seen the log up to `index`. */
+  logReached(index: number, isAssigned: (attempt: HeldAttempt) => boolean): void {
+    if (this.#returning === undefined || isAssigned(this.#returning)) return;
+    this.#returning = undefined;
+    this.#returnedAtIndex = index;
+  }
+}
