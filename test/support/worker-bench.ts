@@ -18,12 +18,9 @@ type Kind = NonNullable<CommandBatch["commands"][number]["kind"]>;
 
 export class FakeChannel implements LeaderChannel {
   readonly keepalives: number[] = [];
-  /** The latest keepalive. */
-  last: WorkerKeepalive | undefined;
   readonly sent: TaskReport[] = [];
   keepalive(keepalive: WorkerKeepalive): void {
     this.keepalives.push(keepalive.sequence);
-    this.last = keepalive;
   }
   progress = (): void => undefined;
   logs = (): void => undefined;

@@ -1,0 +1,124 @@
+// The leader's side of start permits, and ordered keys whose handlers outlive their attempts.
+import { ulid } from "ulid";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import { KEY_HOLD_MS, MAX_PERMIT_MS, PERMIT_MS } from "../../../src/contract/worker-protocol.js";
+import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js";
+import { submission, turns } from "../../support/queue-fixtures.js";
+import { SimulatedLeader } from "../../support/simulated-leader.js";
+
+let mesh: SimulatedLeader;
+
+beforeEach(async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
+  mesh = new SimulatedLeader();
+  mesh.attach("n1", 4);
+  await mesh.quiesce();
+  await mesh.pass(2_000);
+  ask(PERMIT_MS);
+});
+afterEach(async () => {
+  await mesh.close();
+  vi.useRealTimers();
+  expect(mesh.wrong).toEqual([]);
+});
+
+function ask(permitMs: number): number | undefined {
+  return mesh.leader.recall.grant("n1", { permitMs, runningTaskIds: [] });
+}
+
+async function submit(queue: string, more: Partial<SubmitTaskRequest> = {}): Promise<string> {
+  const id = ulid();
+  mesh.submit(submission({ id, queue, ...more }));
+  await mesh.quiesce();
+  return id;
+}
+
+async function pause(queue: string): Promise<{ isComplete: boolean }> {
+  mesh.pause(queue, true);
+  await mesh.quiesce();
+  const state = { isComplete: false };
+  mesh.leader.recall.ofQueue(queue).then(
+    () => (state.isComplete = true),
+    () => undefined,
+  );
+  await turns(2);
+  return state;
+}
+
+test("a recall keeps the tasks that it does not affect, also under a new leader", async () => {
+  const [, cancelled, kept] = [await submit("a"), await submit("b"), await submit("b")];
+  const keptIds = (confirmed = 0) =>
+    mesh.leader.recall.terms("n1", PERMIT_MS, confirmed).permit?.keptTaskIds;
+
+  mesh.cancel(cancelled);
+  await pause("a");
+  expect(keptIds()).toEqual([kept]);
+  expect(keptIds(mesh.leader.recall.index)).toEqual([]);
+
+  await mesh.changeLeader(0);
+  expect(keptIds()).toEqual([kept]);
+});
+
+test("a pause outlasts the long permit of a silent worker, which has a maximum", async () => {
+  await submit("a");
+  expect(ask(10 * MAX_PERMIT_MS)).toBe(MAX_PERMIT_MS);
+  const state = await pause("a");
+
+  await mesh.pass(MAX_PERMIT_MS);
+  expect(state.isComplete).toBe(false);
+  await mesh.pass(MAX_PERMIT_MS / 2);
+  expect(state.isComplete).toBe(true);
+});
+
+test("a pause does not wait for a worker that asks for no permit", async () => {
+  await submit("a");
+  mesh.leader.recall.grant("n1", undefined);
+
+  expect(await pause("a")).toEqual({ isComplete: true });
+});
+
+describe.each(["cancel", "deadline"])("after a %s, an ordered key", (cause) => {
+  const isRunning = (id: string): boolean => mesh.table.get(id) !== undefined;
+
+  async function endFirst(): Promise<[string, string]> {
+    const perKey = { ordered: true, concurrency: 0, rate: undefined };
+    mesh.limit("a", { concurrency: 0, rate: undefined, weight: 1, perKey });
+    await mesh.quiesce();
+    const first = await submit("a", { concurrencyKey: "k", deadlineMs: 1_000 });
+    const next = await submit("a", { concurrencyKey: "k" });
+    expect([first, next].map(isRunning)).toEqual([true, false]);
+    if (cause === "cancel") mesh.cancel(first);
+    await pass(cause === "cancel" ? 0 : 1_100);
+    expect([first, next].map(isRunning)).toEqual([false, false]);
+    return [first, next];
+  }
+
+  async function pass(ms: number): Promise<void> {
+    await mesh.pass(ms);
+    await mesh.quiesce();
+  }
+
+  test("opens when the worker reports that the handler has returned", async () => {
+    const [first, next] = await endFirst();
+    const { holds, recall } = mesh.leader;
+
+    holds.confirmed("n1", recall.index - 1, []);
+    holds.confirmed("n1", recall.index, [first]);
+    holds.confirmed("n2", recall.index, []);
+    await pass(500);
+    expect(isRunning(next)).toBe(false);
+
+    holds.confirmed("n1", recall.index, []);
+    await pass(0);
+    expect(isRunning(next)).toBe(true);
+  });
+
+  test("opens at the limit if the handler never returns", async () => {
+    const [, next] = await endFirst();
+
+    await pass(KEY_HOLD_MS - 1_500);
+    expect(isRunning(next)).toBe(false);
+    await pass(1_500);
+    expect(isRunning(next)).toBe(true);
+  });
+});

@@ -1,0 +1,102 @@
+// The worker's side of start permits, and timeouts in ordered keys.
+import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
+import {
+  KEY_HOLD_MS,
+  MAX_PERMIT_MS,
+  PERMIT_MS,
+  UNSTARTED,
+} from "../../src/contract/worker-protocol.js";
+import { StartPermit } from "../../src/worker/agent/start-permit.js";
+import { Attempt } from "../../src/worker/attempts/attempt.js";
+import type { TaskHandler } from "../../src/worker/attempts/handler.js";
+import { hostBench } from "./host-bench.js";
+import { assignmentOf, benchWith, deferred, turns } from "./support.js";
+
+afterEach(() => {
+  vi.useRealTimers();
+});
+
+const HANDLERS = `
+const note = (_, { progress }) => { progress(1); return "ran"; };
+export default { note, apart: { thread: true, handler: note } };`;
+
+test.each([
+  ["a host thread", "thread", "note"],
+  ["a host process", "process", "note"],
+  ["a pool thread", "thread", "apart"],
+] as const)(
+  "in %s, tasks wait for a permit, and only recalled ones are returned",
+  async (_, isolation, type) => {
+    const bench = await hostBench(HANDLERS, { isolation });
+    const { executor, host } = bench;
+    await vi.waitFor(() => expect(host.hasFree).toBe(true));
+    const lapsed = deferred();
+    // The permit lapses after the executor has checked it, and before the host receives the attempt.
+    const handOver = vi.spyOn(Attempt.prototype, "start").mockImplementation(function (
+      this: Attempt,
+    ) {
+      handOver.mockRestore();
+      executor.permit(0);
+      this.start();
+      lapsed.resolve(undefined);
+    });
+    onTestFinished(() => handOver.mockRestore());
+    bench.start(type, { taskId: "recalled" });
+    bench.start(type, { taskId: "kept" });
+    await lapsed.promise;
+    expect(executor.counts()).toMatchObject({ running: 1, waiting: 1 });
+
+    await executor.recall(({ taskId }) => taskId === "recalled");
+    executor.permit(Infinity);
+
+    expect(await bench.ended("recalled")).toEqual({ $case: "handedBack", value: UNSTARTED });
+    expect(await bench.ended("kept")).toEqual({ $case: "result", value: '"ran"' });
+    expect(bench.progress).toEqual([1]);
+  },
+);
+
+test("a distant worker asks for a longer permit, and one that stalled once does not", () => {
+  const permit = new StartPermit();
+  const needed = [5_000, 0, 1_000, 1_000, 60_000, 60_000].map((roundTripMs) => {
+    permit.granted({ recallIndex: 0 }, 0, roundTripMs);
+    return permit.neededMs;
+  });
+
+  expect(needed).toEqual([PERMIT_MS, PERMIT_MS, PERMIT_MS, 2_500, 2_500, MAX_PERMIT_MS]);
+});
+
+test("an older leader limits and recalls only prefetched tasks", () => {
+  const permit = new StartPermit();
+  permit.recall({ recallIndex: 9 });
+  permit.granted({ recallIndex: 9 }, 0, 0);
+
+  expect([permit.untilMs, permit.isRecalled({ taskId: "a", fence: 1 })]).toEqual([Infinity, false]);
+});
+
+describe("a timeout in an ordered key", () => {
+  async function timeOut() {
+    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+    const returned = deferred();
+    const signals: AbortSignal[] = [];
+    const stubborn: TaskHandler = (_, { signal }) => {
+      signals.push(signal);
+      return returned.promise;
+    };
+    const { executor, reports } = benchWith({ stubborn });
+    executor.run(assignmentOf("stubborn", { timeoutMs: 100, hasOrderedKey: true }));
+    await turns();
+    await vi.advanceTimersByTimeAsync(100 + KEY_HOLD_MS - 1);
+    expect([signals[0]?.aborted, reports]).toEqual([true, []]);
+    return { returned, reports };
+  }
+
+  test.each(["the handler returns", "the limit passes"])("is reported when %s", async (event) => {
+    const { returned, reports } = await timeOut();
+
+    if (event === "the handler returns") returned.resolve("too late");
+    else await vi.advanceTimersByTimeAsync(1);
+    await turns();
+
+    expect(reports).toMatchObject([{ outcome: { value: { timedOut: true } } }]);
+  });
+});
