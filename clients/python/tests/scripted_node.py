@@ -2,6 +2,7 @@
 
 import json
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from queue import SimpleQueue
@@ -27,6 +28,10 @@ class Node(PresenceServiceServicer):
         self.hello, self.reports, self.pings = None, {}, 0
         self.breaks_presence, self.lease_ms = False, LEASE_MS
         self.recall_index, self.recalled_index = None, 0
+        #: What each grant permits, and the recalled tasks that the latest keepalive lists.
+        self.permit, self.running, self.keepalives = None, [], 0
+        #: The minimum round trip of a keepalive.
+        self.delay_seconds = 0
 
     def Work(self, requests, _):
         outbox = self.outbox = SimpleQueue()
@@ -38,7 +43,11 @@ class Node(PresenceServiceServicer):
                         self.hello = request.hello
                     if request.HasField("keepalive"):
                         lease = {"sequence": request.keepalive.sequence, "lease_ms": self.lease_ms}
-                        outbox.put(WorkResponse(lease=lease | {"recall_index": self.recall_index}))
+                        time.sleep(self.delay_seconds)
+                        lease |= {"recall_index": self.recall_index, "permit": self.permit}
+                        outbox.put(WorkResponse(lease=lease))
+                        self.running = list(request.keepalive.permit.running_task_ids)
+                        self.keepalives += 1
                         self.recalled_index = request.keepalive.recalled_index
                     self.reports |= {one.task_id: one for one in request.reports.reports}
             outbox.put(None)
@@ -54,9 +63,10 @@ class Node(PresenceServiceServicer):
             self.pings += 1
             yield HoldResponse(vouches=True)
 
-    def assign(self, id, type, timeout_ms=0, fence=1, prefetched=False, **data):
+    def assign(self, id, type, timeout_ms=0, fence=1, prefetched=False, key=None, **data):
         task = {"task_id": id, "fence": fence, "type": type, "timeout_ms": timeout_ms}
         task |= {"prefetched": prefetched, "data": json.dumps(data)}
+        task |= {"concurrency_key": key, "ordered": key is not None}
         self.outbox.put(WorkResponse(assignments={"tasks": [task]}))
 
     def prefetch(self, id, type, **options):
@@ -64,6 +74,11 @@ class Node(PresenceServiceServicer):
 
     def end(self, id, fence=1):
         self.outbox.put(WorkResponse(endings={"attempts": [{"task_id": id, "fence": fence}]}))
+
+    def round_trips(self):
+        """Returns once the worker has reacted to everything that was sent so far."""
+        count = self.keepalives + 2
+        eventually("two keepalives", lambda: self.keepalives >= count)
 
     def report(self, id):
         return eventually(f"a report of {id}", lambda: self.reports.get(id))

@@ -1,4 +1,4 @@
-"""The worker's side of the prefetch protocol."""
+"""The worker's side of prefetch, start permits and ordered keys."""
 
 import asyncio
 import os
@@ -175,6 +175,68 @@ def test_a_frozen_pool_process_does_not_start_a_recalled_task(node, start):
     assert started(worker) == []
 
 
+@each_runner
+def test_tasks_wait_for_a_permit_and_only_recalled_ones_are_returned(node, start, pool, sleep):
+    node.permit, node.delay_seconds = {"permit_ms": 1}, 0.002
+    worker = start("-P", pool, slots=2)
+    for id in ("recalled", "kept"):
+        node.assign(id, sleep, seconds=0)
+    node.round_trips()
+
+    node.permit = {"permit_ms": 1, "kept_task_ids": ["kept"]}
+    node.recall_index = 1
+    assert_returned(node, "recalled")
+    node.assign("late", sleep, seconds=0)
+    assert_returned(node, "late")
+    node.permit = {"permit_ms": 600_000}
+
+    assert node.report("kept").HasField("result")
+    assert started(worker) == ["kept"]
+
+
+def test_a_task_behind_a_blocked_loop_is_recalled(node, start, tmp_path):
+    node.permit = {"permit_ms": 600_000}
+    worker = start(slots=2)
+    node.assign("blocker", "block_until_file", path=str(tmp_path / "done"))
+    worker.says("began blocker")
+    node.assign("behind", "hold", seconds=0)
+    node.recall_index = 1
+    eventually("the recall is confirmed", lambda: node.recalled_index == 1)
+    (tmp_path / "done").touch()
+
+    assert node.report("blocker").result == '"finished"'
+    assert node.report("behind").started_at_ms == 0
+    assert started(worker) == ["blocker"]
+
+
+def test_an_ordered_key_is_held_until_the_handler_returns(node, start, tmp_path):
+    node.permit = {"permit_ms": 600_000}
+    worker = start(slots=2)
+    done = tmp_path / "done"
+    node.assign("cancelled", "wait_for_file", key="a", path=str(done))
+    node.assign("slow", "wait_for_file", key="b", timeout_ms=1, fence=2, path=str(done))
+    worker.says("began cancelled")
+    worker.says("did not finish within 1 ms")
+    node.end("cancelled")
+    node.recall_index = 1
+    eventually("the recall is confirmed", lambda: node.recalled_index == 1)
+    node.round_trips()
+    assert (node.running, node.reports) == (["cancelled"], {})
+
+    done.touch()
+    assert node.report("slow").failure.timed_out
+    eventually("the cancelled handler has returned", lambda: not node.running)
+
+
+def test_a_distant_worker_asks_for_a_longer_permit():
+    permit, needed = Permit(), []
+    for round_trip in (5, 0, 1, 1, 60, 60):
+        permit.renew(asked_at=0, now=round_trip, seconds=0.8)
+        needed.append(permit.needed_seconds)
+
+    assert needed == [0.8, 0.8, 0.8, 2.5, 2.5, 8]
+
+
 def test_prefetch_can_be_turned_off(node, start):
     start("--no-prefetch")
 
@@ -195,16 +257,16 @@ def test_start_limits_end_with_the_permit():
     permit = Permit()
     assert permit.admit(1, now=0) is None
 
-    permit.renew(0, asked_at=0)
+    permit.renew(asked_at=0, now=0)
     assert [permit.admit(1, now) for now in (0, 0.75, 0.8)] == [0.1, 0.8, None]
 
 
 def test_each_recall_is_confirmed_once_its_tasks_cannot_start():
     permit = Permit()
-    permit.renew(0, asked_at=0)
+    permit.renew(asked_at=0, now=0)
     for index, now in ((1, 0), (2, 0.05)):
         permit.admit(index, now)
-        permit.renew(index, asked_at=now)
+        permit.recall(index)
 
     assert [permit.recalled_index(now) for now in (0.09, 0.1, 0.2, 9)] == [None, 1, 2, 2]
 

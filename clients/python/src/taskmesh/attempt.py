@@ -27,6 +27,7 @@ from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_pb2 import TaskError
 from .gen.worker_service_pb2 import TaskFailure, TaskReport
 from .lease import Lease
+from .prefetch import Permit
 from .probe import aprobe, probe
 from .round_trip import FOR_ANY_READER, encode_as
 from .run import Run
@@ -48,7 +49,7 @@ LONGEST_RETRY = 86_400
 Outcome = dict[str, Any]
 #: The server matches this exact text.
 LEASE_EXPIRED = "the lease had run out"
-#: Returns a prefetched task without recording an attempt. The server matches this exact text.
+#: Returns a task without recording an attempt. The server matches this exact text.
 UNSTARTED = "unstarted"
 
 
@@ -76,6 +77,11 @@ class Attempt:
         self.timeout: asyncio.TimerHandle | None = None
         #: A prefetched task must not start from this time on, by the monotonic clock.
         self.start_limit = math.inf
+        #: Set when the attempt is dispatched to a runner.
+        self.permit: Permit | None = None
+        #: A timeout in an ordered key, which is reported once the handler has returned.
+        self.held_failure: Outcome | None = None
+        self._deferrals = 0
         self.is_dispatched = self.is_stopped = False
         #: Reported to the mesh if the handler stops because the lease was lost.
         self.abort_reason = LEASE_EXPIRED
@@ -114,9 +120,25 @@ class Attempt:
                     {"handed_back": UNSTARTED if self.assigned.prefetched else LEASE_EXPIRED}
                 )
                 return False
+            if self.permit is not None and time.monotonic() >= self.permit.starts_until:
+                self.finish({"handed_back": UNSTARTED})
+                return False
             self._started_at_ms, self._began = now_ms(), time.monotonic()
         self._on_begin(self)
         return True
+
+    def process_start_limit(self) -> float:
+        """The time from which a pool process must not start the handler any more."""
+        if self.assigned.prefetched or self.permit is None:
+            return self.start_limit
+        return self.permit.admit_to_process(self._deferrals, time.monotonic())
+
+    def defer(self) -> None:
+        """The runner had no permit, so the attempt waits to be dispatched again."""
+        self.outcome = self.interrupt = None
+        self.is_dispatched = False
+        self._finished = 0.0
+        self._deferrals += 1
 
     def finish(self, outcome: Outcome) -> None:
         if outcome.get("handed_back") == UNSTARTED:

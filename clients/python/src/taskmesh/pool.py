@@ -51,7 +51,7 @@ class Child:
         if not attempt.begin():
             return None
         self.kill_at(lease.ends_at)
-        request = frame((attempt.assigned.SerializeToString(), attempt.start_limit))
+        request = frame((attempt.assigned.SerializeToString(), attempt.process_start_limit()))
         await asyncio.get_running_loop().sock_sendall(self._socket, request)
         self._has_request = True
         if attempt.current.is_draining():

@@ -19,6 +19,11 @@ class Slots:
         size = self.waiting[attempt] = attempt.assigned.ByteSize()
         self.waiting_bytes += size
 
+    def put_back(self, attempt: Attempt) -> None:
+        """Makes the attempt the next to get a slot."""
+        self.enqueue(attempt)
+        self.waiting.move_to_end(attempt, last=False)
+
     def take_next(self) -> Attempt | None:
         """Gives a free slot, if there is one, to the attempt that has waited longest."""
         if not self.waiting or len(self._occupied) >= self._count:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import os
 import secrets
 import socket
@@ -41,6 +42,7 @@ from .gen.external_worker_service_pb2 import (
 )
 from .gen.worker_service_pb2 import (
     LeaseGrant,
+    PermitRequest,
     TaskLog,
     TaskLogs,
     TaskProgress,
@@ -81,6 +83,8 @@ REPORT_SECONDS = 0.005
 #: Older nodes keep assigning to a stuck worker, so returning tasks immediately would be a hot loop.
 RETURN_SECONDS = 2.0
 MAX_STUCK_CHARACTERS = 256
+#: An ordered key waits this long at most for a handler that was stopped and has not returned.
+KEY_HOLD_SECONDS = 30.0
 #: The mesh counts hand-backs with exactly this reason, so a task that always stalls becomes dead.
 STALLED = "the node stood still for longer than its lease"
 #: The server matches this exact text.
@@ -169,6 +173,8 @@ class Worker:
         )
         #: By task: what the mesh has given to this worker and has not ended.
         self._attempts: dict[str, Attempt] = {}
+        #: Attempts with a key whose handlers were stopped and have not returned, and since when.
+        self._abandoned: dict[Attempt, float] = {}
         self._slots = Slots(concurrency)
         self._mailbox = Mailbox(self._background.loop)
         self._permit = Permit()
@@ -366,13 +372,15 @@ class Worker:
 
     def _granted(self, grant: LeaseGrant) -> None:
         was_held = self._lease.is_held
+        # Before the permit is renewed, and even if the grant is a repeat.
+        self._recall(grant)
         asked_at = self._lease.grant(grant.sequence, grant.lease_ms / 1000)
         if asked_at is None:
             return
         if grant.HasField("recall_index"):
-            confirm_at = self._permit.renew(grant.recall_index, asked_at)
-            if confirm_at is not None:
-                self._background.loop.call_later(max(0, confirm_at - time.monotonic()), self._beat)
+            self._permit.renew(asked_at, time.monotonic(), grant.permit.permit_ms / 1000 or None)
+        else:
+            self._permit.starts_until = math.inf
         left = self._lease.ends_at - time.monotonic()
         if self._expiry is not None:
             self._expiry.cancel()
@@ -391,6 +399,21 @@ class Worker:
             self._doubted_index = max(self._doubted_index, grant.index)
             self._resend_reports()
         self._start_waiting()
+
+    def _recall(self, grant: LeaseGrant) -> None:
+        """Prefetched tasks are left to their start limit, which keeps them in order."""
+        kept = grant.permit.kept_task_ids if grant.HasField("permit") else None
+        confirm_at = self._permit.recall(grant.recall_index, kept)
+        if confirm_at is None:
+            return
+        for one in self._attempts.values():
+            is_waiting = one.report is None and not one.assigned.prefetched
+            if is_waiting and self._is_recalled(one) and one.withdraw():
+                self._return(one)
+        self._background.loop.call_later(max(0, confirm_at - time.monotonic()), self._beat)
+
+    def _is_recalled(self, attempt: Attempt) -> bool:
+        return self._permit.is_recalled(attempt.assigned.task_id, attempt.assigned.fence)
 
     def _assigned(self, task: TaskToRun) -> None:
         self._seen_index = max(self._seen_index, task.fence)
@@ -415,6 +438,9 @@ class Worker:
             attempt.start_limit = limit
             if self._start_limit_timer is None:
                 self._watch_start_limit(limit)
+        elif self._is_recalled(attempt):
+            self._return(attempt)
+            return
         self._slots.enqueue(attempt)
 
     def _accepts_prefetched(self) -> bool:
@@ -457,6 +483,8 @@ class Worker:
                 self._hand_back(waiting, "the worker is stopping")
         if not self._lease.is_held or self._identity.stuck or self._awaits_witness:
             return
+        if time.monotonic() >= self._permit.starts_until:
+            return
         while attempt := self._slots.take_next():
             if attempt.assigned.fence > self._doubted_index:
                 self._start(attempt)
@@ -467,7 +495,7 @@ class Worker:
 
     def _start(self, attempt: Attempt) -> None:
         task = self._app.tasks[attempt.assigned.type]
-        attempt.is_dispatched = True
+        attempt.is_dispatched, attempt.permit = True, self._permit
         attempt.current.is_draining = self._stop_asked.is_set
         runner = self._coroutines if task.is_async else self._pool or self._threads
         runner.start(task, attempt)
@@ -481,7 +509,10 @@ class Worker:
         if attempt.timeout is not None:
             attempt.timeout.cancel()
         self._slots.release(attempt)
-        if attempt.outcome is not None and self._is_running(attempt):
+        self._abandoned.pop(attempt, None)
+        if attempt.held_failure is not None:
+            self._report_held_failure(attempt)
+        elif attempt.outcome is not None and self._is_running(attempt):
             self._report_outcome(attempt, attempt.outcome)
         self._start_waiting()
 
@@ -492,8 +523,13 @@ class Worker:
             outcome = {"handed_back": attempt.abort_reason}
         if "handed_back" in outcome and attempt.is_returnable:
             self._return_prefetched()
-            return
-        self._report(attempt.end(**outcome))
+        elif outcome.get("handed_back") != UNSTARTED or attempt.is_stopped:
+            self._report(attempt.end(**outcome))
+        elif self._is_recalled(attempt):
+            self._return(attempt)
+        else:
+            attempt.defer()
+            self._slots.put_back(attempt)
 
     def _timed_out(self, attempt: Attempt) -> None:
         if self._is_running(attempt) and attempt.outcome is None:
@@ -503,8 +539,19 @@ class Worker:
             if self._pool is not None and not self._app.tasks[attempt.assigned.type].is_async:
                 notify_middleware(self._app, attempt.assigned, error)
             outcome = failed_outside_handler(attempt.assigned, "timeout", message, timed_out=True)
-            self._report(attempt.end(**outcome))
+            if attempt.assigned.ordered:
+                # The task stays running in the log, which holds its key under any leader.
+                attempt.held_failure = outcome
+                attempt.timeout = self._background.loop.call_later(
+                    KEY_HOLD_SECONDS, self._report_held_failure, attempt
+                )
+            else:
+                self._report(attempt.end(**outcome))
             self._start_waiting()
+
+    def _report_held_failure(self, attempt: Attempt) -> None:
+        if attempt.held_failure is not None and self._is_running(attempt):
+            self._report(attempt.end(**attempt.held_failure))
 
     def _is_running(self, attempt: Attempt) -> bool:
         return attempt.is_running and self._is_held(attempt)
@@ -555,6 +602,8 @@ class Worker:
         if not attempt.is_returned:
             attempt.stop()
             self._slots.release(attempt)
+            if may_hold_key(attempt):
+                self._abandoned.setdefault(attempt, time.monotonic())
 
     def _hand_back(self, attempt: Attempt, reason: str) -> None:
         self._abandon(attempt)
@@ -592,8 +641,22 @@ class Worker:
             self._stream.send(reports=TaskReports(reports=part))
 
     def _beat(self) -> None:
-        recalled = self._permit.recalled_index(time.monotonic())
-        keepalive = WorkerKeepalive(sequence=self._lease.ask(), recalled_index=recalled)
+        now = time.monotonic()
+        self._abandoned = {
+            one: since for one, since in self._abandoned.items() if now - since < KEY_HOLD_SECONDS
+        }
+        running = {
+            one.assigned.task_id
+            for one in (*self._attempts.values(), *self._abandoned)
+            if may_hold_key(one) and self._is_recalled(one)
+        }
+        keepalive = WorkerKeepalive(
+            sequence=self._lease.ask(),
+            recalled_index=self._permit.recalled_index(now),
+            permit=PermitRequest(
+                permit_ms=round(self._permit.needed_seconds * 1000), running_task_ids=running
+            ),
+        )
         self._stream.send(keepalive=keepalive)
         self._say_words()
 
@@ -618,6 +681,12 @@ class Worker:
             self._stream.send(progress=TaskProgresses(tasks=progress))
         for part in in_parts(logs):
             self._stream.send(logs=TaskLogs(tasks=part))
+
+
+def may_hold_key(attempt: Attempt) -> bool:
+    """Whether it has a key and its handler may be running."""
+    has_key = bool(attempt.assigned.concurrency_key)
+    return has_key and attempt.is_dispatched and attempt.outcome is None
 
 
 def in_parts(items: Iterable[T]) -> Iterator[list[T]]:
