@@ -203,7 +203,7 @@ test.each(["timeout", "cancel"])(
       handlers: {
         [queue]: async ({ data }: { data: unknown }, { signal }: { signal: AbortSignal }) => {
           if (data === "stale") {
-            signal.addEventListener("abort", aborted.resolve);
+            signal.addEventListener("abort", () => aborted.resolve(undefined));
             started.resolve(undefined);
             await mayReturn.promise;
           }
