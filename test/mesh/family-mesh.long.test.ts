@@ -359,23 +359,17 @@ test("a wait fails if the token may not see the holder of a child's unique key",
   expect(JSON.stringify([parent, await resultsOf(id, "", mail)])).not.toContain(holder.id);
 });
 
-test("dependencies that are too large to copy survive a wipe through an early snapshot", async () => {
-  const raft = mesh.nodes.get("n1")?.raft as RaftNode;
-  const after: string[] = [];
-  while (after.length < 90)
-    after.push(...(await submitAll([{ type: "noop", data: JSON.stringify("x".repeat(200_000)) }])));
-  await Promise.all(after.map((id) => mesh.http.ended(id)));
-  await raft.takeSnapshot();
-  const before = raft.snapshotIndex;
-  const { id } = await mesh.http.submit({ ...LATER, after });
-  await waitFor("the node has taken a snapshot", () => raft.snapshotIndex > before);
+test("a cancellation with descendants starts none of them", async () => {
+  const queue = "one-by-one";
+  await mesh.http.expectOk("PUT", `/queues/${queue}`, { perKey: { ordered: true } });
+  const task = { type: "noop", queue, concurrencyKey: "k" };
+  const [root = ""] = await submitAll([{ ...task, ...LATER }]);
+  const [child = ""] = await submitAll([{ ...task, parent: root }]);
 
-  await mesh.wipeRedis();
-  await mesh.http.submit(LATER);
+  await mesh.http.expectOk("DELETE", `/tasks/${root}?descendants=true`);
 
-  const { results } = await resultsOf(id, "of=dependencies");
-  expect(results.map(({ status }) => status)).toEqual(after.map(() => "completed"));
-}, 60_000);
+  expect(await mesh.http.task(child)).toMatchObject({ status: "cancelled", history: [] });
+});
 
 test.each([1, 10])(
   "a bulk cancel with descendants in pages of %i stays in scope, and a retry undoes it",

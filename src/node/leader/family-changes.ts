@@ -68,15 +68,25 @@ export class FamilyChanges {
 
   /** Parents first, so that a child is either found or cancelled when it arrives. */
   cancel(request: CancelTaskRequest): Promise<Task> {
-    const { reader, changes } = this.#options;
+    const { reader, changes, leadership } = this.#options;
     const { id, operation, within } = request;
     return this.#once("descendants", operation, async () => {
-      const before = await changes.cancel(request).catch(async (error: unknown) => {
+      const { operations, recall } = leadership.requireLeader();
+      const taskIds = operations.isNew(operation) ? await this.#firstOpen(id, within?.queues) : [];
+      // Both are proposed in one turn and share an entry, so the task's end cannot start a descendant.
+      const own = changes.cancel(request).catch(async (error: unknown) => {
         const hasEnded = error instanceof QueueError && error.code === "already_ended";
         const task = hasEnded ? await this.#read(() => reader.getTask(id)) : undefined;
         if (task === undefined) throw error;
         return task;
       });
+      const below =
+        taskIds.length === 0
+          ? undefined
+          : operations
+              .runPart({ $case: "cancel", value: { taskIds, root: id } })
+              .then(({ known }) => recall.ofCancelled(taskIds, known.index));
+      const [before] = await Promise.all([own, below]);
       await this.#cancelBelow(id, parentsAmong(await this.#states([id])), within?.queues);
       return (await this.#read(() => reader.getTask(id))) ?? before;
     });
@@ -176,6 +186,19 @@ export class FamilyChanges {
       uniqueKey === "" ||
       (await this.#read(() => this.#options.reader.holders([uniqueKey]))).size === 0
     );
+  }
+
+  /** The open ones among as many descendants as fit in an entry, parents first. */
+  async #firstOpen(id: string, queues: readonly string[] | undefined): Promise<string[]> {
+    const found: [string, RunState][] = [];
+    const parents = parentsAmong(await this.#states([id]));
+    for await (const page of this.#childPages(parents, queues)) {
+      found.push(...page);
+      if (found.length >= TASKS_PER_ENTRY) break;
+      parents.push(...parentsAmong(page));
+    }
+    const first = found.slice(0, TASKS_PER_ENTRY);
+    return first.flatMap(([child, state]) => (isOpen(state) ? [child] : []));
   }
 
   async #cancelBelow(
