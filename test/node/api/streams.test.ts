@@ -44,7 +44,7 @@ class RecordingSessions implements WorkerSessions {
   hello(session: WorkerSession, hello: WorkerHello): void {
     this.events.push(["hello", session.nodeId, hello.draining]);
   }
-  keepalive(session: WorkerSession, sequence: number): void {
+  keepalive(session: WorkerSession, { sequence }: { sequence: number }): void {
     this.events.push(["keepalive", session.nodeId, sequence]);
     session.sendLease(sequence, { leaseMs: 600, term: 3, index: 9 });
   }
