@@ -68,7 +68,13 @@ function fault(
   );
 }
 
-async function snapshot({ mesh }: World): Promise<void> {
+async function snapshot(world: World): Promise<void> {
+  const { mesh } = world;
+  // Only whole segments of the log are dropped, so fill the current one.
+  for (const letter of "abc") {
+    const task = { type: "scripted", data: letter.repeat(40_000) };
+    await world.ok("putSchedule", { path: ["padding"], body: { cron: "0 0 29 2 *", task } });
+  }
   const { redisAppliedIndex } = await mesh.http.cluster();
   for (const { raft } of mesh.nodes.values()) {
     await waitFor("the node has a snapshot", async () => {

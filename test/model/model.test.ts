@@ -40,7 +40,7 @@ RedisDump.begin = (options) => beginDump({ ...options, maxItemsPerPiece: 16 });
 // The model has no clock, so it cannot predict which suspended tasks the loss of a worker replays.
 vi.mock(import("../../src/queue/state/resumable-suspensions.js"), async (original) => ({
   ...(await original()),
-  PROVISIONAL_MS: -Infinity,
+  PROVISIONAL_MS: -Infinity as never,
 }));
 
 let rig: { mesh: TestMesh; worker: ScriptedWorker } | undefined;
@@ -48,7 +48,7 @@ let rig: { mesh: TestMesh; worker: ScriptedWorker } | undefined;
 async function startRig() {
   const mesh = await startMesh({
     worker: { leaseMs: undefined },
-    raft: { keepEntries: 0 },
+    raft: { keepEntries: 0, segmentBytes: 65_536 },
     retries: { maxLosses: 1_000, lossDelay: { delayMs: 0 } },
   });
   const worker = new ScriptedWorker(NODES.map((id) => mesh.addressOf(id)));
@@ -90,7 +90,7 @@ ${tasks}`,
 
 async function check(
   sequences: fc.Arbitrary<Command[]>,
-  parameters: fc.Parameters<[Command[]]>,
+  parameters: { numRuns: number; interruptAfterTimeLimit?: number },
 ): Promise<void> {
   const details = await fc.check(fc.asyncProperty(fc.noBias(sequences), run), {
     ...parameters,

@@ -13,14 +13,14 @@ export interface Spec {
   readonly hasLongBackoff: boolean;
   readonly isDelayed: boolean;
   /** No worker has its label. If it is `overdue`, it also has a deadline that passes. */
-  readonly unserved?: "forever" | "overdue";
-  readonly key?: string;
-  readonly uniqueKey?: string;
-  readonly idempotencyKey?: string;
+  readonly unserved?: "forever" | "overdue" | undefined;
+  readonly key?: string | undefined;
+  readonly uniqueKey?: string | undefined;
+  readonly idempotencyKey?: string | undefined;
   readonly after: readonly number[];
   readonly onDependencyFailure: "cancel" | "run";
   /** Ends every run that has no more actions. Without one, the handler waits for instructions. */
-  readonly autopilot?: Ending;
+  readonly autopilot?: Ending | undefined;
 }
 
 /** A durable call of a handler. A replay makes them all again. */

@@ -38,7 +38,7 @@ export interface View extends TaskView {
 
 interface Request {
   /** The route's parameters, in order. */
-  readonly path?: readonly string[];
+  readonly path?: readonly string[] | undefined;
   readonly query?: Record<string, string | number | boolean | undefined>;
   readonly body?: unknown;
 }
