@@ -72,8 +72,7 @@ describe("the commands that are tried", () => {
     }
     expect(called.size).toBeGreaterThan(30);
     const tried = new Set([...ACCESS.matchAll(/\{ "([A-Z]+)"/g)].map(([, command]) => command));
-    // reserve.lua works without PERSIST.
-    expect([...called].filter((command) => !tried.has(command))).toEqual(["PERSIST"]);
+    expect([...called].filter((command) => !tried.has(command))).toEqual([]);
   });
 
   it("leave nothing behind", async () => {

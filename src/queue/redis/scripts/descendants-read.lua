@@ -12,7 +12,7 @@ local root_id, limit, below = ARGV[1], tonumber(ARGV[2]), "(" .. ARGV[3]
 local branch, above = ARGV[4], ARGV[6]
 local stored = redis.call("GET", STATE .. root_id)
 if not stored then return nil end
-if redis.call("ZCOUNT", STALE_BRANCHES, 0, 0) > 0 then return "stale" end
+if #redis.call("ZRANGEBYSCORE", STALE_BRANCHES, 0, 0, "LIMIT", 0, 1) > 0 then return "stale" end
 local root, reply = unpack_state(stored), { stored, redis.call("GET", APPLIED), "" }
 
 local function read(id)
