@@ -4,8 +4,15 @@ import { failureOf } from "./outcome.js";
 
 const MAX_PROPERTY_LENGTH = 1_024;
 const MAX_PROPERTIES = 50;
+const MAX_CAUSES = 3;
+/** Handlers branch on these. Other nested properties may hold credentials, and are not stored. */
+const CODES = ["code", "status", "statusCode"];
 /** The property that holds the name of the error's class. */
 const CLASS = "taskmesh:class";
+const CAUSE = "taskmesh:cause";
+
+type StoredError =
+  string | (Pick<Error, "name" | "message"> & { [CLASS]?: string; [CAUSE]?: StoredError });
 
 export type ErrorClass = abstract new (...args: never[]) => Error;
 
@@ -42,17 +49,42 @@ export function registerErrors(...errorClasses: readonly ErrorClass[]): void {
   }
 }
 
-/** Keeps the name, the message and small properties such as `code` and `status`. */
+/** Keeps the name, the message, small properties, the codes in objects such as `response`, and causes. */
 export function serializeError(error: unknown): string {
-  if (typeof error === "string") return JSON.stringify(failureOf(error).error.message);
+  return JSON.stringify(storedForm(error, MAX_CAUSES));
+}
+
+function storedForm(error: unknown, causes: number): StoredError {
   const { name, message } = failureOf(error).error;
-  const properties = Object.entries(error ?? {}).filter(([, value]) => isSmallJson(value));
-  return JSON.stringify({
-    ...Object.fromEntries(properties.slice(0, MAX_PROPERTIES)),
+  if (typeof error === "string") return message;
+  const properties = Object.entries(error ?? {}).flatMap(([key, value]): [string, unknown][] => {
+    if (isSmallJson(value)) return [[key, value]];
+    const codes = codesOf(value);
+    return codes.length === 0 ? [] : [[key, Object.fromEntries(codes)]];
+  });
+  const cause = propertyOf(error, "cause");
+  return {
+    ...Object.fromEntries([...properties.slice(0, MAX_PROPERTIES), ...codesOf(error)]),
     name,
     message,
     [CLASS]: classNamesOf(error).join(),
-  });
+    ...(causes > 0 && cause instanceof Error && { [CAUSE]: storedForm(cause, causes - 1) }),
+    ...(isSmallJson(cause) && { cause }),
+  };
+}
+
+function codesOf(value: unknown): [string, unknown][] {
+  const all = CODES.map((key): [string, unknown] => [key, propertyOf(value, key)]);
+  return all.filter(([, code]) => isSmallJson(code));
+}
+
+/** Also reads getters, which may throw. */
+function propertyOf(value: unknown, key: string): unknown {
+  try {
+    return typeof value === "object" && value !== null ? Reflect.get(value, key) : undefined;
+  } catch {
+    return undefined;
+  }
 }
 
 export interface RestoredError {
@@ -62,11 +94,17 @@ export interface RestoredError {
 }
 
 export function restoreError(json: string): RestoredError {
-  const stored = JSON.parse(json) as
-    string | (Pick<Error, "name" | "message"> & { [CLASS]?: string });
+  return restored(JSON.parse(json) as StoredError);
+}
+
+function restored(stored: StoredError): RestoredError {
   if (typeof stored === "string") return { error: stored, hasClass: true };
-  const { [CLASS]: names = stored.name === "NonRetryableError" ? stored.name : "", ...properties } =
-    stored;
+  const {
+    [CLASS]: names = stored.name === "NonRetryableError" ? stored.name : "",
+    [CAUSE]: cause,
+    ...own
+  } = stored;
+  const properties = cause === undefined ? own : { ...own, cause: restored(cause).error };
   const found = names
     .split(",")
     .map(
