@@ -28,8 +28,13 @@ export interface CallMarker {
   readonly key: string;
   /** Time since the handler was called. */
   readonly afterMs: number;
-  /** How long outcomes took to commit before they reached the handler. */
-  readonly writeMs: number;
+  /** The number of the first marker of the same run. */
+  readonly run: number;
+  /**
+   * When new outcomes reached the handler since the previous marker, on the same clock as `afterMs`. Log
+   * times would not do, because a stalled mesh commits late.
+   */
+  readonly arrivals: readonly (readonly [key: string, afterMs: number])[];
   /**
    * Present if other calls were open. It omits those that an earlier marker has named, unless their
    * outcome precedes this marker.
@@ -39,6 +44,8 @@ export interface CallMarker {
 
 /** Keeps a marker below the size limit of a step. The next one names the rest. */
 const MAX_LISTED = 3_000;
+/** Likewise. Only the latest are kept. */
+const MAX_ARRIVALS = 200;
 /** The labels of calls whose responses are not stored, and which a replay therefore cannot withhold. */
 const REQUEST_LABEL = /^(?:submit |results$)/;
 
@@ -54,6 +61,8 @@ export class CallRecord {
   readonly #openSteps = new Set<Call>();
   /** How often each label was called. A step is called again after it has failed. */
   readonly #counts = new Map<string, number>();
+  #arrivals: [string, number][] = [];
+  #firstNumber: number | undefined;
   #lastNumber: number | undefined;
   #written: Promise<unknown> | undefined;
 
@@ -106,7 +115,11 @@ export class CallRecord {
   }
 
   close(call: Call): void {
-    if (this.discard(call)) this.deliveries += 1;
+    if (!this.discard(call)) return;
+    this.deliveries += 1;
+    if (!call.isLive) return;
+    if (this.#arrivals.push([call.key, Math.round(this.#elapsedMs())]) > MAX_ARRIVALS)
+      this.#arrivals.shift();
   }
 
   /** Removes a call without counting an outcome. Returns whether it was open. */
@@ -131,10 +144,12 @@ export class CallRecord {
     const marker: CallMarker = {
       key: call.key,
       afterMs: Math.round(this.#elapsedMs()),
-      writeMs: Math.round(this.#log.writeMs),
+      run: (this.#firstNumber ??= this.#lastNumber + 1),
+      arrivals: this.#arrivals,
       open: this.open.size > 1 ? listed : undefined,
     };
     this.#lastNumber += 1;
+    this.#arrivals = [];
     this.#written = this.#write(call, `call:${this.#lastNumber}`, marker);
     // A wait does not await its marker.
     this.#written.catch(() => undefined);

@@ -41,7 +41,6 @@ export interface ReplayListener {
 interface Marker extends CallMarker {
   readonly number: string;
   readonly position: number;
-  readonly atMs: number;
   /** Time since the previous entry of the record. */
   readonly gapMs: number;
 }
@@ -65,7 +64,12 @@ export class Replay implements TurnPolicy {
   readonly #listener: ReplayListener;
   /** Those that the handler may not have repeated yet. The earliest is at the end. */
   #markers: Marker[] = [];
-  #paced: readonly Marker[] = [];
+  /** For each outcome: when it reached the handler, and the first marker that followed. */
+  readonly #arrivals = new Map<string, { readonly afterMs: number; readonly marker: Marker }>();
+  /** For each paced run, the position up to which it is paced. */
+  readonly #pacedTo = new Map<number, number>();
+  /** For each run, the first marker before which an outcome has been delivered too early. */
+  readonly #rushedAt = new Map<number, number>();
   /** For each call that a marker names, the position of the last that names it as open, or -1. */
   readonly #listedAt = new Map<string, number>();
   /** Calls that a deploy added in front of a marker. Their outcomes cannot wait for it. */
@@ -75,7 +79,6 @@ export class Replay implements TurnPolicy {
   #missed: Marker[] = [];
   /** A retried step can take another branch, so no marker after the first such step is binding. */
   #bindingUntil = Infinity;
-  #newestDeliveredAtMs = -Infinity;
   #stalledAtMs: number | undefined;
   #stopTimer: (() => void) | undefined;
   #starts: RecordedStarts | undefined;
@@ -107,12 +110,14 @@ export class Replay implements TurnPolicy {
     const log = this.#log;
     for (const [number, { position, value = "", finishedAtMs: atMs = 0 }] of log.markers("call:")) {
       const gapMs = atMs - (log.steps[position - 1]?.finishedAtMs ?? -Infinity);
-      const marker = { ...(JSON.parse(value) as CallMarker), number, position, atMs, gapMs };
+      const marker = { ...(JSON.parse(value) as CallMarker), number, position, gapMs };
       this.#listedAt.set(marker.key, -1);
       for (const key of marker.open ?? []) this.#listedAt.set(key, position);
-      if (log.findMarker(`skipped:${number}`) === undefined) this.#markers.push(marker);
+      for (const [key, afterMs] of marker.arrivals) this.#arrivals.set(key, { afterMs, marker });
+      if (log.findMarker(`skipped:${number}`) !== undefined) continue;
+      this.#markers.push(marker);
+      if (this.#plan?.paced.includes(position) === true) this.#pacedTo.set(marker.run, position);
     }
-    this.#paced = this.#markers.filter(({ position }) => this.#plan?.paced.includes(position));
     this.#markers.reverse();
     if (log.findMarker("skipped:starts") === undefined && this.#plan?.probe === undefined)
       this.#starts = new RecordedStarts(log, this.#calls);
@@ -165,21 +170,25 @@ export class Replay implements TurnPolicy {
   }
 
   isWithheld(turn: Turn): boolean {
-    const { call, position, atMs } = turn;
+    const { call, position } = turn;
     if (this.#missingStartMs(turn) !== undefined) return true;
     if (this.#plan?.probe?.withheld.has(call.key) === true) return true;
     const next = this.#next;
     if (next === undefined || this.#added.has(call.key)) return false;
     const gate = Math.max(position, this.#listedAt.get(call.key) ?? -1);
-    return next.position <= gate || this.#dueMs(atMs) > this.#elapsedMs();
+    return next.position <= gate || this.#dueMs(turn) > this.#elapsedMs();
   }
 
   mayOvertake({ call }: Turn): boolean {
     return this.#plan?.probe !== undefined || this.#added.has(call.key);
   }
 
-  delivered({ atMs = -Infinity }: Turn): void {
-    this.#newestDeliveredAtMs = Math.max(this.#newestDeliveredAtMs, atMs);
+  delivered(turn: Turn): void {
+    const marker = this.#arrivals.get(turn.call.key)?.marker;
+    if (marker !== undefined && turn.atMs !== undefined && this.#dueMs(turn) === 0) {
+      const { run, position } = marker;
+      this.#rushedAt.set(run, Math.min(position, this.#rushedAt.get(run) ?? Infinity));
+    }
     this.#stalledAtMs = undefined;
   }
 
@@ -187,8 +196,8 @@ export class Replay implements TurnPolicy {
     this.stop();
     const next = this.#next;
     const probe = this.#plan?.probe;
-    const dueMs = withheld.reduce((ms, { atMs }) => {
-      const due = this.#dueMs(atMs);
+    const dueMs = withheld.reduce((ms, turn) => {
+      const due = this.#dueMs(turn);
       return due > this.#elapsedMs() ? Math.min(ms, due) : ms;
     }, Infinity);
     const first = withheld.at(-1);
@@ -221,20 +230,19 @@ export class Replay implements TurnPolicy {
     return undefined;
   }
 
-  /** When an outcome arrived in the runs that are being paced, counted from their start. */
-  #dueMs(atMs = Infinity): number {
-    let dueMs = 0;
-    for (const marker of this.#paced) {
-      const sentMs = marker.afterMs - (marker.atMs - atMs);
-      if (atMs <= marker.atMs && sentMs > 0) dueMs = Math.max(dueMs, sentMs + marker.writeMs);
-    }
-    return dueMs;
+  /** When a stored outcome arrived, if its run is being paced; otherwise 0. */
+  #dueMs({ call, atMs }: Turn): number {
+    const arrival = this.#arrivals.get(call.key);
+    if (arrival === undefined || atMs === undefined) return 0;
+    const { run, position } = arrival.marker;
+    return position <= (this.#pacedTo.get(run) ?? -1) ? arrival.afterMs : 0;
   }
 
   #holdFor(marker: Marker): void {
-    const hasRushed = this.#newestDeliveredAtMs > marker.atMs - marker.afterMs;
-    if (hasRushed && !this.#paced.includes(marker)) {
-      const paced = [...this.#paced, marker].map(({ position }) => position);
+    const earlier = this.#plan?.paced ?? [];
+    const hasRushed = (this.#rushedAt.get(marker.run) ?? Infinity) <= marker.position;
+    if (hasRushed && !earlier.includes(marker.position)) {
+      const paced = [...earlier, marker.position];
       this.#at(this.#stalledFor(JITTER_MS), () => this.#listener.restart(paced));
       return;
     }

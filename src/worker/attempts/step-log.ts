@@ -1,7 +1,6 @@
 // The record of one task: what earlier runs stored, and what this run appends.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { type Step, StepKind, type StepWrite } from "../../gen/mesh/v1/steps.js";
-import { monotonicMs } from "./real-time.js";
 
 export interface StoredStep extends Pick<
   Step,
@@ -28,8 +27,6 @@ export interface StepStore {
 const FIRST_NEW_POSITION = 2 ** 24;
 
 export class StepLog {
-  /** How long the latest write took. */
-  writeMs = 0;
   readonly #store: StepStore;
   #steps: readonly StoredStep[] | undefined;
   #byName: ReadonlyMap<string, StoredStep> = new Map();
@@ -96,9 +93,7 @@ export class StepLog {
         Promise.allSettled(this.#unsent.splice(0).map((unsent) => this.#store.record(unsent))),
       );
     }
-    const startMs = monotonicMs();
     const result = (await this.#lastGroup)[index];
-    this.writeMs = monotonicMs() - startMs;
     if (result?.status === "rejected") throw result.reason;
     return position;
   }

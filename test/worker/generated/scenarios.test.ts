@@ -44,6 +44,28 @@ describe("a race against a native timer", () => {
     expect(done).toEqual(["refund"]);
   });
 
+  test.for(["requests", "responses"])(
+    "keeps its winner whenever the mesh's %s stall",
+    async (of) => {
+      for (const checkMs of [300, 2_000]) {
+        for (let fromMs = 0; fromMs < 4_000; fromMs += 200) {
+          const { done, act } = effects();
+          const task = new SimulatedTask(async (ctx, { native }) => {
+            const check = ctx.step("check", () => native(checkMs));
+            const isLate = await Promise.race([check, native(1_000).then(() => true)]);
+            await native(2_000);
+            await act(ctx, isLate === true ? "refund" : "ship");
+            await ctx.sleep("nap", 10_000);
+          });
+          task.outage = { fromMs, toMs: fromMs + 2_500, of };
+
+          expect(await task.finish()).toMatchObject({ kind: "result" });
+          expect(done, `${checkMs} ms, stalled from ${fromMs} ms`).toHaveLength(1);
+        }
+      }
+    },
+  );
+
   test.for([2_000, HOUR_MS])("ends a wait after %i ms, without holding a slot", async (ms) => {
     const task = new SimulatedTask((ctx, { native }) =>
       Promise.race([ctx.waitForEvent("approval"), native(ms)]),
@@ -95,7 +117,7 @@ describe("the marker of a call that follows a native timer", () => {
     const task = refunding((ctx) => ctx.submit("refund"));
     const earlier = { kind: StepKind.RUN, durationMs: 0, fence: 1, atMs: 0 };
     task.records.push(
-      { ...earlier, name: "taskmesh:call:10000", value: '{"key":"1 results"}' },
+      { ...earlier, name: "taskmesh:call:10000", value: '{"key":"1 results","arrivals":[]}' },
       { ...earlier, name: "taskmesh:skipped:10000", value: "" },
     );
     // The first run does not read the record.
@@ -416,4 +438,27 @@ test("a replayed error keeps a registered class", async () => {
   });
 
   expect(await task.finish()).toMatchObject({ json: "true" });
+});
+
+test("a replayed error has the codes of its cause and its response", async () => {
+  const seen: unknown[] = [];
+  const task = new SimulatedTask(async (ctx) => {
+    const cause = new TypeError("fetch failed", { cause: new DOMException("", "TimeoutError") });
+    const details = { response: new Response("", { status: 402 }), config: { data: "secret" } };
+    try {
+      await ctx.step("card", () =>
+        Promise.reject(Object.assign(new Error("", { cause }), details)),
+      );
+    } catch (thrown) {
+      const error = thrown as Error & typeof details & { cause: { cause: DOMException } };
+      const { name, code } = error.cause.cause;
+      seen.push([error.response.status, error.cause instanceof TypeError, name, code]);
+    }
+    await ctx.sleep("nap", 10_000);
+  });
+
+  await task.finish();
+
+  expect(seen).toEqual([0, 1].map(() => [402, true, "TimeoutError", DOMException.TIMEOUT_ERR]));
+  expect(JSON.stringify(task.records)).not.toContain("secret");
 });

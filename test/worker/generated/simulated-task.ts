@@ -52,6 +52,8 @@ export class SimulatedTask {
   maxMs = 300_000;
   /** Returns the error code with which the mesh rejects a write, if it does. */
   rejectWrite: (step: NewStep) => string | undefined = () => undefined;
+  /** Between these times the mesh is frozen: requests, or only its responses, wait. */
+  outage: { readonly fromMs: number; readonly toMs: number; readonly of: string } | undefined;
   readonly #events = new Map<string, number>();
   #process = new WorkerProcess();
   #running: { readonly fence: number; readonly order: StopOrder } | undefined;
@@ -89,6 +91,10 @@ export class SimulatedTask {
     });
   }
 
+  #isDown(of: string): boolean {
+    return this.outage?.of === of && now() >= this.outage.fromMs && now() < this.outage.toMs;
+  }
+
   #exit(): void {
     this.#process.isAlive = false;
     this.#process = new WorkerProcess();
@@ -111,7 +117,9 @@ export class SimulatedTask {
     const ask = async (request: MeshRequest): Promise<MeshAnswer> => {
       if (!process.isAlive) await process.native(0);
       await pass(HOP_MS);
+      if (this.#isDown("requests")) await pass((this.outage?.toMs ?? 0) - now());
       const answer = this.#answer(request, running === this.#running);
+      if (this.#isDown("responses")) await pass((this.outage?.toMs ?? 0) - now());
       await process.native(HOP_MS);
       return answer;
     };
