@@ -79,7 +79,8 @@ def test_every_submission_field_has_an_option() -> None:
     assert set(ON_THE_WIRE) == set(Options.__annotations__) - {"key", "child"}
     sent = {field for field, _, _ in ON_THE_WIRE.values()}
     on_the_wire = set(SubmitTaskRequest.DESCRIPTOR.fields_by_name)
-    assert sent == on_the_wire - {"id", "type", "data", "parent", "detached", "within"}
+    without_option = {"id", "type", "data", "parent", "parent_fence", "detached", "within"}
+    assert sent == on_the_wire - without_option
 
 
 def test_imports_form_no_cycle() -> None:
