@@ -54,6 +54,8 @@ export class CallRecord {
   readonly open = new Set<Call>();
   /** The number of outcomes that have. */
   deliveries = 0;
+  /** Whether any call so far has followed a native timer or I/O. */
+  hasUnprompted = false;
   readonly #log: StepLog;
   readonly #elapsedMs: () => number;
   readonly #onWriteFailed: (error: Error) => Promise<never>;
@@ -88,6 +90,7 @@ export class CallRecord {
 
   begin(label: string, isNewTurn: boolean): Call {
     const isUnprompted = isNewTurn && this.#counts.size > 0;
+    this.hasUnprompted ||= isUnprompted;
     const count = (this.#counts.get(label) ?? 0) + 1;
     this.#counts.set(label, count);
     const call = {

@@ -1,7 +1,7 @@
 // The children of one run of a handler: their identities, and waiting for them.
-import { createHash } from "node:crypto";
 import type { ChildOptions } from "../../contract/task-types/index.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
+import { ChildPositions, shortDigest } from "./child-positions.js";
 import {
   type ChildCounts,
   type ChildTask,
@@ -43,6 +43,7 @@ const COUNTS = ["total", "completed", "dead", "cancelled"] as const;
 export class Children {
   readonly #mesh: MeshRequests;
   readonly #run: RunState;
+  readonly #shifts: ChildPositions;
   /** Each step counts separately, because a replay skips its submissions. */
   readonly #positions = new Map<StepScope | undefined, Positions>();
   readonly #submitting = new Set<Promise<unknown>>();
@@ -59,6 +60,7 @@ export class Children {
   constructor(mesh: MeshRequests, run: RunState) {
     this.#run = run;
     this.#mesh = mesh;
+    this.#shifts = new ChildPositions(run);
   }
 
   /** Gives the child its identity, and returns the function that submits it. See `HandlerContext.submit`. */
@@ -86,7 +88,9 @@ export class Children {
     warnOfJsonLoss(type, "data", data);
     if (scope === undefined && key !== undefined) this.#keys.push(digestOf(request));
     const wait = scope === undefined ? this.#waits + 1 : undefined;
-    return () => this.#track(this.#send(request, position, wait));
+    const isShifted =
+      wait !== undefined && key === undefined ? this.#shifts.add(request, wait) : undefined;
+    return () => this.#track(this.#send(request, position, wait, isShifted));
   }
 
   /** Starts a wait for the children so far, or for them and all their descendants. */
@@ -95,6 +99,8 @@ export class Children {
     const calls = { ...this.#positions.get(undefined) };
     const keys = this.#keys.length <= MAX_CHECKPOINT_KEYS ? this.#keys : undefined;
     this.#keys = [];
+    const isAlone = this.#run.calls.open.size === 0;
+    const storePositions = this.#shifts.startWait(number, isAlone && this.#arePositionsExact);
     const check = async (): Promise<Positioned<FinishedChildren> | undefined> => {
       await Promise.allSettled(this.#submitting);
       const stored = this.#checkpoint(number);
@@ -103,7 +109,10 @@ export class Children {
         ? this.#count(descendants)
         : this.#replay(stored));
       const { total, completed, dead, cancelled } = outcome;
-      if (completed + dead + cancelled < total) return undefined;
+      if (completed + dead + cancelled < total) {
+        if (stored === undefined) await storePositions();
+        return undefined;
+      }
       if (stored !== undefined && outcome.revision === stored.value.revision)
         return { value: this.#finished(outcome), position: stored.position };
       const checkpoint: Checkpoint = {
@@ -167,28 +176,31 @@ export class Children {
     request: ChildRequest,
     position: number,
     wait: number | undefined,
+    isShifted: (() => boolean) | undefined,
   ): Promise<ChildTask> {
     const covered =
       wait === undefined ? 0 : (this.#checkpoint(wait)?.value.positions?.[request.type] ?? 0);
     if (position <= covered || this.#run.isProbe)
       return this.#mesh.submit({ ...request, dataJson: "", exists: true });
-    if (wait === undefined || !this.#isNewBefore(wait, request, position))
+    if (wait === undefined) return this.#mesh.submit(request);
+    // With I/O in a parallel branch, the child may have come after the start of the wait.
+    if (this.#run.replay.wasOpen({ key: `${wait} waitForChildren` }))
       return this.#mesh.submit(request);
-    this.#run.diverge(
-      new ReplayDivergedError(
-        `ctx.submit("${request.type}") adds a child before a waitForChildren that this task has already passed. ` +
-          "Move the call after that wait, or let such tasks finish on the earlier code",
-      ),
-    );
+    if (this.#isNewBefore(wait, request, position)) return this.#diverge(addedBeforeWait(request));
+    if (this.#checkpoint(wait) === undefined && isShifted?.() === true)
+      return this.#diverge(shifted(request));
+    return this.#mesh.submit(request);
+  }
+
+  #diverge(message: string): Promise<never> {
+    this.#run.diverge(new ReplayDivergedError(message));
     return never();
   }
 
   /** Whether the wait is over and did not cover the child. */
   #isNewBefore(wait: number, request: ChildRequest, position: number): boolean {
     const checkpoint = this.#checkpoint(wait);
-    // With I/O in a parallel branch, the child may have come after the start of the wait.
-    if (checkpoint === undefined || this.#run.replay.wasOpen({ key: `${wait} waitForChildren` }))
-      return false;
+    if (checkpoint === undefined) return false;
     const { positions, calls = positions, keys } = checkpoint.value;
     if (position < Infinity) return calls !== undefined && position > (calls[request.type] ?? 0);
     return keys !== undefined && !(checkpoint.keys ??= new Set(keys)).has(digestOf(request));
@@ -233,5 +245,20 @@ function markerOf(wait: number, revision = 0): string {
 }
 
 function digestOf({ type, child }: ChildRequest): string {
-  return createHash("sha256").update(`${type} ${child}`).digest("base64url").slice(0, 8);
+  return shortDigest(`${type} ${child}`);
+}
+
+function addedBeforeWait({ type }: ChildRequest): string {
+  return (
+    `ctx.submit("${type}") adds a child before a waitForChildren that this task has already passed. ` +
+    "Move the call after that wait, or let such tasks finish on the earlier code"
+  );
+}
+
+function shifted({ type }: ChildRequest): string {
+  return (
+    `ctx.submit("${type}") could run a child twice: this replay submits more children of that type than ` +
+    "the earlier run did before its waitForChildren, and their data has changed. " +
+    "Give the added child a { key }, or let such tasks finish on the earlier code"
+  );
 }

@@ -373,6 +373,70 @@ describe("after a deploy", () => {
   });
 });
 
+describe("a parent that is still waiting for its children", () => {
+  /** The second version replaces the first before the children have finished. */
+  function waiting(before: SimulatedHandler, after: SimulatedHandler) {
+    const task = new SimulatedTask(before);
+    startTimer(500, () => (task.handler = after));
+    return task;
+  }
+
+  const paying =
+    (names: string, how = "in sequence"): SimulatedHandler =>
+    async (ctx, { native }) => {
+      const pay = (name: string) =>
+        ctx.submit("pay", how === "with timestamps" ? [name, monotonicMs()] : name);
+      if (how === "together") await Promise.all(names.split(" ").map(pay));
+      else {
+        for (const name of names.split(" ")) {
+          await pay(name);
+          if (how === "with I/O") await native(10);
+        }
+      }
+      await ctx.waitForChildren();
+    };
+
+  test.for(["in sequence", "together", "with I/O", "with timestamps"])(
+    "fails if a deploy shifts the positions of children submitted %s",
+    async (how) => {
+      const task = waiting(paying("payout", how), paying("fee payout", how));
+
+      expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
+      expect([...task.children.keys()]).toEqual(["pay #1"]);
+    },
+  );
+
+  test("accepts a child that a deploy adds after the others", async () => {
+    const task = waiting(paying("payout"), paying("payout fee"));
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(task.children.size).toBe(2);
+  });
+
+  test("accepts data that differs in every replay, whenever its worker crashes", async () => {
+    for (let atMs = 1; atMs < 30; atMs += 2) {
+      const task = new SimulatedTask(paying("a b c", "with timestamps"));
+      task.injectAt(atMs, "crash");
+
+      expect(await task.finish()).toMatchObject({ kind: "result" });
+      expect(task.history.filter(({ kind }) => kind === "failure")).toEqual([]);
+      expect(task.children.size).toBe(3);
+    }
+  });
+
+  test("accepts a child of a parallel branch whose I/O is faster in the replay", async () => {
+    const task = new SimulatedTask((ctx, { native }) => {
+      const pay = () => ctx.submit("pay", monotonicMs());
+      const first = pay().then(() => native(100));
+      const second = native(ctx.fence === 1 ? HOUR_MS : 50).then(pay);
+      return Promise.all([first.then(() => ctx.waitForChildren()), second]);
+    });
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(task.children.size).toBe(2);
+  });
+});
+
 describe("step options", () => {
   test("a timeout aborts the function, and a replay gets the same error", async () => {
     const signals: AbortSignal[] = [];
