@@ -11,7 +11,8 @@ import {
 } from "./handler.js";
 import type { ChildRequest, MeshRequests } from "./mesh-requests.js";
 import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "./outcome.js";
-import { ReplayDivergedError } from "./replay.js";
+import { monotonicMs, startTimer } from "./real-time.js";
+import { patienceMs, ReplayDivergedError } from "./replay.js";
 import { never, type RunState } from "./run-state.js";
 import type { StepScope } from "./step-function.js";
 import type { ChildrenWait, Positioned } from "./steps.js";
@@ -34,6 +35,8 @@ interface Checkpoint extends Outcome {
   readonly calls?: Positions | undefined;
   /** Digests of the keys since the previous wait. */
   readonly keys?: readonly string[] | undefined;
+  /** When the wait started, since the handler was called. Only if every step so far had a stored outcome. */
+  readonly aloneAfterMs?: number | undefined;
 }
 
 /** More would not fit into a checkpoint. */
@@ -56,6 +59,8 @@ export class Children {
   /** False once a position may have no task of its own. */
   #arePositionsExact = true;
   #waits = 0;
+  /** Holds the submissions of steps until the next wait starts. */
+  #hold: { readonly released: Promise<void>; readonly release: () => void } | undefined;
 
   constructor(mesh: MeshRequests, run: RunState) {
     this.#run = run;
@@ -86,10 +91,10 @@ export class Children {
     this.#arePositionsExact =
       wereExact && others.uniqueKey === undefined && !("idempotencyKey" in others);
     warnOfJsonLoss(type, "data", data);
-    if (scope === undefined && key !== undefined) this.#keys.push(digestOf(request));
-    const wait = scope === undefined ? this.#waits + 1 : undefined;
-    const isShifted =
-      wait !== undefined && key === undefined ? this.#shifts.add(request, wait) : undefined;
+    if (scope !== undefined) return () => this.#sendFromStep(request);
+    if (key !== undefined) this.#keys.push(digestOf(request));
+    const wait = this.#waits + 1;
+    const isShifted = key === undefined ? this.#shifts.add(request, wait) : undefined;
     return () => this.#track(this.#send(request, position, wait, isShifted));
   }
 
@@ -99,7 +104,10 @@ export class Children {
     const calls = { ...this.#positions.get(undefined) };
     const keys = this.#keys.length <= MAX_CHECKPOINT_KEYS ? this.#keys : undefined;
     this.#keys = [];
-    const isAlone = this.#run.calls.open.size === 0;
+    this.#hold?.release();
+    this.#hold = undefined;
+    const isAlone = this.#run.calls.open.size === 0 && !this.#run.failures.hasUnstored;
+    const afterMs = Math.round(monotonicMs() - this.#run.options.startedAtMs);
     const storePositions = this.#shifts.startWait(number, isAlone && this.#arePositionsExact);
     const check = async (): Promise<Positioned<FinishedChildren> | undefined> => {
       await Promise.allSettled(this.#submitting);
@@ -118,6 +126,7 @@ export class Children {
       const checkpoint: Checkpoint = {
         ...outcome,
         keys,
+        aloneAfterMs: isAlone ? afterMs : undefined,
         [this.#arePositionsExact ? "positions" : "calls"]: calls,
       };
       const name = markerOf(number, outcome.revision);
@@ -171,18 +180,53 @@ export class Children {
     }
   }
 
-  /** @param wait the number of the next wait; undefined inside a step */
+  async #sendFromStep(request: ChildRequest): Promise<ChildTask> {
+    const hold = this.#holdForWait(request);
+    // It is not tracked meanwhile, because that would block an earlier wait.
+    if (hold !== undefined) await hold;
+    return this.#track(this.#mesh.submit(request));
+  }
+
+  /**
+   * An earlier run may have reached and passed the next wait without the step that is submitting. If the
+   * step belongs to a parallel branch, this run reaches the wait without it too. Otherwise a deploy has
+   * added it, and the wait would not cover its child.
+   */
+  #holdForWait(request: ChildRequest): Promise<void> | undefined {
+    const run = this.#run;
+    if (!run.isInStep) return undefined;
+    if (this.#hold !== undefined) return this.#hold.released;
+    const checkpoint = this.#checkpoint(this.#waits + 1);
+    const afterMs = checkpoint?.value.aloneAfterMs;
+    if (checkpoint === undefined || afterMs === undefined) return undefined;
+    if (run.failures.isRetriedBefore(checkpoint.position)) return undefined;
+    const { signal } = this.#mesh;
+    let release = (): void => undefined;
+    const released = new Promise<void>((resolve) => {
+      const stopTimer = startTimer(patienceMs(afterMs), () => {
+        if (!run.suspender.hasFinished) void this.#diverge(addedBeforeWait(request));
+      });
+      release = () => {
+        stopTimer();
+        signal.removeEventListener("abort", release);
+        if (!run.isAbandoned) resolve();
+      };
+    });
+    signal.addEventListener("abort", release);
+    this.#hold = { released, release };
+    return released;
+  }
+
+  /** @param wait the number of the next wait */
   async #send(
     request: ChildRequest,
     position: number,
-    wait: number | undefined,
+    wait: number,
     isShifted: (() => boolean) | undefined,
   ): Promise<ChildTask> {
-    const covered =
-      wait === undefined ? 0 : (this.#checkpoint(wait)?.value.positions?.[request.type] ?? 0);
+    const covered = this.#checkpoint(wait)?.value.positions?.[request.type] ?? 0;
     if (position <= covered || this.#run.isProbe)
       return this.#mesh.submit({ ...request, dataJson: "", exists: true });
-    if (wait === undefined) return this.#mesh.submit(request);
     // With I/O in a parallel branch, the child may have come after the start of the wait.
     if (this.#run.replay.wasOpen({ key: `${wait} waitForChildren` }))
       return this.#mesh.submit(request);

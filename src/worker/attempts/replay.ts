@@ -52,6 +52,11 @@ const JITTER_MS = 250;
 const WITHHOLD_MS = 1_000;
 const WITHHOLD_LOSER_MS = 10_000;
 
+/** How long a replay waits for a call that an earlier run made after `afterMs`, before it may diverge. */
+export function patienceMs(afterMs: number): number {
+  return afterMs * SLOWDOWN + WITHHOLD_LOSER_MS;
+}
+
 export class ReplayDivergedError extends Error {
   override readonly name = "ReplayDivergedError";
 }

@@ -38,6 +38,8 @@ export class StepFailures {
   readonly #final = new Map<unknown, string>();
   /** The labels passed to `isFirstSinceError` since the handler last got an error. */
   #labelsSinceError: Set<string> | undefined;
+  /** Whether the handler has got an error that is not in the record. */
+  hasUnstored = false;
 
   constructor(log: StepLog) {
     this.#log = log;
@@ -58,6 +60,13 @@ export class StepFailures {
   /** Whether an earlier run called the step, even if its error has been voided. */
   hasFailedBefore(step: string): boolean {
     return this.#log.findMarker(`failed:${idOf(step, 1)}`) !== undefined;
+  }
+
+  /** Whether an error that was stored before `position` has been voided, so that its step runs again. */
+  isRetriedBefore(position: number): boolean {
+    return [...this.#log.markers("rethrown:")].some(
+      ([id]) => (this.#log.findMarker(`failed:${id}`)?.position ?? 0) < position,
+    );
   }
 
   /** Returns the error of this call of the step, if an earlier run stored one. */

@@ -295,6 +295,7 @@ export class Steps {
       if (run.suspender.isEnding) return never();
       call.isSettling = true;
       return await run.failures.store(call, name, error).catch(() => {
+        run.failures.hasUnstored = true;
         run.calls.close(call);
         throw error;
       });

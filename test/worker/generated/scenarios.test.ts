@@ -371,6 +371,90 @@ describe("after a deploy", () => {
     expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
     expect(task.children.size).toBe(1);
   });
+
+  test.for([0, 50])(
+    "a new step cannot add a child before a wait that is over, after %i ms of I/O",
+    async (ioMs) => {
+      const parent: SimulatedHandler = (ctx) => ctx.submit("pay").then(() => ctx.waitForChildren());
+      const task = deployed(parent, async (ctx, process) => {
+        if (ioMs > 0) await process.native(ioMs);
+        await ctx.step("fee", () => ctx.submit("pay"));
+        await parent(ctx, process);
+      });
+
+      expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
+      expect([...task.children.keys()]).toEqual(["pay #1"]);
+    },
+  );
+});
+
+describe("a step can submit a child before a wait that is over", () => {
+  async function expectTwoChildren(task: SimulatedTask) {
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(JSON.stringify(task.history)).not.toContain("ReplayDivergedError");
+    expect(task.children.size).toBe(2);
+  }
+
+  test.for(["the step", "the I/O before it"])("if %s was interrupted", async (slow) => {
+    const task = new SimulatedTask((ctx, { native }) => {
+      const ms = (part: string) => (part === slow && ctx.fence <= 2 ? 30_000 : 1);
+      const fee = () => native(ms("the step")).then(() => ctx.submit("fee"));
+      return Promise.all([
+        native(ms("the I/O before it")).then(() => ctx.step("fee", fee)),
+        native(100)
+          .then(() => ctx.submit("pay"))
+          .then(() => ctx.waitForChildren())
+          .then(() => ctx.sleep("nap", 10_000)),
+      ]);
+    });
+    task.injectAt(5_000, "crash");
+
+    await expectTwoChildren(task);
+  });
+
+  test.for(["it", "an earlier step"])("if %s is retried", async (which) => {
+    const check = failing(1);
+    const task = new SimulatedTask(async (ctx) => {
+      await ctx.submit("pay");
+      try {
+        if (which !== "it") await ctx.step("check", check);
+        await ctx.step("fee", () => (check(), ctx.submit("fee")));
+      } finally {
+        await ctx.waitForChildren();
+      }
+    });
+
+    await expectTwoChildren(task);
+  });
+
+  test("if its branch overtakes another that has two waits", async () => {
+    const task = new SimulatedTask((ctx, { native }) => {
+      const waits = async () => {
+        await ctx.submit("pay");
+        await ctx.waitForChildren();
+        await native(100);
+        await ctx.waitForChildren();
+        await ctx.sleep("nap", 1_000);
+      };
+      const fee = () => ctx.step("fee", () => ctx.submit("fee"));
+      return Promise.all([waits(), native(ctx.fence <= 2 ? HOUR_MS : 50).then(fee)]);
+    });
+
+    await expectTwoChildren(task);
+  });
+
+  test("if the step's error could not be stored", async () => {
+    const task = new SimulatedTask(async (ctx) => {
+      const fee = () => (ctx.fence <= 2 ? failing(1)() : ctx.submit("fee"));
+      await ctx.step("fee", fee).catch(() => undefined);
+      await ctx.submit("pay");
+      await ctx.waitForChildren();
+      await ctx.sleep("nap", 1_000);
+    });
+    task.rejectWrite = ({ name }) => (name.includes("failed:") ? "no_leader" : undefined);
+
+    await expectTwoChildren(task);
+  });
 });
 
 describe("a parent that is still waiting for its children", () => {

@@ -11,6 +11,7 @@ recorded runs, so it must not happen before a replay has repeated all entries.
 from __future__ import annotations
 
 import json
+import math
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -92,6 +93,8 @@ class CallRecord:
         self.groups: dict[float, list[str]] = {}
         #: What earlier runs have listed as open, with the position of the first such marker.
         self.listed: dict[str, int] = {}
+        #: The rank of the first entry that has been voided.
+        self.first_voided = math.inf
         #: Whether a step or wait took part in the entries that are not stored yet.
         self.has_news = False
         self._batch = Batch()
@@ -183,6 +186,7 @@ class CallRecord:
         voided = [self.entries.pop(key) for key in keys if key in self.entries]
         if outcomes := [entry.rank for entry in voided if not entry.key.startswith("+")]:
             first = min(outcomes)
+            self.first_voided = min(self.first_voided, first)
             for entry in self.entries.values():
                 entry.is_optional |= entry.rank > first
 

@@ -81,6 +81,8 @@ class Place:
     #: Whether the child is outside of steps and identified only by its input.
     is_unnamed: bool
     is_in_step: bool
+    #: See `Scope.is_sequential`.
+    is_in_sequential_step: bool
     #: The asyncio task or thread.
     caller: object
     branch: Branch
@@ -102,6 +104,8 @@ class Wait:
     creators: str
     #: The key of the waiting branch.
     branch: str
+    #: Whether the handler had no other branch, so that all its steps had ended.
+    is_alone: bool
 
 
 @dataclass(frozen=True)
@@ -149,6 +153,8 @@ class Family:
         self._listed: dict[str, set[str]] = {}
         #: The same for its other submissions, with the key of the branch that had waited.
         self._others: dict[str, tuple[set[str], str]] = {}
+        #: The checkpoints before which unchanged code has no step left to run.
+        self._complete: set[str] = set()
 
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> Place:
         """Makes the submission a child, with an ID that is the same in every attempt."""
@@ -160,7 +166,8 @@ class Family:
         task.id = child_id(parent.task_id, task.type, identity)
         if parent.concurrency_key and not task.HasField("concurrency_key"):
             task.concurrency_key = parent.concurrency_key
-        is_in_step = step_scope.get() is not None
+        scope = step_scope.get()
+        is_in_step = scope is not None
         divergence = ""
         if not is_in_step:
             divergence = self._steps.submission(f"submit {task.type!r} {task.id}")
@@ -170,6 +177,7 @@ class Family:
             self._checkpoint,
             is_unnamed,
             is_in_step,
+            scope is not None and scope.is_sequential and scope in self._run.open_steps,
             current_branch(),
             self._run.branches.current(),
             divergence,
@@ -246,7 +254,8 @@ class Family:
             others = sorted(self._adopted.difference(listed)) if fits else None
             creators = digest(f"{len(listed)} {sorted(self._creators)}") if self._creators else ""
             branch = self._run.branches.current().key
-            wait = Wait(self._checkpoint, descendants, listed, others, creators, branch)
+            is_alone = self._steps.replay.is_only_branch
+            wait = Wait(self._checkpoint, descendants, listed, others, creators, branch, is_alone)
             self._listing_budget -= len(listed) + len(others or ())
             self._confirmed, self._adopted, self._creators = [], set(), set()
             self._waits += 1
@@ -271,6 +280,8 @@ class Family:
         if stored and place.checkpoint not in self._listed:
             checkpoint = json.loads(stored.step.value)
             self._listed[place.checkpoint] = set(checkpoint.get("ids", ()))
+            if checkpoint.get("alone") and not self._steps.is_retried_before(stored.position):
+                self._complete.add(place.checkpoint)
             if checkpoint.get("others") is not None:
                 self._others[place.checkpoint] = (
                     set(checkpoint["others"]),
@@ -297,11 +308,7 @@ class Family:
 
     async def _require_covered(self, task: SubmitTaskRequest, place: Place) -> None:
         """A wait that is over would not wait for a child that is added before it."""
-        if place.checkpoint not in self._others or place.is_in_step:
-            return
-        others, waiter = self._others[place.checkpoint]
-        is_before_wait = any(branch.key == waiter for branch in place.branch.lineage())
-        if not is_before_wait or task.id[TIMESTAMP_LENGTH:] in others:
+        if not self._is_new_before_wait(task, place):
             return
         # In the earlier run, a parallel branch may have submitted it after the wait began.
         if isinstance(await self._get(task.id), RelatedResult):
@@ -310,6 +317,15 @@ class Family:
                 "this task has already passed. Move the call after that wait, compute its "
                 "arguments in a step, or let such tasks finish on the earlier code"
             )
+
+    def _is_new_before_wait(self, task: SubmitTaskRequest, place: Place) -> bool:
+        if place.is_in_step:
+            return place.is_in_sequential_step and place.checkpoint in self._complete
+        if place.checkpoint not in self._others:
+            return False
+        others, waiter = self._others[place.checkpoint]
+        is_before_wait = any(branch.key == waiter for branch in place.branch.lineage())
+        return is_before_wait and task.id[TIMESTAMP_LENGTH:] not in others
 
     async def _finished(self, wait: Wait, is_poll: bool = False) -> Children | None:
         """Records a checkpoint, so that a replay neither sends the same children again nor sees
@@ -328,7 +344,7 @@ class Family:
             return None
         if earlier is None or tally.revision != earlier.revision:
             more = {"tree": tally.tree, "ids": wait.listed, "others": wait.others}
-            value = json_of(asdict(counts) | more | {"branch": wait.branch})
+            value = json_of(asdict(counts) | more | {"branch": wait.branch, "alone": wait.is_alone})
             await self._log.flush(
                 self._log.append(_revised(wait.checkpoint, tally.revision), value)
             )

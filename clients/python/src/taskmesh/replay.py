@@ -299,6 +299,11 @@ class Replay:
         is_handler = current_branch() is (self._run.owner or self._run.thread)
         return is_handler and len(branches.tasks) <= 1 and not branches.timers
 
+    @property
+    def is_only_branch(self) -> bool:
+        """The same, for a caller that has an open call."""
+        return self._is_alone and len(self.open) == 1
+
     def _is_only(self, call: Call) -> bool:
         """A wait that was the handler's only call has no entry, however early it ended."""
         is_handler = current_branch() is self._run.owner

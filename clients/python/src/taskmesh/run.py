@@ -43,6 +43,8 @@ class Scope:
     is_aborted: bool = False
     #: The asyncio task or thread that has called the step.
     branch: object = None
+    #: Whether the handler itself awaits the step, and no earlier run had left it unfinished.
+    is_sequential: bool = False
 
 
 step_scope: ContextVar[Scope | None] = ContextVar("taskmesh_step", default=None)

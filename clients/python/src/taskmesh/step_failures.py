@@ -91,6 +91,11 @@ class StepFailures:
         """Whether an earlier run stored an error for the next call of the step."""
         return self._log.has(FAILED_PREFIX + self._next_id(step))
 
+    def is_void_before(self, position: int) -> bool:
+        """Whether an error that was stored before the position has been voided."""
+        voided = self._log.with_prefix(RETHROWN_PREFIX)
+        return any(self._log.position_of(FAILED_PREFIX + id) < position for id, _ in voided)
+
     def received(self, failure: Failure, call: Call) -> None:
         with self._lock:
             failure.call = call

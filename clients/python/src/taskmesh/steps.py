@@ -124,7 +124,7 @@ class Steps:
                 if outcome is None:
                     if call:
                         self.replay.admit_blocking(call, is_started=False)
-                    with self._scope(name):
+                    with self._scope(name, call):
                         self.prepare()
                         self._stop_if_draining(call)
                         outcome = self._execute(step, function, annotation)
@@ -144,7 +144,7 @@ class Steps:
             if outcome is None:
                 if call:
                     await self.replay.admit(call, is_started=False)
-                with self._scope(name):
+                with self._scope(name, call):
                     await self.aprepare()
                     self._stop_if_draining(call)
                     outcome = await self._aexecute(step, function, annotation)
@@ -276,6 +276,10 @@ class Steps:
         self._count(label)
         return divergence
 
+    def is_retried_before(self, position: int) -> bool:
+        """Whether an error or timeout before the position is void, so that the path may differ."""
+        return self.replay.record.first_voided < position or self.failures.is_void_before(position)
+
     def load(self) -> None:
         """Reads what earlier runs have stored."""
         if self._run.assigned.resumed and not self.log.is_loaded:
@@ -400,11 +404,16 @@ class Steps:
             yield call
 
     @contextmanager
-    def _scope(self, name: str) -> Iterator[None]:
+    def _scope(self, name: str, call: Call | None) -> Iterator[None]:
         """Encloses the function of a step. Its tasks and timers are not the handler's."""
         with self._run.working(), inside(None):
             scope = Scope(name, parent=step_scope.get(), branch=current_branch())
             with self._run.lock:
+                if call:
+                    is_known = self.replay.record.knows(call.key)
+                    scope.is_sequential = self.replay.is_only_branch and not is_known
+                elif scope.parent:
+                    scope.is_sequential = scope.parent.is_sequential
                 self._run.check()
                 self._run.open_steps.add(scope)
             token = step_scope.set(scope)

@@ -1,0 +1,101 @@
+"""A step that submits a child before a wait for children that the task has passed."""
+
+import asyncio
+from contextlib import suppress
+from typing import Any
+
+import pytest
+from simulation import Retry, Simulation, io
+
+from taskmesh import App, ReplayDivergedError, current_task
+from taskmesh.gen.steps_pb2 import STEP_KIND_RUN
+from taskmesh.testing import FakeContext
+
+
+def has_passed_wait(simulation: Simulation) -> bool:
+    return (STEP_KIND_RUN, "taskmesh:children:1") in simulation.mesh.steps
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_new_step_cannot_add_a_child(seed: int) -> None:
+    simulation = Simulation(seed)
+    app = simulation.app
+
+    async def handler() -> None:
+        ctx = current_task()
+        if has_passed_wait(simulation):
+            await ctx.astep("fee", submit, app, "fee")
+        await app.asubmit("pay")
+        await ctx.await_for_children()
+        await ctx.asleep("pause", 60)
+
+    with pytest.raises(AssertionError, match="ReplayDivergedError"):
+        simulation.run(handler)
+    assert len(simulation.mesh._child_ends) == 1
+
+
+def test_a_new_blocking_step_cannot_add_a_child() -> None:
+    app, context, passed = App(), FakeContext(), list[bool]()
+
+    @app.task
+    def handler() -> None:
+        ctx = current_task()
+        if passed:
+            ctx.step("fee", lambda: app.submit("fee").id)
+        app.submit("pay")
+        ctx.wait_for_children()
+        passed.append(True)
+        ctx.sleep("pause", 60)
+
+    with pytest.raises(ReplayDivergedError):
+        context.run(handler)
+    assert [one.type for one in context.submitted] == ["pay"]
+
+
+async def submit(app: App, type: str) -> str:
+    return (await app.asubmit(type)).id
+
+
+@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("how", ["parallel", "failed", "after failure", "timed out", "lost"])
+def test_unchanged_code_does_not_diverge(how: str, seed: int) -> None:
+    simulation = Simulation(seed)
+    app = simulation.app
+
+    async def check() -> None:
+        if has_passed_wait(simulation):
+            return
+        if how in ("failed", "after failure"):
+            raise Retry
+        await io(100)
+
+    async def fee() -> str:
+        await check()
+        return await submit(app, "fee")
+
+    async def steps() -> None:
+        if how in ("after failure", "timed out"):
+            await current_task().astep("check", check)
+        await current_task().astep("fee", fee)
+
+    async def wait() -> Any:
+        await app.asubmit("pay")
+        return await current_task().await_for_children()
+
+    async def handler() -> None:
+        if how == "parallel":
+            await asyncio.gather(steps(), wait())
+        elif how == "lost":
+            with suppress(TimeoutError):
+                await asyncio.wait_for(steps(), 1)
+            await wait()
+        else:
+            try:
+                await (asyncio.wait_for(steps(), 5) if how == "timed out" else steps())
+            except (Retry, TimeoutError) as error:
+                await wait()
+                raise Retry from error
+            await wait()
+        await current_task().asleep("pause", 60)
+
+    simulation.run(handler)
