@@ -10,11 +10,13 @@ from unittest.mock import Mock
 from uuid import uuid4
 
 import pytest
+from simulation import Simulation
 
 from taskmesh import App, InvalidEventError, NonRetryableError, RetryAfterError, current_task
 from taskmesh.attempt import failure_of
 from taskmesh.errors import warn_once
 from taskmesh.gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_RUN
+from taskmesh.step_failures import sources_of
 from taskmesh.step_values import error_json, stored_error
 from taskmesh.testing import FakeContext, Snoozed
 
@@ -150,6 +152,55 @@ def test_a_fallback_stands_when_an_earlier_error_is_reraised() -> None:
 def test_a_stored_error_is_an_equal_copy(error: Exception) -> None:
     copy = stored_error(error_json(error))
     assert (repr(copy), str(copy), vars(copy)) == (repr(error), str(error), vars(error))
+
+
+class Response:
+    def __init__(self) -> None:
+        self.headers = {"authorization": "secret"}
+
+    def __bool__(self) -> bool:
+        return False
+
+    @property
+    def status_code(self) -> int:
+        return 402
+
+    @property
+    def status(self) -> int:
+        raise RuntimeError("unavailable")
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_replayed_error_has_its_cause_and_the_codes_of_its_response(seed: int) -> None:
+    seen = set()
+
+    def charge() -> None:
+        error: Any = RuntimeError("failed")
+        error.response = Response()
+        raise error from ConnectionRefusedError(111, "refused")
+
+    async def handler() -> None:
+        try:
+            await current_task().astep("charge", charge)
+        except RuntimeError as error:
+            response = vars(error)["response"]
+            seen.add((repr(error.__cause__), response.status_code, bool(response)))
+        await nap("pause", 60)
+
+    Simulation(seed).run(handler)
+    assert seen == {("ConnectionRefusedError(111, 'refused')", 402, False)}
+
+
+def test_a_stored_error_omits_other_attributes_of_its_response() -> None:
+    error: Any = RuntimeError()
+    error.response = Response()
+    assert "secret" not in error_json(error)
+
+
+def test_a_stored_error_has_three_causes() -> None:
+    error = ValueError()
+    error.__cause__ = error
+    assert len(sources_of(stored_error(error_json(error)))) == 4
 
 
 def test_only_exception_classes_are_rebuilt() -> None:

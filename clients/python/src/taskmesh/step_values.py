@@ -28,6 +28,10 @@ MAX_VALUE_BYTES = 1_048_576
 #: Limits on the arguments, attributes and group members of a stored error.
 MAX_ERROR_PARTS = 50
 MAX_ERROR_PART_LENGTH = 4_096
+MAX_CAUSES = 3
+MAX_CAUSE_LENGTH = 16_384
+#: Handlers branch on these. Other nested attributes may hold credentials, and are not stored.
+CODES = ("code", "status", "status_code")
 ENVELOPE = "$python"
 MAPPINGS = (dict, OrderedDict, Counter)
 SEQUENCES = (tuple, set, frozenset, deque)
@@ -36,6 +40,18 @@ LEAVES = (int, bytes, bytearray, UUID, Decimal, datetime, date, time, timedelta,
 STANDARD: dict[str, type] = {
     kind.__name__: kind for kind in (*MAPPINGS, *SEQUENCES, *LEAVES, type(Path()))
 }
+
+
+class Codes:
+    """Replaces an attribute of a replayed error that could not be stored, such as a response."""
+
+    def __init__(self, codes: dict[str, Any], is_true: bool) -> None:
+        vars(self).update(codes)
+        self._is_true = is_true
+
+    def __bool__(self) -> bool:
+        # A response of `requests` is false if its status is an error.
+        return self._is_true
 
 
 def step_json(name: str, value: Any, annotation: Any) -> str:
@@ -61,9 +77,9 @@ def step_result(name: str, text: str, annotation: Any) -> Any:
 
 
 def error_json(error: Exception, **more: str) -> str:
-    stored = _describe(error) | more
+    stored = _describe(error, MAX_CAUSES) | more
     copy = stored_error(json.dumps(stored))
-    if type(copy) is not type(error) or vars(copy).keys() != vars(error).keys():
+    if not _is_exact(copy, error):
         stored["inexact"] = True
     if (kind := type(copy)) is not type(error):
         warn_once(
@@ -77,19 +93,34 @@ def stored_error(text: str) -> Exception:
     return _rebuild(json.loads(text))
 
 
-def _describe(error: Exception) -> dict[str, Any]:
+def _is_exact(copy: BaseException, error: BaseException) -> bool:
+    if type(copy) is not type(error) or vars(copy).keys() != vars(error).keys():
+        return False
+    if any(isinstance(one, Codes) for one in vars(copy).values()):
+        return False
+    if copy.__cause__ is None or error.__cause__ is None:
+        return True
+    return _is_exact(copy.__cause__, error.__cause__)
+
+
+def _describe(error: Exception, causes: int) -> dict[str, Any]:
     kind = type(error)
     stored: dict[str, Any] = {
         "name": kind.__name__,
         "message": message_of(error)[:MAX_ERROR_PART_LENGTH],
         "classes": [_class_name(base) for base in kind.__mro__ if issubclass(base, Exception)],
     }
+    if causes > 0 and isinstance(error.__cause__, Exception):
+        cause = _describe(error.__cause__, causes - 1)
+        if len(json.dumps(cause)) <= MAX_CAUSE_LENGTH:
+            stored["cause"] = cause
     if isinstance(error, ExceptionGroup):
         # A large group keeps one member of each class, so that `except*` still matches.
         members = list(error.exceptions)
         if len(members) > MAX_ERROR_PARTS:
             members = list({type(one): one for one in members}.values())[:MAX_ERROR_PARTS]
-        return stored | {"message": error.message, "members": list(map(_describe, members))}
+        described = [_describe(one, causes) for one in members]
+        return stored | {"message": error.message, "members": described}
     # Built-in classes keep attributes such as `errno` in slots.
     slots = {
         name: value
@@ -98,7 +129,27 @@ def _describe(error: Exception) -> dict[str, Any]:
     }
     args = _small_values(dict(enumerate(error.args)))
     stored["args"] = list(args.values()) if len(args) == len(error.args) else [stored["message"]]
-    return stored | {"attributes": _small_values(slots | vars(error))}
+    attributes = slots | vars(error)
+    stored["attributes"] = small = _small_values(attributes)
+    stored["codes"] = {
+        name: codes
+        for name, value in list(attributes.items())[:MAX_ERROR_PARTS]
+        if name not in small and (codes := _codes_of(value))
+    }
+    return stored
+
+
+def _codes_of(value: Any) -> tuple[dict[str, Any], bool] | None:
+    """Returns the arguments of `Codes`. Reading them calls application code, which may raise."""
+    found, is_true = {}, True
+    for name in CODES:
+        with suppress(Exception):
+            found[name] = getattr(value, name)
+    if not (codes := _small_values(found)):
+        return None
+    with suppress(Exception):
+        is_true = bool(value)
+    return codes, is_true
 
 
 def _small_values(values: dict[Any, Any]) -> dict[Any, Any]:
@@ -111,6 +162,13 @@ def _small_values(values: dict[Any, Any]) -> dict[Any, Any]:
 
 
 def _rebuild(stored: dict[str, Any]) -> Exception:
+    error = _rebuild_without_cause(stored)
+    if "cause" in stored:
+        object.__setattr__(error, "__cause__", _rebuild(stored["cause"]))
+    return error
+
+
+def _rebuild_without_cause(stored: dict[str, Any]) -> Exception:
     """Uses the nearest class that works. Skips `__init__`, whose parameters may not be `args`."""
     for kind in map(_find_class, stored.get("classes", ())):
         if kind is None or not issubclass(kind, Exception):
@@ -125,6 +183,10 @@ def _rebuild(stored: dict[str, Any]) -> Exception:
             for name, value in stored["attributes"].items():
                 with suppress(AttributeError, ValueError):
                     object.__setattr__(error, name, _decode(json.dumps(value), Any))
+            for name, (codes, is_true) in stored.get("codes", {}).items():
+                with suppress(AttributeError, ValueError):
+                    values = {key: _decode(json.dumps(one), Any) for key, one in codes.items()}
+                    object.__setattr__(error, name, Codes(values, is_true))
             return error
     return Exception(stored["message"])
 
