@@ -8,9 +8,10 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from simulation import Simulation, io
+from simulation import Retry, Simulation, io
 
 from taskmesh import App, ReplayDivergedError, current_task
+from taskmesh.gen.steps_pb2 import STEP_KIND_EVENT, STEP_STATUS_COMPLETED
 from taskmesh.testing import FakeContext, Snoozed, TemporaryMesh
 
 
@@ -139,6 +140,38 @@ def test_a_reraised_timeout_runs_the_step_again() -> None:
     with pytest.raises(TimeoutError):
         run(handler, context := FakeContext())
     assert run(handler, context) == "ok"
+
+
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("has_alert", [False, True])
+def test_a_reraised_timeout_waits_for_the_event_again(has_alert: bool, seed: int) -> None:
+    simulation, timeouts = Simulation(seed), list[float]()
+    simulation.max_faults = 0
+
+    async def handler() -> Any:
+        try:
+            return await asyncio.wait_for(current_task().await_for_event("ok"), 1000)
+        except TimeoutError as error:
+            if has_alert:
+                await current_task().astep("alert", int)
+            timeouts.append(simulation.clock.now)
+            raise Retry from error
+
+    simulation.mesh.arrivals["ok"] = 2500
+    assert simulation.run(handler) == 1
+    assert [at // 1000 for at in timeouts] == [1, 2]
+
+
+def test_a_retry_receives_an_event_that_followed_a_timeout() -> None:
+    async def handler() -> Any:
+        return await asyncio.wait_for(current_task().await_for_event("ok"), 1000)
+
+    with pytest.raises(TimeoutError):
+        run(handler, context := FakeContext())
+    event = context._mesh.steps[STEP_KIND_EVENT, "ok"]
+    event.status, event.value = STEP_STATUS_COMPLETED, "true"
+    event.finished_at_ms = 2**50
+    assert run(handler, context) is True
 
 
 @pytest.mark.parametrize("ending", ["raise", "translate", "snooze"])

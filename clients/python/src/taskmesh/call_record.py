@@ -19,8 +19,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from .branches import Branch, digest
+from .gen.steps_pb2 import STEP_KIND_SLEEP
 from .run import Run
-from .step_log import RECORD_PREFIX, StepLog
+from .step_log import RECORD_PREFIX, TIMER_PREFIX, StepLog
 
 #: Precedes an entry that reached the handler together with the previous one.
 TOGETHER = "="
@@ -97,6 +98,8 @@ class CallRecord:
         self.first_voided = math.inf
         #: Whether a step or wait took part in the entries that are not stored yet.
         self.has_news = False
+        #: How often each timer has been restarted, by its key.
+        self._restarts: Counter[str] = Counter()
         self._batch = Batch()
         self._written = 0
 
@@ -113,11 +116,17 @@ class CallRecord:
     def knows(self, key: str) -> bool:
         return key in self.entries or key in self.listed
 
+    def sleep_of(self, timer: str) -> str:
+        """The name of the durable sleep that stands for the timer with this key."""
+        restarts = self._restarts[timer]
+        return f"{TIMER_PREFIX}{timer}:{restarts}" if restarts else TIMER_PREFIX + timer
+
     def read(self) -> None:
         """Call it once, when the log is loaded."""
         for _, stored in self._log.with_prefix(RECORD_PREFIX):
             value = json.loads(stored.step.value)
             self._void(value.get("void", ()))
+            self._restarts.update(value.get("restarts", ()))
             for key in value.get("open", ()):
                 self.listed.setdefault(key, stored.position)
             keys, races = value.get("entries", ()), value.get("races", {})
@@ -175,10 +184,12 @@ class CallRecord:
             )
 
     def void(self, keys: list[str]) -> None:
-        """Lets the next attempt decide these again."""
-        if self.entries or self._written:
+        """Lets the next attempt decide these again. A timer among them needs a new sleep."""
+        timers = {key for key in keys if self._log.has(self.sleep_of(key), STEP_KIND_SLEEP)}
+        if self.entries or self._written or timers:
             for at in range(0, len(keys), MAX_KEYS_PER_MARKER):
-                self._append(_json(void=keys[at : at + MAX_KEYS_PER_MARKER]))
+                part = keys[at : at + MAX_KEYS_PER_MARKER]
+                self._append(_json(void=part, restarts=sorted(timers.intersection(part))))
 
     def _void(self, keys: list[str]) -> None:
         for key in keys:

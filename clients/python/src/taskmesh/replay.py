@@ -25,7 +25,7 @@ from .call_record import PATIENCE_SECONDS, Call, CallRecord, Entry
 from .gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
 from .idleness import Idleness, is_in_io
 from .run import Run, current_branch
-from .step_log import RESERVED_PREFIX, TIMER_PREFIX, StepLog, Stored
+from .step_log import RESERVED_PREFIX, StepLog, Stored
 from .timeouts import Timeouts
 from .turns import END_OF_REPLAY, UNRECORDED, Turn, Turns
 
@@ -331,7 +331,7 @@ class Replay:
 
     def timer_set(self, timer: Timer) -> None:
         self._revive(timer.key)
-        sleep = self._log.find(TIMER_PREFIX + timer.key, STEP_KIND_SLEEP)
+        sleep = self._log.find(self.record.sleep_of(timer.key), STEP_KIND_SLEEP)
         if entry := self.record.entries.get(timer.key):
             # Nothing can hold back I/O, so the timeout that had interrupted it cannot wait either.
             is_urgent = None if entry.calls is None else partial(self._is_in_io, timer, entry.calls)
@@ -399,7 +399,7 @@ class Replay:
         with self._run.lock:
             if timer.key not in self.record.entries and self._is_in_io(timer, 0):
                 self.record.note_interruption(timer.key, timer.calls)
-            self.idle_wakes += self._log.has(TIMER_PREFIX + timer.key, STEP_KIND_SLEEP)
+            self.idle_wakes += self._log.has(self.record.sleep_of(timer.key), STEP_KIND_SLEEP)
             self._happened(timer.key, timer.branch, timer)
             self._timeouts.fires(timer)
         timer.fire()

@@ -28,7 +28,7 @@ from .gen.steps_pb2 import Step as StoredStep
 from .idleness import Idleness
 from .replay import Replay
 from .run import Run, step_scope
-from .step_log import REVISIT_PREFIX, TIMER_PREFIX, StepLog
+from .step_log import REVISIT_PREFIX, StepLog
 from .step_options import MAX_WAIT_MS
 from .turns import POLL_SECONDS, when_quiet
 
@@ -197,7 +197,7 @@ class Suspender:
         # A polling loop would cost a replay for each round, so its timers get later and later.
         rounds = self._replay.idle_wakes
         for timer in timers:
-            name = TIMER_PREFIX + timer.key
+            name = self._replay.record.sleep_of(timer.key)
             if sleep := self._log.find(name, STEP_KIND_SLEEP):
                 stored.append((float(sleep.step.wake_at_ms), name))
             else:
