@@ -175,7 +175,10 @@ export function proxyCases(application: readonly string[]): void {
   });
 
   test("submissions get past a frozen node behind nginx", async (context) => {
-    const app = await Application.behind(await proxy(context, "nginx", documented("nginx")));
+    // With a rotation of their own, submissions reach the frozen node, but never twice in a row.
+    const configuration = `upstream submissions { server node1:50051; server node2:50051; server node3:50051; }
+      ${nginxWith("location /mesh.v1.TaskService/StreamSubmissions { grpc_pass grpc://submissions; }")}`;
+    const app = await Application.behind(await proxy(context, "nginx", configuration));
     await app.completes({});
     const pid = mesh.nodePid(await mesh.followerId());
     onTestFinished(() => mesh.whole());
