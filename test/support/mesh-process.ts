@@ -192,7 +192,9 @@ export class MeshProcess {
   async whole(): Promise<void> {
     await waitFor("all nodes take work", async () => {
       const workers = await this.http.workers();
-      const active = workers.filter(({ state }) => state === "active");
+      const active = workers.filter(
+        ({ id, state }) => state === "active" && this.nodeIds.includes(id),
+      );
       return active.length === this.nodeIds.length && workers.some(({ role }) => role === "leader");
     });
   }
