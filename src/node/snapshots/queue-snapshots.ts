@@ -32,8 +32,11 @@ import {
   SnapshotReplaced,
 } from "../../raft/index.js";
 
-/** Wait before Redis is asked again, while another node takes its snapshot. */
-const BUSY_RETRY_MS = 250;
+/**
+ * The pause before a node asks again while another takes its snapshot. It keeps halving, so that the node
+ * that has waited longest, and whose log is largest, is usually next.
+ */
+const BUSY_RETRY = { firstMs: 250, halvesAfterMs: 15_000, minMs: 10 };
 /** A follower is behind the leader's Redis by a few round trips; else it waits for its log. */
 const MAX_BEHIND_MS = 10_000;
 const BEHIND_POLL_MS = 20;
@@ -81,11 +84,14 @@ export class QueueSnapshots implements SnapshotSource {
   }
 
   async #begin(machine: QueueMachine, signal: AbortSignal): Promise<RedisDump | undefined> {
+    const startMs = performance.now();
     while (!signal.aborted) {
       const hasTtl = machine.version.active < DUMP_DEADLINE_SINCE;
       const dump = await RedisDump.begin({ ...this.#options.dump, hasTtl });
       if (dump !== undefined) return dump;
-      await sleep(BUSY_RETRY_MS, undefined, { signal }).catch(() => undefined);
+      const { firstMs, halvesAfterMs, minMs } = BUSY_RETRY;
+      const pauseMs = firstMs / 2 ** ((performance.now() - startMs) / halvesAfterMs);
+      await sleep(Math.max(minMs, pauseMs), undefined, { signal }).catch(() => undefined);
     }
     return undefined;
   }

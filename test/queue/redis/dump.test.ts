@@ -127,6 +127,8 @@ describe("a dump", () => {
     await log.append(finish(completed("old", 1)));
     await log.append(finish({ ...completed("new", 1), finishedAtMs: 9e12 }));
     const dump = await RedisDump.begin({ redis, keys: log.keys, maxImageBytes: 10 });
+    const { index } = await log.append([submit(definition("later", { data })), assign(["later"])]);
+    await log.append(finish(completed("later", index)));
     await log.append(expire(10, { status: TaskStatus.COMPLETED, endedBeforeMs: 0, maxCount: 1 }));
 
     const found = dump && (await read(dump, () => Promise.resolve()));

@@ -58,6 +58,7 @@ if dump then
   -- retention can remove more during one dump than there is room for.
   function keep_data(id, state)
     if state[STATUS] == COMPLETED and state[CHANGED] <= dump.index then held[id] = nil end
+    if tonumber(state[SEQUENCE]) > dump.max_sequence then return end
     if dump.stage > STAGE.IMAGES or (state[CHANGED] <= dump.index and not held[id]) then return end
     -- "" for none: a new task with the id might have some.
     local data = redis.call("GET", DATA .. id) or ""

@@ -19,7 +19,7 @@ local SET_OF_STAGE = {
   [STAGE.COMPLETED] = STATUS_INDEX[COMPLETED],
 }
 local DUMP_FIELDS = {
-  "index", "stage", "lane", "after", "images", "keys", "bytes", "max_bytes", "lease_ms", "deadline_ms",
+  "index", "stage", "lane", "after", "images", "keys", "bytes", "max_bytes", "lease_ms", "deadline_ms", "max_sequence",
 }
 
 local dump -- fields of the dump under way, as numbers but for the lane
