@@ -128,8 +128,8 @@ export class Reference {
     if (repeated?.isRemoved === true) return { status: 410 };
     if (repeated !== undefined) return { status: 200, task: repeated };
     const after = spec.after.map((one) => this.task(one));
-    if (after.some(({ isRemoved }) => isRemoved)) return { status: 422 };
     const holder = this.holder(spec.uniqueKey);
+    if (holder === undefined && after.some(({ isRemoved }) => isRemoved)) return { status: 422 };
     if (parent?.children.includes(holder?.n ?? n) === false) parent.children.push(holder?.n ?? n);
     if (holder !== undefined) return { status: 200, task: holder };
     const task: Task = {
