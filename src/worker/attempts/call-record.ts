@@ -44,7 +44,7 @@ export interface CallMarker {
 
 /** Keeps a marker below the size limit of a step. The next one names the rest. */
 const MAX_LISTED = 3_000;
-/** Likewise. Only the latest are kept. */
+/** Limits the size of a marker. Only the latest arrivals are kept. */
 const MAX_ARRIVALS = 200;
 /** The labels of calls whose responses are not stored, and which a replay therefore cannot withhold. */
 const REQUEST_LABEL = /^(?:submit |results$)/;

@@ -197,7 +197,8 @@ function textOf(read: () => unknown): string {
   return typeof value === "string" ? value : "";
 }
 
-function valueOf(read: () => unknown): unknown {
+/** Undefined if `read` throws. */
+export function valueOf(read: () => unknown): unknown {
   try {
     return read();
   } catch {

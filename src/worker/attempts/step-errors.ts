@@ -1,6 +1,6 @@
 // Stores a step's error as JSON, and makes a copy of it for a replay.
 import { NonRetryableError, RetryAfterError, StepTimeoutError } from "./handler.js";
-import { failureOf } from "./outcome.js";
+import { failureOf, valueOf } from "./outcome.js";
 
 const MAX_PROPERTY_LENGTH = 1_024;
 const MAX_PROPERTIES = 50;
@@ -80,11 +80,8 @@ function codesOf(value: unknown): [string, unknown][] {
 
 /** Also reads getters, which may throw. */
 function propertyOf(value: unknown, key: string): unknown {
-  try {
-    return typeof value === "object" && value !== null ? Reflect.get(value, key) : undefined;
-  } catch {
-    return undefined;
-  }
+  const isObject = typeof value === "object" && value !== null;
+  return isObject ? valueOf(() => Reflect.get(value, key)) : undefined;
 }
 
 export interface RestoredError {
