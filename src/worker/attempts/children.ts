@@ -12,7 +12,7 @@ import {
 import type { ChildRequest, MeshRequests } from "./mesh-requests.js";
 import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "./outcome.js";
 import { monotonicMs, startTimer } from "./real-time.js";
-import { patienceMs, ReplayDivergedError } from "./replay.js";
+import { maxWaitMs, ReplayDivergedError } from "./replay.js";
 import { never, type RunState } from "./run-state.js";
 import type { StepScope } from "./step-function.js";
 import type { ChildrenWait, Positioned } from "./steps.js";
@@ -203,7 +203,7 @@ export class Children {
     const { signal } = this.#mesh;
     let release = (): void => undefined;
     const released = new Promise<void>((resolve) => {
-      const stopTimer = startTimer(patienceMs(afterMs), () => {
+      const stopTimer = startTimer(maxWaitMs(afterMs), () => {
         if (!run.suspender.hasFinished) void this.#diverge(addedBeforeWait(request));
       });
       release = () => {

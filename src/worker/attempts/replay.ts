@@ -53,7 +53,7 @@ const WITHHOLD_MS = 1_000;
 const WITHHOLD_LOSER_MS = 10_000;
 
 /** How long a replay waits for a call that an earlier run made after `afterMs`, before it may diverge. */
-export function patienceMs(afterMs: number): number {
+export function maxWaitMs(afterMs: number): number {
   return afterMs * SLOWDOWN + WITHHOLD_LOSER_MS;
 }
 
@@ -265,7 +265,7 @@ export class Replay implements TurnPolicy {
     const isBinding = marker.open !== undefined && marker.position < this.#bindingUntil;
     const expectedMs =
       marker.open === undefined ? Math.min(marker.gapMs, marker.afterMs) : marker.afterMs;
-    const waitMs = expectedMs * SLOWDOWN + (isBinding ? WITHHOLD_LOSER_MS : WITHHOLD_MS);
+    const waitMs = isBinding ? maxWaitMs(expectedMs) : expectedMs * SLOWDOWN + WITHHOLD_MS;
     this.#at(this.#stalledFor(waitMs), () => {
       this.#markers.pop();
       this.#stalledAtMs = undefined;
