@@ -1,4 +1,6 @@
 // How the tests run: `npm test` runs them after the checks of the house, `npm run test:all` the long ones, too.
+import { readdirSync, readFileSync } from "node:fs";
+import { join, sep } from "node:path";
 import { configDefaults, defineConfig } from "vitest/config";
 import { BaseSequencer, type TestSpecification } from "vitest/node";
 
@@ -21,8 +23,20 @@ const LONG = [
 const isAll = process.env["TASKMESH_ALL_TESTS"] === "true";
 
 /**
- * Files that one worker runs share their modules: to load them for each took longer than to run it. These set
- * the clock, under which no other file may have timers, or look at what a module does when it is first used.
+ * A fake clock also captures the timers of whatever an earlier file in the same worker left running, such as
+ * a client that is reconnecting.
+ */
+function filesWithFakeClock(): string[] {
+  const root = join(import.meta.dirname, "test");
+  return readdirSync(root, { recursive: true, encoding: "utf8" })
+    .filter((path) => path.endsWith(".test.ts"))
+    .filter((path) => /useFakeTimers|setSystemTime/.test(readFileSync(join(root, path), "utf8")))
+    .map((path) => `test/${path.replaceAll(sep, "/")}`);
+}
+
+/**
+ * Most files share a worker and its modules, because loading the modules takes longer than running the tests.
+ * These get a worker of their own: they replace the clock, or observe the first use of a module.
  */
 const APART = [
   "test/model/*.test.ts",
@@ -30,6 +44,7 @@ const APART = [
   "test/worker/generated/*.test.ts",
   "test/queue/leader/**/*.test.ts",
   "test/security/access/early-exit.test.ts",
+  ...filesWithFakeClock(),
 ];
 
 /** These take minutes. Started last, they would run on alone after all others have finished. */
