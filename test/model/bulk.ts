@@ -29,6 +29,19 @@ function waitsFor({ model }: World, task: Task, other: Task): boolean {
   return reached.has(other);
 }
 
+/** In a cycle of waits, whichever task is cancelled first wakes another. */
+function isDeadlocked({ model }: World, task: Task): boolean {
+  const awaited = (one: Task): Task[] =>
+    model
+      .prerequisites(one)
+      .filter(
+        (other) => !isFinished(other) && (one.isSuspended || !one.children.includes(other.n)),
+      );
+  const reached = new Set(awaited(task));
+  for (const one of reached) for (const next of awaited(one)) reached.add(next);
+  return reached.has(task);
+}
+
 /** A task whose parent is closed counts as cancelled with that parent, whichever page it is on. */
 function cancelWithDescendants({ model }: World, tasks: readonly Task[]): void {
   for (const task of tasks) {
@@ -52,7 +65,9 @@ async function inPages(
 ): Promise<void> {
   const { model } = world;
   const left = new Set(matching);
-  const blocked = matching.filter((task) => task.phase === "waiting" && model.isBlocked(task));
+  const blocked = matching.filter(
+    (task) => task.phase === "waiting" && model.isBlocked(task) && !isDeadlocked(world, task),
+  );
   const due = matching.filter((task) => action !== "drop" || !model.isHeld(task));
   const wasRetryable = matching.filter((task) => model.isRetryable(task));
   let cursor: string | undefined;
