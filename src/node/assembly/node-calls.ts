@@ -2,7 +2,7 @@
 // who look at the mesh.
 import type { ProbeRequest, ProbeResponse } from "../../gen/mesh/v1/liveness_service.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
-import { readFrames, redisContent } from "../../queue/state/snapshot-format.js";
+import { readFrames, currentContent } from "../../queue/state/snapshot-format.js";
 import { logIndex, SnapshotContent } from "../../raft/index.js";
 import { LinkControl } from "../../rpc/links/link-control.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
@@ -306,7 +306,7 @@ function createLogAudit({ redis, storage }: NodeParts, machine: QueueMachine): L
     const meta = storage.snapshot();
     if (meta === undefined) return undefined;
     const frames = readFrames(new SnapshotContent(storage, meta, signal));
-    return { index: meta.index, content: redisContent(frames) };
+    return { index: meta.index, content: currentContent(frames) };
   };
   return new LogAudit({
     ...{ log: committedLog(storage, machine), snapshot, reader: redis.reader },

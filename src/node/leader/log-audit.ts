@@ -103,7 +103,9 @@ export class LogAudit {
         if (kind?.$case !== "submit") continue;
         for (const task of kind.value.tasks) {
           // Another task may have had the unique key at that time, which nothing tells any more.
-          if (task.uniqueKey !== "" || task.after.length > 0) continue;
+          if (task.uniqueKey !== "") continue;
+          // Redis cancels these without an entry that names them.
+          if (task.after.length > 0 || task.placement?.late === true) continue;
           yield { id: task.id, key: task.idempotencyKey, atMs: batch?.atMs ?? 0 };
         }
       }
@@ -134,7 +136,8 @@ export class LogAudit {
   ): Promise<ReadonlySet<string>> {
     const left = new Set(missing.map(({ id }) => id));
     for await (const { batch } of this.#entries(from, this.#parts.log.appliedIndex(), signal)) {
-      for (const { kind } of batch?.commands ?? []) {
+      for (const { kind: outer } of batch?.commands ?? []) {
+        const kind = outer?.$case === "operate" ? outer.value.command?.kind : outer;
         switch (kind?.$case) {
           case "finish":
             for (const { taskId, outcome } of kind.value.outcomes) {

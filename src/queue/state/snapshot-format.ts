@@ -117,6 +117,18 @@ export async function* redisContent(
   throw new SnapshotUnreadable("it has no end");
 }
 
+/**
+ * The same, but nothing for a recovered snapshot: its tasks are older than its index, and the entries that
+ * follow them may have finished any of them.
+ */
+export async function* currentContent(
+  frames: AsyncGenerator<SnapshotContent, void, void>,
+): ReturnType<typeof redisContent> {
+  const { value: first } = await frames.next();
+  if (first?.$case === "header" && first.value.format === RECOVERED_FORMAT) await frames.return();
+  else yield* redisContent(frames);
+}
+
 /** The entries of a frame. A snapshot keeps no terms, so they all get `term`. */
 export function entriesOf(
   { firstIndex, batches }: SnapshotEntries,

@@ -1,18 +1,32 @@
 // The audit of Redis against the log, where what it goes by has to be told from damage.
+import { Readable } from "node:stream";
 import { expect, test } from "vitest";
-import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
+import { type Command, CommandBatch } from "../../../src/gen/mesh/v1/command.js";
+import type { TaskDefinition } from "../../../src/gen/mesh/v1/task.js";
 import { LogAudit } from "../../../src/node/leader/log-audit.js";
 import { IDEMPOTENCY_WINDOW_MS } from "../../../src/queue/state/definition-rules.js";
+import {
+  currentContent,
+  encodeFrame,
+  readFrames,
+  RECOVERED_FORMAT,
+  SNAPSHOT_FORMAT,
+  STATE_LAYOUT,
+} from "../../../src/queue/state/snapshot-format.js";
 import { taskDefinition } from "../../support/queue-fixtures.js";
 
-/** What is found of a task that was submitted with a key, is not in Redis, and has not ended by the log. */
-async function found({ passedMs }: { readonly passedMs: number }): Promise<readonly string[]> {
+/** Audits a log that submits one task against a Redis that does not have it. */
+async function found({
+  passedMs = 0,
+  fields = { idempotencyKey: "key" } as Partial<TaskDefinition>,
+  later = [] as Command[],
+}): Promise<readonly string[]> {
   // Long before any clock of a machine: it is no matter what that shows.
   const atMs = 1_000;
-  const tasks = [taskDefinition("copy", { idempotencyKey: "key" })];
+  const tasks = [taskDefinition("copy", fields)];
   const batch = {
     ...{ ...CommandBatch.decode(new Uint8Array()), atMs },
-    commands: [{ kind: { $case: "submit" as const, value: { tasks } } }],
+    commands: [{ kind: { $case: "submit" as const, value: { tasks } } }, ...later],
   };
   const audit = new LogAudit({
     log: {
@@ -37,4 +51,33 @@ async function found({ passedMs }: { readonly passedMs: number }): Promise<reado
 test("a task is missed by log time, as its idempotency key is forgotten, whatever the clock shows", async () => {
   expect(await found({ passedMs: IDEMPOTENCY_WINDOW_MS - 1 })).toEqual(["copy"]);
   expect(await found({ passedMs: IDEMPOTENCY_WINDOW_MS })).toEqual([]);
+});
+
+test("a removed task is not reported if a client's request had cancelled it", async () => {
+  const command: Command = { kind: { $case: "cancel", value: { taskIds: ["copy"] } } };
+  const value = { operation: undefined, command, note: Buffer.alloc(0) };
+  expect(await found({ fields: {} })).toEqual(["copy"]);
+  expect(await found({ fields: {}, later: [command] })).toEqual([]);
+  expect(await found({ fields: {}, later: [{ kind: { $case: "operate", value } }] })).toEqual([]);
+});
+
+test("a removed child is not reported if its parent's cancellation may have included it", async () => {
+  const child = (late: boolean) => ({ parent: "p", placement: { late } }) as TaskDefinition;
+  expect(await found({ fields: child(false) })).toEqual(["copy"]);
+  expect(await found({ fields: child(true) })).toEqual([]);
+});
+
+test.each([
+  [SNAPSHOT_FORMAT, ["tasks"]],
+  [RECOVERED_FORMAT, []],
+])("only a snapshot whose tasks are current is audited (format %d)", async (format, expected) => {
+  const header = { format, stateLayout: STATE_LAYOUT, redisIndex: 1, tableIndex: 1, lastAtMs: 0 };
+  const chunks = [
+    encodeFrame({ $case: "header", value: header }),
+    encodeFrame({ $case: "tasks", value: { tasks: [] } }),
+    encodeFrame({ $case: "end", value: { tasks: 0, keys: 0 } }),
+  ];
+  const kinds: string[] = [];
+  for await (const { kind } of currentContent(readFrames(Readable.from(chunks)))) kinds.push(kind);
+  expect(kinds).toEqual(expected);
 });
