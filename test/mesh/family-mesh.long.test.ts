@@ -359,16 +359,22 @@ test("a wait fails if the token may not see the holder of a child's unique key",
   expect(JSON.stringify([parent, await resultsOf(id, "", mail)])).not.toContain(holder.id);
 });
 
-test("a cancellation with descendants starts none of them", async () => {
-  const queue = "one-by-one";
+test.each(["single", "bulk"])("a %s cancel with descendants starts none of them", async (kind) => {
+  const queue = `one-by-one-${kind}`;
   await mesh.http.expectOk("PUT", `/queues/${queue}`, { perKey: { ordered: true } });
   const task = { type: "noop", queue, concurrencyKey: "k" };
   const [root = ""] = await submitAll([{ ...task, ...LATER }]);
   const [child = ""] = await submitAll([{ ...task, parent: root }]);
+  const [grandchild = ""] = await submitAll([{ ...task, parent: child }]);
 
-  await mesh.http.expectOk("DELETE", `/tasks/${root}?descendants=true`);
+  const bulk = { action: "cancel", ids: [root], descendants: true };
+  if (kind === "bulk") await mesh.http.expectOk("POST", "/tasks/actions", bulk);
+  else await mesh.http.expectOk("DELETE", `/tasks/${root}?descendants=true`);
 
-  expect(await mesh.http.task(child)).toMatchObject({ status: "cancelled", history: [] });
+  for (const id of [child, grandchild])
+    expect(await mesh.http.task(id)).toMatchObject({ status: "cancelled", history: [] });
+  await mesh.http.expectOk("POST", `/tasks/${root}/retry?dependents=true`);
+  expect(await mesh.http.ended(grandchild)).toMatchObject({ status: "completed" });
 });
 
 test.each([1, 10])(

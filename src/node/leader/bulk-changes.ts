@@ -59,10 +59,11 @@ export class BulkChanges {
     const { ids, nextCursor = "" } = await this.#find({ ...request, limit }, wanted);
     // Where to go on is part of what the first try did: a repeated call is told the same.
     const note = Buffer.from(nextCursor);
-    const { known } = await operations.run(
-      operation,
-      commandOf(request, ids, wanted, changes),
-      note,
+    const { known } = await family.withFirstDescendants(
+      descendants ? ids : [],
+      "",
+      request.within?.queues,
+      () => operations.run(operation, commandOf(request, ids, wanted, changes), note),
     );
     const { changed } = await changes.answerTo(known);
     if (action === TaskAction.CANCEL) await recall.ofCancelled(changed, known.index);

@@ -71,25 +71,41 @@ export class FamilyChanges {
     const { reader, changes, leadership } = this.#options;
     const { id, operation, within } = request;
     return this.#once("descendants", operation, async () => {
-      const { operations, recall } = leadership.requireLeader();
-      const taskIds = operations.isNew(operation) ? await this.#firstOpen(id, within?.queues) : [];
-      // Both are proposed in one turn and share an entry, so the task's end cannot start a descendant.
-      const own = changes.cancel(request).catch(async (error: unknown) => {
-        const hasEnded = error instanceof QueueError && error.code === "already_ended";
-        const task = hasEnded ? await this.#read(() => reader.getTask(id)) : undefined;
-        if (task === undefined) throw error;
-        return task;
-      });
-      const below =
-        taskIds.length === 0
-          ? undefined
-          : operations
-              .runPart({ $case: "cancel", value: { taskIds, root: id } })
-              .then(({ known }) => recall.ofCancelled(taskIds, known.index));
-      const [before] = await Promise.all([own, below]);
+      const isNew = leadership.requireLeader().operations.isNew(operation);
+      const before = await this.withFirstDescendants(isNew ? [id] : [], id, within?.queues, () =>
+        changes.cancel(request).catch(async (error: unknown) => {
+          const hasEnded = error instanceof QueueError && error.code === "already_ended";
+          const task = hasEnded ? await this.#read(() => reader.getTask(id)) : undefined;
+          if (task === undefined) throw error;
+          return task;
+        }),
+      );
       await this.#cancelBelow(id, parentsAmong(await this.#states([id])), within?.queues);
       return (await this.#read(() => reader.getTask(id))) ?? before;
     });
+  }
+
+  /**
+   * Calls `cancel`, which proposes the cancellation of `ids`, and cancels their first descendants in the
+   * same log entry. Otherwise the key or slot that a task frees could start one of them.
+   * @param root as in `CancelCommand`
+   */
+  async withFirstDescendants<T>(
+    ids: readonly string[],
+    root: string,
+    queues: readonly string[] | undefined,
+    cancel: () => Promise<T>,
+  ): Promise<T> {
+    const { operations, recall } = this.#options.leadership.requireLeader();
+    const taskIds = ids.length === 0 ? [] : await this.#firstOpen(ids, root !== "", queues);
+    if (taskIds.length === 0) return cancel();
+    const [result] = await Promise.all([
+      cancel(),
+      operations
+        .runPart({ $case: "cancel", value: { taskIds, root } })
+        .then(({ known }) => recall.ofCancelled(taskIds, known.index)),
+    ]);
+    return result;
   }
 
   /** Cancels what is below the tasks that a page of a bulk action has closed. */
@@ -188,11 +204,20 @@ export class FamilyChanges {
     );
   }
 
-  /** The open ones among as many descendants as fit in an entry, parents first. */
-  async #firstOpen(id: string, queues: readonly string[] | undefined): Promise<string[]> {
+  /**
+   * The open ones among as many descendants as fit in an entry, parents first.
+   * @param hasRoot otherwise a task inherits its parent's root, which only an open parent passes on
+   */
+  async #firstOpen(
+    ids: readonly string[],
+    hasRoot: boolean,
+    queues: readonly string[] | undefined,
+  ): Promise<string[]> {
     const found: [string, RunState][] = [];
-    const parents = parentsAmong(await this.#states([id]));
-    for await (const page of this.#childPages(parents, queues)) {
+    const tops = await this.#states(ids);
+    const parents = parentsAmong(tops);
+    for await (const children of this.#childPages(parents, queues)) {
+      const page = children.filter(([id, state]) => !tops.has(id) && (hasRoot || isOpen(state)));
       found.push(...page);
       if (found.length >= TASKS_PER_ENTRY) break;
       parents.push(...parentsAmong(page));
