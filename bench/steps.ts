@@ -32,7 +32,7 @@ interface Options extends OutputOptions {
 const TASKMESH = "taskmesh";
 /** For each node and for the worker, with sleeping jobs. */
 const MEMORY_LIMIT_MB = 350;
-const WORKER_PEAK = "worker and client, peak, MB";
+const WORKER_PEAK = "worker, peak, MB";
 const APPLICATION = fileURLToPath(new URL("steps/application.mjs", import.meta.url));
 const CASES = { throughput, children, sleepers };
 type Case = keyof typeof CASES;

@@ -1,9 +1,12 @@
 // The measured application: one process that submits and runs jobs, checks their results and prints its
 // figures as JSON.
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 import { connect } from "taskmesh/client";
 import { createWorker, defineTasks, task } from "taskmesh/worker";
 
@@ -27,6 +30,7 @@ const MODES = {
   dbos: measureDbos,
   children: measureChildren,
   sleepers: startSleepers,
+  submitSleepers,
 };
 
 const { mode, nodes, url, folder, poolSize, jobs, steps, seconds, count } =
@@ -116,15 +120,24 @@ function startSleepers() {
         await sleep(50);
       }
     };
-    // With a single attempt, a scheduled task cannot be one that waits for a retry.
-    await inBatches(count, () => client.submit("sleeper", null, { maxAttempts: 1 }));
+    // Another process submits them, so that this one holds only the worker's memory.
+    const settings = JSON.stringify({ mode: "submitSleepers", nodes, count });
+    await promisify(execFile)(process.execPath, [fileURLToPath(import.meta.url), settings]);
     await untilAsleep(count);
     const peakKb = /VmHWM:\s+(\d+) kB/.exec(readFileSync("/proc/self/status", "utf8"))?.[1];
     return {
       "until all sleep, s": (performance.now() - startMs) / 1_000,
-      "worker and client, peak, MB": Math.round(Number(peakKb) / 1_024),
+      "worker, peak, MB": Math.round(Number(peakKb) / 1_024),
     };
   });
+}
+
+async function submitSleepers() {
+  const client = await connect({ nodes, timeoutMs: 60_000 });
+  // With a single attempt, a scheduled task cannot be one that waits for a retry.
+  await inBatches(count, () => client.submit("sleeper", null, { maxAttempts: 1 }));
+  await client.close();
+  return {};
 }
 
 /**
