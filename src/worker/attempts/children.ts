@@ -295,7 +295,7 @@ function digestOf({ type, child }: ChildRequest): string {
 function addedBeforeWait({ type }: ChildRequest): string {
   return (
     `ctx.submit("${type}") adds a child before a waitForChildren that this task has already passed. ` +
-    "Move the call after that wait, or let such tasks finish on the earlier code"
+    "Move the call after that wait, restore a wait that the deploy removed, or let such tasks finish on the earlier code"
   );
 }
 

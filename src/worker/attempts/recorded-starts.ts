@@ -7,6 +7,17 @@ import { StepKind } from "../../gen/mesh/v1/steps.js";
 import { type CallRecord, labelFor } from "./call-record.js";
 import type { StepLog, StoredStep } from "./step-log.js";
 
+/** The steps and waits that a replay calls again: no markers, early events or steps inside steps. */
+export function handlerSteps(log: StepLog): StoredStep[] {
+  const nested = Array.from(log.markers("nested:"), ([, { position, value = '""' }]) => {
+    const outer = log.find(StepKind.RUN, JSON.parse(value) as string);
+    return { from: position, to: outer?.position ?? Infinity };
+  });
+  return log.steps
+    .filter(({ name, fence }) => fence !== 0 && !name.startsWith(RESERVED_STEP_PREFIX))
+    .filter(({ position }) => !nested.some(({ from, to }) => from < position && position < to));
+}
+
 export class RecordedStarts {
   readonly #calls: CallRecord;
   readonly #firstAtMs: number;
@@ -15,14 +26,7 @@ export class RecordedStarts {
 
   constructor(log: StepLog, calls: CallRecord) {
     this.#calls = calls;
-    const nested = Array.from(log.markers("nested:"), ([, { position, value = '""' }]) => {
-      const outer = log.find(StepKind.RUN, JSON.parse(value) as string);
-      return { from: position, to: outer?.position ?? Infinity };
-    });
-    this.#steps = log.steps
-      .filter(({ name, fence }) => fence !== 0 && !name.startsWith(RESERVED_STEP_PREFIX))
-      .filter(({ position }) => !nested.some(({ from, to }) => from < position && position < to))
-      .sort((a, b) => b.startedAtMs - a.startedAtMs);
+    this.#steps = handlerSteps(log).sort((a, b) => b.startedAtMs - a.startedAtMs);
     this.#firstAtMs = this.#steps.at(-1)?.startedAtMs ?? 0;
   }
 

@@ -6,7 +6,11 @@
 //    gets them at their original pace.
 // 4. If it still does not come, the code has changed. That is allowed, unless the call had won a race
 //    and the handler now does something new instead.
+// 5. New work in the middle of the record is treated alike: it waits, and is tried at the original pace.
+//    It is then allowed, unless it follows a lost race or an error that has lost its class, or repeats a
+//    step that the earlier run gave up on.
 import { type Call, type CallMarker, type CallRecord, labelOf } from "./call-record.js";
+import { Departures, RESTORE_CODE } from "./departures.js";
 import { startTimer } from "./real-time.js";
 import { RecordedStarts } from "./recorded-starts.js";
 import type { StepLog, StoredStep } from "./step-log.js";
@@ -15,7 +19,7 @@ import type { Turn, TurnPolicy } from "./turns.js";
 /** How a run that is not the attempt's first replays the record. */
 export interface ReplayPlan {
   readonly steps: readonly StoredStep[];
-  /** The positions of the markers up to which outcomes arrive at their original pace. */
+  /** The positions up to which outcomes arrive at their original pace. */
   readonly paced: readonly number[];
   readonly probe?: Probe | undefined;
 }
@@ -43,6 +47,15 @@ interface Marker extends CallMarker {
   readonly position: number;
   /** Time since the previous entry of the record. */
   readonly gapMs: number;
+}
+
+/** A call that waits for the replay to catch up with its record. */
+interface Held {
+  readonly call: Call;
+  /** The outcome that it followed. */
+  readonly after: Turn | undefined;
+  /** @param isDeparture whether the record continues after that outcome with other calls */
+  readonly release: (isDeparture: boolean) => void;
 }
 
 /** Timers and I/O may take this much longer than they did. */
@@ -79,7 +92,11 @@ export class Replay implements TurnPolicy {
   readonly #listedAt = new Map<string, number>();
   /** Calls that a deploy added in front of a marker. Their outcomes cannot wait for it. */
   readonly #added = new Set<string>();
-  readonly #held: { readonly call: Call; readonly release: () => void }[] = [];
+  readonly #held: Held[] = [];
+  /** Calls of steps that have failed before. Unlike new work, they can wait for every marker. */
+  readonly #retries: Held[] = [];
+  #departures: Departures | undefined;
+  #latest: Turn | undefined;
   /** Markers of won races that did not come. They are forgiven once the handler rejoins its record. */
   #missed: Marker[] = [];
   /** A retried step can take another branch, so no marker after the first such step is binding. */
@@ -126,6 +143,8 @@ export class Replay implements TurnPolicy {
     this.#markers.reverse();
     if (log.findMarker("skipped:starts") === undefined && this.#plan?.probe === undefined)
       this.#starts = new RecordedStarts(log, this.#calls);
+    if (log.steps.length > 0 && this.#plan?.probe === undefined)
+      this.#departures = new Departures(log, this.#calls, this.#plan?.paced ?? []);
     for (const [, { value = "" }] of log.markers("added:"))
       this.#added.add(JSON.parse(value) as string);
     for (const [id] of log.markers("rethrown:")) {
@@ -153,10 +172,20 @@ export class Replay implements TurnPolicy {
 
   /** Resolves when a call that the record does not have may take effect. */
   admit(call: Call): Promise<void> | undefined {
-    if (this.#plan?.probe === undefined && !this.expectsCalls && this.#missed.length === 0)
-      return undefined;
+    const after = this.#latest;
+    const isAtEnd = !this.expectsCalls && this.#missed.length === 0 && !this.#continuesAfter(after);
+    if (this.#plan?.probe === undefined && isAtEnd) return undefined;
     return new Promise((release) => {
-      this.#held.push({ call, release });
+      this.#held.push({ call, after, release: () => release() });
+      this.#listener.changed();
+    });
+  }
+
+  /** A step is called again after its stored `error`. Resolves whether the earlier run did not do that. */
+  hasGivenUp(call: Call, error: Turn): Promise<boolean> | false {
+    if (this.knows(call) || !this.#continuesAfter(error)) return false;
+    return new Promise((release) => {
+      this.#retries.push({ call, after: error, release });
       this.#listener.changed();
     });
   }
@@ -165,11 +194,9 @@ export class Replay implements TurnPolicy {
   allows({ label }: Pick<Call, "label">): boolean {
     const [missed] = this.#missed;
     if (missed === undefined) return true;
-    this.#listener.diverged(
-      new ReplayDivergedError(
-        `an earlier run reached ${labelOf(missed.key)} while other steps were unfinished, but this replay ` +
-          `reached ${label} instead. Restore the earlier code, or cancel the task and submit it again`,
-      ),
+    this.#diverge(
+      `an earlier run reached ${labelOf(missed.key)} while other steps were unfinished, but this replay ` +
+        `reached ${label} instead. ${RESTORE_CODE}`,
     );
     return false;
   }
@@ -178,10 +205,10 @@ export class Replay implements TurnPolicy {
     const { call, position } = turn;
     if (this.#missingStartMs(turn) !== undefined) return true;
     if (this.#plan?.probe?.withheld.has(call.key) === true) return true;
+    if (this.#added.has(call.key)) return false;
     const next = this.#next;
-    if (next === undefined || this.#added.has(call.key)) return false;
     const gate = Math.max(position, this.#listedAt.get(call.key) ?? -1);
-    return next.position <= gate || this.#dueMs(turn) > this.#elapsedMs();
+    return (next !== undefined && next.position <= gate) || this.#dueMs(turn) > this.#elapsedMs();
   }
 
   mayOvertake({ call }: Turn): boolean {
@@ -190,10 +217,12 @@ export class Replay implements TurnPolicy {
 
   delivered(turn: Turn): void {
     const marker = this.#arrivals.get(turn.call.key)?.marker;
-    if (marker !== undefined && turn.atMs !== undefined && this.#dueMs(turn) === 0) {
+    if (marker !== undefined && turn.atMs !== undefined && this.#arrivalMs(turn) === 0) {
       const { run, position } = marker;
       this.#rushedAt.set(run, Math.min(position, this.#rushedAt.get(run) ?? Infinity));
     }
+    this.#departures?.delivered(turn.position);
+    this.#latest = turn;
     this.#stalledAtMs = undefined;
   }
 
@@ -208,11 +237,13 @@ export class Replay implements TurnPolicy {
     const first = withheld.at(-1);
     const startMs = first && this.#missingStartMs(first);
     const isGated = next !== undefined && next.position <= (first?.position ?? -1);
+    const [retry] = this.#retries;
     if (probe !== undefined) this.#concludeProbe(probe, next);
-    else if (startMs !== undefined && dueMs === Infinity && !isGated)
-      this.#withholdForStart(startMs);
-    else if (next === undefined) this.#release();
     else if (dueMs < Infinity) this.#at(dueMs, () => undefined);
+    else if (retry !== undefined && !this.#continuesAfter(retry.after)) this.#judgeRetry(retry, 0);
+    else if (startMs !== undefined && !isGated) this.#withholdForStart(startMs);
+    else if (retry !== undefined) this.#judgeRetry(retry, (next?.afterMs ?? 0) * SLOWDOWN);
+    else if (next === undefined) this.#release();
     else if (this.#held.length > 0) this.#holdFor(next);
     else if (withheld.length > 0) this.#withholdFor(next);
     else this.#stalledAtMs = undefined;
@@ -235,8 +266,14 @@ export class Replay implements TurnPolicy {
     return undefined;
   }
 
-  /** When a stored outcome arrived, if its run is being paced; otherwise 0. */
-  #dueMs({ call, atMs }: Turn): number {
+  /** When a stored outcome is due, if its run is being paced; otherwise 0. */
+  #dueMs(turn: Turn): number {
+    const arrivalMs = this.#next === undefined ? 0 : this.#arrivalMs(turn);
+    return arrivalMs || (this.#departures?.dueMs(turn.position, this.#elapsedMs()) ?? 0);
+  }
+
+  /** The same, as far as a marker has recorded it. */
+  #arrivalMs({ call, atMs }: Turn): number {
     const arrival = this.#arrivals.get(call.key);
     if (arrival === undefined || atMs === undefined) return 0;
     const { run, position } = arrival.marker;
@@ -304,7 +341,40 @@ export class Replay implements TurnPolicy {
   #release(): void {
     const [first] = this.#held;
     if (first === undefined || !this.allows(first.call)) return;
-    for (const { release } of this.#held.splice(0)) release();
+    if (this.#held.some(({ after }) => this.#restartsPaced(after))) return;
+    const [problem] = this.#held.flatMap(
+      ({ call, after }) => (after && this.#departures?.wrongBranch(call, after)) ?? [],
+    );
+    if (problem === undefined) for (const { release } of this.#held.splice(0)) release(false);
+    else this.#at(this.#stalledFor(WITHHOLD_MS), () => this.#diverge(problem));
+  }
+
+  /** @param notBeforeMs until when a parallel branch may need to make the calls that are missing */
+  #judgeRetry(retry: Held, notBeforeMs: number): void {
+    const { after, release } = retry;
+    const isDeparture = this.#continuesAfter(after);
+    const conclude = (): void => {
+      if (this.#restartsPaced(after)) return;
+      this.#retries.shift();
+      release(isDeparture);
+    };
+    this.#at(isDeparture ? Math.max(notBeforeMs, this.#stalledFor(WITHHOLD_MS)) : 0, conclude);
+  }
+
+  #continuesAfter(turn: Turn | undefined): boolean {
+    return turn !== undefined && this.#departures?.continuesAfter(turn.position) === true;
+  }
+
+  /** The handler may have read a clock, which outcomes that arrive immediately leave behind. */
+  #restartsPaced(after: Turn | undefined): boolean {
+    const position = after && this.#departures?.positionToPace(after);
+    if (position === undefined) return false;
+    this.#listener.restart([...(this.#plan?.paced ?? []), position]);
+    return true;
+  }
+
+  #diverge(message: string): void {
+    this.#listener.diverged(new ReplayDivergedError(message));
   }
 
   /** Later replays do not wait for it. */

@@ -213,14 +213,14 @@ export class RunState {
     await this.failures.void(independent);
   }
 
-  /** Returns false if the functions of some steps are still running. */
-  async drain(): Promise<boolean> {
+  /** See `Suspender.drain`. */
+  async drain(willRunAgain: boolean): Promise<boolean> {
     this.suspender.hasFinished = true;
     this.waits.clear();
     this.replay.stop();
     this.functions.abortAll();
     if (this.suspender.snoozeMs === undefined && !this.suspender.isBusy) return true;
-    return this.suspender.drain();
+    return this.suspender.drain(willRunAgain);
   }
 
   /** Fails the attempt without the handler being able to catch the error. */
@@ -257,7 +257,7 @@ export class RunState {
     this.#isAbandoned = true;
     await this.suspender.awake();
     this.close();
-    await this.drain();
+    await this.drain(true);
     this.options.onInterrupted(interruption);
   }
 

@@ -20,6 +20,8 @@ export interface Failure {
   readonly isInexact?: boolean;
   readonly position: number;
   readonly atMs?: number | undefined;
+  /** How often the handler has got the error again, instead of another run of the step. */
+  readonly repeats?: number;
   /** The turn in which the handler got it. */
   turn?: number;
   /** Whether the handler made a call in that turn, or in a later one. */
@@ -30,6 +32,8 @@ export class StepFailures {
   readonly #log: StepLog;
   /** The number of stored failures that this run has passed, by step. */
   readonly #counts = new Map<string, number>();
+  /** By step, the stored failure that its latest call got. */
+  readonly #replayed = new Map<string, Failure>();
   /** Those of this run that have not been voided. */
   readonly #standing = new Set<Failure>();
   /** Those that the handler has got since its last call. */
@@ -77,16 +81,35 @@ export class StepFailures {
       );
       if (marker === undefined) return undefined;
       const id = this.#takeId(step);
+      this.#replayed.delete(step);
       if (this.#log.findMarker(`rethrown:${id}`) !== undefined) continue;
       const { error, hasClass } = restoreError(marker.value ?? "{}");
       const { position, finishedAtMs: atMs } = marker;
-      return this.#keep({ call, step, id, error, isInexact: !hasClass, position, atMs });
+      const failure = this.#keep({ call, step, id, error, isInexact: !hasClass, position, atMs });
+      this.#replayed.set(step, failure);
+      return failure;
     }
   }
 
-  async store(call: Call, step: string, error: unknown): Promise<Failure> {
+  /** The last entry that the record has for the step, if that is an error which this run has got. */
+  lastReplayed(step: string): Failure | undefined {
+    return this.#replayed.get(step);
+  }
+
+  repeat(call: Call, last: Failure): Failure {
+    const failure = { ...last, call, repeats: (last.repeats ?? 0) + 1 };
+    this.#replayed.set(last.step, failure);
+    return failure;
+  }
+
+  async store(call: Call, step: string, error: unknown, durationMs: number): Promise<Failure> {
     const id = this.#takeId(step);
-    const position = await this.#log.appendMarker(`failed:${id}`, serializeError(error));
+    this.#replayed.delete(step);
+    const position = await this.#log.appendMarker(
+      `failed:${id}`,
+      serializeError(error),
+      durationMs,
+    );
     return this.#keep({ call, step, id, error, position });
   }
 

@@ -98,12 +98,12 @@ export class StepLog {
     return position;
   }
 
-  appendMarker(name: string, value = ""): Promise<number> {
+  appendMarker(name: string, value = "", durationMs = 0): Promise<number> {
     return this.append({
       kind: StepKind.RUN,
       name: RESERVED_STEP_PREFIX + name,
       value,
-      durationMs: 0,
+      durationMs,
     });
   }
 

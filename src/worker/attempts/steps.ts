@@ -17,6 +17,7 @@ import {
 import type { WatchedWait } from "./open-waits.js";
 import { failureOf } from "./outcome.js";
 import { monotonicMs } from "./real-time.js";
+import { ReplayDivergedError } from "./replay.js";
 import { type Interruption, never, type RunOptions, RunState } from "./run-state.js";
 import {
   calledTwice,
@@ -69,6 +70,8 @@ const UNPOSITIONED = 2 ** 32;
 const TIMED_OUT = "true";
 /** A backoff up to this long keeps its slot. */
 const SHORT_BACKOFF_MS = 1_000;
+/** How often a replay repeats the last error of a step. */
+const MAX_REPEATS = 1_000;
 
 export class Steps {
   readonly run: RunState;
@@ -192,7 +195,7 @@ export class Steps {
       await run.suspender.awake();
       if (isHandler && !outcome.isThrown) await run.admitResult();
     }
-    const hasLeftSteps = !(await run.drain());
+    const hasLeftSteps = !(await run.drain(outcome.isThrown || run.isCutShort));
     if (run.isCutShort) return never();
     if (!outcome.isThrown) return { ...outcome, hasLeftSteps };
     const missed = run.failures.missedCatch(outcome.value, (position) =>
@@ -236,7 +239,7 @@ export class Steps {
       if (!("error" in outcome)) return outcome.value;
       if (policy?.maxAttempts === undefined) throw outcome.error;
       const { retryable, retryAfterMs = policy.backoffMs(attempt) } = failureOf(outcome.error);
-      if (attempt >= policy.maxAttempts || !retryable) {
+      if (attempt >= policy.maxAttempts || !retryable || outcome.repeats !== undefined) {
         this.run.failures.exhausted(outcome);
         throw outcome.error;
       }
@@ -260,16 +263,37 @@ export class Steps {
     await run.ready();
     const stored = run.failures.find(call, name) ?? run.log.find(StepKind.RUN, name);
     if (stored !== undefined) run.replay.rejoined(stored.position);
-    const outcome = stored ?? (await this.#execute(call, name, fn, policy));
+    const last = stored === undefined ? run.failures.lastReplayed(name) : undefined;
+    const outcome =
+      stored ??
+      (last && (await this.#repeated(call, last))) ??
+      (await this.#execute(call, name, fn, policy));
     const { position } = outcome;
     await run.deliver({
       call,
       order: position,
       position,
       atMs: run.log.steps[position]?.finishedAtMs,
+      isInexact: "error" in outcome && outcome.isInexact,
     });
     if ("error" in outcome) run.failures.delivered(outcome, run.turns.number);
     return outcome;
+  }
+
+  /** A retry helper may try more often in a replay. If the earlier run gave up, the step fails again. */
+  async #repeated(call: Call, last: Failure): Promise<Failure | undefined> {
+    const { run } = this;
+    const { position, repeats = 0 } = last;
+    if (repeats === 0 && !(await run.replay.hasGivenUp(call, { call, order: position, position })))
+      return undefined;
+    if (repeats < MAX_REPEATS) return run.failures.repeat(call, last);
+    run.diverge(
+      new ReplayDivergedError(
+        `an earlier run gave up on ${call.label}, but this replay keeps calling it. ` +
+          "Limit its retries, or cancel the task and submit it again",
+      ),
+    );
+    return never();
   }
 
   async #execute(
@@ -281,8 +305,10 @@ export class Steps {
     const { run } = this;
     if (run.options.isDraining()) this.#endAfter(0);
     await run.admit(call, run.failures.hasFailedBefore(name));
+    let beganMs = monotonicMs();
     try {
       await run.calls.written;
+      beganMs = monotonicMs();
       const { value, durationMs } = await this.#callFunction(name, fn, policy);
       call.isSettling = true;
       return {
@@ -294,7 +320,8 @@ export class Steps {
       // Nothing can catch it any more.
       if (run.suspender.isEnding) return never();
       call.isSettling = true;
-      return await run.failures.store(call, name, error).catch(() => {
+      const durationMs = Math.round(monotonicMs() - beganMs);
+      return await run.failures.store(call, name, error, durationMs).catch(() => {
         run.failures.hasUnstored = true;
         run.calls.close(call);
         throw error;
@@ -340,7 +367,10 @@ export class Steps {
   ): Promise<{ readonly value: string; readonly durationMs: number }> {
     const { suspender, functions, options } = this.run;
     const beganMs = monotonicMs();
-    const result = await suspender.run(() => functions.run(name, fn, policy));
+    const result = await suspender.run(
+      () => functions.run(name, fn, policy),
+      policy?.timeoutMs !== undefined,
+    );
     const durationMs = Math.round(monotonicMs() - beganMs);
     const value = serializeResult(name, result);
     warnOfJsonLoss(options.taskType, "step result", result);

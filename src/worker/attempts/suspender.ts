@@ -33,7 +33,7 @@ export class Suspender {
   /** Requests to the mesh. */
   #inFlight = 0;
   /** The functions of steps. */
-  readonly #running = new Set<object>();
+  readonly #running = new Set<{ readonly hasTimeout: boolean }>();
   /** Set while the handler has finished and some of its steps have not. */
   #onDrained: (() => void) | undefined;
   #stopLinger: (() => void) | undefined;
@@ -97,8 +97,8 @@ export class Suspender {
   }
 
   /** The same for the function of a step, which may hang. */
-  async run<Value>(step: () => Promise<Value>): Promise<Value> {
-    const token = {};
+  async run<Value>(step: () => Promise<Value>, hasTimeout: boolean): Promise<Value> {
+    const token = { hasTimeout };
     this.#running.add(token);
     try {
       return await step();
@@ -110,13 +110,17 @@ export class Suspender {
 
   /**
    * The handler has finished. Lets its steps commit, so that a retry does not repeat them.
+   * @param willRunAgain a step with a timeout then gets all of it, so that it cannot overlap its next run
    * @returns false if some of them are still running
    */
-  async drain(): Promise<boolean> {
+  async drain(willRunAgain: boolean): Promise<boolean> {
     let isComplete = true;
     const stopTimer = startTimer(DRAIN_MS, () => {
-      isComplete = this.#running.size === 0;
-      this.#running.clear();
+      for (const token of this.#running) {
+        if (willRunAgain && token.hasTimeout) continue;
+        isComplete = false;
+        this.#running.delete(token);
+      }
       this.check();
     });
     await new Promise<void>((resolve) => {

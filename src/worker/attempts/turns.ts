@@ -16,6 +16,8 @@ export interface Turn {
   readonly position: number;
   /** When an earlier run stored it, in log time. */
   readonly atMs?: number | undefined;
+  /** It is a stored error that has lost its class. */
+  readonly isInexact?: boolean | undefined;
 }
 
 export interface TurnPolicy {

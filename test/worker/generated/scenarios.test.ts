@@ -99,6 +99,106 @@ describe("a race against a native timer", () => {
   });
 });
 
+describe("a deadline that is checked instead of raced", () => {
+  function withDeadline(
+    ms: number,
+    work: (...parts: [...Parameters<SimulatedHandler>, () => boolean]) => Promise<string>,
+  ) {
+    const { done, act } = effects();
+    const task = new SimulatedTask(async (ctx, process) => {
+      let isLate = false;
+      void process.native(ms).then(() => (isLate = true));
+      await act(ctx, await work(ctx, process, () => isLate));
+      await ctx.sleep("nap", 10_000);
+      await ctx.sleep("another", 10_000);
+    });
+    return { done, task };
+  }
+
+  test.for([
+    [1_500, "refund"],
+    [100, "ship"],
+  ] as const)("keeps its branch after a step of %i ms", async ([ms, branch]) => {
+    const { done, task } = withDeadline(400, async (ctx, { native }, isLate) => {
+      await ctx.step("check", () => native(ms));
+      return isLate() ? "refund" : "ship";
+    });
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(done).toEqual([branch]);
+  });
+
+  test("ends a loop of steps in the same round", async () => {
+    const polls: number[] = [];
+    const { done, task } = withDeadline(1_500, async (ctx, { native }, isLate) => {
+      for (let round = 0; !isLate(); round += 1) {
+        await ctx.step(`poll ${round}`, () => (polls.push(round), native(1_000)));
+        if (round === 3) return "ship";
+      }
+      return "refund";
+    });
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect([polls, done]).toEqual([[0, 1], ["refund"]]);
+  });
+
+  test.for([0, 50])("ends the retries of a helper with a backoff of %i ms", async (backoffMs) => {
+    const card = failing(2);
+    const { done, task } = withDeadline(1_200, async (ctx, { native }, isLate) => {
+      while (!isLate()) {
+        if (await ctx.step("card", () => native(700).then(card)).catch(() => false)) return "ship";
+        if (backoffMs > 0 && !isLate()) await native(backoffMs);
+      }
+      return "invoice";
+    });
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(card).toHaveBeenCalledTimes(2);
+    expect(done).toEqual(["invoice"]);
+  });
+});
+
+describe("an error that loses its class in a replay", () => {
+  class Unregistered extends Error {}
+
+  test.for([
+    ["an unregistered class", () => new Unregistered()],
+    ["a plain object", () => ({ code: "card" }) as never],
+  ] as const)("fails the attempt before another branch is taken: %s", async ([, error]) => {
+    const { done, act } = effects();
+    const task = new SimulatedTask(async (ctx) => {
+      await ctx.step("card", failing(1, error)).catch((thrown: unknown) => {
+        return act(ctx, (thrown as object).constructor === Error ? "cancel" : "invoice");
+      });
+      await ctx.sleep("nap", 1_000);
+    });
+
+    expect(await task.finish()).toHaveProperty(
+      "failure.error.message",
+      expect.stringMatching(/"cancel" instead of step "invoice".*registerErrors/),
+    );
+    expect(done).toEqual(["invoice"]);
+  });
+
+  test("does not make a retry helper run the step again", async () => {
+    const { done, act } = effects();
+    const card = failing(1, () => new Unregistered());
+    const task = new SimulatedTask(async (ctx, { native }) => {
+      let result: unknown;
+      for (let left = 5; left > 0 && result !== "ok" && !(result instanceof Unregistered); left--) {
+        await native(100);
+        result = await ctx.step("card", card).catch((thrown: unknown) => thrown);
+      }
+      await act(ctx, result === "ok" ? "ship" : "invoice");
+      await ctx.sleep("nap", 1_000);
+    });
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(card).toHaveBeenCalledOnce();
+    expect(done).toEqual(["invoice"]);
+  });
+});
+
 describe("the marker of a call that follows a native timer", () => {
   const markersOf = ({ records }: SimulatedTask) =>
     records.filter(({ name }) => name.startsWith("taskmesh:call:"));
@@ -336,6 +436,74 @@ describe("after a deploy", () => {
     expect(task.finishedAtMs).toBeLessThan(26_000);
   });
 
+  test("a step can be added to every round of a loop at the cost of one more replay", async () => {
+    const { done, act } = effects();
+    const rounds =
+      (isAdded: boolean): SimulatedHandler =>
+      async (ctx, { native }) => {
+        for (let round = 0; round < 20; round += 1) {
+          await ctx.step(`work ${round}`, () => native(100));
+          if (isAdded) await act(ctx, `log ${round}`);
+        }
+      };
+    const task = deployed(rounds(false), rounds(true));
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(done).toHaveLength(20);
+    expect(task.calls).toBe(4);
+  });
+
+  test("a step that was given up does not run again if it gets more attempts", async () => {
+    const { done, act } = effects();
+    const card = failing(1);
+    const paying =
+      (options?: { maxAttempts: number }): SimulatedHandler =>
+      (ctx) =>
+        (options ? ctx.step("card", card, options) : ctx.step("card", card)).catch(() =>
+          act(ctx, "invoice"),
+        );
+
+    const outcome = await deployed(paying(), paying({ maxAttempts: 3 })).finish();
+
+    expect(outcome).toMatchObject({ kind: "result" });
+    expect(card).toHaveBeenCalledOnce();
+    expect(done).toEqual(["invoice"]);
+  });
+
+  test("a replay fails if it would call such a step without end", async () => {
+    const card = failing(1);
+    const task = deployed(
+      (ctx) => ctx.step("card", card).catch(() => undefined),
+      async (ctx) => {
+        while ((await ctx.step("card", card).catch(() => "again")) === "again");
+      },
+    );
+
+    expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
+    expect(card).toHaveBeenCalledOnce();
+  });
+
+  test.for(["step", "sleep"])("a replay fails if the %s that won a race is gone", async (kind) => {
+    const { done, act } = effects();
+    const racing =
+      (hasRival: boolean): SimulatedHandler =>
+      async (ctx, { native }) => {
+        const rival = () =>
+          kind === "step" ? ctx.step("a", () => native(50)) : ctx.sleep("a", 50);
+        const winner = await Promise.race([
+          ...(hasRival ? [rival().then(() => "a")] : []),
+          ctx.step("b", () => native(2_000)).then(() => "b"),
+        ]);
+        await act(ctx, `pay ${winner}`);
+        await ctx.sleep("pause", 5_000);
+      };
+
+    const outcome = await deployed(racing(true), racing(false)).finish();
+
+    expect(outcome).toHaveProperty("failure.error.name", "ReplayDivergedError");
+    expect(done).toEqual(["pay a"]);
+  });
+
   test("a replay that would take the other branch of a race fails, and names the step", async () => {
     const { done, act } = effects();
     const within =
@@ -534,6 +702,20 @@ describe("step options", () => {
 
     expect(await task.finish()).toMatchObject({ json: "true" });
     expect(signals).toMatchObject([{ aborted: true }]);
+  });
+
+  test("a step with a timeout may finish before a sibling's failure ends the attempt", async () => {
+    const mail = failing(1);
+    let charges = 0;
+    const task = new SimulatedTask((ctx, { native }) =>
+      Promise.all([
+        ctx.step("charge", () => ((charges += 1), native(8_000)), { timeoutMs: 30_000 }),
+        ctx.step("mail", mail),
+      ]),
+    );
+
+    expect(await task.finish()).toMatchObject({ kind: "result" });
+    expect(charges).toBe(1);
   });
 
   test("a long backoff frees the slot, and uses no attempt of the task", async () => {

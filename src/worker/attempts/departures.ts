@@ -1,0 +1,132 @@
+// Recognizes that a replay departs from its record: the handler starts new work although an earlier run
+// made other calls at that point. The cause is a deploy, or code that depends on something unrecorded.
+import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
+import { StepKind } from "../../gen/mesh/v1/steps.js";
+import { type Call, type CallRecord, labelFor } from "./call-record.js";
+import { handlerSteps } from "./recorded-starts.js";
+import type { StepLog, StoredStep } from "./step-log.js";
+import type { Turn } from "./turns.js";
+
+export const RESTORE_CODE = "Restore the earlier code, or cancel the task and submit it again";
+
+/** Every deploy that adds a step costs this delay once, so a longer run is not repeated at its pace. */
+const MAX_PACED_MS = 60_000;
+
+interface RecordedCall {
+  readonly step: StoredStep;
+  readonly label: string;
+  /** How often the handler had used the label with this call. */
+  readonly count: number;
+}
+
+export class Departures {
+  readonly #log: StepLog;
+  readonly #calls: CallRecord;
+  /** Those that the handler may not have repeated yet, by position. */
+  readonly #recorded: RecordedCall[];
+  readonly #byLabel: ReadonlyMap<string, StoredStep>;
+  /** By the fence of each paced run: the position up to which it is paced, and its clock's offset. */
+  readonly #paced = new Map<number, { readonly to: number; offsetMs?: number }>();
+  /** By fence, when the first outcome of that run which has been delivered had started. */
+  readonly #firstStartsMs = new Map<number, number>();
+  /** A paced replay has departed too, so the code has changed. */
+  #hasPaceFailed = false;
+
+  /** @param paced positions up to which their runs are paced */
+  constructor(log: StepLog, calls: CallRecord, paced: readonly number[]) {
+    this.#log = log;
+    this.#calls = calls;
+    const waits = ["waiting:", "children:"].flatMap((prefix) =>
+      Array.from(log.markers(prefix), ([number, step]) => ({
+        step,
+        label: "waitForChildren",
+        count: Number.parseInt(number, 10),
+      })),
+    );
+    // A retried step can take another branch than the attempt that it failed.
+    const voided = Array.from(log.markers("rethrown:"), ([id, { position }]) => ({
+      from: log.findMarker(`failed:${id}`)?.position ?? position,
+      to: position,
+    }));
+    this.#recorded = handlerSteps(log)
+      .map((step) => ({ step, label: labelFor(step), count: 1 }))
+      .concat(waits)
+      .filter(
+        ({ step }) => !voided.some(({ from, to }) => from < step.position && step.position < to),
+      )
+      .sort((a, b) => a.step.position - b.step.position);
+    this.#byLabel = new Map(this.#recorded.map(({ label, step }) => [label, step]));
+    for (const { step } of this.#recorded) {
+      if (paced.includes(step.position)) this.#paced.set(step.fence, { to: step.position });
+    }
+  }
+
+  /** Whether the record has a call after `position` that this run has not made. */
+  continuesAfter(position: number): boolean {
+    let last = this.#recorded.at(-1);
+    for (; last !== undefined && this.#isMade(last); last = this.#recorded.at(-1))
+      this.#recorded.pop();
+    return last !== undefined && last.step.position > position;
+  }
+
+  /** Explains why a new call after an outcome is likely to be on another branch than the record, if it is. */
+  wrongBranch(call: Call, after: Turn): string | undefined {
+    const expected = this.#expectedAfter(after);
+    if (expected === undefined || call.label.includes(`"${RESERVED_STEP_PREFIX}`)) return undefined;
+    const { label } = after.call;
+    const departure = `this replay reached ${call.label} instead of ${expected.label}`;
+    if (after.isInexact === true) {
+      return (
+        `${departure}, after an error of ${label} that has lost its class. ` +
+        "Throw an Error, and pass its class to registerErrors"
+      );
+    }
+    const rival = this.#missingRival(label);
+    if (rival === undefined) return undefined;
+    return `${rival} ended before ${label} in an earlier run but is now missing, and ${departure}. ${RESTORE_CODE}`;
+  }
+
+  delivered(position: number): void {
+    const step = this.#log.steps[position];
+    if (step?.kind === StepKind.RUN && !this.#firstStartsMs.has(step.fence))
+      this.#firstStartsMs.set(step.fence, step.startedAtMs);
+  }
+
+  /** For a departure after this outcome: up to where the original pace is worth trying, if it is. */
+  positionToPace(after: Turn): number | undefined {
+    const step = this.#expectedAfter(after)?.step;
+    if (step === undefined) return undefined;
+    this.#hasPaceFailed ||= step.position <= (this.#paced.get(step.fence)?.to ?? -1);
+    const tookMs = step.startedAtMs - (this.#firstStartsMs.get(step.fence) ?? Infinity);
+    return !this.#hasPaceFailed && tookMs > 0 && tookMs <= MAX_PACED_MS ? step.position : undefined;
+  }
+
+  /** When the outcome at `position` is due, if its run is being paced; otherwise 0. */
+  dueMs(position: number, nowMs: number): number {
+    const step = this.#paced.size === 0 ? undefined : this.#log.steps[position];
+    const pace = step?.kind === StepKind.RUN ? this.#paced.get(step.fence) : undefined;
+    if (step === undefined || pace === undefined || position > pace.to) return 0;
+    pace.offsetMs ??= nowMs - step.startedAtMs;
+    return (step.finishedAtMs ?? 0) + pace.offsetMs;
+  }
+
+  #expectedAfter({ position }: Turn): RecordedCall | undefined {
+    if (!this.continuesAfter(position)) return undefined;
+    return this.#recorded.find((one) => one.step.position > position && !this.#isMade(one));
+  }
+
+  /** A call that this run has not made, and that ended while the labelled one was in flight. */
+  #missingRival(label: string): string | undefined {
+    const own = this.#byLabel.get(label);
+    if (own === undefined) return undefined;
+    return this.#recorded.find((one) => {
+      const { finishedAtMs = Infinity } = one.step;
+      const isDuring = own.startedAtMs < finishedAtMs && finishedAtMs <= (own.finishedAtMs ?? 0);
+      return isDuring && !this.#isMade(one);
+    })?.label;
+  }
+
+  #isMade({ label, count }: RecordedCall): boolean {
+    return (this.#calls.counts.get(label) ?? 0) >= count;
+  }
+}
