@@ -251,6 +251,20 @@ export const RPCS = {
     runsOn: "leader",
     changes: true,
   },
+  pauseSchedule: {
+    route: "POST /schedules/:name/pause",
+    right: "operate",
+    scope: "custom",
+    runsOn: "leader",
+    changes: true,
+  },
+  resumeSchedule: {
+    route: "POST /schedules/:name/resume",
+    right: "operate",
+    scope: "custom",
+    runsOn: "leader",
+    changes: true,
+  },
   deleteSchedule: {
     route: "DELETE /schedules/:name",
     right: "operate",

@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
+import { FULL_SCHEDULE } from "../support/full-schedule.js";
 import { waitFor } from "../support/wait-for.js";
 import { chromiumPath, showMesh } from "./dashboard-page.js";
 
@@ -191,6 +192,50 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await page.getByRole("dialog").getByRole("button", { name: "Delete nightly" }).click();
 
     await page.getByText("No schedules yet.").waitFor();
+    await window.close();
+  }, 60_000);
+
+  test("editing a schedule keeps every other field and an operator's pause", async () => {
+    const { http } = shown.mesh;
+    await http.expectOk("PUT", "/schedules/full", FULL_SCHEDULE);
+    const window = await shown.browser.open("schedules/full");
+    const { page } = window;
+    await page.getByRole("button", { name: "Pause", exact: true }).click();
+    await page.getByText("by an operator").waitFor();
+
+    await page.getByRole("button", { name: "Change" }).click();
+    await page.getByLabel("Cron").fill("0 3 29 2 *");
+    await page.getByRole("button", { name: "Save", exact: true }).click();
+    await page.getByText("full is saved.").waitFor();
+
+    expect(await http.expectOk("GET", "/schedules/full")).toMatchObject({
+      ...FULL_SCHEDULE,
+      cron: "0 3 29 2 *",
+      pausedByOperator: true,
+    });
+
+    await page.getByRole("button", { name: "Change" }).click();
+    await page.getByLabel("Runs missed").selectOption("once");
+    await page.getByLabel("Cron").fill("0 4 29 2 *");
+    await page.getByRole("button", { name: "Save", exact: true }).click();
+    await page.getByText("run once", { exact: true }).waitFor();
+    await window.close();
+  }, 60_000);
+
+  test("a schedule shows its skips and links to its last real task", async () => {
+    const { http } = shown.mesh;
+    await http.expectOk("POST", "/queues/stopped/pause");
+    const task = { type: "process", queue: "stopped", uniqueKey: "u" };
+    await http.expectOk("PUT", "/schedules/skipping", { cron: "* * * * * *", task });
+    const window = await shown.browser.open("schedules/skipping");
+    const { page } = window;
+
+    await page.getByText("while the unique key was held").waitFor();
+    expect(await window.breaches()).toEqual([]);
+    await page.getByRole("link", { name: /^\w{26}$/ }).click();
+
+    await page.getByRole("heading", { name: "Submitted with" }).waitFor();
+    await http.expectOk("DELETE", "/schedules/skipping");
     await window.close();
   }, 60_000);
 });

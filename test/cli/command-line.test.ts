@@ -197,8 +197,8 @@ attempt 1 on n3 (entry 58)
 
   test.each([
     [["--delete", "--cron", "* * * * *"], "--delete cannot be combined with other options"],
-    [["--paused"], "specify --cron, --type"],
-    [["--cron", "* * * * *"], "specify --cron, --type"],
+    [["--pause", "--resume"], "--pause cannot be combined with other options"],
+    [["--replace", "--cron", "* * * * *"], "specify --cron and --type"],
   ])("schedule %j is refused and does nothing by halves", async (options, said) => {
     const before = requests.length;
 

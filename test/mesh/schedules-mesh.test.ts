@@ -13,7 +13,10 @@ interface ScheduleView {
   readonly misfire: string;
   readonly nextAt: string | null;
   readonly lastTaskId: string | null;
+  readonly lastTaskAt: string | null;
+  readonly lastFiredAt: string | null;
   readonly fired: number;
+  readonly skipped: number;
 }
 interface ScheduleList {
   readonly schedules: readonly ScheduleView[];
@@ -32,6 +35,8 @@ const put = (name: string, body: unknown) =>
 const get = (name: string) => mesh.http.expectOk<ScheduleView>("GET", `/schedules/${name}`);
 const remove = (name: string) =>
   mesh.http.call<ScheduleView & ProblemView>("DELETE", `/schedules/${name}`);
+const act = (name: string, action: "pause" | "resume") =>
+  mesh.http.call<ScheduleView & ProblemView>("POST", `/schedules/${name}/${action}`);
 
 describe("schedules", { timeout: 60_000 }, () => {
   test("submit each occurrence once while leadership moves and a node is lost", async () => {
@@ -63,18 +68,121 @@ describe("schedules", { timeout: 60_000 }, () => {
     for (const task of tasks) expect(task).toMatchObject({ schedule: "ticking" });
   });
 
-  test("skip an occurrence while a task with the uniqueKey of theirs has not ended", async () => {
-    const task = { type: "sleep", data: { ms: 600_000 }, queue: "unique", uniqueKey: "one" };
-    const { status, body } = await put("unique", { cron: "* * * * * *", task });
-    expect(status).toBe(201);
-    expect(body.task).toMatchObject(task);
+  test("report skips and the last real task through failovers, snapshots and Redis outages", async () => {
+    const task = { type: "process", queue: "unique", uniqueKey: "one" };
+    await mesh.http.expectOk("POST", "/queues/unique/pause");
+    const { body } = await put("unique", { cron: "* * * * * *", task });
+    expect(body).toMatchObject({ task, skipped: 0, lastSkippedAt: null, lastTaskAt: null });
+    const expectMoreSkips = async (tasks: number): Promise<ScheduleView> => {
+      const { skipped } = await get("unique");
+      const now = await waitFor(
+        "two more skips",
+        async () => {
+          const schedule = await get("unique");
+          return schedule.skipped >= skipped + 2 && schedule;
+        },
+        60_000,
+      );
+      expect(now.fired - now.skipped).toBe(tasks);
+      expect(now).toMatchObject({ lastSkippedAt: now.lastFiredAt });
+      return now;
+    };
+    const { lastTaskId, lastTaskAt } = await expectMoreSkips(1);
+    const first = await mesh.http.task(lastTaskId ?? "");
+    expect(first).toMatchObject({ status: "pending", runAt: lastTaskAt });
 
-    await waitFor("three occurrences", async () => (await get("unique")).fired >= 3, 30_000);
-    await remove("unique");
+    // The next leader inherits occurrences that its predecessor could not resolve.
+    const leader = await mesh.leader();
+    await mesh.stopRedis();
+    const { nextAt } = await get("unique");
+    await waitFor("an occurrence", async () => (await get("unique")).nextAt !== nextAt, 30_000);
+    await mesh.stopNode(leader);
+    await mesh.startNode(leader);
+    await mesh.startRedis();
+    await mesh.whole(3);
+    expect(await expectMoreSkips(1)).toMatchObject({ lastTaskId, lastTaskAt });
 
+    for (const { raft } of mesh.nodes.values()) {
+      await waitFor("a snapshot", async () => {
+        await raft.takeSnapshot();
+        return raft.snapshotIndex > 0;
+      });
+    }
+    for (const id of ["n1", "n2", "n3"]) await mesh.stopNode(id);
+    await mesh.wipeRedis();
+    await Promise.all(["n1", "n2", "n3"].map((id) => mesh.startNode(id)));
+    await mesh.whole(3);
+    expect(await expectMoreSkips(1)).toMatchObject({ lastTaskId, lastTaskAt });
+
+    await mesh.http.expectOk("DELETE", `/tasks/${first.id}`);
+    await waitFor(
+      "a new task",
+      async () => (await get("unique")).lastTaskId !== lastTaskId,
+      30_000,
+    );
+    await expectMoreSkips(2);
+    const { body: last } = await remove("unique");
     const tasks = await mesh.http.tasksOf("unique");
-    expect(tasks).toHaveLength(1);
-    await mesh.http.expectOk("DELETE", `/tasks/${tasks[0]?.id ?? ""}`);
+    expect(tasks.map(({ id }) => id).sort()).toEqual([first.id, last.lastTaskId]);
+    expect(last.fired - last.skipped).toBe(2);
+  }, 240_000);
+
+  test("keep an operator's pause until it is ended explicitly", async () => {
+    const definition = every("@yearly", "q");
+    const paused = { paused: true, pausedByOperator: true, nextAt: null };
+    const running = {
+      paused: false,
+      pausedByOperator: false,
+      nextAt: expect.any(String) as string,
+    };
+    await put("held", definition);
+
+    const { body: first } = await act("held", "pause");
+    expect(first).toMatchObject(paused);
+    expect((await act("held", "pause")).body).toEqual(first);
+    expect((await put("held", definition)).body).toEqual(first);
+    expect((await put("held", first)).body).toEqual(first);
+    const edited = await put("held", { ...definition, cron: "0 0 2 1 *", paused: null });
+    expect(edited.body).toMatchObject({ ...paused, cron: "0 0 2 1 *" });
+    expect((await act("held", "resume")).body).toMatchObject(running);
+
+    await act("held", "pause");
+    expect((await put("held", { ...definition, paused: false })).body).toMatchObject(running);
+    await act("held", "pause");
+    await remove("held");
+    expect((await put("held", definition)).body).toMatchObject(running);
+    await remove("held");
+  });
+
+  test("end a definition's pause when a put omits paused, unless an operator paused too", async () => {
+    const definition = every("@yearly", "q");
+    await put("defined", { ...definition, paused: true });
+    expect((await put("defined", definition)).body.paused).toBe(false);
+
+    await put("defined", { ...definition, paused: true });
+    expect((await act("defined", "resume")).body.paused).toBe(false);
+
+    await put("defined", { ...definition, paused: true });
+    await act("defined", "pause");
+    expect((await put("defined", definition)).body.paused).toBe(true);
+    await remove("defined");
+  });
+
+  test("count every task up to a pause, and submit again when resumed", async () => {
+    await put("stopping", every("* * * * * *", "stopping"));
+    await waitFor("an occurrence", async () => (await get("stopping")).fired > 0, 30_000);
+    const { body: paused } = await act("stopping", "pause");
+    expect(await mesh.http.tasksOf("stopping")).toHaveLength(paused.fired);
+
+    await act("stopping", "resume");
+
+    await waitFor("another", async () => (await get("stopping")).fired > paused.fired, 30_000);
+    await remove("stopping");
+  });
+
+  test.each(["pause", "resume"] as const)("reject a %s of an unknown name", async (action) => {
+    expect((await act("unknown", action)).body).toMatchObject({ status: 404, field: "name" });
+    expect((await act("a%20b", action)).body).toMatchObject({ status: 422, field: "name" });
   });
 
   test("are created, replaced, listed by name and deleted", async () => {

@@ -68,7 +68,7 @@ async function submitChildren(
 }
 
 /** The next occurrence is a second away. Its unique key makes later ones skip. */
-async function fireSchedule(world: World, given: Draft): Promise<void> {
+async function fireSchedule(world: World, given: Draft, occurrences: number): Promise<void> {
   const plain = { after: [], delayed: undefined, idempotencyKey: undefined, unserved: undefined };
   const spec = specOf(world, { ...given, ...plain, autopilot: undefined, uniqueKey: "u" });
   const [n, path] = [world.nextNumber(), [world.name("every-second")]];
@@ -78,13 +78,17 @@ async function fireSchedule(world: World, given: Draft): Promise<void> {
   });
   await waitFor(
     "the schedule fires",
-    async () => (await world.ok("getSchedule", { path }))["fired"] > 0,
+    async () => (await world.ok("getSchedule", { path }))["fired"] >= occurrences,
   );
-  const { status } = world.model.submit(n, spec);
-  const { lastTaskId, fired } = await world.ok("deleteSchedule", { path });
+  const isCreated = world.model.submit(n, spec).status === 201;
+  const last = await world.ok("deleteSchedule", { path });
   await world.settle();
-  // A later occurrence may have been skipped, which `lastTaskId` does not distinguish.
-  if (status === 201 && fired === 1) expect(lastTaskId).toBe(world.ids.get(n));
+  const skipped = last["fired"] - (isCreated ? 1 : 0);
+  expect(last).toMatchObject({
+    lastTaskId: isCreated ? world.ids.get(n) : null,
+    skipped,
+    lastSkippedAt: skipped === 0 ? null : last["lastFiredAt"],
+  });
 }
 
 const children = fc.array(draft, { minLength: 1, maxLength: 3 });
@@ -255,14 +259,40 @@ export const WRITES = [
       };
       const { status } = await world.call("putSchedule", { path: [world.name(name)], body });
       expect(status).toBe(world.model.settings.has(key) ? 200 : 201);
-      world.model.settings.set(key, { ...body, paused: paused ?? false });
+      const before: { pausedByOperator?: boolean } = world.model.settings.get(key) ?? {};
+      const pausedByOperator = before.pausedByOperator === true && paused !== false;
+      world.model.settings.set(key, {
+        ...body,
+        paused: paused ?? pausedByOperator,
+        pausedByOperator,
+      });
+    },
+  ),
+  command(
+    "pauseSchedule",
+    2,
+    { name: scheduleName, resumes: rarely(3, true) },
+    async (world, { name, resumes = false }) => {
+      const key = `schedules/${world.name(name)}`;
+      const before = world.model.settings.get(key);
+      const { status } = await world.call(resumes ? "resumeSchedule" : "pauseSchedule", {
+        path: [world.name(name)],
+      });
+      expect(status).toBe(before === undefined ? 404 : 200);
+      if (before === undefined) return;
+      world.model.settings.set(key, { ...before, paused: !resumes, pausedByOperator: !resumes });
     },
   ),
   command("deleteSchedule", 1, { name: scheduleName }, async (world, { name }) => {
     const { status } = await world.call("deleteSchedule", { path: [world.name(name)] });
     expect(status).toBe(world.model.settings.delete(`schedules/${world.name(name)}`) ? 200 : 404);
   }),
-  command("fireSchedule", 1, { draft }, (world, input) => fireSchedule(world, input.draft)),
+  command(
+    "fireSchedule",
+    1,
+    { draft, occurrences: fc.integer({ min: 1, max: 2 }) },
+    (world, input) => fireSchedule(world, input.draft, input.occurrences),
+  ),
   command(
     "expire",
     2,

@@ -203,6 +203,8 @@ export class TaskStates {
       case "putSchedule":
       case "deleteSchedule":
       case "fireSchedule":
+      case "pauseSchedule":
+      case "resolveOccurrences":
       case "drainNode":
       case "configureQueue":
       case "recordSteps":

@@ -60,6 +60,35 @@ def test_a_schedule_submits_tasks_until_it_is_deleted() -> None:
     assert refused.value.code == "not_found"
 
 
+def test_a_paused_schedule_stays_paused_when_it_is_put_again() -> None:
+    name = new_name()
+    app.schedules.put(name, "@yearly", "add", paused=True)
+    assert not app.schedules.put(name, "@yearly", "add").paused
+
+    assert app.schedules.pause(name).paused_by_operator
+    assert app.schedules.put(name, "@yearly", "add").paused
+    assert not asyncio.run(app.schedules.aresume(name)).paused
+    assert asyncio.run(app.schedules.apause(name)).paused
+    assert not app.schedules.put(name, "@yearly", "add", paused=False).paused
+    app.schedules.delete(name)
+
+
+def test_a_schedule_reports_skips_and_its_last_real_task() -> None:
+    name = new_name()
+    app.queues.pause(name)
+    app.schedules.put(name, "* * * * * *", "add", queue=name, unique_key=name)
+
+    eventually("it has skipped", lambda: app.schedules.get(name).skipped > 0)
+
+    schedule = app.schedules.get(name)
+    app.schedules.delete(name)
+    assert schedule.fired - schedule.skipped == 1
+    assert schedule.last_skipped_at == schedule.last_fired_at
+    task = app.handle(schedule.last_task_id or "")
+    assert task.info().run_at == schedule.last_task_at
+    task.cancel()
+
+
 def test_lists_go_on_for_as_long_as_they_are_read() -> None:
     name = new_name()
 

@@ -15,12 +15,15 @@ import {
 } from "./fields.js";
 import { TASK_TEMPLATE } from "./task.js";
 
-export const SCHEDULE = table<Schedule & ScheduleState, "schedule">()({
+export const SCHEDULE = table<Schedule & ScheduleState, "schedule" | "unresolved">()({
   name: text.example("nightly"),
   cron: text.example("30 2 * * *"),
   timezone: text.example("Europe/Berlin"),
   task: TASK_TEMPLATE.from(({ task }) => present(task)),
   paused: flag,
+  pausedByOperator: flag.describe(
+    "Paused by the `pause` call, so a PUT that omits `paused` does not resume it.",
+  ),
   misfire: literal("once", "skip").from(({ misfire }) =>
     misfire === MisfirePolicy.SKIP ? "skip" : "once",
   ),
@@ -28,9 +31,18 @@ export const SCHEDULE = table<Schedule & ScheduleState, "schedule">()({
     .nullable()
     .example("2030-02-01T01:30:00.000Z")
     .from((state) => state.nextAtMs),
-  lastFiredAt: time.nullable().from((state) => state.lastFiredAtMs),
-  lastTaskId: textOrNull,
-  fired: count.describe("Number of times the schedule has fired."),
+  lastFiredAt: time
+    .nullable()
+    .describe("The last occurrence, even if it was skipped.")
+    .from((state) => state.lastFiredAtMs),
+  lastTaskId: textOrNull.describe("The last task that an occurrence created."),
+  lastTaskAt: time
+    .nullable()
+    .describe("The occurrence that created `lastTaskId`.")
+    .from((state) => state.lastTaskAtMs),
+  lastSkippedAt: time.nullable().from((state) => state.lastSkippedAtMs),
+  fired: count.describe("Number of occurrences, including skipped ones."),
+  skipped: count.describe("Occurrences that created no task because the `uniqueKey` was held."),
   revision: count.example(1),
   createdAt: time.from((state) => state.createdAtMs),
   updatedAt: time.from((state) => state.updatedAtMs),

@@ -63,6 +63,26 @@ export const scheduleSection = {
         return sendJson(reply, body);
       },
     },
+    pauseSchedule: {
+      summary: "Pause a schedule",
+      description: "The pause survives a PUT that omits `paused`.",
+      response: ({ schedule }) => schedule,
+      errors: ["not_found", "not_upgraded"],
+      handle: async ({ rpc, params, reply }) => {
+        const { schedule } = await rpc({ name: params.name });
+        return sendJson(reply, SCHEDULE.json(present(schedule)));
+      },
+    },
+    resumeSchedule: {
+      summary: "Resume a schedule",
+      description: "Ends any pause. Occurrences that fell within it are not submitted.",
+      response: ({ schedule }) => schedule,
+      errors: ["not_found", "not_upgraded"],
+      handle: async ({ rpc, params, reply }) => {
+        const { schedule } = await rpc({ name: params.name });
+        return sendJson(reply, SCHEDULE.json(present(schedule)));
+      },
+    },
     deleteSchedule: {
       summary: "Delete a schedule",
       description: "Returns the deleted schedule. Tasks that it already submitted are unaffected.",

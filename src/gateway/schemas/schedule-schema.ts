@@ -31,7 +31,12 @@ export const schedule = z.strictObject({
       .never("means that data and metadata were hidden from you: supply them and remove this field")
       .optional(),
   }),
-  paused: z.boolean().describe("A paused schedule submits no tasks.").nullish(),
+  paused: z
+    .boolean()
+    .describe(
+      "A paused schedule submits no tasks. Default `false`, unless an operator has paused it.",
+    )
+    .nullish(),
   misfire: z
     .enum(["once", "skip"])
     .describe(
@@ -39,10 +44,14 @@ export const schedule = z.strictObject({
     )
     .nullish(),
   name: repeatedName,
+  pausedByOperator: ignoredField,
   nextAt: ignoredField,
   lastFiredAt: ignoredField,
   lastTaskId: ignoredField,
+  lastTaskAt: ignoredField,
+  lastSkippedAt: ignoredField,
   fired: ignoredField,
+  skipped: ignoredField,
   revision: ignoredField,
   createdAt: ignoredField,
   updatedAt: ignoredField,
@@ -63,7 +72,7 @@ export function scheduleFrom(
     cron: value.cron,
     timezone: value.timezone ?? "",
     task: requestOf(value.task, context),
-    paused: value.paused ?? false,
+    paused: value.paused ?? undefined,
     misfire: value.misfire === "skip" ? MisfirePolicy.SKIP : MisfirePolicy.ONCE,
   };
 }

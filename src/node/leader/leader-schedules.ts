@@ -23,6 +23,12 @@ export function scheduleHandlers(
       const { schedule, ...response } = await schedules().put(request);
       return { ...response, schedule: schedule && decrypted(schedule) };
     },
+    pauseSchedule: async (request) => ({
+      schedule: decrypted(await schedules().setPaused(request, true)),
+    }),
+    resumeSchedule: async (request) => ({
+      schedule: decrypted(await schedules().setPaused(request, false)),
+    }),
     deleteSchedule: async (request) => ({ schedule: decrypted(await schedules().delete(request)) }),
   };
 }

@@ -1,7 +1,13 @@
 // Commands that wait for the next log entry: proposals that arrive while a write is under way join
 // the next batch (group commit).
 import { QueueError } from "../../contract/errors.js";
-import type { Command, Finish, OperateCommand, Release } from "../../gen/mesh/v1/command.js";
+import type {
+  Command,
+  Finish,
+  FireScheduleCommand,
+  OperateCommand,
+  Release,
+} from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Fire } from "../schedules/schedule-clock.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
@@ -26,6 +32,8 @@ export interface Outgoing {
   readonly steps: readonly StepWrite[];
   readonly finishes: readonly Finish[];
   readonly releases: readonly Release[];
+  /** The occurrences of schedules whose tasks are among `submits`. */
+  readonly fires: readonly FireScheduleCommand[];
   /** What clients ask for. */
   readonly operations: readonly OperateCommand[];
   /** Commands of other kinds, as they are. */
@@ -126,16 +134,17 @@ export class OutgoingCommands {
     const most = Math.min(mostSubmits, MAX_SUBMITS);
     const submitted = this.#submissions.take(most, MAX_TEXT, textOfTask);
     const steps = this.#steps.take(MAX_STEPS, MAX_TEXT, textOfStep);
+    const fires = this.#takeFires();
     const operations = this.#takeOperations();
     const others = this.#others.splice(0, MAX_OTHERS);
-    const fires = this.#takeFires();
     return {
       submits: [...submitted.items, ...fires.map(({ task }) => task)],
       steps: steps.items,
       finishes: this.#takeFinishes(),
       releases: takeWithin(this.#releases, MAX_ENDINGS, textOfRelease),
       operations: operations.map(({ value }) => value),
-      others: [...others.map(({ value }) => value), ...fires.map(fireCommand)],
+      fires: fires.map(({ command }) => command),
+      others: others.map(({ value }) => value),
       waiting: [
         ...submitted.waiting,
         ...steps.waiting,
@@ -165,15 +174,22 @@ export class OutgoingCommands {
     return takeWithin(this.#finishes, MAX_ENDINGS, textOfFinish);
   }
 
+  /** A change of a schedule waits for its occurrences, which would otherwise run uncounted or after a pause. */
   #takeOperations(): Waiter<OperateCommand>[] {
-    return takeWithin(this.#operations, MAX_OPERATIONS, ({ value }) => textOfOperation(value));
+    const blockedAt = this.#operations.findIndex(({ value }) => {
+      const name = scheduleChangedBy(value);
+      return name !== undefined && this.#fires.some(({ command }) => command.name === name);
+    });
+    if (blockedAt === 0) return [];
+    const maxCount = blockedAt < 0 ? MAX_OPERATIONS : Math.min(blockedAt, MAX_OPERATIONS);
+    return takeWithin(this.#operations, maxCount, ({ value }) => textOfOperation(value));
   }
 }
 
 /** The commands of an entry, in the order in which they are applied; assignments come last. */
 export function commandsOf(outgoing: Outgoing): Command[] {
   const commands: Command[] = [];
-  const { submits, steps, finishes, releases, operations, others } = outgoing;
+  const { submits, steps, finishes, releases, fires, operations, others } = outgoing;
   if (submits.length > 0) {
     commands.push({ kind: { $case: "submit", value: { tasks: [...submits] } } });
   }
@@ -186,13 +202,16 @@ export function commandsOf(outgoing: Outgoing): Command[] {
   if (releases.length > 0) {
     commands.push({ kind: { $case: "release", value: { releases: [...releases] } } });
   }
+  for (const value of fires) commands.push({ kind: { $case: "fireSchedule", value } });
   for (const value of operations) commands.push({ kind: { $case: "operate", value } });
   commands.push(...others);
   return commands;
 }
 
-function fireCommand({ command }: Fire): Command {
-  return { kind: { $case: "fireSchedule", value: command } };
+function scheduleChangedBy({ command }: OperateCommand): string | undefined {
+  const kind = command?.kind;
+  if (kind?.$case === "putSchedule") return kind.value.schedule?.name;
+  return kind?.$case === "pauseSchedule" ? kind.value.name : undefined;
 }
 
 /** Length of what the client chose. */

@@ -4,6 +4,7 @@ import type { DefinitionCache } from "../state/definition-cache.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import { RedisUnavailable } from "../redis/errors.js";
+import type { OccurrenceResolver } from "../schedules/occurrence-resolver.js";
 import { taskSequence } from "../state/committed-entry.js";
 import { pendingFromRedis } from "../task/pending-task.js";
 import type { Affinity } from "./affinity.js";
@@ -40,6 +41,7 @@ export interface RedisProgressParts {
   readonly promotions: PromotionClock;
   readonly dependents: Dependents;
   readonly retention: Retention;
+  readonly occurrences: Pick<OccurrenceResolver, "resolve">;
   readonly memory: MemoryMonitor;
   readonly turn: EndOfTurn;
   /** Receives each new outcome. */
@@ -165,6 +167,7 @@ export class RedisProgress implements RedisSyncEvents {
 
   async #read(redisIndex: number, hasPromoted: boolean): Promise<void> {
     const { backlog, committedLog, dependents, promotions, reader } = this.#parts;
+    await this.#parts.occurrences.resolve(redisIndex);
     const isOpening = !backlog.open;
     const entriesWait = (): boolean => this.#closed || committedLog.appliedIndex() > redisIndex;
     await backlog.supply(redisIndex, entriesWait);

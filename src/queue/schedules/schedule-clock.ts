@@ -14,6 +14,8 @@ export const MISFIRE_GRACE_MS = 60_000;
 const MAX_FIRES_PER_TURN = 100;
 /** Occurrences that wait for the log; past it the clock waits, too. */
 const MAX_WAITING_FIRES = 1_000;
+/** A schedule with this many unresolved occurrences waits, which limits memory while Redis is down. */
+export const MAX_UNRESOLVED = 100;
 const BACK_PRESSURE_MS = 50;
 
 /** An occurrence, for one entry. */
@@ -30,6 +32,8 @@ export interface ScheduleClockParts {
   readonly fire: (fires: readonly Fire[]) => void;
   /** Occurrences that `fire` took and that are in no entry yet. */
   readonly waiting: () => number;
+  /** Whether every node can record skipped occurrences. */
+  readonly countsSkips: () => boolean;
 }
 
 /** When a schedule is next due, as it will be once what is proposed is committed; Infinity for never. */
@@ -97,9 +101,11 @@ export class ScheduleClock {
     const nowMs = this.#parts.now();
     const room = MAX_WAITING_FIRES - this.#parts.waiting();
     const fires: Fire[] = [];
+    const countsSkips = this.#parts.countsSkips();
     for (const due of this.#due.values()) {
+      if (this.#isBlocked(due, nowMs)) continue;
       while (due.atMs <= nowMs && fires.length < Math.min(room, MAX_FIRES_PER_TURN)) {
-        const { fire, nextAtMs } = occurrence(due.record, due.atMs, nowMs);
+        const { fire, nextAtMs } = occurrence(due.record, due.atMs, nowMs, countsSkips);
         if (fire !== undefined) fires.push(fire);
         due.atMs = nextAtMs ?? Infinity;
       }
@@ -112,10 +118,19 @@ export class ScheduleClock {
     clearTimeout(this.#timer);
     if (!this.#running) return;
     let atMs = Infinity;
-    for (const due of this.#due.values()) atMs = Math.min(atMs, due.atMs);
+    const nowMs = this.#parts.now();
+    for (const due of this.#due.values()) {
+      atMs = Math.min(atMs, this.#isBlocked(due, nowMs) ? nowMs + BACK_PRESSURE_MS : due.atMs);
+    }
     if (atMs === Infinity) return;
     const leastMs = this.#parts.waiting() >= MAX_WAITING_FIRES ? BACK_PRESSURE_MS : 0;
-    this.#timer = setTimeout(() => this.#turn(), waitUntilMs(atMs, this.#parts.now(), leastMs));
+    this.#timer = setTimeout(() => this.#turn(), waitUntilMs(atMs, nowMs, leastMs));
+  }
+
+  /** Whether the schedule is due, but must wait for its earlier occurrences to be resolved. */
+  #isBlocked({ record, atMs }: Due, nowMs: number): boolean {
+    if (atMs > nowMs) return false;
+    return (this.#parts.table.get(record.schedule.name)?.unresolved.length ?? 0) >= MAX_UNRESOLVED;
   }
 }
 
@@ -124,6 +139,7 @@ function occurrence(
   { schedule, revision }: ScheduleRecord,
   atMs: number,
   nowMs: number,
+  countsSkips: boolean,
 ): { readonly fire: Fire | undefined; readonly nextAtMs: number | undefined } {
   const { name, cron, timezone, task: template, misfire } = schedule;
   const youngMs = nowMs - MISFIRE_GRACE_MS;
@@ -135,8 +151,9 @@ function occurrence(
   }
   const id = ulid(nowMs);
   const task = { ...template, id, schedule: name, createdAtMs: nowMs, runAtMs: atMs };
+  const unresolved = (countsSkips && task.uniqueKey !== "") || undefined;
   return {
-    fire: { task, command: { name, revision, firedAtMs: atMs, taskId: id, nextAtMs } },
+    fire: { task, command: { name, revision, firedAtMs: atMs, taskId: id, nextAtMs, unresolved } },
     nextAtMs,
   };
 }

@@ -8,6 +8,8 @@ import {
   DeleteScheduleResponse,
   type ListSchedulesRequest,
   type ListSchedulesResponse,
+  type PauseScheduleRequest,
+  PauseScheduleResponse,
   type PutScheduleRequest,
   PutScheduleResponse,
 } from "../../gen/mesh/v1/schedule_service.js";
@@ -17,6 +19,8 @@ import { QueueError, requireThat } from "../../contract/errors.js";
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
 import { cronToStore, nextOccurrence, TIME_ZONE_RULE } from "./cron.js";
+import type { OccurrenceResolver } from "./occurrence-resolver.js";
+import { SCHEDULE_PAUSE_SINCE, SCHEDULE_SKIPS_SINCE } from "../state/mesh-version.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
 import { scheduleWarnings } from "../../contract/input/cron-dialects.js";
@@ -61,6 +65,9 @@ export interface SchedulesParts {
   readonly proposer: ScheduleProposer;
   readonly operations: ScheduleOperations;
   readonly templates: TaskTemplates;
+  readonly occurrences: Pick<OccurrenceResolver, "flush">;
+  /** The active mesh version. */
+  readonly version: () => number;
   /** W3C traceparent of an occurrence. Default: none. */
   readonly traceOf?: ((task: TaskDefinition) => string) | undefined;
 }
@@ -73,7 +80,7 @@ export class Schedules {
 
   constructor(parts: SchedulesParts) {
     this.#parts = parts;
-    const { table, now, proposer, traceOf } = parts;
+    const { table, now, proposer, version, traceOf } = parts;
     const traced = (fire: Fire): Fire =>
       traceOf
         ? {
@@ -85,6 +92,7 @@ export class Schedules {
       ...{ table, now },
       fire: (fires) => proposer.fire(fires.map(traced)),
       waiting: () => proposer.waitingFires,
+      countsSkips: () => version() >= SCHEDULE_SKIPS_SINCE,
     });
   }
 
@@ -103,20 +111,47 @@ export class Schedules {
   async put(request: PutScheduleRequest): Promise<PutScheduleResponse> {
     const { name, operation } = request;
     requireThat(isName(name), "name", NAME_RULE);
-    const { operations, now } = this.#parts;
-    let schedule: Schedule;
+    const { table, operations, now } = this.#parts;
+    let defined: Omit<Schedule, "paused">;
     try {
-      schedule = await this.#define(request);
+      defined = await this.#define(request);
     } catch (error) {
       if (!(error instanceof QueueError) || error.code === "not_leader") throw error;
       return putAnswer(await operations.refuse(operation, error));
     }
-    const { cron, timezone, paused } = schedule;
+    const { cron, timezone } = defined;
     return this.#inTurn(name, async () => {
+      // Read in turn, so that it reflects a pause that was still in flight.
+      const paused = request.paused ?? table.get(name)?.pausedByOperator ?? false;
+      const schedule = { ...defined, paused };
       const nextAtMs = paused ? undefined : nextOccurrence(cron, timezone, now());
       const command = { $case: "putSchedule", value: { schedule, nextAtMs } } as const;
       const warning = scheduleWarnings(cron, timezone).join("\n") || undefined;
       return { ...putAnswer(await operations.run(operation, command)), warning };
+    });
+  }
+
+  /** Pauses or resumes a schedule for an operator. @throws QueueError "not_found", "not_upgraded" */
+  async setPaused(
+    { name, operation }: PauseScheduleRequest,
+    paused: boolean,
+  ): Promise<ScheduleState> {
+    requireThat(isName(name), "name", NAME_RULE);
+    const { table, operations, version, now } = this.#parts;
+    if (version() < SCHEDULE_PAUSE_SINCE) {
+      const message =
+        `${paused ? "pausing" : "resuming"} a schedule requires mesh version ${SCHEDULE_PAUSE_SINCE}: ` +
+        `upgrade and start every node, or put the schedule with paused set to ${paused}`;
+      throw new QueueError("not_upgraded", message, { retryAfterMs: RETRY_AFTER_MS });
+    }
+    return this.#inTurn(name, async () => {
+      const resumed = paused ? undefined : table.get(name)?.schedule;
+      const nextAtMs = resumed && nextOccurrence(resumed.cron, resumed.timezone, now());
+      const command = { $case: "pauseSchedule", value: { name, paused, nextAtMs } } as const;
+      const { known } = await operations.run(operation, command);
+      const { schedule } = PauseScheduleResponse.decode(known.answer);
+      if (schedule === undefined) throw notFound(name);
+      return schedule;
     });
   }
 
@@ -141,15 +176,17 @@ export class Schedules {
   }
 
   /**
-   * The schedule as it was when it went: every occurrence that was on its way is counted in it, and no
-   * other one comes after.
+   * Returns the final state. It counts every occurrence, except those with a unique key that Redis
+   * could not resolve in time.
    *
    * @throws QueueError "not_found"
    */
   delete({ name, operation }: DeleteScheduleRequest): Promise<ScheduleState> {
     return this.#inTurn(name, async () => {
-      const { operations, proposer } = this.#parts;
+      const { table, operations, proposer, occurrences } = this.#parts;
       proposer.dropFires(name);
+      const { schedule: current, unresolved = [] } = table.get(name) ?? {};
+      if (current?.task?.uniqueKey || unresolved.length > 0) await occurrences.flush();
       const command = { $case: "deleteSchedule", value: { name } } as const;
       const { known } = await operations.run(operation, command);
       const { schedule } = DeleteScheduleResponse.decode(known.answer);
@@ -182,8 +219,8 @@ export class Schedules {
     return change();
   }
 
-  async #define(request: PutScheduleRequest): Promise<Schedule> {
-    const { name, timezone, task, paused, misfire } = request;
+  async #define(request: PutScheduleRequest): Promise<Omit<Schedule, "paused">> {
+    const { name, timezone, task, misfire } = request;
     const current = this.#parts.table.get(name)?.schedule;
     const cron = cronToStore(request.cron, current?.cron);
     if (task === undefined) {
@@ -195,7 +232,6 @@ export class Schedules {
       cron,
       timezone: zone,
       task: await this.#template(task),
-      paused,
       misfire: misfire === MisfirePolicy.SKIP ? MisfirePolicy.SKIP : MisfirePolicy.ONCE,
     };
     if (nextOccurrence(cron, zone, this.#parts.now()) === undefined) {

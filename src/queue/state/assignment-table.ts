@@ -137,6 +137,8 @@ export class AssignmentTable {
         case "putSchedule":
         case "deleteSchedule":
         case "fireSchedule":
+        case "pauseSchedule":
+        case "resolveOccurrences":
         case "drainNode":
         case "configureQueue":
         case "declareTypes":

@@ -40,6 +40,10 @@ export const DESCENDANTS_SINCE = 4;
 export const FULL_SNAPSHOTS_SINCE = 4;
 /** From this version on, every start needs a permit, and any task can be returned without an attempt. */
 export const START_PERMITS_SINCE = 4;
+/** From this version on, an operator can pause a schedule without replacing it. */
+export const SCHEDULE_PAUSE_SINCE = 4;
+/** From this version on, schedules count the occurrences that were skipped for their unique key. */
+export const SCHEDULE_SKIPS_SINCE = 4;
 export { BULK_SINCE } from "../../contract/input/bulk-actions.js";
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 

@@ -1,7 +1,11 @@
 // Cuts an entry into what takes effect: a call that was known before, or has expired, is left out.
 import type { Command, CommandBatch, OperateCommand } from "../../gen/mesh/v1/command.js";
 import { QueueControls } from "../../gen/mesh/v1/queue.js";
-import { DeleteScheduleResponse, PutScheduleResponse } from "../../gen/mesh/v1/schedule_service.js";
+import {
+  DeleteScheduleResponse,
+  PauseScheduleResponse,
+  PutScheduleResponse,
+} from "../../gen/mesh/v1/schedule_service.js";
 import { NO_LIMITS, type QueueTable } from "./queue-table.js";
 import type { ScheduleTable } from "./schedule-table.js";
 
@@ -66,6 +70,10 @@ export function pendingAnswer(
       const name = kind.value.schedule?.name ?? "";
       const created = schedules.get(name) === undefined;
       return () => PutScheduleResponse.encode({ schedule: schedules.get(name), created }).finish();
+    }
+    case "pauseSchedule": {
+      const { name } = kind.value;
+      return () => PauseScheduleResponse.encode({ schedule: schedules.get(name) }).finish();
     }
     case "deleteSchedule": {
       const schedule = schedules.get(kind.value.name);

@@ -300,6 +300,8 @@ function isSetting({ kind }: Command): boolean {
     case "putSchedule":
     case "deleteSchedule":
     case "fireSchedule":
+    case "pauseSchedule":
+    case "resolveOccurrences":
     case "drainNode":
     case "declareTypes":
     case "activateVersion":

@@ -39,7 +39,7 @@ export interface ScheduleOptions<Types extends TaskTypes> {
   /** IANA name such as `Europe/Berlin`. Default `UTC`. */
   readonly timezone?: string | undefined;
   readonly task: ScheduledTask<Types>;
-  /** A paused schedule submits no tasks. */
+  /** A paused schedule submits no tasks. Default `false`, unless `pause` has paused it. */
   readonly paused?: boolean | undefined;
   /** Whether occurrences missed without a leader submit one task in total (the default) or none. */
   readonly misfire?: "once" | "skip" | undefined;
@@ -51,22 +51,35 @@ export interface Schedule {
   readonly timezone: string;
   readonly task: ValueOf<typeof TASK_TEMPLATE>;
   readonly paused: boolean;
+  /** Paused by `pause`, so a `put` that omits `paused` does not resume it. */
+  readonly pausedByOperator: boolean;
   readonly misfire: "once" | "skip";
   readonly nextAt: Date | null;
+  /** The last occurrence, even if it was skipped. */
   readonly lastFiredAt: Date | null;
+  /** The last task that an occurrence created. */
   readonly lastTaskId: string | null;
-  /** Number of times the schedule has fired. */
+  /** The occurrence that created `lastTaskId`. */
+  readonly lastTaskAt: Date | null;
+  readonly lastSkippedAt: Date | null;
+  /** Number of occurrences, including skipped ones. */
   readonly fired: number;
+  /** Occurrences that created no task because the `uniqueKey` was held. */
+  readonly skipped: number;
   readonly createdAt: Date;
   readonly updatedAt: Date;
 }
 
 const READ_ONLY: ReadonlySet<string> = new Set<keyof Schedule>([
   "name",
+  "pausedByOperator",
   "nextAt",
   "lastFiredAt",
   "lastTaskId",
+  "lastTaskAt",
+  "lastSkippedAt",
   "fired",
+  "skipped",
   "createdAt",
   "updatedAt",
 ]);
@@ -103,7 +116,7 @@ export class Schedules<Types extends TaskTypes> {
     const schedule = settingsOf(name, given);
     holdTo(RULES, schedule);
     requireEach(RULES, schedule, "cron", "task");
-    const { cron, timezone = "", paused = false, misfire = "once" } = schedule;
+    const { cron, timezone = "", paused, misfire = "once" } = schedule;
     if ("payloadHidden" in schedule.task) {
       throw invalidField(
         "task.payloadHidden",
@@ -153,15 +166,41 @@ export class Schedules<Types extends TaskTypes> {
   }
 
   /**
+   * Pauses a schedule until `resume`, or a `put` with `paused: false`.
+   *
+   * @throws RefusedError "not_found" if the schedule does not exist
+   */
+  pause(name: string, options: CallOptions = {}): Promise<Schedule> {
+    return this.#change("pauseSchedule", name, options);
+  }
+
+  /**
+   * Ends any pause. Occurrences that fell within it are not submitted.
+   *
+   * @throws RefusedError "not_found" if the schedule does not exist
+   */
+  resume(name: string, options: CallOptions = {}): Promise<Schedule> {
+    return this.#change("resumeSchedule", name, options);
+  }
+
+  /**
    * Deletes a schedule and returns it. Tasks that it already submitted are unaffected.
    *
    * @throws RefusedError "not_found" if the schedule does not exist
    */
-  async delete(name: string, options: CallOptions = {}): Promise<Schedule> {
+  delete(name: string, options: CallOptions = {}): Promise<Schedule> {
+    return this.#change("deleteSchedule", name, options);
+  }
+
+  async #change(
+    rpc: "pauseSchedule" | "resumeSchedule" | "deleteSchedule",
+    name: string,
+    options: CallOptions,
+  ): Promise<Schedule> {
     requireText("name", name);
     const request = { name, operation: newOperation(Date.now()) };
     const { schedule } = await this.#calls.run(options, ({ limits }) =>
-      this.#mesh.call("deleteSchedule", request, limits),
+      this.#mesh.call(rpc, request, limits),
     );
     return scheduleFrom(present(schedule));
   }
@@ -188,11 +227,15 @@ function scheduleFrom(state: ScheduleState): Schedule {
     timezone,
     task: TASK_TEMPLATE.value(present(task)),
     paused,
+    pausedByOperator: state.pausedByOperator,
     misfire: misfire === MisfirePolicy.SKIP ? "skip" : "once",
     nextAt: dateOf(state.nextAtMs),
     lastFiredAt: dateOf(state.lastFiredAtMs),
     lastTaskId: textOrNull.value(state.lastTaskId),
+    lastTaskAt: dateOf(state.lastTaskAtMs),
+    lastSkippedAt: dateOf(state.lastSkippedAtMs),
     fired: state.fired,
+    skipped: state.skipped,
     createdAt: new Date(state.createdAtMs),
     updatedAt: new Date(state.updatedAtMs),
   };

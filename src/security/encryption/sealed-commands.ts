@@ -65,6 +65,8 @@ function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
     case "drainNode":
     case "deleteSchedule":
     case "fireSchedule":
+    case "pauseSchedule":
+    case "resolveOccurrences":
     case "declareTypes":
     case "activateVersion":
     case "transfer":

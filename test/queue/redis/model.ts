@@ -65,6 +65,8 @@ export class TaskModel {
       case "putSchedule":
       case "deleteSchedule":
       case "fireSchedule":
+      case "pauseSchedule":
+      case "resolveOccurrences":
       case "configureQueue":
       case "drainNode":
       case "recordSteps":

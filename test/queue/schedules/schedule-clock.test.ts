@@ -2,7 +2,12 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import { MisfirePolicy, type Schedule } from "../../../src/gen/mesh/v1/schedule.js";
-import { type Fire, ScheduleClock } from "../../../src/queue/schedules/schedule-clock.js";
+import {
+  type Fire,
+  MAX_UNRESOLVED,
+  ScheduleClock,
+} from "../../../src/queue/schedules/schedule-clock.js";
+import { commandsOf, OutgoingCommands } from "../../../src/queue/leader/outgoing-commands.js";
 import { ScheduleTable } from "../../../src/queue/state/schedule-table.js";
 import { taskDefinition } from "../../support/queue-fixtures.js";
 
@@ -14,6 +19,7 @@ class Log {
   readonly table = new ScheduleTable();
   readonly fires: Fire[] = [];
   waiting = 0;
+  countsSkips = true;
   #index = 0;
   #clock: ScheduleClock | undefined;
 
@@ -44,6 +50,7 @@ class Log {
       table: this.table,
       now: () => Date.now(),
       waiting: () => this.waiting,
+      countsSkips: () => this.countsSkips,
       fire: (fires) => {
         for (const fire of fires) {
           if (!commit(fire)) continue;
@@ -197,6 +204,87 @@ describe("the clock of the schedules", () => {
     expect(new Set(log.fires.map(({ command }) => command.name)).size).toBe(500);
     expect(log.fires).toHaveLength(500);
   });
+});
+
+describe("occurrences with a unique key", () => {
+  const task = { ...taskDefinition(""), uniqueKey: "u" };
+
+  function resolve(position: number, skipped: boolean): void {
+    const resolutions = [{ schedule: "s", taskId: log.fires[position]?.task.id ?? "", skipped }];
+    log.apply({ $case: "resolveOccurrences", value: { resolutions } });
+  }
+
+  test("are counted once, when they are resolved, also after a snapshot", async () => {
+    log.put({ task }, START + SECOND);
+    log.elect();
+    await pass(2);
+    expect(log.table.get("s")).toMatchObject({ fired: 0, lastTaskId: "" });
+
+    log.table.restore(log.table.toSnapshot());
+    expect(log.table.withUnresolved()).toHaveLength(1);
+    resolve(0, false);
+    resolve(1, true);
+    resolve(1, true);
+
+    expect(log.table.get("s")).toMatchObject({
+      fired: 2,
+      skipped: 1,
+      lastTaskId: log.fires[0]?.task.id,
+      lastTaskAtMs: START + SECOND,
+      lastSkippedAtMs: START + 2 * SECOND,
+    });
+    expect(log.table.withUnresolved()).toEqual([]);
+  });
+
+  test("do not replace a later task when they are resolved late", async () => {
+    log.put({ task }, START + SECOND);
+    log.elect();
+    await pass(1);
+    log.put({}, START + 2 * SECOND);
+    log.elect();
+    await pass(1);
+
+    resolve(0, false);
+
+    expect(log.table.get("s")).toMatchObject({ fired: 2, lastTaskId: log.fires[1]?.task.id });
+  });
+
+  test("wait while too many are unresolved", async () => {
+    log.put({ task }, START + SECOND);
+    log.elect();
+    await pass(MAX_UNRESOLVED + 5);
+    expect(log.fires).toHaveLength(MAX_UNRESOLVED);
+
+    resolve(0, false);
+    await pass(1);
+
+    expect(log.fires.length).toBeGreaterThan(MAX_UNRESOLVED);
+  });
+
+  test("are counted immediately while older nodes are members", async () => {
+    log.countsSkips = false;
+    log.put({ task }, START + SECOND);
+    log.elect();
+
+    await pass(2);
+
+    expect(log.table.get("s")).toMatchObject({ fired: 2, skipped: 0, unresolved: [] });
+  });
+});
+
+test("a change of a schedule follows its waiting occurrences in the log", async () => {
+  log.put({}, START + SECOND);
+  log.elect();
+  await pass(600);
+  const outgoing = new OutgoingCommands();
+  outgoing.fire(log.fires);
+  const kind = { $case: "pauseSchedule", value: { name: "s", paused: true } } as const;
+  void outgoing.operate({ operation: undefined, command: { kind }, note: Buffer.alloc(0) });
+
+  const kinds: (string | undefined)[] = [];
+  while (!outgoing.empty) kinds.push(...commandsOf(outgoing.take(1)).map((one) => one.kind?.$case));
+
+  expect(kinds.indexOf("operate")).toBe(kinds.length - 1);
 });
 
 function range(from: number, to: number): number[] {

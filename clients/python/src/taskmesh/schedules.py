@@ -30,9 +30,11 @@ class Schedule:
     paused: bool
     #: None if the schedule is paused or will never fire again.
     next_at: datetime | None
+    #: The last occurrence, even if it was skipped.
     last_fired_at: datetime | None
+    #: The last task that an occurrence created.
     last_task_id: str | None
-    #: Number of tasks submitted.
+    #: Number of occurrences, including skipped ones.
     fired: int
     #: Whether `data` is redacted because the caller may not read it.
     payload_hidden: bool = False
@@ -49,6 +51,13 @@ class Schedule:
     requires: tuple[str, ...] = ()
     unique_key: str | None = None
     metadata: Mapping[str, str] = field(default_factory=dict, hash=False)
+    #: Paused by `pause`, so a `put` that omits `paused` does not resume it.
+    paused_by_operator: bool = False
+    #: The occurrence that created `last_task_id`.
+    last_task_at: datetime | None = None
+    #: Occurrences that created no task because the `unique_key` was held.
+    skipped: int = 0
+    last_skipped_at: datetime | None = None
 
     @classmethod
     def of(cls, state: schedule_pb2.ScheduleState) -> Schedule:
@@ -80,6 +89,10 @@ class Schedule:
             requires=tuple(schedule.task.requires),
             unique_key=schedule.task.unique_key or None,
             metadata=dict(schedule.task.metadata),
+            paused_by_operator=state.paused_by_operator,
+            last_task_at=time_of(state.last_task_at_ms) if state.last_task_at_ms else None,
+            skipped=state.skipped,
+            last_skipped_at=time_of(state.last_skipped_at_ms) if state.skipped else None,
         )
 
 
@@ -101,7 +114,7 @@ class Schedules:
         data: Any = None,
         *,
         timezone: str | tzinfo = "UTC",
-        paused: bool = False,
+        paused: bool | None = None,
         misfire: Literal["once", "skip"] = "once",
         **options: Unpack[Options],
     ) -> Schedule:
@@ -110,6 +123,7 @@ class Schedules:
         :param cron: five fields, six with seconds first, or `@hourly`, `@daily`, `@weekly` and so on
         :param type: the task type; a Python handler receives an object in `data` as keyword arguments
         :param timezone: IANA name such as Europe/Berlin
+        :param paused: by default the schedule runs, unless `pause` has paused it
         :param misfire: whether runs missed without a leader produce one task or are skipped
         """
         request = _request(name, cron, type, data, timezone, paused, misfire, options)
@@ -123,7 +137,7 @@ class Schedules:
         data: Any = None,
         *,
         timezone: str | tzinfo = "UTC",
-        paused: bool = False,
+        paused: bool | None = None,
         misfire: Literal["once", "skip"] = "once",
         **options: Unpack[Options],
     ) -> Schedule:
@@ -135,6 +149,20 @@ class Schedules:
 
     async def aget(self, name: str) -> Schedule:
         return await self._connection.arun(self._get(name))
+
+    def pause(self, name: str) -> Schedule:
+        """Pauses the schedule until `resume`, or a `put` with `paused=False`."""
+        return self._connection.run(self._pause(name))
+
+    async def apause(self, name: str) -> Schedule:
+        return await self._connection.arun(self._pause(name))
+
+    def resume(self, name: str) -> Schedule:
+        """Ends any pause. Occurrences that fell within it are not submitted."""
+        return self._connection.run(self._resume(name))
+
+    async def aresume(self, name: str) -> Schedule:
+        return await self._connection.arun(self._resume(name))
 
     def delete(self, name: str) -> None:
         """Deletes the schedule, but not the tasks that it submitted."""
@@ -163,6 +191,16 @@ class Schedules:
         answer = await self._connection.read(lambda node: node.schedules.GetSchedule, request)
         return Schedule.of(answer.schedule)
 
+    async def _pause(self, name: str) -> Schedule:
+        request = schedule_service_pb2.PauseScheduleRequest(name=name)
+        response = await self._connection.change(lambda node: node.schedules.PauseSchedule, request)
+        return Schedule.of(response.schedule)
+
+    async def _resume(self, name: str) -> Schedule:
+        request = schedule_service_pb2.ResumeScheduleRequest(name=name)
+        response = await self._connection.change(lambda node: node.schedules.ResumeSchedule, request)
+        return Schedule.of(response.schedule)
+
     async def _delete(self, name: str) -> None:
         request = schedule_service_pb2.DeleteScheduleRequest(name=name)
         await self._connection.change(lambda node: node.schedules.DeleteSchedule, request)
@@ -174,7 +212,7 @@ def _request(
     type: str,
     data: Any,
     timezone: str | tzinfo,
-    paused: bool,
+    paused: bool | None,
     misfire: Literal["once", "skip"],
     options: Options,
 ) -> schedule_service_pb2.PutScheduleRequest:

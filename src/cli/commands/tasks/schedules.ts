@@ -1,6 +1,6 @@
 // `taskmesh schedules` and `taskmesh schedule`: what is submitted again and again.
 import type { Command } from "commander";
-import type { SchedulePage } from "../../../contract/resources/responses.js";
+import type { ProblemJson, SchedulePage } from "../../../contract/resources/responses.js";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import {
   askGateway,
@@ -11,7 +11,7 @@ import {
   warn,
 } from "../../context.js";
 import { exitCode, ExitError } from "../../exit.js";
-import { objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
+import { type GatewayClient, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
 import { pairs, print, printJson, printMore } from "../../terminal/output.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
@@ -30,8 +30,24 @@ interface ScheduleOptions extends ClientOptions {
   readonly concurrencyKey?: string;
   readonly skipMissed?: boolean;
   readonly paused?: boolean;
+  readonly replace?: boolean;
+  readonly pause?: boolean;
+  readonly resume?: boolean;
   readonly delete?: boolean;
 }
+
+const SETTINGS = [
+  "cron",
+  "timezone",
+  "type",
+  "data",
+  "queue",
+  "concurrencyKey",
+  "skipMissed",
+  "paused",
+  "replace",
+] as const satisfies readonly (keyof ScheduleOptions)[];
+const ACTIONS = ["pause", "resume", "delete"] as const;
 
 const COLUMNS: readonly (string | Column)[] = [
   { title: "NAME", min: 8 },
@@ -42,8 +58,9 @@ const COLUMNS: readonly (string | Column)[] = [
     title: "NEXT",
     narrow: { title: "NEXT", cell: (at) => (at === "paused" ? at : relativeTime(at)) },
   },
-  { title: "LAST", narrow: { title: "LAST", cell: relativeTime } },
-  "FIRED",
+  { title: "LAST RUN", narrow: { title: "LAST", cell: relativeTime } },
+  "RUNS",
+  "SKIPPED",
 ];
 
 /** The command `schedules`. */
@@ -56,10 +73,7 @@ export function schedulesCommand(): Command {
 
 /** The command `schedule`. */
 export function scheduleCommand(): Command {
-  return clientCommand(
-    "schedule",
-    "show or delete a schedule, or create or replace it with --cron and --type",
-  )
+  return clientCommand("schedule", "show, create, edit, pause, resume or delete a schedule")
     .argument("<schedule>", "schedule name")
     .option(
       "--cron <expression>",
@@ -71,7 +85,11 @@ export function scheduleCommand(): Command {
     .option("--queue <name>", "task queue")
     .option("--concurrency-key <key>", "task concurrency key")
     .option("--skip-missed", "skip runs that were missed by more than a minute")
-    .option("--paused", "keep the schedule without submitting tasks")
+    .option("--no-skip-missed", "submit one task for all missed runs (default)")
+    .option("--paused", "define the schedule as paused, until it is defined again without this")
+    .option("--replace", "reset the fields that are not specified, instead of keeping them")
+    .option("--pause", "pause the schedule, even if it is defined again")
+    .option("--resume", "end any pause")
     .option("--delete", "delete the schedule")
     .action((name: string, options: ScheduleOptions) => schedule(name, options));
 }
@@ -102,21 +120,22 @@ function printWarnings({ name, warnings }: ScheduleJson): void {
 }
 
 function row(one: ScheduleJson): string[] {
+  // A gateway or leader of an earlier release does not report skips.
+  const skipped = one.skipped || 0;
   return [
     textOf(one.name),
     textOf(one.cron),
     textOf(one.timezone),
     textOf(one.task.type),
     one.paused ? "paused" : textOf(one.nextAt),
-    textOf(one.lastFiredAt),
-    textOf(one.fired),
+    textOf(skipped === 0 ? one.lastFiredAt : one.lastTaskAt),
+    textOf(one.fired - skipped),
+    textOf(skipped),
   ];
 }
 
 async function schedule(name: string, options: ScheduleOptions): Promise<void> {
-  const gateway = gatewayOf(options);
-  const path = `/schedules/${encodeURIComponent(name)}`;
-  const answer = await askGateway<ScheduleJson>(gateway, path, requestOf(options));
+  const answer = await send(name, options);
   printWarnings(answer);
   if (options.json === true) printJson(answer);
   else {
@@ -127,28 +146,56 @@ async function schedule(name: string, options: ScheduleOptions): Promise<void> {
   }
 }
 
-function requestOf(options: ScheduleOptions) {
-  const { cron, timezone, type, data, queue, concurrencyKey, paused, skipMissed } = options;
-  const isPutting = [cron, timezone, type, data, queue, concurrencyKey, paused, skipMissed].some(
-    (value) => value !== undefined,
+function send(name: string, options: ScheduleOptions): Promise<ScheduleJson> {
+  const gateway = gatewayOf(options);
+  const path = `/schedules/${encodeURIComponent(name)}`;
+  const isEdit = SETTINGS.some((setting) => options[setting] !== undefined);
+  const [action, other] = ACTIONS.filter((one) => options[one] === true);
+  if (action === undefined)
+    return isEdit ? edit(gateway, path, options) : askGateway(gateway, path);
+  if (isEdit || other !== undefined) {
+    throw new ExitError(`--${action} cannot be combined with other options`, exitCode.usage);
+  }
+  return action === "delete"
+    ? askGateway(gateway, path, { method: "DELETE" })
+    : askGateway(gateway, `${path}/${action}`, { method: "POST" });
+}
+
+/** Creates the schedule, or changes the specified fields and keeps the others. */
+async function edit(
+  gateway: GatewayClient,
+  path: string,
+  options: ScheduleOptions,
+): Promise<ScheduleJson> {
+  const { cron, timezone, type, queue, concurrencyKey, skipMissed, replace } = options;
+  const data = options.data === undefined ? undefined : parseData(options.data);
+  const current = replace === true ? undefined : await find(gateway, path);
+  const isDefinition = cron !== undefined && type !== undefined;
+  if (current === undefined && !isDefinition) {
+    const problem =
+      replace === true ? "--replace needs a whole schedule" : "the schedule does not exist";
+    throw new ExitError(`${problem}: specify --cron and --type`, exitCode.usage);
+  }
+  const changes = Object.entries({ type, queue, concurrencyKey, data }).filter(
+    ([, value]) => value !== undefined,
   );
-  if (options.delete === true) {
-    if (isPutting)
-      throw new ExitError("--delete cannot be combined with other options", exitCode.usage);
-    return { method: "DELETE" } as const;
-  }
-  if (!isPutting) return {};
-  if (cron === undefined || type === undefined) {
-    const line =
-      "a schedule is replaced as a whole: specify --cron, --type and every other option it needs";
-    throw new ExitError(line, exitCode.usage);
-  }
-  const task = {
-    type,
-    queue,
-    concurrencyKey,
-    data: data === undefined ? undefined : parseData(data),
+  // As in a PUT, a definition without --paused ends a pause that a definition set.
+  const staysPaused = !isDefinition && current?.paused === true;
+  const body = {
+    cron: cron ?? current?.cron,
+    timezone: timezone ?? current?.timezone,
+    task: { ...current?.task, ...Object.fromEntries(changes) },
+    paused: options.paused ?? (staysPaused || undefined),
+    misfire: skipMissed === undefined ? current?.misfire : skipMissed ? "skip" : "once",
   };
-  const misfire = skipMissed === true ? "skip" : undefined;
-  return { method: "PUT", body: { cron, timezone, task, paused, misfire } } as const;
+  const saved = await askGateway<ScheduleJson>(gateway, path, { method: "PUT", body });
+  if (current?.paused === true && !saved.paused) {
+    warn("the schedule was resumed, because --cron and --type were specified without --paused");
+  }
+  return saved;
+}
+
+async function find(gateway: GatewayClient, path: string): Promise<ScheduleJson | undefined> {
+  const found = await askGateway<ScheduleJson | ProblemJson>(gateway, path, { accept: [404] });
+  return "cron" in found ? found : undefined;
 }

@@ -2,13 +2,15 @@
 import { useSignal } from "@preact/signals";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import type { Moment } from "../../state/history.js";
+import { Age } from "../../pieces/age.js";
 import { confirmed, doAndTell } from "../../pieces/confirm.js";
 import { Fact, Facts } from "../../pieces/facts.js";
+import { formatNumber } from "../../pieces/figure.js";
 import { useInSight } from "../../pieces/in-sight.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { Occurrences } from "./occurrences.js";
-import { deleteSchedule, putSchedule, queueOf, runNow, withoutNulls } from "./schedule.js";
+import { deleteSchedule, queueOf, runNow, setPaused, withoutNulls } from "./schedule.js";
 import { ScheduleForm } from "./schedule-form.js";
 
 export interface OneScheduleProps {
@@ -20,6 +22,7 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
   const isChanging = useSignal(false);
   const inSight = useInSight(schedule.name);
   const { name, cron, timezone, paused, misfire, lastTaskId, task } = schedule;
+  const { pausedByOperator, skipped, lastSkippedAt } = schedule;
   const canAct = canDo(moment, "operate", queueOf(schedule));
   if (canAct && isChanging.value) {
     const end = (): void => void (isChanging.value = false);
@@ -55,9 +58,18 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
               <code>{cron}</code> in {timezone}
             </Fact>
             <Fact name="Runs missed">{misfire === "once" ? "run once" : "skip"}</Fact>
+            {paused ? (
+              <Fact name="Paused">{pausedByOperator ? "by an operator" : "by its definition"}</Fact>
+            ) : null}
             {lastTaskId === null ? null : (
               <Fact name="Last task">
                 <a href={hrefOf("tasks", lastTaskId)}>{lastTaskId}</a>
+              </Fact>
+            )}
+            {lastSkippedAt === null ? null : (
+              <Fact name="Skipped">
+                {formatNumber(skipped)} while the unique key was held, most recently{" "}
+                <Age atMs={Date.parse(lastSkippedAt)} nowMs={moment.nowMs} ago />
               </Fact>
             )}
           </Facts>
@@ -78,9 +90,8 @@ async function run(schedule: ScheduleJson): Promise<void> {
   });
 }
 
-async function pauseOrResume(schedule: ScheduleJson): Promise<void> {
-  const { name, paused } = schedule;
-  await doAndTell(putSchedule(name, { ...schedule, paused: !paused }), () =>
+async function pauseOrResume({ name, paused }: ScheduleJson): Promise<void> {
+  await doAndTell(setPaused(name, !paused), () =>
     paused ? `Resumed ${name}.` : `${name} is paused: it submits nothing until it is resumed.`,
   );
 }

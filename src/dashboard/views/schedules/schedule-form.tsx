@@ -23,6 +23,7 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
   const timezone = useSignal(
     schedule?.timezone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
   );
+  const misfire = useSignal(schedule?.misfire ?? "once");
   const timing = (): Pick<ScheduleJson, "cron" | "timezone"> => ({
     cron: cron.value === schedule?.cron ? cron.value : cron.value.trim(),
     timezone: timezone.value.trim(),
@@ -37,8 +38,8 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
       await putSchedule(name, {
         ...timing(),
         task: templateFrom(textOf(fields, "task")),
-        paused: schedule?.paused ?? false,
-        misfire: textOf(fields, "misfire") === "skip" ? "skip" : "once",
+        paused: schedule?.paused || undefined,
+        misfire: misfire.value,
       });
       tell(`${name} is saved.`);
       askAgain();
@@ -76,7 +77,12 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
           </label>
           <label>
             Runs missed by more than a minute
-            <select name="misfire" defaultValue={schedule?.misfire ?? "once"}>
+            <select
+              value={misfire.value}
+              onChange={({ currentTarget }) =>
+                (misfire.value = currentTarget.value === "skip" ? "skip" : "once")
+              }
+            >
               <option value="once">Run once</option>
               <option value="skip">Skip</option>
             </select>

@@ -7,7 +7,9 @@ import { call } from "../../state/calls.js";
 export type Template = Readonly<Record<string, unknown>> & { readonly type: string };
 
 /** What `PUT /schedules/{name}` takes. */
-export type ScheduleSettings = Pick<ScheduleJson, "cron" | "timezone" | "paused" | "misfire"> & {
+export type ScheduleSettings = Pick<ScheduleJson, "cron" | "timezone" | "misfire"> & {
+  /** Omit it to keep an operator's pause. */
+  readonly paused: true | undefined;
   readonly task: Template;
 };
 
@@ -23,6 +25,11 @@ export function putSchedule(name: string, settings: ScheduleSettings): Promise<S
     paused,
     misfire,
   });
+}
+
+/** @throws CallFailed */
+export function setPaused(name: string, paused: boolean): Promise<ScheduleJson> {
+  return call("POST", `${pathOf(name)}/${paused ? "pause" : "resume"}`);
 }
 
 /** That of the tasks that it submits; undefined where it is the default one. */

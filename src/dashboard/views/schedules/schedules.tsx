@@ -89,15 +89,22 @@ function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
       width: "12ch",
       align: "end",
       isExtra: true,
-      cell: ({ lastFiredAt }) =>
-        lastFiredAt === null ? "–" : <Age atMs={Date.parse(lastFiredAt)} nowMs={nowMs} ago />,
+      cell: ({ lastTaskAt }) =>
+        lastTaskAt === null ? "–" : <Age atMs={Date.parse(lastTaskAt)} nowMs={nowMs} ago />,
     },
     {
       title: "Submitted",
       width: "9ch",
       align: "end",
       isExtra: true,
-      cell: ({ fired }) => <Figure value={fired} />,
+      cell: ({ fired, skipped }) => <Figure value={fired - skipped} />,
+    },
+    {
+      title: "Skipped",
+      width: "8ch",
+      align: "end",
+      isExtra: true,
+      cell: ({ skipped }) => <Figure value={skipped} />,
     },
   ];
 }

@@ -34,6 +34,14 @@ export const MESH_RULES = {
     await requireSchedule(request.name, caller, ask);
     return ask("getSchedule", request);
   },
+  pauseSchedule: async (request, caller, ask) => {
+    await requireSchedule(request.name, caller, ask);
+    return ask("pauseSchedule", request);
+  },
+  resumeSchedule: async (request, caller, ask) => {
+    await requireSchedule(request.name, caller, ask);
+    return ask("resumeSchedule", request);
+  },
   deleteSchedule: async (request, caller, ask) => {
     // Once it is deleted, a repeated call is told so by the service.
     const there = await scheduleNamed(request.name, ask);

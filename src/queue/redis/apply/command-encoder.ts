@@ -176,6 +176,8 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case "putSchedule":
     case "deleteSchedule":
     case "fireSchedule":
+    case "pauseSchedule":
+    case "resolveOccurrences":
     case "drainNode":
     case "configureQueue":
     case "declareTypes":

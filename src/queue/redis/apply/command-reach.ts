@@ -63,6 +63,8 @@ export function taskCount(batch: CommandBatch | undefined): number {
       case "putSchedule":
       case "deleteSchedule":
       case "fireSchedule":
+      case "pauseSchedule":
+      case "resolveOccurrences":
       case "drainNode":
       case "configureQueue":
       case "declareTypes":
@@ -81,6 +83,8 @@ export function concernsTasks({ kind }: Command): boolean {
     case "putSchedule":
     case "deleteSchedule":
     case "fireSchedule":
+    case "pauseSchedule":
+    case "resolveOccurrences":
     case "drainNode":
     case "configureQueue":
     case "declareTypes":

@@ -1,0 +1,77 @@
+// Only Redis knows whether an occurrence with a unique key created a task. The leader reads that and
+// logs it, so that the schedule table has it on every node. Until then the table lists the occurrence
+// as unresolved, which lets the next leader finish the job.
+import type { Command } from "../../gen/mesh/v1/command.js";
+import { isUnserved } from "../redis/errors.js";
+import type { ScheduleTable } from "../state/schedule-table.js";
+
+/** Limits the size of one log entry. */
+const MAX_RESOLUTIONS_PER_COMMAND = 500;
+
+export interface OccurrenceResolverParts {
+  readonly table: Pick<ScheduleTable, "withUnresolved">;
+  readonly reader: {
+    reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
+    existing(ids: readonly string[]): Promise<ReadonlySet<string>>;
+  };
+  readonly proposer: {
+    readonly lastIndex: number;
+    command(kind: NonNullable<Command["kind"]>): Promise<number>;
+  };
+  /** Waits until Redis has applied the log up to `index`; false if it is unavailable or too slow. */
+  readonly reached: (index: number) => Promise<boolean>;
+}
+
+export class OccurrenceResolver {
+  readonly #parts: OccurrenceResolverParts;
+  /** Uncommitted resolutions by task id. The promises never reject. */
+  readonly #inFlight = new Map<string, Promise<void>>();
+
+  constructor(parts: OccurrenceResolverParts) {
+    this.#parts = parts;
+  }
+
+  /**
+   * Proposes a resolution for each occurrence that Redis has applied, and does not wait for the commit.
+   * Call it after each batch, so that it precedes the entries that could remove the task.
+   *
+   * @throws RedisUnavailable
+   */
+  async resolve(redisIndex: number): Promise<void> {
+    const { table, reader, proposer } = this.#parts;
+    const applied = table
+      .withUnresolved()
+      .flatMap(({ schedule, unresolved }) =>
+        unresolved
+          .filter(({ index, taskId }) => index <= redisIndex && !this.#inFlight.has(taskId))
+          .map(({ taskId }) => ({ schedule: schedule.name, taskId })),
+      );
+    for (let from = 0; from < applied.length; from += MAX_RESOLUTIONS_PER_COMMAND) {
+      const page = applied.slice(from, from + MAX_RESOLUTIONS_PER_COMMAND);
+      const ids = page.map(({ taskId }) => taskId);
+      const created = await reader.reflecting(redisIndex, () => reader.existing(ids));
+      const resolutions = page.map((one) => ({ ...one, skipped: !created.has(one.taskId) }));
+      const forget = (): void => {
+        for (const id of ids) this.#inFlight.delete(id);
+      };
+      // A proposal fails only when the term ends.
+      const committed = proposer
+        .command({ $case: "resolveOccurrences", value: { resolutions } })
+        .then(forget, forget);
+      for (const id of ids) this.#inFlight.set(id, committed);
+    }
+  }
+
+  /** Waits until the occurrences that have been proposed are counted, unless Redis is unavailable. */
+  async flush(): Promise<void> {
+    const { proposer, reached } = this.#parts;
+    const index = proposer.lastIndex;
+    if (!(await reached(index))) return;
+    try {
+      await this.resolve(index);
+    } catch (error) {
+      if (!isUnserved(error)) throw error;
+    }
+    await Promise.all(this.#inFlight.values());
+  }
+}
