@@ -11,7 +11,7 @@ import { chromiumPath, showMesh } from "./dashboard-page.js";
 const HANDLERS = `import { existsSync } from "node:fs";
 export default {
   ship(task) {
-    if (!existsSync(task.data.shop)) throw new Error("order " + task.data.order + ": the shop is closed");
+    if (!existsSync(task.data.shop)) throw new Error("order " + task.data.order + ": the shop is closed", { cause: { name: "ShopError", message: "locked", code: "ELOCKED" } });
     return "shipped";
   },
 };`;
@@ -150,7 +150,14 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     const { page } = window;
     await page.getByRole("row").filter({ hasText: "the shop is closed" }).click();
     await page.getByRole("heading", { name: "3 × ship" }).waitFor();
+    await page.getByRole("row").getByText("order #: the shop is closed [ELOCKED]").waitFor();
     expect(await window.breaches()).toEqual([]);
+    await page.getByRole("link", { name: /^\w{26}$/ }).click();
+    await page
+      .getByRole("region", { name: "Error" })
+      .getByText("caused by ShopError: locked [ELOCKED]")
+      .waitFor();
+    await page.goBack();
 
     writeFileSync(shop, "");
     await page.getByRole("button", { name: "Retry these" }).click();

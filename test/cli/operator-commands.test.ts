@@ -197,6 +197,17 @@ test("taskmesh dead-letters groups adds up what several answers tell of a group"
   );
 });
 
+test("taskmesh dead-letters groups labels a group with what its pages have in common", async () => {
+  const own = await FakeGateway.start((line) => {
+    const { groups, nextCursor } = groupsPage(line);
+    const error = { name: "Error", message: nextCursor === null ? "HTTP 401" : "HTTP 503" };
+    return [200, { groups: [{ ...groups[0], error }], nextCursor }];
+  });
+  onTestFinished(() => own.close());
+
+  expect((await cli(["dead-letters", "groups", "--url", own.url])).stdout).toContain("HTTP #\n");
+});
+
 test("the commands keep to 80 columns where the terminal has no more", async () => {
   const { stdout } = await cli(["dead-letters", "--url", gateway.url], { COLUMNS: "80" });
 

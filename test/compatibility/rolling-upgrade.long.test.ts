@@ -90,6 +90,10 @@ test.skipIf(!hasHistory).for(RELEASES.filter(({ formatVersion }) => formatVersio
       await mesh.ready();
       await lead(id);
       await expectProgress();
+      // An older node would stop at the log entry of a pause.
+      if (id === NODE_IDS[0]) {
+        await expect(client.schedules.pause("any")).rejects.toMatchObject({ code: "not_upgraded" });
+      }
     }
     await mesh.stop("gateway");
     mesh.startGateway(packageRoot);

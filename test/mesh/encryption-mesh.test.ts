@@ -81,7 +81,8 @@ test("what tasks carry is on no disk and not in Redis, and everybody who may rea
       return { data, metadata };
     },
     despair: () => {
-      throw new Error(`${SECRET} at the end`);
+      const cause = { name: SECRET, message: `${SECRET} underneath`, code: SECRET };
+      throw Object.assign(new Error(`${SECRET} at the end`, { cause }), { code: SECRET });
     },
   });
   const events = new EventClient(`${mesh.http.url}/events`);
@@ -108,7 +109,11 @@ test("what tasks carry is on no disk and not in Redis, and everybody who may rea
     history: [{ error: `${SECRET} in an error` }, {}],
   });
   expect(await mesh.http.ended(dead.id)).toMatchObject({
-    error: { message: `${SECRET} at the end` },
+    error: {
+      message: `${SECRET} at the end`,
+      code: SECRET,
+      causes: [{ name: SECRET, message: `${SECRET} underneath`, code: SECRET }],
+    },
   });
   expect(await mesh.http.ended(next.id)).toMatchObject({
     result: [{ result: { output: `Processed: ${SECRET}` } }],
@@ -128,6 +133,7 @@ test("what tasks carry is on no disk and not in Redis, and everybody who may rea
     return page.tasks.map(({ id }) => id);
   };
   expect(await found(`type=confess&q=${SECRET.toLowerCase()}`)).toEqual([told.id]);
+  expect(await found("error=underneath")).toEqual([dead.id]);
   expect(await found("error=at%20the%20end")).toEqual([dead.id]);
   expect(await mesh.http.expectOk("GET", "/dead-letters/groups")).toMatchObject({
     groups: [{ error: { message: `${SECRET} at the end` }, lastTaskId: dead.id }],

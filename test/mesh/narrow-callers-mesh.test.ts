@@ -158,6 +158,8 @@ describe("a caller of the queue mail", () => {
 
     expect(codeOf(await mail.call("GET", "/schedules/nightly"))).toBe("404 not_found");
     expect(codeOf(await mail.call("DELETE", "/schedules/nightly"))).toBe("404 not_found");
+    expect(codeOf(await mail.call("POST", "/schedules/nightly/pause"))).toBe("404 not_found");
+    expect(codeOf(await mail.call("POST", "/schedules/nightly/resume"))).toBe("404 not_found");
     expect(codeOf(await mail.call("PUT", "/schedules/nightly", schedule("mail")))).toBe(
       "403 forbidden",
     );
@@ -165,6 +167,7 @@ describe("a caller of the queue mail", () => {
       "403 forbidden",
     );
     await mail.expectOk("PUT", "/schedules/weekly", schedule("mail"));
+    await mail.expectOk("POST", "/schedules/weekly/pause");
     const { schedules } = await mail.expectOk<{ schedules: { name: string }[] }>(
       "GET",
       "/schedules",

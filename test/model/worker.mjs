@@ -53,7 +53,9 @@ async function scripted({ id, data: { n } }, ctx) {
       case "complete":
         return instruction.result;
       case "fail":
-        throw Object.assign(new Error("on purpose"), { name: "Boom" });
+        throw Object.assign(new Error("on purpose", { cause: { code: "EBOOM" } }), {
+          name: "Boom",
+        });
       case "reject":
         throw new NonRetryableError("on purpose");
       default:

@@ -180,7 +180,12 @@ export class World implements Script {
       status: this.model.status(task),
       parent: this.ids.get(task.parent ?? -1) ?? null,
       result: phase === "completed" ? resultOf(n) : null,
-      ...(task.error !== undefined && { error: task.error && { name: task.error } }),
+      ...(task.error !== undefined && {
+        error: task.error && {
+          name: task.error,
+          ...(task.error === "Boom" && { causes: [{ code: "EBOOM" }] }),
+        },
+      }),
       ...(phase === "waiting" && { waitsFor: task.waitsFor.map((one) => this.ids.get(one)) }),
       ...(task.children.length > 0 && isCounted && { children: this.model.childCounts(task) }),
     };

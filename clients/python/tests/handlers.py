@@ -5,6 +5,7 @@ import ctypes
 import logging
 import multiprocessing
 import os
+import socket
 import subprocess
 import sys
 import time
@@ -166,3 +167,13 @@ def process_id(leak_mb: int = 0) -> int:
 @app.task(max_attempts=1)
 def crash() -> None:
     os._exit(7)
+
+
+@app.task(name="connect_to_closed_port")
+def connect_to_closed_port() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = server.getsockname()
+    try:
+        socket.create_connection(address).close()
+    except OSError as error:
+        raise RuntimeError("the shop is unavailable") from error

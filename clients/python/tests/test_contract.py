@@ -59,6 +59,8 @@ def test_task_info_equals_the_http_response() -> None:
         expected = {
             "payload_hidden": False,
             "suspension": None,
+            "error_code": None,
+            "error_causes": (),
             **pythonic(http("GET", f"/tasks/{id}")),
         }
         return expected["status"] == "completed" and asdict(app.handle(id).info()) == expected
@@ -69,10 +71,11 @@ def test_task_info_equals_the_http_response() -> None:
 
 def test_task_info_reads_every_field() -> None:
     on_the_wire = {field.name.removesuffix("_ms") for field in task_pb2.Task.DESCRIPTOR.fields}
-    assert {field.name for field in fields(TaskInfo)} == on_the_wire - {"unopened"}
+    expected = on_the_wire - {"unopened"} | {"error_code", "error_causes"}
+    assert {field.name for field in fields(TaskInfo)} == expected
     # Defaults would hide a field that `of` does not pass to the constructor.
     arguments = vars(TaskInfo)["of"].__func__(dict, task_pb2.Task())
-    assert set(arguments) == on_the_wire - {"unopened"}
+    assert set(arguments) == expected
 
 
 def test_every_submission_field_has_an_option() -> None:

@@ -5,6 +5,8 @@ import {
   type Backoff,
   BackoffType,
   type ChildCounts,
+  type ErrorCause,
+  ErrorRelation,
   OnDependencyFailure,
   type Task,
   type TaskDefinition,
@@ -90,9 +92,30 @@ export const outcomeName = {
 
 export const STATUS = enumeration(statusName, Object.keys(statusByName));
 
-const ERROR = table<TaskError, "stack">()({
+const ERROR_CAUSE = table<ErrorCause>()({
+  relation: literal("cause", "context", "member")
+    .describe("`context` is Python's `__context__`. A `member` belongs to an aggregate or group.")
+    .from(({ relation }) => {
+      if (relation === ErrorRelation.MEMBER) return "member";
+      return relation === ErrorRelation.CONTEXT ? "context" : "cause";
+    }),
+  depth: count.describe("1 if the task's error wraps it directly.").example(1),
+  name: text.example("Error"),
+  message: text.example("connect ECONNREFUSED 127.0.0.1:5432"),
+  code: text.optional(""),
+});
+
+export const ERROR = table<TaskError, "stack" | "details">()({
   name: text.example("Error"),
   message: text.example("order 17 is gone"),
+  code: text
+    .describe("Such as `ECONNREFUSED`.")
+    .optional("")
+    .from(({ details }) => details?.code),
+  causes: list(ERROR_CAUSE)
+    .describe("The errors that it wraps, depth first.")
+    .optional()
+    .from(({ details }) => details?.causes),
 });
 
 const BACKOFF = table<Backoff>()({
@@ -266,7 +289,9 @@ export const DEAD_LETTER_GROUP = table<DeadLetterGroup>()({
   type: text.example("process"),
   count: count.example(12),
   lastTaskId: taskId,
-  error: ERROR.from((group) => group.error ?? { name: "", message: "", stack: "" }),
+  error: ERROR.describe("What the members have in common. `#` replaces a word that differs.").from(
+    (group) => group.error ?? { name: "", message: "", stack: "" },
+  ),
   firstDiedAt: time.from((group) => group.firstDiedAtMs),
   lastDiedAt: time.from((group) => group.lastDiedAtMs),
 });
@@ -280,6 +305,7 @@ export const DEATH_REASON = literal(
 );
 
 export type DeathReason = ValueOf<typeof DEATH_REASON>;
+export type ErrorJson = JsonOf<typeof ERROR>;
 export type TaskJson = JsonOf<typeof TASK>;
 export type AttemptJson = JsonOf<typeof ATTEMPT>;
 export type TaskResultsJson = JsonOf<typeof TASK_RESULTS>;

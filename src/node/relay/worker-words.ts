@@ -1,5 +1,6 @@
 // What an external worker says of its attempts, held to the bounds that a node's own worker keeps by itself: it
 // may be any program, and others read what it has said.
+import type { ErrorDetails } from "../../gen/mesh/v1/task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
@@ -11,12 +12,14 @@ import {
   LINES_PER_SECOND,
 } from "../../worker/attempts/log-line.js";
 import {
+  boundedCause,
   cutText,
   DEFAULT_MAX_RESULT_BYTES,
   failure,
   MAX_ERROR_MESSAGE_LENGTH,
   MAX_ERROR_NAME_LENGTH,
   MAX_ERROR_STACK_LENGTH,
+  MAX_WRAPPED_ERRORS,
   resultOfJson,
 } from "../../worker/attempts/outcome.js";
 
@@ -52,17 +55,30 @@ function boundedOutcome(outcome: TaskReport["outcome"]): TaskReport["outcome"] {
 }
 
 function boundedFailure({ error, retryAfterMs, ...rest }: TaskFailure): TaskFailure {
-  const { name = "", message = "", stack = "" } = error ?? {};
+  const { name = "", message = "", stack = "", details } = error ?? {};
   const bounded = {
     ...rest,
     error: {
       name: cutText(name || "Error", MAX_ERROR_NAME_LENGTH),
       message: cutText(message, MAX_ERROR_MESSAGE_LENGTH),
       stack: cutText(stack, MAX_ERROR_STACK_LENGTH),
+      details: details && boundedDetails(details),
     },
   };
   if (retryAfterMs === undefined) return bounded;
   return { ...bounded, retryAfterMs: Math.min(retryAfterMs, SUBMISSION_LIMITS.attemptMs) };
+}
+
+/** A cause is at most one level below the previous one, so readers can rely on its depth. */
+function boundedDetails({ code, causes }: ErrorDetails): ErrorDetails {
+  let depth = 0;
+  return {
+    code: cutText(code, MAX_ERROR_NAME_LENGTH),
+    causes: causes.slice(0, MAX_WRAPPED_ERRORS).map((cause) => {
+      depth = Math.max(1, Math.min(cause.depth, depth + 1));
+      return boundedCause({ ...cause, depth });
+    }),
+  };
 }
 
 /** @param attempt what the log says of it */

@@ -28,7 +28,6 @@ import { RedisProgress } from "./redis-progress.js";
 import { RedisSync, type SyncState } from "./redis-sync.js";
 import { Retention } from "./retention.js";
 import { RunningAttempts } from "./running-attempts.js";
-import { OccurrenceResolver } from "../schedules/occurrence-resolver.js";
 import { Schedules } from "../schedules/schedules.js";
 import { Submissions } from "./submissions.js";
 import { HoldUps } from "../why/hold-ups.js";
@@ -120,16 +119,10 @@ export class QueueLeader {
       settings: settings.retention,
       version: parts.version,
     });
-    const occurrences = new OccurrenceResolver({
-      ...{ table: parts.schedules, reader, proposer },
-      reached: async (index): Promise<boolean> =>
-        progress.state.kind === "in-step" && progress.reached(index),
-    });
     const progress = new RedisProgress({
       ...parts,
       ...{ log, pending, backlog, foresight, promotions, dependents, retention, memory, turn },
-      affinity,
-      occurrences,
+      ...{ affinity, proposer },
       onApplied: () => this.intake.releaseHeld(),
       onAwaited: () => this.#sync.wake(),
       onOutcome: (outcome) => this.steps.learn(outcome),
@@ -165,7 +158,7 @@ export class QueueLeader {
       redis: () => ({ state: progress.state, isRead: backlog.open }),
     });
     this.queues = new QueueControls(parts.queues, operations, parts.version);
-    this.schedules = createSchedules(parts, proposer, operations, this.submissions, occurrences);
+    this.schedules = createSchedules(parts, proposer, operations, this.submissions, progress);
     this.operations = operations;
     this.workers = workers;
     this.#types = types;
@@ -388,7 +381,7 @@ function createSchedules(
   proposer: EntryProposer,
   operations: Operations,
   templates: Submissions,
-  occurrences: OccurrenceResolver,
+  { occurrences }: RedisProgress,
 ): Schedules {
   return new Schedules({
     table,

@@ -11,6 +11,7 @@ import type {
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Fire } from "../schedules/schedule-clock.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
+import { errorLength } from "../../wire/error-size.js";
 
 /** Bounds of one entry: it must fit a few times into one append message. */
 const MAX_SUBMITS = 2_000;
@@ -237,8 +238,7 @@ function textOfRelease({ suspension }: Release): number {
 function textOfFinish({ outcome }: Finish): number {
   if (outcome === undefined) return 0;
   if (outcome.$case === "completed") return outcome.value.length;
-  const { error } = outcome.value;
-  return error === undefined ? 0 : error.name.length + error.message.length + error.stack.length;
+  return errorLength(outcome.value.error);
 }
 
 /** Length of what the client chose. */

@@ -4,14 +4,16 @@ import type { DefinitionCache } from "../state/definition-cache.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import { RedisUnavailable } from "../redis/errors.js";
-import type { OccurrenceResolver } from "../schedules/occurrence-resolver.js";
+import { OccurrenceResolver } from "../schedules/occurrence-resolver.js";
 import { taskSequence } from "../state/committed-entry.js";
+import type { ScheduleTable } from "../state/schedule-table.js";
 import { pendingFromRedis } from "../task/pending-task.js";
 import type { Affinity } from "./affinity.js";
 import type { Backlog } from "./backlog.js";
 import type { CountedLog } from "./counted-log.js";
 import type { Dependents } from "./dependents.js";
 import type { EndOfTurn } from "./end-of-turn.js";
+import type { EntryProposer } from "./entry-proposer.js";
 import type { Foresight } from "./foresight.js";
 import type { LeaderLogger, LeaderReader } from "./leader-parts.js";
 import type { MemoryMonitor } from "./memory-monitor.js";
@@ -41,7 +43,8 @@ export interface RedisProgressParts {
   readonly promotions: PromotionClock;
   readonly dependents: Dependents;
   readonly retention: Retention;
-  readonly occurrences: Pick<OccurrenceResolver, "resolve">;
+  readonly schedules: ScheduleTable;
+  readonly proposer: EntryProposer;
   readonly memory: MemoryMonitor;
   readonly turn: EndOfTurn;
   /** Receives each new outcome. */
@@ -55,6 +58,7 @@ export interface RedisProgressParts {
 }
 
 export class RedisProgress implements RedisSyncEvents {
+  readonly occurrences: OccurrenceResolver;
   readonly #parts: RedisProgressParts;
   /**
    * Redis tells something new past this entry: where it stands before it, as when it lost writes, it
@@ -76,6 +80,12 @@ export class RedisProgress implements RedisSyncEvents {
   constructor(parts: RedisProgressParts) {
     this.#parts = parts;
     this.#trustedFrom = parts.startIndex;
+    this.occurrences = new OccurrenceResolver({
+      table: parts.schedules,
+      reader: parts.reader,
+      proposer: parts.proposer,
+      reached: async (index) => this.#state.kind === "in-step" && this.reached(index),
+    });
   }
 
   get state(): SyncState {
@@ -167,7 +177,7 @@ export class RedisProgress implements RedisSyncEvents {
 
   async #read(redisIndex: number, hasPromoted: boolean): Promise<void> {
     const { backlog, committedLog, dependents, promotions, reader } = this.#parts;
-    await this.#parts.occurrences.resolve(redisIndex);
+    await this.occurrences.resolve(redisIndex);
     const isOpening = !backlog.open;
     const entriesWait = (): boolean => this.#closed || committedLog.appliedIndex() > redisIndex;
     await backlog.supply(redisIndex, entriesWait);

@@ -44,6 +44,8 @@ export const START_PERMITS_SINCE = 4;
 export const SCHEDULE_PAUSE_SINCE = 4;
 /** From this version on, schedules count the occurrences that were skipped for their unique key. */
 export const SCHEDULE_SKIPS_SINCE = 4;
+/** From this version on, errors have a code and causes. An older leader would omit them from Redis. */
+export const ERROR_DETAILS_SINCE = 4;
 export { BULK_SINCE } from "../../contract/input/bulk-actions.js";
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 

@@ -18,7 +18,12 @@ import {
   isPrefetched,
   UNSTARTED,
 } from "../../contract/worker-protocol.js";
-import { SPOKEN_VERSION, START_PERMITS_SINCE, STEPS_SINCE } from "../state/mesh-version.js";
+import {
+  ERROR_DETAILS_SINCE,
+  SPOKEN_VERSION,
+  START_PERMITS_SINCE,
+  STEPS_SINCE,
+} from "../state/mesh-version.js";
 import { STEPS_NOT_SUPPORTED, suspensionFault } from "./step-rules.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 
@@ -84,7 +89,8 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
     case "lost":
       return endingOfLoss(running, "gone", rules, outcome.value);
     case "failure": {
-      const { error, retryable, timedOut, retryAfterMs } = outcome.value;
+      const { retryable, timedOut, retryAfterMs } = outcome.value;
+      const error = storable(outcome.value.error, rules);
       const { attempt, maxAttempts, backoff } = running.assignment;
       if (!retryable || attempt >= maxAttempts || backoff === undefined) {
         return finish(running, report, rules, { $case: "dead", value: { error, timedOut } });
@@ -95,6 +101,13 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
       return finish(running, report, rules, { $case: "retry", value });
     }
   }
+}
+
+function storable(
+  error: TaskError | undefined,
+  { version = SPOKEN_VERSION }: EndingRules,
+): TaskError | undefined {
+  return version >= ERROR_DETAILS_SINCE ? error : error && { ...error, details: undefined };
 }
 
 function isReturnable(running: RunningTask, { version = SPOKEN_VERSION }: EndingRules): boolean {

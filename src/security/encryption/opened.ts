@@ -4,6 +4,7 @@
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { Task, TaskDefinition, TaskError } from "../../gen/mesh/v1/task.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
+import { mapErrorTexts } from "./error-texts.js";
 import {
   FIELD,
   givenPlace,
@@ -32,13 +33,15 @@ export function openedDefinition(definition: TaskDefinition, seals: Seals): Task
 export function openedTask(task: Task, seals: Seals): Task {
   const { id, result, error, history } = task;
   const texts = [result, error?.message, ...history.map((attempt) => attempt.error)];
-  if (!hasSealed(task) && !texts.some((text) => text !== undefined && isSealed(text))) return task;
+  const mayBeSealed =
+    error?.details !== undefined || texts.some((text) => text !== undefined && isSealed(text));
+  if (!hasSealed(task) && !mayBeSealed) return task;
   const look = new Look(seals);
   return {
     ...task,
     ...openedGiven(task, look.json, look.words),
     result: result === undefined ? undefined : look.json(result, taskPlace(id, FIELD.result)),
-    error: error && errorSeen(id, error, look),
+    error: error && mapErrorTexts(id, error, look.words),
     history: history.map((attempt) => ({
       ...attempt,
       error: look.words(attempt.error, taskPlace(id, FIELD.message)),
@@ -63,7 +66,7 @@ export function openedSteps(
 }
 
 export function openedError(id: string, error: TaskError, seals: Seals): TaskError {
-  return errorSeen(id, error, new Look(seals));
+  return mapErrorTexts(id, error, new Look(seals).words);
 }
 
 /** Of an error, whole or its beginning. */
@@ -115,14 +118,6 @@ function openedGiven(given: Given, json: Open, words: Open): Pick<Task, "data" |
   return {
     data: json(payloadText(given.data), givenPlace(given, FIELD.data)),
     metadata: Object.fromEntries(metadata) as Record<string, string>,
-  };
-}
-
-function errorSeen(id: string, { name, message, stack }: TaskError, look: Look): TaskError {
-  return {
-    name,
-    message: look.words(message, taskPlace(id, FIELD.message)),
-    stack: look.words(stack, taskPlace(id, FIELD.stack)),
   };
 }
 

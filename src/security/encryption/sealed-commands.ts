@@ -10,6 +10,7 @@ import type {
 } from "../../gen/mesh/v1/command.js";
 import type { Schedule } from "../../gen/mesh/v1/schedule.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+import { mapErrorTexts } from "./error-texts.js";
 import { FIELD, givenPlace, metadataField, stepField, taskPlace } from "./sealed-text.js";
 import type { Seals } from "./seals.js";
 import { payloadText } from "../../wire/payload.js";
@@ -123,14 +124,8 @@ function sealedFinish(finish: Finish, seals: Seals): Finish {
 }
 
 function sealedFailure(id: string, { error }: Dead, seals: Seals): Pick<Dead, "error"> {
-  if (error === undefined) return { error };
-  const { name, message, stack } = error;
   return {
-    error: {
-      name,
-      message: seals.sealWords(message, taskPlace(id, FIELD.message)),
-      stack: seals.sealWords(stack, taskPlace(id, FIELD.stack)),
-    },
+    error: error && mapErrorTexts(id, error, (text, place) => seals.sealWords(text, place)),
   };
 }
 

@@ -19,7 +19,7 @@ import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-
 import { present } from "../../rpc/calls/answers.js";
 import { Batcher, type Failed } from "../../rpc/calls/batcher.js";
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
-import { statusName } from "../../contract/resources/task.js";
+import { ERROR, statusName } from "../../contract/resources/task.js";
 import { isOfTheMoment } from "../../rpc/transport/call-outcome.js";
 import { INTERNAL_CODE, problemFrom } from "../../rpc/transport/status.js";
 import { RefusedError, invalidField } from "../../rpc/calls/client-errors.js";
@@ -227,7 +227,7 @@ export class HandlerCalls {
         id,
         type,
         status: status === TaskStatus.UNSPECIFIED ? "gone" : statusName[status],
-        error: error === undefined ? null : { name: error.name, message: error.message },
+        error: error === undefined ? null : ERROR.value(error),
         resultJson: result,
       };
     });

@@ -1,4 +1,5 @@
 // Reports, progress and log lines that a worker has yet to deliver to the leader.
+import { errorLength } from "../../wire/error-size.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { TaskReport, TaskProgress, TaskLog } from "../../gen/mesh/v1/worker_service.js";
 import { PassingMap } from "../../platform/collections/passing-map.js";
@@ -202,10 +203,8 @@ function lengthOf({ taskId, outcome }: TaskReport): number {
       return taskId.length + outcome.value.length;
     case "suspended":
       return taskId.length + [...outcome.value.sleeps, ...outcome.value.events].join().length;
-    case "failure": {
-      const { name = "", message = "", stack = "" } = outcome.value.error ?? {};
-      return taskId.length + name.length + message.length + stack.length;
-    }
+    case "failure":
+      return taskId.length + errorLength(outcome.value.error);
   }
 }
 

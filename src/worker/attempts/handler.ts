@@ -1,5 +1,6 @@
 // What a task type is made of: the function that a user writes and what it is given.
 import type { HandlerFields } from "../../contract/resources/submission.js";
+import type { ErrorJson } from "../../contract/resources/task.js";
 import { shareErrorIdentity } from "../../contract/error-identity.js";
 import type { ChildOptions } from "../../contract/task-types/index.js";
 
@@ -165,7 +166,7 @@ export interface FinishedChildren extends ChildCounts {
 /** The outcome of a child or a dependency. */
 export interface TaskResult extends Pick<AwaitedResult, "id" | "status" | "result"> {
   readonly type: string;
-  readonly error: { readonly name: string; readonly message: string } | null;
+  readonly error: ErrorJson | null;
 }
 
 /**

@@ -4,7 +4,12 @@ import { types } from "node:util";
 import { jsonFaultOf, MAX_JSON_DEPTH, stringifyField } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
-import type { TaskError } from "../../gen/mesh/v1/task.js";
+import {
+  type ErrorCause,
+  type ErrorDetails,
+  ErrorRelation,
+  type TaskError,
+} from "../../gen/mesh/v1/task.js";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
 
 /** Longest result, in bytes of its JSON text. */
@@ -13,6 +18,9 @@ export const DEFAULT_MAX_RESULT_BYTES = 1_048_576;
 export const MAX_ERROR_NAME_LENGTH = 128;
 export const MAX_ERROR_MESSAGE_LENGTH = 4_096;
 export const MAX_ERROR_STACK_LENGTH = 8_192;
+/** Limits of the errors that an error wraps. Their names and codes are limited like its name. */
+export const MAX_WRAPPED_ERRORS = 16;
+export const MAX_WRAPPED_MESSAGE_LENGTH = 512;
 /** An error and its causes whose stacks are kept. */
 const MAX_CAUSES = 5;
 /** A longer text is not even cut: V8 would first put it together, if need be beyond the heap. */
@@ -74,7 +82,7 @@ export function resultOfJson(json: string, maxResultBytes: number): ReturnedResu
  * trying again cannot help; a number `retryAfterMs` in it, when that may. Never throws.
  */
 export function failureOf(thrown: unknown): TaskFailure & { readonly error: TaskError } {
-  const error = taskErrorOf(thrown);
+  const error = detailedErrorOf(thrown);
   const failed = { error, retryable: error.name !== "NonRetryableError", timedOut: false };
   const retryAfterMs = retryAfterOf(thrown);
   return retryAfterMs === undefined ? failed : { ...failed, retryAfterMs };
@@ -82,15 +90,14 @@ export function failureOf(thrown: unknown): TaskFailure & { readonly error: Task
 
 /** Within what a wait between attempts may be; undefined where the error names no time. */
 function retryAfterOf(thrown: unknown): number | undefined {
-  if (typeof thrown !== "object" || thrown === null) return undefined;
-  const ms = valueOf(() => Reflect.get(thrown, "retryAfterMs"));
+  const ms = propertyOf(thrown, "retryAfterMs");
   if (typeof ms !== "number" || Number.isNaN(ms)) return undefined;
   return Math.round(Math.min(SUBMISSION_LIMITS.attemptMs, Math.max(0, ms)));
 }
 
 /** Whatever was thrown, in one line. Never throws. */
 export function describeThrown(thrown: unknown): string {
-  const { name, message } = taskErrorOf(thrown);
+  const { name, message } = detailedErrorOf(thrown);
   return message === "" ? name : message;
 }
 
@@ -135,7 +142,80 @@ function unusable(message: string): ReturnedResult {
   return { kind: "failure", failure: failure("UnusableResult", message, false) };
 }
 
-function taskErrorOf(thrown: unknown): TaskError {
+/** An empty message, as in the AggregateError of a refused connection, is filled from the details. */
+function detailedErrorOf(thrown: unknown): TaskError {
+  const error = taskErrorOf(thrown);
+  const details = detailsOf(thrown);
+  if (details === undefined) return error;
+  const message = error.message || cutText(summaryOf(details), MAX_ERROR_MESSAGE_LENGTH);
+  return { ...error, message, details };
+}
+
+function summaryOf({ code, causes }: ErrorDetails): string {
+  let summary = "";
+  for (let at = 0; at < causes.length; at += 1) {
+    const message = causes[at]?.message ?? "";
+    if (message !== "") summary += summary === "" ? message : `; ${message}`;
+  }
+  return summary || code;
+}
+
+/** Reads only names, messages and codes, because other properties may hold credentials. */
+function detailsOf(thrown: unknown): ErrorDetails | undefined {
+  const causes: ErrorCause[] = [];
+  const seen: unknown[] = [thrown];
+  const add = (error: unknown, relation: ErrorRelation, depth: number): void => {
+    if (error === undefined || error === null || causes.length >= MAX_WRAPPED_ERRORS) return;
+    for (let at = 0; at < seen.length; at += 1) if (seen[at] === error) return;
+    const isObject = typeof error === "object" || typeof error === "function";
+    if (isObject) seen[seen.length] = error;
+    const name =
+      textOf(() => propertyOf(error, "name")) ||
+      (isObject && isError(error) ? "Error" : "NonError");
+    const message = textOf(() => (isObject ? propertyOf(error, "message") : scalarText(error)));
+    causes[causes.length] = boundedCause({ relation, depth, name, message, code: codeOf(error) });
+    addWrapped(error, depth + 1);
+  };
+  const addWrapped = (error: unknown, depth: number): void => {
+    add(propertyOf(error, "cause"), ErrorRelation.CAUSE, depth);
+    const members = propertyOf(error, "errors");
+    if (valueOf(() => Array.isArray(members)) !== true) return;
+    for (let at = 0; at < MAX_WRAPPED_ERRORS; at += 1) {
+      add(propertyOf(members, at), ErrorRelation.MEMBER, depth);
+    }
+  };
+  addWrapped(thrown, 1);
+  const code = cutText(codeOf(thrown), MAX_ERROR_NAME_LENGTH);
+  return code === "" && causes.length === 0 ? undefined : { code, causes };
+}
+
+/** Applies the limits of a wrapped error. */
+export function boundedCause({ relation, depth, name, message, code }: ErrorCause): ErrorCause {
+  return {
+    relation,
+    depth,
+    name: cutText(name, MAX_ERROR_NAME_LENGTH),
+    message: cutText(message, MAX_WRAPPED_MESSAGE_LENGTH),
+    code: cutText(code, MAX_ERROR_NAME_LENGTH),
+  };
+}
+
+function codeOf(error: unknown): string {
+  return scalarText(propertyOf(error, "code"));
+}
+
+function scalarText(value: unknown): string {
+  return typeof value === "string" || typeof value === "number" ? `${value}` : "";
+}
+
+/** Also reads getters, which may throw. */
+export function propertyOf(value: unknown, key: string | number): unknown {
+  const isObject = typeof value === "object" && value !== null;
+  return isObject ? valueOf(() => Reflect.get(value, key)) : undefined;
+}
+
+/** The name, message and stack as they were thrown. Never throws. */
+export function taskErrorOf(thrown: unknown): TaskError {
   const own = namedParts(thrown);
   if (own !== undefined) {
     return {

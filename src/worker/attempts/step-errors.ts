@@ -1,6 +1,6 @@
 // Stores a step's error as JSON, and makes a copy of it for a replay.
 import { NonRetryableError, RetryAfterError, StepTimeoutError } from "./handler.js";
-import { failureOf, valueOf } from "./outcome.js";
+import { propertyOf, taskErrorOf } from "./outcome.js";
 
 const MAX_PROPERTY_LENGTH = 1_024;
 const MAX_PROPERTIES = 50;
@@ -58,7 +58,7 @@ export function serializeError(error: unknown): string {
 }
 
 function storedForm(error: unknown, causes: number): StoredError {
-  const { name, message } = failureOf(error).error;
+  const { name, message } = taskErrorOf(error);
   if (typeof error === "string") return message;
   const properties = Object.entries(error ?? {}).flatMap(([key, value]): [string, unknown][] => {
     if (isSmallJson(value)) return [[key, value]];
@@ -79,12 +79,6 @@ function storedForm(error: unknown, causes: number): StoredError {
 function codesOf(value: unknown): [string, unknown][] {
   const all = CODES.map((key): [string, unknown] => [key, propertyOf(value, key)]);
   return all.filter(([, code]) => isSmallJson(code));
-}
-
-/** Also reads getters, which may throw. */
-function propertyOf(value: unknown, key: string): unknown {
-  const isObject = typeof value === "object" && value !== null;
-  return isObject ? valueOf(() => Reflect.get(value, key)) : undefined;
 }
 
 export interface RestoredError {

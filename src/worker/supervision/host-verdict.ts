@@ -142,7 +142,7 @@ function failureOfCulprit(culprit: Author, cause: Cause): AttemptResult {
   return {
     kind: "failure",
     failure: {
-      error: { name, message, stack: error?.stack ?? "" },
+      error: { name, message, stack: error?.stack ?? "", details: error?.details },
       retryable: name !== "NonRetryableError",
       timedOut: false,
     },

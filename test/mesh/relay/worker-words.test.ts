@@ -44,6 +44,23 @@ test("texts and times of a failure are cut to their bounds", () => {
   expect(outcome.value.retryAfterMs).toBe(86_400_000);
 });
 
+test("the causes of a failure are limited in number, length and depth", () => {
+  const text = "x".repeat(10_000);
+  const cause = { relation: 1, depth: 4e9, name: text, message: text, code: text };
+  const details = { code: text, causes: Array.from({ length: 100 }, () => cause) };
+  const value = {
+    error: { name: "E", message: "", stack: "", details },
+    retryable: true,
+    timedOut: false,
+  };
+
+  const { outcome } = boundedReport(taskReport("a", 7, { $case: "failure", value }));
+
+  if (outcome?.$case !== "failure") throw new Error("expected a failure");
+  expect(JSON.stringify(outcome.value).length).toBeLessThan(14_000);
+  expect(outcome.value.error?.details?.causes.at(-1)?.depth).toBe(16);
+});
+
 test("lines are told with the attempt of the log, a time that can be, and fields that are JSON", () => {
   const odd = { atMs: -1e300, attempt: 99, level: "\u001b[31m", message: "hi", fields: "{oops" };
 

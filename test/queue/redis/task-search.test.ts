@@ -156,7 +156,7 @@ describe("dead letters", () => {
     const { groups, nextCursor } = await log.reader.deadLetterGroups({ patienceMs: 1_000 });
     expect(nextCursor).toBeUndefined();
     expect(groups.map(({ type, error, count }) => [type, error.message, count])).toEqual([
-      ["process", "order 18 is gone", 3],
+      ["process", "order # is gone", 3],
       ["mail", "order 17 is gone", 1],
       ["process", "no route", 1],
     ]);

@@ -146,6 +146,21 @@ describe("the end of an attempt", () => {
     });
   });
 
+  test.each([
+    [3, undefined],
+    [4, { code: "EIO", causes: [] }],
+  ])("in mesh version %i, an error's details are %j", (version, details) => {
+    const error = { name: "E", message: "", stack: "", details: { code: "EIO", causes: [] } };
+    const report = taskReport("a", 7, {
+      $case: "failure",
+      value: { error, retryable: false, timedOut: false },
+    });
+
+    expect(endingOf(runningTask("a", 7), report, { ...rules, version })).toMatchObject({
+      finish: { outcome: { value: { error: { details } } } },
+    });
+  });
+
   const outcomeOf = (ending: ReturnType<typeof endingOf>) =>
     ending.kind === "finish" ? ending.finish.outcome?.$case : AttemptOutcome[ending.release.reason];
 

@@ -181,6 +181,23 @@ describe("queues and schedules", () => {
     await expect(client.schedules.get("nightly")).rejects.toMatchObject({ code: "not_found" });
   });
 
+  test("a paused schedule stays paused when it is put again", async () => {
+    const definition = { cron: "@yearly", task: { type: "process", data: "" } } as const;
+    await client.schedules.put("held", definition);
+
+    const paused = await client.schedules.pause("held");
+
+    expect(paused).toMatchObject({ paused: true, pausedByOperator: true, skipped: 0 });
+    expect(await client.schedules.put("held", definition)).toEqual(paused);
+    expect(await client.schedules.put("held", paused)).toEqual(paused);
+    expect((await client.schedules.resume("held")).paused).toBe(false);
+    await client.schedules.pause("held");
+    expect((await client.schedules.put("held", { ...definition, paused: false })).paused).toBe(
+      false,
+    );
+    await client.schedules.delete("held");
+  });
+
   test("a schedule that makes no sense is refused with the field at fault", async () => {
     const putting = client.schedules.put("odd", {
       cron: "every day",

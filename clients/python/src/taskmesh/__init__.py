@@ -21,7 +21,15 @@ from .options import Submission
 from .queues import PerKey, Queue, Rate
 from .schedules import Schedule
 from .step_options import Step
-from .task_info import AttemptInfo, Backoff, ChildCounts, StepInfo, SuspensionInfo, TaskInfo
+from .task_info import (
+    AttemptInfo,
+    Backoff,
+    ChildCounts,
+    ErrorCause,
+    StepInfo,
+    SuspensionInfo,
+    TaskInfo,
+)
 from .tls import Tls
 from .watch import EndedAttempt, TaskChange, Watch
 from .worker import Worker
@@ -34,6 +42,7 @@ __all__ = [
     "Children",
     "CurrentTask",
     "EndedAttempt",
+    "ErrorCause",
     "Handle",
     "InvalidEventError",
     "Listing",

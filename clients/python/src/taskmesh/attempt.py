@@ -14,6 +14,7 @@ from typing import Any
 
 from .app import App, Task
 from .current_task import CurrentTask, Link, ObservedTask, plain, running
+from .error_details import details_of
 from .errors import (
     NonRetryableError,
     RefusedError,
@@ -410,6 +411,8 @@ def failure_of(error: BaseException) -> TaskFailure:
         stack="".join(lines)[-8_192:],
         retryable=not isinstance(error, NonRetryableError),
     )
+    if (details := details_of(error)) is not None:
+        failed.error.details.CopyFrom(details)
     if delays := [one.seconds for one in leaves_of(error) if isinstance(one, RetryAfterError)]:
         failed.retry_after_ms = round(1000 * min(max(0, *delays), LONGEST_RETRY))
     return failed

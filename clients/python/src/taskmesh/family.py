@@ -30,7 +30,7 @@ from .run import Run, current_branch, step_scope
 from .step_log import RESERVED_PREFIX, Stored
 from .steps import Steps, stored_value
 from .suspender import OpenWait
-from .task_info import ChildCounts, Status, status_of
+from .task_info import ChildCounts, ErrorCause, Status, status_of
 from .values import json_of, restore
 from .writes import CROCKFORD
 
@@ -57,6 +57,9 @@ class TaskResult:
     #: Restored from the return annotation if this app declares the task.
     result: Any = None
     error: str | None = None
+    #: As in `TaskInfo`.
+    error_code: str | None = None
+    error_causes: tuple[ErrorCause, ...] = ()
 
 
 class Children(ChildCounts):
@@ -452,4 +455,6 @@ class Family:
             type=task.type,
             result=stored_value(subject, task.result, self._result_types(task.type)),
             error=f"{task.error.name}: {task.error.message}" if task.HasField("error") else None,
+            error_code=task.error.details.code or None,
+            error_causes=tuple(map(ErrorCause.of, task.error.details.causes)),
         )

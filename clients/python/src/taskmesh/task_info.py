@@ -21,6 +21,11 @@ OUTCOMES: dict[int, str] = {
     if number != task_pb2.ATTEMPT_OUTCOME_UNSPECIFIED
 }
 
+RELATIONS: dict[int, Literal["cause", "context", "member"]] = {
+    task_pb2.ERROR_RELATION_CONTEXT: "context",
+    task_pb2.ERROR_RELATION_MEMBER: "member",
+}
+
 
 @dataclass(frozen=True)
 class Backoff:
@@ -61,6 +66,24 @@ class AttemptInfo:
             error=record.error or None,
             stack=record.stack or None,
         )
+
+
+@dataclass(frozen=True)
+class ErrorCause:
+    """An error that a task's error wraps."""
+
+    #: `__cause__`, `__context__`, or a member of an exception group.
+    relation: Literal["cause", "context", "member"]
+    #: 1 if the task's error wraps it directly.
+    depth: int
+    name: str
+    message: str
+    code: str | None
+
+    @classmethod
+    def of(cls, cause: task_pb2.ErrorCause) -> ErrorCause:
+        relation = RELATIONS.get(cause.relation, "cause")
+        return cls(relation, cause.depth, cause.name, cause.message, cause.code or None)
 
 
 @dataclass(frozen=True)
@@ -180,6 +203,10 @@ class TaskInfo:
     concurrency_key: str | None = None
     suspension: SuspensionInfo | None = None
     children: ChildCounts | None = None
+    #: The code of `error`, such as ECONNREFUSED.
+    error_code: str | None = None
+    #: The errors that `error` wraps, depth first.
+    error_causes: tuple[ErrorCause, ...] = ()
 
     @classmethod
     def of(cls, task: task_pb2.Task) -> TaskInfo:
@@ -219,6 +246,8 @@ class TaskInfo:
             concurrency_key=task.concurrency_key or None,
             suspension=SuspensionInfo.of(task.suspension) if task.HasField("suspension") else None,
             children=ChildCounts.of(task.children) if task.HasField("children") else None,
+            error_code=task.error.details.code or None,
+            error_causes=tuple(map(ErrorCause.of, task.error.details.causes)),
         )
 
 

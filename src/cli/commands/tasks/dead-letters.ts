@@ -1,11 +1,17 @@
 // `taskmesh dead-letters`: what has failed for good, looked at, run again or dropped.
 import { Argument, type Command } from "commander";
+import { commonCauses, commonMessage } from "../../../contract/error-groups.js";
+import { messageWithCodes } from "../../../contract/error-text.js";
 import type {
   DeadLetterPage,
   GroupPage,
   TakenJson,
 } from "../../../contract/resources/responses.js";
-import type { DeadLetterGroupJson, DeadLetterJson } from "../../../contract/resources/task.js";
+import type {
+  DeadLetterGroupJson,
+  DeadLetterJson,
+  ErrorJson,
+} from "../../../contract/resources/task.js";
 import { type GatewayClient, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
 import {
   askGateway,
@@ -93,7 +99,7 @@ function row(letter: DeadLetterJson): string[] {
     textOf(letter.reason),
     `${textOf(letter.attempts)}/${textOf(letter.maxAttempts)}`,
     textOf(letter.finishedAt),
-    cut(textOf(letter.error?.message), ERROR_LENGTH),
+    letter.error ? errorCell(letter.error) : "",
   ];
 }
 
@@ -207,7 +213,22 @@ function add(byId: Map<string, DeadLetterGroupJson>, group: DeadLetterGroupJson)
   const [firstDiedAt = ""] = [known, group].map((one) => textOf(one.firstDiedAt)).sort();
   const lastDiedAt = [known, group].map((one) => textOf(one.lastDiedAt)).sort()[1] ?? "";
   const count = known.count + group.count;
-  byId.set(id, { ...known, count, firstDiedAt, lastDiedAt });
+  const error = commonError(known.error, group.error);
+  byId.set(id, { ...known, count, error, firstDiedAt, lastDiedAt });
+}
+
+function commonError(one: ErrorJson, other: ErrorJson): ErrorJson {
+  const causes = commonCauses(one.causes ?? [], other.causes ?? []);
+  return {
+    name: one.name,
+    message: commonMessage(one.message, other.message),
+    ...(one.code !== undefined && one.code === other.code && { code: one.code }),
+    ...(causes.length > 0 && { causes }),
+  };
+}
+
+function errorCell(error: ErrorJson): string {
+  return cut(textOf(messageWithCodes(error)), ERROR_LENGTH);
 }
 
 function groupRow(group: DeadLetterGroupJson): string[] {
@@ -216,6 +237,6 @@ function groupRow(group: DeadLetterGroupJson): string[] {
     textOf(group.type),
     textOf(group.lastDiedAt),
     textOf(group.id),
-    cut(textOf(group.error.message), ERROR_LENGTH),
+    errorCell(group.error),
   ];
 }

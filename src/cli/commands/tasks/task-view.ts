@@ -1,5 +1,6 @@
 // How a task looks on a terminal.
 import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
+import { errorLines } from "../../../contract/error-text.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { cut, pairs, status } from "../../terminal/output.js";
@@ -50,7 +51,12 @@ export function taskDetails(task: TaskJson): string[] {
   const rows = shown.map(
     ([name, value]) => [name, name === "status" ? status(textOf(value)) : line(value)] as const,
   );
-  return [...pairs(rows), ...historyLines(task)];
+  return [...pairs(rows), ...causeLines(task), ...historyLines(task)];
+}
+
+function causeLines({ error }: TaskJson): string[] {
+  if (error?.code === undefined && error?.causes === undefined) return [];
+  return ["", ...errorLines(error).map(textOf)];
 }
 
 function historyLines(task: TaskJson): string[] {

@@ -1,5 +1,6 @@
 // Tasks that have failed for good, by type and error: to see what went wrong, and to run them again or drop them.
 import type { ComponentChildren } from "preact";
+import { errorLines, errorSummary } from "../../../contract/error-text.js";
 import type { GroupPage } from "../../../contract/resources/responses.js";
 import type { DeadLetterGroupJson, TaskJson } from "../../../contract/resources/task.js";
 import type { TaskFilter } from "../../state/calls.js";
@@ -73,9 +74,9 @@ function columnsAt(nowMs: number): readonly Column<DeadLetterGroupJson>[] {
     { title: "Tasks", width: "7ch", align: "end", cell: ({ count }) => <Figure value={count} /> },
     { title: "Type", width: "minmax(6ch, 0.3fr)", cell: ({ type }) => type },
     {
-      title: "Last error",
+      title: "Error",
       width: "minmax(12ch, 1fr)",
-      cell: (group) => <span class="error-text">{errorText(group)}</span>,
+      cell: (group) => <span class="error-text">{errorSummary(group.error)}</span>,
     },
     {
       title: "First failed",
@@ -124,12 +125,6 @@ function Actions({ of, filter }: ActionsProps) {
   );
 }
 
-// Tasks that died of the same: what the last one of them says.
-
-function errorText({ error }: DeadLetterGroupJson): string {
-  return `${error.name}: ${error.message}`;
-}
-
 export interface GroupProps {
   readonly group: DeadLetterGroupJson;
   /** What can be done with its tasks. */
@@ -152,7 +147,7 @@ function Group({ group, children }: GroupProps) {
         <a href={hrefOf("tasks", null, { status: "dead", group: id })}>list them</a>
         {children}
       </div>
-      <p class="error-text">{errorText(group)}</p>
+      <p class="error-text">{errorLines(group.error).join("\n")}</p>
       <Facts>
         <Fact name="Latest task">
           <a href={hrefOf("tasks", lastTaskId)}>{lastTaskId}</a>

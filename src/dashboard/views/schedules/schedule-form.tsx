@@ -1,5 +1,6 @@
 // Makes a schedule or changes one; shows while it is written when it will come true.
-import { useSignal } from "@preact/signals";
+import { type Signal, useSignal } from "@preact/signals";
+import type { JSX } from "preact";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import { call, reasonOf } from "../../state/calls.js";
 import { tell } from "../../pieces/confirm.js";
@@ -75,18 +76,7 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
               onInput={({ currentTarget }) => (timezone.value = currentTarget.value)}
             />
           </label>
-          <label>
-            Runs missed by more than a minute
-            <select
-              value={misfire.value}
-              onChange={({ currentTarget }) =>
-                (misfire.value = currentTarget.value === "skip" ? "skip" : "once")
-              }
-            >
-              <option value="once">Run once</option>
-              <option value="skip">Skip</option>
-            </select>
-          </label>
+          <MisfireField misfire={misfire} />
           <label>
             Task, as for POST /tasks
             <textarea
@@ -110,6 +100,28 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
         </button>
       </div>
     </form>
+  );
+}
+
+/** Controlled, because Preact ignores `defaultValue` on a select. */
+function MisfireField({
+  misfire,
+}: {
+  readonly misfire: Signal<ScheduleJson["misfire"]>;
+}): JSX.Element {
+  return (
+    <label>
+      Runs missed by more than a minute
+      <select
+        value={misfire.value}
+        onChange={({ currentTarget }) =>
+          (misfire.value = currentTarget.value === "skip" ? "skip" : "once")
+        }
+      >
+        <option value="once">Run once</option>
+        <option value="skip">Skip</option>
+      </select>
+    </label>
   );
 }
 

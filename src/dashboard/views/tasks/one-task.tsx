@@ -1,4 +1,5 @@
 // One task: why it stands where it does, its story, and everything that is known of it.
+import { errorLines } from "../../../contract/error-text.js";
 import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
 import type { Moment } from "../../state/history.js";
@@ -55,6 +56,13 @@ export function OneTask({ id, moment }: OneTaskProps) {
             <Payload task={task} value={task.result} />
           </Part>
         ) : null}
+        {task.error?.code === undefined && task.error?.causes === undefined ? null : (
+          <Part title="Error">
+            <pre class="json" tabIndex={0}>
+              {errorLines(task.error).join("\n")}
+            </pre>
+          </Part>
+        )}
         <Attempts task={task} why={why.data} />
         <TaskLog path={`${path}/logs`} />
         <Dependencies task={task} />

@@ -326,6 +326,7 @@ function storedError(error: TaskError | undefined, stack: string): TaskError {
     name: cut(name, MAX_HISTORY_ERROR_LENGTH),
     message: cut(message, MAX_ERROR_MESSAGE_LENGTH),
     stack,
+    details: error?.details,
   };
 }
 

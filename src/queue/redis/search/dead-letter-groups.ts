@@ -1,4 +1,5 @@
 // Dead tasks by what they died of.
+import { commonCauses, commonMessage } from "../../../contract/error-groups.js";
 import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { openedError } from "../../../security/encryption/opened.js";
 import type { Seals } from "../../../security/encryption/seals.js";
@@ -13,8 +14,9 @@ const MAX_GROUPS = 1_000;
 export interface DeadLetterGroup {
   readonly id: string;
   readonly type: string;
-  /** Of the task that was submitted last. */
-  readonly error: TaskError;
+  /** What the errors of its members have in common. */
+  error: TaskError;
+  /** The member that was submitted last. */
   readonly lastTaskId: string;
   count: number;
   /** Milliseconds since the epoch. */
@@ -69,6 +71,7 @@ function add(
   const group = groups.get(text);
   if (group !== undefined) {
     group.count += 1;
+    group.error = commonError(group.error, error);
     group.firstDiedAtMs = Math.min(group.firstDiedAtMs, finishedAtMs);
     group.lastDiedAtMs = Math.max(group.lastDiedAtMs, finishedAtMs);
     return;
@@ -77,4 +80,16 @@ function add(
     ...{ id: errorGroupOf(type, error), type, error: { ...error, stack: "" } },
     ...{ lastTaskId: taskId, count: 1, firstDiedAtMs: finishedAtMs, lastDiedAtMs: finishedAtMs },
   });
+}
+
+function commonError(label: TaskError, { message, details }: TaskError): TaskError {
+  return {
+    ...label,
+    message: commonMessage(label.message, message),
+    details: label.details &&
+      details && {
+        code: label.details.code === details.code ? details.code : "",
+        causes: commonCauses(label.details.causes, details.causes),
+      },
+  };
 }

@@ -1,6 +1,7 @@
 // Which tasks are asked for, and whether one is among them, told from its state as Redis has it: of a
 // million that are looked through, few are worth decoding.
 import { createHash } from "node:crypto";
+import { messagePattern } from "../../../contract/error-groups.js";
 import { TaskError, type TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { openedError, seenDefinition } from "../../../security/encryption/opened.js";
 import { SEAL } from "../../../security/encryption/sealed-text.js";
@@ -23,7 +24,7 @@ export interface TaskFilter {
   readonly toMs?: number | undefined;
   /** A task's id or key; where it is none, text in data, metadata, error or a key. */
   readonly text?: string | undefined;
-  /** In the name or message of the error. */
+  /** In the name, message or code of the error, or of one that it wraps. */
   readonly error?: string | undefined;
   /** The dead ones of a group, see error-group.ts. */
   readonly errorGroup?: string | undefined;
@@ -130,8 +131,11 @@ export class TaskMatcher {
 
   #isInError(pattern: TextPattern, head: StateHead): boolean {
     if (head.error.length === 0 || !mayHave(head.error, pattern)) return false;
-    const { name, message } = this.#errorOf(head);
-    return pattern.isIn(name) || pattern.isIn(message);
+    const error = this.#errorOf(head);
+    const { code = "", causes = [] } = error.details ?? {};
+    return [{ ...error, code }, ...causes].some(
+      (one) => pattern.isIn(one.name) || pattern.isIn(one.message) || pattern.isIn(one.code),
+    );
   }
 
   #errorOf({ definition, error }: StateHead): TaskError {
@@ -195,12 +199,7 @@ function unitOf(character: string): string {
 
 // What errors have in common: of a thousand dead tasks one wants to know the three reasons.
 
-/** Characters of a message that are looked at. */
-const MESSAGE_LENGTH = 1_000;
 const ID_LENGTH = 16;
-const WORD = /[\p{L}\p{Nd}_-]+/gu;
-/** Numbers, ids, times, addresses: what differs from task to task. */
-const DIGIT = /\p{Nd}/u;
 
 /** Id of the group of dead tasks that an error belongs to: the same for the same type and kind of error. */
 export function errorGroupOf(type: string, error: TaskError): string {
@@ -209,9 +208,10 @@ export function errorGroupOf(type: string, error: TaskError): string {
 }
 
 /** What the errors of a group have in common; another one for each group. */
-export function commonText(type: string, { name, message }: TaskError): string {
-  const common = message
-    .slice(0, MESSAGE_LENGTH)
-    .replace(WORD, (word) => (DIGIT.test(word) ? "#" : word));
-  return JSON.stringify([type, name, common]);
+export function commonText(type: string, { name, message, details }: TaskError): string {
+  const common = [type, name, messagePattern(message)];
+  const { code = "", causes = [] } = details ?? {};
+  // The first code tells a refused "fetch failed" from one whose host was not found.
+  const firstCode = code || causes.find((cause) => cause.code !== "")?.code;
+  return JSON.stringify(firstCode === undefined ? common : [...common, firstCode]);
 }

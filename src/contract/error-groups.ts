@@ -1,0 +1,58 @@
+// What the errors of a dead-letter group have in common. Nodes use it within a page, and the CLI across pages.
+
+/** Only this many characters of a message decide its group. */
+const GROUPED_LENGTH = 1_000;
+const PLACEHOLDER = "#";
+/** A word or a placeholder. The capture makes `split` return it too. */
+const WORD = /([\p{L}\p{Nd}_-]+|#)/gu;
+/** Numbers, ids, times and addresses differ from task to task. */
+const VARIABLE = /[\p{Nd}#]/u;
+
+interface Cause {
+  readonly relation: string | number;
+  readonly depth: number;
+  readonly name: string;
+  readonly message: string;
+  readonly code?: string | undefined;
+}
+
+/** The same for all messages of a group. */
+export function messagePattern(message: string): string {
+  return message
+    .slice(0, GROUPED_LENGTH)
+    .replace(WORD, (word) => (VARIABLE.test(word) ? PLACEHOLDER : word));
+}
+
+/** Replaces variable words that differ with "#", and everything from any other difference on with "…". */
+export function commonMessage(one: string, other: string): string {
+  if (one === other) return one;
+  const [ours, theirs] = [one.split(WORD), other.split(WORD)];
+  let common = "";
+  for (let at = 0; at < Math.max(ours.length, theirs.length); at += 1) {
+    const [our = "", their = ""] = [ours[at], theirs[at]];
+    if (our === their) common += our;
+    else if (VARIABLE.test(our) && VARIABLE.test(their)) common += PLACEHOLDER;
+    else return `${common}…`;
+  }
+  return common;
+}
+
+/** The leading causes that differ in nothing but their messages. */
+export function commonCauses<T extends Cause>(one: readonly T[], other: readonly T[]): T[] {
+  const common: T[] = [];
+  for (const [at, ours] of one.entries()) {
+    const theirs = other[at];
+    if (theirs === undefined || !isSameKind(ours, theirs)) break;
+    common.push({ ...ours, message: commonMessage(ours.message, theirs.message) });
+  }
+  return common;
+}
+
+function isSameKind(one: Cause, other: Cause): boolean {
+  return (
+    one.relation === other.relation &&
+    one.depth === other.depth &&
+    one.name === other.name &&
+    one.code === other.code
+  );
+}
