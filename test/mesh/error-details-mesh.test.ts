@@ -16,10 +16,10 @@ let closedPort = 0;
 
 /** With several addresses, Node.js reports an AggregateError with an empty message. */
 async function connectToClosedPort(): Promise<void> {
-  const addresses = ["127.0.0.1", "::1"].map((address, at) => ({
-    address,
-    family: at === 0 ? 4 : 6,
-  }));
+  const addresses = [
+    { address: "127.0.0.1", family: 4 },
+    { address: "::ffff:127.0.0.1", family: 6 },
+  ];
   const socket = connect({
     host: "localhost",
     port: closedPort,

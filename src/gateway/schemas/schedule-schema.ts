@@ -72,7 +72,8 @@ export function scheduleFrom(
     cron: value.cron,
     timezone: value.timezone ?? "",
     task: requestOf(value.task, context),
-    paused: value.paused ?? undefined,
+    paused: value.paused ?? false,
+    resume: value.paused === false || undefined,
     misfire: value.misfire === "skip" ? MisfirePolicy.SKIP : MisfirePolicy.ONCE,
   };
 }

@@ -122,7 +122,8 @@ export class Schedules {
     const { cron, timezone } = defined;
     return this.#inTurn(name, async () => {
       // Read in turn, so that it reflects a pause that was still in flight.
-      const paused = request.paused ?? table.get(name)?.pausedByOperator ?? false;
+      const staysPaused = request.resume !== true && table.get(name)?.pausedByOperator === true;
+      const paused = request.paused || staysPaused;
       const schedule = { ...defined, paused };
       const nextAtMs = paused ? undefined : nextOccurrence(cron, timezone, now());
       const command = { $case: "putSchedule", value: { schedule, nextAtMs } } as const;

@@ -133,7 +133,8 @@ export class Schedules<Types extends TaskTypes> {
         ...withDefaults(this.#types?.[type], others),
         traceparent: "",
       }),
-      paused,
+      paused: paused ?? false,
+      resume: paused === false || undefined,
       misfire: MISFIRES[misfire],
       operation: newOperation(Date.now()),
     };

@@ -198,7 +198,9 @@ class Schedules:
 
     async def _resume(self, name: str) -> Schedule:
         request = schedule_service_pb2.ResumeScheduleRequest(name=name)
-        response = await self._connection.change(lambda node: node.schedules.ResumeSchedule, request)
+        response = await self._connection.change(
+            lambda node: node.schedules.ResumeSchedule, request
+        )
         return Schedule.of(response.schedule)
 
     async def _delete(self, name: str) -> None:
@@ -226,7 +228,8 @@ def _request(
         task=submission_of(
             type, data, {**options, "traceparent": options.get("traceparent") or ""}
         ),
-        paused=paused,
+        paused=False if paused is None else paused,
+        resume=paused is False,
         misfire=policy,
     )
 
