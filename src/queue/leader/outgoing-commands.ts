@@ -11,7 +11,7 @@ import type {
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Fire } from "../schedules/schedule-clock.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
-import { errorLength } from "../../wire/error-size.js";
+import { errorLength } from "../../contract/error-size.js";
 
 /** Bounds of one entry: it must fit a few times into one append message. */
 const MAX_SUBMITS = 2_000;

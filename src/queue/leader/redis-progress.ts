@@ -4,7 +4,7 @@ import type { DefinitionCache } from "../state/definition-cache.js";
 import type { PendingSet } from "../pending/pending-set.js";
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import { RedisUnavailable } from "../redis/errors.js";
-import { OccurrenceResolver } from "../schedules/occurrence-resolver.js";
+import { OccurrenceResolver } from "./occurrence-resolver.js";
 import { taskSequence } from "../state/committed-entry.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
 import { pendingFromRedis } from "../task/pending-task.js";

@@ -19,7 +19,6 @@ import { QueueError, requireThat } from "../../contract/errors.js";
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
 import { cronToStore, nextOccurrence, TIME_ZONE_RULE } from "./cron.js";
-import type { OccurrenceResolver } from "./occurrence-resolver.js";
 import { SCHEDULE_PAUSE_SINCE, SCHEDULE_SKIPS_SINCE } from "../state/mesh-version.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
@@ -65,7 +64,8 @@ export interface SchedulesParts {
   readonly proposer: ScheduleProposer;
   readonly operations: ScheduleOperations;
   readonly templates: TaskTemplates;
-  readonly occurrences: Pick<OccurrenceResolver, "flush">;
+  /** `flush` waits until the proposed occurrences are counted, unless Redis is unavailable. */
+  readonly occurrences: { flush(): Promise<void> };
   /** The active mesh version. */
   readonly version: () => number;
   /** W3C traceparent of an occurrence. Default: none. */
