@@ -61,12 +61,12 @@ export class Departures {
     }
   }
 
-  /** Whether the record has a call after `position` that this run has not made. */
-  continuesAfter(position: number): boolean {
+  /** Whether the record has a call after the outcome that this run has not made. */
+  continuesAfter(turn: Turn): boolean {
     let last = this.#recorded.at(-1);
     for (; last !== undefined && this.#isMade(last); last = this.#recorded.at(-1))
       this.#recorded.pop();
-    return last !== undefined && last.step.position > position;
+    return last !== undefined && last.step.position > this.#forkOf(turn);
   }
 
   /** Explains why a new call after an outcome is likely to be on another branch than the record, if it is. */
@@ -81,7 +81,7 @@ export class Departures {
         "Throw an Error, and pass its class to registerErrors"
       );
     }
-    const rival = this.#missingRival(label);
+    const rival = this.#missingRival(label)?.label;
     if (rival === undefined) return undefined;
     return `${rival} ended before ${label} in an earlier run but is now missing, and ${departure}. ${RESTORE_CODE}`;
   }
@@ -110,20 +110,27 @@ export class Departures {
     return (step.finishedAtMs ?? 0) + pace.offsetMs;
   }
 
-  #expectedAfter({ position }: Turn): RecordedCall | undefined {
-    if (!this.continuesAfter(position)) return undefined;
+  #expectedAfter(turn: Turn): RecordedCall | undefined {
+    if (!this.continuesAfter(turn)) return undefined;
+    const position = this.#forkOf(turn);
     return this.#recorded.find((one) => one.step.position > position && !this.#isMade(one));
   }
 
+  /** The position from which the earlier run continued. It did not wait for a step that lost a race. */
+  #forkOf({ call, position }: Turn): number {
+    if (this.#byLabel.get(call.label)?.kind !== StepKind.RUN) return position;
+    return Math.min(position, this.#missingRival(call.label)?.step.position ?? Infinity);
+  }
+
   /** A call that this run has not made, and that ended while the labelled one was in flight. */
-  #missingRival(label: string): string | undefined {
+  #missingRival(label: string): RecordedCall | undefined {
     const own = this.#byLabel.get(label);
     if (own === undefined) return undefined;
     return this.#recorded.find((one) => {
       const { finishedAtMs = Infinity } = one.step;
       const isDuring = own.startedAtMs < finishedAtMs && finishedAtMs <= (own.finishedAtMs ?? 0);
       return isDuring && !this.#isMade(one);
-    })?.label;
+    });
   }
 
   #isMade({ label, count }: RecordedCall): boolean {

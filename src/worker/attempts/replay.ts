@@ -362,7 +362,7 @@ export class Replay implements TurnPolicy {
   }
 
   #continuesAfter(turn: Turn | undefined): boolean {
-    return turn !== undefined && this.#departures?.continuesAfter(turn.position) === true;
+    return turn !== undefined && this.#departures?.continuesAfter(turn) === true;
   }
 
   /** The handler may have read a clock, which outcomes that arrive immediately leave behind. */

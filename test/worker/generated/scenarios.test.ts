@@ -483,26 +483,34 @@ describe("after a deploy", () => {
     expect(card).toHaveBeenCalledOnce();
   });
 
-  test.for(["step", "sleep"])("a replay fails if the %s that won a race is gone", async (kind) => {
-    const { done, act } = effects();
-    const racing =
-      (hasRival: boolean): SimulatedHandler =>
-      async (ctx, { native }) => {
-        const rival = () =>
-          kind === "step" ? ctx.step("a", () => native(50)) : ctx.sleep("a", 50);
-        const winner = await Promise.race([
-          ...(hasRival ? [rival().then(() => "a")] : []),
-          ctx.step("b", () => native(2_000)).then(() => "b"),
-        ]);
-        await act(ctx, `pay ${winner}`);
-        await ctx.sleep("pause", 5_000);
-      };
+  test.for([
+    ["step", 500],
+    ["step", 5_000],
+    ["sleep", 500],
+    ["sleep", 5_000],
+  ] as const)(
+    "a replay fails if the %s that won a race is gone, with a pause of %i ms",
+    async ([kind, ms]) => {
+      const { done, act } = effects();
+      const racing =
+        (hasRival: boolean): SimulatedHandler =>
+        async (ctx, { native }) => {
+          const rival = () =>
+            kind === "step" ? ctx.step("a", () => native(50)) : ctx.sleep("a", 50);
+          const winner = await Promise.race([
+            ...(hasRival ? [rival().then(() => "a")] : []),
+            ctx.step("b", () => native(2_000)).then(() => "b"),
+          ]);
+          await act(ctx, `pay ${winner}`);
+          await ctx.sleep("pause", ms);
+        };
 
-    const outcome = await deployed(racing(true), racing(false)).finish();
+      const outcome = await deployed(racing(true), racing(false)).finish();
 
-    expect(outcome).toHaveProperty("failure.error.name", "ReplayDivergedError");
-    expect(done).toEqual(["pay a"]);
-  });
+      expect(outcome).toHaveProperty("failure.error.name", "ReplayDivergedError");
+      expect(done).toEqual(["pay a"]);
+    },
+  );
 
   test("a replay that would take the other branch of a race fails, and names the step", async () => {
     const { done, act } = effects();
