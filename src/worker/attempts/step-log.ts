@@ -1,6 +1,7 @@
 // The record of one task: what earlier runs stored, and what this run appends.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { type Step, StepKind, type StepWrite } from "../../gen/mesh/v1/steps.js";
+import { monotonicMs } from "./real-time.js";
 
 export interface StoredStep extends Pick<
   Step,
@@ -32,7 +33,7 @@ export class StepLog {
   #byName: ReadonlyMap<string, StoredStep> = new Map();
   #loading: Promise<void> | undefined;
   #nextPosition = FIRST_NEW_POSITION;
-  #unsent: NewStep[] = [];
+  #unsent: { readonly step: NewStep; readonly sinceMs: number }[] = [];
   #lastGroup: Promise<readonly PromiseSettledResult<void>[]> = Promise.resolve([]);
 
   /** @param steps the record, if it has already been read */
@@ -87,10 +88,12 @@ export class StepLog {
    */
   async append(step: NewStep): Promise<number> {
     const position = (this.#nextPosition += 1);
-    const index = this.#unsent.push(step) - 1;
+    const index = this.#unsent.push({ step, sinceMs: monotonicMs() }) - 1;
     if (index === 0) {
       this.#lastGroup = this.#lastGroup.then(() =>
-        Promise.allSettled(this.#unsent.splice(0).map((unsent) => this.#store.record(unsent))),
+        Promise.allSettled(
+          this.#unsent.splice(0).map((one) => this.#record(one.step, one.sinceMs)),
+        ),
       );
     }
     const result = (await this.#lastGroup)[index];
@@ -104,6 +107,16 @@ export class StepLog {
       name: RESERVED_STEP_PREFIX + name,
       value,
       durationMs,
+    });
+  }
+
+  /** The mesh derives a step's start from its duration, so that must include the wait for earlier writes. */
+  #record(step: NewStep, sinceMs: number): Promise<void> {
+    const { kind, durationMs = 0 } = step;
+    if (kind !== StepKind.RUN || durationMs === 0) return this.#store.record(step);
+    return this.#store.record({
+      ...step,
+      durationMs: durationMs + Math.floor(monotonicMs() - sinceMs),
     });
   }
 

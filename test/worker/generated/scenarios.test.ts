@@ -483,16 +483,10 @@ describe("after a deploy", () => {
     expect(card).toHaveBeenCalledOnce();
   });
 
-  test.for([
-    ["step", 500],
-    ["step", 5_000],
-    ["sleep", 500],
-    ["sleep", 5_000],
-  ] as const)(
-    "a replay fails if the %s that won a race is gone, with a pause of %i ms",
-    async ([kind, ms]) => {
+  describe.for(["step", "sleep"])("that removes the %s that won a race", (kind) => {
+    function racing(pauseMs: number) {
       const { done, act } = effects();
-      const racing =
+      const version =
         (hasRival: boolean): SimulatedHandler =>
         async (ctx, { native }) => {
           const rival = () =>
@@ -502,15 +496,27 @@ describe("after a deploy", () => {
             ctx.step("b", () => native(2_000)).then(() => "b"),
           ]);
           await act(ctx, `pay ${winner}`);
-          await ctx.sleep("pause", ms);
+          await ctx.sleep("pause", pauseMs);
         };
+      return { done, task: deployed(version(true), version(false)) };
+    }
 
-      const outcome = await deployed(racing(true), racing(false)).finish();
+    test.for([500, 5_000])("the replay fails, with a pause of %i ms", async (pauseMs) => {
+      const { done, task } = racing(pauseMs);
 
-      expect(outcome).toHaveProperty("failure.error.name", "ReplayDivergedError");
+      expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
       expect(done).toEqual(["pay a"]);
-    },
-  );
+    });
+
+    test("it also fails if the loser's result had to wait for an earlier write", async () => {
+      const { done, task } = racing(500);
+      task.outage = { fromMs: 50, toMs: 4_000, of: "responses" };
+
+      await task.finish();
+
+      expect(done).toHaveLength(1);
+    });
+  });
 
   test("a replay that would take the other branch of a race fails, and names the step", async () => {
     const { done, act } = effects();
