@@ -280,11 +280,11 @@ def _name_of(value: Any, has_arguments: bool, depth: int = 4) -> str:
     """
     if depth == 0:
         return ""
-    if (frame := getattr(value, "cr_frame", None)) is not None:
+    if (frame := _frame_of(value)) is not None:
         package, arguments = frame.f_globals.get("__package__"), frame.f_locals
         if package == __package__ and (name := arguments.get("name")) is not None:
             return f"{value.__qualname__}({getattr(name, 'name', name)})"
-        parts = [one for one in arguments.values() if has_arguments or hasattr(one, "cr_frame")]
+        parts = [one for one in arguments.values() if has_arguments or _frame_of(one)]
         return f"{value.__qualname__}{_name_of(parts, has_arguments, depth)}"
     if dataclasses.is_dataclass(value):
         value = [getattr(value, field.name, None) for field in dataclasses.fields(value)]
@@ -292,6 +292,12 @@ def _name_of(value: Any, has_arguments: bool, depth: int = 4) -> str:
         parts = list(islice(value.values() if isinstance(value, dict) else value, MAX_NAME_PARTS))
         return f"({','.join(_name_of(one, has_arguments, depth - 1) for one in parts)})"
     return str(value) if isinstance(value, str | int | UUID) else ""
+
+
+def _frame_of(coroutine: Any) -> FrameType | None:
+    """A proxy or mock has every attribute."""
+    frame = getattr(coroutine, "cr_frame", None)
+    return frame if isinstance(frame, FrameType) else None
 
 
 def _is_in_as_completed() -> bool:
