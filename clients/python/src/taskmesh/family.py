@@ -173,7 +173,7 @@ class Family:
         is_in_step = scope is not None
         divergence = ""
         if not is_in_step:
-            divergence = self._steps.submission(f"submit {task.type!r} {task.id}")
+            divergence = self._steps.submission(task.type, task.id)
             with self._run.lock:
                 self._adopted.add(task.id[TIMESTAMP_LENGTH:])
         return Place(
@@ -283,7 +283,9 @@ class Family:
         if stored and place.checkpoint not in self._listed:
             checkpoint = json.loads(stored.step.value)
             self._listed[place.checkpoint] = set(checkpoint.get("ids", ()))
-            if checkpoint.get("alone") and not self._steps.is_retried_before(stored.position):
+            if checkpoint.get("alone") and not self._steps.replay.is_retried_before(
+                stored.position
+            ):
                 self._complete.add(place.checkpoint)
             if checkpoint.get("others") is not None:
                 self._others[place.checkpoint] = (

@@ -5,6 +5,8 @@
 2. New work waits until the handler has repeated the whole record.
 3. If an entry does not come, the code has changed, and later events overtake it. That is allowed,
    unless it was a call that followed a race, and its branch now does something new instead.
+4. A step's last error stands if the record continues with calls that the handler has not repeated.
+   The step does not run again, and if the error has lost its class, no new work may follow it.
 
 Threads have timers that the SDK cannot see. Their outcomes also keep the recorded order, and if
 the handler still does something new, it is replayed with its steps at their original pace.
@@ -22,9 +24,10 @@ from functools import partial
 
 from .branches import MAX_UNLISTED, Branch, Timer
 from .call_record import PATIENCE_SECONDS, Call, CallRecord, Entry
-from .gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
+from .gen.steps_pb2 import STEP_KIND_RUN, STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
 from .idleness import Idleness, is_in_io
 from .run import Run, current_branch
+from .step_failures import Failure, StepFailures
 from .step_log import RESERVED_PREFIX, StepLog, Stored
 from .timeouts import Timeouts
 from .turns import END_OF_REPLAY, UNRECORDED, Turn, Turns
@@ -43,8 +46,8 @@ MAX_SUBMISSION_MARKERS = 100
 class Replay:
     """Safe to use from any thread."""
 
-    def __init__(self, run: Run, log: StepLog) -> None:
-        self._run, self._log = run, log
+    def __init__(self, run: Run, log: StepLog, failures: StepFailures) -> None:
+        self._run, self._log, self._failures = run, log, failures
         self.record = CallRecord(run, log)
         self.turns = Turns(run, self)
         #: The calls whose outcomes have not reached the handler.
@@ -53,6 +56,10 @@ class Replay:
         self.waiting: set[asyncio.Future[None]] = set()
         #: The number of durable timers that have fired since the handler's last call.
         self.idle_wakes = 0
+        #: The latest outcome of a call, if it is an error.
+        self.latest_error: Failure | None = None
+        #: The position of the latest stored outcome of a step that has reached the handler.
+        self._last_step = -1.0
         self._is_read = False
         #: By the monotonic clock: when the replay, or its last late branch, started.
         self._started = time.monotonic()
@@ -128,7 +135,7 @@ class Replay:
             call = self._begin(label)
             if self.record.knows(call.start_key) or self._run.is_probe:
                 return ""
-            if divergence := self._divergence(call):
+            if divergence := self._divergence(call, has_caught_up=call.is_alone):
                 return divergence
             branches = self._run.branches
             has_native_race = (
@@ -167,10 +174,13 @@ class Replay:
         self._discard(call.key)
         if is_started:
             return
+        self._catch_up_blocking()
+        self._start(call, is_started)
+
+    def _catch_up_blocking(self) -> None:
         if (entry := self._block(END_OF_REPLAY)) and not (entry.is_optional or self._is_paced):
             self._log.append_marker(PACED)
             self._run.suspend(Suspension(snooze_ms=0))
-        self._start(call, is_started)
 
     async def deliver(self, call: Call, rank: float | None) -> None:
         """Returns when the outcome may reach the handler.
@@ -196,6 +206,13 @@ class Replay:
             self._block(self._rank(call.key, rank) or 0)
         self._delivered(call, rank)
 
+    def received(self, outcome: object) -> None:
+        """The handler receives the outcome of a step."""
+        with self._run.lock:
+            self.latest_error = outcome if isinstance(outcome, Failure) else None
+            if isinstance(outcome, Failure | Stored):
+                self._last_step = max(self._last_step, outcome.position or 0)
+
     def store(self) -> None:
         """Appends what has happened to the log's markers."""
         with self._run.lock:
@@ -214,6 +231,8 @@ class Replay:
         branch = self._run.branches.current()
         is_alone = self._is_alone and not self.open and not self._run.branches.unlisted
         call = Call(label, self.record.next_key(label), branch, branch.has_raced, is_alone)
+        if self.latest_error is not None and self.latest_error.has_lost_class:
+            call.after_changed_error = self.latest_error
         self.record.counts[label] += 1
         branch.has_cancelled = False
         for timer in branch.timeouts.values():
@@ -244,7 +263,7 @@ class Replay:
     def _start(self, call: Call, is_started: bool) -> None:
         with self._run.lock:
             is_new = not is_started and not self.record.knows(call.start_key)
-            if is_new and (divergence := self._divergence(call)):
+            if is_new and (divergence := self._divergence(call, has_caught_up=True)):
                 self._run.diverge(divergence)
             call.is_admitted = not is_started
             self._is_live |= call.is_admitted
@@ -266,15 +285,27 @@ class Replay:
                 call.key in self.record.entries or (rank < END_OF_REPLAY and not is_known)
             )
             self._repeated(call.key)
-            self._timeouts.current = None
+            self._timeouts.current = self.latest_error = None
             if is_replayed:
                 self._drop_tentative(call)
             is_listed = call.key not in self._run.branches.unlisted
             if not is_replayed and (is_known or is_listed or not call.is_alone):
                 self._add(call.key)
 
-    def _divergence(self, call: Call) -> str:
-        """Why a new call may be on the wrong side of a race. Empty if it is not."""
+    def _divergence(self, call: Call, has_caught_up: bool) -> str:
+        """Why a new call may be on the wrong side of an error or race. Empty if it is not.
+
+        :param has_caught_up: whether the other branches have had time to repeat their calls
+        """
+        if (failure := call.after_changed_error) and (
+            self._lacks_next_call(failure)
+            or (has_caught_up and not failure.next_call and self._lacks_later_calls(failure, call))
+        ):
+            return (
+                f"the error of step {failure.step!r} cannot be restored with its class, and this "
+                f"replay reached {call.label} instead of the calls that had followed it. Define "
+                "and import the class at module level, or catch the error inside the step"
+            )
         for missed in self._overtaken_in(call):
             return (
                 f"an earlier run reached {missed.race and missed.race[0]} while other steps or "
@@ -319,6 +350,61 @@ class Replay:
     @property
     def _is_paced(self) -> bool:
         return self._log.has(PACED)
+
+    # Errors that the handler has moved past
+
+    async def standing_error(self, step: str) -> Failure | None:
+        """Returns the stored error that takes the place of another call of the step."""
+        if self._standing_error(step) and not self._is_alone:
+            await self._turn(END_OF_REPLAY, lambda: None, is_added=True)
+        return self._standing_error(step)
+
+    def standing_error_blocking(self, step: str) -> Failure | None:
+        if self._standing_error(step):
+            self._catch_up_blocking()
+        return self._standing_error(step)
+
+    def record_retries(self) -> None:
+        """Call it before a nested step, which would otherwise look like a fallback."""
+        with self._run.lock:
+            retries = [one for one in self.open if self.record.counts[one.label] > 1]
+            for call in retries:
+                if call.is_alone and not call.is_recorded:
+                    self._add_call(call)
+                    self.store()
+
+    def _standing_error(self, step: str) -> Failure | None:
+        with self._run.lock:
+            failure = self._failures.last_outcome(step)
+            if failure is None or failure.call is None or self._run.is_probe:
+                return None
+            key = self.record.next_key(failure.call.label)
+            if self.record.knows(key) or self.record.knows(f"+{key}"):
+                return None
+            has_moved_on = self._lacks_next_call(failure) or self._lacks_later_calls(failure)
+            return failure if has_moved_on else None
+
+    def _lacks_next_call(self, failure: Failure) -> bool:
+        """That call may have been the reaction to a timeout or sibling that is void now."""
+        is_voided = self.record.first_voided < END_OF_REPLAY
+        return not is_voided and self._failures.lacks_next_call(failure)
+
+    def _lacks_later_calls(self, failure: Failure, own: Call | None = None) -> bool:
+        """Whether the record continues after the error with calls that this run has not made."""
+        position = failure.position or 0
+        for entry in (*self._missing.values(), *self._abandoned.values()):
+            if entry.key.startswith("+") and entry.rank > position and not entry.is_optional:
+                return True
+        for stored in self._log.unreached_after(position):
+            # No replay asks for the steps inside a step that has ended or has yet to start again.
+            may_be_nested = stored.position < self._last_step or bool(self.open - {own})
+            if stored.step.kind != STEP_KIND_RUN or not may_be_nested:
+                return not self.is_retried_before(stored.position)
+        return False
+
+    def is_retried_before(self, position: int) -> bool:
+        """Whether an error or timeout before the position is void, so that the path may differ."""
+        return self.record.first_voided < position or self._failures.is_void_before(position)
 
     # Timers and tasks
 

@@ -12,11 +12,12 @@ import json
 from collections import Counter
 from dataclasses import dataclass
 
+from .branches import digest
 from .call_record import Call
 from .errors import NonRetryableError
 from .run import Run, current_branch
 from .step_log import RESERVED_PREFIX, StepLog
-from .step_values import error_json, stored_error
+from .step_values import error_json, has_lost_class, stored_error
 from .turns import END_OF_REPLAY
 
 FAILED_PREFIX = f"{RESERVED_PREFIX}failed:"
@@ -44,6 +45,11 @@ class Failure:
     was_handled: bool = False
     #: Whether the error is a copy that has lost its class or an attribute.
     is_inexact: bool = False
+    has_lost_class: bool = False
+    #: The digest of the next call of the branch that first received it, if that is known.
+    next_call: str = ""
+    #: How often this run has raised it in place of another call of the step.
+    repeats: int = 0
 
 
 class StepFailures:
@@ -57,6 +63,10 @@ class StepFailures:
         self._recent: list[Failure] = []
         #: The latest one of each asyncio task or thread that has not made a call since.
         self._latest: dict[object, Failure] = {}
+        #: The stored error that each step's latest call has replayed.
+        self._replayed: dict[str, Failure] = {}
+        #: The digests of the handler's calls.
+        self._calls: set[str] = set()
         #: Whether the handler has raised the last error of a step with `max_attempts`.
         self.is_final = False
 
@@ -67,6 +77,7 @@ class StepFailures:
 
     def find(self, step: str) -> Failure | None:
         """Returns the error of this call of the step, if an earlier run stored one."""
+        self._replayed.pop(step, None)
         while marker := self._log.find(FAILED_PREFIX + (id := self._next_id(step))):
             self._counts[step] += 1
             if not self._log.has(RETHROWN_PREFIX + id):
@@ -77,15 +88,29 @@ class StepFailures:
                     position = (
                         self._log.position_of(value["after"]) + (position + 1) / END_OF_REPLAY
                     )
-                return Failure(
+                failure = self._replayed[step] = Failure(
                     step,
-                    stored_error(marker.step.value),
+                    error := stored_error(marker.step.value),
                     id,
                     position,
                     was_handled="unhandled" not in value,
                     is_inexact="inexact" in value,
+                    has_lost_class=has_lost_class(marker.step.value, error),
+                    next_call=value.get("next", ""),
                 )
+                return failure
         return None
+
+    def last_outcome(self, step: str) -> Failure | None:
+        """The replayed error after which no run is known to have tried the step again."""
+        failure = self._replayed.get(step)
+        if failure is None or failure.call is None or self.has_next(step) or self._log.has(step):
+            return None
+        return None if failure.next_call == digest(failure.call.label) else failure
+
+    def lacks_next_call(self, failure: Failure) -> bool:
+        """Whether this run has not made the call that first followed the error."""
+        return bool(failure.next_call) and failure.next_call not in self._calls
 
     def has_next(self, step: str) -> bool:
         """Whether an earlier run stored an error for the next call of the step."""
@@ -103,11 +128,15 @@ class StepFailures:
             self._recent.append(failure)
             self._latest[current_branch()] = failure
 
-    def continued(self) -> None:
+    def continued(self, label: str) -> None:
         """The handler makes a call."""
         with self._lock:
+            if self._standing:
+                self._calls.add(digest(label))
             if own := self._latest.pop(current_branch(), None):
                 own.is_handled = True
+                if not own.id:
+                    own.next_call = digest(label)
             self.store()
             for failure in self._recent:
                 failure.is_followed = True
@@ -120,7 +149,9 @@ class StepFailures:
                 if not failure.id:
                     failure.id = self._next_id(failure.step)
                     self._counts[failure.step] += 1
-                    flags = {} if failure.is_handled else {"unhandled": "true"}
+                    flags = (
+                        {"next": failure.next_call} if failure.is_handled else {"unhandled": "true"}
+                    )
                     value = error_json(failure.error, **flags)
                     self._log.append_marker(FAILED_PREFIX + failure.id, value)
 
@@ -164,8 +195,8 @@ class StepFailures:
                     self._log.append_marker(RETHROWN_PREFIX + failure.id)
 
     def _was_caught(self, failure: Failure) -> bool:
-        is_cut_short = failure.is_inexact and self._log.has_unreached_after(failure.position or 0)
-        return failure.was_handled or is_cut_short
+        is_cut_short = failure.is_inexact and self._log.unreached_after(failure.position or 0)
+        return failure.was_handled or bool(is_cut_short)
 
     def _next_id(self, step: str) -> str:
         is_long = len(step) > MAX_PLAIN_NAME_LENGTH

@@ -91,9 +91,10 @@ class StepLog:
         stored = self._stored.get((STEP_KIND_RUN, name))
         return stored.position if stored else -1
 
-    def has_unreached_after(self, position: float) -> bool:
+    def unreached_after(self, position: float) -> list[Stored]:
+        """The later steps and waits that the handler has not asked for, in order."""
         with self._run.lock:
-            return any(one > position for one in self._unreached.values())
+            return [self._stored[key] for key, one in self._unreached.items() if one > position]
 
     def has_calls_after(self, position: int) -> bool:
         """Whether a run has stored a step, wait or error since."""

@@ -93,6 +93,18 @@ def stored_error(text: str) -> Exception:
     return _rebuild(json.loads(text))
 
 
+def has_lost_class(text: str, copy: BaseException) -> bool:
+    """Whether the copy of a stored error, or of a cause or member, has only a base class."""
+
+    def differs(stored: dict[str, Any], error: BaseException) -> bool:
+        parts = list(zip(stored.get("members", ()), getattr(error, "exceptions", ()), strict=False))
+        parts += [(stored["cause"], error.__cause__)] if "cause" in stored else []
+        is_same = stored.get("classes", ())[:1] == [_class_name(type(error))]
+        return not is_same or any(differs(*part) for part in parts)
+
+    return differs(json.loads(text), copy)
+
+
 def _is_exact(copy: BaseException, error: BaseException) -> bool:
     if type(copy) is not type(error) or vars(copy).keys() != vars(error).keys():
         return False

@@ -45,6 +45,10 @@ ORDER_PREFIX = f"{RESERVED_PREFIX}order:"
 EXPIRED_PREFIX = f"{RESERVED_PREFIX}expired:"
 #: A backoff up to this long keeps its slot.
 SHORT_BACKOFF_MS = 1_000
+#: How often a replay raises a step's last error again for a handler that keeps retrying.
+MAX_REPEATS = 1_000
+#: Each repetition takes this much longer, so that a retry loop with a time limit reaches it.
+REPEAT_PAUSE_SECONDS = 0.001
 WAIT_AGAIN = (
     "to wait repeatedly, start await_for_event once, without a timeout, with asyncio.create_task, "
     "and race that task against asleep with asyncio.wait"
@@ -64,7 +68,7 @@ class Steps:
         self._run = run
         self.log = StepLog(run)
         self.failures = StepFailures(run, self.log)
-        self.replay = Replay(run, self.log)
+        self.replay = Replay(run, self.log, self.failures)
         self.suspender = Suspender(run, self.log, self.replay)
         #: The type of the last child without a key that each branch has created.
         self.new_children: dict[object, str] = {}
@@ -91,8 +95,18 @@ class Steps:
 
     def _retrying(self, step: Step, call: Callable[[], Any]) -> Any:
         annotation, attempt = annotation_of(call, "return"), 1
+        is_nested = step_scope.get() is not None
+        if not is_nested and (standing := self.replay.standing_error_blocking(step.name)):
+            with self._run.working():
+                time.sleep(self._repeat(standing))
+            raise self._last_error(step, standing)
         while isinstance(outcome := self._attempt(step, call, annotation), Failure):
-            name, delay_ms = self._backoff(step, attempt, outcome)
+            delay_ms = retry_delay_ms(step, attempt, outcome.error, random.random())
+            if delay_ms is None or (
+                not is_nested and self.replay.standing_error_blocking(step.name)
+            ):
+                raise self._last_error(step, outcome)
+            name, delay_ms = self._backoff(step, outcome, delay_ms)
             if name:
                 self.wait(STEP_KIND_SLEEP, name, delay_ms, is_internal=True)
             else:
@@ -104,8 +118,16 @@ class Steps:
 
     async def _aretrying(self, step: Step, call: Callable[[], Any]) -> Any:
         annotation, attempt = annotation_of(call, "return"), 1
+        is_nested = step_scope.get() is not None
+        if not is_nested and (standing := await self.replay.standing_error(step.name)):
+            with self._run.working(), inside(None):
+                await asyncio.sleep(self._repeat(standing))
+            raise self._last_error(step, standing)
         while isinstance(outcome := await self._aattempt(step, call, annotation), Failure):
-            name, delay_ms = self._backoff(step, attempt, outcome)
+            delay_ms = retry_delay_ms(step, attempt, outcome.error, random.random())
+            if delay_ms is None or (not is_nested and await self.replay.standing_error(step.name)):
+                raise self._last_error(step, outcome)
+            name, delay_ms = self._backoff(step, outcome, delay_ms)
             if name:
                 await self.await_(STEP_KIND_SLEEP, name, delay_ms, is_internal=True)
             else:
@@ -157,19 +179,29 @@ class Steps:
         if call and self._run.is_draining():
             raise Draining
 
-    def _backoff(self, step: Step, attempt: int, failure: Failure) -> tuple[str, int]:
-        """Returns the name of a durable sleep, or "" to keep the slot, and the delay in ms.
+    def _repeat(self, failure: Failure) -> float:
+        """Returns the seconds to wait before the handler receives the error again."""
+        self._run.check()
+        failure.repeats += 1
+        if failure.repeats > MAX_REPEATS:
+            self._run.diverge(
+                f"an earlier run handled the error of step {failure.step!r} and continued, but "
+                "this replay keeps retrying the step. Limit the retries by their number, or "
+                "rename the step to run it again"
+            )
+        failure.error.__traceback__ = None
+        return failure.repeats * REPEAT_PAUSE_SECONDS
 
-        Raises the step's error if it has no attempt left.
-        """
-        is_nested, is_replayed = step_scope.get() is not None, bool(failure.id)
-        delay_ms = retry_delay_ms(step, attempt, failure.error, random.random())
-        if delay_ms is None:
-            failure.is_final = step.max_attempts is not None
-            raise failure.error
-        if is_nested:
+    def _last_error(self, step: Step, failure: Failure) -> Exception:
+        failure.is_final = step.max_attempts is not None
+        return failure.error
+
+    def _backoff(self, step: Step, failure: Failure, delay_ms: int) -> tuple[str, int]:
+        """Returns the name of a durable sleep, or "" to keep the slot, and the delay in ms."""
+        if failure.call is None:  # The step is nested.
             return "", delay_ms
-        self.failures.continued()
+        is_replayed = bool(failure.id)
+        self.failures.continued(failure.call.label)
         name = f"{RESERVED_PREFIX}backoff:{failure.id}"
         if self.log.find(name, STEP_KIND_SLEEP):
             return name, delay_ms
@@ -258,7 +290,7 @@ class Steps:
         """Encloses a step or wait outside any step."""
         with self._run.working():
             self._run.check()
-            self.failures.continued()
+            self.failures.continued(label)
         with self.replay.call(label) as call:
             self._count(label)
             try:
@@ -266,19 +298,16 @@ class Steps:
             finally:
                 self.suspender.touch()
 
-    def submission(self, label: str) -> str:
+    def submission(self, type: str, id: str) -> str:
         """The handler submits a child outside any step. See `Replay.submission` for the result."""
         if self._has_failed:
             # The record has ended, so the retry might not take this branch.
             raise Interrupted("the attempt has ended")
-        self.failures.continued()
-        divergence = self.replay.submission(label)
+        # The ID depends on the arguments, which may differ between runs.
+        self.failures.continued(f"submit {type!r}")
+        divergence = self.replay.submission(label := f"submit {type!r} {id}")
         self._count(label)
         return divergence
-
-    def is_retried_before(self, position: int) -> bool:
-        """Whether an error or timeout before the position is void, so that the path may differ."""
-        return self.replay.record.first_voided < position or self.failures.is_void_before(position)
 
     def load(self) -> None:
         """Reads what earlier runs have stored."""
@@ -389,6 +418,8 @@ class Steps:
         return stored
 
     def _received(self, outcome: Outcome, call: Call | None) -> Outcome:
+        if call:
+            self.replay.received(outcome)
         if isinstance(outcome, Failure):
             if call:
                 self.failures.received(outcome, call)
@@ -414,6 +445,7 @@ class Steps:
                     scope.is_sequential = self.replay.is_only_branch and not is_known
                 elif scope.parent:
                     scope.is_sequential = scope.parent.is_sequential
+                    self.replay.record_retries()
                 self._run.check()
                 self._run.open_steps.add(scope)
             token = step_scope.set(scope)
