@@ -156,6 +156,7 @@ class Simulation:
         faults, attempt = 0, 1
         for _ in range(MAX_RUNS):
             self.mesh.fence += 1
+            self.mesh._now_ms = math.floor(self.clock.now * 1000)
             assigned = TaskToRun(
                 task_id="test", fence=self.mesh.fence, attempt=attempt, resumed=bool(self.runs)
             )

@@ -2,12 +2,14 @@
 
 import asyncio
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from conftest import eventually
 from simulation import Retry, Simulation, io
 
 from taskmesh import App, ReplayDivergedError, current_task
@@ -102,6 +104,53 @@ def test_a_timer_spans_suspensions(in_time: Any, limit: int, expected: bool) -> 
         return result
 
     assert run(handler) is expected
+
+
+@limits
+@pytest.mark.parametrize("wait", ["event", "sleep", "children"])
+@pytest.mark.parametrize(("work", "expected"), [(10, True), (90, False)])
+def test_a_timer_keeps_its_deadline_after_a_wait_has_ended(
+    in_time: Any, wait: str, work: int, expected: bool
+) -> None:
+    simulation = Simulation(0)
+    simulation.max_faults, simulation.mesh.arrivals["go"] = 0, 400
+
+    async def job() -> None:
+        ctx = current_task()
+        if wait == "children":
+            child = await simulation.app.asubmit("child")
+            simulation.mesh._child_ends[child.id] = 400
+            await ctx.await_for_children()
+        else:
+            await (ctx.await_for_event("go") if wait == "event" else ctx.asleep("nap", 400))
+        await ctx.astep("work", io, work)
+
+    async def handler() -> bool:
+        result = await in_time(job(), 460)
+        assert result or 460 <= simulation.clock.now < 461
+        return result
+
+    assert simulation.run(handler) is expected
+
+
+def test_a_timer_keeps_its_deadline_on_a_mesh(taskmesh_mesh: TemporaryMesh) -> None:
+    app, left = App(), list[float]()
+
+    @app.task
+    async def order() -> None:
+        async with asyncio.timeout(3600):
+            await current_task().await_for_event("go")
+            (timer,) = current_task()._mesh.run.branches.timers.values()
+            left.append(timer.when() - timer.loop.time())
+
+    with taskmesh_mesh.run(app):
+        handle = order.submit()
+        eventually("the task is suspended", lambda: handle.info().status == "scheduled")
+        since = time.monotonic()
+        eventually("a second has passed", lambda: time.monotonic() > since + 1)
+        handle.send_event("go")
+        handle.result(60)
+    assert 3000 < left[0] < 3599.5
 
 
 def test_a_loop_of_timeouts_counts_each() -> None:

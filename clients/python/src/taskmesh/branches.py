@@ -110,6 +110,14 @@ class Timer(asyncio.TimerHandle):
             self._finish()
             self._run()
 
+    def shorten(self, seconds: float) -> None:
+        """Makes it due within this time."""
+        if (when := self.loop.time() + seconds) < self.when() and self.native is not None:
+            self.native.cancel()
+            self._when = when
+            with inside(None):
+                self.native = self.loop.call_at(when, self.become_due)
+
     def become_due(self) -> None:
         self.is_due = True
         if (sequencer := self.branch.branches.sequencer_for(self)) is None:

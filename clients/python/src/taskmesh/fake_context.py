@@ -40,6 +40,7 @@ from .values import json_of, restore
 P = ParamSpec("P")
 R = TypeVar("R")
 
+TASK_ID = "test"
 #: Ends a loop that sends reminders until an event arrives.
 MAX_WAKES_WITHOUT_EVENT = 100
 
@@ -77,7 +78,7 @@ class FakeContext:
         self._mesh = MemoryMesh(children, results, descendants)
         self._submitted: list[Submission] = []
         self._assigned = TaskToRun(
-            task_id="test",
+            task_id=TASK_ID,
             queue="default",
             priority=5,
             attempt=attempt,
@@ -253,6 +254,8 @@ class MemoryMesh(Connection):
         if isinstance(request, pb.ListTaskStepsRequest):
             return pb.ListTaskStepsResponse(steps=self.steps.values())
         if isinstance(request, GetTaskRequest):
+            if request.id == TASK_ID:
+                return GetTaskResponse(task={"id": TASK_ID, "started_at_ms": self._now_ms})
             if request.id not in self._children:
                 raise RefusedError("not_found", f"task {request.id} does not exist")
             return GetTaskResponse(task={"id": request.id})

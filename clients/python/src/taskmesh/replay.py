@@ -424,6 +424,9 @@ class Replay:
             self._queue_timer(timer, entry.rank, is_urgent)
         elif sleep and sleep.step.status != STEP_STATUS_WAITING and self.may_fire(timer):
             self._queue_timer(timer, UNRECORDED + sleep.step.wake_at_ms)
+        elif sleep and self._log.assigned_at_ms is not None:
+            left = (sleep.step.wake_at_ms - self._log.assigned_at_ms) / 1000
+            timer.shorten(self._run.began + left - time.monotonic())
         self._run.changed()
 
     def timer_due(self, timer: Timer) -> None:

@@ -18,6 +18,7 @@ from .gen.steps_pb2 import (
     StepKind,
     StepWrite,
 )
+from .gen.task_service_pb2 import GetTaskRequest
 from .run import Run
 from .turns import END_OF_REPLAY
 
@@ -52,6 +53,8 @@ class StepLog:
         self._unreached: dict[tuple[int, str], int] = {}
         #: The latest time in the stored steps, by the mesh's clock.
         self.newest_at_ms = 0
+        #: When this run was assigned, by the same clock. It is read only if a timer needs it.
+        self.assigned_at_ms: int | None = None
         #: All writes of this run.
         self.writes: list[Write] = []
         self._positions = itertools.count(END_OF_REPLAY + 1)
@@ -200,7 +203,16 @@ class StepLog:
 
     async def _read(self) -> None:
         await self._run.require_support("a step or wait")
-        self._index(await self.fetch() if self._run.assigned.resumed else [])
+        steps = await self.fetch() if self._run.assigned.resumed else []
+        if any(s.status == STEP_STATUS_WAITING and s.name.startswith(TIMER_PREFIX) for s in steps):
+            self.assigned_at_ms = self.newest_at_ms = await self._fetch_start()
+        self._index(steps)
+
+    async def _fetch_start(self) -> int:
+        run = self._run
+        request = GetTaskRequest(id=run.assigned.task_id, min_index=run.assigned.fence)
+        read = partial(run.connection.read, lambda node: node.tasks.GetTask, request)
+        return int((await run.retrying(read)).task.started_at_ms)
 
     def _index(self, steps: list[Step]) -> None:
         for position, step in enumerate(steps):
