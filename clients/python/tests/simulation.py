@@ -24,6 +24,7 @@ MAX_RUNS = 300
 MAX_FAULTS = 3
 #: A run that keeps its slot for this long hangs.
 MAX_RUN_SECONDS = 300
+TIMED_MODULES = "attempt call_record replay run step_function steps suspender turns"
 
 
 class Retry(Exception):
@@ -144,7 +145,7 @@ class Simulation:
             pytest.MonkeyPatch.context() as patch,
             asyncio.Runner(loop_factory=lambda: loop) as runner,
         ):
-            for name in ("attempt", "call_record", "replay", "run", "steps", "suspender", "turns"):
+            for name in TIMED_MODULES.split():
                 clock = SimpleNamespace(monotonic=loop.time, time=loop.time)
                 if module := sys.modules.get(f"taskmesh.{name}"):
                     patch.setattr(module, "time", clock, raising=False)

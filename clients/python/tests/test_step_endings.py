@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -9,9 +10,20 @@ from unittest.mock import Mock
 import pytest
 import workflow_handlers as tasks
 from conftest import eventually
+from simulation import Retry, Simulation, io
 
-from taskmesh import App, NonRetryableError, RefusedError, ReplayDivergedError, current_task
+from taskmesh import (
+    App,
+    Backoff,
+    NonRetryableError,
+    RefusedError,
+    ReplayDivergedError,
+    Step,
+    StepTimeoutError,
+    current_task,
+)
 from taskmesh.fake_context import MemoryMesh
+from taskmesh.run import Run
 from taskmesh.testing import FakeContext, Snoozed, TemporaryMesh
 
 
@@ -34,7 +46,7 @@ def test_a_stopping_worker_hands_a_task_back_between_steps(
 
 
 def test_a_finished_handler_abandons_a_hung_step(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmesh.attempt.MAX_DRAIN_SECONDS", 0.01)
+    monkeypatch.setattr("taskmesh.run.MAX_DRAIN_SECONDS", 0.01)
     started, stopped = threading.Event(), threading.Event()
 
     def hang() -> None:
@@ -53,7 +65,7 @@ def test_a_finished_handler_abandons_a_hung_step(monkeypatch: pytest.MonkeyPatch
 
 
 def test_a_finished_coroutine_cancels_a_hung_step(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmesh.attempt.MAX_DRAIN_SECONDS", 0.01)
+    monkeypatch.setattr("taskmesh.run.MAX_DRAIN_SECONDS", 0.01)
     steps = []
 
     async def handler() -> None:
@@ -66,6 +78,92 @@ def test_a_finished_coroutine_cancels_a_hung_step(monkeypatch: pytest.MonkeyPatc
         return steps[0].cancelled()
 
     assert asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("join", "options", "seconds", "charges"),
+    [
+        ("gather", {}, 3, 1),
+        ("gather", {}, 8, 2),
+        ("gather", {"timeout": 30}, 20, 1),
+        ("group", {}, 3, 2),
+        ("group", {"max_attempts": 1}, 3, 1),
+        ("group", {"max_attempts": 1}, 8, 2),
+        ("group", {"timeout": 30}, 20, 1),
+        ("body", {"timeout": 30}, 20, 1),
+    ],
+)
+def test_a_running_step_can_commit_after_its_sibling_has_failed(
+    join: str, options: dict[str, Any], seconds: int, charges: int
+) -> None:
+    simulation, charge = Simulation(0), Mock(side_effect=lambda: io(seconds))
+    simulation.max_faults, mail = 0, Mock(side_effect=[Retry, None])
+
+    async def send() -> None:
+        await io(0.3)
+        mail()
+
+    async def handler() -> None:
+        charged = current_task().astep(Step("charge", **options), charge)
+        mailed = current_task().astep("mail", send)
+        if join == "gather":
+            await asyncio.gather(charged, mailed)
+            return
+        async with asyncio.TaskGroup() as group:
+            group.create_task(charged)
+            await mailed if join == "body" else group.create_task(mailed)
+
+    simulation.run(handler)
+    assert charge.call_count == charges
+
+
+def test_an_asyncio_timeout_cancels_a_step_with_options_immediately() -> None:
+    simulation = Simulation(0)
+    simulation.max_faults = 0
+
+    async def handler() -> float:
+        with suppress(OSError):
+            await current_task().astep("first", Mock(side_effect=OSError))
+        with suppress(TimeoutError):
+            await asyncio.wait_for(current_task().astep(Step("slow", timeout=30), io, 20), 1)
+        return simulation.clock.now
+
+    assert simulation.run(handler) < 2
+
+
+@pytest.mark.parametrize("retry", ["short backoff", "long backoff", "loop", "attempt"])
+def test_a_retry_waits_for_the_call_that_timed_out(
+    retry: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("taskmesh.run.MAX_DRAIN_SECONDS", 600)
+    is_awaited, events = threading.Event(), list[str]()
+    has_overdue_call = Run.has_overdue_call
+
+    def observed(run: Run, step: str | None = None) -> bool:
+        if found := has_overdue_call(run, step):
+            is_awaited.set()
+        return found
+
+    def charge() -> None:
+        events.append("start")
+        is_awaited.wait(60)
+        events.append("end")
+
+    def handler() -> None:
+        backoff = Backoff(60 if retry == "long backoff" else 0.001)
+        options = {"max_attempts": 2, "backoff": backoff} if "backoff" in retry else {}
+        step = Step("charge", timeout=0.01, **options)
+        if retry == "loop":
+            with suppress(StepTimeoutError):
+                return current_task().step(step, charge)
+        current_task().step(step, charge)
+
+    monkeypatch.setattr(Run, "has_overdue_call", observed)
+    context = FakeContext()
+    for _ in range(2 if retry == "attempt" else 1):
+        with suppress(StepTimeoutError):
+            context.run(App().task(handler))
+    assert events[:3] == ["start", "end", "start"]
 
 
 @pytest.mark.parametrize(

@@ -77,7 +77,10 @@ def test_a_blocking_step_sees_its_timeout_which_is_replayed() -> None:
     calls.assert_called_once()
 
 
-def test_an_async_step_times_out_even_if_it_ignores_cancellation() -> None:
+def test_an_async_step_times_out_even_if_it_ignores_cancellation(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("taskmesh.run.MAX_DRAIN_SECONDS", 0.01)
     cancelled = Mock()
 
     async def hang() -> None:

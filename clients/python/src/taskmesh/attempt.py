@@ -31,17 +31,13 @@ from .lease import Lease
 from .prefetch import Permit
 from .probe import aprobe, probe
 from .round_trip import FOR_ANY_READER, encode_as
-from .run import Run
+from .run import DRAIN_SECONDS, Run
 from .steps import Steps
 from .task_info import time_of
 from .values import native_json
 
 logger = logging.getLogger(__package__)
 
-#: How often a suspended handler is checked for steps in flight.
-DRAIN_SECONDS = 0.005
-#: How long a handler that has returned or raised waits for its steps.
-MAX_DRAIN_SECONDS = 5.0
 MOST_RESULT_BYTES = 1_048_576
 #: A day, in seconds: the mesh waits no longer between two attempts.
 LONGEST_RETRY = 86_400
@@ -237,8 +233,8 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
             return result_of(task, await task.bind(current.data)())
     finally:
         try:
-            limit = drain_limit(run)
-            while run.has_steps_in_flight and time.monotonic() < limit:
+            ended = time.monotonic()
+            while run.has_steps_to_drain(ended):
                 with suppress(asyncio.CancelledError):
                     await asyncio.sleep(DRAIN_SECONDS)
             if steps := link.used_steps:
@@ -259,8 +255,8 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
             return result_of(task, task.bind(current.data)())
     finally:
         try:
-            limit = drain_limit(run)
-            while run.has_steps_in_flight and time.monotonic() < limit:
+            ended = time.monotonic()
+            while run.has_steps_to_drain(ended):
                 time.sleep(DRAIN_SECONDS)
             if steps := link.used_steps:
                 if steps.needs_probe:
@@ -286,11 +282,6 @@ def last_markers(run: Run, steps: Steps) -> Iterator[None]:
             run.suspension = None
             run.is_superseded |= isinstance(error, RefusedError) and error.code == "already_ended"
             raise
-
-
-def drain_limit(run: Run) -> float:
-    """By the monotonic clock. A suspended task would have to repeat a step that it abandoned."""
-    return time.monotonic() + MAX_DRAIN_SECONDS if run.suspension is None else math.inf
 
 
 class ReportedError:

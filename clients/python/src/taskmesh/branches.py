@@ -47,6 +47,8 @@ class Branch:
         self.open_calls = 0
         #: Whether one of them was cancelled since this branch's last call.
         self.has_cancelled = False
+        #: Whether its task has raised an exception.
+        self.has_failed = False
         #: Whether an ancestor had left a call behind when it started this branch.
         self.follows_race: bool = parent is not None and parent.has_raced
         #: Its pending timers other than sleeps, and those of its ancestors when they started it.
@@ -270,6 +272,7 @@ async def _run_branch(branch: Branch, coro: Coroutine[Any, Any, Any]) -> Any:
     try:
         result = await coro
     except Exception:
+        branch.has_failed = True
         await _finish(branch)
         raise
     await _finish(branch)

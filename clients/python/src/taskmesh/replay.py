@@ -58,6 +58,8 @@ class Replay:
         self.idle_wakes = 0
         #: The latest outcome of a call, if it is an error.
         self.latest_error: Failure | None = None
+        #: Whether the handler is reacting to the error of a step or asyncio task.
+        self.follows_error = False
         #: The position of the latest stored outcome of a step that has reached the handler.
         self._last_step = -1.0
         self._is_read = False
@@ -178,7 +180,8 @@ class Replay:
         self._start(call, is_started)
 
     def _catch_up_blocking(self) -> None:
-        if (entry := self._block(END_OF_REPLAY)) and not (entry.is_optional or self._is_paced):
+        missed = self._block(END_OF_REPLAY)
+        if missed and not (missed.is_optional or self._is_paced or self._run.is_probe):
             self._log.append_marker(PACED)
             self._run.suspend(Suspension(snooze_ms=0))
 
@@ -210,6 +213,7 @@ class Replay:
         """The handler receives the outcome of a step."""
         with self._run.lock:
             self.latest_error = outcome if isinstance(outcome, Failure) else None
+            self.follows_error = self.latest_error is not None
             if isinstance(outcome, Failure | Stored):
                 self._last_step = max(self._last_step, outcome.position or 0)
 
@@ -286,6 +290,7 @@ class Replay:
             )
             self._repeated(call.key)
             self._timeouts.current = self.latest_error = None
+            self.follows_error = False
             if is_replayed:
                 self._drop_tentative(call)
             is_listed = call.key not in self._run.branches.unlisted
@@ -298,7 +303,7 @@ class Replay:
         :param has_caught_up: whether the other branches have had time to repeat their calls
         """
         if (failure := call.after_changed_error) and (
-            self._lacks_next_call(failure)
+            self._failures.lacks_next_call(failure)
             or (has_caught_up and not failure.next_call and self._lacks_later_calls(failure, call))
         ):
             return (
@@ -376,18 +381,13 @@ class Replay:
     def _standing_error(self, step: str) -> Failure | None:
         with self._run.lock:
             failure = self._failures.last_outcome(step)
-            if failure is None or failure.call is None or self._run.is_probe:
+            if failure is None or failure.call is None:
                 return None
             key = self.record.next_key(failure.call.label)
             if self.record.knows(key) or self.record.knows(f"+{key}"):
                 return None
-            has_moved_on = self._lacks_next_call(failure) or self._lacks_later_calls(failure)
-            return failure if has_moved_on else None
-
-    def _lacks_next_call(self, failure: Failure) -> bool:
-        """That call may have been the reaction to a timeout or sibling that is void now."""
-        is_voided = self.record.first_voided < END_OF_REPLAY
-        return not is_voided and self._failures.lacks_next_call(failure)
+            lacks_next_call = self._failures.lacks_next_call(failure)
+            return failure if lacks_next_call or self._lacks_later_calls(failure) else None
 
     def _lacks_later_calls(self, failure: Failure, own: Call | None = None) -> bool:
         """Whether the record continues after the error with calls that this run has not made."""
@@ -499,6 +499,10 @@ class Replay:
     ) -> None:
         with self._run.lock:
             self._repeated(key)
+            is_error = timer is None and branch.has_failed
+            self.follows_error = is_error or (is_together and self.follows_error)
+            if is_error or (timer is not None and not timer.is_sleep):
+                self._failures.interrupted()
             if key in self.record.entries:
                 return
             branches = self._run.branches

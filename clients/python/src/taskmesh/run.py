@@ -25,6 +25,10 @@ T = TypeVar("T")
 RETRY_SECONDS = 0.2
 #: The SDK stops waiting for a handler when this share of the attempt's timeout has passed.
 TIMEOUT_SHARE = 0.9
+#: How long the SDK waits for a step's function that nothing awaits any more.
+MAX_DRAIN_SECONDS = 5.0
+#: How often such functions are checked.
+DRAIN_SECONDS = 0.005
 
 
 class Interrupted(asyncio.CancelledError):
@@ -45,6 +49,14 @@ class Scope:
     branch: object = None
     #: Whether the handler itself awaits the step, and no earlier run had left it unfinished.
     is_sequential: bool = False
+    #: By the monotonic clock: when the step's own timeout expires, if it has one.
+    deadline: float = -math.inf
+    #: For a function that has timed out: whether it has yet to return.
+    is_running: Callable[[], bool] = bool
+
+    @property
+    def outermost(self) -> Scope:
+        return self if self.parent is None else self.parent.outermost
 
 
 step_scope: ContextVar[Scope | None] = ContextVar("taskmesh_step", default=None)
@@ -79,6 +91,8 @@ class Run:
         self.pid = os.getpid()
         self.scope = Scope()
         self.open_steps: set[Scope] = set()
+        #: The steps whose functions have timed out. A retry waits briefly for them to return.
+        self.overdue_steps: list[Scope] = []
         self.lock = threading.RLock()
         #: Once set, this is the outcome, whatever the handler returns or raises.
         self.suspension: Suspension | None = None
@@ -109,9 +123,31 @@ class Run:
         self._in_flight = 0
         self._interrupted: set[threading.Thread] = set()
 
-    @property
-    def has_steps_in_flight(self) -> bool:
-        return bool(self.open_steps) and not self.is_stopped()
+    def has_steps_to_drain(self, since: float) -> bool:
+        """Whether to keep the slot of a handler that ended at this time, by the monotonic clock."""
+        if not (self.open_steps or self.overdue_steps) or self.is_stopped():
+            return False
+        # A suspended task would have to repeat a step that it abandoned.
+        return self.has_overdue_call() or any(
+            self.suspension is not None or time.monotonic() < self.drain_limit(scope, since)
+            for scope in self.open_steps.copy()
+        )
+
+    def drain_limit(self, scope: Scope, since: float) -> float:
+        """Until when a step may run and commit, if nothing has awaited it since this time."""
+        until_timeout = self.time_limit(scope.deadline, MAX_DRAIN_SECONDS)
+        return max(since + MAX_DRAIN_SECONDS, until_timeout)
+
+    def has_overdue_call(self, step: str | None = None) -> bool:
+        """Whether a function of this step, or of any step, has just timed out and still runs."""
+        with self.lock:
+            self.overdue_steps = [
+                one
+                for one in self.overdue_steps
+                if one.is_running()
+                and time.monotonic() < self.time_limit(one.deadline, MAX_DRAIN_SECONDS)
+            ]
+            return any(step in (None, one.step) for one in self.overdue_steps)
 
     @property
     def is_working(self) -> bool:

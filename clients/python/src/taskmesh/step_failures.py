@@ -46,7 +46,7 @@ class Failure:
     #: Whether the error is a copy that has lost its class or an attribute.
     is_inexact: bool = False
     has_lost_class: bool = False
-    #: The digest of the next call of the branch that first received it, if that is known.
+    #: The digest of the call with which the handler first reacted to it, if that is known.
     next_call: str = ""
     #: How often this run has raised it in place of another call of the step.
     repeats: int = 0
@@ -63,6 +63,8 @@ class StepFailures:
         self._recent: list[Failure] = []
         #: The latest one of each asyncio task or thread that has not made a call since.
         self._latest: dict[object, Failure] = {}
+        #: Those that no timeout or failed task has followed.
+        self._undisturbed: set[Failure] = set()
         #: The stored error that each step's latest call has replayed.
         self._replayed: dict[str, Failure] = {}
         #: The digests of the handler's calls.
@@ -127,6 +129,12 @@ class StepFailures:
             self._standing.append(failure)
             self._recent.append(failure)
             self._latest[current_branch()] = failure
+            self._undisturbed.add(failure)
+
+    def interrupted(self) -> None:
+        """A timeout has fired or a task has failed. The next calls may react to that instead."""
+        with self._lock:
+            self._undisturbed.clear()
 
     def continued(self, label: str) -> None:
         """The handler makes a call."""
@@ -135,7 +143,8 @@ class StepFailures:
                 self._calls.add(digest(label))
             if own := self._latest.pop(current_branch(), None):
                 own.is_handled = True
-                if not own.id:
+                is_retry = own.call is not None and own.call.label == label
+                if not own.id and (is_retry or own in self._undisturbed):
                     own.next_call = digest(label)
             self.store()
             for failure in self._recent:

@@ -6,17 +6,18 @@ import asyncio
 import contextvars
 import inspect
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
 from .errors import StepTimeoutError
-from .run import step_scope
+from .run import Run, step_scope
 from .step_options import Step
 from .task_info import seconds_of
 
 
-def call_blocking(step: Step, call: Callable[[], Any]) -> Any:
+def call_blocking(run: Run, step: Step, call: Callable[[], Any]) -> Any:
     """A blocking call cannot be interrupted, so with a timeout it gets a thread of its own."""
     if step.timeout is None:
         return call()
@@ -31,13 +32,13 @@ def call_blocking(step: Step, call: Callable[[], Any]) -> Any:
     context = contextvars.copy_context()
     thread = threading.Thread(target=context.run, args=(work,), name="taskmesh-step", daemon=True)
     thread.start()
-    thread.join(seconds_of(step.timeout))
+    thread.join(_start_timeout(step))
     if not outcome.done():
-        raise _abort(step)
+        raise _abort(run, step, thread.is_alive)
     return outcome.result()
 
 
-async def call_async(step: Step, call: Callable[[], Any]) -> Any:
+async def call_async(run: Run, step: Step, call: Callable[[], Any]) -> Any:
     """With a timeout the function gets a task of its own, because it may ignore cancellation."""
     if step.timeout is None:
         return await awaited(call())
@@ -47,9 +48,9 @@ async def call_async(step: Step, call: Callable[[], Any]) -> Any:
 
     task = asyncio.create_task(work())
     try:
-        await asyncio.wait([task], timeout=seconds_of(step.timeout))
+        await asyncio.wait([task], timeout=_start_timeout(step))
         if not task.done():
-            raise _abort(step)
+            raise _abort(run, step, lambda: not task.done())
         return task.result()
     finally:
         task.cancel()
@@ -59,8 +60,17 @@ async def awaited(value: Any) -> Any:
     return await value if inspect.isawaitable(value) else value
 
 
-def _abort(step: Step) -> StepTimeoutError:
+def _start_timeout(step: Step) -> float:
+    seconds = seconds_of(step.timeout or 0)
     if scope := step_scope.get():
-        scope.is_aborted = True
+        scope.deadline = time.monotonic() + seconds
+    return seconds
+
+
+def _abort(run: Run, step: Step, is_running: Callable[[], bool]) -> StepTimeoutError:
+    if scope := step_scope.get():
+        scope.is_aborted, scope.is_running = True, is_running
+        with run.lock:
+            run.overdue_steps.append(scope)
     seconds = seconds_of(step.timeout or 0)
     return StepTimeoutError(f"step {step.name!r} did not finish within {seconds} s")

@@ -9,7 +9,7 @@ import random
 import re
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from typing import Any
 
@@ -28,7 +28,7 @@ from .gen.steps_pb2 import (
 )
 from .gen.steps_pb2 import Step as StoredStep
 from .replay import Replay
-from .run import Interrupted, Run, Scope, current_branch, step_scope
+from .run import DRAIN_SECONDS, Interrupted, Run, Scope, current_branch, step_scope
 from .step_failures import Failure, StepFailures
 from .step_function import call_async, call_blocking
 from .step_log import RESERVED_PREFIX, StepLog, Stored, Write
@@ -147,6 +147,9 @@ class Steps:
                     if call:
                         self.replay.admit_blocking(call, is_started=False)
                     with self._scope(name, call):
+                        while self._run.has_overdue_call(name):
+                            time.sleep(DRAIN_SECONDS)
+                            self._run.check()
                         self.prepare()
                         self._stop_if_draining(call)
                         outcome = self._execute(step, function, annotation)
@@ -166,10 +169,20 @@ class Steps:
             if outcome is None:
                 if call:
                     await self.replay.admit(call, is_started=False)
-                with self._scope(name, call):
+                with self._scope(name, call) as scope:
+                    while self._run.has_overdue_call(name):
+                        await asyncio.sleep(DRAIN_SECONDS)
+                        self._run.check()
                     await self.aprepare()
                     self._stop_if_draining(call)
-                    outcome = await self._aexecute(step, function, annotation)
+                    execution = self._aexecute(step, function, annotation)
+                    has_options = step.timeout is not None or step.max_attempts is not None
+                    has_siblings = call is not None and not call.is_alone
+                    outcome = await (
+                        self._outlasting_siblings(execution, scope)
+                        if has_options and has_siblings
+                        else execution
+                    )
             if call:
                 await self.replay.deliver(call, _rank_of(outcome))
             return self._received(outcome, call)
@@ -335,6 +348,8 @@ class Steps:
         """Appends the markers that the end of the handler requires."""
         run = self._run
         with run.lock:
+            if error is None:
+                run.overdue_steps.clear()
             if run.fatal_error is not None:
                 return
             if run.suspension is not None and not run.is_snoozed:
@@ -383,7 +398,7 @@ class Steps:
     def _execute(self, step: Step, call: Callable[[], Any], annotation: Any) -> Write | Failure:
         name, began = step.name, time.monotonic()
         try:
-            text = step_json(name, call_blocking(step, call), annotation)
+            text = step_json(name, call_blocking(self._run, step, call), annotation)
             self._run.run(self.log.flush(write := self.log.append(name, text, elapsed_ms(began))))
         except Exception as error:
             return Failure(name, error)
@@ -394,11 +409,31 @@ class Steps:
     ) -> Write | Failure:
         name, began = step.name, time.monotonic()
         try:
-            text = step_json(name, await call_async(step, call), annotation)
+            text = step_json(name, await call_async(self._run, step, call), annotation)
             await self._flush(write := self.log.append(name, text, elapsed_ms(began)))
         except Exception as error:
             return Failure(name, error)
         return write
+
+    async def _outlasting_siblings(
+        self, execution: Coroutine[Any, Any, Outcome], scope: Scope
+    ) -> Outcome:
+        """Postpones a cancellation that follows an error, such as that of a failing TaskGroup.
+
+        The retry would otherwise run the step again.
+        """
+        run, task = self._run, asyncio.create_task(execution)
+        try:
+            await asyncio.wait([task])
+            return task.result()
+        except asyncio.CancelledError:
+            since = time.monotonic()
+            if self.replay.follows_error and not (task.done() or run.is_stopped()):
+                await asyncio.wait([task], timeout=run.drain_limit(scope, since) - since)
+            raise
+        finally:
+            if task.cancel():
+                await asyncio.wait([task])
 
     async def _flush(self, write: Write) -> int:
         return await self._run.arun(self.log.flush(write))
@@ -435,7 +470,7 @@ class Steps:
             yield call
 
     @contextmanager
-    def _scope(self, name: str, call: Call | None) -> Iterator[None]:
+    def _scope(self, name: str, call: Call | None) -> Iterator[Scope]:
         """Encloses the function of a step. Its tasks and timers are not the handler's."""
         with self._run.working(), inside(None):
             scope = Scope(name, parent=step_scope.get(), branch=current_branch())
@@ -450,7 +485,7 @@ class Steps:
                 self._run.open_steps.add(scope)
             token = step_scope.set(scope)
             try:
-                yield
+                yield scope
             finally:
                 self._run.open_steps.discard(scope)
                 step_scope.reset(token)
