@@ -1,4 +1,4 @@
-"""A step that submits a child before a wait for children that the task has passed."""
+"""Deploys that change the children or waits that a task has passed."""
 
 import asyncio
 from contextlib import suppress
@@ -8,7 +8,7 @@ import pytest
 from simulation import Retry, Simulation, io
 
 from taskmesh import App, ReplayDivergedError, current_task
-from taskmesh.gen.steps_pb2 import STEP_KIND_RUN
+from taskmesh.gen.steps_pb2 import STEP_KIND_RUN, STEP_KIND_SLEEP
 from taskmesh.testing import FakeContext
 
 
@@ -50,6 +50,63 @@ def test_a_new_blocking_step_cannot_add_a_child() -> None:
     with pytest.raises(ReplayDivergedError):
         context.run(handler)
     assert [one.type for one in context.submitted] == ["pay"]
+
+
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("is_in_step", [False, True])
+def test_a_deploy_can_remove_a_wait_for_children(is_in_step: bool, seed: int) -> None:
+    simulation = Simulation(seed)
+    app = simulation.app
+
+    async def handler() -> int:
+        ctx = current_task()
+        await app.asubmit("first")
+        if (STEP_KIND_SLEEP, "pause") not in simulation.mesh.steps:
+            await ctx.await_for_children()
+        await ctx.asleep("pause", 60)
+        await (ctx.astep("fan", submit, app, "second") if is_in_step else app.asubmit("second"))
+        children = await ctx.await_for_children()
+        assert max(simulation.mesh._child_ends.values()) <= simulation.clock.now
+        await ctx.asleep("end", 60)
+        return children.total
+
+    assert simulation.run(handler) == 2
+
+
+def test_a_later_wait_keeps_its_counts_when_a_deploy_removes_an_earlier_one() -> None:
+    app, context = App(), FakeContext()
+
+    @app.task
+    def handler() -> int:
+        ctx = current_task()
+        app.submit("first")
+        if not context.sleeps:
+            ctx.wait_for_children()
+        app.submit("second")
+        children = ctx.wait_for_children()
+        app.submit("third")
+        ctx.sleep("pause", 60)
+        return children.total
+
+    assert context.run(handler) == 2
+
+
+def test_a_new_step_does_not_hide_a_new_child_from_the_next_attempt() -> None:
+    app, context = App(), FakeContext()
+
+    @app.task
+    def handler() -> None:
+        ctx = current_task()
+        if context.sleeps:
+            ctx.step("price", int)
+            app.submit("fee")
+        app.submit("pay")
+        ctx.wait_for_children()
+        ctx.sleep("pause", 60)
+
+    for _ in range(2):
+        with pytest.raises(ReplayDivergedError):
+            context.run(handler)
 
 
 async def submit(app: App, type: str) -> str:

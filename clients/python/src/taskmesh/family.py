@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import json
 from collections import Counter
@@ -44,6 +45,8 @@ MAX_LISTED_PER_TASK = 100_000
 TIMESTAMP_LENGTH = 10
 #: The mesh version that introduced waits for descendants.
 DESCENDANTS_VERSION = 4
+#: Follows a checkpoint's name in a marker that names the first later step with children.
+NEXT_STEP_SUFFIX = ":next-step"
 
 
 @dataclass(frozen=True)
@@ -79,18 +82,23 @@ class Children(ChildCounts):
 class Place:
     """Where a child was submitted in the handler."""
 
-    #: The step that the next wait for children records.
-    checkpoint: str
+    #: The number of waits for children before it.
+    waits: int
     #: Whether the child is outside of steps and identified only by its input.
     is_unnamed: bool
     is_in_step: bool
-    #: See `Scope.is_sequential`.
-    is_in_sequential_step: bool
+    #: The outermost step around it, if that is sequential. See `Scope.is_sequential`.
+    sequential_step: str | None
     #: The asyncio task or thread.
     caller: object
     branch: Branch
     #: If set, the attempt fails with this message unless the child exists.
     divergence: str
+
+    @property
+    def checkpoint(self) -> str:
+        """The step that the next wait for children records."""
+        return _checkpoint_after(self.waits)
 
 
 @dataclass(frozen=True)
@@ -128,6 +136,10 @@ def child_id(parent: str, type: str, identity: str) -> str:
     return parent[:TIMESTAMP_LENGTH] + "".join(CROCKFORD[byte % 32] for byte in hashed[:16])
 
 
+def _checkpoint_after(waits: int) -> str:
+    return f"{RESERVED_PREFIX}children:{waits + 1}"
+
+
 def _revised(checkpoint: str, revision: int) -> str:
     return f"{checkpoint}:{revision}" if revision else checkpoint
 
@@ -158,6 +170,8 @@ class Family:
         self._others: dict[str, tuple[set[str], str]] = {}
         #: The checkpoints before which unchanged code has no step left to run.
         self._complete: set[str] = set()
+        #: The markers with NEXT_STEP_SUFFIX that this run has written.
+        self._noted: set[str] = set()
 
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> Place:
         """Makes the submission a child, with an ID that is the same in every attempt."""
@@ -170,17 +184,17 @@ class Family:
         if parent.concurrency_key and not task.HasField("concurrency_key"):
             task.concurrency_key = parent.concurrency_key
         scope = step_scope.get()
-        is_in_step = scope is not None
+        is_in_step, is_open = scope is not None, scope in self._run.open_steps
         divergence = ""
         if not is_in_step:
             divergence = self._steps.submission(task.type, task.id)
             with self._run.lock:
                 self._adopted.add(task.id[TIMESTAMP_LENGTH:])
         return Place(
-            self._checkpoint,
+            self._waits,
             is_unnamed,
             is_in_step,
-            scope is not None and scope.is_sequential and scope in self._run.open_steps,
+            scope.outermost.step if scope and scope.is_sequential and is_open else None,
             current_branch(),
             self._run.branches.current(),
             divergence,
@@ -236,10 +250,6 @@ class Family:
         return Listing(self._run, self._dependencies_page)
 
     @property
-    def _checkpoint(self) -> str:
-        return f"{RESERVED_PREFIX}children:{self._waits + 1}"
-
-    @property
     def _label(self) -> str:
         return f"wait_for_children {self._run.branches.current().key}".rstrip()
 
@@ -251,6 +261,8 @@ class Family:
 
     def _next_wait(self, descendants: bool) -> Wait:
         with self._run.lock:
+            while self._has_passed(_checkpoint_after(self._waits)):
+                self._waits += 1
             limit = min(MAX_LISTED_PER_WAIT, self._listing_budget)
             listed = self._confirmed[:limit]
             fits = len(self._adopted.union(listed)) <= limit
@@ -258,11 +270,19 @@ class Family:
             creators = digest(f"{len(listed)} {sorted(self._creators)}") if self._creators else ""
             branch = self._run.branches.current().key
             is_alone = self._steps.replay.is_only_branch
-            wait = Wait(self._checkpoint, descendants, listed, others, creators, branch, is_alone)
+            checkpoint = _checkpoint_after(self._waits)
+            wait = Wait(checkpoint, descendants, listed, others, creators, branch, is_alone)
             self._listing_budget -= len(listed) + len(others or ())
             self._confirmed, self._adopted, self._creators = [], set(), set()
             self._waits += 1
         return wait
+
+    def _has_passed(self, checkpoint: str) -> bool:
+        """Whether a deploy has removed its wait, as a step with later children shows."""
+        if (marker := self._log.find(checkpoint + NEXT_STEP_SUFFIX)) is None:
+            return False
+        self._read_checkpoint(checkpoint)
+        return checkpoint in self._complete and self._log.has_reached(json.loads(marker.step.value))
 
     # The remaining methods run in the background loop.
 
@@ -272,26 +292,19 @@ class Family:
         """The response is empty for a child that is known to come from an earlier run."""
         if self._run.is_probe:
             return SubmitTaskResponse()
-        if self._log.needs_flush:
-            await self._run.connection.background.arun(self._log.require_markers())
-        stored = None
         # Another App has its own loop. Without the checkpoint, the mesh deduplicates the child.
         if self._run.assigned.resumed and connection is self._run.connection:
             with suppress(RefusedError):
                 await self._log.load()
-                stored = self._log.find(place.checkpoint)
-        if stored and place.checkpoint not in self._listed:
-            checkpoint = json.loads(stored.step.value)
-            self._listed[place.checkpoint] = set(checkpoint.get("ids", ()))
-            if checkpoint.get("alone") and not self._steps.replay.is_retried_before(
-                stored.position
-            ):
-                self._complete.add(place.checkpoint)
-            if checkpoint.get("others") is not None:
-                self._others[place.checkpoint] = (
-                    set(checkpoint["others"]),
-                    checkpoint.get("branch", ""),
-                )
+                self._read_checkpoint(place.checkpoint)
+            while await self._follows_removed_wait(task, place):
+                place = replace(place, waits=place.waits + 1)
+                self._read_checkpoint(place.checkpoint)
+                with self._run.lock:
+                    self._waits = max(self._waits, place.waits)
+        self._note_step_after_wait(place)
+        if self._log.needs_flush:
+            await self._run.connection.background.arun(self._log.require_markers())
         response, suffix = SubmitTaskResponse(), task.id[TIMESTAMP_LENGTH:]
         if suffix not in self._listed.get(place.checkpoint, ()):
             if place.divergence and isinstance(await self._get(task.id), RelatedResult):
@@ -311,6 +324,37 @@ class Family:
                 self._steps.new_children[place.caller] = task.type
         return response
 
+    def _read_checkpoint(self, name: str) -> None:
+        if name in self._listed or (stored := self._log.find(name)) is None:
+            return
+        checkpoint = json.loads(stored.step.value)
+        self._listed[name] = set(checkpoint.get("ids", ()))
+        if checkpoint.get("alone") and not self._steps.replay.is_retried_before(stored.position):
+            self._complete.add(name)
+        if checkpoint.get("others") is not None:
+            self._others[name] = set(checkpoint["others"]), checkpoint.get("branch", "")
+
+    async def _follows_removed_wait(self, task: SubmitTaskRequest, place: Place) -> bool:
+        """Whether the child belongs after the next checkpoint, whose wait a deploy has removed."""
+        name = place.checkpoint
+        if name not in self._complete or task.id[TIMESTAMP_LENGTH:] in self._listed[name]:
+            return False
+        # Another thread may have submitted it after the wait began.
+        is_tracked = isinstance(place.caller, asyncio.Task) or place.caller is self._run.thread
+        if not ((is_tracked or place.is_in_step) and self._is_new_before_wait(task, place)):
+            return False
+        if self._log.has_reached_next(self._log.position_of(name)):
+            return True
+        return not isinstance(await self._get(task.id), RelatedResult)
+
+    def _note_step_after_wait(self, place: Place) -> None:
+        """A replay skips the step, so only a marker shows that its children follow the wait."""
+        if place.waits and place.sequential_step is not None:
+            marker = _checkpoint_after(place.waits - 1) + NEXT_STEP_SUFFIX
+            if not self._log.has(marker) and marker not in self._noted:
+                self._noted.add(marker)
+                self._log.append_marker(marker, json_of(place.sequential_step))
+
     async def _require_covered(self, task: SubmitTaskRequest, place: Place) -> None:
         """A wait that is over would not wait for a child that is added before it."""
         if not self._is_new_before_wait(task, place):
@@ -319,13 +363,14 @@ class Family:
         if isinstance(await self._get(task.id), RelatedResult):
             self._run.diverge(
                 f"the handler submits a new child {task.type!r} before a wait_for_children that "
-                "this task has already passed. Move the call after that wait, compute its "
-                "arguments in a step, or let such tasks finish on the earlier code"
+                "this task has already passed, or it no longer calls that wait. Submit the child "
+                "after that wait, compute its arguments in a step, or let such tasks finish on "
+                "the earlier code"
             )
 
     def _is_new_before_wait(self, task: SubmitTaskRequest, place: Place) -> bool:
         if place.is_in_step:
-            return place.is_in_sequential_step and place.checkpoint in self._complete
+            return place.sequential_step is not None and place.checkpoint in self._complete
         if place.checkpoint not in self._others:
             return False
         others, waiter = self._others[place.checkpoint]

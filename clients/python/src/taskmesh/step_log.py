@@ -99,6 +99,17 @@ class StepLog:
         with self._run.lock:
             return [self._stored[key] for key, one in self._unreached.items() if one > position]
 
+    def has_reached(self, name: str, kind: StepKind = STEP_KIND_RUN) -> bool:
+        """Whether the handler has asked for this stored step or wait."""
+        return self.has(name, kind) and (kind, name) not in self._unreached
+
+    def has_reached_next(self, position: int) -> bool:
+        """The same for the first step or wait after the position."""
+        for step, at in self._stored.values():
+            if at > position and step.fence and not step.name.startswith(RESERVED_PREFIX):
+                return self.has_reached(step.name, step.kind)
+        return False
+
     def has_calls_after(self, position: int) -> bool:
         """Whether a run has stored a step, wait or error since."""
         return any(
@@ -115,7 +126,8 @@ class StepLog:
             kind, name = write.step.kind, write.step.name
             if not log.has(name, kind):
                 status = STEP_STATUS_COMPLETED if kind == STEP_KIND_RUN else STEP_STATUS_WAITING
-                steps.append(Step(kind=kind, name=name, value=write.step.value, status=status))
+                value, fence = write.step.value, write.step.fence
+                steps.append(Step(kind=kind, name=name, value=value, status=status, fence=fence))
         for number, value in enumerate(records):
             steps.append(Step(kind=STEP_KIND_RUN, name=f"{RECORD_PREFIX}{number}", value=value))
         self._index(steps)
