@@ -10,6 +10,7 @@ import os
 import types
 from collections import Counter
 from collections.abc import Awaitable, Callable, Generator
+from contextlib import suppress
 from random import Random
 from typing import Any
 
@@ -69,6 +70,7 @@ class Program:
             leaves = [self._step, self._sleep, self._event, self._io, self._timer, self._retried]
             return self._random.choice([*leaves, self._child, self._flaky])(path)
         nodes = [self._sequence, self._all, self._timed, self._race, self._caught, self._wrapped]
+        nodes += [self._persistent]
         return self._random.choice(nodes)(depth - 1, path)
 
     def _follow(self, path: Path) -> None:
@@ -141,7 +143,7 @@ class Program:
 
     def _flaky(self, path: Path) -> Code:
         """Fails the attempt, so that the next one must run the step again."""
-        step = self._step(path, 0.3)
+        step = self._step(path, 0.3, timeout=self._random.choice([None, 30]))
 
         async def run() -> None:
             try:
@@ -263,6 +265,36 @@ class Program:
             return tasks[0] in done
 
         return self._decision(depth, path, decide)
+
+    def _persistent(self, depth: int, path: Path) -> Code:
+        """Retries a step more often once it has given up, as after a deploy."""
+        name, is_declared = next(self._names), self._random.random() < 0.5
+        has_given_up = False
+
+        async def effect() -> None:
+            self._follow(path)
+            if has_given_up:
+                self.violations.append(f"step {name} ran after its fallback")
+            await self._latency()
+            raise ConnectionError(name)
+
+        async def fallback() -> None:
+            nonlocal has_given_up
+            has_given_up = True
+            await self._latency()
+
+        rest = self._any(depth, path)
+
+        async def run() -> None:
+            attempts = 4 if has_given_up else 2
+            step = Step(name, max_attempts=attempts if is_declared else None)
+            for _ in range(1 if is_declared else attempts):
+                with suppress(ConnectionError):
+                    await current_task().astep(step, effect)
+            await current_task().astep(f"{name} fallback", fallback)
+            await rest()
+
+        return run
 
     def _caught(self, depth: int, path: Path) -> Code:
         step = self._step(path, 0.5, timeout=self._random.choice([None, 0.2]))
