@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from taskmesh import App
-from taskmesh.attempt import current_of, run_coroutine
+from taskmesh.attempt import current_of, prepare_coroutine, run_coroutine
 from taskmesh.fake_context import MemoryMesh
 from taskmesh.forks import PerProcess
 from taskmesh.gen import steps_pb2 as pb
@@ -163,7 +163,7 @@ class Simulation:
             )
             assigned.resumed |= bool(self.mesh.steps)
             current, began = current_of(assigned), self.clock.now
-            running = asyncio.create_task(run_coroutine(task, assigned, current))
+            running = asyncio.create_task(prepare_and_run(task, assigned, current))
             fault = self.random.choice(["crash", "shutdown", "stall", "", ""])
             if fault and faults < self.max_faults:
                 await asyncio.wait([running], timeout=self.random.uniform(0, 1.5))
@@ -199,3 +199,8 @@ class Simulation:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks, timeout=0.001)
+
+
+async def prepare_and_run(task, assigned, current):
+    await prepare_coroutine(task, assigned, current)
+    return await run_coroutine(task, current)

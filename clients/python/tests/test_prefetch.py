@@ -12,10 +12,13 @@ from conftest import WorkerProcess, eventually
 from handlers import wait_for_file
 from scripted_node import scripted_node
 
+from taskmesh import App
 from taskmesh.attempt import Attempt
 from taskmesh.gen.external_worker_service_pb2 import TaskToRun
 from taskmesh.lease import Lease
 from taskmesh.prefetch import Permit
+from taskmesh.runners import LoopRunner
+from taskmesh.step_log import StepLog
 
 each_runner = pytest.mark.parametrize(
     ("pool", "sleep"),
@@ -251,6 +254,37 @@ def test_the_handlers_thread_checks_the_start_limit():
 
     assert not attempt.begin()
     assert attempt.outcome == {"handed_back": "unstarted"}
+
+
+@pytest.mark.parametrize("obstacle", ["recall", "start limit", "abort"])
+def test_a_resumed_coroutine_has_not_started_while_its_steps_are_read(obstacle, monkeypatch):
+    app, calls, lease = App("127.0.0.1:1"), [], Lease()
+    lease.grant(lease.ask(), 600)
+
+    @app.task
+    async def job():
+        calls.append("job")
+
+    async def load(log):
+        if obstacle == "recall":
+            attempt.withdraw()
+        elif obstacle == "abort":
+            attempt.stop()
+        else:
+            attempt.start_limit = time.monotonic()
+        log.is_loaded = True
+
+    async def run():
+        loop, finished = asyncio.get_running_loop(), asyncio.Event()
+        attempt._on_finish = lambda _: loop.call_soon_threadsafe(finished.set)
+        LoopRunner(loop).start(job, attempt)
+        await finished.wait()
+
+    monkeypatch.setattr(StepLog, "load", load)
+    attempt = Attempt(TaskToRun(prefetched=True, resumed=True, data="{}"), lease, print, print)
+    asyncio.run(run())
+
+    assert (calls, attempt.outcome) == ([], {"handed_back": "unstarted"})
 
 
 def test_start_limits_end_with_the_permit():

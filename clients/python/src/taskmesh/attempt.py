@@ -199,16 +199,23 @@ def describe(assigned: TaskToRun) -> str:
     return f"{assigned.type} {assigned.task_id}, attempt {assigned.attempt}"
 
 
-async def run_coroutine(
+async def prepare_coroutine(
     task: Task[..., Any], assigned: TaskToRun, current: ObservedTask
-) -> Outcome:
+) -> None:
+    """Reads a resumed task's steps. Nothing may be awaited between a start's check and the call."""
     run = start_run(task, assigned, current)
+    if assigned.resumed:
+        with suppress(TaskmeshError):
+            await run.arun(current._mesh.steps.log.load())
+
+
+async def run_coroutine(task: Task[..., Any], current: ObservedTask) -> Outcome:
     try:
         return {"result": await call_coroutine(task, current)}
     except (KeyboardInterrupt, GeneratorExit):
         raise
     except BaseException as error:
-        return outcome_of_run(run, current, error)
+        return outcome_of_run(current._mesh.run, current, error)
 
 
 def run_function(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) -> Outcome:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from .app import Task
-from .attempt import Attempt, run_coroutine, run_function
+from .attempt import Attempt, prepare_coroutine, run_coroutine, run_function
 from .background import Mailbox
 
 #: Counting checks instead of time excludes pauses of the whole process.
@@ -36,9 +36,13 @@ class LoopRunner:
                     self._loop.call_soon_threadsafe(cancel)
 
             attempt.interrupt = interrupt
+            try:
+                await prepare_coroutine(task, attempt.assigned, attempt.current)
+            except asyncio.CancelledError:
+                attempt.withdraw()
             if attempt.begin():
                 self._running[own] = attempt
-                attempt.finish(await run_coroutine(task, attempt.assigned, attempt.current))
+                attempt.finish(await run_coroutine(task, attempt.current))
                 del self._running[own]
 
         self._mailbox.post(self._loop.create_task, run())
