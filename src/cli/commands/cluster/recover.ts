@@ -231,6 +231,7 @@ function redisLines({ redis, redisError, remains }: SurvivorPlan): string[] {
   if (redis === undefined)
     return [`Redis could not be checked for newer data: ${redisError ?? ""}`];
   const { index, tasksPast } = redis;
+  if (index <= 0) return ["Redis is empty, so it cannot show whether newer data is lost"];
   if (index <= remains.lastIndex) {
     return [`Redis is at entry ${index}, which is in the log: no data loss detected`];
   }

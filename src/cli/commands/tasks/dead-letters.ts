@@ -228,7 +228,7 @@ function commonError(one: ErrorJson, other: ErrorJson): ErrorJson {
 }
 
 function errorCell(error: ErrorJson): string {
-  return cut(textOf(messageWithCodes(error)), ERROR_LENGTH);
+  return cut(textOf(messageWithCodes(error) || error.name), ERROR_LENGTH);
 }
 
 function groupRow(group: DeadLetterGroupJson): string[] {
