@@ -215,7 +215,9 @@ export class KnownTasks {
     }
     if (keys === undefined && idempotencyKey !== "") return redisNeeded("look up the key");
     if (holders === undefined && uniqueKey !== "") return redisNeeded("look up the uniqueKey");
-    const unknown = after.find((id) => !before.has(id) && !(awaited?.get(id) ?? this.#isKnown(id)));
+    const unknown = after.find(
+      (id) => !before.has(id) && !(awaited?.get(id) ?? this.#surelyExists(id)),
+    );
     if (unknown === undefined) return undefined;
     if (awaited === undefined) return redisNeeded("look up the tasks in after");
     return new QueueError(
@@ -223,6 +225,11 @@ export class KnownTasks {
       `after refers to task ${unknown}, which does not exist or was removed: omit it`,
       { field: "after" },
     );
+  }
+
+  #surelyExists(id: string): boolean {
+    const { foresight, definitions } = this.#parts;
+    return this.#isKnown(id) && (foresight.isAtHand(id) || !definitions.mayBeRemoved(id));
   }
 
   /** Whether there is a task with this id, as far as is known without Redis. */

@@ -21,7 +21,8 @@ interface Held {
   readonly encoded: Uint8Array;
   readonly start: number;
   decoded: TaskDefinition | undefined;
-  hasEnded: boolean;
+  /** Once it has ended: the number of removals that preceded that. */
+  endedAfterRemovals: number | undefined;
 }
 
 /** What was submitted together is forgotten together. */
@@ -38,6 +39,7 @@ export class DefinitionCache {
   readonly #submissions = new OldestFirstMap<number, Submission>();
   readonly #decoded = new OldestFirstMap<number, Submission>();
   #count = 0;
+  #removals = 0;
   #sizeBytes = 0;
   #decodedBytes = 0;
 
@@ -61,13 +63,23 @@ export class DefinitionCache {
 
   /** Whether the task, known here, has reached its end; it may have been run again since. */
   hasEnded(id: string): boolean {
-    return this.#byId.get(id)?.hasEnded === true;
+    return this.#byId.get(id)?.endedAfterRemovals !== undefined;
+  }
+
+  /** Whether tasks have been removed since it ended. Only Redis knows which ones. */
+  mayBeRemoved(id: string): boolean {
+    return (this.#byId.get(id)?.endedAfterRemovals ?? Infinity) < this.#removals;
+  }
+
+  /** Notes a command that removes finished tasks. */
+  markRemoval(): void {
+    this.#removals += 1;
   }
 
   /** Notes that the task has reached its end; no effect on one that is not known here. */
   markEnded(id: string): void {
     const held = this.#byId.get(id);
-    if (held !== undefined) held.hasEnded = true;
+    if (held !== undefined) held.endedAfterRemovals ??= this.#removals;
   }
 
   /**
@@ -104,7 +116,7 @@ export class DefinitionCache {
       if (this.#byId.has(id)) continue;
       // A payload view refers to the whole entry, which may be much larger than `encoded`.
       const decoded = typeof task.data === "string" ? task : undefined;
-      const held = { id, idempotencyKey, encoded, start, decoded, hasEnded: false };
+      const held = { id, idempotencyKey, encoded, start, decoded, endedAfterRemovals: undefined };
       this.#byId.set(id, held);
       if (idempotencyKey !== "") this.#byKey.set(idempotencyKey, held);
       names += idempotencyKey === "" ? 1 : 2;

@@ -137,6 +137,7 @@ export class QueueMachine implements StateMachine {
       this.#lastAtMs = Math.max(this.#lastAtMs, committed.batch?.atMs ?? 0);
       if (proposed !== undefined) this.#recent.push(proposed, entry.data.length);
       for (const change of changes) this.#follow(change);
+      if (committed.batch?.commands.some(removesTasks) === true) this.definitions.markRemoval();
       this.statistics.count(changes);
       if (committed.batch?.commands.some(outdatesSnapshots) === true)
         this.#snapshotNeededAt = entry.index;
@@ -314,4 +315,9 @@ function isSetting({ kind }: Command): boolean {
 function outdatesSnapshots({ kind }: Command): boolean {
   if (kind?.$case === "activateVersion") return kind.value.version >= FULL_SNAPSHOTS_SINCE;
   return kind?.$case === "keep" && kind.value.needsSnapshot === true;
+}
+
+function removesTasks({ kind }: Command): boolean {
+  if (kind?.$case === "operate") return removesTasks(kind.value.command ?? { kind: undefined });
+  return kind?.$case === "expire" || kind?.$case === "drop";
 }

@@ -332,3 +332,19 @@ describe("a key whose task has ended in the log", () => {
     expect(await again()).toEqual(["refused redis_unavailable"]);
   });
 });
+
+test.each([
+  [false, `created ${B}`],
+  [true, "refused redis_unavailable"],
+])("a dependency that may be removed needs Redis (removal: %s)", async (hasRemoval, expected) => {
+  const { submit, commit, redis, definitions } = leader();
+  definitions.add([taskDefinition(A)]);
+  definitions.markEnded(A);
+  if (hasRemoval) definitions.markRemoval();
+  redis.down = true;
+
+  const results = submit([submission({ id: B, after: [A] })]);
+  await commit();
+
+  expect(await results).toEqual([expected]);
+});

@@ -80,6 +80,22 @@ describe("the queue's state machine", () => {
     expect(machine.definitions.hasEnded("a")).toBe(true);
   });
 
+  test.each<Kind>([
+    { $case: "expire", value: { rules: [], limit: 1 } },
+    { $case: "drop", value: { taskIds: ["before"] } },
+  ])("only a task that finished before $$case may have been removed", (removal) => {
+    const machine = new QueueMachine();
+    const ids = ["before", "later", "unfinished"];
+    const cancel = (id: string): Kind => ({ $case: "cancel", value: { taskIds: [id] } });
+
+    machine.apply([
+      entry(1, NOW_MS, ...ids.map(submit), cancel("before"), removal),
+      entry(2, NOW_MS, cancel("later")),
+    ]);
+
+    expect(ids.filter((id) => machine.definitions.mayBeRemoved(id))).toEqual(["before"]);
+  });
+
   test("keeps the entries that it proposed itself, those of late only", () => {
     const machine = new QueueMachine();
     const batch = { atMs: NOW_MS, commands: [] };
