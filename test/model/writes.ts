@@ -107,6 +107,12 @@ export const WRITES = [
       const { results } = await world.ok<BatchView>("submitTasks", { body });
       for (const [at, [n, spec]] of items.entries()) {
         const { status, task } = world.model.submit(n, spec);
+        // It is unspecified whether a removed dependency or a key of the same batch is noticed first.
+        const isEither =
+          status === 200 &&
+          items.some(([other]) => other === task?.n) &&
+          spec.after.some((one) => world.model.task(one).isRemoved);
+        if (isEither && results[at]?.error?.status === 422) continue;
         if (status === 201) world.ids.set(n, results[at]?.task?.id as string);
         expect(results[at]).toMatchObject(
           task ? { task: { id: world.id(task) } } : { error: { status } },
