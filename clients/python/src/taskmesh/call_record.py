@@ -16,15 +16,12 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .branches import Branch, digest
 from .gen.steps_pb2 import STEP_KIND_SLEEP
 from .run import Run
 from .step_log import RECORD_PREFIX, TIMER_PREFIX, StepLog
-
-if TYPE_CHECKING:
-    from .step_failures import Failure
 
 #: Precedes an entry that reached the handler together with the previous one.
 TOGETHER = "="
@@ -53,8 +50,6 @@ class Call:
     is_recorded: bool = False
     #: Whether it has waited for the end of the replay.
     is_admitted: bool = False
-    #: The replayed error that the handler had just received, if it has lost its class.
-    after_changed_error: Failure | None = None
 
     @property
     def start_key(self) -> str:

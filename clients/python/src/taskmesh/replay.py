@@ -58,6 +58,8 @@ class Replay:
         self.idle_wakes = 0
         #: The latest outcome of a call, if it is an error.
         self.latest_error: Failure | None = None
+        #: By call, the replayed error just before it, if that has lost its class.
+        self._changed_errors: dict[Call, Failure] = {}
         #: Whether the handler is reacting to the error of a step or asyncio task.
         self.follows_error = False
         #: The position of the latest stored outcome of a step that has reached the handler.
@@ -236,7 +238,7 @@ class Replay:
         is_alone = self._is_alone and not self.open and not self._run.branches.unlisted
         call = Call(label, self.record.next_key(label), branch, branch.has_raced, is_alone)
         if self.latest_error is not None and self.latest_error.has_lost_class:
-            call.after_changed_error = self.latest_error
+            self._changed_errors[call] = self.latest_error
         self.record.counts[label] += 1
         branch.has_cancelled = False
         for timer in branch.timeouts.values():
@@ -302,7 +304,7 @@ class Replay:
 
         :param has_caught_up: whether the other branches have had time to repeat their calls
         """
-        if (failure := call.after_changed_error) and (
+        if (failure := self._changed_errors.get(call)) and (
             self._failures.lacks_next_call(failure)
             or (has_caught_up and not failure.next_call and self._lacks_later_calls(failure, call))
         ):
