@@ -62,6 +62,9 @@ export interface PeerPool {
   at(address: string): PeerClients;
 }
 
+/** The lifetime of a channel that is opened after its pool was closed. */
+const LATE_CHANNEL_MS = 10_000;
+
 export class ClientPool implements PeerPool {
   readonly #maxPeers: number;
   /** In the order of use, the longest unused first. */
@@ -69,6 +72,7 @@ export class ClientPool implements PeerPool {
   readonly #credentials: ChannelCredentials;
   readonly #interceptors: Interceptor[];
   readonly #channelOptions: Partial<ClientOptions>;
+  #isClosed = false;
 
   constructor(options: ClientPoolOptions = {}) {
     const { caller, pingEveryMs } = options;
@@ -117,11 +121,14 @@ export class ClientPool implements PeerPool {
 
   /** Closes every channel; calls under way go on to their end. */
   close(): void {
+    this.#isClosed = true;
     for (const peer of this.#peers.values()) closePeer(peer);
     this.#peers.clear();
   }
 
   #open(address: string): PeerClients {
+    // A call that was in flight may still try another node. Its channel would otherwise reconnect forever.
+    if (this.#isClosed) setTimeout(() => this.close(), LATE_CHANNEL_MS).unref();
     const interceptors = this.#interceptors;
     const tasks = new TaskServiceClient(address, this.#credentials, {
       ...this.#channelOptions,
