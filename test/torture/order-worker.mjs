@@ -6,7 +6,9 @@ import { createWorker } from "taskmesh/worker";
 
 /** Long enough that a fault finds steps in flight. */
 const STEP_MS = 40;
-const [nodes = "", journal = ""] = process.argv.slice(2);
+const [nodes = "", journal = "", mode] = process.argv.slice(2);
+/** Makes sure that at least one step is in flight when this worker is killed. */
+let hangsNextStep = mode === "hang";
 
 await createWorker({
   nodes: nodes.split(","),
@@ -18,7 +20,9 @@ await createWorker({
           appendFileSync(journal, `${JSON.stringify({ id, name, fence: ctx.fence, committed })}\n`);
         const value = await ctx.step(name, () => {
           record(null);
-          return sleep(STEP_MS, randomUUID());
+          const ms = hangsNextStep ? 3_600_000 : STEP_MS;
+          hangsNextStep = false;
+          return sleep(ms, randomUUID());
         });
         record(value);
         return value;

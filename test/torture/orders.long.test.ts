@@ -96,7 +96,7 @@ beforeAll(async () => {
   nodes = (await mesh.http.workers()).map(({ address }) => address);
   client = await connect({ nodes, timeoutMs: TIMEOUT_MS });
   journal = new StepJournal(mesh.folder);
-  await Promise.all([startWorker(), startWorker()].map((output) => once(output, "data")));
+  await Promise.all([startWorker("hang"), startWorker()].map((output) => once(output, "data")));
 }, TIMEOUT_MS);
 
 afterAll(async () => {
@@ -104,8 +104,8 @@ afterAll(async () => {
   await Promise.all([client.close(), mesh.close()]);
 });
 
-function startWorker(): NodeJS.ReadableStream {
-  const worker = spawn(process.execPath, [WORKER, nodes.join(), journal.file], {
+function startWorker(...mode: string[]): NodeJS.ReadableStream {
+  const worker = spawn(process.execPath, [WORKER, nodes.join(), journal.file, ...mode], {
     stdio: ["ignore", "pipe", "inherit"],
   });
   workers.push(worker);
