@@ -115,6 +115,27 @@ describe("Executor: taking away", () => {
     },
   );
 
+  test("a handler that has made a call can return after it is cancelled", async () => {
+    let isWaiting = false;
+    const { executor, reports } = benchWith(
+      {
+        h: async (_task, ctx) => {
+          await ctx.step("a", () => 1);
+          isWaiting = true;
+          await new Promise((resolve) => ctx.signal.addEventListener("abort", resolve));
+        },
+      },
+      { ask: () => Promise.resolve({ kind: "recorded" }) },
+    );
+    executor.run(assignmentOf("h"));
+    await vi.waitFor(() => expect(isWaiting).toBe(true));
+
+    executor.abort("t1", 7, "cancelled");
+
+    await vi.waitFor(() => expect(executor.unreturned()).toEqual([]));
+    expect(reports).toEqual([]);
+  });
+
   test("leaves a task alone when asked with another fence", async () => {
     const { executor } = benchWith({ never });
     executor.run(assignmentOf("never"));

@@ -182,7 +182,7 @@ export class Steps {
 
   /**
    * The handler, or a middleware, has settled. Resolves once the run has come to rest, unless it is
-   * interrupted first.
+   * interrupted first. Never rejects.
    * @returns the outcome to report, and whether the functions of some steps are still running
    */
   async finish(
@@ -193,7 +193,12 @@ export class Steps {
     if (run.isAbandoned || run.isProbe) return never();
     if (run.suspender.snoozeMs === undefined) {
       await run.suspender.awake();
-      if (isHandler && !outcome.isThrown) await run.admitResult();
+      try {
+        if (isHandler && !outcome.isThrown) await run.admitResult();
+      } catch (error) {
+        // The attempt was aborted, or its record cannot be read.
+        return this.finish({ isThrown: true, value: error }, isHandler);
+      }
     }
     const hasLeftSteps = !(await run.drain(outcome.isThrown || run.isCutShort));
     if (run.isCutShort) return never();
