@@ -14,6 +14,10 @@ export type QueueErrorCode =
   | "last_worker"
   /** Only a dead or cancelled task can be retried. */
   | "not_retryable"
+  /** The task is running, or the edit does not apply to a suspended task. */
+  | "not_editable"
+  /** The task is unfinished, or another task still needs it. */
+  | "not_deletable"
   /** The task or attempt has already finished. */
   | "already_ended"
   /** The task existed but has been removed. */

@@ -41,7 +41,7 @@ export type CarrierName = NamesWith<Methods, { requestStream: true }>;
 
 interface OperationRow {
   /** Omitted if only gRPC offers the operation. */
-  readonly route?: `${"GET" | "POST" | "PUT" | "DELETE"} /${string}`;
+  readonly route?: `${"GET" | "POST" | "PUT" | "PATCH" | "DELETE"} /${string}`;
   readonly right: Right;
   /** The request carries an `operation` id, so it takes effect once however often it is sent. */
   readonly changes?: true;
@@ -178,6 +178,24 @@ export const RPCS = {
     route: "POST /tasks/:id/retry",
     right: "operate",
     scope: "custom",
+    runsOn: "leader",
+    changes: true,
+    requiresId: true,
+    tryMs: SLOW_TRY_MS,
+  },
+  editTask: {
+    route: "PATCH /tasks/:id",
+    right: "operate",
+    scope: "task",
+    runsOn: "leader",
+    changes: true,
+    requiresId: true,
+    tryMs: SLOW_TRY_MS,
+  },
+  deleteTask: {
+    route: "POST /tasks/:id/delete",
+    right: "operate",
+    scope: "task",
     runsOn: "leader",
     changes: true,
     requiresId: true,

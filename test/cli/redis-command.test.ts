@@ -2,7 +2,8 @@
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { registryKeyKinds, RegistryKeys } from "../../src/platform/discovery/keys.js";
-import { queueKeyKinds, RedisKeys } from "../../src/queue/redis/keys.js";
+import { queueKeyKinds } from "../../src/queue/redis/key-kinds.js";
+import { RedisKeys } from "../../src/queue/redis/keys.js";
 import { AppliedLog, assign, dead, finish, submit } from "../queue/redis/applied-log.js";
 import { RedisServer } from "../support/redis-server.js";
 import { buildCli, cli, type Ended } from "./built-cli.js";

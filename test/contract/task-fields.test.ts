@@ -41,6 +41,8 @@ const OPTIONS = {
   requires: ["gpu"],
   deadlineMs: 9_000,
   uniqueKey: "unique",
+  keyScope: "queue",
+  retention: { completedMs: 0, deadMs: 60_000 },
   concurrencyKey: "tenant",
   metadata: { order: "1042" },
 } satisfies Required<TaskOptions>;
@@ -50,6 +52,7 @@ const ALL_OPTIONS: Required<SubmitOptions> = {
   delayMs: 10,
   runAt: new Date(NOW_MS + 20),
   idempotencyKey: "once",
+  debounce: { key: "document", delayMs: 0 },
   after: [ulid(1)],
   onDependencyFailure: "run",
   traceparent: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",

@@ -157,5 +157,5 @@ it("GET / names the calls", async () => {
   const { calls } = (await mesh.app.inject("/")).json<{ calls: string[] }>();
 
   expect(calls).toEqual(expect.arrayContaining(["POST /tasks", "GET /tasks/{id}/logs"]));
-  expect(calls.filter((call) => !/^(DELETE|GET|POST|PUT) \/[^:]*$/.test(call))).toEqual([]);
+  expect(calls.filter((call) => !/^(DELETE|GET|PATCH|POST|PUT) \/[^:]*$/.test(call))).toEqual([]);
 });

@@ -277,7 +277,7 @@ describe("what is not there", () => {
     const { is, headers } = await call("PUT", `/tasks/${UNKNOWN_ID}`);
 
     expect(is).toEqual([405, "method_not_allowed"]);
-    expect(headers.allow).toBe("DELETE, GET, HEAD");
+    expect(headers.allow).toBe("DELETE, GET, HEAD, PATCH");
   });
 
   it("a path that is no percent-encoding is answered 400", async () => {

@@ -115,7 +115,8 @@ describe("POST /tasks", () => {
     const second = await post({ ...again, idempotencyKey: "same" });
 
     expect(second.statusCode).toBe(200);
-    expect(second.json()).toEqual({ ...first.json<object>(), differs });
+    const warnings = differs?.includes("type") ? [expect.stringContaining("keyScope")] : undefined;
+    expect(second.json()).toEqual({ ...first.json<object>(), differs, warnings });
   });
 
   it.each([null, 0, false, "", 'é\u2028"\\', [1, [2]], { a: { b: null } }, { __proto__x: 1 }])(

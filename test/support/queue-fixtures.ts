@@ -62,6 +62,12 @@ export function taskDefinition(
     adoptsDuplicate: undefined,
     adoptsWithin: undefined,
     joinsAncestors: undefined,
+    debounce: undefined,
+    retention: undefined,
+    keyScope: undefined,
+    edited: undefined,
+    queueRetention: undefined,
+    countedByQueue: undefined,
     ...overrides,
   };
 }

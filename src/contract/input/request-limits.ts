@@ -8,7 +8,7 @@ export const SUBMISSION_LIMITS = {
   /** Characters of a type or a label. */
   typeLength: 128,
   labels: 16,
-  /** Characters of an idempotency, unique or concurrency key. */
+  /** Characters of an idempotency, unique, debounce or concurrency key. */
   keyLength: 256,
   priority: 9,
   attempts: 1_000,
@@ -78,6 +78,7 @@ export const QUEUE_LIMITS = {
   rateCount: 1_000_000,
   ratePerMs: DAY_MS,
   weight: 1_000,
+  retainedTasks: 100_000_000,
 } as const;
 
 /** Range of the lease that a worker can ask for. */

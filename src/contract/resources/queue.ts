@@ -3,6 +3,7 @@ import type {
   PerKeyLimits,
   QueueControls,
   QueueLimits,
+  QueueRetention,
   RateLimit,
 } from "../../gen/mesh/v1/queue.js";
 import type { Queue, QueueTaskCounts } from "../../gen/mesh/v1/queue_service.js";
@@ -31,6 +32,13 @@ const PER_KEY = table<PerKeyLimits>()({
   ordered: flag,
 });
 
+const RETENTION = table<QueueRetention>()({
+  completedMs: count.nullable().example(3_600_000),
+  deadMs: count.nullable(),
+  completedCount: count.nullable().example(1_000),
+  deadCount: count.nullable(),
+});
+
 const NO_LIMITS: QueueLimits = { concurrency: 0, rate: undefined, weight: 1 };
 
 export const QUEUE = table<
@@ -43,6 +51,7 @@ export const QUEUE = table<
   rate: RATE.nullable(),
   weight: count.example(2),
   perKey: PER_KEY.nullable().describe("Limits that apply to each concurrency key."),
+  retention: RETENTION.describe("Absent if only the limits of the mesh apply.").optional(),
   counts: TASK_COUNTS.nullable().describe("Null while Redis is unavailable."),
 }).via((queue: Queue) => {
   const controls = present(queue.controls);
@@ -58,20 +67,43 @@ type GivenLimits = Nullable<{
   rate: GivenRate;
   weight: number;
   perKey: Nullable<{ concurrency: number; rate: GivenRate; ordered: boolean }>;
+  retention: Nullable<Record<keyof QueueRetention, number>>;
 }>;
 
-/** Encodes limits from HTTP, the SDK or the config. An omitted `perKey` keeps the rule; null removes it. */
-export function wireLimits({ concurrency, rate, weight, perKey }: GivenLimits): QueueLimits {
-  const limits = { concurrency: concurrency ?? 0, rate: wireRate(rate), weight: weight ?? 0 };
-  if (perKey === undefined) return limits;
-  return {
-    ...limits,
-    perKey: {
+/** Encodes limits from HTTP, the SDK or the config. An omitted `perKey` or `retention` is kept; null removes it. */
+export function wireLimits({
+  concurrency,
+  rate,
+  weight,
+  perKey,
+  retention,
+}: GivenLimits): QueueLimits {
+  const limits: QueueLimits = {
+    concurrency: concurrency ?? 0,
+    rate: wireRate(rate),
+    weight: weight ?? 0,
+  };
+  if (perKey !== undefined) {
+    limits.perKey = {
       concurrency: perKey?.concurrency ?? 0,
       rate: wireRate(perKey?.rate),
       ordered: perKey?.ordered ?? false,
-    },
-  };
+    };
+  }
+  if (retention !== undefined) {
+    limits.retention = {
+      completedMs: retention?.completedMs ?? undefined,
+      deadMs: retention?.deadMs ?? undefined,
+      completedCount: retention?.completedCount ?? undefined,
+      deadCount: retention?.deadCount ?? undefined,
+    };
+  }
+  return limits;
+}
+
+/** An empty rule removes the retention of a queue. */
+export function hasRetention(rule: QueueRetention | undefined): boolean {
+  return rule !== undefined && Object.values(rule).some((value) => value !== undefined);
 }
 
 function wireRate(rate: GivenLimits["rate"]): RateLimit | undefined {

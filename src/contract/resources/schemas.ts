@@ -91,7 +91,7 @@ const durability = z
   );
 
 const differs = z
-  .array(z.enum(["type", "data"]))
+  .array(z.enum(["type", "queue", "data"]))
   .describe(
     "Fields in which the existing task with this key differs from the request. Absent if the " +
       "task is identical or new.",

@@ -1,5 +1,5 @@
 // The options of a submission, and their encoding for HTTP, the SDK and handlers alike.
-import { OnDependencyFailure } from "../../gen/mesh/v1/task.js";
+import { KeyScope, OnDependencyFailure } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { PRIORITY_BY_WORD } from "../input/request-limits.js";
 import type { Complete } from "./fields.js";
@@ -13,6 +13,22 @@ export interface Backoff {
   readonly maxMs: number;
   /** Fraction of the delay to add at random, 0 to 1. */
   readonly jitter: number;
+}
+
+/** Merges the submissions that have the same queue, type and key into one task, until that task starts. */
+export interface Debounce {
+  readonly key: string;
+  /** The task starts this long after the latest submission, in milliseconds. */
+  readonly delayMs: number;
+  /** It is postponed no further than this from its first submission. Default: no limit. */
+  readonly maxDelayMs?: number | undefined;
+}
+
+/** How long a finished task is kept, in milliseconds. Defaults to the setting of its queue, or else of the mesh. */
+export interface Retention {
+  readonly completedMs?: number | undefined;
+  /** Also applies if the task is cancelled. */
+  readonly deadMs?: number | undefined;
 }
 
 /** Options for any task. See docs/reference/http-api.md for their limits. */
@@ -33,6 +49,9 @@ export interface TaskOptions {
   readonly deadlineMs?: number | undefined;
   /** If an unfinished task has this key, it is returned instead of creating a new one. */
   readonly uniqueKey?: string | undefined;
+  /** Which tasks share `uniqueKey` and `idempotencyKey`. Default `mesh`. */
+  readonly keyScope?: keyof typeof KEY_SCOPES | undefined;
+  readonly retention?: Retention | undefined;
   /** A tenant or account. Keys in a queue take turns, and its `perKey` limits apply to each. */
   readonly concurrencyKey?: string | undefined;
   /** Up to 16 string key-value pairs, stored with the task and passed to its handler. */
@@ -46,6 +65,8 @@ export interface SubmitOptions extends TaskOptions {
   readonly runAt?: Date | undefined;
   /** Submitting the same key within 24 hours returns the original task. */
   readonly idempotencyKey?: string | undefined;
+  /** Replaces the data of the key's waiting task and postpones it. A running task gets one follow-up. */
+  readonly debounce?: Debounce | undefined;
   /** Ids of tasks that must finish first. */
   readonly after?: readonly string[] | undefined;
   /** What to do if a task in `after` does not complete. Default `cancel`. */
@@ -59,7 +80,7 @@ export interface SubmitOptions extends TaskOptions {
 /** Options for a child task submitted by a handler. */
 export interface ChildOptions extends Omit<
   SubmitOptions,
-  "idempotencyKey" | "traceparent" | "tracestate"
+  "idempotencyKey" | "debounce" | "traceparent" | "tracestate"
 > {
   /**
    * Identifies the child among children of the same type, so that a retry does not submit it
@@ -73,6 +94,12 @@ export const DEPENDENCY_POLICIES = {
   run: OnDependencyFailure.RUN,
 } as const;
 
+export const KEY_SCOPES = {
+  mesh: KeyScope.MESH,
+  queue: KeyScope.QUEUE,
+  type: KeyScope.TYPE,
+} as const;
+
 /** The fields that HTTP and the SDK each resolve in their own way. */
 type Resolved = Pick<
   SubmitTaskRequest,
@@ -80,13 +107,18 @@ type Resolved = Pick<
 >;
 
 type SharedOptions = {
-  readonly [Name in Exclude<keyof SubmitOptions, keyof Resolved | "runAt">]?:
+  readonly [Name in Exclude<keyof SubmitOptions, keyof Resolved | "runAt" | Nested>]?:
     SubmitOptions[Name] | null;
+} & { readonly [Name in Nested]?: Nullable<NonNullable<SubmitOptions[Name]>> | null | undefined };
+
+type Nested = "debounce" | "retention";
+type Nullable<Value> = {
+  readonly [Name in keyof Value]: Value[Name] | (undefined extends Value[Name] ? null : never);
 };
 
 /** Encodes validated options as a request without an id. The node applies the defaults. */
 export function submitRequest(options: SharedOptions, resolved: Resolved): SubmitTaskRequest {
-  const { priority, onDependencyFailure } = options;
+  const { priority, onDependencyFailure, debounce, retention, keyScope } = options;
   return {
     type: resolved.type,
     data: resolved.data,
@@ -105,6 +137,17 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
     deadlineMs: options.deadlineMs ?? undefined,
     uniqueKey: options.uniqueKey ?? "",
     concurrencyKey: options.concurrencyKey ?? undefined,
+    keyScope: keyScope ? KEY_SCOPES[keyScope] : undefined,
+    debounce: debounce
+      ? {
+          key: debounce.key,
+          delayMs: debounce.delayMs,
+          maxDelayMs: debounce.maxDelayMs ?? undefined,
+        }
+      : undefined,
+    retention: retention
+      ? { completedMs: retention.completedMs ?? undefined, deadMs: retention.deadMs ?? undefined }
+      : undefined,
     after: options.after?.slice() ?? [],
     onDependencyFailure: onDependencyFailure
       ? DEPENDENCY_POLICIES[onDependencyFailure]

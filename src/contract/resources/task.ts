@@ -5,12 +5,15 @@ import {
   type Backoff,
   BackoffType,
   type ChildCounts,
+  type Debounce,
   type ErrorCause,
   ErrorRelation,
+  KeyScope,
   OnDependencyFailure,
   type Task,
   type TaskDefinition,
   type TaskError,
+  type TaskRetention,
   TaskStatus,
   type TaskSuspension,
 } from "../../gen/mesh/v1/task.js";
@@ -168,6 +171,24 @@ const CHILD_COUNTS = table<ChildCounts>()({
   cancelled: count.example(0),
 });
 
+const DEBOUNCE = table<Debounce>()({
+  key: text.example("document-17"),
+  delayMs: count.example(2_000),
+  maxDelayMs: count.nullable(),
+});
+
+const RETENTION = table<TaskRetention>()({
+  completedMs: count.nullable(),
+  deadMs: count.nullable(),
+})
+  .describe("Present if the task was submitted with one.")
+  .optional();
+
+const KEY_SCOPE = literal("queue", "type")
+  .describe("Absent if its keys are shared by the whole mesh.")
+  .via<KeyScope>((scope) => (scope === KeyScope.QUEUE ? "queue" : "type"))
+  .optional();
+
 export const TASK = table<Task, "unopened">()({
   id: taskId,
   type: text.example("process"),
@@ -205,8 +226,13 @@ export const TASK = table<Task, "unopened">()({
   after: texts,
   onDependencyFailure: literal("cancel", "run").nullable().from(dependencyPolicy),
   waitsFor: texts
-    .describe("Unfinished tasks in `after`.")
-    .from((task) => (task.after.length === 0 ? task.after : task.waitsFor)),
+    .describe("Unfinished tasks in `after`, or the earlier task with its debounce key.")
+    .from((task) =>
+      task.after.length === 0 && task.debounce === undefined ? task.after : task.waitsFor,
+    ),
+  keyScope: KEY_SCOPE,
+  debounce: DEBOUNCE.optional(),
+  retention: RETENTION,
   suspension: SUSPENSION.describe(
     "Set while the task is suspended. It resumes when any one of these waits is over.",
   ).optional(),
@@ -218,6 +244,10 @@ type SetPerOccurrence =
 type NotSchedulable =
   | "idempotencyKey"
   | "after"
+  | "debounce"
+  | "edited"
+  | "queueRetention"
+  | "countedByQueue"
   | "onDependencyFailure"
   | "parent"
   | "joinsParent"
@@ -242,6 +272,8 @@ export const TASK_TEMPLATE = table<TaskDefinition, SetPerOccurrence | NotSchedul
   deadlineMs: count.nullable(0),
   concurrencyKey: textOrNull,
   uniqueKey: textOrNull,
+  keyScope: KEY_SCOPE,
+  retention: RETENTION,
   metadata: textMap,
 });
 
@@ -374,6 +406,9 @@ function isNew(task: Task): boolean {
     task.payloadHidden !== true &&
     task.idempotencyKey === "" &&
     task.uniqueKey === "" &&
+    task.keyScope === undefined &&
+    task.debounce === undefined &&
+    task.retention === undefined &&
     task.history.length === 0 &&
     task.requires.length === 0 &&
     task.after.length === 0 &&

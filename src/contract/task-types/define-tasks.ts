@@ -40,6 +40,8 @@ const DEFAULTABLE = Object.keys({
   requires: true,
   deadlineMs: true,
   uniqueKey: true,
+  keyScope: true,
+  retention: true,
   concurrencyKey: true,
   metadata: true,
 } satisfies Record<keyof TaskOptions, true>);

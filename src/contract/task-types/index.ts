@@ -10,5 +10,12 @@ export {
   type TaskType,
   type TaskTypes,
 } from "./define-tasks.js";
-export type { Backoff, ChildOptions, SubmitOptions, TaskOptions } from "../resources/submission.js";
+export type {
+  Backoff,
+  ChildOptions,
+  Debounce,
+  Retention,
+  SubmitOptions,
+  TaskOptions,
+} from "../resources/submission.js";
 export type { InputOf, OutputOf, SchemaIssue, StandardSchema, Verdict } from "./standard-schema.js";

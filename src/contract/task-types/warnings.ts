@@ -37,6 +37,10 @@ export function warnOfChangedChild(childType: string): void {
   );
 }
 
+export function warnOfKeyConflict(message: string): void {
+  warnOnce("TASKMESH_KEY_CONFLICT", message);
+}
+
 interface Loss {
   readonly path: string;
   readonly kind: string;

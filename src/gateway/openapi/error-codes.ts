@@ -18,8 +18,10 @@ export const ERRORS = {
   method_not_allowed: { status: 405, when: "The path does not support this method; see `Allow`." },
   already_ended: {
     status: 409,
-    when: "The task has finished, so it cannot be cancelled or sent an event.",
+    when: "The task has finished, so it cannot be cancelled, edited or sent an event.",
   },
+  not_editable: { status: 409, when: "The task is running, or a wait decides when it resumes." },
+  not_deletable: { status: 409, when: "The task is unfinished, or another task still needs it." },
   last_worker: { status: 409, when: "The last node that accepts tasks cannot be drained." },
   not_running: { status: 409, when: "Only a running node can be frozen." },
   not_supervised: { status: 409, when: "The gateway was not started by `taskmesh up`." },

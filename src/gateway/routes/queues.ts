@@ -34,7 +34,8 @@ export const queueSection = {
     },
     limitQueue: {
       summary: "Set queue limits",
-      description: "Omitted limits are removed, except `perKey`: send null to remove it.",
+      description:
+        "Omitted limits are removed, except `perKey` and `retention`: send null to remove them.",
       errors: ["not_upgraded"],
       body: {
         schema: queueLimits,

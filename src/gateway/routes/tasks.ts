@@ -1,4 +1,4 @@
-// /tasks: submit, inspect, cancel and retry tasks, singly or in bulk.
+// /tasks: submit, inspect, edit, cancel, retry and delete tasks, singly or in bulk.
 import { clientSignal } from "../http/client-gone.js";
 import { HttpProblem, invalidFields } from "../http/problem.js";
 import { TASK_LOG, TASK_RESULTS, pageEnd, taskJson, isEnd } from "../../contract/resources/task.js";
@@ -16,7 +16,12 @@ import {
 import { requireBody } from "../http/request-body.js";
 import { sendJson, taskIdFrom } from "./context.js";
 import { submissionContext } from "../submissions/submission-context.js";
-import { submissionFrom, submission } from "../submissions/submission-schema.js";
+import {
+  editFrom,
+  submissionFrom,
+  submission,
+  taskEdit,
+} from "../submissions/submission-schema.js";
 import { submittedJson } from "../submissions/submission-json.js";
 import { listRequestFrom, filterBody, filterOf, listQuery } from "../schemas/task-query.js";
 import { WHY } from "../../contract/resources/why.js";
@@ -35,6 +40,7 @@ const actionByName = {
   retry: TaskAction.RETRY,
   cancel: TaskAction.CANCEL,
   drop: TaskAction.DROP,
+  delete: TaskAction.DELETE,
 } as const;
 
 /** The body of POST /tasks/actions. Selectors reject null: ignoring one would change more tasks. */
@@ -137,9 +143,10 @@ export const taskSection = {
       },
     },
     changeTasks: {
-      summary: "Retry, cancel or drop many tasks",
+      summary: "Retry, cancel or delete many tasks",
       description:
-        "Select tasks by `ids`, `filter` or both. Each call handles up to 1,000; pass `nextCursor` to continue.",
+        "Select tasks by `ids`, `filter` or both. Each call handles up to 1,000; pass `nextCursor` to continue. " +
+        "`delete` removes any finished task, and `drop` only dead ones.",
       body: {
         schema: taskActionBody,
         examples: {
@@ -242,6 +249,32 @@ export const taskSection = {
         const relation = of === "dependencies" ? TaskRelation.DEPENDENCIES : TaskRelation.CHILDREN;
         const page = await rpc({ id: taskIdFrom(params.id), relation, limit, cursor, minIndex });
         return sendJson(reply, TASK_RESULTS.json(page));
+      },
+    },
+    editTask: {
+      summary: "Edit a task that is waiting",
+      description: "Changes the given fields of a task that is neither running nor finished.",
+      body: {
+        schema: taskEdit,
+        examples: { "Start it now, with high priority": { delayMs: 0, priority: "high" } },
+      },
+      response: ({ task }) => task,
+      errors: ["not_found", "not_editable", "already_ended", "not_upgraded"],
+      handle: async ({ rpc, params, request, reply }) => {
+        requireBody(request.body, "a JSON object");
+        const { task } = await rpc(editFrom(taskIdFrom(params.id), request.body));
+        return sendJson(reply, taskJson(present(task)));
+      },
+    },
+    deleteTask: {
+      summary: "Delete a finished task",
+      description: "Removes the task from Redis with its data, result, steps and logs.",
+      response: ({ anId }) => z.object({ id: anId }),
+      errors: ["not_found", "not_deletable", "not_upgraded"],
+      handle: async ({ rpc, params }) => {
+        const id = taskIdFrom(params.id);
+        await rpc({ id });
+        return { id };
       },
     },
     cancelTask: {

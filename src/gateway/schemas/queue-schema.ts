@@ -5,6 +5,7 @@ import { wireLimits } from "../../contract/resources/queue.js";
 import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
 import type { LimitQueueRequest } from "../../gen/mesh/v1/queue_service.js";
 import { ignoredField, repeatedName, requireSameName, validated } from "../http/validated.js";
+import { retention } from "../submissions/submission-schema.js";
 
 const rate = z.strictObject({
   count: z.int().min(1).max(MAX.rateCount).describe("Starts."),
@@ -36,6 +37,8 @@ const perKey = z
     error: ORDERED_CONCURRENCY_RULE,
   });
 
+const retainedTasks = z.int().min(0).max(MAX.retainedTasks);
+
 /** The body of PUT /queues/{name}. */
 export const queueLimits = z.strictObject({
   concurrency: z
@@ -54,6 +57,17 @@ export const queueLimits = z.strictObject({
   perKey: perKey
     .describe(
       "Limits for each `concurrencyKey`. Omit it to keep them, or send null to remove them.",
+    )
+    .nullish(),
+  retention: retention
+    .extend({
+      completedCount: retainedTasks.describe("Maximum number of completed tasks.").nullish(),
+      deadCount: retainedTasks
+        .describe("Maximum number of dead tasks, and of cancelled tasks.")
+        .nullish(),
+    })
+    .describe(
+      "Applies to tasks submitted from now on. Omit it to keep it, or send null to remove it.",
     )
     .nullish(),
   name: repeatedName,

@@ -13,6 +13,7 @@ import { splitList } from "../../contract/input/text-rule.js";
 /** The words for the states of a task. */
 export const status = z.enum(Object.keys(statusByName) as [keyof typeof statusByName]);
 const type = plainText(SUBMISSION_LIMITS.typeLength);
+const key = plainText(SUBMISSION_LIMITS.keyLength);
 const searchText = plainText(SEARCH_LIMITS.textLength);
 
 /** Several values: a list, or text with commas between them. Errors name the field, not a place in it. */
@@ -51,8 +52,11 @@ const filterFields = {
   worker: listOf(workerId)
     .describe("Filter by the worker of the current or last attempt.")
     .optional(),
-  concurrencyKey: plainText(SUBMISSION_LIMITS.keyLength)
-    .describe("Filter by one concurrency key, matched exactly.")
+  concurrencyKey: key.describe("Filter by one concurrency key, matched exactly.").optional(),
+  uniqueKey: key.describe("Find the tasks that have this unique key, finished or not.").optional(),
+  debounceKey: key.describe("Find the tasks that have this debounce key.").optional(),
+  idempotencyKey: key
+    .describe("Find the task that this key returns. A scoped key also needs its `queue` or `type`.")
     .optional(),
   parent: plainText(64).describe("Filter by the ID of the parent task.").optional(),
   from: date.describe("Submitted at this date or later.").optional(),
@@ -114,6 +118,9 @@ export function filterOf(
     queues: asked.queue ?? [],
     workerIds: asked.worker ?? [],
     concurrencyKey: asked.concurrencyKey,
+    uniqueKey: asked.uniqueKey,
+    debounceKey: asked.debounceKey,
+    idempotencyKey: asked.idempotencyKey,
     parent: asked.parent,
     fromMs: asked.from,
     toMs: asked.to,

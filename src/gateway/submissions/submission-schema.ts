@@ -1,4 +1,4 @@
-// What POST /tasks takes, and its form on the wire. Every default that has to do with HTTP is
+// What POST /tasks and PATCH /tasks/{id} take, and its form on the wire. Every default that has to do with HTTP is
 // resolved here; the node checks once more and resolves the rest.
 import { z } from "zod";
 import {
@@ -11,7 +11,7 @@ import { isUlid, isName } from "../../contract/input/identifiers.js";
 import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 import { BackoffType } from "../../gen/mesh/v1/task.js";
-import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import type { EditTaskRequest, SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import type { Config } from "../../platform/config/schema.js";
 import { validated } from "../http/validated.js";
 import { name, plainText } from "../schemas/query-schema.js";
@@ -44,6 +44,21 @@ const backoff = z.strictObject({
   delayMs: milliseconds.describe("Delay before the first retry.").nullish(),
   maxMs: milliseconds.min(1).describe("Maximum delay, including jitter.").nullish(),
   jitter: z.number().min(0).max(1).describe("Fraction of the delay to add at random.").nullish(),
+});
+
+export const longDuration = z.int().min(0).max(MAX.aheadMs);
+
+const debounce = z.strictObject({
+  key: plainText(MAX.keyLength),
+  delayMs: longDuration.describe("The task starts this long after the latest submission."),
+  maxDelayMs: longDuration
+    .describe("It is postponed no further than this from its first submission. Default: no limit.")
+    .nullish(),
+});
+
+export const retention = z.strictObject({
+  completedMs: longDuration.describe("How long a completed task is kept.").nullish(),
+  deadMs: longDuration.describe("How long a dead or cancelled task is kept.").nullish(),
 });
 
 const METADATA_RULE = `must have at most ${MAX.metadata} keys`;
@@ -87,6 +102,11 @@ export const taskTemplate = z.strictObject({
   uniqueKey: plainText(MAX.keyLength)
     .describe("If an unfinished task has this key, it is returned instead of creating a new one.")
     .nullish(),
+  keyScope: z
+    .enum(["mesh", "queue", "type"])
+    .describe("Which tasks share `uniqueKey` and `idempotencyKey`. Default `mesh`.")
+    .nullish(),
+  retention: retention.describe("Overrides the age limits of the queue and the mesh.").nullish(),
   concurrencyKey: plainText(MAX.keyLength)
     .describe(
       "A tenant or account. Keys take turns, and the queue's `perKey` limits apply to each.",
@@ -116,6 +136,12 @@ export const submission = taskTemplate
         "Submitting the same key within 24 hours returns the original task. Overrides the header.",
       )
       .nullish(),
+    debounce: debounce
+      .describe(
+        "Replaces the data of the waiting task with this queue, type and key, and postpones it. " +
+          "If that task has started, one follow-up runs after it.",
+      )
+      .nullish(),
     after: z
       .array(ulid)
       .max(MAX.dependencies)
@@ -134,6 +160,26 @@ export const submission = taskTemplate
     path: ["onDependencyFailure"],
     error: "can only be used with after",
   });
+
+/** The body of PATCH /tasks/{id}. */
+export const taskEdit = z.strictObject({
+  data: z.unknown().describe("Replaces the data. Any JSON value, including `null`.").optional(),
+  priority: priority.nullish(),
+  delayMs: longDuration.describe("Counted from now; 0 starts it as soon as possible.").nullish(),
+  runAt: runAt.describe("Cannot be combined with `delayMs`.").nullish(),
+});
+
+/** @throws HttpProblem 422 naming every field at fault */
+export function editFrom(id: string, body: unknown): EditTaskRequest {
+  const { data, priority: level, delayMs, runAt: runAtMs } = validated(taskEdit, body);
+  return {
+    id,
+    data: data === undefined ? undefined : JSON.stringify(data),
+    priority: typeof level === "string" ? PRIORITY_BY_WORD[level] : (level ?? undefined),
+    delayMs: delayMs ?? undefined,
+    runAtMs: runAtMs ?? undefined,
+  };
+}
 
 type Submission = z.infer<typeof submission>;
 

@@ -88,6 +88,8 @@ export interface LeaderTaskOperations {
   creditBytes(sender: string | undefined): number | undefined;
   cancel(request: CancelTaskRequest): Promise<Task>;
   retry(request: RetryTaskRequest): Promise<Task>;
+  edit(request: RequestOf<"editTask">): Promise<Task>;
+  delete(request: RequestOf<"deleteTask">): Promise<void>;
   /** Why a task stands where it does. Throws QueueError "not_found". */
   why(request: WhyTaskRequest, signal: AbortSignal): Promise<WhyTaskResponse>;
   recordSteps(
@@ -177,6 +179,8 @@ export function taskHandlers(
     whyTask: (request, { signal }) => leader.why(request, signal),
     cancelTask: async (request) => ({ task: await leader.cancel(request) }),
     retryTask: async (request) => ({ task: await leader.retry(request) }),
+    editTask: async (request) => ({ task: await leader.edit(request) }),
+    deleteTask: (request) => leader.delete(request).then(() => ({})),
     countTasks: (request) => reads.count(request),
     changeTasks: (request) => leader.bulk.change(request),
     watchTasks: (request, signal) => reads.watch(request, signal),

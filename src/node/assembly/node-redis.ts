@@ -1,5 +1,6 @@
 // A node's connections to Redis: one to read, one for the leader to write, one to listen;
 // and one to follow the events for as long as somebody watches.
+import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { Redis } from "ioredis";
 import type { Config } from "../../platform/config/schema.js";
 import type { RedisConnectorClass } from "../../rpc/links/redis-connector.js";
@@ -31,6 +32,9 @@ import {
 } from "../../platform/redis/connection.js";
 import type { Seals } from "../../security/encryption/seals.js";
 import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
+
+/** How long one read of definitions waits for Redis to apply their assignment. */
+const DEFINITION_WAIT_MS = 1_000;
 
 export interface NodeRedisOptions {
   readonly config: Config;
@@ -116,6 +120,19 @@ export class NodeRedis {
   /** From here on nothing is read from, or written to, a queue that another mesh keeps under the same keys. */
   belongsTo(owner: QueueOwner): void {
     this.#owner = owner;
+  }
+
+  /** The first definitions of these tasks, as of at least `minIndex`. @throws RedisUnavailable */
+  async definitions(
+    ids: readonly string[],
+    minIndex: number,
+  ): Promise<ReadonlyMap<string, TaskDefinition>> {
+    const { reader, appliedWatch } = this;
+    if (minIndex === 0) return reader.getDefinitions(ids);
+    await appliedWatch.waitFor(minIndex, DEFINITION_WAIT_MS);
+    const found = await reader.reflecting(minIndex, () => reader.getDefinitions(ids));
+    // Large data takes a second read, before which Redis may have been wiped.
+    return reader.reflecting(minIndex, () => Promise.resolve(found));
   }
 
   /** Looks for contradictions in what Redis holds, where it reflects the log up to `shows`. */

@@ -21,8 +21,8 @@ export function createExternalWorkers(
     addresses: () => [
       ...new Set([address, ...members(raft).flatMap((member) => addressOf(member.id) ?? [])]),
     ],
-    fetchDefinitions: async (ids) => {
-      const found = await redis.reader.getDefinitions(ids);
+    fetchDefinitions: async (ids, minIndex) => {
+      const found = await redis.definitions(ids, minIndex);
       spans?.found(found.values());
       return found;
     },

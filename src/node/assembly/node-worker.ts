@@ -59,8 +59,8 @@ export function createAgent(
         },
       }),
     wake: (taskId, fence, signal) => calls.wake(taskId, fence, signal),
-    fetchDefinitions: async (ids) => {
-      const found = await redis.reader.getDefinitions(ids);
+    fetchDefinitions: async (ids, minIndex) => {
+      const found = await redis.definitions(ids, minIndex);
       spans?.found(found.values());
       return found;
     },

@@ -1,5 +1,6 @@
-// Retries, cancels or drops many tasks. The leader resolves the selection into IDs, so the command in the log
+// Retries, cancels or deletes many tasks. The leader resolves the selection into IDs, so the command in the log
 // names each task. Redis skips those whose state has changed by the time it applies the command.
+import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
 import { requireThat } from "../../contract/errors.js";
 import {
   BULK_SINCE,
@@ -56,6 +57,10 @@ export class BulkChanges {
     requireThat(limit <= SEARCH_LIMITS.ids, "limit", `must be at most ${SEARCH_LIMITS.ids}`);
     requireThat(!descendants || action === TaskAction.CANCEL, "descendants", DESCENDANTS_RULE);
     if (descendants && version() < BULK_SINCE) throw bulkNotSupported("descendants");
+    if (action === TaskAction.DELETE) {
+      if (version() < TASK_CONTROL_SINCE) throw notUpgraded("action", TASK_CONTROL_SINCE);
+      await changes.settled();
+    }
     const { ids, nextCursor = "" } = await this.#find({ ...request, limit }, wanted);
     // Where to go on is part of what the first try did: a repeated call is told the same.
     const note = Buffer.from(nextCursor);
@@ -111,6 +116,7 @@ function commandOf(
   const root = descendants === true ? "" : undefined;
   if (action === TaskAction.CANCEL) return { $case: "cancel", value: { taskIds, root } };
   if (action === TaskAction.DROP) return { $case: "drop", value: { taskIds } };
+  if (action === TaskAction.DELETE) return { $case: "drop", value: { taskIds, anyFinished: true } };
   const onlyDead = !statuses.includes(TaskStatus.CANCELLED);
   return changes.retryCommand(taskIds, onlyDead);
 }

@@ -9,7 +9,7 @@ import type { ChangeTasksRequest } from "../../gen/mesh/v1/task_selection.js";
 import type { CancelTaskRequest, RetryTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
 import type { IndexedTask } from "../../queue/redis/search/sequence-index.js";
-import { familyNotSupported } from "../../queue/state/definition-rules.js";
+import { familyNotSupported, uniqueKeyOf } from "../../queue/state/definition-rules.js";
 import { FAMILY_SINCE } from "../../queue/state/mesh-version.js";
 import type { RaftNode } from "../../raft/index.js";
 import { unavailable } from "../reads/task-reads.js";
@@ -197,7 +197,7 @@ export class FamilyChanges {
 
   async #isRetryable(state: RunState): Promise<boolean> {
     if (state.status !== TaskStatus.DEAD && state.status !== TaskStatus.CANCELLED) return false;
-    const { uniqueKey } = definitionOf(state);
+    const uniqueKey = uniqueKeyOf(definitionOf(state));
     return (
       uniqueKey === "" ||
       (await this.#read(() => this.#options.reader.holders([uniqueKey]))).size === 0

@@ -15,6 +15,8 @@ import type { JoinMeshRequest, JoinMeshResponse } from "../../gen/mesh/v1/member
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type {
   CancelTaskRequest,
+  DeleteTaskRequest,
+  EditTaskRequest,
   RecordStepsRequest,
   RecordStepsResponse,
   RetryTaskRequest,
@@ -113,6 +115,14 @@ export class LeaderOperations
    */
   retry(request: RetryTaskRequest): Promise<Task> {
     return (request.dependents === true ? this.#family : this.#changes).retry(request);
+  }
+
+  edit(request: EditTaskRequest): Promise<Task> {
+    return this.#changes.edit(request);
+  }
+
+  delete(request: DeleteTaskRequest): Promise<void> {
+    return this.#changes.delete(request);
   }
 
   /**

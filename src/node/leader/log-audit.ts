@@ -9,7 +9,11 @@ import type { DumpPiece } from "../../queue/redis/dump.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import { decodeRunState } from "../../queue/redis/records/run-state.js";
 import type { CommittedEntry } from "../../queue/state/committed-entry.js";
-import { IDEMPOTENCY_WINDOW_MS } from "../../queue/state/definition-rules.js";
+import {
+  IDEMPOTENCY_WINDOW_MS,
+  idempotencyKeyOf,
+  mayMatchExisting,
+} from "../../queue/state/definition-rules.js";
 import { logIndex, SnapshotReplaced } from "../../raft/index.js";
 
 /** Tasks that are looked for at a time. */
@@ -103,10 +107,10 @@ export class LogAudit {
         if (kind?.$case !== "submit") continue;
         for (const task of kind.value.tasks) {
           // Another task may have had the unique key at that time, which nothing tells any more.
-          if (task.uniqueKey !== "") continue;
+          if (mayMatchExisting(task)) continue;
           // Redis cancels these without an entry that names them.
           if (task.after.length > 0 || task.placement?.late === true) continue;
-          yield { id: task.id, key: task.idempotencyKey, atMs: batch?.atMs ?? 0 };
+          yield { id: task.id, key: idempotencyKeyOf(task), atMs: batch?.atMs ?? 0 };
         }
       }
     }

@@ -1,13 +1,24 @@
-// Cancels and runs again single tasks, where this node leads: Redis decides as it applies the command, and
+// Cancels, retries, edits and deletes single tasks on the leader: Redis decides as it applies the command, and
 // keeps what it decided for a call that comes again.
+import { setTimeout as sleep } from "node:timers/promises";
+import type { RaftNode } from "../../raft/index.js";
 import type { Command, RetryCommand } from "../../gen/mesh/v1/command.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
-import type { CancelTaskRequest, RetryTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import type {
+  CancelTaskRequest,
+  DeleteTaskRequest,
+  EditTaskRequest,
+  RetryTaskRequest,
+} from "../../gen/mesh/v1/task_service.js";
 import { QueueError } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import type { OperationAnswer, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
-import { FAMILY_SINCE } from "../../queue/state/mesh-version.js";
+import { notUpgraded } from "../../contract/input/mesh-versions.js";
+import { isEnd } from "../../contract/resources/task.js";
+import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
+import { FIELD, givenPlace } from "../../security/encryption/sealed-text.js";
+import { FAMILY_SINCE, TASK_CONTROL_SINCE } from "../../queue/state/mesh-version.js";
 import type { KnownOperation } from "../../queue/state/operation-table.js";
 import { unavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
@@ -15,8 +26,12 @@ import type { LeadershipTracker } from "./leadership-tracker.js";
 /** How long Redis is waited for: who asked waits little longer, and would not hear what has become of it. */
 const APPLY_MS = 3_000;
 const RETRY_AFTER_MS = 1_000;
+/** How long a deletion waits for tasks that have just finished to release their relatives. */
+const SETTLE_MS = 500;
+const SETTLE_POLL_MS = 20;
 
 export interface TaskChangesOptions {
+  readonly raft: Pick<RaftNode, "status">;
   readonly leadership: LeadershipTracker;
   readonly reader: TaskReader;
   /** Of the same connection as `reader`. */
@@ -63,9 +78,86 @@ export class TaskChanges {
       const message = `only a dead or cancelled task can be retried, and ${id} is ${status}`;
       throw new QueueError("not_retryable", message);
     }
-    const other = holder === undefined ? "another task" : `task ${holder}`;
-    const message = `unfinished task ${other} has the uniqueKey of ${id}: retry after it finishes`;
-    throw new QueueError("not_retryable", message, { field: "uniqueKey" });
+    const other = holder === undefined ? "another unfinished task" : `unfinished task ${holder}`;
+    const state = await this.#stateOf(id);
+    const field = state && definitionOf(state).debounce ? "debounce" : "uniqueKey";
+    const key = field === "debounce" ? "debounce key" : field;
+    const message = `${other} has the ${key} of ${id}: retry after it finishes`;
+    throw new QueueError("not_retryable", message, { field });
+  }
+
+  /** @throws QueueError "invalid_field", "not_found", "not_editable", "already_ended", "redis_unavailable" */
+  async edit(request: EditTaskRequest): Promise<Task> {
+    const { id, operation } = request;
+    const { operations, submissions } = this.#options.leadership.requireLeader();
+    this.#requireVersion("editTask");
+    const values = submissions.defineEdit(request);
+    const state = await this.#stateOf(id);
+    const dataOwner = state && givenPlace(definitionOf(state), FIELD.data).owner;
+    const { known } = await (dataOwner === undefined
+      ? operations.refuse(operation, notFound(id))
+      : operations.run(operation, {
+          $case: "edit",
+          value: { taskIds: [id], ...values, dataOwner },
+        }));
+    const { task, before } = await this.answerTo(known);
+    if (task !== undefined) return task;
+    if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
+    if (isEnd(before)) {
+      throw new QueueError(
+        "already_ended",
+        `task ${id} is ${statusText(before)} and cannot be edited`,
+      );
+    }
+    const message =
+      before === TaskStatus.RUNNING
+        ? `task ${id} is running and cannot be edited: cancel it and submit another`
+        : `task ${id} is suspended until a sleep, event or child wakes it: omit delayMs and runAt`;
+    throw new QueueError("not_editable", message);
+  }
+
+  /** @throws QueueError "not_found", "not_deletable", "redis_unavailable" */
+  async delete({ id, operation }: DeleteTaskRequest): Promise<void> {
+    const { operations } = this.#options.leadership.requireLeader();
+    this.#requireVersion("deleteTask");
+    await this.settled();
+    const value = { taskIds: [id], anyFinished: true };
+    const { known } = await operations.run(operation, { $case: "drop", value });
+    const { changed, before } = await this.answerTo(known);
+    if (changed.length > 0) return;
+    if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
+    const message = isEnd(before)
+      ? `task ${id} is still needed by its parent, a child or a dependent task: let that finish, or cancel and delete it first`
+      : `task ${id} is ${statusText(before)}: cancel it first, or let it finish`;
+    throw new QueueError("not_deletable", message);
+  }
+
+  /** Waits briefly until finished tasks have released the relatives that they no longer need. */
+  async settled(): Promise<void> {
+    const untilMs = performance.now() + SETTLE_MS;
+    while ((await this.#read((reader) => reader.isSettling())) && performance.now() < untilMs) {
+      await sleep(SETTLE_POLL_MS);
+    }
+  }
+
+  #requireVersion(call: string): void {
+    if (this.#options.version() < TASK_CONTROL_SINCE) throw notUpgraded(call, TASK_CONTROL_SINCE);
+  }
+
+  async #stateOf(id: string): Promise<RunState | undefined> {
+    return (await this.#read((reader) => reader.getStates([id]))).get(id);
+  }
+
+  /** Reads Redis as of everything that is committed. @throws QueueError "redis_unavailable" */
+  async #read<T>(read: (reader: TaskReader) => Promise<T>): Promise<T> {
+    const { raft, reader } = this.#options;
+    const { commit } = raft.status();
+    await this.reflected(commit, "nothing was changed, because Redis is unavailable");
+    return reader
+      .reflecting(commit, () => read(reader))
+      .catch((error: unknown) => {
+        throw unavailable(error);
+      });
   }
 
   retryCommand(

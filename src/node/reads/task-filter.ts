@@ -13,7 +13,7 @@ import {
 import type { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
 import type { Order } from "../../queue/redis/search/sequence-index.js";
 import type { TaskFilter } from "../../queue/redis/search/task-filter.js";
-import { checkedConcurrencyKey } from "../../queue/task/define-task.js";
+import { checkedConcurrencyKey, checkedKey } from "../../queue/task/define-task.js";
 
 const NO_FILTER = AskedFilter.decode(new Uint8Array());
 
@@ -49,6 +49,10 @@ export function taskFilterOf(asked: AskedFilter | undefined): TaskFilter {
     "parent",
     "must be the id of a task",
   );
+  for (const field of ["uniqueKey", "debounceKey", "idempotencyKey"] as const) {
+    requireThat(rest[field] !== "", field, "must not be empty: give a key, or omit it");
+    checkedKey(field, rest[field] ?? "");
+  }
   for (const type of types) {
     requireThat(type.length <= typeLength, "type", `must have at most ${typeLength} characters`);
   }
@@ -101,7 +105,7 @@ function requireKnownStatus(status: TaskStatus): void {
 // Which of the tasks that a filter matches can be run again, cancelled or dropped: whoever counts them and
 // whoever changes them means the same ones.
 
-const { SCHEDULED, PENDING, RUNNING, DEAD, CANCELLED } = TaskStatus;
+const { SCHEDULED, PENDING, RUNNING, COMPLETED, DEAD, CANCELLED } = TaskStatus;
 
 export type ChangeableTasks = TaskFilter & { readonly statuses: readonly TaskStatus[] };
 
@@ -128,11 +132,13 @@ function statusesOf(action: TaskAction): readonly TaskStatus[] {
       return [SCHEDULED, PENDING, RUNNING];
     case TaskAction.DROP:
       return [DEAD];
+    case TaskAction.DELETE:
+      return [COMPLETED, DEAD, CANCELLED];
     case TaskAction.UNSPECIFIED:
     case TaskAction.UNRECOGNIZED:
       break;
   }
-  requireThat(false, "action", "must be one of mesh.v1.TaskAction: retry, cancel or drop");
+  requireThat(false, "action", "must be one of mesh.v1.TaskAction: retry, cancel, drop or delete");
   return [];
 }
 

@@ -28,6 +28,7 @@ import { attemptEnded, QueueError, requireThat } from "../../contract/errors.js"
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import { InvalidCursor, isUnserved, RedisBehind, RedisRefused } from "../../queue/redis/errors.js";
 import type { LogReader } from "../../queue/redis/log-reader.js";
+import { namesKey } from "../../queue/redis/search/task-filter.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import { openedTask } from "../../security/encryption/opened.js";
 import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
@@ -113,6 +114,8 @@ export class NodeTaskReads implements TaskReads {
   async list(request: ListTasksRequest): Promise<ListTasksResponse> {
     const limit = pageLimit(request.limit, DEFAULT_PAGE);
     const query = { ...listFilterOf(request), limit, order: orderOf(request.order) };
+    // A lookup by key stands in for a read by ID, which also finds a task that was just submitted.
+    if (namesKey(query)) await this.#awaitAcknowledged();
     const { tasks, nextCursor, searched } = await this.#search((reader) =>
       reader.list({ ...query, cursor: cursorOf(request) }),
     );
@@ -124,13 +127,8 @@ export class NodeTaskReads implements TaskReads {
    * @throws QueueError "invalid_field", "invalid_cursor", "redis_unavailable"
    */
   async count(request: CountTasksRequest): Promise<CountTasksResponse> {
-    const { appliedWatch } = this.#options;
     const filter = changeableBy(request.action, taskFilterOf(request.filter));
-    // Where nobody leads, nothing can be changed either: what Redis has is as good.
-    const shows = await this.#readIndex().catch(() => 0);
-    if (!(await appliedWatch.waitFor(shows, FRESHNESS_MS))) {
-      throw unavailable(new RedisBehind(appliedWatch.applied, shows));
-    }
+    await this.#awaitAcknowledged();
     const { count, nextCursor, searched } = await this.#search((reader) =>
       reader.count({
         ...filter,
@@ -232,6 +230,16 @@ export class NodeTaskReads implements TaskReads {
     return this.#options.events.watch(request, signal);
   }
 
+  /** Waits until Redis has everything that was acknowledged. @throws QueueError "redis_unavailable" */
+  async #awaitAcknowledged(): Promise<void> {
+    const { appliedWatch } = this.#options;
+    // Without a leader nothing can change, so Redis is read as it is.
+    const shows = await this.#readIndex().catch(() => 0);
+    if (!(await appliedWatch.waitFor(shows, FRESHNESS_MS))) {
+      throw unavailable(new RedisBehind(appliedWatch.applied, shows));
+    }
+  }
+
   /**
    * With what the log has by now, where Redis has it soon.
    *
@@ -301,11 +309,9 @@ export class NodeTaskReads implements TaskReads {
   #fromLog(id: string, shows: number): Task | undefined {
     const { machine, now, seals = NO_SEALS } = this.#options;
     if (machine.appliedIndex < shows) return undefined;
-    const definition = machine.definitions.get(id);
+    const definition = machine.definitions.current(id);
     const running = machine.table.get(id);
-    // Once a task has ended its result is in Redis alone: undefined rather than an incomplete
-    // answer.
-    if (definition === undefined || machine.definitions.hasEnded(id)) return undefined;
+    if (definition === undefined) return undefined;
     return openedTask(taskFromLog(definition, running, now()), seals);
   }
 

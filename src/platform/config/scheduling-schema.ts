@@ -2,7 +2,7 @@
 import { z } from "zod";
 import { ORDERED_CONCURRENCY_RULE } from "../../contract/input/concurrency-keys.js";
 import { NAME, NAME_RULE } from "../../contract/input/identifiers.js";
-import { QUEUE_LIMITS as MAX } from "../../contract/input/request-limits.js";
+import { QUEUE_LIMITS as MAX, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { milliseconds } from "./value-types.js";
 
 // The sections `queue`, `queues` and `balancer`: when tasks run, and on which node.
@@ -50,6 +50,20 @@ const perKey = z
     error: ORDERED_CONCURRENCY_RULE,
   });
 
+const retainedTasks = z.int().min(0).max(MAX.retainedTasks);
+const retention = z.strictObject({
+  completedMs: milliseconds(0, SUBMISSION_LIMITS.aheadMs)
+    .describe("How long completed tasks are kept.")
+    .optional(),
+  deadMs: milliseconds(0, SUBMISSION_LIMITS.aheadMs)
+    .describe("How long dead and cancelled tasks are kept.")
+    .optional(),
+  completedCount: retainedTasks.describe("Maximum number of completed tasks.").optional(),
+  deadCount: retainedTasks
+    .describe("Maximum number of dead tasks, and of cancelled tasks.")
+    .optional(),
+});
+
 const queueLimits = z.strictObject({
   concurrency: z
     .int()
@@ -65,6 +79,7 @@ const queueLimits = z.strictObject({
     .default(1)
     .describe("Share of task starts relative to a queue with weight 1."),
   perKey: perKey.optional().describe("Limits that apply to each concurrency key."),
+  retention: retention.optional().describe("Retention of tasks submitted to the queue."),
 });
 
 export const queues = z

@@ -17,7 +17,10 @@ import {
   type QueueLimits,
   type RateLimit,
 } from "../../gen/mesh/v1/queue.js";
-import { KEYS_SINCE, SPOKEN_VERSION } from "../state/mesh-version.js";
+import { notUpgraded } from "../../contract/input/mesh-versions.js";
+import { hasRetention } from "../../contract/resources/queue.js";
+import { KEYS_SINCE, SPOKEN_VERSION, TASK_CONTROL_SINCE } from "../state/mesh-version.js";
+import { checkedRetention } from "../task/define-task.js";
 import {
   DEFAULT_WEIGHT,
   MAX_CONFIGURED_QUEUES,
@@ -68,7 +71,7 @@ export class QueueControls {
   }
 
   /**
-   * Replaces the limits, but keeps `perKey` if it is absent. A paused queue stays paused.
+   * Replaces the limits, but keeps `perKey` and `retention` if they are absent. A paused queue stays paused.
    *
    * @throws QueueError "invalid_field", "too_many_items", "overloaded", "not_upgraded"
    */
@@ -79,6 +82,9 @@ export class QueueControls {
   ): Promise<Controls> {
     if (hasKeyLimits(limits?.perKey) && this.#version() < KEYS_SINCE) {
       throw keysNotSupported("perKey");
+    }
+    if (hasRetention(limits?.retention) && this.#version() < TASK_CONTROL_SINCE) {
+      throw notUpgraded("retention", TASK_CONTROL_SINCE);
     }
     return this.#configure(operation, {
       name,
@@ -135,7 +141,12 @@ function resolvedLimits(limits: QueueLimits = NO_LIMITS): QueueLimits {
   requireThat(isBounded, "concurrency", `must be at most ${MAX.concurrency}`);
   requireThat(weight <= MAX.weight, "weight", `must be 1 to ${MAX.weight}`);
   const perKey = limits.perKey && resolvedPerKey(limits.perKey);
-  return { concurrency, rate: rate && resolvedRate(rate, "rate"), weight, perKey };
+  const retention = checkedRetention(limits.retention);
+  for (const field of ["completedCount", "deadCount"] as const) {
+    const isWithin = (retention?.[field] ?? 0) <= MAX.retainedTasks;
+    requireThat(isWithin, `retention.${field}`, `must be at most ${MAX.retainedTasks}`);
+  }
+  return { concurrency, rate: rate && resolvedRate(rate, "rate"), weight, perKey, retention };
 }
 
 function resolvedPerKey({ concurrency, rate, ordered }: PerKeyLimits): PerKeyLimits {
@@ -176,18 +187,33 @@ export function configuredChanges(
   const changes: ConfigureQueueCommand[] = [];
   for (const [name, given] of configuration) {
     const usesKeys = version >= KEYS_SINCE && hasKeyLimits(given.perKey);
-    const limits = resolvedLimits(usesKeys ? given : { ...given, perKey: undefined });
+    const usesRetention = version >= TASK_CONTROL_SINCE && hasRetention(given.retention);
+    const limits = resolvedLimits({
+      ...given,
+      perKey: usesKeys ? given.perKey : undefined,
+      retention: usesRetention ? given.retention : undefined,
+    });
     const before = table.get(name)?.configured;
     if (before !== undefined && isEqualLimits(before, limits)) continue;
     // A rule that was set only at run time stays.
     const perKey = limits.perKey ?? (before?.perKey && NO_KEY_LIMITS);
-    changes.push({ name, paused: undefined, limits: { ...limits, perKey }, configured: limits });
+    const retention = limits.retention ?? (before?.retention && {});
+    changes.push({
+      name,
+      paused: undefined,
+      limits: { ...limits, perKey, retention },
+      configured: limits,
+    });
   }
   for (const { name, limits = NO_LIMITS, configured } of table.all()) {
     if (configured === undefined || configuration.has(name)) continue;
     // What people have set since stays.
     const isOwn = isEqualLimits(limits, configured);
-    const left = isOwn ? { ...NO_LIMITS, perKey: configured.perKey && NO_KEY_LIMITS } : undefined;
+    const emptyRules = {
+      perKey: configured.perKey && NO_KEY_LIMITS,
+      retention: configured.retention && {},
+    };
+    const left = isOwn ? { ...NO_LIMITS, ...emptyRules } : undefined;
     changes.push({ name, paused: undefined, limits: left, configured: NOTHING });
   }
   return changes;

@@ -1,5 +1,6 @@
 // Which queues may start a task now, as the leader foresees it: with every command and assignment
 // that it has proposed counted in, whether committed yet or not. One for each leader's term.
+import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
 import type { ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import { waitUntilMs } from "../log-time/clocks.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
@@ -105,6 +106,10 @@ export class QueueGates implements QueueGate {
     const { concurrency } = this.#ahead.limitsOf(queue);
     const nextStartMs = this.#ahead.nextStartMs(queue);
     return { paused: this.isPaused(queue), running: this.running(queue), concurrency, nextStartMs };
+  }
+
+  retentionOf(queue: string): QueueRetention | undefined {
+    return this.#ahead.limitsOf(queue).retention;
   }
 
   weightOf(queue: string): number {

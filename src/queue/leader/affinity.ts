@@ -65,6 +65,16 @@ export class Affinity {
     return true;
   }
 
+  /** Forgets the tasks that a client has changed. Redis reports those that are still pending. */
+  forgetTaken(): void {
+    for (const all of this.#waiting.values()) {
+      for (const waiting of all) {
+        if (this.#parts.foresight.isTaken(waiting.task.id) && all.delete(waiting))
+          this.#waitingCount -= 1;
+      }
+    }
+  }
+
   /** Moves the tasks whose wait is over to the pending set, before the entry at `index` assigns tasks. */
   release(index: number, atMs: number): void {
     const { suspensions, foresight, pending, promotions } = this.#parts;

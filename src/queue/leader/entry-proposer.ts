@@ -218,6 +218,7 @@ export class EntryProposer {
     const outgoing = { ...taken, submits: taken.submits.map((task) => foresight.placed(task)) };
     const commands = commandsOf(outgoing);
     foresight.entryMade(outgoing, index, atMs);
+    if (outgoing.operations.length > 0) this.#parts.affinity?.forgetTaken();
     this.#parts.affinity?.release(index, atMs);
     commands.push(...this.#promote(index, atMs), ...this.#assign(index, atMs));
     if (commands.length === 0) return undefined;

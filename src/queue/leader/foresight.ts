@@ -1,6 +1,7 @@
 // The queue as it will be once what this leader has proposed is committed: later entries are made on
 // top of it. A task that it proposed to assign is no longer pending, a slot that it proposed to free is
 // free. Should a proposal be lost, so is the leader: the next one begins with the log as it is.
+import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
 import type { AssignCommand, Finish, OperateCommand, Release } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -44,6 +45,8 @@ export class Foresight {
   readonly #operating = new Map<string, { readonly untilMs: number; readonly index: number }>();
   /** Tasks proposed to be cancelled, until Redis reflects it. Bounded by the operations. */
   readonly #cancelling = new Map<string, number>();
+  /** Tasks proposed to be edited, until Redis reports them as they are then. Bounded by the operations. */
+  readonly #editing = new Map<string, number>();
   /** Entry of the promotion that Redis has not applied yet. */
   #promotionIndex: number | undefined;
 
@@ -79,7 +82,10 @@ export class Foresight {
   /** True for a task that is no longer pending, though Redis may not know it yet. */
   isTaken(id: string): boolean {
     return (
-      this.#claimed.has(id) || this.#cancelling.has(id) || this.#parts.table.get(id) !== undefined
+      this.#claimed.has(id) ||
+      this.#cancelling.has(id) ||
+      this.#editing.has(id) ||
+      this.#parts.table.get(id) !== undefined
     );
   }
 
@@ -93,11 +99,14 @@ export class Foresight {
     return this.#cancelling.get(id) === index;
   }
 
-  /** True where an entry past `index` gives the task to a node, or cancels it. */
+  /** True where an entry past `index` assigns, cancels or edits the task. */
   isTakenSince(id: string, index: number): boolean {
     const claimedAt = this.#claimed.get(id) ?? 0;
     const cancelledAt = this.#cancelling.get(id) ?? 0;
-    return Math.max(claimedAt, cancelledAt) > index || this.#parts.table.get(id) !== undefined;
+    const editedAt = this.#editing.get(id) ?? 0;
+    return (
+      Math.max(claimedAt, cancelledAt, editedAt) > index || this.#parts.table.get(id) !== undefined
+    );
   }
 
   /** An attempt is to end: false where its fence is old or its end is foreseen already. */
@@ -112,8 +121,9 @@ export class Foresight {
     return this.#end(taskId, fence);
   }
 
-  /** Adds what Redis needs to know about a child in the next entry. */
-  placed(task: TaskDefinition): TaskDefinition {
+  /** Adds what Redis needs to know about a task's queue and parent in the next entry. */
+  placed(submitted: TaskDefinition): TaskDefinition {
+    const task = withQueueRetention(submitted, this.#parts.gates.retentionOf(submitted.queue));
     if (task.joinsParent !== true) return task;
     const parent = this.#parts.table.get(task.parent)?.assignment;
     const late =
@@ -209,6 +219,7 @@ export class Foresight {
       this.#operating.delete(id);
     }
     for (const [id, at] of this.#cancelling) if (at <= index) this.#cancelling.delete(id);
+    for (const [id, at] of this.#editing) if (at <= index) this.#editing.delete(id);
     if (this.#promotionIndex === undefined || this.#promotionIndex > index) return false;
     this.#promotionIndex = undefined;
     return true;
@@ -232,6 +243,11 @@ export class Foresight {
     const kind = command?.kind;
     if (kind?.$case === "cancel") {
       for (const id of kind.value.taskIds) this.#cancelMade(id, index);
+    } else if (kind?.$case === "edit") {
+      for (const id of kind.value.taskIds) {
+        this.#editing.set(id, index);
+        pending.remove(id);
+      }
     } else if (kind?.$case === "retry") {
       // Behind a cancellation of the same entry it may run again: Redis will tell.
       for (const id of kind.value.taskIds) {
@@ -293,4 +309,14 @@ export class Foresight {
       this.#parts.pending.unblock(queue, keyOf(assignment));
     }
   }
+}
+
+function withQueueRetention(
+  task: TaskDefinition,
+  rule: QueueRetention | undefined,
+): TaskDefinition {
+  if (rule === undefined) return task;
+  const { completedMs, deadMs, completedCount, deadCount } = rule;
+  const countedByQueue = (completedCount ?? deadCount) !== undefined || undefined;
+  return { ...task, queueRetention: { completedMs, deadMs }, countedByQueue };
 }

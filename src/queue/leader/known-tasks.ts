@@ -4,6 +4,7 @@ import type { Task, TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
 import { isUnserved } from "../redis/errors.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
+import { idempotencyKeyOf, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { Foresight } from "./foresight.js";
 
@@ -92,16 +93,17 @@ export class KnownTasks {
 
   /** A new task is being proposed. */
   begin(definition: TaskDefinition, committed: Promise<Proposed>): void {
-    const { id, idempotencyKey } = definition;
+    const { id } = definition;
+    const idempotencyKey = idempotencyKeyOf(definition);
     const known = { id, definition, committed };
     this.#underWayById.set(id, known);
     if (idempotencyKey !== "") this.#underWayByKey.set(idempotencyKey, known);
   }
 
   /** It is committed, or lost. */
-  end({ id, idempotencyKey }: TaskDefinition): void {
-    this.#underWayById.delete(id);
-    this.#underWayByKey.delete(idempotencyKey);
+  end(definition: TaskDefinition): void {
+    this.#underWayById.delete(definition.id);
+    this.#underWayByKey.delete(idempotencyKeyOf(definition));
   }
 
   /** Submissions that need Redis would otherwise be rejected in the first moments of every term. */
@@ -120,12 +122,12 @@ export class KnownTasks {
     const [stored, keys, holders, awaited] = await Promise.all([
       resend && unknown.length > 0 ? this.#storedIds(unknown) : new Set<string>(),
       this.#asked(
-        texts(({ idempotencyKey }) => [idempotencyKey]),
+        texts((task) => [idempotencyKeyOf(task)]),
         new Map<string, string>(),
         (keys) => reader.idempotent(keys, now()),
       ),
       this.#asked(
-        texts(({ uniqueKey }) => [uniqueKey]),
+        texts((task) => [uniqueKeyOf(task)]),
         new Map<string, string>(),
         (keys) => reader.holders(keys),
       ),
@@ -156,21 +158,23 @@ export class KnownTasks {
   }
 
   /** The task that a submission is and that is being proposed. */
-  underWay({ id, idempotencyKey }: TaskDefinition): Known | undefined {
+  underWay(definition: TaskDefinition): Known | undefined {
+    const idempotencyKey = idempotencyKeyOf(definition);
     const ofKey = idempotencyKey === "" ? undefined : this.#underWayByKey.get(idempotencyKey);
-    return this.#underWayById.get(id) ?? ofKey;
+    return this.#underWayById.get(definition.id) ?? ofKey;
   }
 
   /** The task that a submission is, as far as is known without Redis. */
   recent(asked: TaskDefinition): Known | undefined {
     const underWay = this.underWay(asked);
     if (underWay !== undefined) return underWay;
-    const { id, idempotencyKey } = asked;
+    const { id } = asked;
+    const idempotencyKey = idempotencyKeyOf(asked);
     const { definitions, foresight, now } = this.#parts;
     const ofKey = idempotencyKey === "" ? undefined : definitions.ofKey(idempotencyKey, now());
     const definition = definitions.get(id) ?? ofKey;
-    // The log does not tell whether one with a unique key became a task: Redis does.
-    if (definition?.uniqueKey === "") {
+    // The log does not tell whether one with a unique or debounce key became a task: Redis does.
+    if (definition !== undefined && !mayMatchExisting(definition)) {
       return { id: definition.id, definition, committed: COMMITTED };
     }
     // Its definition may be forgotten long since: a second one must not be made all the same.
@@ -182,12 +186,12 @@ export class KnownTasks {
   known(definition: TaskDefinition, { stored, keys, holders }: LookedUp): Known | undefined {
     const recent = this.recent(definition);
     if (recent !== undefined) return recent;
-    const { id, idempotencyKey, uniqueKey } = definition;
-    const known = stored?.has(id) === true ? id : keys?.get(idempotencyKey);
+    const { id } = definition;
+    const known = stored?.has(id) === true ? id : keys?.get(idempotencyKeyOf(definition));
     if (known !== undefined) {
       return { id: known, definition: undefined, committed: COMMITTED, isStored: true };
     }
-    const holder = holders?.get(uniqueKey);
+    const holder = holders?.get(uniqueKeyOf(definition));
     // An adoption changes the parent, so the submission must enter the log.
     if (holder === undefined || (definition.adoptsDuplicate === true && holder !== id))
       return undefined;
@@ -201,7 +205,7 @@ export class KnownTasks {
    * @param before items of the same request that come first
    */
   refusalOf(
-    { idempotencyKey, uniqueKey, after, parent, joinsParent }: TaskDefinition,
+    { idempotencyKey, uniqueKey, debounce, after, parent, joinsParent }: TaskDefinition,
     { stored, keys, holders, awaited }: LookedUp,
     before: ReadonlySet<string>,
   ): QueueError | undefined {
@@ -215,6 +219,8 @@ export class KnownTasks {
     }
     if (keys === undefined && idempotencyKey !== "") return redisNeeded("look up the key");
     if (holders === undefined && uniqueKey !== "") return redisNeeded("look up the uniqueKey");
+    if (debounce !== undefined && !this.#isReadable())
+      return redisNeeded("look up the debounce key");
     const unknown = after.find(
       (id) => !before.has(id) && !(awaited?.get(id) ?? this.#surelyExists(id)),
     );
@@ -227,6 +233,16 @@ export class KnownTasks {
     );
   }
 
+  #isReadable(): boolean {
+    try {
+      this.#parts.progress.readableIndex();
+      return true;
+    } catch (error) {
+      if (!isUnserved(error)) throw error;
+      return false;
+    }
+  }
+
   #surelyExists(id: string): boolean {
     const { foresight, definitions } = this.#parts;
     return this.#isKnown(id) && (foresight.isAtHand(id) || !definitions.mayBeRemoved(id));
@@ -235,9 +251,9 @@ export class KnownTasks {
   /** Whether there is a task with this id, as far as is known without Redis. */
   #isKnown(id: string): boolean {
     const { foresight, definitions } = this.#parts;
-    return (
-      this.#underWayById.has(id) || foresight.isAtHand(id) || definitions.get(id)?.uniqueKey === ""
-    );
+    if (this.#underWayById.has(id) || foresight.isAtHand(id)) return true;
+    const definition = definitions.get(id);
+    return definition !== undefined && !mayMatchExisting(definition);
   }
 
   /**
@@ -271,8 +287,8 @@ export class KnownTasks {
 }
 
 /** Whether it has a key, or waits for tasks, that may be known from long ago. */
-function namesOthers({ idempotencyKey, uniqueKey, after }: TaskDefinition): boolean {
-  return idempotencyKey !== "" || uniqueKey !== "" || after.length > 0;
+function namesOthers(task: TaskDefinition): boolean {
+  return task.idempotencyKey !== "" || mayMatchExisting(task) || task.after.length > 0;
 }
 
 function redisNeeded(what: string): QueueError {

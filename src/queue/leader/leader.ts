@@ -117,6 +117,7 @@ export class QueueLeader {
     const retention = new Retention({
       ...{ now, reader, proposer, memory },
       settings: settings.retention,
+      queues: parts.queues,
       version: parts.version,
     });
     const progress = new RedisProgress({

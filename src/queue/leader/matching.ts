@@ -140,6 +140,7 @@ function assignmentOf(task: PendingTask): Assignment {
     losses: task.losses,
     lapses: task.lapses,
     resumed: task.resumed,
+    mutable: task.mutable,
     runAtMs: task.runAtMs,
     deadlineAtMs: task.deadlineAtMs,
     concurrencyKey: task.concurrencyKey,

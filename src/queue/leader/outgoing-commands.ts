@@ -220,7 +220,11 @@ function textOfTask(task: TaskDefinition): number {
   const { data, type, requires, idempotencyKey, traceparent, uniqueKey, after } = task;
   const scope = task.adoptsWithin?.queues ?? [];
   const names = [...requires, ...after, ...scope].reduce((sum, name) => sum + name.length, 0);
-  const keys = idempotencyKey.length + uniqueKey.length + (task.concurrencyKey?.length ?? 0);
+  const keys =
+    idempotencyKey.length +
+    uniqueKey.length +
+    (task.concurrencyKey?.length ?? 0) +
+    (task.debounce?.key.length ?? 0);
   return (
     data.length + type.length + names + keys + traceparent.length + (task.tracestate?.length ?? 0)
   );
@@ -250,6 +254,8 @@ function textOfOperation({ operation, command, note }: OperateCommand): number {
     case "retry":
     case "drop":
       return kind.value.taskIds.reduce((sum, id) => sum + id.length, own);
+    case "edit":
+      return own + (kind.value.data?.length ?? 0);
     case "putSchedule": {
       const task = kind.value.schedule?.task;
       return own + (task === undefined ? 0 : textOfTask(task));

@@ -2,13 +2,16 @@
 // is past them proposes its removal, a bounded number of tasks an entry.
 // The leader turns a size limit into a finish time before it proposes a removal, so applying the log
 // never depends on a measurement.
+import type { QueueControls } from "../../gen/mesh/v1/queue.js";
 import type { ExpireCommand, ExpireRule } from "../../gen/mesh/v1/command.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { ByteCutoff, Reclaimable, RedisMemory } from "../redis/memory.js";
+import type { RetentionSet } from "../redis/keys.js";
 import type { EndedTasks } from "../redis/reader.js";
 import { RECLAIM_SINCE, SPOKEN_VERSION } from "../state/mesh-version.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import type { MemoryMonitor } from "./memory-monitor.js";
+import { RetentionOverrides } from "./retention-overrides.js";
 
 /** Time between two looks. What has ended is kept at most this much longer than asked for. */
 const LOOK_MS = 1_000;
@@ -50,8 +53,8 @@ export interface RetentionReader {
   /** What `read` reads; rejects where what answers does not reflect the log up to `index`. */
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
   /** Rejects while Redis cannot tell. */
-  ended(): Promise<readonly EndedTasks[]>;
-  byteCutoff(status: TaskStatus, maxBytes: number): Promise<ByteCutoff>;
+  ended(queues: readonly string[]): Promise<readonly EndedTasks[]>;
+  byteCutoff(status: TaskStatus, maxBytes: number, set: RetentionSet): Promise<ByteCutoff>;
   reclaimable(nowMs: number): Promise<Reclaimable>;
 }
 
@@ -63,6 +66,18 @@ export interface RetentionParts {
   /** The active mesh version. Default: the latest. */
   readonly version?: (() => number) | undefined;
   readonly proposer: Pick<EntryProposer, "expire">;
+  /** Default: no queue has a retention. */
+  readonly queues?: { all(): Iterable<QueueControls> };
+}
+
+/** The size limit of the finished tasks with one status, either with or without their own age limit. */
+interface SizeLimit {
+  readonly status: TaskStatus;
+  readonly ownAge: boolean;
+  /** Tasks with a lower score exceed the limit. */
+  cutoffMs?: number | undefined;
+  /** The applied index and the limit of the last measurement. */
+  measured?: { readonly index: number; readonly maxBytes: number } | undefined;
 }
 
 export class Retention {
@@ -74,10 +89,10 @@ export class Retention {
   /** Nothing is to be removed before, unless Redis reflects more than this by then. */
   #restsUntilMs = 0;
   #lookedAt = -1;
-  /** By status: tasks that finished before this time exceed the size limit. */
-  readonly #cutoffsMs = new Map<TaskStatus, number>();
-  /** By status: the applied index and the limit of the last measurement. */
-  readonly #measured = new Map<TaskStatus, { readonly index: number; readonly maxBytes: number }>();
+  readonly #sizeLimits = [false, true].flatMap((ownAge) =>
+    FINISHED.map((status): SizeLimit => ({ status, ownAge })),
+  );
+  readonly #overrides: RetentionOverrides;
   /** Infinity while a measurement is in flight. */
   #nextMeasurementMs = 0;
   #busy = false;
@@ -85,10 +100,12 @@ export class Retention {
 
   constructor(parts: RetentionParts) {
     this.#parts = parts;
+    this.#overrides = new RetentionOverrides(() => parts.queues?.all() ?? []);
   }
 
   start(): void {
     this.#timer = setInterval(() => {
+      this.#overrides.tick(this.#parts.now(), this.#reached);
       void this.#measure();
       void this.#look();
     }, LOOK_MS);
@@ -114,32 +131,38 @@ export class Retention {
     this.#nextMeasurementMs = Infinity;
     let tasksMeasured = 0;
     try {
-      for (const status of FINISHED) tasksMeasured += await this.#measureStatus(status);
+      for (const limit of this.#sizeLimits) tasksMeasured += await this.#measureSet(limit);
     } catch {
       // Redis is unavailable; the next tick tries again.
     }
     this.#nextMeasurementMs = now() + tasksMeasured / TASKS_MEASURED_PER_MS;
-    if (this.#cutoffsMs.size > 0) await this.#look();
+    if (this.#sizeLimits.some(({ cutoffMs }) => cutoffMs !== undefined)) await this.#look();
   }
 
-  /** Updates the cutoff of a status and returns the number of tasks measured. */
-  async #measureStatus(status: TaskStatus): Promise<number> {
+  /** Updates the cutoff of a set and returns the number of tasks measured. */
+  async #measureSet(limit: SizeLimit): Promise<number> {
+    const { status, ownAge, measured: last } = limit;
+    if (ownAge && !this.#overrides.hasOwnAges) return 0;
     const { reader, memory, settings } = this.#parts;
     const index = this.#reached;
     const maxBytes = byteLimit(status, settings, memory.latest);
-    const last = this.#measured.get(status);
     if (last?.index === index && last.maxBytes === maxBytes) return 0;
-    this.#cutoffsMs.delete(status);
-    this.#measured.delete(status);
+    limit.cutoffMs = undefined;
+    limit.measured = undefined;
     // The common case: everything in Redis together is within the limit.
     if (this.#stopped || (memory.latest?.usedBytes ?? Infinity) <= maxBytes) return 0;
-    const cutoff = await reader.reflecting(index, () => reader.byteCutoff(status, maxBytes));
-    this.#measured.set(status, { index, maxBytes });
-    if (cutoff.endedBeforeMs !== undefined) {
-      this.#cutoffsMs.set(status, cutoff.endedBeforeMs);
-      this.#restsUntilMs = 0;
-    }
+    const cutoff = await reader.reflecting(index, () =>
+      reader.byteCutoff(status, maxBytes, { ownAge }),
+    );
+    limit.measured = { index, maxBytes };
+    limit.cutoffMs = cutoff.endedBeforeMs;
+    if (cutoff.endedBeforeMs !== undefined) this.#restsUntilMs = 0;
     return cutoff.tasksMeasured;
+  }
+
+  #cutoffsMs(ofOwnAge: boolean): Map<TaskStatus, number> {
+    const limits = this.#sizeLimits.filter(({ ownAge }) => ownAge === ofOwnAge);
+    return new Map(limits.map(({ status, cutoffMs = -Infinity }) => [status, cutoffMs]));
   }
 
   async #look(): Promise<void> {
@@ -149,14 +172,23 @@ export class Retention {
     if (isResting && keptShare(this.#parts.memory.latest) === undefined) return;
     this.#busy = true;
     try {
-      const { reader, proposer } = this.#parts;
+      const { reader, proposer, settings } = this.#parts;
+      const overrides = this.#overrides;
       const reclaim = await this.#reclaim();
-      const ended = await reader.reflecting(reached, () => reader.ended());
-      const nowMs = this.#parts.now();
-      const rules = rulesFor(ended, this.#parts.settings, nowMs, this.#cutoffsMs);
+      const sets = await reader.reflecting(reached, () => reader.ended(overrides.countingQueues()));
+      const ended = sets.filter(({ ownAge, queue }) => ownAge !== true && queue === undefined);
+      const ownCutoffsMs = this.#cutoffsMs(true);
+      const overridden = overrides.review(sets, (status) => ({
+        maxCount: boundsOf(status, settings)?.maxCount ?? 0,
+        cutoffMs: ownCutoffsMs.get(status) ?? -Infinity,
+      }));
+      const rules = [
+        ...rulesFor(ended, settings, this.#parts.now(), this.#cutoffsMs(false)),
+        ...overridden.rules,
+      ];
       if (rules.length === 0 && reclaim === undefined) {
         this.#lookedAt = reached;
-        this.#restsUntilMs = nextEndMs(ended, this.#parts.settings);
+        this.#restsUntilMs = Math.min(nextEndMs(ended, settings), overridden.nextDueMs);
         return;
       }
       if (this.#isStopped()) return;
@@ -165,6 +197,7 @@ export class Retention {
       if (index > this.#reached) this.#awaited = index;
     } catch {
       // Redis is away, or the leader is closing: there is another look, here or at the next leader.
+      this.#overrides.interrupted();
     } finally {
       this.#busy = false;
     }

@@ -3,6 +3,7 @@
 import { ulid } from "ulid";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type {
+  EditTaskRequest,
   SubmitTaskRequest,
   SubmitTaskResult,
   SubmitTasksRequest,
@@ -10,9 +11,9 @@ import type {
 import { attemptEnded, expired, QueueError } from "../../contract/errors.js";
 import { bulkBytes, ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import { isUnserved } from "../redis/errors.js";
-import { asSpoken } from "../state/definition-rules.js";
+import { asSpoken, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
 import { SPOKEN_VERSION } from "../state/mesh-version.js";
-import { defineTask, type SubmissionDefaults } from "../task/define-task.js";
+import { defineEdit, defineTask, type SubmissionDefaults } from "../task/define-task.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import { type Intake, type Release } from "./intake.js";
@@ -184,6 +185,11 @@ export class Submissions {
     return this.#define(asked, this.#parts.now());
   }
 
+  /** @throws QueueError "invalid_field" */
+  defineEdit(request: EditTaskRequest): ReturnType<typeof defineEdit> {
+    return defineEdit(request, this.#parts.now(), this.#parts.defaults.maxDataBytes);
+  }
+
   #define(asked: SubmitTaskRequest, nowMs: number): TaskDefinition {
     const { defaults, types, recoveredIndex = 0 } = this.#parts;
     const id = asked.id === "" ? ulid(nowMs) : asked.id;
@@ -239,7 +245,7 @@ export class Submissions {
 
   async #propose(tasks: readonly TaskDefinition[]): Promise<Proposed> {
     const decisions = tasks
-      .filter(({ uniqueKey }) => uniqueKey !== "")
+      .filter(mayMatchExisting)
       .map((task) => ({ task, decision: this.#parts.decisions.expect(task.id) }));
     try {
       const index = tasks.length === 0 ? 0 : await this.#parts.proposer.submit(tasks);
@@ -254,15 +260,14 @@ export class Submissions {
   }
 
   /** The task that the submission at `index` has become, read in Redis after it was applied. */
-  async #standsFor(
-    { id, uniqueKey, adoptsDuplicate }: TaskDefinition,
-    index: number,
-  ): Promise<string> {
+  async #standsFor(task: TaskDefinition, index: number): Promise<string> {
+    const { id, adoptsDuplicate, debounce } = task;
+    const uniqueKey = uniqueKeyOf(task);
     const { reader } = this.#parts;
     const existing = await reader.reflecting(index, () => reader.existing([id]));
     if (existing.has(id)) return id;
-    // The current holder may not be the adopted task. A resend reports the right one.
-    if (adoptsDuplicate === true) throw undecided();
+    // The current holder may not be the task that was adopted or merged into. A resend reports the right one.
+    if (adoptsDuplicate === true || debounce !== undefined) throw undecided();
     const holders = await reader.reflecting(index, () => reader.holders([uniqueKey]));
     const holder = holders.get(uniqueKey);
     if (holder === undefined) throw undecided();

@@ -93,7 +93,7 @@ export class UniqueDecisions {
 export function undecided(): QueueError {
   return new QueueError(
     "outcome_unknown",
-    "could not check the uniqueKey in Redis: submit the task again",
+    "could not check the key in Redis: submit the task again",
     { retryAfterMs: RETRY_AFTER_MS },
   );
 }

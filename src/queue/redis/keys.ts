@@ -114,6 +114,11 @@ export class RedisKeys {
     return `${this.prefix}unique:${key}`;
   }
 
+  /** ZSET by sequence: all tasks that have this unique or debounce key, in any scope. */
+  keyed(kind: "unique" | "debounce", key: string): string {
+    return `${this.prefix}keyed:${kind}:${key}`;
+  }
+
   /** ZSET by sequence: the children of a task. */
   children(id: string): string {
     return `${this.prefix}children:${id}`;
@@ -145,6 +150,20 @@ export function operationKey(operationId: string): string {
   return `\u0001${operationId}`;
 }
 
+/** Which of the retention sets of a status is meant: by default, that of the mesh's limits. */
+export interface RetentionSet {
+  /** The tasks with their own age limit, by the time of their expiry. */
+  readonly ownAge?: boolean | undefined;
+  /** The tasks that this queue counts, by finish time. */
+  readonly queue?: string | undefined;
+}
+
+/** Follows "ended:<status>" in the name of a set. See retention_of in options.lua. */
+export function retentionSuffix({ ownAge, queue }: RetentionSet): string {
+  if (queue !== undefined) return `:queue:${queue}`;
+  return ownAge === true ? ":own" : "";
+}
+
 /** Name of the lane of a queue and a priority; the priority first, as queue names are free text. */
 export function laneName(queue: string, priority: number): string {
   return `${priority}:${queue}`;
@@ -154,101 +173,4 @@ export function laneName(queue: string, priority: number): string {
 export function parseLaneName(name: string): { readonly queue: string; readonly priority: number } {
   const colon = name.indexOf(":");
   return { priority: Number(name.slice(0, colon)), queue: name.slice(colon + 1) };
-}
-
-// What each kind of key of a mesh holds, in words for people: `taskmesh redis` shows them.
-
-export interface KeyKind {
-  /** The key, with what varies in angle brackets. */
-  readonly key: string;
-  readonly type: "string" | "hash" | "list" | "set" | "zset" | "stream" | "channel";
-  readonly holds: string;
-}
-
-/** Every kind of key that the queue has in Redis, in the order in which one would explain them. */
-export function queueKeyKinds(mesh: string): readonly KeyKind[] {
-  const keys = new RedisKeys(mesh);
-  const own = (name: string): string => `${keys.prefix}${name}`;
-  const kind = (key: string, type: KeyKind["type"], holds: string): KeyKind => ({
-    key,
-    type,
-    holds,
-  });
-  return [
-    kind(
-      keys.applied,
-      "string",
-      "applied log position: index, term and the last index that changed a task; written atomically with the tasks",
-    ),
-    kind(
-      keys.task("<id>"),
-      "string",
-      "run state of a task, packed: `taskmesh redis task ID` reads it",
-    ),
-    kind(keys.data("<id>"), "string", "large task data, as JSON"),
-    kind(keys.result("<id>"), "string", "large task result, as JSON"),
-    kind(keys.progress("<id>"), "string", "fence and progress of the running attempt"),
-    kind(keys.log("<id>"), "stream", "log lines of a task, limited in size"),
-    kind(own("steps:<id>"), "hash", "steps, waits and events of a task"),
-    kind(keys.all, "zset", "every task, by sequence: the order of the log"),
-    kind(keys.lanes, "zset", "lanes that hold a pending task"),
-    kind(keys.lane("<priority>:<queue>"), "zset", "pending tasks of a lane, by sequence"),
-    kind(
-      own("backlog"),
-      "zset",
-      "pending tasks by lane, type, labels, concurrency key and sequence",
-    ),
-    kind(own("backlog:applied"), "string", "the last log index that the backlog index reflects"),
-    kind(
-      own("backlog:rebuild"),
-      "hash",
-      "progress of rebuilding the backlog index after an upgrade",
-    ),
-    kind(
-      keys.keyOrder,
-      "zset",
-      "unfinished tasks that have a concurrency key, by queue, key and sequence",
-    ),
-    kind(keys.scheduled, "zset", "tasks waiting for a start time or dependencies, by sequence"),
-    kind(keys.due, "zset", "scheduled tasks by the time they may run, in milliseconds"),
-    kind(keys.running, "zset", "running tasks, by sequence"),
-    kind(keys.completed, "zset", "completed tasks, by sequence"),
-    kind(keys.dead, "zset", "dead letters, by sequence"),
-    kind(keys.cancelled, "zset", "cancelled tasks, by sequence"),
-    kind(keys.endedCompleted, "zset", "completed tasks by finish time, used for retention"),
-    kind(keys.endedDead, "zset", "dead letters by finish time"),
-    kind(keys.endedCancelled, "zset", "cancelled tasks by finish time"),
-    kind(keys.queues, "zset", "names of the queues that were seen"),
-    kind(keys.counts("<queue>"), "zset", "how many tasks of a queue are in each status"),
-    kind(keys.deadlines, "zset", "unfinished tasks by their deadline, in milliseconds"),
-    kind(
-      keys.idempotent("<key>"),
-      "string",
-      "expiry and task of an idempotency key, or the result of an operation",
-    ),
-    kind(keys.idempotentUntil, "zset", "idempotency keys by expiry time"),
-    kind(keys.unique("<key>"), "string", "the unfinished task that has a unique key"),
-    kind(own("dependents:<id>"), "zset", "tasks that depend on a task, by sequence"),
-    kind(
-      own("dependents:<id>:failure"),
-      "zset",
-      "dependents with over 100 dependencies that only its failure affects",
-    ),
-    kind(keys.children("<id>"), "zset", "children of a task, by sequence"),
-    kind(keys.adopted("<id>"), "zset", "tasks that stand for children of a task, by sequence"),
-    kind(keys.held, "zset", "completed tasks that other tasks still need, by sequence"),
-    kind(keys.releasing, "zset", "parents whose children are being released for retention"),
-    kind(keys.staleBranches, "zset", "tasks whose ancestors have yet to count their descendants"),
-    kind(keys.settling, "zset", "finished tasks whose dependents have not been updated yet"),
-    kind(keys.events, "stream", "task changes for resuming watchers, limited in length"),
-    kind(keys.settings, "hash", "mesh settings, for recovery if all disks are lost"),
-    kind(keys.appliedChannel, "channel", "publishes the applied index after each batch"),
-    kind(keys.restoring, "hash", "a snapshot that is being loaded; nothing is applied meanwhile"),
-    kind(own("counting"), "hash", "progress of a task count audit"),
-    kind(own("counting:tasks"), "hash", "the audit's counts, by status and queue"),
-    kind(own("dump"), "hash", "a snapshot that is being read"),
-    kind(own("dump:images"), "list", "task states at the start of the snapshot"),
-    kind(own("dump:data"), "hash", "data of tasks removed since the snapshot started"),
-    kind(own("dump:keys"), "hash", "idempotency keys at the start of the snapshot"),
-  ];
 }

@@ -3,7 +3,7 @@ import type { Redis } from "ioredis";
 import type { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { evictsOnlyVolatileKeys, infoNumber } from "../../platform/redis/eviction.js";
 import { callRedis } from "./errors.js";
-import type { RedisKeys } from "./keys.js";
+import { type RedisKeys, type RetentionSet, retentionSuffix } from "./keys.js";
 import { runPipeline } from "./pipeline.js";
 import { RedisScript } from "./script.js";
 
@@ -70,12 +70,13 @@ export async function findByteCutoff(
   keys: RedisKeys,
   status: TaskStatus,
   maxBytes: number,
+  set: RetentionSet = {},
 ): Promise<ByteCutoff> {
   let cursor = "";
   let budget = maxBytes;
   let tasksMeasured = 0;
   do {
-    const args = [status, cursor, TASKS_PER_PAGE, budget];
+    const args = [status, cursor, TASKS_PER_PAGE, budget, retentionSuffix(set)];
     const reply = await callRedis(() => retainedBytesScript.run(redis, keys.prefix, args));
     const [tasks, bytes, next, endedAt] = reply as [number, number, Buffer, Buffer];
     tasksMeasured += tasks;

@@ -7,7 +7,13 @@ import { isEnd } from "../task/attempt-ending.js";
 import { readAppliedEntry } from "./apply/applier.js";
 import type { KeyHead, LinePage, LineQuery, QueueKey } from "../task/backlog-query.js";
 import type { StoredPendingTask } from "../task/pending-task.js";
-import { laneName, parseLaneName, type RedisKeys } from "./keys.js";
+import {
+  laneName,
+  parseLaneName,
+  type RedisKeys,
+  type RetentionSet,
+  retentionSuffix,
+} from "./keys.js";
 import {
   type ByteCutoff,
   findByteCutoff,
@@ -78,10 +84,10 @@ export interface StoredDeadlines {
 }
 
 /** How many tasks ended with a status, and when the first of them did. */
-export interface EndedTasks {
+export interface EndedTasks extends RetentionSet {
   readonly status: TaskStatus;
   readonly count: number;
-  /** Milliseconds since the epoch; undefined where there is none. */
+  /** The lowest score of the set, in milliseconds since the epoch; undefined if it is empty. */
   readonly oldestMs: number | undefined;
 }
 
@@ -290,21 +296,29 @@ export class TaskReader {
     return holders;
   }
 
-  /** How many tasks have ended, by status, and when the first of them did. */
-  async ended(): Promise<readonly EndedTasks[]> {
+  /**
+   * The size and the oldest member of each retention set. Those of the mesh's limits are always included, and
+   * the others only if they have members.
+   * @param queues the queues that limit their number of finished tasks
+   */
+  async ended(queues: readonly string[] = []): Promise<readonly EndedTasks[]> {
     const { endedCompleted, endedDead, endedCancelled } = this.#keys;
-    const sets = [
-      { status: TaskStatus.COMPLETED, key: endedCompleted },
-      { status: TaskStatus.DEAD, key: endedDead },
-      { status: TaskStatus.CANCELLED, key: endedCancelled },
-    ];
+    const kinds: RetentionSet[] = [{}, { ownAge: true }, ...queues.map((queue) => ({ queue }))];
+    const sets = kinds.flatMap((kind) =>
+      [
+        { status: TaskStatus.COMPLETED, key: endedCompleted },
+        { status: TaskStatus.DEAD, key: endedDead },
+        { status: TaskStatus.CANCELLED, key: endedCancelled },
+      ].map(({ status, key }) => ({ kind, status, key: key + retentionSuffix(kind) })),
+    );
     const replies = await runPipeline(this.#redis, (pipeline) => {
       for (const { key } of sets) pipeline.zcard(key).zrange(key, 0, "0", "WITHSCORES");
     });
-    return sets.map(({ status }, i) => {
+    return sets.flatMap(({ kind, status }, i) => {
       const [, oldest] = replies[2 * i + 1] as string[];
       const oldestMs = oldest === undefined ? undefined : Number(oldest);
-      return { status, count: replies[2 * i] as number, oldestMs };
+      if (oldestMs === undefined && kind !== kinds[0]) return [];
+      return { ...kind, status, count: replies[2 * i] as number, oldestMs };
     });
   }
 
@@ -319,8 +333,12 @@ export class TaskReader {
   }
 
   /** How far back the finished tasks of a status fit into `maxBytes`. */
-  async byteCutoff(status: TaskStatus, maxBytes: number): Promise<ByteCutoff> {
-    return findByteCutoff(this.#redis, this.#keys, status, maxBytes);
+  async byteCutoff(
+    status: TaskStatus,
+    maxBytes: number,
+    set: RetentionSet = {},
+  ): Promise<ByteCutoff> {
+    return findByteCutoff(this.#redis, this.#keys, status, maxBytes, set);
   }
 
   /** Which of `ids` are tasks. */

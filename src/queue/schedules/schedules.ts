@@ -244,6 +244,8 @@ export class Schedules {
 
   async #template(request: SubmitTaskRequest): Promise<TaskDefinition> {
     const { id, delayMs, runAtMs, idempotencyKey, after, data } = request;
+    if (request.debounce !== undefined)
+      throw inTask("debounce", "is not supported in a schedule: use uniqueKey");
     const own = { id: id !== "", delayMs: delayMs !== undefined, runAt: runAtMs !== undefined };
     for (const [field, isGiven] of Object.entries({
       ...own,

@@ -3,6 +3,7 @@
 // notices to other nodes can then share a call with the next entry. Reads wait for them as usual.
 import type { Command, CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+import { dependsOnOthers } from "./definition-rules.js";
 
 /** The longest that such work waits. */
 export const DEFER_MS = 5;
@@ -30,6 +31,6 @@ function needsNoFollowUp({ kind }: Command): boolean {
 }
 
 /** For other tasks, Redis decides whether they are created or when they may start. */
-function isPlain({ uniqueKey, after, concurrencyKey, parent }: TaskDefinition): boolean {
-  return uniqueKey === "" && after.length === 0 && concurrencyKey === undefined && parent === "";
+function isPlain(task: TaskDefinition): boolean {
+  return !dependsOnOthers(task) && task.concurrencyKey === undefined && task.parent === "";
 }

@@ -5,7 +5,7 @@ import { WireReader } from "../../wire/reader.js";
 import { SubmitCommand } from "../../gen/mesh/v1/command.js";
 import { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
-import { IDEMPOTENCY_WINDOW_MS } from "./definition-rules.js";
+import { IDEMPOTENCY_WINDOW_MS, idempotencyKeyOf } from "./definition-rules.js";
 import { pinsLargerBuffer } from "../../wire/payload.js";
 
 /** What a submission weighs beside its bytes, and what each id and each key of its tasks does. */
@@ -23,6 +23,7 @@ interface Held {
   decoded: TaskDefinition | undefined;
   /** Once it has ended: the number of removals that preceded that. */
   endedAfterRemovals: number | undefined;
+  isEdited?: true;
 }
 
 /** What was submitted together is forgotten together. */
@@ -64,6 +65,20 @@ export class DefinitionCache {
   /** Whether the task, known here, has reached its end; it may have been run again since. */
   hasEnded(id: string): boolean {
     return this.#byId.get(id)?.endedAfterRemovals !== undefined;
+  }
+
+  /** The definition, unless the task has finished or Redis may have changed it. */
+  current(id: string): TaskDefinition | undefined {
+    const held = this.#byId.get(id);
+    if (held === undefined || held.isEdited === true || held.endedAfterRemovals !== undefined)
+      return undefined;
+    const definition = definitionOf(held);
+    return definition.debounce === undefined ? definition : undefined;
+  }
+
+  markEdited(id: string): void {
+    const held = this.#byId.get(id);
+    if (held !== undefined) held.isEdited = true;
   }
 
   /** Whether tasks have been removed since it ended. Only Redis knows which ones. */
@@ -112,7 +127,8 @@ export class DefinitionCache {
       const start = reader.pos;
       const length = reader.uint32();
       reader.pos += length;
-      const { id, idempotencyKey } = task;
+      const { id } = task;
+      const idempotencyKey = idempotencyKeyOf(task);
       if (this.#byId.has(id)) continue;
       // A payload view refers to the whole entry, which may be much larger than `encoded`.
       const decoded = typeof task.data === "string" ? task : undefined;

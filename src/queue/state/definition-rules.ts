@@ -1,6 +1,7 @@
 // What follows from the definition of a task alone, so that every node says the same of it.
 import { keysNotSupported } from "../../contract/input/concurrency-keys.js";
-import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
+import { KeyScope, type TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { QueueError } from "../../contract/errors.js";
 import {
   ADOPTION_SINCE,
@@ -27,12 +28,37 @@ export function deadlineAtMs({
 }
 
 /** Whether Redis alone knows if the task is new, and pending: that depends on other tasks. */
-export function dependsOnOthers({
+export function dependsOnOthers(
+  task: Pick<TaskDefinition, "uniqueKey" | "debounce" | "after" | "placement">,
+): boolean {
+  return mayMatchExisting(task) || task.after.length > 0 || task.placement?.late === true;
+}
+
+/** Whether Redis decides if the submission creates a task or returns an unfinished one. */
+export function mayMatchExisting({
   uniqueKey,
-  after,
-  placement,
-}: Pick<TaskDefinition, "uniqueKey" | "after" | "placement">): boolean {
-  return uniqueKey !== "" || after.length > 0 || placement?.late === true;
+  debounce,
+}: Pick<TaskDefinition, "uniqueKey" | "debounce">): boolean {
+  return uniqueKey !== "" || debounce !== undefined;
+}
+
+type KeyOwner = Pick<TaskDefinition, "keyScope" | "queue" | "type">;
+
+/**
+ * A unique or idempotency key as it is stored. Keys, queues and types contain no control characters, and
+ * operations and merged submissions use the prefixes 1 and 2.
+ */
+export function scopedKey({ keyScope, queue, type }: KeyOwner, key: string): string {
+  if (keyScope === undefined || key === "") return key;
+  return keyScope === KeyScope.QUEUE ? `\u0003${queue}\u0003${key}` : `\u0004${type}\u0004${key}`;
+}
+
+export function uniqueKeyOf(task: TaskDefinition): string {
+  return scopedKey(task, task.uniqueKey);
+}
+
+export function idempotencyKeyOf(task: TaskDefinition): string {
+  return scopedKey(task, task.idempotencyKey);
 }
 
 /**
@@ -42,6 +68,11 @@ export function dependsOnOthers({
  * @throws QueueError "not_upgraded"
  */
 export function asSpoken(definition: TaskDefinition, version: number): TaskDefinition {
+  if (version < TASK_CONTROL_SINCE) {
+    for (const field of ["debounce", "retention", "keyScope"] as const) {
+      if (definition[field] !== undefined) throw notUpgraded(field, TASK_CONTROL_SINCE);
+    }
+  }
   if (version < KEYS_SINCE && definition.concurrencyKey !== undefined) {
     throw keysNotSupported("concurrencyKey");
   }

@@ -47,6 +47,7 @@ export const SCHEDULE_SKIPS_SINCE = 4;
 /** From this version on, errors have a code and causes. An older leader would omit them from Redis. */
 export const ERROR_DETAILS_SINCE = 4;
 export { BULK_SINCE } from "../../contract/input/bulk-actions.js";
+export { TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 
 /** The log, or a snapshot, is of a later version than this program understands: it is to be upgraded. */

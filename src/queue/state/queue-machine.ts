@@ -249,6 +249,8 @@ export class QueueMachine implements StateMachine {
   /** @param submissions what is left of the entry's submissions, as they are encoded */
   #learn({ batch, operationId }: Step, submissions: Uint8Array[]): void {
     for (const { kind } of batch.commands) {
+      if (kind?.$case === "edit")
+        for (const id of kind.value.taskIds) this.definitions.markEdited(id);
       if (kind?.$case !== "submit") continue;
       const encoded = operationId === undefined ? submissions.shift() : undefined;
       this.definitions.add(kind.value.tasks, encoded);

@@ -1,6 +1,7 @@
 // What is set for named queues, as every node holds it in memory: it changes only by applying the
 // log, so that a pause outlives the leader, and a new leader's rate limits go on where the last one's
 // were.
+import { hasRetention } from "../../contract/resources/queue.js";
 import { hasKeyLimits } from "../../contract/input/concurrency-keys.js";
 import type { CommandBatch, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import type {
@@ -22,11 +23,16 @@ interface Entry {
   rate: RateState;
 }
 
-/** Clients that predate per-key limits omit them, so only an empty rule removes them. */
+/** Clients that predate per-key limits or retention omit them, so only an empty rule removes them. */
 function changedLimits(before: QueueLimits, change: QueueLimits | undefined): QueueLimits {
   if (change === undefined) return before;
   const perKey = change.perKey ?? before.perKey;
-  return { ...change, perKey: hasKeyLimits(perKey) ? perKey : undefined };
+  const retention = change.retention ?? before.retention;
+  return {
+    ...change,
+    perKey: hasKeyLimits(perKey) ? perKey : undefined,
+    retention: hasRetention(retention) ? retention : undefined,
+  };
 }
 
 export class QueueTable {
@@ -154,6 +160,10 @@ export function isEqualLimits(a: QueueLimits, b: QueueLimits): boolean {
   return (
     a.concurrency === b.concurrency &&
     a.weight === b.weight &&
+    a.retention?.completedMs === b.retention?.completedMs &&
+    a.retention?.deadMs === b.retention?.deadMs &&
+    a.retention?.completedCount === b.retention?.completedCount &&
+    a.retention?.deadCount === b.retention?.deadCount &&
     isEqualRate(a.rate, b.rate) &&
     a.perKey?.concurrency === b.perKey?.concurrency &&
     a.perKey?.ordered === b.perKey?.ordered &&

@@ -1,14 +1,18 @@
 // From what a client asked for to a task with every default resolved, or to the refusal that names
 // the field at fault.
+import type { EditCommand } from "../../gen/mesh/v1/command.js";
 import type { Complete } from "../../contract/resources/fields.js";
 import {
   type AdoptionScope,
   type Backoff,
   BackoffType,
+  type Debounce,
+  KeyScope,
   OnDependencyFailure,
   type TaskDefinition,
+  type TaskRetention,
 } from "../../gen/mesh/v1/task.js";
-import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import type { EditTaskRequest, SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { requireThat } from "../../contract/errors.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { DEFAULT_QUEUE, isName, NAME_RULE, isUlid } from "../../contract/input/identifiers.js";
@@ -78,7 +82,8 @@ export function defineTask(
     "parent",
     "must be the id of a task",
   );
-  const runAtMs = runAt(request, nowMs);
+  const debounce = checkedDebounce(request);
+  const runAtMs = runAt(debounce ?? request, nowMs);
   const data = checkedData(request.data, defaults.maxDataBytes);
   const backoff = checkedBackoff(request.backoff, defaults.backoff);
   const deadlineMs = checkedDeadline(request.deadlineMs, runAtMs - nowMs);
@@ -114,9 +119,83 @@ export function defineTask(
     adoptsWithin: adoptionScope(request),
     joinsAncestors: undefined,
     concurrencyKey: checkedConcurrencyKey(request.concurrencyKey),
+    debounce,
+    retention: checkedRetention(request.retention),
+    keyScope: checkedKeyScope(request.keyScope),
+    edited: undefined,
+    queueRetention: undefined,
+    countedByQueue: undefined,
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,
   } satisfies Complete<TaskDefinition>;
+}
+
+/** The values of an edit, checked like those of a submission. @throws QueueError "invalid_field" */
+export function defineEdit(
+  request: EditTaskRequest,
+  nowMs: number,
+  maxDataBytes: number,
+): Pick<EditCommand, "data" | "priority" | "runAtMs"> {
+  const { data, priority } = request;
+  const isRescheduled = request.delayMs !== undefined || request.runAtMs !== undefined;
+  const isEmpty = data === undefined && priority === undefined && !isRescheduled;
+  requireThat(
+    !isEmpty,
+    "data",
+    "is missing: set at least one of data, priority, delayMs and runAt",
+  );
+  requireThat((priority ?? 0) <= MAX_PRIORITY, "priority", PRIORITY_RULE);
+  return {
+    data: data === undefined ? undefined : payloadText(checkedData(data, maxDataBytes)),
+    priority,
+    runAtMs: isRescheduled ? runAt(request, nowMs) : undefined,
+  };
+}
+
+function checkedDebounce(request: SubmitTaskRequest): Debounce | undefined {
+  const { debounce } = request;
+  if (debounce === undefined) return undefined;
+  const { key, delayMs, maxDelayMs = LIMITS.aheadMs } = debounce;
+  requireThat(key !== "", "debounce.key", "must not be empty");
+  checkedKey("debounce.key", key);
+  checkDuration("debounce.delayMs", delayMs);
+  checkDuration("debounce.maxDelayMs", maxDelayMs);
+  requireThat(maxDelayMs >= delayMs, "debounce.maxDelayMs", "must be at least debounce.delayMs");
+  // A replay of the parent would submit its old data again, and replace newer data.
+  const childRule = "is not supported for a child task: submit it with a client, inside a step";
+  requireThat(request.parent === "", "debounce", childRule);
+  const conflicts = {
+    delayMs: request.delayMs !== undefined,
+    runAt: request.runAtMs !== undefined,
+    deadlineMs: request.deadlineMs !== undefined,
+    uniqueKey: request.uniqueKey !== "",
+    after: request.after.length > 0,
+  };
+  for (const [field, isSet] of Object.entries(conflicts)) {
+    requireThat(!isSet, field, "cannot be combined with debounce: omit one of them");
+  }
+  return debounce;
+}
+
+export function checkedRetention<Rule extends TaskRetention>(
+  rule: Rule | undefined,
+): Rule | undefined {
+  if (rule === undefined) return undefined;
+  checkDuration("retention.completedMs", rule.completedMs ?? 0);
+  checkDuration("retention.deadMs", rule.deadMs ?? 0);
+  return rule;
+}
+
+function checkDuration(field: string, ms: number): void {
+  requireThat(ms >= 0 && ms <= LIMITS.aheadMs, field, `must be 0 to ${LIMITS.aheadMs} (ten years)`);
+}
+
+/** Undefined for the whole mesh. */
+function checkedKeyScope(scope: KeyScope = KeyScope.MESH): KeyScope | undefined {
+  if (scope === KeyScope.MESH || scope === KeyScope.UNSPECIFIED) return undefined;
+  const isKnown = scope === KeyScope.QUEUE || scope === KeyScope.TYPE;
+  requireThat(isKnown, "keyScope", `${scope} is not a valid mesh.v1.KeyScope`);
+  return scope;
 }
 
 function adoptionScope({
@@ -139,7 +218,7 @@ export function checkedConcurrencyKey(key: string | undefined): string | undefin
   return checkedKey("concurrencyKey", key);
 }
 
-function checkedKey(field: string, key: string): string {
+export function checkedKey(field: string, key: string): string {
   if (key === "") return key;
   requireThat(key.length <= LIMITS.keyLength, field, KEY_LENGTH_RULE);
   requireThat(isPlain(key), field, PLAIN_RULE);
@@ -203,7 +282,7 @@ function checkedData(data: Payload, maxBytes: number): Payload {
   return data;
 }
 
-function runAt(request: SubmitTaskRequest, nowMs: number): number {
+function runAt(request: Pick<SubmitTaskRequest, "delayMs" | "runAtMs">, nowMs: number): number {
   const { delayMs, runAtMs } = request;
   requireThat(
     delayMs === undefined || runAtMs === undefined,

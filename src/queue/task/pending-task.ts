@@ -24,6 +24,8 @@ export interface StoredPendingTask {
   readonly lapses: number;
   /** It was assigned before, so it may have steps. */
   readonly resumed?: true | undefined;
+  /** See `Assignment.mutable`. */
+  readonly mutable?: true | undefined;
   readonly runAtMs: number;
   /** Milliseconds since the epoch; 0 for none. */
   readonly deadlineAtMs: number;
@@ -54,6 +56,7 @@ export function pendingFromDefinition(task: TaskDefinition, sequence: number): P
     losses: 0,
     lapses: 0,
     resumed: undefined,
+    mutable: undefined,
     runAtMs: task.runAtMs,
     deadlineAtMs: deadlineAtMs(task),
   };
@@ -84,6 +87,7 @@ export function pendingFromRelease(
     losses: assignment.losses + (reason === AttemptOutcome.LOST ? 1 : 0),
     lapses: assignment.lapses + (reason === AttemptOutcome.LAPSED ? 1 : 0),
     resumed: true,
+    mutable: assignment.mutable === true || undefined,
     runAtMs: assignment.runAtMs,
     deadlineAtMs: assignment.deadlineAtMs,
   };

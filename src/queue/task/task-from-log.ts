@@ -43,6 +43,9 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     children: state.children,
     metadata: definition.metadata,
     concurrencyKey: definition.concurrencyKey,
+    debounce: definition.debounce,
+    retention: definition.retention,
+    keyScope: definition.keyScope,
   } satisfies Complete<Omit<Task, "unopened" | "payloadHidden">>;
 }
 
@@ -88,6 +91,10 @@ export function isAlike(one: TaskDefinition, other: TaskDefinition): boolean {
     one.parent === other.parent &&
     one.after.length === 0 &&
     other.after.length === 0 &&
+    one.keyScope === other.keyScope &&
+    one.debounce === other.debounce &&
+    one.retention?.completedMs === other.retention?.completedMs &&
+    one.retention?.deadMs === other.retention?.deadMs &&
     // The default is one object for all; who names one of his own is told whole tasks.
     one.backoff === other.backoff
   );

@@ -8,6 +8,8 @@ const REMEDIES = {
   unknown_type: "start a worker that handles the type, or correct the name",
   not_found: "check the id: finished tasks are removed after the retention period",
   gone: "",
+  not_editable: "",
+  not_deletable: "",
   already_ended: "",
   not_retryable: "",
   invalid_cursor: "",

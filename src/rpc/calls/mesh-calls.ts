@@ -1,7 +1,6 @@
 // What can be asked of the mesh: submissions that stay one task however often they are sent, reads, changes, and
 // power over the cluster. Made once for everybody, or for each caller whose calls are handed on.
-import { BULK_SINCE, bulkNotSupported } from "../../contract/input/bulk-actions.js";
-import { KEYS_SINCE, keysNotSupported } from "../../contract/input/concurrency-keys.js";
+import { notUpgraded } from "../../contract/input/mesh-versions.js";
 import type { PeerPool } from "../transport/client-pool.js";
 import { stubOf } from "../transport/unary-client.js";
 import { taskIds } from "../transport/task-ids.js";
@@ -31,8 +30,7 @@ import {
   WAIT_SLACK_MS,
 } from "./fixed-bounds.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
-import { bulkFieldOf } from "./bulk-support.js";
-import { checkingKeys, keyFieldOf } from "./key-support.js";
+import { checkingVersions, requirementOf } from "./version-support.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 import { problemFrom } from "../transport/status.js";
 import type { Peers } from "./peers.js";
@@ -95,7 +93,7 @@ export class MeshCalls {
 
   #openLane(maxWaitMs: number): Lane {
     const { recent, spans } = this.#parts;
-    const send = checkingKeys(batchSender(this.#caller), () => this.#supports(KEYS_SINCE));
+    const send = checkingVersions(batchSender(this.#caller), (version) => this.#supports(version));
     const batcher = new SubmissionBatcher(spans?.calling(send) ?? send, { maxWaitMs });
     const submit: Submit = (item, signal) => batcher.submit(item, signal);
     const traced = spans?.submitting(submit);
@@ -118,13 +116,9 @@ export class MeshCalls {
     request: RequestOf<Name>,
     limits?: CallLimits,
   ): Promise<ResponseOf<Name>> {
-    const bulkField = bulkFieldOf(name, request);
-    if (bulkField !== undefined && !(await this.#supports(BULK_SINCE, limits))) {
-      throw new MeshRefusal(problemFrom(bulkNotSupported(bulkField)));
-    }
-    const field = keyFieldOf(request);
-    if (field !== undefined && !(await this.#supports(KEYS_SINCE, limits))) {
-      throw new MeshRefusal(problemFrom(keysNotSupported(field)));
+    const required = requirementOf(name, request);
+    if (required !== undefined && !(await this.#supports(required[1], limits))) {
+      throw new MeshRefusal(problemFrom(notUpgraded(...required)));
     }
     const invoke = (): Promise<ResponseOf<Name>> => this.#caller.invoke(name, request, limits);
     const { right, scans }: RpcRow = RPCS[name];

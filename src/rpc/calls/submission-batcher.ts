@@ -54,6 +54,7 @@ function encodedBytesOf(item: SubmitTaskRequest): number {
   const { data, after, metadata, requires, idempotencyKey, uniqueKey, concurrencyKey = "" } = item;
   let bytes = bulkBytes({ data: { length: Buffer.byteLength(data) }, after });
   bytes += Buffer.byteLength(idempotencyKey + uniqueKey + concurrencyKey + requires.join());
+  if (item.debounce !== undefined) bytes += Buffer.byteLength(item.debounce.key);
   for (const [key, value] of Object.entries(metadata)) bytes += Buffer.byteLength(key + value);
   return bytes;
 }

@@ -43,7 +43,7 @@ export function outcomeOf(
 /** By its keys alone a submission may be a task of another id, which is there already. */
 function mayBeOf(item: SubmitTaskRequest, { task, created }: SubmitTaskResponse): boolean {
   if (task === undefined) return false;
-  const hasKey = item.idempotencyKey !== "" || item.uniqueKey !== "";
+  const hasKey = item.idempotencyKey !== "" || item.uniqueKey !== "" || item.debounce !== undefined;
   return task.id === item.id || (!created && hasKey);
 }
 

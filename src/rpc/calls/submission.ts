@@ -2,13 +2,23 @@
 // here, since others share the call; everything else is judged by the node, which names the field.
 import { stringifyField } from "../../contract/input/json-text.js";
 import { isSpanContextValid, trace } from "@opentelemetry/api";
-import { DEPENDENCY_POLICIES, submitRequest } from "../../contract/resources/submission.js";
+import {
+  DEPENDENCY_POLICIES,
+  KEY_SCOPES,
+  submitRequest,
+} from "../../contract/resources/submission.js";
 import { BackoffType } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
 import type { TraceCarrier } from "../../platform/tracing/trace-context.js";
 import { checkValue } from "../../contract/task-types/standard-schema.js";
-import type { Backoff, SubmitOptions, TaskType } from "../../contract/task-types/index.js";
+import type {
+  Backoff,
+  Debounce,
+  Retention,
+  SubmitOptions,
+  TaskType,
+} from "../../contract/task-types/index.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
 import { invalidField } from "./client-errors.js";
 import {
@@ -31,7 +41,7 @@ import { carrierOf } from "../../platform/tracing/propagation.js";
 
 const BACKOFF_TYPES = { exponential: BackoffType.EXPONENTIAL, fixed: BackoffType.FIXED } as const;
 
-const RULES: Rules<SubmitOptions> = {
+export const SUBMIT_RULES: Rules<SubmitOptions> = {
   queue: TEXT,
   priority: [
     (value) => isWhole(value) || (isText(value) && isOneOf(PRIORITY_BY_WORD)(value)),
@@ -52,6 +62,12 @@ const RULES: Rules<SubmitOptions> = {
   ],
   idempotencyKey: KEY,
   uniqueKey: KEY,
+  keyScope: [isOneOf(KEY_SCOPES), 'must be "mesh", "queue" or "type"'],
+  debounce: [
+    hasEach("key", "delayMs"),
+    'must be an object with key and delayMs, such as { key: "document-17", delayMs: 2000 }',
+  ],
+  retention: [isObject, "must be an object, such as { completedMs: 60000 }"],
   concurrencyKey: KEY,
   metadata: [
     (value) => isObject(value) && Object.values(value).every(isText),
@@ -62,6 +78,9 @@ const RULES: Rules<SubmitOptions> = {
   traceparent: TEXT,
   tracestate: TEXT,
 };
+
+const DEBOUNCE_RULES: Rules<Debounce> = { key: KEY, delayMs: DURATION, maxDelayMs: DURATION };
+const RETENTION_RULES: Rules<Retention> = { completedMs: DURATION, deadMs: DURATION };
 
 const BACKOFF_RULES: Rules<Backoff> = {
   type: [isOneOf(BACKOFF_TYPES), 'must be "exponential" or "fixed"'],
@@ -77,10 +96,12 @@ const BACKOFF_RULES: Rules<Backoff> = {
 export function submissionOf(type: string, data: string, given: SubmitOptions): SubmitTaskRequest {
   requireText("type", type);
   const options = withoutNulls(given);
-  holdTo(RULES, options);
+  holdTo(SUBMIT_RULES, options);
   warnOfJsonLoss(type, "metadata", options.metadata);
   const backoff = options.backoff && withoutNulls(options.backoff);
   if (backoff !== undefined) holdTo(BACKOFF_RULES, backoff, "backoff.");
+  if (options.debounce) holdTo(DEBOUNCE_RULES, withoutNulls(options.debounce), "debounce.");
+  if (options.retention) holdTo(RETENTION_RULES, withoutNulls(options.retention), "retention.");
   const carrier: TraceCarrier =
     options.traceparent === undefined ? activeTrace() : { traceparent: options.traceparent };
   return submitRequest(options, {

@@ -32,6 +32,8 @@ const CATALOGUE: Readonly<Record<QueueErrorCode, Mapping>> = {
   not_found: { grpc: status.NOT_FOUND, http: 404 },
   not_retryable: { grpc: status.FAILED_PRECONDITION, http: 409 },
   last_worker: { grpc: status.FAILED_PRECONDITION, http: 409 },
+  not_editable: { grpc: status.FAILED_PRECONDITION, http: 409 },
+  not_deletable: { grpc: status.FAILED_PRECONDITION, http: 409 },
   already_ended: { grpc: status.FAILED_PRECONDITION, http: 409 },
   not_leader: { grpc: status.FAILED_PRECONDITION, http: 503 },
   wrong_node: { grpc: status.FAILED_PRECONDITION, http: 503 },

@@ -1,11 +1,20 @@
 // What an application asks of the mesh: tasks submitted, awaited, found and changed.
 import { payload, type ValueOf } from "../../contract/resources/fields.js";
 import { STEP } from "../../contract/resources/step.js";
-import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
+import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
+import { differences, keyConflict } from "../../contract/resources/duplicates.js";
+import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
+import {
+  type BulkCancelOptions,
+  type BulkOptions,
+  changeTasks,
+  type TaskSelection,
+} from "./bulk-actions.js";
+import { warnOfJsonLoss, warnOfKeyConflict } from "../../contract/task-types/warnings.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { type Task as WireTask, TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
-import type { SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
+import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { checkValue } from "../../contract/task-types/standard-schema.js";
 import type {
   DataOf,
@@ -26,15 +35,24 @@ import {
 import { Delivery, notSentInTime } from "./delivery.js";
 import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-bounds.js";
 import { CALL_RULES, type CallOptions, type OpenCall, type OpenCalls } from "./open-calls.js";
-import { FLAG, holdTo, KEY, isArray, isObject, requireText } from "../../rpc/calls/option-rules.js";
+import {
+  FLAG,
+  holdTo,
+  KEY,
+  isArray,
+  isObject,
+  requireText,
+  type Rules,
+  withoutNulls,
+} from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
-import { dataTextOf, jsonOf, submissionOf } from "../../rpc/calls/submission.js";
+import { dataTextOf, jsonOf, submissionOf, SUBMIT_RULES } from "../../rpc/calls/submission.js";
 import { type Task, taskFrom } from "../../contract/task-types/task.js";
 import { TaskChanges, type WatchFilter } from "./task-changes.js";
 import { KeyOrder, type Turn } from "./key-order.js";
-import { selectionOf, type TaskFilter } from "./task-filter.js";
+import { requireSelectors, selectionOf, type TaskFilter } from "./task-filter.js";
 import { present } from "../../rpc/calls/answers.js";
 
 type NameOf<Types extends TaskTypes> = keyof Types & string;
@@ -66,6 +84,18 @@ export interface RetryOptions extends CallOptions {
   /** Also retry the dependents and descendants that were cancelled with it. */
   readonly dependents?: boolean | undefined;
 }
+
+/** What `edit` changes. Omitted fields keep their values, and `delayMs` is counted from now. */
+export interface TaskEdit extends Pick<SubmitOptions, "priority" | "delayMs" | "runAt"> {
+  readonly data?: unknown;
+}
+
+const EDIT_RULES: Rules<TaskEdit> = {
+  data: [() => true, ""],
+  priority: SUBMIT_RULES.priority,
+  delayMs: SUBMIT_RULES.delayMs,
+  runAt: SUBMIT_RULES.runAt,
+};
 
 /** A submission before validation. `options` includes the defaults of its type. */
 export interface OutgoingTask {
@@ -193,6 +223,13 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     );
   }
 
+  /** Returns the newest task that matches, such as `{ uniqueKey: "order-17" }`, or undefined. */
+  async find(filter: TaskFilter, call: CallOptions = {}): Promise<Task | undefined> {
+    requireSelectors(filter);
+    for await (const task of this.#list(filter, 1, call)) return task;
+    return undefined;
+  }
+
   /**
    * Waits for a task to finish with any outcome. Without `timeoutMs`, waits indefinitely.
    *
@@ -226,6 +263,60 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       this.#mesh.call("retryTask", { id, operation, dependents }, limits),
     );
     return taskFrom(present(task));
+  }
+
+  /**
+   * Changes the data, priority or start time of a task that is neither running nor finished.
+   *
+   * @throws RefusedError "not_found", "not_editable", "already_ended"
+   */
+  async edit(id: string, changes: TaskEdit, call: CallOptions = {}): Promise<Task> {
+    requireText("id", id);
+    const { priority, delayMs, runAt } = checkedEdit(changes);
+    const request = {
+      id,
+      operation: newOperation(Date.now()),
+      data: changes.data === undefined ? undefined : jsonOf(changes.data, "data"),
+      priority: typeof priority === "string" ? PRIORITY_BY_WORD[priority] : priority,
+      delayMs,
+      runAtMs: runAt?.getTime(),
+    };
+    const { task } = await this.#calls.run(call, ({ limits }) =>
+      this.#mesh.call("editTask", request, limits),
+    );
+    const edited = taskFrom(present(task));
+    warnOfJsonLoss(edited.type, "data", changes.data);
+    return edited;
+  }
+
+  /**
+   * Permanently deletes a finished task with its result, steps and logs.
+   *
+   * @throws RefusedError "not_found", "not_deletable"
+   */
+  async delete(id: string, call: CallOptions = {}): Promise<void> {
+    requireText("id", id);
+    const request = { id, operation: newOperation(Date.now()) };
+    await this.#calls.run(call, ({ limits }) => this.#mesh.call("deleteTask", request, limits));
+  }
+
+  /** Cancels the unfinished tasks that match, and returns their number. */
+  cancelMany(selection: TaskSelection, options: BulkCancelOptions = {}): Promise<number> {
+    return this.#changeMany(TaskAction.CANCEL, selection, options);
+  }
+
+  /** Retries the dead tasks that match, and cancelled ones if `ids` or `status` selects them. Returns their number. */
+  retryMany(selection: TaskSelection, options: BulkOptions = {}): Promise<number> {
+    return this.#changeMany(TaskAction.RETRY, selection, options);
+  }
+
+  /** Deletes the finished tasks that match, except those that another task still needs. Returns their number. */
+  deleteMany(selection: TaskSelection, options: BulkOptions = {}): Promise<number> {
+    return this.#changeMany(TaskAction.DELETE, selection, options);
+  }
+
+  #changeMany(action: TaskAction, selection: TaskSelection, options: BulkOptions): Promise<number> {
+    return changeTasks({ mesh: this.#mesh, calls: this.#calls }, action, selection, options);
   }
 
   /**
@@ -267,9 +358,13 @@ export class Client<Types extends TaskTypes = TaskTypes> {
 
   /** Iterates over matching tasks, newest first by default. Pages are fetched on demand. */
   list(filter: TaskFilter = {}, call: CallOptions = {}): AsyncIterable<Task> {
+    return this.#list(filter, PAGE_ITEMS, call);
+  }
+
+  #list(filter: TaskFilter, limit: number, call: CallOptions): AsyncIterable<Task> {
     const asked = {
       ...selectionOf(filter),
-      ...{ status: WireStatus.UNSPECIFIED, type: "", queue: "", limit: PAGE_ITEMS },
+      ...{ status: WireStatus.UNSPECIFIED, type: "", queue: "", limit },
     };
     return itemsOf(async (cursor) => {
       const page = await this.#calls.run(call, ({ limits }) =>
@@ -295,12 +390,14 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     this.#stop();
   }
 
-  #handleOf<Name extends NameOf<Types>>(
-    type: Name,
-    { task, created }: SubmitTaskResponse,
-  ): TaskHandle<ResultOf<Types[Name]>> {
+  #handleOf(request: SubmitTaskRequest, { task, created }: SubmitTaskResponse): TaskHandle {
+    const { type } = request;
     const id = task?.id ?? "";
-    return new TaskHandle(id, created, (call) => this.#resultOf(type, id, call));
+    const result = (call: CallOptions): Promise<unknown> => this.#resultOf(type, id, call);
+    if (created || task === undefined) return new TaskHandle(id, created, result);
+    const conflict = keyConflict(task, request);
+    if (conflict !== undefined) warnOfKeyConflict(conflict);
+    return new TaskHandle(id, false, result, differences(task, request));
   }
 
   #takeTurn(type: string, options: SubmitOptions): Turn | undefined {
@@ -355,7 +452,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     if (turn !== undefined) await turn.ready;
     const response = this.#mesh.submit(request, delivery);
     turn?.release();
-    return this.#handleOf(type, await response);
+    return this.#handleOf(request, await response);
   }
 
   /** The tasks share one timer. Those acknowledged before it expires keep their handles. */
@@ -433,6 +530,12 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const field = checked.path === "" ? "result" : `result.${checked.path}`;
     throw invalidField(field, `of task ${id} does not match its schema: ${checked.message}`);
   }
+}
+
+function checkedEdit(given: TaskEdit): TaskEdit {
+  const changes = withoutNulls(given);
+  holdTo(EDIT_RULES, changes);
+  return changes;
 }
 
 /** Rethrows anything that is not the outcome of a task, such as the caller's abort reason. */

@@ -21,7 +21,10 @@ export type {
   Step,
   Submission,
   SubmissionOutcome,
+  TaskEdit,
 } from "./client.js";
+export type { BulkCancelOptions, BulkOptions, TaskSelection } from "./bulk-actions.js";
+export type { Difference } from "../../contract/resources/duplicates.js";
 export {
   type ErrorCode,
   RefusedError,
@@ -30,7 +33,14 @@ export {
   UnavailableError,
 } from "../../rpc/calls/client-errors.js";
 export type { CallOptions } from "./open-calls.js";
-export type { PerKeyLimits, Queue, QueueCounts, QueueLimits, Queues } from "./queues.js";
+export type {
+  PerKeyLimits,
+  Queue,
+  QueueCounts,
+  QueueLimits,
+  QueueRetention,
+  Queues,
+} from "./queues.js";
 export type { Schedule, ScheduledTask, ScheduleOptions, Schedules } from "./schedules.js";
 export type { Attempt, Task, TaskStatus } from "../../contract/task-types/task.js";
 export type { EndedAttempt, TaskChange, TaskChanges, WatchFilter } from "./task-changes.js";

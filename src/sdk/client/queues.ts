@@ -8,6 +8,7 @@ import type { Queue as WireQueue } from "../../gen/mesh/v1/queue_service.js";
 import { PAGE_ITEMS } from "./fixed-bounds.js";
 import type { CallOptions, OpenCalls } from "./open-calls.js";
 import {
+  DURATION,
   FLAG,
   hasEach,
   holdTo,
@@ -15,6 +16,7 @@ import {
   isObject,
   isWhole,
   requireText,
+  type Rule,
   type Rules,
   WHOLE,
   withoutNulls,
@@ -34,6 +36,16 @@ export interface QueueLimits {
   readonly weight?: number | undefined;
   /** Limits for each `concurrencyKey`. Omit it to keep the current ones, or pass null to remove them. */
   readonly perKey?: PerKeyLimits | null | undefined;
+  /** Applies to tasks submitted from now on. Omit it to keep the current one, or pass null to remove it. */
+  readonly retention?: QueueRetention | null | undefined;
+}
+
+/** How long, and how many, finished tasks a queue keeps. The limits for dead tasks also apply to cancelled ones. */
+export interface QueueRetention {
+  readonly completedMs?: number | null | undefined;
+  readonly deadMs?: number | null | undefined;
+  readonly completedCount?: number | null | undefined;
+  readonly deadCount?: number | null | undefined;
 }
 
 /** Limits that apply separately to each concurrency key in a queue. */
@@ -54,6 +66,8 @@ export interface Queue {
   readonly rate: { readonly count: number; readonly perMs: number; readonly burst: number } | null;
   readonly weight: number;
   readonly perKey: (Pick<Queue, "concurrency" | "rate"> & { readonly ordered: boolean }) | null;
+  /** Absent if only the limits of the mesh apply. */
+  readonly retention?: Readonly<Record<keyof QueueRetention, number | null>>;
   /** Task counts by state; null while Redis is unavailable. */
   readonly counts: QueueCounts | null;
 }
@@ -63,14 +77,22 @@ export type QueueCounts = Readonly<
 >;
 
 const RATE: Rules<NonNullable<QueueLimits["rate"]>> = { count: WHOLE, perMs: WHOLE, burst: WHOLE };
+const REMOVABLE: Rule = [
+  (value) => isObject(value) && !isArray(value),
+  "must be an object, or null to remove it",
+];
 const LIMITS: Rules<QueueLimits> = {
   concurrency: WHOLE,
   rate: [hasEach("count", "perMs"), "must be an object with count and perMs"],
   weight: WHOLE,
-  perKey: [
-    (value) => isObject(value) && !isArray(value),
-    "must be an object, or null to remove it",
-  ],
+  perKey: REMOVABLE,
+  retention: REMOVABLE,
+};
+const RETENTION: Rules<QueueRetention> = {
+  completedMs: DURATION,
+  deadMs: DURATION,
+  completedCount: WHOLE,
+  deadCount: WHOLE,
 };
 const PER_KEY: Rules<PerKeyLimits> = {
   // On the wire, 0 means unlimited.
@@ -111,10 +133,11 @@ export class Queues {
     return QUEUE.value(present(queue));
   }
 
-  /** Replaces the limits of the queue, but keeps `perKey` if it is omitted. */
+  /** Replaces the limits of the queue, but keeps `perKey` and `retention` if they are omitted. */
   async limit(name: string, limits: QueueLimits, options: CallOptions = {}): Promise<Queue> {
     holdTo(LIMITS, withoutNulls(limits));
-    const { rate, perKey } = limits;
+    const { rate, perKey, retention } = limits;
+    if (retention) holdTo(RETENTION, withoutNulls(retention), "retention.");
     if (rate) holdTo(RATE, withoutNulls(rate), "rate.");
     if (perKey) holdTo(PER_KEY, withoutNulls(perKey), "perKey.");
     if (perKey?.rate) holdTo(RATE, withoutNulls(perKey.rate), "perKey.rate.");

@@ -1,8 +1,10 @@
 // Which tasks a listing is asked for: by state, type, queue, node, time and text.
+import { invalidField } from "../../rpc/calls/client-errors.js";
 import { statusByName } from "../../contract/resources/task.js";
 import { type TaskFilter as WireFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
 import {
   holdTo,
+  isObject,
   isOneOf,
   isText,
   type Rule,
@@ -23,6 +25,11 @@ export interface TaskFilter {
   readonly worker?: OneOrMore<string> | undefined;
   /** One concurrency key, matched exactly. */
   readonly concurrencyKey?: string | undefined;
+  /** Found without a scan, finished or not. Combine it with `queue` or `type` for one scope. */
+  readonly uniqueKey?: string | undefined;
+  readonly debounceKey?: string | undefined;
+  /** Found for 24 hours. A key with a `keyScope` also needs its `queue` or `type`. */
+  readonly idempotencyKey?: string | undefined;
   /** Id of the task whose handler submitted them. */
   readonly parent?: string | undefined;
   /** Submitted at this time or later. */
@@ -53,6 +60,9 @@ const RULES: Rules<TaskFilter> = {
   queue: NAMES,
   worker: NAMES,
   concurrencyKey: KEY,
+  uniqueKey: KEY,
+  debounceKey: KEY,
+  idempotencyKey: KEY,
   parent: TEXT,
   from: TIME,
   to: TIME,
@@ -75,6 +85,9 @@ export function selectionOf(given: TaskFilter): {
       queues: listOf(filter.queue),
       workerIds: listOf(filter.worker),
       concurrencyKey: filter.concurrencyKey,
+      uniqueKey: filter.uniqueKey,
+      debounceKey: filter.debounceKey,
+      idempotencyKey: filter.idempotencyKey,
       parent: filter.parent,
       fromMs: filter.from?.getTime(),
       toMs: filter.to?.getTime(),
@@ -85,6 +98,25 @@ export function selectionOf(given: TaskFilter): {
     },
     order: ORDERS[filter.order ?? "newest"],
   };
+}
+
+/**
+ * For calls in which an ignored selector would pick the wrong tasks: a missing value is usually a bug.
+ * @throws RefusedError "invalid_field"
+ */
+export function requireSelectors(filter: object): void {
+  if (!isObject(filter)) throw invalidField("filter", "must be an object");
+  for (const [name, value] of Object.entries(filter) as [string, unknown][]) {
+    if (
+      value === undefined ||
+      value === null ||
+      value === "" ||
+      (Array.isArray(value) && value.length === 0)
+    )
+      throw invalidField(name, "is empty, which would match every task: give a value, or omit it");
+  }
+  if (Object.keys(filter).every((name) => name === "order"))
+    throw invalidField("filter", "is empty: give at least one field, such as a queue or a status");
 }
 
 function listOf<Value>(given: OneOrMore<Value> | undefined): Value[] {

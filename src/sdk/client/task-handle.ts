@@ -1,4 +1,5 @@
 // A reference to a submitted task, and waiting for that task to finish.
+import type { Difference } from "../../contract/resources/duplicates.js";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
@@ -12,6 +13,8 @@ import type { CallOptions, OpenCall } from "./open-calls.js";
 /** Waits for the result of a task. */
 export type AwaitResult<Result> = (options: CallOptions) => Promise<Result>;
 
+const NO_DIFFERENCES: readonly Difference[] = Object.freeze([]);
+
 /** A reference to a task that the mesh has stored durably. */
 export class TaskHandle<Result = unknown> {
   readonly #result: AwaitResult<Result>;
@@ -22,6 +25,8 @@ export class TaskHandle<Result = unknown> {
     /** False if a task with the same key already existed. The handle then refers to that task. */
     readonly created: boolean,
     result: AwaitResult<Result>,
+    /** If the task already existed: the fields in which it differs from the submission. */
+    readonly differs: readonly Difference[] = NO_DIFFERENCES,
   ) {
     this.#result = result;
   }

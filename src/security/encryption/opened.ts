@@ -6,6 +6,7 @@ import type { Task, TaskDefinition, TaskError } from "../../gen/mesh/v1/task.js"
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import { mapErrorTexts } from "./error-texts.js";
 import {
+  type DataOwner,
   FIELD,
   givenPlace,
   metadataField,
@@ -18,7 +19,7 @@ import { CannotOpen, type Seals } from "./seals.js";
 import { payloadText } from "../../wire/payload.js";
 import type { ListTaskStepsResponse, Step } from "../../gen/mesh/v1/steps.js";
 
-type Given = Pick<TaskDefinition, "id" | "schedule" | "data" | "metadata">;
+type Given = DataOwner & Pick<TaskDefinition, "data" | "metadata">;
 type Open = (text: string, place: Place) => string;
 
 /** As its handler is to be given it. @throws CannotOpen */

@@ -42,6 +42,14 @@ function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
       }));
       return { $case: "recordSteps", value: { steps } };
     }
+    case "edit": {
+      const { data, dataOwner: owner } = kind.value;
+      if (data === undefined) return kind;
+      return {
+        $case: "edit",
+        value: { ...kind.value, data: seals.seal(data, { owner, field: FIELD.data }) },
+      };
+    }
     case "putSchedule": {
       const { schedule } = kind.value;
       if (schedule === undefined || !seals.isOn) return kind;

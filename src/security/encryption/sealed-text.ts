@@ -135,11 +135,18 @@ function openPiece(sealed: Buffer, keys: PlaceKeys, label: Buffer): Buffer | und
 // Where the texts of a task belong. A sealed text opens in its own place alone, so that nobody can put what one task
 // was given, or what came of it, into another one.
 
-/** What a task was submitted with; occurrences of a schedule have what the schedule has. */
+export type DataOwner = Pick<TaskDefinition, "id" | "schedule" | "queue" | "type" | "debounce">;
+
+/**
+ * What a task was submitted with. Occurrences of a schedule have what the schedule has, and a debounced task
+ * can have the data of any submission with its key.
+ */
 export function givenPlace(
-  { id, schedule }: Pick<TaskDefinition, "id" | "schedule">,
+  { id, schedule, queue, type, debounce }: DataOwner,
   field: string,
 ): Place {
+  if (debounce !== undefined)
+    return { owner: `debounce ${JSON.stringify([queue, type, debounce.key])}`, field };
   return schedule === "" ? taskPlace(id, field) : { owner: `schedule ${schedule}`, field };
 }
 

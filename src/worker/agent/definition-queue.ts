@@ -15,9 +15,13 @@ const FETCH_RETRY_MS = 250;
 
 export interface DefinitionSources {
   readonly definitions: { get(taskId: string): TaskDefinition | undefined };
-  /** Reads from Redis. May return only the first definitions, to limit memory; throws while Redis is down. */
+  /**
+   * Reads from Redis, as of at least the log index `minIndex`. May return only the first definitions, to limit
+   * memory; throws while Redis is down.
+   */
   readonly fetchDefinitions: (
     ids: readonly string[],
+    minIndex: number,
   ) => Promise<ReadonlyMap<string, TaskDefinition>>;
   readonly logger: Pick<EdgeLog, "debug">;
 }
@@ -87,25 +91,31 @@ export class DefinitionQueue {
   /** Hands over the tasks whose definitions are known, until `take` declines one. Then fetches the others. */
   drain(take: (running: RunningTask, definition: TaskDefinition) => boolean): void {
     const missing: string[] = [];
+    let minIndex = 0;
     for (const [taskId, { running, fetched }] of this.#tasks) {
       // A prefetched task must not take the slot of an earlier task.
       const isBlocked = missing.length > 0 && isPrefetched(running);
       if (isBlocked && this.#fetching) return;
-      const definition = fetched ?? this.#options.definitions.get(taskId);
-      if (definition === undefined) missing.push(taskId);
-      else if (!isBlocked) {
+      const index = requiredIndex(running);
+      const definition =
+        fetched ?? (index === 0 ? this.#options.definitions.get(taskId) : undefined);
+      if (definition === undefined) {
+        missing.push(taskId);
+        minIndex = Math.max(minIndex, index);
+      } else if (!isBlocked) {
         if (!take(running, definition)) return;
         this.#tasks.delete(taskId);
       }
     }
-    if (missing.length > 0 && !this.#fetching && !this.#stopped) void this.#fetch(missing);
+    if (missing.length > 0 && !this.#fetching && !this.#stopped)
+      void this.#fetch(missing, minIndex);
   }
 
-  async #fetch(ids: readonly string[]): Promise<void> {
+  async #fetch(ids: readonly string[], minIndex: number): Promise<void> {
     this.#fetching = true;
     let found: ReadonlyMap<string, TaskDefinition> = new Map();
     try {
-      found = await this.#options.fetchDefinitions(ids);
+      found = await this.#options.fetchDefinitions(ids, minIndex);
     } catch (error) {
       this.#options.logger.debug(
         { err: error },
@@ -115,7 +125,9 @@ export class DefinitionQueue {
     if (this.#stopped) return;
     for (const [taskId, definition] of found) {
       const queued = this.#tasks.get(taskId);
-      if (queued !== undefined) queued.fetched = definition;
+      // The task may have been assigned again during the read.
+      if (queued !== undefined && requiredIndex(queued.running) <= minIndex)
+        queued.fetched = definition;
     }
     const resume = (): void => {
       this.#fetching = false;
@@ -129,4 +141,9 @@ export class DefinitionQueue {
     for (const running of this.remove(isPrefetched)) this.#options.giveBack(running);
     this.#options.onReady();
   }
+}
+
+/** The log index as of which the definition must be read; 0 if it never changes. */
+function requiredIndex({ assignment, fence }: RunningTask): number {
+  return assignment.mutable === true ? fence : 0;
 }

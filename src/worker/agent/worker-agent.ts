@@ -1,5 +1,6 @@
 // The worker of this node: it reads its assignments in the log, runs them while it holds the
 // leader's lease, and reports how they ended.
+import type { DefinitionSources } from "./definition-queue.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
@@ -408,9 +409,7 @@ export interface WorkerAgentOptions {
   /** Calls `stalled()` at once where the event loop has just stood still. Default: nobody watches. */
   readonly lookForStall?: () => void;
   /** Definitions that are not in the log's recent part; throws while Redis is down. */
-  readonly fetchDefinitions: (
-    ids: readonly string[],
-  ) => Promise<ReadonlyMap<string, TaskDefinition>>;
+  readonly fetchDefinitions: DefinitionSources["fetchDefinitions"];
   /** Opens what definitions say. Default: nothing of them is sealed. */
   readonly seals?: Seals | undefined;
   /** Monotonic, milliseconds. */

@@ -112,6 +112,9 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
 
   cancel: LeaderTaskOperations["cancel"] = ({ id }) => this.#once("cancel", id);
   retry: LeaderTaskOperations["retry"] = ({ id }) => this.#once("retry", id);
+  edit: LeaderTaskOperations["edit"] = ({ id }) => this.#once("edit", id);
+  delete: LeaderTaskOperations["delete"] = ({ id }) =>
+    this.#once("delete", id).then(() => undefined);
 
   why: LeaderTaskOperations["why"] = ({ id }) => {
     this.calls.push(`why ${id}`);

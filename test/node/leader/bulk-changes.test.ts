@@ -4,7 +4,7 @@ import { ChangeTasksRequest, TaskAction } from "../../../src/gen/mesh/v1/task_se
 import { changeDeadLetters } from "../../../src/node/api/dead-letters.js";
 import { BulkChanges, type BulkChangesOptions } from "../../../src/node/leader/bulk-changes.js";
 import { encodeCursor } from "../../../src/queue/redis/search/task-list.js";
-import { bulkFieldOf } from "../../../src/rpc/calls/bulk-support.js";
+import { requirementOf } from "../../../src/rpc/calls/version-support.js";
 
 const selection = { ids: [], type: "", queue: "mail", limit: 0 };
 
@@ -19,12 +19,26 @@ test("the leader rejects descendants before mesh version 4", async () => {
 });
 
 test("callers check the version only for fields that an older node would ignore", () => {
-  expect(bulkFieldOf("changeTasks", { descendants: true })).toBe("descendants");
-  expect(bulkFieldOf("dropDeadLetters", { selection: { ...selection, cursor: "x" } })).toBe(
+  expect(requirementOf("changeTasks", { descendants: true })).toEqual(["descendants", 4]);
+  expect(requirementOf("dropDeadLetters", { selection: { ...selection, cursor: "x" } })).toEqual([
     "cursor",
-  );
-  expect(bulkFieldOf("dropDeadLetters", { selection })).toBeUndefined();
-  expect(bulkFieldOf("cancelTask", { descendants: true })).toBeUndefined();
+    4,
+  ]);
+  expect(requirementOf("dropDeadLetters", { selection })).toBeUndefined();
+  expect(requirementOf("cancelTask", { descendants: true })).toEqual(["descendants", 3]);
+  expect(requirementOf("changeTasks", { action: TaskAction.DELETE })).toEqual(["action", 4]);
+  for (const key of ["uniqueKey", "debounceKey", "idempotencyKey"]) {
+    expect(requirementOf("changeTasks", { filter: { [key]: "a" } })).toEqual([key, 4]);
+  }
+  expect(requirementOf("putSchedule", { task: { retention: { deadMs: 0 } } })).toEqual([
+    "task.retention",
+    4,
+  ]);
+  expect(requirementOf("limitQueue", { limits: { retention: { deadCount: 0 } } })).toEqual([
+    "retention",
+    4,
+  ]);
+  expect(requirementOf("limitQueue", { limits: { retention: {} } })).toBeUndefined();
 });
 
 test("dead letters report more without a cursor that could not be sent back", async () => {

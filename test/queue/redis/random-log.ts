@@ -1,7 +1,12 @@
 // Random logs over few tasks, so that commands meet tasks of every state, with fast-check.
 import fc from "fast-check";
 import type { Finish } from "../../../src/gen/mesh/v1/command.js";
-import { AttemptOutcome, OnDependencyFailure, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
+import {
+  AttemptOutcome,
+  KeyScope,
+  OnDependencyFailure,
+  TaskStatus,
+} from "../../../src/gen/mesh/v1/task.js";
 import type { CommittedEntry } from "../../../src/queue/state/committed-entry.js";
 import {
   assign,
@@ -205,28 +210,98 @@ const recipe = fc.oneof(
   },
 );
 
-/** Whole logs from index 1 on; some entries have no commands. */
-export const randomLog: fc.Arbitrary<readonly CommittedEntry[]> = fc
-  .array(fc.record({ stepMs, recipes: fc.array(recipe, { maxLength: 3 }) }), {
-    minLength: 5,
-    maxLength: 60,
+const maybe = <T>(value: fc.Arbitrary<T>) => fc.option(value, { nil: undefined, freq: 2 });
+const someData = fc.constantFrom(
+  "1",
+  "2",
+  JSON.stringify("a".repeat(900)),
+  JSON.stringify("b".repeat(900)),
+);
+
+const keyedSubmitRecipe = fc
+  .record({
+    task,
+    data: someData,
+    debounce: maybe(
+      fc.record({ key: fc.constantFrom("d1", "d2"), delayMs: soonMs, maxDelayMs: maybe(soonMs) }),
+    ),
+    retention: maybe(fc.record({ completedMs: maybe(soonMs), deadMs: maybe(soonMs) })),
+    keyScope: maybe(fc.constantFrom(KeyScope.QUEUE, KeyScope.TYPE)),
+    countedByQueue: maybe(fc.constant(true)),
   })
-  .map((steps) => {
-    const fences = new Map<string, number>();
-    let atMs = AT_MS;
-    return steps.map((step, i) => {
-      const index = i + 1;
-      atMs += step.stepMs;
-      const kinds = step.recipes.map((make) =>
-        make(
-          atMs,
-          (taskId) => fences.get(taskId) ?? 1,
-          (chosen) => chosen.forEach((taskId) => fences.set(taskId, index)),
-        ),
-      );
-      return kinds.length === 0 ? { index, term: 1, batch: undefined } : entry(index, kinds, atMs);
-    });
+  .map(({ task: { delayMs, ...base }, ...more }): Recipe => (atMs) => {
+    const times = { createdAtMs: atMs, runAtMs: atMs + (more.debounce?.delayMs ?? delayMs) };
+    const alone = { after: [], uniqueKey: more.debounce ? "" : base.uniqueKey, queueRetention: {} };
+    return submit(definition(base.id, { ...base, ...more, ...times, ...alone }));
   });
+
+const editRecipe = fc
+  .record({
+    id,
+    data: maybe(someData),
+    priority: maybe(fc.nat(2)),
+    delayMs: maybe(soonMs),
+    key: fc.nat(),
+    deletes: fc.nat(3),
+  })
+  .map(({ id: taskId, delayMs, key, deletes, ...values }): Recipe => (atMs) => {
+    const runAtMs = delayMs === undefined ? undefined : atMs + delayMs - 20;
+    const taskIds = [taskId];
+    return operate(
+      `edit${key}`,
+      atMs + 50,
+      deletes === 0
+        ? { $case: "drop", value: { taskIds, anyFinished: true } }
+        : { $case: "edit", value: { taskIds, ...values, runAtMs, dataOwner: "" } },
+    );
+  });
+
+const overrideRecipe = fc
+  .tuple(ruleRecipe, fc.constantFrom({ ownAge: true }, { queue: "mail" }))
+  .map(([{ ageMs, ...rule }, set]): Recipe => (atMs) => ({
+    $case: "expire",
+    value: { limit: 3, rules: [{ ...rule, ...set, endedBeforeMs: atMs - ageMs }] },
+  }));
+
+/** Logs of the commands that model.ts describes. */
+export const modelledLog = logOf(recipe);
+
+/** Logs that also debounce, edit and delete tasks, and override their retention. */
+export const randomLog = logOf(
+  fc.oneof(
+    { weight: 12, arbitrary: recipe },
+    { weight: 4, arbitrary: keyedSubmitRecipe },
+    { weight: 3, arbitrary: editRecipe },
+    { weight: 1, arbitrary: overrideRecipe },
+  ),
+);
+
+/** Whole logs from index 1 on; some entries have no commands. */
+function logOf(command: fc.Arbitrary<Recipe>): fc.Arbitrary<readonly CommittedEntry[]> {
+  return fc
+    .array(fc.record({ stepMs, recipes: fc.array(command, { maxLength: 3 }) }), {
+      minLength: 5,
+      maxLength: 60,
+    })
+    .map((steps) => {
+      const fences = new Map<string, number>();
+      let atMs = AT_MS;
+      return steps.map((step, i) => {
+        const index = i + 1;
+        atMs += step.stepMs;
+        const kinds = step.recipes.map((make) =>
+          make(
+            atMs,
+            (taskId) => fences.get(taskId) ?? 1,
+            (chosen) => chosen.forEach((taskId) => fences.set(taskId, index)),
+          ),
+        );
+        return kinds.length === 0
+          ? { index, term: 1, batch: undefined }
+          : entry(index, kinds, atMs);
+      });
+    });
+}
 
 /** A log cut into pieces at random places. */
 export function cuts(

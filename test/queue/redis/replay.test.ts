@@ -8,7 +8,7 @@ import { IDEMPOTENCY_WINDOW_MS } from "../../../src/queue/state/definition-rules
 import { RedisServer } from "../../support/redis-server.js";
 import { AppliedLog } from "./applied-log.js";
 import { TaskModel } from "./model.js";
-import { cuts, randomLog } from "./random-log.js";
+import { cuts, modelledLog, randomLog } from "./random-log.js";
 
 /**
  * How a small set is laid out in memory depends on how large it once was, which differs from cut to
@@ -68,7 +68,7 @@ describe("a random log", () => {
 
   it("gives the states and tells the facts that the rules say", async () => {
     await fc.assert(
-      fc.asyncProperty(randomLog, pieces, async (log, places) => {
+      fc.asyncProperty(modelledLog, pieces, async (log, places) => {
         const model = new TaskModel(IDEMPOTENCY_WINDOW_MS);
         for (const { index, batch } of log) {
           for (const { kind } of batch?.commands ?? []) {

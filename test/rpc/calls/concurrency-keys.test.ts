@@ -2,7 +2,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
 import { SubmitTaskResponse } from "../../../src/gen/mesh/v1/task_service.js";
-import { checkingKeys } from "../../../src/rpc/calls/key-support.js";
+import { checkingVersions } from "../../../src/rpc/calls/version-support.js";
 import { type SendBatch, SubmissionBatcher } from "../../../src/rpc/calls/submission-batcher.js";
 import { submissionOf } from "../../../src/rpc/calls/submission.js";
 
@@ -32,7 +32,7 @@ test("an older mesh receives only the items without a key", async () => {
     .mockResolvedValue({ results: [{ outcome: whole }, { outcome: { $case: "like", value: 0 } }] });
   const items = [item("keyed", "a"), item("first"), item("second")];
 
-  const { results } = await checkingKeys(send, () => Promise.resolve(false))(items, "me");
+  const { results } = await checkingVersions(send, () => Promise.resolve(false))(items, "me");
 
   expect(send.mock.calls).toEqual([[items.slice(1), "me"]]);
   expect(results.map(({ outcome }) => outcome)).toMatchObject([

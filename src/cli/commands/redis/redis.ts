@@ -2,7 +2,7 @@
 import { Command } from "commander";
 import type { Redis } from "ioredis";
 import { registryKeyKinds } from "../../../platform/discovery/keys.js";
-import { type KeyKind, queueKeyKinds } from "../../../queue/redis/keys.js";
+import { type KeyKind, queueKeyKinds } from "../../../queue/redis/key-kinds.js";
 import { baseCommand } from "../../context.js";
 import { ExitError } from "../../exit.js";
 import { paint, pairs, print, printJson } from "../../terminal/output.js";

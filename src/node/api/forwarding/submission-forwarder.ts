@@ -1,5 +1,6 @@
 // Submits tasks at the leader so that each stays one task however often it is sent: every item has
 // its id before it leaves this node.
+import { mayMatchExisting } from "../../../queue/state/definition-rules.js";
 import { bulkBytes } from "../../../contract/input/request-limits.js";
 import { QueueError } from "../../../contract/errors.js";
 import type {
@@ -47,9 +48,9 @@ export class SubmissionForwarder {
   async one(item: SubmitTaskRequest, context: CallContext): Promise<SubmitTaskResponse> {
     // Who chooses an id may be sending it for the second time.
     const resend = item.id !== "";
-    // Whether a unique key is free is told by Redis: no others have to wait for that.
+    // Whether a unique or debounce key is free is told by Redis: no others have to wait for that.
     const result =
-      hopsOf(context.metadata) === 0 && item.uniqueKey === ""
+      hopsOf(context.metadata) === 0 && !mayMatchExisting(item)
         ? await this.#join(item, resend ? this.#resent : this.#fresh, context)
         : (await this.#submit({ items: [item], resend }, context)).results[0];
     const outcome = result?.outcome;

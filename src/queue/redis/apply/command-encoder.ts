@@ -5,6 +5,7 @@ import type {
   Command,
   CommandBatch,
   Dead,
+  EditCommand,
   Finish,
   OperateCommand,
   Release,
@@ -19,8 +20,8 @@ import {
 } from "../../../gen/mesh/v1/task.js";
 import { isSealed } from "../../../security/encryption/sealed-text.js";
 import { type CommittedEntry, MAX_TASKS_PER_ENTRY } from "../../state/committed-entry.js";
-import { IDEMPOTENCY_WINDOW_MS } from "../../state/definition-rules.js";
-import { laneName, operationKey } from "../keys.js";
+import { IDEMPOTENCY_WINDOW_MS, idempotencyKeyOf } from "../../state/definition-rules.js";
+import { laneName, operationKey, retentionSuffix } from "../keys.js";
 import {
   concernsTasks,
   MAX_EXPIRED,
@@ -57,6 +58,7 @@ const KIND = {
   cancel: 5,
   retry: 6,
   promote: 7,
+  edit: 8,
   drop: 30,
   expire: 31,
   overdue: 32,
@@ -160,9 +162,14 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
       w.array(5)
         .number(KIND.expire)
         .number(Math.min(limit, MAX_EXPIRED))
-        .array(rules.length * 3);
-      for (const { status, endedBeforeMs, maxCount } of rules) {
-        w.number(status).number(endedBeforeMs).number(maxCount);
+        .array(rules.length * 5);
+      for (const rule of rules) {
+        const { status, endedBeforeMs, maxCount, changedThrough = 0 } = rule;
+        w.number(status)
+          .number(endedBeforeMs)
+          .number(maxCount)
+          .text(retentionSuffix(rule))
+          .number(changedThrough);
       }
       w.number(Math.min(keyLimit, MAX_EXPIRED)).number(maxEventRecords);
       break;
@@ -173,6 +180,7 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case "operate":
       writeOperate(w, kind.value);
       break;
+    case "edit":
     case "putSchedule":
     case "deleteSchedule":
     case "fireSchedule":
@@ -228,7 +236,7 @@ function writeSteps(w: PackedWriter, steps: readonly StepWrite[]): void {
   }
 }
 
-function writeOperate(w: PackedWriter, operate: OperateCommand): void {
+function writeOperate(w: EntryWriter, operate: OperateCommand): void {
   const inner = operableOf(operate);
   const { operation } = operate;
   if (inner === undefined || operation === undefined) return;
@@ -237,7 +245,21 @@ function writeOperate(w: PackedWriter, operate: OperateCommand): void {
   w.number(KIND[inner.$case]).text(operationKey(operation.id)).number(operation.expiresAtMs);
   if (inner.$case === "retry") writeRetryFlags(w, inner.value);
   else if (inner.$case === "cancel" && inner.value.root !== undefined) w.text(inner.value.root);
-  else w.boolean(false);
+  else if (inner.$case === "edit") writeEdit(w, inner.value);
+  else w.boolean(inner.$case === "drop" && inner.value.anyFinished === true);
+}
+
+const EMPTY_DEFINITION = TaskDefinition.decode(new Uint8Array());
+
+function writeEdit(w: EntryWriter, { data, priority, runAtMs = -1 }: EditCommand): void {
+  const large = data !== undefined && isLarge(data);
+  const values = { data: large ? "" : (data ?? ""), priority: priority ?? 0, edited: true };
+  w.array(5)
+    .message(TaskDefinition, { ...EMPTY_DEFINITION, ...values })
+    .boolean(data !== undefined)
+    .number(large ? w.payloads.push(data) : 0)
+    .number(priority ?? -1)
+    .number(runAtMs);
 }
 
 function writeRetryFlags(w: PackedWriter, command: RetryCommand): void {
@@ -281,7 +303,7 @@ function writeSubmitItem(writer: EntryWriter, task: TaskDefinition, sequence: nu
     .text(laneName(task.queue, task.priority))
     .text(String(sequence))
     .number(task.runAtMs)
-    .text(task.idempotencyKey)
+    .text(idempotencyKeyOf(task))
     .message(TaskDefinition, stored)
     .number(large ? writer.payloads.push(task.data) : 0)
     .string(encodeOptions(task));

@@ -17,7 +17,7 @@ export const MAX_SETTLED = 1_000;
 const REACHED_SHARE = 1 / 16;
 
 /** Commands that a client's call may be, as far as Redis is concerned. */
-type Operable = Extract<Command["kind"], { readonly $case: "cancel" | "retry" | "drop" }>;
+type Operable = Extract<Command["kind"], { readonly $case: "cancel" | "retry" | "edit" | "drop" }>;
 
 /** About how many tasks a batch changes: the measure of what it costs Redis. */
 export function taskCount(batch: CommandBatch | undefined): number {
@@ -44,6 +44,7 @@ export function taskCount(batch: CommandBatch | undefined): number {
         break;
       case "cancel":
       case "retry":
+      case "edit":
       case "drop":
       case "overdue":
         count += kind.value.taskIds.length;
@@ -90,6 +91,7 @@ export function concernsTasks({ kind }: Command): boolean {
     case "declareTypes":
     case "activateVersion":
     case "transfer":
+    case "edit": // only valid in an operation
     case undefined:
       return false;
     case "operate":
@@ -116,6 +118,7 @@ export function operableOf({ command }: OperateCommand): Operable | undefined {
   switch (command?.kind?.$case) {
     case "cancel":
     case "retry":
+    case "edit":
     case "drop":
       return command.kind;
     default:

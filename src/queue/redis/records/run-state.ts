@@ -10,7 +10,7 @@ import {
   type TaskSuspension,
   OnDependencyFailure,
 } from "../../../gen/mesh/v1/task.js";
-import { deadlineAtMs } from "../../state/definition-rules.js";
+import { deadlineAtMs, uniqueKeyOf } from "../../state/definition-rules.js";
 import { isWakeEvent } from "../../task/step-rules.js";
 import { parseLaneName } from "../keys.js";
 import {
@@ -271,18 +271,48 @@ export function encodeOptions(task: TaskDefinition): Uint8Array {
   const parent = task.joinsParent === true ? task.parent : "";
   const isHolding = task.holdsDependencies === true;
   const hasFamily = isHolding || parent !== "";
-  if (deadlineMs === 0 && uniqueKey === "" && after.length === 0 && !hasFamily) return NOTHING;
+  const hasRetention = task.retention !== undefined || task.queueRetention !== undefined;
+  const length = hasRetention ? 8 : task.debounce !== undefined ? 7 : hasFamily ? 6 : 5;
+  if (deadlineMs === 0 && uniqueKey === "" && after.length === 0 && length === 5) return NOTHING;
   const cancels = onDependencyFailure === OnDependencyFailure.RUN ? 0 : 1;
   const writer = new PackedWriter(256 + after.length * 32)
-    .array(hasFamily ? 6 : 5)
+    .array(length)
     .number(deadlineAtMs(task))
-    .text(uniqueKey)
+    .text(uniqueKeyOf(task))
     .number(cancels)
     .number(0)
     .array(after.length);
   for (const id of after) writer.text(id);
   if (hasFamily) writeFamily(writer, task, parent);
+  else if (length > 6) writer.number(0);
+  if (length >= 7) writeDebounce(writer, task);
+  if (hasRetention) writeRetention(writer, task);
   return writer.finish();
+}
+
+function writeDebounce(
+  writer: PackedWriter,
+  { debounce, queue, type, createdAtMs }: TaskDefinition,
+): void {
+  if (debounce === undefined) writer.boolean(false);
+  else {
+    const { key, maxDelayMs } = debounce;
+    writer
+      .array(2)
+      .text(`${queue}\u0001${type}\u0001${key}`)
+      .number(maxDelayMs === undefined ? 0 : createdAtMs + maxDelayMs);
+  }
+}
+
+function writeRetention(
+  writer: PackedWriter,
+  { retention, queueRetention, countedByQueue }: TaskDefinition,
+): void {
+  writer
+    .array(3)
+    .number(retention?.completedMs ?? queueRetention?.completedMs ?? -1)
+    .number(retention?.deadMs ?? queueRetention?.deadMs ?? -1)
+    .number(Number(countedByQueue === true));
 }
 
 function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string): void {

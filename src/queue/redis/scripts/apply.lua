@@ -18,6 +18,7 @@ open_dump()
 --- @include "flush.lua"
 --- @include "dependencies.lua"
 --- @include "kept-keys.lua"
+--- @include "edits.lua"
 
 local entries = ARGV[4] ~= "" and cmsgpack.unpack(ARGV[4]) or {}
 

@@ -34,6 +34,7 @@ local function look_at_options(id, state, options)
   end
   if options[DEADLINE] > 0 then expect_in(id, DEADLINES, options[DEADLINE]) end
   index_waits(options, function(key) expect_in(id, key, state[SEQUENCE]) end)
+  if options[DEBOUNCE] then expect_in(id, DEBOUNCING .. options[DEBOUNCE][1], state[SEQUENCE]) end
   local key = options[UNIQUE_KEY]
   if key ~= "" and redis.call("GET", UNIQUE .. key) ~= id then
     tell(id, "does not hold its unique key " .. key)
@@ -58,7 +59,11 @@ local function look_at_task(id, state)
   local tree = family and family[TREE]
   if tree and tree[IS_STALE] == 1 then expect_in(id, STALE_BRANCHES, tree[REPORT] == 0 and 1 or 0) end
   if held and status == COMPLETED and not is_awaited(state) then expect_in(id, HELD, state[SEQUENCE]) end
-  if ENDED_INDEX[status] and not held then expect_in(id, ENDED_INDEX[status], state[FINISHED_AT]) end
+  if ENDED_INDEX[status] and not held then
+    local key, score, of_queue = retention_of(state, status)
+    expect_in(id, key, score)
+    if of_queue then expect_in(id, of_queue, state[FINISHED_AT]) end
+  end
   if status == SCHEDULED and has_due_time(state) then expect_in(id, DUE, state[RUN_AT]) end
   if state[OPTIONS] ~= "" then look_at_options(id, state, options_of(state)) end
   if status == PENDING and not redis.call("ZSCORE", LANES, state[LANE]) then
@@ -97,7 +102,7 @@ local function belongs(name, state)
   if key == DUE then return state[STATUS] == SCHEDULED and has_due_time(state) end
   if key == DEADLINES then return not has_ended(state) and options_of(state)[DEADLINE] > 0 end
   if key == HELD then return state[STATUS] == COMPLETED and is_held(state) end
-  return key == set_of(state) or (key == ENDED_INDEX[state[STATUS]] and not is_held(state))
+  return key == set_of(state) or (has_ended(state) and key == retention_of(state, state[STATUS]) and not is_held(state))
 end
 
 local applied = redis.call("GET", APPLIED) or "0"

@@ -17,14 +17,13 @@ local OF_ONE_TASK = {
 }
 local FOLLOWS = {
   ["pending:"] = true, ["counts:"] = true, ["idempotent:"] = true, ["unique:"] = true, ["dependents:"] = true,
-  ["children:"] = true,
+  ["children:"] = true, ["debouncing:"] = true, ["keyed:"] = true, ["ended:"] = true,
 }
 local SETS = {
   ALL, DUE, LANES, IDEMPOTENT_UNTIL, DEADLINES, SETTLING, HELD, RELEASING, STALE_BRANCHES, COUNTING, COUNTED,
   DUMP, DUMP_IMAGES, DUMP_DATA, DUMP_KEYS, BACKLOG, BACKLOG_APPLIED, BACKLOG_REBUILD, KEY_ORDER,
 }
 for _, key in pairs(STATUS_INDEX) do SETS[#SETS + 1] = key end
-for _, key in pairs(ENDED_INDEX) do SETS[#SETS + 1] = key end
 
 -- A completed task that no entry behind `keep` has touched, with its result.
 local function stays(id, keep)

@@ -1,8 +1,9 @@
 -- Measures one page of finished tasks, newest first, until a byte budget is exceeded. Read-only.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  status   ARGV[2] last id of the previous page, or ""   ARGV[3] page size   ARGV[4] budget
+-- ARGV[5]  suffix of the set, see retention_of in options.lua
 -- Returns  {tasks measured, their bytes, id to continue from or "",
---           finish time of the first task that exceeds the budget or ""}
+--           score of the first task that exceeds the budget or ""}
 --- @include "state.lua"
 --- @include "steps.lua"
 local STEP_OVERHEAD_BYTES = 150 -- allowance for the two hash fields of a step
@@ -22,7 +23,7 @@ local function bytes_of(id)
   return bytes + redis.call("STRLEN", DATA .. id) + redis.call("STRLEN", RESULT_OF .. id)
 end
 
-local key, budget = ENDED_INDEX[tonumber(ARGV[1])], tonumber(ARGV[4])
+local key, budget = ENDED_INDEX[tonumber(ARGV[1])] .. ARGV[5], tonumber(ARGV[4])
 -- If the cursor's task has been removed, the scan ends and the next one starts over.
 local older = ARGV[2] == "" and redis.call("ZCARD", key) or redis.call("ZRANK", key, ARGV[2]) or 0
 if older == 0 then return { 0, 0, "", "" } end

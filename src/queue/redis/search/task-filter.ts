@@ -18,6 +18,9 @@ export interface TaskFilter {
   readonly workerIds?: readonly string[] | undefined;
   readonly parent?: string | undefined;
   readonly concurrencyKey?: string | undefined;
+  readonly uniqueKey?: string | undefined;
+  readonly debounceKey?: string | undefined;
+  readonly idempotencyKey?: string | undefined;
   /** Submitted at this time or later, milliseconds since the epoch. */
   readonly fromMs?: number | undefined;
   /** Submitted before this time. */
@@ -38,6 +41,9 @@ const FIELDS = Object.keys({
   queues: true,
   workerIds: true,
   concurrencyKey: true,
+  uniqueKey: true,
+  debounceKey: true,
+  idempotencyKey: true,
   parent: true,
   fromMs: true,
   toMs: true,
@@ -50,6 +56,11 @@ const FIELDS = Object.keys({
 /** Whether a filter leaves tasks out by anything else than these fields. */
 export function narrowsByMore(filter: TaskFilter, fields: ReadonlySet<keyof TaskFilter>): boolean {
   return FIELDS.some((field) => !fields.has(field) && isSet(filter[field]));
+}
+
+/** Whether the filter selects by a key that has an index. */
+export function namesKey({ uniqueKey, debounceKey, idempotencyKey }: TaskFilter): boolean {
+  return (uniqueKey ?? debounceKey ?? idempotencyKey) !== undefined;
 }
 
 /** "by-data": where the data, which is in a key of its own, has the text, and only there. */
@@ -102,9 +113,22 @@ export class TaskMatcher {
     const { concurrencyKey, parent, fromMs, toMs } = this.#filter;
     if (parent !== undefined && head.parent !== parent) return false;
     if (concurrencyKey !== undefined && head.concurrencyKey !== concurrencyKey) return false;
+    if (namesKey(this.#filter) && !this.#hasKeys(head)) return false;
     if (fromMs === undefined && toMs === undefined) return true;
     const { createdAtMs } = head;
     return createdAtMs >= (fromMs ?? 0) && createdAtMs < (toMs ?? Infinity);
+  }
+
+  #hasKeys({ definition }: StateHead): boolean {
+    const { uniqueKey, debounceKey, idempotencyKey } = this.#filter;
+    return (
+      (uniqueKey === undefined || uniqueKey === definition.uniqueKey) &&
+      (debounceKey === undefined || debounceKey === definition.debounce?.key) &&
+      // A debounced task also stands for the keys of the submissions that were merged into it.
+      (idempotencyKey === undefined ||
+        idempotencyKey === definition.idempotencyKey ||
+        definition.debounce !== undefined)
+    );
   }
 
   #hasError(head: StateHead): boolean {

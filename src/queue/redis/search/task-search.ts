@@ -1,8 +1,9 @@
 // Looks through tasks in the order of their submission for those that match, for a bounded time: whoever
 // wants more goes on where it ended.
 import type { Redis } from "ioredis";
-import { TaskStatus } from "../../../gen/mesh/v1/task.js";
+import { KeyScope, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { Seals } from "../../../security/encryption/seals.js";
+import { scopedKey } from "../../state/definition-rules.js";
 import { MAX_PRIORITY } from "../../task/define-task.js";
 import { callRedis } from "../errors.js";
 import { type RedisKeys, laneName } from "../keys.js";
@@ -79,6 +80,14 @@ export class TaskSearch {
   /** @throws RedisUnavailable */
   async run(query: SearchQuery, visit: Visitor): Promise<SearchEnd> {
     const { ids = [], text = "", after } = query;
+    const ofKey = await this.#ofKey(query);
+    if (ofKey !== undefined) {
+      return this.#amongFew(
+        ids.length === 0 ? ofKey : ofKey.filter((id) => ids.includes(id)),
+        query,
+        visit,
+      );
+    }
     if (ids.length > 0) return this.#amongFew(ids, query, visit);
     // A name says which task is meant: where there is one, nothing is looked through.
     const named = text === "" || after !== undefined ? [] : await this.#named(text);
@@ -164,6 +173,40 @@ export class TaskSearch {
     return judged;
   }
 
+  /** The candidates for the filter's key, unless the sets of `sourcesOf` contain them all. */
+  async #ofKey({
+    idempotencyKey,
+    uniqueKey,
+    queues = [],
+    types = [],
+  }: TaskFilter): Promise<string[] | undefined> {
+    const redis = this.#redis;
+    if (idempotencyKey !== undefined) {
+      const names = [
+        idempotencyKey,
+        ...queues.map((queue) =>
+          scopedKey({ keyScope: KeyScope.QUEUE, queue, type: "" }, idempotencyKey),
+        ),
+        ...types.map((type) =>
+          scopedKey({ keyScope: KeyScope.TYPE, queue: "", type }, idempotencyKey),
+        ),
+      ];
+      const values = await callRedis(() =>
+        redis.mgetBuffer(names.map((name) => this.#keys.idempotent(name))),
+      );
+      return [
+        ...new Set(values.flatMap((value) => (value ? asText(readPackedSequence(value)[1]) : []))),
+      ];
+    }
+    if (uniqueKey === undefined) return undefined;
+    // An unfinished task that an earlier release stored is not in the index yet.
+    const index = this.#keys.keyed("unique", uniqueKey);
+    const holder = await callRedis(() => redis.get(this.#keys.unique(uniqueKey)));
+    if (holder === null || (await callRedis(() => redis.zscore(index, holder))) !== null)
+      return undefined;
+    return [holder, ...(await callRedis(() => redis.zrange(index, -MAX_STEP, "-1")))];
+  }
+
   /** The tasks that have the text as their id or as a key. */
   async #named(text: string): Promise<readonly string[]> {
     const names = [this.#keys.idempotent(text), this.#keys.unique(text)];
@@ -204,8 +247,18 @@ const MAY_HAVE_ERROR: readonly TaskStatus[] = [
 export async function sourcesOf(
   redis: Redis,
   keys: RedisKeys,
-  { statuses = [], queues = [], error = "", errorGroup = "", parent }: TaskFilter,
+  {
+    statuses = [],
+    queues = [],
+    error = "",
+    errorGroup = "",
+    parent,
+    uniqueKey,
+    debounceKey,
+  }: TaskFilter,
 ): Promise<readonly string[]> {
+  if (uniqueKey !== undefined) return [keys.keyed("unique", uniqueKey)];
+  if (debounceKey !== undefined) return [keys.keyed("debounce", debounceKey)];
   if (parent !== undefined) return [keys.children(parent)];
   if (statuses.length === 0 && errorGroup !== "") return [keys.dead];
   if (statuses.length === 0 && error === "") return [keys.all];

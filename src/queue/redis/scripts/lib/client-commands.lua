@@ -1,4 +1,4 @@
--- The commands that clients request: Cancel, Retry and Drop, and Operate, which makes them idempotent.
+-- The commands that clients request: Cancel, Retry, Edit and Drop, and Operate, which makes them idempotent.
 
 -- Cancel: a task that has not ended is cancelled. Reports for each: id, status that it had (0: no
 -- such task). Returns the ids of those that were cancelled.
@@ -38,7 +38,7 @@ end
 transitions[5], strides[5] = cancel, 1
 
 -- Retry: a dead or cancelled task returns to its old place with no attempts and no deadline. It is
--- left alone if an unfinished task has its unique key. Reports for each: id, previous status (0: no
+-- left alone if an unfinished task has its unique or debounce key. Reports for each: id, previous status (0: no
 -- such task), new state or "". Returns the ids of the retried tasks.
 -- command: kind, items (id), {whether cancelled ones are left alone, whether they wait for dependencies,
 --          whether descendants keep their delay, the first sequence that the leader has not read, or false}
@@ -50,6 +50,15 @@ local function lift_options(id, state)
   set_options(state, options)
   local key = options[UNIQUE_KEY]
   if key ~= "" then redis.call("SET", UNIQUE .. key, id) end
+  if options[DEBOUNCE] then redis.call("ZADD", DEBOUNCING .. options[DEBOUNCE][1], state[SEQUENCE], id) end
+end
+
+-- The unfinished task that has this task's unique or debounce key, if any.
+local function key_holder(state)
+  if state[OPTIONS] == "" then return nil end
+  local options = options_of(state)
+  if options[DEBOUNCE] then return edits.newest_of(options[DEBOUNCE][1]) end
+  return holder_of(options[UNIQUE_KEY])
 end
 
 local function rejoin_family(entry, id, state)
@@ -107,7 +116,7 @@ local function retry(entry, command)
     local state = tasks[id]
     before[i] = state and state[STATUS] or 0
     local is_ended = before[i] == DEAD or (before[i] == CANCELLED and not only_dead)
-    if is_ended and not (state[OPTIONS] ~= "" and holder_of(options_of(state)[UNIQUE_KEY])) then
+    if is_ended and not key_holder(state) then
       local keeps_delay = (keeps_delays or i > #command[2]) and state[RUN_AT] > entry[2] and state[HISTORY] == ""
         and family_of(state, true)[BY_ANCESTOR] == 1
       if state[OPTIONS] ~= "" then lift_options(id, state) end
@@ -133,17 +142,26 @@ end
 
 transitions[6], strides[6] = retry, 1
 
--- Drop: removes dead tasks. Held tasks and those in another state are left alone, and so are those of which others that
+-- Edit: see edits.lua. Returns the ID if the task was changed.
+-- command: kind, items (id), {definition with the new values, whether it has data, position of large data
+--          or 0, priority or -1, run at or -1}
+transitions[8] = function(entry, command)
+  local id = command[2][1]
+  return edits.edit(entry, id, unpack(command[3])) and { id } or {}
+end
+
+-- Drop: removes dead tasks, or any finished ones. Held tasks and those in another state are left alone, and so are those of which others that
 -- wait for them do not know yet that they are dead: a snapshot tells them by the task itself. Returns
 -- the ids of those that are gone.
--- command: kind, items (id)
+-- command: kind, items (id), whether completed and cancelled tasks are removed too (optional)
 local function drop(entry, command)
   local dead, seen = {}, {}
   for _, id in ipairs(command[2]) do
     local state = tasks[id]
-    if state and state[STATUS] == DEAD and not is_awaited(state) and not is_held(state) and not seen[id] then
+    local is_selected = state and (state[STATUS] == DEAD or (command[3] and has_ended(state)))
+    if is_selected and not is_awaited(state) and not is_held(state) and not seen[id] then
       seen[id] = true
-      release_relatives(entry, id, state)
+      if state[STATUS] ~= COMPLETED then release_relatives(entry, id, state) end
       dead[#dead + 1] = id
     end
   end
@@ -158,14 +176,13 @@ transitions[30], strides[30] = drop, 1
 -- One that is known stays known until the later expiry. operation-table.ts says the same for the nodes.
 -- command: kind, items (id), kind of the command, key of the operation, expiry, what else the command has
 -- Keeps: {{id that was changed, …}, status that the first task had (0: no such task), state that it has
---        now where it is the only one and was changed, or "", task that holds its unique key, or ""}
+--        now where it is the only one and was changed, or "", task that holds its key, or ""}
 local function answer_of(ids, changed, status)
   local id = ids[1]
   local state = #ids == 1 and tasks[id]
   if not state then return { changed, status, "", "" } end
   if #changed > 0 then return { changed, status, pack_state(state), "" } end
-  local key = state[OPTIONS] ~= "" and options_of(state)[UNIQUE_KEY] or ""
-  return { changed, status, "", holder_of(key) or "" }
+  return { changed, status, "", key_holder(state) or "" }
 end
 
 local function operate(entry, command)

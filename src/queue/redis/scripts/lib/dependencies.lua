@@ -55,12 +55,6 @@ local function mark_awaited(entry, id)
   touch(entry, id)
 end
 
-local function failure_of(awaited)
-  local message = "the task " .. awaited .. ", which it waited for, did not complete"
-  local name = "DependencyFailed"
-  return "\10" .. string.char(#message) .. message .. "\18" .. string.char(#name) .. name
-end
-
 -- Call it for each task that reaches its end.
 local function ended(entry, id, state)
   release_key(entry, state)
@@ -84,7 +78,9 @@ end
 
 local function cancel_dependent(entry, id, awaited)
   local state = tasks[id]
-  state[STATUS], state[FINISHED_AT], state[ERROR] = CANCELLED, entry[2], failure_of(awaited)
+  local message, name = "the task " .. awaited .. ", which it waited for, did not complete", "DependencyFailed"
+  state[STATUS], state[FINISHED_AT] = CANCELLED, entry[2]
+  state[ERROR] = "\10" .. string.char(#message) .. message .. "\18" .. string.char(#name) .. name -- a TaskError
   change(entry, id)
   ended(entry, id, state)
 end

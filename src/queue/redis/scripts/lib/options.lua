@@ -32,6 +32,9 @@ local BRANCHES = 6 -- number of children that these sums cover
 local SHARED_WITH = 7 -- IDs of the adopters that count its branch
 local OMISSION = 8 -- absent, or why it could not adopt a child: one of
 local OUT_OF_SCOPE, TOO_MANY = 1, 2
+-- Since mesh version 4, and absent or false for none:
+local DEBOUNCE = 7 -- {scoped key, the latest time to which it can be postponed or 0}
+local RETENTION = 8 -- {milliseconds if completed, otherwise, 1 if its queue counts it}; -1: the mesh's age
 -- With more WAITS than this a task is "wide", and WAITS may include finished tasks. See index_waits.
 local MAX_EXACT_WAITS = 100
 local ON_FAILURE = ":failure"
@@ -43,7 +46,7 @@ end
 
 local function set_options(state, options)
   local is_plain = options[DEADLINE] == 0 and options[UNIQUE_KEY] == "" and options[AWAITED] == 0
-    and (options[FAMILY] or 0) == 0
+    and (options[FAMILY] or 0) == 0 and #options <= FAMILY
   state[OPTIONS] = is_plain and #options[WAITS] == 0 and "" or cmsgpack.pack(options)
 end
 
@@ -145,6 +148,25 @@ local function holder_of(key)
   return tasks[id] and not has_ended(tasks[id]) and id or nil
 end
 
+-- The set by which clients find a task by its key. A scope precedes the key, and ends with a control character.
+local function keyed_index(options)
+  local debounce, key = options[DEBOUNCE], options[UNIQUE_KEY]
+  if debounce then key = debounce[1] elseif key == "" then return nil end
+  return KEYED .. (debounce and "debounce:" or "unique:") .. (string.match(key, "^.*[\1-\31](.*)$") or key)
+end
+
+-- The retention sets of a task that has finished with `status`. Returns the set that limits its age, its
+-- score there, and the set in which its queue counts it, if any. Their names are those of keys.ts.
+local function retention_of(state, status)
+  local key = ENDED_INDEX[status]
+  local own = state[OPTIONS] ~= "" and options_of(state)[RETENTION]
+  if not own then return key, state[FINISHED_AT] end
+  local age_ms = own[status == COMPLETED and 1 or 2]
+  local of_queue = own[3] == 1 and key .. ":queue:" .. string.match(state[LANE], ":(.*)$") or nil
+  if age_ms < 0 then return key, state[FINISHED_AT], of_queue end
+  return key .. ":own", state[FINISHED_AT] + age_ms, of_queue
+end
+
 -- Calls `action(key)` for each set that lists a waiting task. Rewriting a wide task for every
 -- dependency would take quadratic time. It is therefore told of one pseudo-random dependency, and of
 -- the others only if they fail. On average, half of the rest have finished by the time that one does.
@@ -176,7 +198,11 @@ end
 local function index_options(id, state, before)
   local options = options_of(state)
   local key, was_live = options[UNIQUE_KEY], before and not ENDED_INDEX[before]
+  local debouncing, keyed = options[DEBOUNCE] and DEBOUNCING .. options[DEBOUNCE][1], keyed_index(options)
+  -- A task from an earlier release is indexed when it finishes.
+  if keyed and (not before or has_ended(state)) then redis.call("ZADD", keyed, state[SEQUENCE], id) end
   if has_ended(state) then
+    if debouncing then redis.call("ZREM", debouncing, id) end
     -- As a snapshot brings it: others wait for it and do not know yet.
     if not before and options[AWAITED] == 1 then
       redis.call("ZADD", SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)
@@ -185,6 +211,7 @@ local function index_options(id, state, before)
     if key ~= "" and redis.call("GET", UNIQUE .. key) == id then redis.call("DEL", UNIQUE .. key) end
   elseif not was_live then
     if key ~= "" then redis.call("SET", UNIQUE .. key, id) end
+    if debouncing then redis.call("ZADD", debouncing, state[SEQUENCE], id) end
     list_options(id, state, options)
   end
 end

@@ -14,7 +14,9 @@ local function remove_tasks(ids)
     tally(tasks[id], status)
     add(removes.of(ALL), id)
     add(removes.of(STATUS_INDEX[status]), id)
-    add(removes.of(ENDED_INDEX[status]), id)
+    unlist_finished(removes, id, tasks[id], status)
+    local keyed = tasks[id][OPTIONS] ~= "" and keyed_index(options_of(tasks[id]))
+    if keyed then add(removes.of(keyed), id) end
     local family = family_of(tasks[id])
     if family and family[PARENT] ~= "" then add(removes.of(CHILDREN_OF .. family[PARENT]), id) end
     tasks[id], stored_status[id] = false, nil

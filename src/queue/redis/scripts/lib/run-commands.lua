@@ -3,7 +3,7 @@
 -- Submit: creates tasks, pending at once or scheduled. A known id, an idempotency key within its
 -- window, or a unique key of a task that has not ended leaves what is there alone and is reported with
 -- the id of the task that exists. What depends on other tasks is decided here alone: the leader hears
--- that such a task is pending.
+-- that such a task is pending. A debounced submission may be merged into another task, see edits.lua.
 -- command: kind, items (id, lane, sequence, run at, idempotency key, definition,
 --          position of its data among the payload arguments (0: in the definition), options as in a state),
 --          until when idempotency keys given here hold
@@ -14,11 +14,15 @@ local function submit(entry, command)
     local options = items[i + 7]
     local unpacked = options ~= "" and cmsgpack.unpack(options)
     local unique = unpacked and unpacked[UNIQUE_KEY] or ""
-    local relations = unique ~= "" and unpacked[FAMILY]
+    local relations = unique ~= "" and unpacked[FAMILY] ~= 0 and unpacked[FAMILY]
     local adopts = relations and relations[PLACEMENT] and relations[PLACEMENT][4]
     local existing = tasks[id] and id or (key ~= "" and task_of_key(key, at_ms))
       or (adopts and children.adopt(entry, relations[PARENT], id, items[i + 2], unique, relations[PLACEMENT][6]))
       or holder_of(unique)
+    if not existing and unpacked and unpacked[DEBOUNCE] then
+      existing, options = edits.debounce(entry, unpacked, id, items[i + 2], run_at, items[i + 5], data)
+      if existing and key ~= "" then keep_key(key, existing, at_ms, until_ms) end
+    end
     if existing then
       report(entry, OUTCOME.DUPLICATES, { id, existing })
     else
@@ -40,7 +44,8 @@ local function submit(entry, command)
         begin_waiting(entry, id)
       else
         change(entry, id)
-        if (unique ~= "" or is_late) and status == PENDING then report(entry, OUTCOME.PROMOTED, id) end
+        local is_unforeseen = unique ~= "" or is_late or (unpacked and unpacked[DEBOUNCE])
+        if is_unforeseen and status == PENDING then report(entry, OUTCOME.PROMOTED, id) end
       end
       if data > 0 then redis.call("SET", DATA .. id, ARGV[6 + data]) end
       if key ~= "" then keep_key(key, id, at_ms, until_ms) end

@@ -1,0 +1,39 @@
+// Compares a submission with the existing task that its key returned.
+import { isDeepStrictEqual } from "node:util";
+import type { Task } from "../../gen/mesh/v1/task.js";
+import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { payloadText } from "../../wire/payload.js";
+import { DEFAULT_QUEUE } from "../input/identifiers.js";
+
+export type Difference = "type" | "queue" | "data";
+
+/** A debounced submission has replaced the data, so it does not differ. */
+export function differences(task: Task, submitted: SubmitTaskRequest): Difference[] {
+  const differs: Difference[] = [];
+  if (task.type !== submitted.type) differs.push("type");
+  if (task.queue !== (submitted.queue || DEFAULT_QUEUE)) differs.push("queue");
+  const isComparable = task.payloadHidden !== true && submitted.debounce === undefined;
+  if (isComparable && !isSameJson(task.data, payloadText(submitted.data))) differs.push("data");
+  return differs;
+}
+
+/** A warning if the key belongs to a task of another type or queue, and the caller chose no scope. */
+export function keyConflict(task: Task, submitted: SubmitTaskRequest): string | undefined {
+  const { type, keyScope, idempotencyKey } = submitted;
+  const queue = submitted.queue || DEFAULT_QUEUE;
+  if (keyScope !== undefined || (task.type === type && task.queue === queue)) return undefined;
+  const key =
+    idempotencyKey !== "" && task.idempotencyKey === idempotencyKey
+      ? "idempotencyKey"
+      : "uniqueKey";
+  return (
+    `"${type}" was not submitted to the queue "${queue}", because a "${task.type}" task in "${task.queue}" has its ${key}. ` +
+    'Set keyScope to "type" or "queue" to separate them, or to "mesh" if they share keys on purpose'
+  );
+}
+
+/** Members of an object may come in any order. Empty text means null, as on the wire. */
+function isSameJson(one: string, other: string): boolean {
+  if (one === other) return true;
+  return isDeepStrictEqual(JSON.parse(one || "null"), JSON.parse(other || "null"));
+}

@@ -1,0 +1,88 @@
+// The removal rules for tasks that have their own age limit, and for queues that limit their number of
+// finished tasks. Such a limit can be zero, so a task is removed only after Redis has shown its end for a while.
+import type { ExpireRule } from "../../gen/mesh/v1/command.js";
+import type { QueueControls } from "../../gen/mesh/v1/queue.js";
+import { TaskStatus } from "../../gen/mesh/v1/task.js";
+import { retentionSuffix } from "../redis/keys.js";
+import type { EndedTasks } from "../redis/reader.js";
+
+/** The time that a waiting client has to read a result. It exceeds the pauses between a client's reads. */
+export const READ_GRACE_MS = 2_000;
+
+/** The log index that Redis reflected at a time. */
+interface Sample {
+  readonly atMs: number;
+  readonly index: number;
+}
+
+/** The mesh's limits of count and size also apply to the tasks with their own age, as a separate group. */
+type MeshLimits = (status: TaskStatus) => { readonly maxCount: number; readonly cutoffMs: number };
+
+export class RetentionOverrides {
+  readonly #queues: () => Iterable<QueueControls>;
+  /** Oldest first, and all within the grace period. */
+  #samples: Sample[] = [];
+  /** The newest sample from before the grace period. */
+  #visible: Sample | undefined;
+  /** The oldest score of each set for which a rule was made since the last tick. */
+  readonly #tried = new Map<string, number>();
+  /** Whether the last review found tasks with their own age limit. */
+  hasOwnAges = false;
+
+  constructor(queues: () => Iterable<QueueControls>) {
+    this.#queues = queues;
+  }
+
+  /** Call it about once per second. @param index 0 until Redis has been read in this term */
+  tick(atMs: number, index: number): void {
+    if (index > 0) this.#samples.push({ atMs, index });
+    while ((this.#samples[0]?.atMs ?? Infinity) <= atMs - READ_GRACE_MS)
+      this.#visible = this.#samples.shift();
+    this.#tried.clear();
+  }
+
+  /** Redis was unavailable, so clients may not have read what it showed. */
+  interrupted(): void {
+    this.#samples = [];
+    this.#visible = undefined;
+  }
+
+  countingQueues(): string[] {
+    return [...this.#queues()].flatMap(({ name, limits }) =>
+      (limits?.retention?.completedCount ?? limits?.retention?.deadCount) === undefined ? [] : name,
+    );
+  }
+
+  /** The rules to propose now, and the earliest time at which another can be needed. */
+  review(
+    sets: readonly EndedTasks[],
+    meshLimits: MeshLimits,
+  ): { rules: ExpireRule[]; nextDueMs: number } {
+    const retentions = new Map(
+      Array.from(this.#queues(), ({ name, limits }) => [name, limits?.retention]),
+    );
+    const visible = this.#visible;
+    const rules: ExpireRule[] = [];
+    let nextDueMs = Infinity;
+    this.hasOwnAges = sets.some(({ ownAge }) => ownAge);
+    for (const set of sets) {
+      const { status, ownAge, queue, count, oldestMs } = set;
+      if (oldestMs === undefined || (ownAge !== true && queue === undefined)) continue;
+      const countName = status === TaskStatus.COMPLETED ? "completedCount" : "deadCount";
+      const { maxCount = Infinity, cutoffMs = 0 } =
+        queue === undefined ? meshLimits(status) : { maxCount: retentions.get(queue)?.[countName] };
+      const isOver = count > maxCount || oldestMs < cutoffMs;
+      if (!isOver && queue !== undefined) continue;
+      nextDueMs = Math.min(nextDueMs, isOver ? 0 : oldestMs);
+      if (visible === undefined) continue;
+      const isDue = oldestMs < visible.atMs || (isOver && queue === undefined);
+      // If a rule left the oldest task in place, repeating it before the next tick would remove nothing.
+      const name = `${status}${retentionSuffix(set)}`;
+      if (!isDue || this.#tried.get(name) === oldestMs) continue;
+      this.#tried.set(name, oldestMs);
+      const endedBeforeMs = queue === undefined ? Math.max(visible.atMs, cutoffMs) : 0;
+      rules.push({ status, ownAge, queue, endedBeforeMs, maxCount, changedThrough: visible.index });
+    }
+    return { rules, nextDueMs };
+  }
+}

@@ -1,0 +1,129 @@
+-- Changes to a task that is waiting: an edit, and the merging of debounced submissions. Both rewrite its
+-- stored definition. Most calls need neither, so the functions are defined on first use.
+--- @include "outcome.lua"
+--- @include "flush.lua"
+--- @include "kept-keys.lua"
+local DATA_TAG, PRIORITY_TAG, EDITED_TAG = 26, 40, 392 -- protobuf tags of TaskDefinition
+-- A merged submission has no task of its own, so its ID is kept for as long as clients resend it.
+local MERGED_PREFIX, MERGED_KEPT_MS = "\2", 120000
+local WAKE_EVENT = "^taskmesh:wake:"
+
+local edits = {}
+setmetatable(edits, { __index = function(_, name)
+  -- Where a field starts, and the position after it. Both are where it belongs if it is absent.
+  local function span_of(bytes, tag)
+    local at = 1
+    local function varint()
+      local value, scale = 0, 1
+      repeat
+        local part = string.byte(bytes, at)
+        value, scale, at = value + part % 128 * scale, scale * 128, at + 1
+      until part < 128
+      return value
+    end
+    while at <= #bytes do
+      local start, found = at, varint()
+      if found > tag then return start, start end
+      local value = varint()
+      if found % 8 == 2 then at = at + value end
+      if found == tag then return start, at end
+    end
+    return at, at
+  end
+
+  local function copy_field(state, source, tag)
+    local from, to = span_of(source, tag)
+    local start, rest = span_of(state[DEFINITION], tag)
+    state[DEFINITION] = string.sub(state[DEFINITION], 1, start - 1) .. string.sub(source, from, to - 1)
+      .. string.sub(state[DEFINITION], rest)
+  end
+
+  -- `position` is that of large data among the payload arguments, or 0 if `source` contains the data.
+  local function replace_data(entry, id, source, position)
+    if dump then keep_data(id, tasks[id]) end
+    copy_field(tasks[id], source, DATA_TAG)
+    if position > 0 then redis.call("SET", DATA .. id, ARGV[6 + position]) else redis.call("DEL", DATA .. id) end
+    touch(entry, id)
+  end
+
+  local function reschedule(entry, id, run_at)
+    local state = tasks[id]
+    local is_due = run_at <= entry[2] and not is_waiting(state)
+    local status = is_due and PENDING or SCHEDULED
+    local is_same = state[STATUS] == status
+    state[STATUS], state[RUN_AT] = status, run_at
+    if is_same then touch(entry, id) else change(entry, id) end
+    if run_at > entry[2] then report(entry, OUTCOME.WAKE_TIMES, run_at) end
+  end
+
+  -- A pending task leaves its lane first, because flush finds the lane in the state.
+  local function move_to_priority(entry, id, priority)
+    local state, status = tasks[id], tasks[id][STATUS]
+    state[STATUS] = SCHEDULED
+    touch(entry, id)
+    flush()
+    state[STATUS], state[LANE] = status, priority .. ":" .. queue_of(state[LANE])
+    touch(entry, id)
+  end
+
+  -- Whether a suspended task waits for anything but the end of a snooze.
+  local function has_waits(suspension)
+    if suspension[FOR_CHILDREN] ~= 0 or #suspension[FOR_SLEEPS] > 0 then return true end
+    for _, event in ipairs(suspension[FOR_EVENTS]) do
+      if not string.find(event, WAKE_EVENT) then return true end
+    end
+    return suspension[IS_TIMED] == 0
+  end
+
+  -- Returns whether the task was changed. The leader has taken the task out of its memory, and is told
+  -- if it is pending afterwards.
+  function edits.edit(entry, id, source, has_data, position, priority, run_at)
+    local state = tasks[id]
+    if not state or state[STATUS] == RUNNING or has_ended(state) then return false end
+    if run_at >= 0 and state.suspension and has_waits(state.suspension) then return false end
+    if has_data then replace_data(entry, id, source, position) end
+    if priority >= 0 then
+      copy_field(state, source, PRIORITY_TAG)
+      move_to_priority(entry, id, priority)
+    end
+    if has_data or priority >= 0 then copy_field(state, source, EDITED_TAG) end
+    if run_at >= 0 then reschedule(entry, id, run_at) end
+    report(entry, OUTCOME.PROMOTED, id)
+    return true
+  end
+
+  -- The newest unfinished task of a debounce key. The set may still list tasks that this batch finished.
+  function edits.newest_of(key)
+    local ids = redis.call("ZREVRANGE", DEBOUNCING .. key, 0, -1)
+    load(ids)
+    for _, id in ipairs(ids) do
+      if tasks[id] and not has_ended(tasks[id]) then return id end
+    end
+  end
+
+  -- Returns the task that a submission is merged into, or else nil and the options of its new task.
+  -- A task that has started may have acted on its data, so a new task follows it. A pending task is not
+  -- postponed, because the leader may already be assigning it.
+  function edits.debounce(entry, options, id, sequence, run_at, definition, position)
+    local key, at_ms = options[DEBOUNCE][1], entry[2]
+    local merged_into = task_of_key(MERGED_PREFIX .. id, at_ms)
+    if merged_into then return merged_into end
+    local newest = edits.newest_of(key)
+    local state = newest and tasks[newest]
+    if not state or state[FENCE] ~= 0 then
+      options[CANCELS], options[WAITS] = 0, { newest }
+      redis.call("ZADD", DEBOUNCING .. key, sequence, id)
+      return nil, cmsgpack.pack(options)
+    end
+    replace_data(entry, newest, definition, position)
+    if state[STATUS] == SCHEDULED then
+      local latest = options_of(state)[DEBOUNCE][2]
+      reschedule(entry, newest, latest > 0 and math.min(run_at, latest) or run_at)
+      if state[STATUS] == PENDING then report(entry, OUTCOME.PROMOTED, newest) end
+    end
+    keep_key(MERGED_PREFIX .. id, newest, at_ms, at_ms + MERGED_KEPT_MS)
+    return newest
+  end
+
+  return rawget(edits, name)
+end })

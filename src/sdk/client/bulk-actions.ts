@@ -1,0 +1,61 @@
+// Cancels, retries or deletes the tasks that match a filter, one page per call.
+import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
+import type { TaskAction } from "../../gen/mesh/v1/task_selection.js";
+import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
+import { FLAG, holdTo, TEXTS } from "../../rpc/calls/option-rules.js";
+import { newOperation } from "../../rpc/transport/operation-id.js";
+import { CALL_RULES, type CallOptions, type OpenCalls } from "./open-calls.js";
+import { requireSelectors, selectionOf, type TaskFilter } from "./task-filter.js";
+
+/** The tasks of a bulk action. It needs at least one field, and no field may be undefined. */
+export interface TaskSelection extends Omit<TaskFilter, "order"> {
+  readonly ids?: readonly string[];
+}
+
+/** `timeoutMs` applies to each page of 1,000 tasks. */
+export interface BulkOptions extends CallOptions {
+  /** Counts the matching tasks without changing them. */
+  readonly dryRun?: boolean | undefined;
+}
+
+export interface BulkCancelOptions extends BulkOptions {
+  /** Also cancels the unfinished descendants of each task. They are not counted. */
+  readonly descendants?: boolean | undefined;
+}
+
+/** @returns the number of tasks that were changed */
+export async function changeTasks(
+  { mesh, calls }: { readonly mesh: MeshCalls; readonly calls: OpenCalls },
+  action: TaskAction,
+  selection: TaskSelection,
+  options: BulkCancelOptions,
+): Promise<number> {
+  requireSelectors(selection);
+  holdTo({ dryRun: FLAG, descendants: FLAG, ...CALL_RULES }, options);
+  const { ids = [], ...fields } = selection;
+  holdTo({ ids: TEXTS }, { ids });
+  const { dryRun, descendants, ...call } = options;
+  const selected = selectionOf(fields).filter;
+  const distinct = [...new Set(ids)];
+  let total = 0;
+  do {
+    const filter = { ...selected, ids: distinct.splice(0, SEARCH_LIMITS.ids) };
+    let cursor = "";
+    do {
+      const request = { action, filter, cursor };
+      const operation = newOperation(Date.now());
+      const page = await calls.run(call, async ({ limits }) => {
+        if (dryRun === true) return mesh.call("countTasks", request, limits);
+        const changed = await mesh.call(
+          "changeTasks",
+          { ...request, limit: 0, descendants, operation },
+          limits,
+        );
+        return { count: changed.ids.length, nextCursor: changed.nextCursor };
+      });
+      total += page.count;
+      cursor = page.nextCursor;
+    } while (cursor !== "");
+  } while (distinct.length > 0);
+  return total;
+}

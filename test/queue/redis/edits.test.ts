@@ -1,0 +1,162 @@
+// Debouncing, edits and retention overrides, as the apply script decides them.
+import { describe, expect, it } from "vitest";
+import type { EditCommand } from "../../../src/gen/mesh/v1/command.js";
+import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
+import {
+  type AppliedLog,
+  assign,
+  AT_MS,
+  cancel,
+  completed,
+  dead,
+  definition,
+  expire,
+  failed,
+  finish,
+  operate,
+  promote,
+  retry,
+  settle,
+  submit,
+} from "./applied-log.js";
+import { withFreshRedis } from "./fresh-redis.js";
+
+let log: AppliedLog;
+withFreshRedis((_, freshLog) => {
+  log = freshLog;
+});
+
+const { SCHEDULED, PENDING, COMPLETED, DEAD } = TaskStatus;
+const LARGE = JSON.stringify("x".repeat(2_000));
+const task = (id: string) => log.reader.getTask(id);
+
+describe("debounce", () => {
+  /** Returns the ID of the task that the submission became. */
+  async function update(id: string, data: string, afterMs: number, more = {}) {
+    const atMs = AT_MS + afterMs;
+    const debounce = { key: "doc", delayMs: 100, maxDelayMs: 250 };
+    const times = { createdAtMs: atMs, runAtMs: atMs + 100 };
+    const { duplicates } = await log.append(
+      submit(definition(id, { data, debounce, ...times, ...more })),
+      atMs,
+    );
+    return duplicates[0]?.existingId ?? id;
+  }
+
+  async function start(id: string, afterMs: number) {
+    return (await log.append([promote(10), assign([id])], AT_MS + afterMs)).index;
+  }
+
+  it("replaces the data and postpones the task, up to its maximum delay", async () => {
+    await update("a", "1", 0);
+    expect(await update("b", LARGE, 90)).toBe("a");
+    expect(await task("a")).toMatchObject({ data: LARGE, runAtMs: AT_MS + 190 });
+    await update("c", "3", 180);
+    expect(await task("a")).toMatchObject({ data: "3", runAtMs: AT_MS + 250, status: SCHEDULED });
+  });
+
+  it("replaces the data of a pending task without postponing it", async () => {
+    await update("a", "1", 0);
+    const { promoted } = await log.append(promote(10), AT_MS + 100);
+    await update("b", "2", 110);
+    expect(promoted).toMatchObject([{ id: "a", mutable: true }]);
+    expect(await task("a")).toMatchObject({ data: "2", status: PENDING });
+  });
+
+  it("keeps other queues and types separate", async () => {
+    await update("a", "1", 0);
+    expect(await update("b", "2", 0, { queue: "other" })).toBe("b");
+    expect(await update("c", "3", 0, { type: "other" })).toBe("c");
+  });
+
+  it("does not apply a resent submission over a later one", async () => {
+    await update("a", "1", 0);
+    await update("b", "2", 10);
+    await update("c", "3", 20);
+    expect([await update("a", "1", 30), await update("b", "2", 30)]).toEqual(["a", "a"]);
+    expect(await task("a")).toMatchObject({ data: "3" });
+  });
+
+  it("runs one follow-up after a task that has started, even if that task fails", async () => {
+    await update("a", "1", 0);
+    const first = await start("a", 100);
+    expect(await update("b", "2", 110)).toBe("b");
+    await log.append(finish(failed("a", first, AT_MS + 500)), AT_MS + 120);
+    expect(await update("c", "3", 130)).toBe("b");
+    const second = await start("a", 500);
+    expect(await task("b")).toMatchObject({ status: SCHEDULED, waitsFor: ["a"] });
+
+    await log.append([finish(dead("a", second)), settle()], AT_MS + 510);
+
+    expect(await task("a")).toMatchObject({ status: DEAD, data: "1" });
+    expect(await task("b")).toMatchObject({ status: PENDING, data: "3" });
+    const { retried } = await log.append(retry("a"), AT_MS + 520);
+    expect(retried).toMatchObject([{ result: "not-retryable" }]);
+  });
+
+  it("adds another follow-up if the first was cancelled", async () => {
+    await update("a", "1", 0);
+    await start("a", 100);
+    await update("b", "2", 110);
+    await log.append(cancel("b"), AT_MS + 120);
+    expect(await update("c", "3", 130)).toBe("c");
+    expect(await task("c")).toMatchObject({ waitsFor: ["a"] });
+  });
+});
+
+describe("an edit", () => {
+  const edit = (id: string, values: Partial<EditCommand>) =>
+    log.append(
+      operate(`edit ${log.lastIndex}`, AT_MS + 1_000, {
+        $case: "edit",
+        value: { taskIds: [id], dataOwner: "", ...values },
+      }),
+    );
+
+  it("moves a pending task to another priority, and keeps the rest of its definition", async () => {
+    await log.append(submit(definition("a", { data: LARGE, concurrencyKey: "k" })));
+    const before = await task("a");
+
+    const { promoted } = await edit("a", { priority: 0, data: "1" });
+
+    expect(promoted).toMatchObject([{ id: "a", priority: 0, mutable: true }]);
+    expect(await task("a")).toEqual({ ...before, priority: 0, data: "1" });
+    expect((await log.reader.getDefinitions(["a"])).get("a")).toMatchObject({ priority: 0 });
+    expect(await log.reader.pendingQueues()).toEqual([
+      { queue: "default", priority: 0, pending: 1 },
+    ]);
+  });
+
+  it("postpones and promotes a task, but does not skip its dependencies", async () => {
+    await log.append(submit("a", definition("b", { after: ["a"] })));
+    expect(await edit("a", { runAtMs: AT_MS + 50 })).toMatchObject({
+      wakeAtMs: AT_MS + 50,
+      promoted: [],
+    });
+    expect((await edit("a", { runAtMs: AT_MS })).promoted).toMatchObject([{ id: "a" }]);
+    await edit("b", { runAtMs: AT_MS });
+    expect(await task("b")).toMatchObject({ status: SCHEDULED, waitsFor: ["a"] });
+  });
+
+  it("leaves running and finished tasks unchanged", async () => {
+    await log.append([submit("a", "b"), assign(["a", "b"]), finish(completed("b", 1))]);
+    const before = [await task("a"), await task("b")];
+    for (const id of ["a", "b"]) await edit(id, { data: "1", priority: 9, runAtMs: AT_MS + 5 });
+    expect([await task("a"), await task("b")]).toEqual(before);
+  });
+});
+
+it("removes a task with its own age limit by that limit, once clients have had time to read it", async () => {
+  const own = definition("own", { retention: { completedMs: 1_000 } });
+  await log.append([submit(own, "plain"), assign(["own", "plain"])]);
+  await log.append(finish(completed("own", 1), completed("plain", 1)));
+  const rule = { status: COMPLETED, endedBeforeMs: AT_MS + 5_000, maxCount: 10 };
+
+  await log.append(expire(10, rule));
+  await log.append(expire(10, { ...rule, ownAge: true, endedBeforeMs: AT_MS + 1_000 }));
+  await log.append(expire(10, { ...rule, ownAge: true, changedThrough: 1 }));
+  expect([...(await log.reader.existing(["own", "plain"]))]).toEqual(["own"]);
+
+  await log.append(expire(10, { ...rule, ownAge: true, changedThrough: 2 }));
+  expect(await task("own")).toBeUndefined();
+});

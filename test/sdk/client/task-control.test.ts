@@ -1,0 +1,287 @@
+// Debouncing, keys, edits, deletion and retention on a real mesh with encryption and an external worker.
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { type Client, connect } from "../../../src/sdk/client/index.js";
+import { createWorker, type Worker } from "../../../src/sdk/worker/index.js";
+import { changeKeyFile, newKey } from "../../../src/security/encryption/key-file.js";
+import { COMPACTING } from "../../support/compacting.js";
+import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+
+const HOUR_MS = 3_600_000;
+const LARGE = "x".repeat(2_000);
+const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-keys-"));
+const indexed = new Map<string, number>();
+const gates = new Map<unknown, () => void>();
+let mesh: TestMesh;
+let client: Client;
+let worker: Worker;
+
+beforeAll(async () => {
+  const keysFile = path.join(folder, "keys.json");
+  changeKeyFile(keysFile, () => [newKey(Date.now())]);
+  mesh = await startMesh({ raft: COMPACTING, encryption: { keysFile } });
+  const nodes = ["n1", "n2", "n3"].map((id) => mesh.addressOf(id));
+  client = await connect({ nodes, timeoutMs: 60_000 });
+  worker = createWorker({
+    nodes,
+    stopOnSignals: false,
+    stopGraceMs: 0,
+    log: () => undefined,
+    handlers: {
+      echo: ({ data, priority }) => ({ data, priority }),
+      other: () => "other",
+      gated: ({ data }) => new Promise((resolve) => gates.set(data, () => resolve(data))),
+      asleep: (_, ctx) => ctx.waitForEvent("go"),
+      index: ({ data }) => {
+        const { document, version } = data as { document: string; version: number };
+        indexed.set(document, version);
+      },
+    },
+  });
+  await worker.start();
+}, 60_000);
+afterAll(async () => {
+  await worker.stop();
+  await client.close();
+  await mesh.close();
+  rmSync(folder, { recursive: true });
+}, 60_000);
+
+const started = (data: unknown) => vi.waitUntil(() => gates.get(data));
+const removed = (id: string) =>
+  vi.waitFor(() => expect(client.get(id)).rejects.toMatchObject({ code: "not_found" }), {
+    interval: 200,
+  });
+
+describe("debounce", { timeout: 90_000 }, () => {
+  test("runs once with the latest data, also if the task was already pending", async () => {
+    await client.queues.pause("busy");
+    const options = { queue: "busy", debounce: { key: "k", delayMs: 0 } };
+    const first = await client.submit("echo", 1, options);
+    const second = await client.submit("echo", LARGE, options);
+    await client.queues.resume("busy");
+
+    expect(second).toMatchObject({ id: first.id, created: false, differs: [] });
+    expect(await first.result()).toMatchObject({ data: LARGE });
+  });
+
+  test("runs one follow-up after a running task", async () => {
+    const options = { debounce: { key: "follow", delayMs: 0 } };
+    const first = await client.submit("gated", "v1", options);
+    const finishFirst = await started("v1");
+    const followUp = await client.submit("gated", "v2", options);
+    await client.submit("gated", "v3", options);
+    expect(await client.find({ debounceKey: "follow" })).toMatchObject({
+      id: followUp.id,
+      status: "scheduled",
+      data: "v3",
+      waitsFor: [first.id],
+    });
+
+    finishFirst();
+    (await started("v3"))();
+
+    expect(await followUp.result()).toBe("v3");
+    expect(gates.has("v2")).toBe(false);
+  });
+
+  test.each([
+    ["debounce.maxDelayMs", { debounce: { key: "k", delayMs: 5, maxDelayMs: 4 } }],
+    ["debounce.delayMs", { debounce: { key: "k" } }],
+    ["uniqueKey", { debounce: { key: "k", delayMs: 5 }, uniqueKey: "k" }],
+    ["delayMs", { debounce: { key: "k", delayMs: 5 }, delayMs: 5 }],
+    ["retention.deadMs", { retention: { deadMs: -1 } }],
+    ["keyScope", { keyScope: "tenant" }],
+  ])("rejects an invalid %s", async (field, options) => {
+    const { status, body } = await mesh.http.call("POST", "/tasks", { type: "echo", ...options });
+    expect(status).toBe(422);
+    expect(JSON.stringify(body)).toContain(`"field":"${field}"`);
+  });
+});
+
+describe("keys", { timeout: 60_000 }, () => {
+  test("find a task, also after it has finished, and cancel it", async () => {
+    const done = await client.submit("echo", 1, {
+      uniqueKey: "order 1",
+      idempotencyKey: "request 1",
+    });
+    await done.result();
+    const waiting = await client.submit("echo", 2, { uniqueKey: "order 1", delayMs: HOUR_MS });
+
+    const page = await mesh.http.expectOk("GET", "/tasks?uniqueKey=order%201");
+    expect(page).toMatchObject({ tasks: [{ id: waiting.id }, { id: done.id }], searched: 2 });
+    expect(await client.find({ idempotencyKey: "request 1" })).toMatchObject({ id: done.id });
+    expect(await client.find({ uniqueKey: "order 2" })).toBeUndefined();
+    expect(await client.cancelMany({ uniqueKey: "order 1" })).toBe(1);
+    expect(
+      await client.retryMany({ uniqueKey: "order 1", status: "cancelled" }, { dryRun: true }),
+    ).toBe(1);
+  });
+
+  test("are reported if another type holds them, and separated by a scope", async () => {
+    const options = { uniqueKey: "photo", delayMs: HOUR_MS };
+    const thumb = await client.submit("echo", 1, options);
+    expect(await client.submit("other", 1, { ...options, keyScope: "mesh" })).toMatchObject({
+      id: thumb.id,
+      differs: ["type"],
+    });
+    expect(
+      await mesh.http.submit({ type: "echo", data: 1, queue: "meta", ...options }),
+    ).toMatchObject({
+      differs: ["queue"],
+      warnings: [expect.stringContaining("keyScope")],
+    });
+
+    for (const key of ["uniqueKey", "idempotencyKey"]) {
+      const scoped = { [key]: "photo", keyScope: "type", delayMs: HOUR_MS } as const;
+      const one = await client.submit("echo", 1, scoped);
+      const other = await client.submit("other", 1, scoped);
+      expect([one.created, other.created]).toEqual([true, true]);
+      expect((await client.submit("other", 1, scoped)).id).toBe(other.id);
+      expect(await client.find({ [key]: "photo", type: "other" })).toMatchObject({ id: other.id });
+    }
+  });
+
+  test("must have a value in a bulk action, which would otherwise select every task", async () => {
+    await expect(client.cancelMany({ uniqueKey: undefined })).rejects.toMatchObject({
+      field: "uniqueKey",
+    });
+    await expect(client.deleteMany({ ids: [] })).rejects.toMatchObject({ field: "ids" });
+    await expect(client.deleteMany({})).rejects.toMatchObject({ field: "filter" });
+  });
+});
+
+describe("an edit", { timeout: 60_000 }, () => {
+  test("reaches the handler of a delayed task", async () => {
+    const { id } = await client.submit("echo", LARGE, { delayMs: HOUR_MS });
+    const { body } = await mesh.http.call("PATCH", `/tasks/${id}`, {
+      data: null,
+      priority: "high",
+      delayMs: 0,
+    });
+
+    expect(body).toMatchObject({ data: null, priority: 8, status: "pending" });
+    expect((await client.wait(id)).result).toEqual({ data: null, priority: 8 });
+    await expect(client.edit(id, { priority: 1 })).rejects.toMatchObject({ code: "already_ended" });
+  });
+
+  test("reorders and postpones tasks that wait for a slot", async () => {
+    await client.queues.limit("single", { concurrency: 1 });
+    const submit = (data: string) => client.submit("gated", data, { queue: "single" });
+    const running = await submit("running");
+    const finishRunning = await started("running");
+    const [postponed, second, third] = [
+      await submit("postponed"),
+      await submit("second"),
+      await submit("third"),
+    ];
+
+    await client.edit(postponed.id, { delayMs: HOUR_MS });
+    await client.edit(third.id, { priority: 9, data: "urgent" });
+    expect((await mesh.http.call("PATCH", `/tasks/${running.id}`, { data: 1 })).status).toBe(409);
+    finishRunning();
+    const finishUrgent = await started("urgent");
+    expect(gates.has("second")).toBe(false);
+    finishUrgent();
+    (await started("second"))();
+
+    await second.result();
+    expect(await client.get(postponed.id)).toMatchObject({ status: "scheduled" });
+  });
+
+  test("cannot move the wake-up of a suspended task", async () => {
+    const { id } = await client.submit("asleep", null);
+    await vi.waitUntil(async () => (await client.get(id)).suspension);
+    await expect(client.edit(id, { delayMs: 0 })).rejects.toMatchObject({ code: "not_editable" });
+    await expect(client.edit(id, {})).rejects.toMatchObject({ code: "invalid_field" });
+    expect(await client.edit(id, { priority: 1 })).toMatchObject({
+      priority: 1,
+      suspension: { events: ["go"] },
+    });
+  });
+});
+
+test(
+  "a finished task can be deleted once no other task needs it",
+  { timeout: 60_000 },
+  async () => {
+    const first = await client.submit("echo", LARGE, { queue: "erased", uniqueKey: "person" });
+    await first.result();
+    const dependent = await client.submit("echo", 2, {
+      queue: "erased",
+      after: [first.id],
+      delayMs: HOUR_MS,
+    });
+    for (const { id } of [first, dependent]) {
+      await expect(client.delete(id)).rejects.toMatchObject({ code: "not_deletable" });
+    }
+
+    await client.cancel(dependent.id);
+    await client.delete(dependent.id);
+
+    expect(await client.deleteMany({ queue: "erased" })).toBe(1);
+    expect(await client.find({ uniqueKey: "person" })).toBeUndefined();
+    await expect(client.delete(first.id)).rejects.toMatchObject({ code: "not_found" });
+  },
+);
+
+test(
+  "retention of tasks and queues removes tasks after their results were read",
+  { timeout: 60_000 },
+  async () => {
+    await client.queues.limit("brief", { retention: { completedMs: 0 } });
+    await client.queues.limit("counted", { retention: { completedCount: 1 } });
+    expect((await client.queues.limit("counted", { weight: 2 })).retention).toMatchObject({
+      completedCount: 1,
+    });
+    const run = async (options: object) => {
+      const handle = await client.submit("echo", 1, options);
+      expect(await handle.result()).toMatchObject({ data: 1 });
+      return handle.id;
+    };
+    const overriding = await run({ queue: "brief", retention: { completedMs: HOUR_MS } });
+    const older = await run({ queue: "counted" });
+    const doomed = [
+      older,
+      await run({ queue: "brief" }),
+      await run({ retention: { completedMs: 0 } }),
+    ];
+    const newest = await run({ queue: "counted" });
+
+    for (const id of doomed) await removed(id);
+
+    for (const id of [overriding, newest]) expect((await client.get(id)).status).toBe("completed");
+    expect((await client.queues.limit("counted", { retention: null })).retention).toBeUndefined();
+  },
+);
+
+test(
+  "debounce misses no last update through a leader kill and a wiped Redis",
+  { timeout: 120_000 },
+  async () => {
+    const documents = Array.from({ length: 20 }, (_, at) => `document ${at}`);
+    const update = (document: string, version: number) =>
+      vi.waitFor(
+        () =>
+          client.submit(
+            "index",
+            { document, version },
+            { debounce: { key: document, delayMs: 20, maxDelayMs: 60 } },
+          ),
+        { timeout: 60_000 },
+      );
+    for (let version = 1; version <= 20; version += 1) {
+      const updates = Promise.all(documents.map((document) => update(document, version)));
+      if (version === 8) mesh.kill(await mesh.leader());
+      if (version === 16) await mesh.wipeRedis();
+      await updates;
+    }
+
+    await vi.waitFor(() => expect([...indexed.values()]).toEqual(documents.map(() => 20)), {
+      timeout: 60_000,
+    });
+    expect(await mesh.http.expectOk("POST", "/cluster/verify")).toMatchObject({ consistent: true });
+  },
+);
