@@ -137,6 +137,7 @@ async function* contentOf(
         tableIndex,
         lastAtMs,
         recoveredIndex,
+        hasCompletedTasks: true,
       },
     });
     yield* frames;
@@ -242,7 +243,11 @@ export class RedisRestore implements SnapshotRestorer {
     let index = first.value.value.redisIndex;
     // This view has no `return`, so `frames` stays open after the end marker.
     const tasks = { [Symbol.asyncIterator]: () => ({ next: () => frames.next() }) };
-    await restorer.restore({ index, term, content: redisContent(tasks) }, options);
+    const { hasCompletedTasks } = first.value.value;
+    await restorer.restore(
+      { index, term, hasCompletedTasks, content: redisContent(tasks) },
+      options,
+    );
     for await (const { $case, value } of frames) {
       if ($case !== "entries") throw new SnapshotUnreadable("it continues after its end marker");
       options.signal.throwIfAborted();

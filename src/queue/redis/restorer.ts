@@ -28,6 +28,8 @@ export interface RestoreSource {
   /** The entry that the content is of, and its term. */
   readonly index: number;
   readonly term: number;
+  /** Otherwise the completed tasks in Redis are kept. */
+  readonly hasCompletedTasks?: boolean | undefined;
   readonly content: AsyncIterable<DumpPiece> | Iterable<DumpPiece>;
 }
 
@@ -67,7 +69,14 @@ export class RedisRestorer {
     const { found, leaderTerm, signal } = options;
     const token = randomUUID();
     const mesh = ownerArgument(this.#owner());
-    await this.#call(beginScript, [token, leaderTerm, source.index, found, mesh]);
+    await this.#call(beginScript, [
+      token,
+      leaderTerm,
+      source.index,
+      found,
+      mesh,
+      Number(source.hasCompletedTasks === true),
+    ]);
     let step = 0;
     const next = (script: RedisScript, args: readonly (string | number | Buffer)[]) => {
       signal.throwIfAborted();

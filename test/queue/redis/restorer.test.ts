@@ -18,6 +18,7 @@ import {
   entry,
   expire,
   finish,
+  operate,
   retry,
   settle,
   submit,
@@ -39,9 +40,9 @@ async function piecesOf({ redis, log }: LoggedRedis, maxItemsPerPiece = 2): Prom
 function restore(
   { redis, log }: LoggedRedis,
   content: Iterable<DumpPiece> | AsyncIterable<DumpPiece>,
-  { index = 10, found = 0, leaderTerm = 5 } = {},
+  { index = 10, found = 0, leaderTerm = 5, hasCompletedTasks = false } = {},
 ): Promise<void> {
-  const source = { index, term: 1, content };
+  const source = { index, term: 1, content, hasCompletedTasks };
   const options = { found, leaderTerm, signal: never };
   return new RedisRestorer(redis, log.keys).restore(source, options);
 }
@@ -91,6 +92,27 @@ async function someTasks(one: LoggedRedis): Promise<void> {
 }
 
 describe("restoring Redis from a snapshot", () => {
+  it("does not bring back a deleted task that a stale Redis still has", async () => {
+    const [current, stale] = [await fresh(0), await fresh(1)];
+    for (const { log } of [current, stale]) {
+      await log.append([
+        submit("a", "b"),
+        assign(["a", "b"]),
+        finish(completed("a", 1), completed("b", 1)),
+      ]);
+    }
+    await current.log.append(
+      operate("delete", Number.MAX_SAFE_INTEGER, {
+        $case: "drop",
+        value: { taskIds: ["a"], anyFinished: true },
+      }),
+    );
+
+    await restore(stale, await piecesOf(current), { index: 2, found: 1, hasCompletedTasks: true });
+
+    expect([...(await stale.log.reader.existing(["a", "b"]))]).toEqual(["b"]);
+  });
+
   it("gives the state of the snapshot, in an empty Redis and in one that is behind", async () => {
     await fc.assert(
       fc.asyncProperty(randomLog, fc.nat(59), fc.nat(59), async (log, to, from) => {

@@ -3,7 +3,7 @@
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  token   ARGV[2] term of the leader that restores   ARGV[3] index of the snapshot
 -- ARGV[4]  applied index that was found, -1 for a restore half done and where a script died half done
--- ARGV[5]  identity of the mesh, "-" for none
+-- ARGV[5]  identity of the mesh, "-" for none   ARGV[6] 1 if the snapshot includes completed tasks
 -- Returns  "OK"; error "RESTOREINTERRUPTED …" where Redis is not as it was found, or where a leader
 --          of a later term restores; error "FOREIGNMESH <identity>" where this is another mesh's queue;
 --          error "LATERLAYOUT <layout>" where a later release has written it
@@ -22,6 +22,9 @@ end
 if applied ~= ARGV[4] or (term and term > tonumber(ARGV[2])) then
   return redis.error_reply("RESTOREINTERRUPTED Redis has applied entry " .. applied)
 end
+
+-- A Redis that is behind the snapshot may have completed tasks that were deleted since.
+if ARGV[6] == "1" and whole < tonumber(ARGV[3]) then whole = 0 end
 
 -- The mark first, so that nothing below is believed before its end.
 if not term then redis.call("UNLINK", RESTORING) end
