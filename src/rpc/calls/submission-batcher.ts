@@ -33,7 +33,7 @@ export class SubmissionBatcher extends Batcher<SubmitTaskRequest, SubmitOutcome>
     super({
       ...limits,
       dataBytesOf: encodedBytesOf,
-      keyOf: ({ concurrencyKey }) => concurrencyKey,
+      keyOf: ({ concurrencyKey, debounce }) => concurrencyKey ?? debounce?.key,
       send: async (items, sender) => {
         const { results, creditBytes } = await send(items, sender);
         return { outcomes: items.map((item, at) => outcomeOf(results, at, item)), creditBytes };

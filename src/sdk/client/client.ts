@@ -403,7 +403,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   #takeTurn(type: string, options: SubmitOptions): Turn | undefined {
     const mayReorder = this.#types !== undefined || this.#middleware.length > 0;
     if (!mayReorder || !isObject(options)) return undefined;
-    const key = this.#keyOf(type, options);
+    const key = this.#keyOf(type, options) ?? options.debounce?.key;
     return typeof key === "string" ? this.#keyOrder.take(key) : undefined;
   }
 
