@@ -13,7 +13,14 @@ import {
   rarely,
   specOf,
 } from "./command.js";
-import { type Action, hasFailed, isFinished, type Spec, type Task } from "./reference.js";
+import {
+  type Action,
+  hasExclusiveKey,
+  hasFailed,
+  isFinished,
+  type Spec,
+  type Task,
+} from "./reference.js";
 import type { World } from "./world.js";
 
 type BulkAction = "cancel" | "retry" | "drop";
@@ -86,7 +93,7 @@ async function inPages(
     } else if (action === "retry") {
       expect(tasks.filter((task) => !model.isRetryable(task))).toEqual([]);
       model.retry(tasks);
-      const later = wasRetryable.filter((one) => left.has(one) && one.spec.uniqueKey === undefined);
+      const later = wasRetryable.filter((one) => left.has(one) && !hasExclusiveKey(one));
       const early = tasks.filter(
         (task) =>
           !model.isBlocked(task) &&
@@ -117,7 +124,7 @@ async function inPages(
       ? !isFinished(task)
       : action === "drop"
         ? !model.isHeld(task)
-        : task.spec.uniqueKey === undefined;
+        : !hasExclusiveKey(task);
   expect(
     due.filter((task) => left.has(task) && isMissed(task)).map(({ n }) => n),
     "missed",

@@ -8,6 +8,7 @@ import { buildCli } from "../cli/built-cli.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { BULK } from "./bulk.js";
 import type { Command } from "./command.js";
+import { EDITS } from "./edits.js";
 import { FAULTS, NODES, RECOVERIES } from "./faults.js";
 import { inspectSettings, READS } from "./reads.js";
 import { ScriptedWorker } from "./scripted-worker.js";
@@ -21,7 +22,7 @@ const {
   MODEL_WITHOUT = "",
   MODEL_SHRINK,
 } = process.env;
-const ALL = [...WRITES, ...BULK, ...READS, ...FAULTS, ...RECOVERIES];
+const ALL = [...WRITES, ...EDITS, ...BULK, ...READS, ...FAULTS, ...RECOVERIES];
 
 // Tiny caches, windows and pages, so that a few tasks cross their boundaries.
 vi.mock(import("../../src/queue/state/definition-cache.js"), async (original) => {

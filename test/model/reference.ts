@@ -17,6 +17,9 @@ export interface Spec {
   readonly key?: string | undefined;
   readonly uniqueKey?: string | undefined;
   readonly idempotencyKey?: string | undefined;
+  readonly debounceKey?: string | undefined;
+  /** It is not retained once it has completed. */
+  readonly isBrief?: boolean | undefined;
   readonly after: readonly number[];
   readonly onDependencyFailure: "cancel" | "run";
   /** Ends every run that has no more actions. Without one, the handler waits for instructions. */
@@ -31,7 +34,9 @@ export type Action =
 
 export interface Task {
   readonly n: number;
-  readonly spec: Spec;
+  spec: Spec;
+  /** The number in its data, if an edit or a debounced submission has replaced that. */
+  version?: number;
   readonly parent: number | undefined;
   /** Including those that it adopted for their unique key. */
   readonly children: number[];
@@ -65,6 +70,8 @@ export interface QueueRules {
 const ERRORS = { fail: "Boom", reject: "NonRetryableError", timeout: "timeout" };
 
 export const isFinished = ({ phase }: Task): boolean => phase !== "waiting" && phase !== "running";
+export const hasExclusiveKey = ({ spec }: Task): boolean =>
+  (spec.uniqueKey ?? spec.debounceKey) !== undefined;
 export const hasFailed = ({ phase }: Task): boolean => phase === "dead" || phase === "cancelled";
 
 export class Reference {
@@ -144,6 +151,41 @@ export class Reference {
     if (failed !== undefined) this.#cancelDependent(task, failed);
     else if (spec.unserved === "overdue") this.#finish([task], "dead", "DeadlineExceeded");
     return { status: 201, task };
+  }
+
+  /** The newest unfinished task of a debounce key. */
+  debouncing({ debounceKey }: Spec): Task | undefined {
+    if (debounceKey === undefined) return undefined;
+    return this.tasks((task) => task.spec.debounceKey === debounceKey && !isFinished(task)).at(-1);
+  }
+
+  /** The task that a debounced submission would be merged into. */
+  mergeTarget(spec: Spec): Task | undefined {
+    const newest = this.debouncing(spec);
+    return newest?.hasRun === false ? newest : undefined;
+  }
+
+  debounce(n: number, spec: Spec): Task {
+    const [previous, target] = [this.debouncing(spec), this.mergeTarget(spec)];
+    if (target !== undefined) {
+      if (this.status(target) === "scheduled") target.isDelayed = spec.isDelayed;
+      return Object.assign(target, { version: n });
+    }
+    this.submit(n, spec);
+    return Object.assign(this.task(n), { waitsFor: previous === undefined ? [] : [previous.n] });
+  }
+
+  /** Returns the HTTP status. */
+  edit(task: Task, changes: { version?: number; priority?: number; isDelayed?: boolean }): number {
+    const { version = task.version, priority = task.spec.priority, isDelayed } = changes;
+    if (task.isRemoved) return 404;
+    if (task.phase !== "waiting" || (task.isSuspended && isDelayed !== undefined)) return 409;
+    Object.assign(task, {
+      version,
+      spec: { ...task.spec, priority },
+      isDelayed: isDelayed ?? task.isDelayed,
+    });
+    return 200;
   }
 
   /** It waits for a time or for another task, and not only for room. */
@@ -246,7 +288,8 @@ export class Reference {
   }
 
   isRetryable(task: Task): boolean {
-    return !task.isRemoved && hasFailed(task) && this.holder(task.spec.uniqueKey) === undefined;
+    const holder = this.holder(task.spec.uniqueKey) ?? this.debouncing(task.spec);
+    return !task.isRemoved && hasFailed(task) && holder === undefined;
   }
 
   /** What a retry with dependents restores besides the task. */
@@ -294,17 +337,22 @@ export class Reference {
     return hasOpenChildren || this.tasks(isNeededBy).length > 0;
   }
 
-  /** Retention keeps no task of this status. */
-  expire(phase: Task["phase"]): void {
-    const removable = this.tasks((task) => task.phase === phase && !this.isHeld(task));
+  /** Retention keeps no matching task of this status. */
+  expire(phase: Task["phase"], matches: (task: Task) => boolean = () => true): void {
+    const removable = this.tasks(
+      (task) => task.phase === phase && matches(task) && !this.isHeld(task),
+    );
     for (const task of removable) task.isRemoved = true;
-    if (removable.length > 0) this.expire(phase);
+    if (removable.length > 0) this.expire(phase, matches);
   }
 
   /** The tasks that it would wait for if all of them were unfinished. */
   prerequisites(task: Task): Task[] {
     const earlier = this.#line(task).filter(({ n }) => n < task.n && !this.#isAncestor(n, task));
-    return [...[...task.spec.after, ...task.children].map((n) => this.task(n)), ...earlier];
+    return [
+      ...[...task.spec.after, ...task.waitsFor, ...task.children].map((n) => this.task(n)),
+      ...earlier,
+    ];
   }
 
   #isAncestor(n: number, { parent }: Task): boolean {

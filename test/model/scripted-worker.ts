@@ -8,6 +8,8 @@ interface Ask {
   readonly kind: "ask";
   readonly run: number;
   readonly n: number;
+  readonly version: number;
+  readonly priority: number;
   readonly id: string;
   readonly fence: number;
   readonly position: number;
@@ -100,12 +102,16 @@ export class ScriptedWorker {
       this.#process?.send({ run, instruction: script.instruction(task, next) });
   }
 
-  #started({ n, id, fence }: Ask, { model, ids }: Script): void {
+  #started({ n, version, priority, id, fence }: Ask, { model, ids }: Script): void {
     const task = model.task(n);
     expect(id, `the ID of ${n}`).toBe(ids.get(n) ?? id);
     ids.set(n, id);
     expect(this.idle.has(n), `${n} has two live handlers`).toBe(false);
     expect(model.obstacle(task), `${n} started despite`).toBeUndefined();
+    expect([version, priority], `the data and priority of ${n}`).toEqual([
+      task.version ?? n,
+      task.spec.priority,
+    ]);
     expect(fence, `the fence of ${n}`).toBeGreaterThan(this.#fences.atRest);
     this.#fences.highest = Math.max(this.#fences.highest, fence);
     model.start(task);

@@ -12,7 +12,7 @@ process.on("message", (/** @type {any} */ { run, instruction }) => waiting.get(r
 process.on("disconnect", () => process.exit());
 
 /** @type {import("taskmesh/worker").Handler<any>} */
-async function scripted({ id, data: { n } }, ctx) {
+async function scripted({ id, data: { n, version }, priority }, ctx) {
   const run = (runs += 1);
   ctx.signal.addEventListener("abort", () => {
     send({ kind: "aborted", run });
@@ -21,7 +21,7 @@ async function scripted({ id, data: { n } }, ctx) {
   ctx.log.info(`task ${n}`);
   let previous;
   for (let position = 0; ; position += 1) {
-    send({ kind: "ask", run, n, id, fence: ctx.fence, position, previous });
+    send({ kind: "ask", run, n, version, priority, id, fence: ctx.fence, position, previous });
     const instruction = await new Promise((resolve) => waiting.set(run, resolve));
     waiting.delete(run);
     const name = `action ${position}`;

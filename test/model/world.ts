@@ -155,6 +155,7 @@ export class World implements Script {
       },
       ...{ queue, priority, maxAttempts, uniqueKey, idempotencyKey },
       ...(spec.isDelayed && start),
+      ...(spec.isBrief === true && { retention: { completedMs: 0 } }),
       ...(after.length > 0 && { after, onDependencyFailure }),
       backoff: { type: "fixed", delayMs: spec.hasLongBackoff ? HOUR_MS : 0, maxMs: HOUR_MS },
       timeoutMs: spec.autopilot === "timeout" ? 100 : HOUR_MS,
@@ -175,7 +176,7 @@ export class World implements Script {
     const isCounted =
       phase !== "completed" || task.children.every((one) => this.model.task(one).parent === n);
     return {
-      ...{ data: dataOf(n), queue: spec.queue, priority: spec.priority, attempts },
+      ...{ data: dataOf(n, task.version), queue: spec.queue, priority: spec.priority, attempts },
       ...{ concurrencyKey: spec.key ?? null, uniqueKey: spec.uniqueKey ?? null },
       status: this.model.status(task),
       parent: this.ids.get(task.parent ?? -1) ?? null,
@@ -195,6 +196,7 @@ export class World implements Script {
   async settle(): Promise<View[]> {
     for (const untilMs = Date.now() + SETTLE_MS; ;) {
       this.worker.serve(this);
+      this.model.expire("completed", ({ spec }) => spec.isBrief === true);
       try {
         const views = await this.#compare();
         this.worker.atRest();
@@ -250,8 +252,8 @@ export class World implements Script {
   }
 }
 
-function dataOf(n: number): object {
-  return n % 5 === 0 ? { n, padding: LARGE } : { n };
+export function dataOf(n: number, version = n): object {
+  return version % 5 === 0 ? { n, version, padding: LARGE } : { n, version };
 }
 
 function resultOf(n: number): object {
