@@ -34,6 +34,57 @@ export const CASES: Cases = {
     expect(await sdk.submit([], options)).toBe(await sdk.submit([], options));
   },
 
+  async "a duplicate says how it differs, and a scope separates keys"(sdk) {
+    const options = { uniqueKey: sdk.type, delayMs: HOUR_MS };
+    const first = await sdk.submit([], options);
+    const elsewhere = { ...options, queue: "elsewhere" };
+    expect(await sdk.call("differs", [["value", 1]], { ...elsewhere, keyScope: "mesh" })).toEqual([
+      "queue",
+      "data",
+    ]);
+    const second = await sdk.submit([], { ...elsewhere, keyScope: "queue" });
+    expect(second).not.toBe(first);
+    expect(await sdk.call("find", { uniqueKey: sdk.type })).toMatchObject({
+      id: second,
+      keyScope: "queue",
+    });
+    expect(await sdk.call("bulk", "cancel", { uniqueKey: sdk.type })).toBe(2);
+    expect(await sdk.call("bulk", "delete", { ids: [first, second] })).toBe(2);
+    expect(await sdk.call("find", { uniqueKey: sdk.type })).toBeNull();
+    await expect(sdk.call("bulk", "retry", { uniqueKey: null })).rejects.toMatchObject({
+      code: "invalid_field",
+    });
+  },
+
+  async "a debounced task runs with the latest data"(sdk) {
+    const key = sdk.type;
+    const id = await sdk.submit([["value", 1]], { debounce: { key, delayMs: HOUR_MS } });
+    expect(await sdk.submit([["value", 2]], { debounce: { key, delayMs: 1 } })).toBe(id);
+    expect(await sdk.result(id)).toEqual([2]);
+    expect(await sdk.call("find", { debounceKey: key })).toMatchObject({ id, debounce: { key } });
+  },
+
+  async "a waiting task can be edited, and a finished one deleted"(sdk) {
+    const id = await sdk.submit([["value", 1]], { delayMs: HOUR_MS });
+    await expect(sdk.call("delete", id)).rejects.toMatchObject({ code: "not_deletable" });
+    expect(
+      await sdk.call("edit", id, [["value", 2]], { delayMs: 0, priority: "high" }),
+    ).toMatchObject({ priority: 8 });
+    expect(await sdk.result(id)).toEqual([2]);
+    await sdk.call("delete", id);
+    await expect(sdk.call("get", id)).rejects.toMatchObject({ code: "not_found" });
+  },
+
+  async "tasks and queues have a retention, in which zero is a value"(sdk, http) {
+    const id = await sdk.submit([], { retention: { deadMs: 0 } });
+    expect(await http.task(id)).toMatchObject({ retention: { completedMs: null, deadMs: 0 } });
+    const retention = { completedMs: 5_000, deadCount: 0 };
+    expect(await sdk.call("limit", `kept-${sdk.type}`, { retention })).toMatchObject({
+      retention: { deadCount: 0 },
+    });
+    expect(await http.expectOk("GET", `/queues/kept-${sdk.type}`)).toMatchObject({ retention });
+  },
+
   async "errors have a class, a code and a field"(sdk) {
     const invalid = { name: "RefusedError", code: "invalid_field", field: "queue" };
     await expect(sdk.submit([], { queue: "no spaces" })).rejects.toMatchObject(invalid);

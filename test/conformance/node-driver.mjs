@@ -118,6 +118,13 @@ const methods = {
   get: (id) => client.get(id),
   cancel: (id, options) => client.cancel(id, options),
   retry: (id, options) => client.retry(id, options),
+  differs: async (script, options) => (await client.submit(type, { script }, options)).differs,
+  find: async (filter) => (await client.find(filter)) ?? null,
+  edit: (id, script, changes) =>
+    client.edit(id, { data: { script }, .../** @type {object} */ (changes) }),
+  delete: (id) => client.delete(id),
+  bulk: (/** @type {"cancel" | "retry" | "delete"} */ action, filter) =>
+    client[`${action}Many`](filter),
   list: (filter) => all(client.list(filter)),
   sendEvent: (id, name, value) => client.sendEvent(id, name, value),
   steps: (id) => client.steps(id),

@@ -12,7 +12,10 @@ from typing import Any
 from taskmesh import (
     App,
     CurrentTask,
+    Debounce,
     NonRetryableError,
+    QueueRetention,
+    Retention,
     RetryAfterError,
     Submission,
     TaskmeshError,
@@ -83,7 +86,19 @@ def to_json(value: Any) -> Any:
 
 
 def keywords(options: dict[str, Any]) -> dict[str, Any]:
-    return {re.sub("([A-Z])", r"_\1", name).lower(): value for name, value in options.items()}
+    """Converts the names, durations and nested options of the HTTP API."""
+
+    def convert(name: str, value: Any) -> Any:
+        if name == "debounce":
+            return Debounce(**keywords(value))
+        if name == "retention":
+            return (QueueRetention if "deadCount" in value else Retention)(**keywords(value))
+        return value / 1000 if name.endswith("Ms") else value
+
+    return {
+        re.sub("([A-Z])", r"_\1", name.removesuffix("Ms")).lower(): convert(name, value)
+        for name, value in options.items()
+    }
 
 
 async def run(op: list[Any], is_first_run: bool) -> Any:
@@ -173,6 +188,19 @@ async def call(request: list[Any]) -> Any:
             return await invoke(app.handle(id), "info")
         case ["cancel" | "retry" as method, id, options]:
             return await invoke(app.handle(id), method, **options)
+        case ["differs", script, options]:
+            handle = await invoke(app, "submit", TYPE, {"script": script}, **keywords(options))
+            return handle.differs
+        case ["find", filters]:
+            return await invoke(app, "find", **keywords(filters))
+        case ["edit", id, script, changes]:
+            return await invoke(
+                app.handle(id), "edit", data={"script": script}, **keywords(changes)
+            )
+        case ["delete", id]:
+            return await invoke(app.handle(id), "delete")
+        case ["bulk", action, filters]:
+            return await invoke(app, f"{action}_many", **keywords(filters))
         case ["list", filters]:
             return await collect(app.list(**keywords(filters)))
         case ["sendEvent", id, name, value]:
@@ -189,7 +217,7 @@ async def call(request: list[Any]) -> Any:
         case ["queue", method, name]:
             return await invoke(app.queues, method, name)
         case ["limit", name, limits]:
-            return await invoke(app.queues, "limit", name, **limits)
+            return await invoke(app.queues, "limit", name, **keywords(limits))
         case ["schedule", method, name]:
             return await invoke(app.schedules, method, name)
         case ["putSchedule", name, cron, script]:

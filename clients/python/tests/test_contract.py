@@ -61,6 +61,9 @@ def test_task_info_equals_the_http_response() -> None:
             "suspension": None,
             "error_code": None,
             "error_causes": (),
+            "key_scope": None,
+            "debounce": None,
+            "retention": None,
             **pythonic(http("GET", f"/tasks/{id}")),
         }
         return expected["status"] == "completed" and asdict(app.handle(id).info()) == expected

@@ -18,14 +18,16 @@ from .family import Children, TaskResult
 from .handle import Handle
 from .listing import Listing
 from .options import Submission
-from .queues import PerKey, Queue, Rate
+from .queues import PerKey, Queue, QueueRetention, Rate
 from .schedules import Schedule
 from .step_options import Step
 from .task_info import (
     AttemptInfo,
     Backoff,
     ChildCounts,
+    Debounce,
     ErrorCause,
+    Retention,
     StepInfo,
     SuspensionInfo,
     TaskInfo,
@@ -41,6 +43,7 @@ __all__ = [
     "ChildCounts",
     "Children",
     "CurrentTask",
+    "Debounce",
     "EndedAttempt",
     "ErrorCause",
     "Handle",
@@ -49,9 +52,11 @@ __all__ = [
     "NonRetryableError",
     "PerKey",
     "Queue",
+    "QueueRetention",
     "Rate",
     "RefusedError",
     "ReplayDivergedError",
+    "Retention",
     "RetryAfterError",
     "Schedule",
     "Step",

@@ -23,13 +23,14 @@ from .gen.task_service_pb2 import WatchTasksRequest
 from .handle import Handle
 from .listing import Listing
 from .middleware import Chain
-from .options import UNKNOWN_OPTION, Key, Options, Submission, each, warn_caller
+from .option_values import warn_caller
+from .options import UNKNOWN_OPTION, Options, Submission, each
 from .queues import Queues
 from .round_trip import FOR_PYTHON, encode_as
 from .schedules import Schedules
-from .search import tasks_like
+from .search import Selection, change_tasks, filter_of, selected, tasks_like
 from .submitting import GROUP_SIZE, Group, Outgoing, SubmissionOutcome
-from .task_info import Duration, Status, TaskInfo, seconds_of
+from .task_info import Duration, Key, Status, TaskInfo, seconds_of
 from .tls import Tls
 from .values import MismatchError, annotation_of, json_of, native_json, restore
 from .watch import Watch
@@ -171,6 +172,9 @@ class App:
         queue: str | Sequence[str] = (),
         text: str = "",
         concurrency_key: Key | None = None,
+        unique_key: Key | None = None,
+        debounce_key: Key | None = None,
+        idempotency_key: Key | None = None,
         parent: str | None = None,
         worker: str | Sequence[str] = (),
         error: str = "",
@@ -185,20 +189,64 @@ class App:
         :param error: text to find in the error
         :param since: the earliest submission time; `until` is exclusive
         """
-        return tasks_like(
-            self.connection,
-            order,
-            status=status,
-            type=type,
-            queue=queue,
-            text=text,
-            concurrency_key=concurrency_key,
-            parent=parent,
-            worker=worker,
-            error=error,
-            since=since,
-            until=until,
-        )
+        filters = {
+            "status": status,
+            "type": type,
+            "queue": queue,
+            "text": text,
+            "concurrency_key": concurrency_key,
+            "unique_key": unique_key,
+            "debounce_key": debounce_key,
+            "idempotency_key": idempotency_key,
+            "parent": parent,
+            "worker": worker,
+            "error": error,
+            "since": since,
+            "until": until,
+        }
+        return tasks_like(self.connection, filter_of(filters), order)
+
+    def find(self, **filters: Unpack[Selection]) -> TaskInfo | None:
+        """Returns the newest task that matches, such as `unique_key="order-17"`, if any."""
+        return next(iter(tasks_like(self.connection, selected(filters), page_size=1)), None)
+
+    async def afind(self, **filters: Unpack[Selection]) -> TaskInfo | None:
+        return await anext(aiter(tasks_like(self.connection, selected(filters), page_size=1)), None)
+
+    def cancel_many(
+        self, *, dry_run: bool = False, descendants: bool = False, **filters: Unpack[Selection]
+    ) -> int:
+        """Cancels the unfinished tasks that match, and returns their number.
+
+        :param dry_run: only count them
+        :param descendants: also cancel their unfinished descendants, which are not counted
+        """
+        work = change_tasks(self.connection, "cancel", selected(filters), dry_run, descendants)
+        return self.connection.background.run(work)
+
+    async def acancel_many(
+        self, *, dry_run: bool = False, descendants: bool = False, **filters: Unpack[Selection]
+    ) -> int:
+        work = change_tasks(self.connection, "cancel", selected(filters), dry_run, descendants)
+        return await self.connection.background.arun(work)
+
+    def retry_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
+        """Retries the dead tasks that match, and cancelled ones that `ids` or `status` select."""
+        work = change_tasks(self.connection, "retry", selected(filters), dry_run)
+        return self.connection.background.run(work)
+
+    async def aretry_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
+        work = change_tasks(self.connection, "retry", selected(filters), dry_run)
+        return await self.connection.background.arun(work)
+
+    def delete_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
+        """Deletes the finished tasks that match, except those that another task still needs."""
+        work = change_tasks(self.connection, "delete", selected(filters), dry_run)
+        return self.connection.background.run(work)
+
+    async def adelete_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
+        work = change_tasks(self.connection, "delete", selected(filters), dry_run)
+        return await self.connection.background.arun(work)
 
     def watch(
         self,

@@ -6,7 +6,8 @@ import asyncio
 import json
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Generic, TypeVar, cast
+from datetime import datetime
+from typing import Any, Generic, Literal, TypeVar, cast
 
 from .connection import Connection, within
 from .errors import (
@@ -19,15 +20,24 @@ from .errors import (
 )
 from .gen import task_pb2
 from .gen.steps_pb2 import ListTaskStepsRequest, SendEventRequest
-from .gen.task_service_pb2 import CancelTaskRequest, GetTaskRequest, RetryTaskRequest
+from .gen.task_service_pb2 import (
+    CancelTaskRequest,
+    DeleteTaskRequest,
+    EditTaskRequest,
+    GetTaskRequest,
+    RetryTaskRequest,
+)
 from .listing import Listing, Page
+from .mesh import TASK_CONTROL_VERSION
+from .option_values import Priority, wire_priority, wire_run_at
 from .round_trip import FOR_ANY_READER, encode_as, fields_of
-from .task_info import Duration, Status, StepInfo, TaskInfo, seconds_of
-from .values import MismatchError, restore
+from .task_info import Duration, Status, StepInfo, TaskInfo, milliseconds, seconds_of
+from .values import MismatchError, json_of, restore
 
 __all__ = ["Handle", "Status", "TaskInfo"]
 
 R = TypeVar("R")
+Difference = Literal["type", "queue", "data"]
 
 #: How long one read waits for the end of a task before it is made anew, in seconds.
 AWAIT = 20.0
@@ -51,11 +61,14 @@ class Handle(Generic[R]):
         created: bool = False,
         index: int = 0,
         result_types: Callable[[str], Any] = lambda _: Any,
+        differs: tuple[Difference, ...] = (),
     ) -> None:
         self._connection = connection
         self.id = id
         #: False if the submission was deduplicated; the handle then refers to the existing task.
         self.created = created
+        #: The fields in which that existing task differs from the submission.
+        self.differs = differs
         #: A read that is as new as this sees the task.
         self._index = index
         self._result_types = result_types
@@ -109,6 +122,43 @@ class Handle(Generic[R]):
     async def aretry(self, *, dependents: bool = False) -> TaskInfo:
         return await self._connection.arun(self._retry(dependents))
 
+    def edit(
+        self,
+        *,
+        data: Any = ...,
+        priority: Priority | None = None,
+        delay: Duration | None = None,
+        run_at: datetime | None = None,
+    ) -> TaskInfo:
+        """Changes the given fields of a task that is neither running nor finished.
+
+        :param data: replaces all data; for a Python task, a dict of its arguments by name
+        :param delay: counted from now
+        :raises RefusedError: "not_editable", "already_ended"
+        """
+        return self._connection.run(self._edit(self._edit_request(data, priority, delay, run_at)))
+
+    async def aedit(
+        self,
+        *,
+        data: Any = ...,
+        priority: Priority | None = None,
+        delay: Duration | None = None,
+        run_at: datetime | None = None,
+    ) -> TaskInfo:
+        request = self._edit_request(data, priority, delay, run_at)
+        return await self._connection.arun(self._edit(request))
+
+    def delete(self) -> None:
+        """Permanently deletes a finished task with its result, steps and logs.
+
+        :raises RefusedError: "not_deletable"
+        """
+        self._connection.run(self._delete())
+
+    async def adelete(self) -> None:
+        await self._connection.arun(self._delete())
+
     def send_event(self, name: str, value: Any = None) -> bool:
         """Delivers a value to `wait_for_event`, even if the task is not waiting yet.
 
@@ -144,6 +194,36 @@ class Handle(Generic[R]):
             raise invalid("value", f"cannot be sent: {error}") from error
         with converting("name", name, "a string"):
             return SendEventRequest(id=self.id, name=name, value=text)
+
+    def _edit_request(
+        self, data: Any, priority: Priority | None, delay: Duration | None, run_at: datetime | None
+    ) -> EditTaskRequest:
+        request = EditTaskRequest(id=self.id)
+        if data is not ...:
+            try:
+                request.data = json_of(data)
+            except ValueError as error:
+                raise invalid("data", f"cannot be sent: {error}") from error
+        if priority is not None:
+            with converting("priority", priority, '0 to 9, "high", "normal" or "low"'):
+                request.priority = wire_priority(priority)
+        if delay is not None:
+            with converting("delay", delay, "seconds or a timedelta"):
+                request.delay_ms = milliseconds(delay)
+        if run_at is not None:
+            with converting("run_at", run_at, "a datetime"):
+                request.run_at_ms = wire_run_at(run_at)
+        return request
+
+    async def _edit(self, request: EditTaskRequest) -> TaskInfo:
+        await self._connection.require_version("edit", TASK_CONTROL_VERSION)
+        response = await self._connection.change(lambda node: node.tasks.EditTask, request)
+        return TaskInfo.of(response.task)
+
+    async def _delete(self) -> None:
+        await self._connection.require_version("delete", TASK_CONTROL_VERSION)
+        request = DeleteTaskRequest(id=self.id)
+        await self._connection.change(lambda node: node.tasks.DeleteTask, request)
 
     async def _within(self, timeout: Duration | None) -> task_pb2.Task:
         seconds = None if timeout is None else seconds_of(timeout)

@@ -30,6 +30,8 @@ T = TypeVar("T")
 REQUIRED_VERSION = 3
 #: The mesh version that introduced streams of submissions and steps.
 STREAMS_VERSION = 4
+#: The mesh version that introduced debouncing, edits, deletion, key scopes and retention.
+TASK_CONTROL_VERSION = 4
 
 #: All times are in seconds.
 TRY = 2.0

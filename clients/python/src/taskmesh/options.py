@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
-import sys
-import traceback
-import warnings
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, TypedDict
-from uuid import UUID
 
 from .current_task import current_task
 from .errors import converting, invalid
 from .gen import task_pb2
 from .gen.task_service_pb2 import SubmitTaskRequest
 from .handle import Handle
-from .task_info import Backoff, Duration, milliseconds
+from .option_values import Priority, wire_priority, wire_run_at
+from .task_info import Backoff, Debounce, Duration, Key, Retention, milliseconds
 from .values import json_of
-
-PRIORITIES = {"high": 8, "normal": 5, "low": 2}
-
-Key = str | int | UUID
 
 
 class Options(TypedDict, total=False):
@@ -29,7 +22,7 @@ class Options(TypedDict, total=False):
 
     queue: str
     #: 9 runs first.
-    priority: Literal["high", "normal", "low"] | int
+    priority: Priority
     max_attempts: int
     backoff: Backoff
     #: Time limit for one attempt.
@@ -45,6 +38,12 @@ class Options(TypedDict, total=False):
     idempotency_key: Key
     #: Submissions with the same key return the same task until it finishes.
     unique_key: Key
+    #: Which tasks share `unique_key` and `idempotency_key`.
+    key_scope: Literal["mesh", "queue", "type"]
+    #: Replaces the data of the key's waiting task and postpones it.
+    debounce: Debounce
+    #: How long the task is kept after it finishes.
+    retention: Retention
     #: A tenant or account. Keys in a queue take turns, and its per-key limits apply to each.
     concurrency_key: Key
     #: Handles or IDs of tasks that must finish first.
@@ -100,21 +99,32 @@ def wire_after(after: Any) -> list[str]:
     return [task.id if isinstance(task, Handle) else task for task in tasks]
 
 
-def wire_run_at(time: datetime) -> int:
-    if time.utcoffset() is None:
-        warn_caller(
-            "run_at has no time zone and is read as this machine's local time; "
-            "pass an aware datetime, such as datetime.now(UTC)"
-        )
-    return round(time.timestamp() * 1000)
-
-
 def wire_backoff(backoff: Backoff) -> task_pb2.Backoff:
     return task_pb2.Backoff(
         type=f"BACKOFF_TYPE_{backoff.type.upper()}",
         delay_ms=milliseconds(backoff.delay),
         max_ms=milliseconds(backoff.max),
         jitter=backoff.jitter,
+    )
+
+
+def optional_ms(duration: Duration | None) -> int | None:
+    return None if duration is None else milliseconds(duration)
+
+
+def wire_debounce(debounce: Debounce) -> task_pb2.Debounce:
+    return task_pb2.Debounce(
+        key=wire_text(debounce.key),
+        delay_ms=milliseconds(debounce.delay),
+        max_delay_ms=optional_ms(debounce.max_delay),
+    )
+
+
+def wire_retention(retention: Retention) -> task_pb2.TaskRetention:
+    if not isinstance(retention, Retention):
+        raise TypeError("not a Retention")
+    return task_pb2.TaskRetention(
+        completed_ms=optional_ms(retention.completed), dead_ms=optional_ms(retention.dead)
     )
 
 
@@ -125,7 +135,7 @@ ON_THE_WIRE: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "queue": ("queue", wire_text, "a string"),
     "priority": (
         "priority",
-        lambda priority: PRIORITIES.get(priority, priority),
+        wire_priority,
         '0 to 9, "high", "normal" or "low"',
     ),
     "max_attempts": ("max_attempts", lambda count: count, "a positive integer"),
@@ -137,6 +147,13 @@ ON_THE_WIRE: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "run_at": ("run_at_ms", wire_run_at, "a datetime, or delay for a duration"),
     "idempotency_key": ("idempotency_key", wire_text, KEY),
     "unique_key": ("unique_key", wire_text, KEY),
+    "key_scope": (
+        "key_scope",
+        lambda scope: f"KEY_SCOPE_{scope.upper()}",
+        '"mesh", "queue" or "type"',
+    ),
+    "debounce": ("debounce", wire_debounce, 'a Debounce, such as Debounce("page-1", delay=2)'),
+    "retention": ("retention", wire_retention, "a Retention, such as Retention(completed=60)"),
     "concurrency_key": ("concurrency_key", wire_text, KEY),
     "after": ("after", wire_after, "a list of handles or task IDs"),
     "on_dependency_failure": (
@@ -194,11 +211,3 @@ def with_trace_context(options: Options) -> Mapping[str, object]:
     if state is None:
         state = parent.tracestate or None
     return {**options, "traceparent": parent.traceparent, "tracestate": state}
-
-
-def warn_caller(message: str) -> None:
-    """Attributes a warning to the first frame outside this package. Call it on the caller's thread."""
-    for level, (frame, _) in enumerate(traceback.walk_stack(sys._getframe()), start=1):
-        if not frame.f_globals.get("__name__", "").startswith(("taskmesh.", "contextlib")):
-            warnings.warn(message, stacklevel=level)
-            return

@@ -9,7 +9,9 @@ from .connection import Connection
 from .errors import converting, invalid
 from .gen import queue_pb2, queue_service_pb2
 from .listing import Listing, Page
-from .task_info import Duration, milliseconds
+from .mesh import TASK_CONTROL_VERSION
+from .options import optional_ms
+from .task_info import Duration, milliseconds, optional_seconds
 
 PAGE = 100
 STATES = ("scheduled", "pending", "running", "completed", "dead", "cancelled")
@@ -37,6 +39,25 @@ class PerKey:
 
 
 @dataclass(frozen=True)
+class QueueRetention:
+    """How long, and how many, finished tasks a queue keeps. `dead` also covers cancelled tasks."""
+
+    completed: Duration | None = None
+    dead: Duration | None = None
+    completed_count: int | None = None
+    dead_count: int | None = None
+
+    @classmethod
+    def of(cls, rule: queue_pb2.QueueRetention) -> QueueRetention:
+        return cls(
+            optional_seconds(rule, "completed_ms"),
+            optional_seconds(rule, "dead_ms"),
+            rule.completed_count if rule.HasField("completed_count") else None,
+            rule.dead_count if rule.HasField("dead_count") else None,
+        )
+
+
+@dataclass(frozen=True)
 class Queue:
     name: str
     #: If true, no new tasks start; running tasks continue.
@@ -49,6 +70,7 @@ class Queue:
     #: Task counts by status, or None while Redis is unavailable.
     counts: dict[str, int] | None
     per_key: PerKey | None = None
+    retention: QueueRetention | None = None
 
     @classmethod
     def of(cls, queue: queue_service_pb2.Queue) -> Queue:
@@ -65,6 +87,7 @@ class Queue:
             if queue.HasField("counts")
             else None,
             per_key=per_key if limits.HasField("per_key") else None,
+            retention=QueueRetention.of(limits.retention) if limits.HasField("retention") else None,
         )
 
 
@@ -95,12 +118,16 @@ class Queues:
         rate: Rate | None = None,
         weight: int = 1,
         per_key: PerKey | None = None,
+        retention: QueueRetention | None = None,
     ) -> Queue:
-        """Replaces the limits of the queue. Omitted limits are removed, except `per_key`.
+        """Replaces the limits of the queue. Omitted limits are removed, except the last two.
 
         :param per_key: None keeps the current per-key limits, and `PerKey()` removes them
+        :param retention: likewise; it applies to tasks that are submitted from now on
         """
-        return self._connection.run(self._limit(name, concurrency, rate, weight, per_key))
+        return self._connection.run(
+            self._limit(name, concurrency, rate, weight, per_key, retention)
+        )
 
     async def alimit(
         self,
@@ -110,8 +137,11 @@ class Queues:
         rate: Rate | None = None,
         weight: int = 1,
         per_key: PerKey | None = None,
+        retention: QueueRetention | None = None,
     ) -> Queue:
-        return await self._connection.arun(self._limit(name, concurrency, rate, weight, per_key))
+        return await self._connection.arun(
+            self._limit(name, concurrency, rate, weight, per_key, retention)
+        )
 
     def pause(self, name: str) -> Queue:
         """Stops the queue from starting tasks. Running tasks continue."""
@@ -137,7 +167,13 @@ class Queues:
         return Queue.of(answer.queue)
 
     async def _limit(
-        self, name: str, concurrency: int, rate: Rate | None, weight: int, per_key: PerKey | None
+        self,
+        name: str,
+        concurrency: int,
+        rate: Rate | None,
+        weight: int,
+        per_key: PerKey | None,
+        retention: QueueRetention | None,
     ) -> Queue:
         limits = queue_pb2.QueueLimits(per_key=_wire_per_key(per_key))
         with converting("concurrency", concurrency, "a positive integer, or 0 for no limit"):
@@ -146,6 +182,17 @@ class Queues:
             limits.MergeFrom(queue_pb2.QueueLimits(rate=_wire_rate(rate)))
         with converting("weight", weight, "a positive integer"):
             limits.MergeFrom(queue_pb2.QueueLimits(weight=weight))
+        if retention is not None:
+            with converting("retention", retention, "a QueueRetention without negative values"):
+                rule = queue_pb2.QueueRetention(
+                    completed_ms=optional_ms(retention.completed),
+                    dead_ms=optional_ms(retention.dead),
+                    completed_count=retention.completed_count,
+                    dead_count=retention.dead_count,
+                )
+                limits.MergeFrom(queue_pb2.QueueLimits(retention=rule))
+        if retention not in (None, QueueRetention()):
+            await self._connection.require_version("retention", TASK_CONTROL_VERSION)
         if per_key not in (None, PerKey()):
             await self._connection.require_version("per_key")
         request = queue_service_pb2.LimitQueueRequest(name=name, limits=limits)

@@ -12,7 +12,8 @@ from .connection import Connection
 from .errors import converting
 from .gen import schedule_pb2, schedule_service_pb2
 from .listing import Listing, Page
-from .options import Options, child_key, submission_of, warn_caller
+from .option_values import warn_caller
+from .options import Options, child_key, submission_of
 from .task_info import Backoff, backoff_of, time_of
 
 PAGE = 100

@@ -1,20 +1,41 @@
-"""Lists the tasks that match a filter."""
+"""Lists the tasks that match a filter, and changes them in bulk."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, get_args
+from typing import Any, TypedDict, get_args
 
 from .connection import Connection
-from .errors import converting
-from .gen.task_selection_pb2 import TaskFilter
+from .errors import converting, invalid
+from .gen.task_selection_pb2 import ChangeTasksRequest, CountTasksRequest, TaskFilter
 from .gen.task_service_pb2 import ListTasksRequest
 from .listing import Listing, Page
+from .mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION
 from .options import KEY, each, wire_text
-from .task_info import Status, TaskInfo
+from .task_info import Key, Status, TaskInfo
 
 PAGE = 100
+MAX_IDS = 1_000
+
+
+class Selection(TypedDict, total=False):
+    """The filters of `App.list`, and `ids`. It needs at least one, and none may be empty."""
+
+    ids: Sequence[str]
+    status: Status | Sequence[Status]
+    type: str | Sequence[str]
+    queue: str | Sequence[str]
+    worker: str | Sequence[str]
+    text: str
+    error: str
+    unique_key: Key
+    debounce_key: Key
+    idempotency_key: Key
+    concurrency_key: Key
+    parent: str
+    since: datetime
+    until: datetime
 
 
 def _epoch_ms(time: datetime) -> int:
@@ -35,28 +56,97 @@ FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "text": ("text", lambda text: text, "a string"),
     "error": ("error", lambda text: text, "a string"),
     "concurrency_key": ("concurrency_key", wire_text, KEY),
+    "unique_key": ("unique_key", wire_text, KEY),
+    "debounce_key": ("debounce_key", wire_text, KEY),
+    "idempotency_key": ("idempotency_key", wire_text, KEY),
+    "ids": ("ids", each, "a list of task IDs"),
     "parent": ("parent", lambda id: id, "a task ID"),
     "since": ("from_ms", _epoch_ms, "a datetime"),
     "until": ("to_ms", _epoch_ms, "a datetime"),
 }
+#: Older nodes ignore these filters, and would select more tasks.
+VERSIONS = {
+    "concurrency_key": REQUIRED_VERSION,
+    "parent": REQUIRED_VERSION,
+    "unique_key": TASK_CONTROL_VERSION,
+    "debounce_key": TASK_CONTROL_VERSION,
+    "idempotency_key": TASK_CONTROL_VERSION,
+}
 
 
-def tasks_like(connection: Connection, order: str, **filters: Any) -> Listing[TaskInfo]:
-    with converting("order", order, '"newest" or "oldest"'):
-        first = ListTasksRequest(order=f"TASK_ORDER_{order.upper()}", limit=PAGE)
+def filter_of(filters: Mapping[str, Any]) -> TaskFilter:
+    """Ignores filters that are None."""
+    wire = TaskFilter()
     for name, value in filters.items():
+        if name not in FILTERS:
+            raise invalid(name, f"is not a valid filter; use one of: {', '.join(FILTERS)}")
         if value is not None:
             field, convert, expected = FILTERS[name]
             with converting(name, value, expected):
-                first.filter.MergeFrom(TaskFilter(**{field: convert(value)}))
+                wire.MergeFrom(TaskFilter(**{field: convert(value)}))
+    return wire
+
+
+def selected(selection: Mapping[str, Any]) -> TaskFilter:
+    """For calls in which an ignored filter would pick the wrong tasks."""
+    if not selection:
+        raise invalid("filter", "is empty: give at least one, such as queue or status")
+    for name, value in selection.items():
+        if filter_of({name: value}) == TaskFilter():
+            raise invalid(name, "is empty, which would match every task: give a value, or omit it")
+    return filter_of(selection)
+
+
+async def _require_versions(connection: Connection, wire: TaskFilter) -> None:
+    for name, version in VERSIONS.items():
+        if wire.HasField(name):
+            await connection.require_version(name, version)
+
+
+def tasks_like(
+    connection: Connection, wire: TaskFilter, order: str = "newest", page_size: int = PAGE
+) -> Listing[TaskInfo]:
+    with converting("order", order, '"newest" or "oldest"'):
+        first = ListTasksRequest(filter=wire, order=f"TASK_ORDER_{order.upper()}", limit=page_size)
 
     async def page(cursor: str) -> Page[TaskInfo]:
-        for name in ("concurrency_key", "parent"):
-            if filters[name] is not None:
-                await connection.require_version(name)
+        await _require_versions(connection, wire)
         request = ListTasksRequest(cursor=cursor)
         request.MergeFrom(first)
         answer = await connection.read(lambda node: node.tasks.ListTasks, request)
         return [TaskInfo.of(task) for task in answer.tasks], answer.next_cursor
 
     return Listing(connection, page)
+
+
+async def change_tasks(
+    connection: Connection, action: str, wire: TaskFilter, dry_run: bool, descendants: bool = False
+) -> int:
+    """Returns the number of tasks that were changed. The time limit applies to each page."""
+
+    async def page(part: TaskFilter, cursor: str) -> tuple[int, str]:
+        await _require_versions(connection, part)
+        if action == "delete" or descendants:
+            field = "descendants" if descendants else "delete_many"
+            await connection.require_version(field, TASK_CONTROL_VERSION)
+        name = f"TASK_ACTION_{action.upper()}"
+        if dry_run:
+            count = CountTasksRequest(action=name, filter=part, cursor=cursor)
+            counted = await connection.read(lambda node: node.tasks.CountTasks, count)
+            return counted.count, counted.next_cursor
+        request = ChangeTasksRequest(
+            action=name, filter=part, cursor=cursor, descendants=descendants
+        )
+        changed = await connection.change(lambda node: node.tasks.ChangeTasks, request)
+        return len(changed.ids), changed.next_cursor
+
+    ids, total = list(dict.fromkeys(wire.ids)), 0
+    for start in range(0, max(1, len(ids)), MAX_IDS):
+        part = TaskFilter()
+        part.CopyFrom(wire)
+        part.ids[:] = ids[start : start + MAX_IDS]
+        cursor = None
+        while cursor != "":
+            count, cursor = await connection.timed(page(part, cursor or ""))
+            total += count
+    return total

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from contextvars import Context, copy_context
@@ -14,8 +15,11 @@ from .connection import Connection
 from .current_task import parent_link
 from .errors import TaskmeshError, invalid
 from .family import ResultTypes
-from .handle import Handle
+from .gen.task_pb2 import Task
+from .gen.task_service_pb2 import SubmitTaskRequest
+from .handle import Difference, Handle
 from .middleware import Chain
+from .option_values import warn_caller
 from .options import Submission, child_key, submission_of
 
 #: How many tasks of `submit_many` are in flight together.
@@ -42,6 +46,7 @@ class Outgoing:
         if isinstance(metadata := options.get("metadata"), dict):
             options["metadata"] = metadata.copy()
         self._submission = Submission(given.type, given.data, options)
+        self._warning: str | None = None
 
     def __enter__(self) -> Self:
         task = self._submission
@@ -69,6 +74,8 @@ class Outgoing:
         trace: TracebackType | None,
     ) -> None:
         self._stack.__exit__(kind, error, trace)
+        if self._warning is not None:
+            warn_caller(self._warning)
 
     async def send(self) -> Handle[Any]:
         request = self._request
@@ -80,7 +87,28 @@ class Outgoing:
             response = await self._parent.family.submit(self._connection, request, self._place)
             created = response.created
         id = self._submission.id = response.task.id or request.id
-        return Handle(self._connection, id, created, response.index, self._result_types)
+        is_existing = not created and response.task.type != ""
+        differs = _differences(response.task, request) if is_existing else ()
+        if {"type", "queue"} & set(differs) and not request.HasField("key_scope"):
+            self._warning = (
+                f"{request.type!r} was not submitted, because a {response.task.type!r} task in the "
+                f"queue {response.task.queue!r} has its key; set key_scope to 'type' or 'queue' "
+                "to separate them, or to 'mesh' if they share keys on purpose"
+            )
+        return Handle(self._connection, id, created, response.index, self._result_types, differs)
+
+
+def _differences(task: Task, request: SubmitTaskRequest) -> tuple[Difference, ...]:
+    """A debounced submission has replaced the data, so that does not differ."""
+    is_comparable = not task.payload_hidden and not request.HasField("debounce")
+    differs: dict[Difference, bool] = {
+        "type": task.type != request.type,
+        "queue": task.queue != (request.queue or "default"),
+        "data": is_comparable
+        and task.data != request.data
+        and json.loads(task.data or "null") != json.loads(request.data or "null"),
+    }
+    return tuple(field for field, is_different in differs.items() if is_different)
 
 
 class Group:

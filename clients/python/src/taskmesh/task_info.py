@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal, cast
+from uuid import UUID
 
 from .gen import steps_pb2, task_pb2
 
@@ -14,11 +15,17 @@ Status = Literal["scheduled", "pending", "running", "completed", "failed", "dead
 
 #: Numbers are seconds.
 Duration = float | timedelta
+Key = str | int | UUID
 
 OUTCOMES: dict[int, str] = {
     number: name.removeprefix("ATTEMPT_OUTCOME_").lower()
     for name, number in task_pb2.AttemptOutcome.items()
     if number != task_pb2.ATTEMPT_OUTCOME_UNSPECIFIED
+}
+
+KEY_SCOPES: dict[int, Literal["queue", "type"]] = {
+    task_pb2.KEY_SCOPE_QUEUE: "queue",
+    task_pb2.KEY_SCOPE_TYPE: "type",
 }
 
 RELATIONS: dict[int, Literal["cause", "context", "member"]] = {
@@ -38,6 +45,34 @@ class Backoff:
     max: Duration = 0
     #: Fraction of the delay that is added at random, 0 to 1.
     jitter: float = 0
+
+
+@dataclass(frozen=True)
+class Debounce:
+    """Merges the submissions with the same queue, type and key into one task, until it starts."""
+
+    key: Key
+    #: The task starts this long after the latest submission.
+    delay: Duration
+    #: It is postponed no further than this from its first submission.
+    max_delay: Duration | None = None
+
+    @classmethod
+    def of(cls, rule: task_pb2.Debounce) -> Debounce:
+        return cls(rule.key, rule.delay_ms / 1000, optional_seconds(rule, "max_delay_ms"))
+
+
+@dataclass(frozen=True)
+class Retention:
+    """How long a finished task is kept. None uses the setting of its queue, or else of the mesh."""
+
+    completed: Duration | None = None
+    #: Also applies if the task is cancelled.
+    dead: Duration | None = None
+
+    @classmethod
+    def of(cls, rule: task_pb2.TaskRetention) -> Retention:
+        return cls(optional_seconds(rule, "completed_ms"), optional_seconds(rule, "dead_ms"))
 
 
 @dataclass(frozen=True)
@@ -207,6 +242,10 @@ class TaskInfo:
     error_code: str | None = None
     #: The errors that `error` wraps, depth first.
     error_causes: tuple[ErrorCause, ...] = ()
+    #: None if its keys are shared by the whole mesh.
+    key_scope: Literal["queue", "type"] | None = None
+    debounce: Debounce | None = None
+    retention: Retention | None = None
 
     @classmethod
     def of(cls, task: task_pb2.Task) -> TaskInfo:
@@ -248,6 +287,9 @@ class TaskInfo:
             children=ChildCounts.of(task.children) if task.HasField("children") else None,
             error_code=task.error.details.code or None,
             error_causes=tuple(map(ErrorCause.of, task.error.details.causes)),
+            key_scope=KEY_SCOPES.get(task.key_scope),
+            debounce=Debounce.of(task.debounce) if task.HasField("debounce") else None,
+            retention=Retention.of(task.retention) if task.HasField("retention") else None,
         )
 
 
@@ -258,6 +300,10 @@ def backoff_of(backoff: task_pb2.Backoff) -> Backoff:
         max=backoff.max_ms / 1000,
         jitter=backoff.jitter,
     )
+
+
+def optional_seconds(message: Any, field_ms: str) -> float | None:
+    return getattr(message, field_ms) / 1000 if message.HasField(field_ms) else None
 
 
 def time_of(at_ms: int) -> datetime:

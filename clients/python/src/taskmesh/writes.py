@@ -6,6 +6,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import Callable, Sequence
+from typing import Literal
 
 from .batcher import Batch, Batcher, BatchResponse
 from .gen.steps_pb2 import StepWrite
@@ -17,11 +18,18 @@ from .gen.task_service_pb2 import (
     SubmitTasksRequest,
     SubmitTasksResponse,
 )
-from .mesh import Mesh, not_upgraded
+from .mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION, Mesh, not_upgraded
 from .outcomes import error_of, outcome_unknown
 
 #: The timeout of a submission's first attempt if the mesh has no streams. It doubles with each.
 FIRST_TRY_SECONDS = 1.5
+
+OPTION_VERSIONS: dict[Literal["concurrency_key", "debounce", "retention", "key_scope"], int] = {
+    "concurrency_key": REQUIRED_VERSION,
+    "debounce": TASK_CONTROL_VERSION,
+    "retention": TASK_CONTROL_VERSION,
+    "key_scope": TASK_CONTROL_VERSION,
+}
 
 CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 #: The two digits of every 10-bit number, which halves the work of encoding an ID.
@@ -42,7 +50,7 @@ class Writes:
         Of the task in the response, only the ID is always set.
         """
         task.id = task.id or self._new_ulid()
-        return self._submissions.add(task, task.concurrency_key)
+        return self._submissions.add(task, task.concurrency_key or task.debounce.key)
 
     async def record_step(self, step: StepWrite) -> None:
         """Returns once the step is durable. The steps of a task are committed in order."""
@@ -53,10 +61,9 @@ class Writes:
     ) -> BatchResponse[SubmitTaskResponse]:
         ends_at = time.monotonic() + batch.retry_for
         tasks = batch.items
-        has_keys = any(task.concurrency_key for task in tasks)
-        rejects_keys = has_keys and not await self._mesh.is_upgraded(batch.retry_for)
-        if rejects_keys:
-            tasks = [task for task in tasks if not task.concurrency_key]
+        unsupported = await self._unsupported(tasks, batch.retry_for)
+        if unsupported:
+            tasks = [task for at, task in enumerate(tasks) if at not in unsupported]
         # An earlier attempt of the parent may have submitted a child.
         has_children = any(task.parent for task in tasks)
 
@@ -80,13 +87,21 @@ class Writes:
 
         response = await self._mesh.in_log_time(send) if tasks else SubmitTasksResponse()
         outcomes = outcomes_of(tasks, response.results)
-        if rejects_keys:
+        if unsupported:
             of_sent = iter(outcomes)
-            outcomes = [
-                not_upgraded("concurrency_key") if task.concurrency_key else next(of_sent)
-                for task in batch.items
-            ]
+            outcomes = [unsupported.get(at) or next(of_sent) for at in range(len(batch.items))]
         return BatchResponse(outcomes, response.credit_bytes)
+
+    async def _unsupported(
+        self, tasks: Sequence[SubmitTaskRequest], retry_for: float
+    ) -> dict[int, Exception]:
+        """By position: the errors of tasks with an option that an older node would ignore."""
+        errors: dict[int, Exception] = {}
+        for field, version in OPTION_VERSIONS.items():
+            using = [at for at, task in enumerate(tasks) if task.HasField(field)]
+            if using and not await self._mesh.is_upgraded(retry_for, version):
+                errors |= {at: not_upgraded(field, version) for at in using}
+        return errors
 
     async def _send_steps(self, batch: Batch[StepWrite]) -> BatchResponse[None]:
         request = RecordStepsRequest(steps=batch.items, sender=batch.sender)
