@@ -72,6 +72,8 @@ export class ScriptedTask {
       if (!this.children.has(request.child)) this.children.set(request.child, request.dataJson);
       return { kind: "submitted", id: request.child };
     }
+    if (request.kind === "existing")
+      return { kind: "existing", children: request.children.map(() => null) };
     if (request.kind === "childCounts") {
       const counts = request.relation === "children" ? this.counts : this.descendants;
       return { kind: "childCounts", counts, incomplete: this.incomplete };

@@ -27,11 +27,13 @@ import { submissionOf } from "../../rpc/calls/submission.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
 import {
   type ChildRequest,
+  type ExistingChild,
   type MeshAnswer,
   type MeshRequest,
   NOT_ASKED_ANY_MORE,
   type RelatedPage,
   type RelatedRequest,
+  shortDigest,
   type StoredResult,
 } from "../attempts/mesh-requests.js";
 import type { StoredStep } from "../attempts/step-log.js";
@@ -120,6 +122,11 @@ export class HandlerCalls {
     switch (asked.kind) {
       case "submit":
         return this.#submit(task, asked, signal);
+      case "existing": {
+        const ids = asked.children.map((child) => childId(task.taskId, asked.type, child));
+        const children = await Promise.all(ids.map((id) => this.#existing(task, id, signal)));
+        return { kind: "existing", children };
+      }
       case "results":
         return { kind: "results", results: await this.#results(task, signal) };
       case "related":
@@ -151,12 +158,24 @@ export class HandlerCalls {
     const submitted = await unlessGone(signal, () => this.#mesh.submit(request, signal));
     this.#childIndexes.set(parent, Math.max(this.#minIndex(parent), submitted?.index ?? 0));
     // Else an earlier attempt has submitted it, and it has long ended.
-    const { id = request.id, data = "", payloadHidden, unopened } = submitted?.task ?? {};
-    const isComparable =
-      id === request.id && data !== "" && payloadHidden !== true && unopened === undefined;
-    return isComparable && data !== asked.dataJson
-      ? { kind: "submitted", id, differs: true }
-      : { kind: "submitted", id };
+    return { kind: "submitted", id: submitted?.task?.id ?? request.id };
+  }
+
+  async #existing(
+    parent: AskingTask,
+    id: string,
+    signal: AbortSignal,
+  ): Promise<ExistingChild | null> {
+    const request = { id, waitMs: 0, linearizable: false, minIndex: this.#minIndex(parent) };
+    const child = await unlessGone(signal, () => this.#mesh.get(request, signal)).catch(
+      (error: unknown) => {
+        // A token that may submit a child need not be allowed to read it.
+        if (problemIn(error).code !== "forbidden") throw error;
+      },
+    );
+    if (child === undefined || child.payloadHidden === true || child.unopened !== undefined)
+      return null;
+    return { digest: shortDigest(child.data), createdAtMs: child.createdAtMs };
   }
 
   #minIndex(task: AskingTask): number {

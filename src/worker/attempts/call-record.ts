@@ -63,6 +63,8 @@ export class CallRecord {
   readonly #openSteps = new Set<Call>();
   /** How often each label was called. A step is called again after it has failed. */
   readonly #counts = new Map<string, number>();
+  /** For each step and wait whose outcome has reached the handler, the value of `deliveries` after it. */
+  readonly #deliveredAs = new Map<string, number>();
   #arrivals: [string, number][] = [];
   #firstNumber: number | undefined;
   #lastNumber: number | undefined;
@@ -117,7 +119,13 @@ export class CallRecord {
     return this.deliveries > after;
   }
 
+  /** The number of the call's outcome among all that the handler has got, or Infinity. */
+  deliveredAs(key: string): number {
+    return this.#deliveredAs.get(key) ?? Infinity;
+  }
+
   close(call: Call): void {
+    if (this.#openSteps.has(call)) this.#deliveredAs.set(call.key, this.deliveries + 1);
     if (!this.discard(call)) return;
     this.deliveries += 1;
     if (!call.isLive) return;

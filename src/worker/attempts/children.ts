@@ -1,15 +1,17 @@
 // The children of one run of a handler: their identities, and waiting for them.
 import type { ChildOptions } from "../../contract/task-types/index.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
-import { ChildPositions, shortDigest } from "./child-positions.js";
+import { ChildEvidence, REJECTED_CHILD } from "./child-evidence.js";
+import { ChildMatching, type Submission } from "./child-matching.js";
 import {
+  AttemptAborted,
   type ChildCounts,
   type ChildTask,
   type FinishedChildren,
   NonRetryableError,
   type TaskResult,
 } from "./handler.js";
-import type { ChildRequest, MeshRequests } from "./mesh-requests.js";
+import { type ChildRequest, type MeshRequests, shortDigest } from "./mesh-requests.js";
 import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "./outcome.js";
 import { monotonicMs, startTimer } from "./real-time.js";
 import { maxWaitMs, ReplayDivergedError } from "./replay.js";
@@ -39,6 +41,16 @@ interface Checkpoint extends Outcome {
   readonly aloneAfterMs?: number | undefined;
 }
 
+/** A call of `ctx.submit`. Its position is Infinity if it has a key. */
+interface ChildCall extends Submission {
+  readonly request: ChildRequest;
+  readonly scope: StepScope | undefined;
+}
+
+/** A deploy has removed a child before a wait that is over, so the checkpoints' positions are wrong. */
+const REMOVED_CHILD = "removed-child";
+/** The markers of unfinished waits must leave room for the rest of the record. */
+const MAX_MARKED_WAITS = 100;
 /** More would not fit into a checkpoint. */
 const MAX_CHECKPOINT_KEYS = 50_000;
 const COUNTS = ["total", "completed", "dead", "cancelled"] as const;
@@ -46,7 +58,12 @@ const COUNTS = ["total", "completed", "dead", "cancelled"] as const;
 export class Children {
   readonly #mesh: MeshRequests;
   readonly #run: RunState;
-  readonly #shifts: ChildPositions;
+  /** By step and type. */
+  readonly #matchings = new Map<StepScope | undefined, Map<string, ChildMatching<ChildCall>>>();
+  /** By name, the first call of each step that has submitted a child in this run. */
+  readonly #firstScopes = new Map<string, StepScope>();
+  #hasRejection = false;
+  #hasUnnamedSinceWait = false;
   /** Each step counts separately, because a replay skips its submissions. */
   readonly #positions = new Map<StepScope | undefined, Positions>();
   readonly #submitting = new Set<Promise<unknown>>();
@@ -65,7 +82,6 @@ export class Children {
   constructor(mesh: MeshRequests, run: RunState) {
     this.#run = run;
     this.#mesh = mesh;
-    this.#shifts = new ChildPositions(run);
   }
 
   /** Gives the child its identity, and returns the function that submits it. See `HandlerContext.submit`. */
@@ -80,22 +96,25 @@ export class Children {
     // Until the arguments have turned out to be valid.
     this.#arePositionsExact = false;
     const position = key === undefined ? this.#nextPosition(scope, type) : Infinity;
-    const prefix = scope === undefined ? "" : `step ${JSON.stringify(scope.name)} `;
     const request: ChildRequest = {
       kind: "submit",
       type,
-      child: key === undefined ? `${prefix}#${position}` : `key ${key}`,
+      child: key === undefined ? identityOf(scope, position) : `key ${key}`,
       dataJson: jsonText("data", data, DEFAULT_MAX_RESULT_BYTES),
       optionsJson: jsonText("options", others, DEFAULT_MAX_RESULT_BYTES),
     };
     this.#arePositionsExact =
       wereExact && others.uniqueKey === undefined && !("idempotencyKey" in others);
     warnOfJsonLoss(type, "data", data);
-    if (scope !== undefined) return () => this.#sendFromStep(request);
-    if (key !== undefined) this.#keys.push(digestOf(request));
+    const after = this.#run.calls.deliveries;
+    const mayBeShared = others.uniqueKey !== undefined;
+    const { dataJson } = request;
+    const call: ChildCall = { request, scope, position, after, dataJson, mayBeShared };
+    if (scope !== undefined) return () => this.#sendFromStep(call);
+    if (key === undefined) this.#hasUnnamedSinceWait = true;
+    else this.#keys.push(digestOf(request));
     const wait = this.#waits + 1;
-    const isShifted = key === undefined ? this.#shifts.add(request, wait) : undefined;
-    return () => this.#track(this.#send(request, position, wait, isShifted));
+    return () => this.#track(this.#send(call, wait));
   }
 
   /** Starts a wait for the children so far, or for them and all their descendants. */
@@ -108,17 +127,25 @@ export class Children {
     this.#hold = undefined;
     const isAlone = this.#run.calls.open.size === 0 && !this.#run.failures.hasUnstored;
     const afterMs = Math.round(monotonicMs() - this.#run.options.startedAtMs);
-    const storePositions = this.#shifts.startWait(number, isAlone && this.#arePositionsExact);
+    let needsMarker = this.#hasUnnamedSinceWait && number <= MAX_MARKED_WAITS;
+    this.#hasUnnamedSinceWait = false;
     const check = async (): Promise<Positioned<FinishedChildren> | undefined> => {
       await Promise.allSettled(this.#submitting);
       const stored = this.#checkpoint(number);
       if (stored === undefined && this.#run.isProbe) return undefined;
+      if (stored !== undefined && this.#lacksChildren(stored.value, calls)) {
+        await this.#run.log.appendMarker(REMOVED_CHILD);
+        this.#run.restart();
+        return never();
+      }
       const outcome = await (stored === undefined
         ? this.#count(descendants)
         : this.#replay(stored));
       const { total, completed, dead, cancelled } = outcome;
       if (completed + dead + cancelled < total) {
-        if (stored === undefined) await storePositions();
+        // It shows a replay which children came before this wait.
+        if (stored === undefined && needsMarker) await this.#mark(`waiting:${number}`);
+        needsMarker = false;
         return undefined;
       }
       if (stored !== undefined && outcome.revision === stored.value.revision)
@@ -134,6 +161,20 @@ export class Children {
       return { value: this.#finished(outcome), position };
     };
     return { check, isPassed: () => this.#checkpoint(number) !== undefined };
+  }
+
+  /** Whether this run has taken the IDs of children from a checkpoint that covers more of them. */
+  #lacksChildren({ positions = {} }: Checkpoint, calls: Positions): boolean {
+    const { log, isProbe } = this.#run;
+    if (isProbe || log.findMarker(REMOVED_CHILD) !== undefined) return false;
+    return Object.entries(calls).some(([type, count = 0]) => count < (positions[type] ?? 0));
+  }
+
+  /** Without such a marker, only a check is lost. */
+  async #mark(name: string): Promise<void> {
+    const { log, isProbe } = this.#run;
+    if (isProbe || log.findMarker(name) !== undefined) return;
+    await log.appendMarker(name).catch(() => undefined);
   }
 
   #finished({ total, completed, dead, cancelled, tree }: Outcome): FinishedChildren {
@@ -174,17 +215,19 @@ export class Children {
       return await submission;
     } catch (error) {
       this.#arePositionsExact = false;
+      if (!this.#hasRejection) void this.#mark(REJECTED_CHILD);
+      this.#hasRejection = true;
       throw error;
     } finally {
       this.#submitting.delete(submission);
     }
   }
 
-  async #sendFromStep(request: ChildRequest): Promise<ChildTask> {
-    const hold = this.#holdForWait(request);
+  async #sendFromStep(call: ChildCall): Promise<ChildTask> {
+    const hold = this.#holdForWait(call.request);
     // It is not tracked meanwhile, because that would block an earlier wait.
     if (hold !== undefined) await hold;
-    return this.#track(this.#mesh.submit(request));
+    return this.#track(this.#submit(call));
   }
 
   /**
@@ -218,22 +261,65 @@ export class Children {
   }
 
   /** @param wait the number of the next wait */
-  async #send(
-    request: ChildRequest,
-    position: number,
-    wait: number,
-    isShifted: (() => boolean) | undefined,
-  ): Promise<ChildTask> {
+  async #send(call: ChildCall, wait: number): Promise<ChildTask> {
+    const { request, position } = call;
+    const { log, replay, isProbe } = this.#run;
     const covered = this.#checkpoint(wait)?.value.positions?.[request.type] ?? 0;
-    if (position <= covered || this.#run.isProbe)
-      return this.#mesh.submit({ ...request, dataJson: "", exists: true });
+    // Once children are being matched, every call must account for its own.
+    const isMatched =
+      this.#matchings.get(undefined)?.has(request.type) === true ||
+      log.findMarker(REMOVED_CHILD) !== undefined;
+    if (isProbe || (position <= covered && !isMatched)) return this.#submitAt(call, position, true);
     // With I/O in a parallel branch, the child may have come after the start of the wait.
-    if (this.#run.replay.wasOpen({ key: `${wait} waitForChildren` }))
-      return this.#mesh.submit(request);
-    if (this.#isNewBefore(wait, request, position)) return this.#diverge(addedBeforeWait(request));
-    if (this.#checkpoint(wait) === undefined && isShifted?.() === true)
-      return this.#diverge(shifted(request));
-    return this.#mesh.submit(request);
+    const isParallel = replay.wasOpen({ key: `${wait} waitForChildren` });
+    if (!isParallel && this.#isNewBefore(wait, request, position))
+      return this.#diverge(addedBeforeWait(request));
+    return this.#submit(call);
+  }
+
+  async #submit(call: ChildCall): Promise<ChildTask> {
+    const matching = this.#matchingFor(call);
+    if (matching === undefined) return this.#mesh.submit(call.request);
+    const placement = await matching.place(call);
+    if (placement === undefined || this.#run.isAbandoned) {
+      // The run waits for the functions of its steps before it ends.
+      if (call.scope === undefined) return never();
+      throw new AttemptAborted("superseded");
+    }
+    const { position, exists, displaced } = placement;
+    if (position !== call.position) this.#arePositionsExact = false;
+    if (displaced !== undefined) await this.#submitAt(displaced.call, displaced.position, false);
+    return this.#submitAt(call, position, exists);
+  }
+
+  #submitAt({ request, scope }: ChildCall, position: number, exists: boolean): Promise<ChildTask> {
+    const child = position === Infinity ? request.child : identityOf(scope, position);
+    return this.#mesh.submit({ ...request, child, ...(exists && { dataJson: "", exists }) });
+  }
+
+  /** Undefined for a child with a key, and if nothing can have submitted it before. */
+  #matchingFor({ request, scope, position }: ChildCall): ChildMatching<ChildCall> | undefined {
+    if (position === Infinity) return undefined;
+    if (scope !== undefined && !this.#firstScopes.has(scope.name))
+      this.#firstScopes.set(scope.name, scope);
+    const isRetry = scope !== undefined && this.#firstScopes.get(scope.name) !== scope;
+    if (!this.#mesh.isResumed && !isRetry && this.#run.options.plan === undefined) return undefined;
+    const { type } = request;
+    const byType = this.#matchings.get(scope) ?? new Map<string, ChildMatching<ChildCall>>();
+    const matching =
+      byType.get(type) ??
+      new ChildMatching<ChildCall>(
+        type,
+        position,
+        (positions) =>
+          this.#mesh.existing(
+            type,
+            positions.map((one) => identityOf(scope, one)),
+          ),
+        new ChildEvidence(this.#run, type, scope?.name),
+      );
+    this.#matchings.set(scope, byType.set(type, matching));
+    return matching;
   }
 
   #diverge(message: string): Promise<never> {
@@ -284,6 +370,10 @@ export class Children {
   }
 }
 
+function identityOf(scope: StepScope | undefined, position: number): string {
+  return scope === undefined ? `#${position}` : `step ${JSON.stringify(scope.name)} #${position}`;
+}
+
 function markerOf(wait: number, revision = 0): string {
   return revision === 0 ? `children:${wait}` : `children:${wait}:${revision}`;
 }
@@ -296,13 +386,5 @@ function addedBeforeWait({ type }: ChildRequest): string {
   return (
     `ctx.submit("${type}") adds a child before a waitForChildren that this task has already passed. ` +
     "Move the call after that wait, restore a wait that the deploy removed, or let such tasks finish on the earlier code"
-  );
-}
-
-function shifted({ type }: ChildRequest): string {
-  return (
-    `ctx.submit("${type}") could run a child twice: this replay submits more children of that type than ` +
-    "the earlier run did before its waitForChildren, and their data has changed. " +
-    "Give the added child a { key }, or let such tasks finish on the earlier code"
   );
 }

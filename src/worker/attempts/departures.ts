@@ -12,11 +12,34 @@ export const RESTORE_CODE = "Restore the earlier code, or cancel the task and su
 /** Every deploy that adds a step costs this delay once, so a longer run is not repeated at its pace. */
 const MAX_PACED_MS = 60_000;
 
-interface RecordedCall {
+export interface RecordedCall {
   readonly step: StoredStep;
   readonly label: string;
   /** How often the handler had used the label with this call. */
   readonly count: number;
+}
+
+/** The steps and waits of the handler that the record has, by position. */
+export function recordedCalls(log: StepLog): RecordedCall[] {
+  const waits = ["waiting:", "children:"].flatMap((prefix) =>
+    Array.from(log.markers(prefix), ([number, step]) => ({
+      step,
+      label: "waitForChildren",
+      count: Number.parseInt(number, 10),
+    })),
+  );
+  // A retried step can take another branch than the attempt that it failed.
+  const voided = Array.from(log.markers("rethrown:"), ([id, { position }]) => ({
+    from: log.findMarker(`failed:${id}`)?.position ?? position,
+    to: position,
+  }));
+  return handlerSteps(log)
+    .map((step) => ({ step, label: labelFor(step), count: 1 }))
+    .concat(waits)
+    .filter(
+      ({ step }) => !voided.some(({ from, to }) => from < step.position && step.position < to),
+    )
+    .sort((a, b) => a.step.position - b.step.position);
 }
 
 export class Departures {
@@ -36,25 +59,7 @@ export class Departures {
   constructor(log: StepLog, calls: CallRecord, paced: readonly number[]) {
     this.#log = log;
     this.#calls = calls;
-    const waits = ["waiting:", "children:"].flatMap((prefix) =>
-      Array.from(log.markers(prefix), ([number, step]) => ({
-        step,
-        label: "waitForChildren",
-        count: Number.parseInt(number, 10),
-      })),
-    );
-    // A retried step can take another branch than the attempt that it failed.
-    const voided = Array.from(log.markers("rethrown:"), ([id, { position }]) => ({
-      from: log.findMarker(`failed:${id}`)?.position ?? position,
-      to: position,
-    }));
-    this.#recorded = handlerSteps(log)
-      .map((step) => ({ step, label: labelFor(step), count: 1 }))
-      .concat(waits)
-      .filter(
-        ({ step }) => !voided.some(({ from, to }) => from < step.position && step.position < to),
-      )
-      .sort((a, b) => a.step.position - b.step.position);
+    this.#recorded = recordedCalls(log);
     this.#byLabel = new Map(this.#recorded.map(({ label, step }) => [label, step]));
     for (const { step } of this.#recorded) {
       if (paced.includes(step.position)) this.#paced.set(step.fence, { to: step.position });
@@ -75,12 +80,8 @@ export class Departures {
     if (expected === undefined || call.label.includes(`"${RESERVED_STEP_PREFIX}`)) return undefined;
     const { label } = after.call;
     const departure = `this replay reached ${call.label} instead of ${expected.label}`;
-    if (after.isInexact === true) {
-      return (
-        `${departure}, after an error of ${label} that has lost its class. ` +
-        "Throw an Error, and pass its class to registerErrors"
-      );
-    }
+    const loss = after.loss?.();
+    if (loss !== undefined) return `${departure}, after an error of ${label} that ${loss}`;
     const rival = this.#missingRival(label)?.label;
     if (rival === undefined) return undefined;
     return `${rival} ended before ${label} in an earlier run but is now missing, and ${departure}. ${RESTORE_CODE}`;

@@ -1,5 +1,5 @@
 // What a running handler asks of the mesh, and what it is told: plain data, as it may cross threads and processes.
-import { warnOfChangedChild } from "../../contract/task-types/warnings.js";
+import { createHash } from "node:crypto";
 import {
   AttemptAborted,
   type AwaitedResult,
@@ -14,6 +14,7 @@ import type { StopOrder } from "./stop-order.js";
 
 export type MeshRequest =
   | ChildRequest
+  | ExistingRequest
   | ResultsRequest
   | RelatedRequest
   | { readonly kind: "childCounts"; readonly relation: Offspring }
@@ -58,6 +59,24 @@ export interface ChildRequest {
   readonly exists?: true;
 }
 
+/** Looks up children without submitting them. */
+export interface ExistingRequest {
+  readonly kind: "existing";
+  readonly type: string;
+  /** See `ChildRequest.child`. */
+  readonly children: readonly string[];
+}
+
+export interface ExistingChild {
+  /** The `shortDigest` of its data. */
+  readonly digest: string;
+  readonly createdAtMs: number;
+}
+
+export function shortDigest(text: string): string {
+  return createHash("sha256").update(text).digest("base64url").slice(0, 8);
+}
+
 /** Of the tasks that the handler's task has waited for. */
 export interface ResultsRequest {
   readonly kind: "results";
@@ -70,12 +89,9 @@ export interface StoredResult extends Omit<AwaitedResult, "result"> {
 
 /** Each request has one. */
 export type MeshAnswer =
-  | {
-      readonly kind: "submitted";
-      readonly id: string;
-      /** The child already existed, with other data. */
-      readonly differs?: true;
-    }
+  | { readonly kind: "submitted"; readonly id: string }
+  /** Null for a child that does not exist, or whose data cannot be read. */
+  | { readonly kind: "existing"; readonly children: readonly (ExistingChild | null)[] }
   | { readonly kind: "results"; readonly results: readonly StoredResult[] }
   | RelatedPage
   | ({ readonly kind: "childCounts" } & OffspringCounts)
@@ -151,9 +167,15 @@ export class MeshRequests implements StepStore {
   }
 
   async submit(request: ChildRequest): Promise<ChildTask> {
-    const { id, differs } = await this.#request("submitted", request);
-    if (differs === true && !request.child.startsWith("key ")) warnOfChangedChild(request.type);
+    const { id } = await this.#request("submitted", request);
     return { id };
+  }
+
+  async existing(
+    type: string,
+    children: readonly string[],
+  ): Promise<readonly (ExistingChild | null)[]> {
+    return (await this.#request("existing", { kind: "existing", type, children })).children;
   }
 
   async list(): Promise<readonly StoredStep[]> {

@@ -7,7 +7,7 @@
 // 4. If it still does not come, the code has changed. That is allowed, unless the call had won a race
 //    and the handler now does something new instead.
 // 5. New work in the middle of the record is treated alike: it waits, and is tried at the original pace.
-//    It is then allowed, unless it follows a lost race or an error that has lost its class, or repeats a
+//    It is then allowed, unless it follows a lost race or an inexact copy of an error, or repeats a
 //    step that the earlier run gave up on.
 import { type Call, type CallMarker, type CallRecord, labelOf } from "./call-record.js";
 import { Departures, RESTORE_CODE } from "./departures.js";
@@ -199,6 +199,19 @@ export class Replay implements TurnPolicy {
         `reached ${label} instead. ${RESTORE_CODE}`,
     );
     return false;
+  }
+
+  /**
+   * The same for the first submission of its type after an error. The earlier run would have marked it,
+   * so one that no marker names is new.
+   */
+  allowsAfterError(call: Call): boolean {
+    const after = this.#latest;
+    if (after?.loss?.() === undefined || this.#calls.deliveredAs(after.call.key) !== call.after)
+      return true;
+    const problem = this.#departures?.wrongBranch(call, after);
+    if (problem !== undefined) this.#diverge(problem);
+    return problem === undefined;
   }
 
   isWithheld(turn: Turn): boolean {

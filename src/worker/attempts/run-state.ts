@@ -148,6 +148,7 @@ export class RunState {
     const followsError = this.failures.isFirstSinceError(call.label);
     if (!this.replay.knows(call)) {
       if (this.#restartsFor(call) || !this.replay.allows(call)) return never();
+      if (followsError && !this.replay.allowsAfterError(call)) return never();
       // It may be the branch that a race or an error has led to.
       if (followsError || this.calls.isContested(call)) this.calls.mark(call);
     }
@@ -221,6 +222,11 @@ export class RunState {
     this.functions.abortAll();
     if (this.suspender.snoozeMs === undefined && !this.suspender.isBusy) return true;
     return this.suspender.drain(willRunAgain);
+  }
+
+  /** Calls the handler again in the same attempt. */
+  restart(): void {
+    void this.#abandon({ kind: "restart", paced: this.options.plan?.paced ?? [] });
   }
 
   /** Fails the attempt without the handler being able to catch the error. */

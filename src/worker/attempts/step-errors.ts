@@ -1,18 +1,35 @@
 // Stores a step's error as JSON, and makes a copy of it for a replay.
 import { NonRetryableError, RetryAfterError, StepTimeoutError } from "./handler.js";
 import { propertyOf, taskErrorOf } from "./outcome.js";
+import {
+  CODES,
+  ErrorData,
+  MAX_PROPERTIES,
+  MAX_PROPERTY_LENGTH,
+  restoreData,
+} from "./step-error-data.js";
 
-const MAX_PROPERTY_LENGTH = 1_024;
-const MAX_PROPERTIES = 50;
 const MAX_CAUSES = 3;
-/** Handlers branch on these. Other nested properties may hold credentials, and are not stored. */
-const CODES = ["code", "status", "statusCode"];
 /** The property that holds the name of the error's class. */
 const CLASS = "taskmesh:class";
 const CAUSE = "taskmesh:cause";
+/** The names of the properties that were not stored. */
+const OMITTED = "taskmesh:omitted";
+const MAX_OMITTED_LENGTH = 100;
+const STANDARD = new Set(["name", "message", "stack"]);
+
+export const LOST_CLASS =
+  "has lost its class. For instanceof to work, throw an Error and pass its class to registerErrors";
+const LOST_PROPERTY =
+  "lacks a property that the handler read. Read it inside the step, and return it or copy it to the error";
 
 type StoredError =
-  string | (Pick<Error, "name" | "message"> & { [CLASS]?: string; [CAUSE]?: StoredError });
+  | string
+  | (Pick<Error, "name" | "message"> & {
+      [CLASS]?: string;
+      [CAUSE]?: StoredError;
+      [OMITTED]?: string[];
+    });
 
 export type ErrorClass = abstract new (...args: never[]) => Error;
 
@@ -52,70 +69,95 @@ export function registerErrors(...errorClasses: readonly ErrorClass[]): void {
   }
 }
 
-/** Keeps the name, the message, small properties, the codes in objects such as `response`, and causes. */
+/** Keeps the name, the message, small plain data, the codes in objects such as `response`, and causes. */
 export function serializeError(error: unknown): string {
-  return JSON.stringify(storedForm(error, MAX_CAUSES));
+  return JSON.stringify(storedForm(error, MAX_CAUSES, new ErrorData()));
 }
 
-function storedForm(error: unknown, causes: number): StoredError {
+function storedForm(error: unknown, causes: number, data: ErrorData): StoredError {
   const { name, message } = taskErrorOf(error);
   if (typeof error === "string") return message;
-  const properties = Object.entries(error ?? {}).flatMap(([key, value]): [string, unknown][] => {
-    if (isSmallJson(value)) return [[key, value]];
-    const codes = codesOf(value);
-    return codes.length === 0 ? [] : [[key, Object.fromEntries(codes)]];
-  });
   const cause = propertyOf(error, "cause");
+  const hasCause = causes > 0 && cause instanceof Error;
+  const isOther = (key: string): boolean => !STANDARD.has(key) && !(hasCause && key === "cause");
+  const keys = new Set([...Object.keys(error ?? {}).slice(0, MAX_PROPERTIES), ...CODES, "cause"]);
+  const properties = new Map(
+    [...keys]
+      .filter(isOther)
+      .map((key) => [key, data.of(key, propertyOf(error, key))] as const)
+      .filter(([, value]) => value !== undefined),
+  );
+  const omitted = Object.getOwnPropertyNames(error ?? {})
+    .filter((key) => isOther(key) && !properties.has(key) && key.length <= MAX_OMITTED_LENGTH)
+    .filter((key) => propertyOf(error, key) !== undefined)
+    .slice(0, MAX_PROPERTIES);
   return {
-    ...Object.fromEntries([...properties.slice(0, MAX_PROPERTIES), ...codesOf(error)]),
+    ...Object.fromEntries(properties),
     name,
     message,
     [CLASS]: classNamesOf(error).join(),
-    ...(causes > 0 && cause instanceof Error && { [CAUSE]: storedForm(cause, causes - 1) }),
-    ...(isSmallJson(cause) && { cause }),
+    ...(omitted.length > 0 && { [OMITTED]: omitted }),
+    ...(hasCause && { [CAUSE]: storedForm(cause, causes - 1, data) }),
   };
-}
-
-function codesOf(value: unknown): [string, unknown][] {
-  const all = CODES.map((key): [string, unknown] => [key, propertyOf(value, key)]);
-  return all.filter(([, code]) => isSmallJson(code));
 }
 
 export interface RestoredError {
   readonly error: unknown;
-  /** False if `instanceof` may tell the copy from the original. */
-  readonly hasClass: boolean;
+  /** If the handler may have told the copy from the original so far: why, and the remedy. */
+  readonly loss: () => string | undefined;
 }
 
 export function restoreError(json: string): RestoredError {
-  return restored(JSON.parse(json) as StoredError);
+  let loss: string | undefined;
+  const error = restored(JSON.parse(json) as StoredError, (found) => (loss = found));
+  return { error, loss: () => loss };
 }
 
-function restored(stored: StoredError): RestoredError {
-  if (typeof stored === "string") return { error: stored, hasClass: true };
+function restored(stored: StoredError, onLoss: (loss: string) => void): unknown {
+  if (typeof stored === "string") return stored;
   const {
     [CLASS]: names = stored.name === "NonRetryableError" ? stored.name : "",
     [CAUSE]: cause,
+    [OMITTED]: omitted = [],
     ...own
   } = stored;
-  const properties = cause === undefined ? own : { ...own, cause: restored(cause).error };
   const found = names
     .split(",")
     .map(
       (name): ErrorClass | undefined =>
         classes.get(name) ?? BUILT_IN.find((one) => one.name === name),
     );
+  if (found[0] === undefined) onLoss(LOST_CLASS);
   const error = new Error(stored.message);
   Object.setPrototypeOf(error, (found.find(Boolean) ?? Error).prototype as object);
   // A class may declare a property as a getter, which assignment would trip over.
-  for (const [key, value] of Object.entries(properties))
+  const define = (key: string, value: unknown): unknown =>
     Object.defineProperty(error, key, {
       value,
       writable: true,
       enumerable: true,
       configurable: true,
     });
-  return { error, hasClass: found[0] !== undefined };
+  const onMissing = (): void => onLoss(LOST_PROPERTY);
+  for (const [key, value] of Object.entries(own)) define(key, restoreData(value, onMissing));
+  for (const key of omitted) {
+    const set = (to: unknown): unknown => define(key, to);
+    Object.defineProperty(error, key, { get: onMissing, set, configurable: true });
+  }
+  if (cause !== undefined) {
+    // What the cause has lost matters only once the handler has looked at it.
+    let causeLoss: string | undefined;
+    let isRead = false;
+    const copy = restored(cause, (loss) => (isRead ? onLoss(loss) : (causeLoss = loss)));
+    const get = (): unknown => {
+      isRead = true;
+      if (causeLoss !== undefined) onLoss(causeLoss);
+      return copy;
+    };
+    const set = (to: unknown): unknown => define("cause", to);
+    Object.defineProperty(error, "cause", { get, set, enumerable: true, configurable: true });
+  }
+  return error;
 }
 
 /** Its class and those that it extends. */
@@ -131,12 +173,4 @@ function classNamesOf(error: unknown): string[] {
       ),
     );
   return names.slice(0, -1);
-}
-
-function isSmallJson(value: unknown): boolean {
-  if (typeof value === "string") return value.length <= MAX_PROPERTY_LENGTH;
-  return (
-    typeof value === "boolean" ||
-    (typeof value === "number" && Math.abs(value) <= Number.MAX_SAFE_INTEGER)
-  );
 }

@@ -5,7 +5,7 @@
 import { createHash } from "node:crypto";
 import type { Call } from "./call-record.js";
 import { NonRetryableError } from "./handler.js";
-import { restoreError, serializeError } from "./step-errors.js";
+import { LOST_CLASS, restoreError, serializeError } from "./step-errors.js";
 import type { StepLog } from "./step-log.js";
 
 /** A longer step name is hashed to fit into the name of a marker. */
@@ -16,8 +16,8 @@ export interface Failure {
   readonly step: string;
   readonly id: string;
   readonly error: unknown;
-  /** The error is a copy that has lost its class. */
-  readonly isInexact?: boolean;
+  /** See `RestoredError.loss`. */
+  readonly loss?: () => string | undefined;
   readonly position: number;
   readonly atMs?: number | undefined;
   /** How often the handler has got the error again, instead of another run of the step. */
@@ -83,9 +83,9 @@ export class StepFailures {
       const id = this.#takeId(step);
       this.#replayed.delete(step);
       if (this.#log.findMarker(`rethrown:${id}`) !== undefined) continue;
-      const { error, hasClass } = restoreError(marker.value ?? "{}");
+      const { error, loss } = restoreError(marker.value ?? "{}");
       const { position, finishedAtMs: atMs } = marker;
-      const failure = this.#keep({ call, step, id, error, isInexact: !hasClass, position, atMs });
+      const failure = this.#keep({ call, step, id, error, loss, position, atMs });
       this.#replayed.set(step, failure);
       return failure;
     }
@@ -142,14 +142,16 @@ export class StepFailures {
     hasUnreplayedAfter: (position: number) => boolean,
   ): Error | undefined {
     const sources = sourcesOf(thrown);
-    const missed = this.#recent.find(
-      ({ error, isInexact, position }) =>
-        isInexact && sources.has(error) && hasUnreplayedAfter(position),
-    );
+    const missed = this.#recent.find(({ error, loss, position }) => {
+      const lost = loss?.();
+      // Reading a missing property may itself have thrown.
+      const isCause = lost === LOST_CLASS ? sources.has(error) : lost !== undefined;
+      return isCause && hasUnreplayedAfter(position);
+    });
     if (missed === undefined) return undefined;
     return new NonRetryableError(
       `the handler caught this error of step "${missed.step}" in an earlier run, but not on replay. ` +
-        "For instanceof to work on a replayed error, pass its class to registerErrors",
+        `The replayed error ${missed.loss?.()}`,
       { cause: thrown },
     );
   }

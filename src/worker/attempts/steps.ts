@@ -279,7 +279,7 @@ export class Steps {
       order: position,
       position,
       atMs: run.log.steps[position]?.finishedAtMs,
-      isInexact: "error" in outcome && outcome.isInexact,
+      loss: "error" in outcome ? outcome.loss : undefined,
     });
     if ("error" in outcome) run.failures.delivered(outcome, run.turns.number);
     return outcome;

@@ -16,8 +16,8 @@ export interface Turn {
   readonly position: number;
   /** When an earlier run stored it, in log time. */
   readonly atMs?: number | undefined;
-  /** It is a stored error that has lost its class. */
-  readonly isInexact?: boolean | undefined;
+  /** See `RestoredError.loss`. */
+  readonly loss?: (() => string | undefined) | undefined;
 }
 
 export interface TurnPolicy {

@@ -5,7 +5,7 @@ import { Task, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { HandlerCalls, type MeshAccess } from "../../../src/worker/agent/handler-calls.js";
 import { QueueError } from "../../../src/contract/errors.js";
-import type { ChildRequest } from "../../../src/worker/attempts/mesh-requests.js";
+import { type ChildRequest, shortDigest } from "../../../src/worker/attempts/mesh-requests.js";
 import { assignmentOf } from "../../worker/support.js";
 
 const NO_TASK = Task.decode(new Uint8Array());
@@ -109,6 +109,32 @@ describe("a child", () => {
     expect(taken).toHaveLength(2);
     expect(answer).toEqual({ kind: "submitted", id: taken[0]?.id });
     expect(taken[1]?.id).toBe(taken[0]?.id);
+  });
+
+  test("is looked up by its identity, and counts as missing if it cannot be read", async () => {
+    const outcomes = [
+      { ...NO_TASK, data: "1", createdAtMs: 7 },
+      { ...NO_TASK, payloadHidden: true },
+      new QueueError("not_found", "no such task"),
+      new QueueError("forbidden", "no right"),
+    ];
+    const ids: string[] = [];
+    const get: MeshAccess["get"] = ({ id }) => {
+      const outcome = outcomes[ids.push(id) - 1] ?? NO_TASK;
+      return outcome instanceof Error ? Promise.reject(outcome) : Promise.resolve(outcome);
+    };
+    const calls = new HandlerCalls({ ...NO_ACCESS, get });
+    const parent = assignmentOf("p", { taskId: ulid() });
+    const asked = { kind: "existing", type: "resize", children: ["#1", "#2", "#3", "#4"] } as const;
+
+    expect(await calls.answer(parent, asked, goingOn())).toEqual({
+      kind: "existing",
+      children: [{ digest: shortDigest("1"), createdAtMs: 7 }, null, null, null],
+    });
+    expect(await calls.answer(parent, child({ exists: true }), goingOn())).toHaveProperty(
+      "id",
+      ids[0],
+    );
   });
 
   test("that has ended and is forgotten is not made again", async () => {

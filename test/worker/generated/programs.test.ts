@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import ts from "typescript";
 import { expect, test, vi } from "vitest";
 import { interpret } from "./interpreter.mjs";
-import { check } from "./programs.js";
+import { check, checkStopped } from "./programs.js";
 
 vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
 
@@ -35,3 +35,16 @@ test.for(["native", "ES2016"])(
     expect(failed.length, [`${failed.length} failed`, ...shortest.flat()].join("\n")).toBe(0);
   },
 );
+
+test("a handler that ends after an abort has no effect", { timeout: 600_000 }, async () => {
+  const failed: string[][] = [];
+
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS; seed += 1) {
+    const violations = await checkStopped(seed, interpret);
+    if (violations.length > 0) failed.push(violations);
+  }
+
+  expect(failed.length, [`${failed.length} failed`, ...failed.slice(0, 5).flat()].join("\n")).toBe(
+    0,
+  );
+});

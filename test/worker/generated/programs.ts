@@ -2,6 +2,7 @@
 import { Prng } from "../../simulation/prng.js";
 import type { interpret } from "./interpreter.mjs";
 import { type Fault, SimulatedTask } from "./simulated-task.js";
+import { runUntil } from "./virtual-clock.js";
 
 const LEAVES = [
   "step",
@@ -56,6 +57,60 @@ function generate(random: Prng, id: string, depth: number): Operation {
 
 function flatten(operation: Operation): Operation[] {
   return [operation, ...operation.members.flatMap(flatten)];
+}
+
+const ENDINGS = ["returns", "throws", "rethrows", "makes another call"] as const;
+
+/** Stops a program at a random time. Its handler ends afterwards, which must have no effect. */
+export async function checkStopped(seed: number, run: typeof interpret): Promise<string[]> {
+  const random = new Prng(seed);
+  const program = generate(random, "p", 1 + random.below(3));
+  const fault = random.pick<Fault>(["cancel", "stall", "timeout"]) ?? "cancel";
+  const ending = random.pick(ENDINGS);
+  const delayMs = random.pick([0, ...DURATIONS_MS]) ?? 0;
+  const violations: string[] = [];
+  const task = new SimulatedTask(async (ctx, { native }) => {
+    const { signal } = ctx;
+    const work = async (name: string, ms: number): Promise<void> => {
+      if (signal.aborted) violations.push(`${name} started after the abort`);
+      await native(ms);
+    };
+    const aborted = new Promise((resolve) => signal.addEventListener("abort", resolve));
+    const body = run(program, ctx, native, work);
+    // The step keeps the run in its slot, so that most faults hit a running handler.
+    const both = Promise.all([body, ctx.step("slow", () => work("slow", 3_000))]);
+    await Promise.race([both, aborted]).catch(() => undefined);
+    if (!signal.aborted) return both.then(() => "complete");
+    await native(delayMs);
+    if (ending === "throws") throw new Error("late");
+    if (ending === "rethrows") signal.throwIfAborted();
+    if (ending === "makes another call") await ctx.step("late", () => work("late", 1));
+    return "partial";
+  });
+  if (seed % 3 === 0) task.middleware = [(_task, _ctx, next) => next()];
+  for (const { kind, id, ms } of flatten(program)) {
+    if (kind.endsWith("event") && ms < Infinity) task.sendEventAt(random.below(5_000), id);
+  }
+  task.injectAt(1 + random.below(2_900), fault);
+  const onRejection = (error: unknown): number => violations.push(`unhandled: ${String(error)}`);
+  process.on("unhandledRejection", onRejection);
+
+  const outcome = await task.finish();
+  await runUntil(() => false, task.maxMs);
+
+  process.off("unhandledRejection", onRejection);
+  if (task.stopped.size !== 1) violations.push(`${task.stopped.size} runs were stopped`);
+  for (const result of task.stopped.values()) {
+    if (result === undefined) violations.push("the stopped run kept its slot");
+    else if (result.kind === "result" || result.kind === "failure")
+      violations.push(`the stopped run reported ${JSON.stringify(result)}`);
+  }
+  const json = outcome?.kind === "result" ? outcome.json : outcome?.kind;
+  if (json !== (fault === "cancel" ? undefined : '"complete"'))
+    violations.push(`the outcome is ${JSON.stringify(outcome)}`);
+  if (violations.length > 0)
+    violations.push(`seed ${seed}: ${fault}, then it ${ending}: ${describe(program)}`);
+  return violations;
 }
 
 /** Returns what went wrong, a line each. */

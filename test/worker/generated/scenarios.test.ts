@@ -662,7 +662,7 @@ describe("a parent that is still waiting for its children", () => {
       await ctx.waitForChildren();
     };
 
-  test.for(["in sequence", "together", "with I/O", "with timestamps"])(
+  test.for(["in sequence", "with I/O", "with timestamps"])(
     "fails if a deploy shifts the positions of children submitted %s",
     async (how) => {
       const task = waiting(paying("payout", how), paying("fee payout", how));

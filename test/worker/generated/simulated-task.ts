@@ -1,7 +1,12 @@
-// One task in a simulated mesh, under the virtual clock. Its worker can crash, stall and shut down.
+// One task in a simulated mesh, under the virtual clock. Its worker can crash, stall and shut down,
+// and the task can time out or be cancelled.
 import { StepKind, StepStatus, type Suspension } from "../../../src/gen/mesh/v1/steps.js";
 import type { HandlerContext, WorkerMiddleware } from "../../../src/worker/attempts/handler.js";
-import type { MeshAnswer, MeshRequest } from "../../../src/worker/attempts/mesh-requests.js";
+import {
+  type MeshAnswer,
+  type MeshRequest,
+  shortDigest,
+} from "../../../src/worker/attempts/mesh-requests.js";
 import type { AttemptResult } from "../../../src/worker/attempts/outcome.js";
 import { runHandler } from "../../../src/worker/attempts/run-handler.js";
 import type { NewStep, StoredStep } from "../../../src/worker/attempts/step-log.js";
@@ -9,7 +14,7 @@ import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
 import { assignmentOf } from "../support.js";
 import { monotonicMs as now, pass, reset, runUntil, startTimer } from "./virtual-clock.js";
 
-export type Fault = "crash" | "stall" | "shutdown";
+export type Fault = "crash" | "stall" | "shutdown" | "timeout" | "cancel";
 
 /** The worker's process, as a handler sees it. */
 export interface Process {
@@ -39,6 +44,8 @@ export class SimulatedTask {
   readonly records: (NewStep & { readonly fence: number; readonly atMs: number })[] = [];
   /** When each child was submitted, by its identity. */
   readonly children = new Map<string, number>();
+  /** The JSON data of each child, by its identity. */
+  readonly childData = new Map<string, string>();
   /** The outcome of each run that was reported. */
   readonly history: AttemptResult[] = [];
   /** How often the handler was called, and how long the task held a slot. */
@@ -46,6 +53,9 @@ export class SimulatedTask {
   slotMs = 0;
   finishedAtMs = Infinity;
   outcome: AttemptResult | undefined;
+  isCancelled = false;
+  /** The runs that were told to stop, and what each has reported since. */
+  readonly stopped = new Map<StopOrder, AttemptResult | undefined>();
   handler: SimulatedHandler;
   middleware: readonly WorkerMiddleware[] = [];
   /** The task counts as stranded after this. */
@@ -81,14 +91,26 @@ export class SimulatedTask {
   injectAt(atMs: number, fault: Fault): void {
     startTimer(atMs, () => {
       const running = this.#running;
+      if (fault === "cancel") {
+        this.#cancel();
+        return;
+      }
       if (fault === "shutdown" && running !== undefined) running.order.isDraining = true;
       else if (fault === "stall") running?.order.give("lease-lost");
+      else if (fault === "timeout") running?.order.give("timed-out");
       else this.#exit();
       if (fault === "shutdown" || running === undefined) return;
       this.#running = undefined;
       this.#suspendedFence = 0;
       startTimer(TAKEOVER_MS, () => this.#assign());
     });
+  }
+
+  /** The worker stays alive, and its handler runs on. */
+  #cancel(): void {
+    this.isCancelled = true;
+    this.#running?.order.give("cancelled");
+    this.#running = this.#suspended = undefined;
   }
 
   #isDown(of: string): boolean {
@@ -109,10 +131,12 @@ export class SimulatedTask {
   }
 
   #assign(): void {
+    if (this.isCancelled) return;
     const running = (this.#running = { fence: (this.#fence += 1), order: new StopOrder() });
     const { fence, order } = running;
     const process = this.#process;
     this.#startedAtMs = now();
+    order.onGiven(() => running === this.#running && this.stopped.set(order, undefined));
     const { taskId } = process;
     const ask = async (request: MeshRequest): Promise<MeshAnswer> => {
       if (!process.isAlive) await process.native(0);
@@ -141,6 +165,7 @@ export class SimulatedTask {
       maxResultBytes: 1_000_000,
       nowMs: now,
     }).then(async (result) => {
+      if (this.stopped.has(order)) this.stopped.set(order, result);
       await process.native(HOP_MS);
       if (running !== this.#running) return;
       this.#running = undefined;
@@ -203,8 +228,20 @@ export class SimulatedTask {
     }
     if (request.kind === "submit") {
       const id = `${request.type} ${request.child}`;
-      if (request.exists !== true && !this.children.has(id)) this.children.set(id, now());
+      if (request.exists !== true && !this.children.has(id)) {
+        this.children.set(id, now());
+        this.childData.set(id, request.dataJson);
+      }
       return { kind: "submitted", id };
+    }
+    if (request.kind === "existing") {
+      const children = request.children.map((child) => {
+        const id = `${request.type} ${child}`;
+        const createdAtMs = this.children.get(id);
+        const digest = shortDigest(this.childData.get(id) ?? "");
+        return createdAtMs === undefined ? null : { digest, createdAtMs };
+      });
+      return { kind: "existing", children };
     }
     if (request.kind === "childCounts") {
       const completed = [...this.children.values()].filter(

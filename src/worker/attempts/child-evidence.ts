@@ -1,0 +1,85 @@
+// Judges whether a child's position has shifted, from the record and by calling the handler again.
+import { StepKind } from "../../gen/mesh/v1/steps.js";
+import type { Evidence, Submission } from "./child-matching.js";
+import { type RecordedCall, recordedCalls } from "./departures.js";
+import type { ExistingChild } from "./mesh-requests.js";
+import { ReplayDivergedError } from "./replay.js";
+import type { RunState } from "./run-state.js";
+
+/** Random data can look like a shift, but rarely like the same one this often in a row. */
+const CONFIRMATIONS = 3;
+/** A submission has failed, so a later run may add its child. */
+export const REJECTED_CHILD = "rejected-child";
+
+/** The contradictions so far, by the signal of their attempt, which outlives a restart, and by their subject. */
+const seen = new WeakMap<AbortSignal, Map<string, string[]>>();
+
+export class ChildEvidence implements Evidence<Submission> {
+  readonly #run: RunState;
+  readonly #type: string;
+  readonly #step: string | undefined;
+  #recorded: readonly RecordedCall[] | undefined;
+  readonly #isBinding = new Map<RecordedCall, boolean>();
+
+  /** @param step the step that submits the children, if any. The record does not show what happens inside. */
+  constructor(run: RunState, type: string, step: string | undefined) {
+    this.#run = run;
+    this.#type = type;
+    this.#step = step;
+  }
+
+  isLater({ after }: Submission, child: ExistingChild): boolean {
+    const { calls } = this.#run;
+    const next = this.#firstAfter(child);
+    if (next === undefined) return false;
+    // A stored result arrives immediately, and may overtake the I/O of a parallel branch.
+    if (next.label.startsWith("step ") && calls.hasUnprompted) return false;
+    return calls.deliveredAs(`${next.count} ${next.label}`) <= after;
+  }
+
+  wasLast(child: ExistingChild): boolean {
+    const { calls, log } = this.#run;
+    const next = this.#firstAfter(child);
+    if (next === undefined || calls.hasUnprompted) return false;
+    if (log.findMarker(REJECTED_CHILD) !== undefined) return false;
+    return !calls.isMade(`${next.count} ${next.label}`);
+  }
+
+  tolerates(fingerprint: string): boolean {
+    const { signal } = this.#run.options.store;
+    const subjects = seen.get(signal) ?? new Map<string, string[]>();
+    const subject = JSON.stringify([this.#type, this.#step]);
+    const all = [...(subjects.get(subject) ?? []), fingerprint];
+    seen.set(signal, subjects.set(subject, all));
+    if (new Set(all).size > 1) return true;
+    if (all.length < CONFIRMATIONS) this.#run.restart();
+    else this.#run.diverge(shifted(this.#type));
+    return false;
+  }
+
+  /** The first step or wait that was recorded after the child was created. */
+  #firstAfter({ createdAtMs }: ExistingChild): RecordedCall | undefined {
+    const { log, failures } = this.#run;
+    if (this.#step !== undefined) return undefined;
+    const next = (this.#recorded ??= recordedCalls(log)).find(
+      ({ step }) =>
+        (step.kind === StepKind.RUN ? (step.finishedAtMs ?? 0) : step.startedAtMs) > createdAtMs,
+    );
+    if (next === undefined) return undefined;
+    const { name, position } = next.step;
+    // The handler may have submitted the child between two calls of a step, or on a branch that was voided.
+    const isBinding =
+      this.#isBinding.get(next) ??
+      !(failures.hasFailedBefore(name) || failures.isRetriedBefore(position));
+    this.#isBinding.set(next, isBinding);
+    return isBinding ? next : undefined;
+  }
+}
+
+function shifted(type: string): Error {
+  return new ReplayDivergedError(
+    `ctx.submit("${type}") could skip a child or run it twice: this replay submits the children of that ` +
+      "type at other positions than an earlier run did. Give an added child a { key }, " +
+      "or let such tasks finish on the earlier code",
+  );
+}

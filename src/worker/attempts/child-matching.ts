@@ -1,0 +1,188 @@
+// Matches the children that a replay submits without a key to those that exist.
+//
+// A child's ID derives from its position, which a deploy or a parallel branch can shift. A replay therefore
+// reads the existing children first. A call gets the child that has the same data. If there is none, its data
+// may differ in every run, so it *assumes* the child at its own position. Other calls, or the record, can
+// contradict that assumption. See docs/internals/decisions/0015-deterministic-child-ids.md.
+import { warnOfChangedChild } from "../../contract/task-types/warnings.js";
+import { type ExistingChild, shortDigest } from "./mesh-requests.js";
+
+/** If there are more children, all are identified by their position alone. */
+const MAX_READ = 10_000;
+/** The numbers of children that are read together. Reading stops when none of them exists. */
+const MIN_WINDOW = 4;
+const MAX_WINDOW = 64;
+
+export interface Submission {
+  /** Among the calls for its type, from 1. */
+  readonly position: number;
+  readonly dataJson: string;
+  /** Its `uniqueKey` may have named another task, which leaves no child at its position. */
+  readonly mayBeShared: boolean;
+  /** The number of outcomes that the handler had got when it made the call. */
+  readonly after: number;
+}
+
+export interface Placement<Call> {
+  readonly position: number;
+  readonly exists: boolean;
+  /** A call that had assumed this child, and must be submitted at another position. */
+  readonly displaced?: { readonly call: Call; readonly position: number } | undefined;
+}
+
+/** What the record says about the run that created a child. */
+export interface Evidence<Call> {
+  /** Whether the call follows something that happened after the child was created. */
+  isLater(call: Call, child: ExistingChild): boolean;
+  /** Whether the earlier run continued after the child without another submission. */
+  wasLast(child: ExistingChild): boolean;
+  /**
+   * An assumption is contradicted. Returns true to continue regardless, or ends the run.
+   * @param fingerprint is the same in each replay, unless chance caused the contradiction
+   */
+  tolerates(fingerprint: string): boolean;
+}
+
+type ReadChildren = (positions: readonly number[]) => Promise<readonly (ExistingChild | null)[]>;
+
+interface Pending<Call> {
+  readonly call: Call;
+  readonly digest: string;
+  placement?: Placement<Call> | undefined;
+}
+
+/** The children of one type, in one step or outside steps. */
+export class ChildMatching<Call extends Submission> {
+  readonly #type: string;
+  readonly #evidence: Evidence<Call>;
+  readonly #first: number;
+  readonly #read: ReadChildren;
+  readonly #existing = new Map<number, ExistingChild>();
+  /** The positions of the existing children that no call has matched, by the digest of their data. */
+  readonly #unmatched = new Map<string, Set<number>>();
+  /** The positions of those that no call has matched or assumed. */
+  readonly #unclaimed = new Set<number>();
+  readonly #assumed = new Map<number, Call>();
+  readonly #taken = new Set<number>();
+  /** The matches of a call to a child at another position. */
+  readonly #moves: string[] = [];
+  readonly #pending: Pending<Call>[] = [];
+  /** The positions of calls that failed before they were placed. No other call may assume their children. */
+  readonly #failed: number[] = [];
+  #loaded: Promise<void> | undefined;
+  #last = 0;
+  #isTolerant = false;
+  #isComplete = false;
+
+  /** @param first the position of the first call that it gets */
+  constructor(type: string, first: number, read: ReadChildren, evidence: Evidence<Call>) {
+    this.#type = type;
+    this.#first = first;
+    this.#evidence = evidence;
+    this.#read = read;
+  }
+
+  /** Returns undefined if the run has been ended. Calls in the same microtask are placed together. */
+  async place(call: Call): Promise<Placement<Call> | undefined> {
+    const pending: Pending<Call> = { call, digest: shortDigest(call.dataJson) };
+    this.#pending.push(pending);
+    try {
+      await (this.#loaded ??= this.#load());
+    } catch (error) {
+      // These calls fail, and the next one reads again.
+      this.#loaded = undefined;
+      for (const failed of this.#pending.splice(0)) this.#failed.push(failed.call.position);
+      throw error;
+    }
+    for (const position of this.#failed.splice(0)) this.#take(position);
+    const batch = this.#pending.splice(0);
+    if (!this.#placeAll(batch)) for (const one of batch) one.placement = undefined;
+    return pending.placement;
+  }
+
+  async #load(): Promise<void> {
+    for (let next = this.#first, size = MIN_WINDOW; this.#existing.size <= MAX_READ;) {
+      const children = await this.#read(Array.from({ length: size }, (_, at) => next + at));
+      for (const [at, child] of children.entries()) if (child !== null) this.#add(next + at, child);
+      this.#isComplete = this.#last < next;
+      if (this.#isComplete) return;
+      next += size;
+      size = this.#last >= next - 1 ? Math.min(2 * size, MAX_WINDOW) : MIN_WINDOW;
+    }
+  }
+
+  #add(position: number, child: ExistingChild): void {
+    this.#existing.set(position, child);
+    this.#unclaimed.add(position);
+    const positions = this.#unmatched.get(child.digest) ?? new Set();
+    this.#unmatched.set(child.digest, positions.add(position));
+    this.#last = Math.max(this.#last, position);
+  }
+
+  #placeAll(batch: readonly Pending<Call>[]): boolean {
+    const unplaced = (): Pending<Call>[] => batch.filter((one) => one.placement === undefined);
+    for (const one of batch) one.placement = this.#inPlace(one);
+    for (const one of unplaced()) one.placement = this.#moved(one);
+    const rest = unplaced();
+    for (const one of rest) one.placement = this.#withoutMatch(one.call);
+    if (batch.length === 0 || this.#isTolerant || !this.#isContradicted(rest)) return true;
+    this.#isTolerant = this.#evidence.tolerates(shortDigest(this.#moves.join()));
+    return this.#isTolerant;
+  }
+
+  #inPlace({ call: { position }, digest }: Pending<Call>): Placement<Call> | undefined {
+    if (!this.#isComplete) return { position, exists: this.#existing.has(position) };
+    if (this.#taken.has(position)) return undefined;
+    // A gap: the child was rejected, lost in a crash or removed, or its `uniqueKey` named another task.
+    if (position < this.#last && !this.#existing.has(position)) return this.#take(position);
+    return this.#unmatched.get(digest)?.delete(position) === true
+      ? this.#take(position)
+      : undefined;
+  }
+
+  #moved({ call, digest }: Pending<Call>): Placement<Call> | undefined {
+    const positions = this.#unmatched.get(digest);
+    const [position] = positions ?? [];
+    if (position === undefined) return undefined;
+    positions?.delete(position);
+    this.#moves.push(`${call.position}>${position}`);
+    const earlier = this.#assumed.get(position);
+    const placement = this.#take(position);
+    if (earlier === undefined) return placement;
+    const other = this.#withoutMatch(earlier);
+    if (other.exists) return placement;
+    return { ...placement, displaced: { call: earlier, position: other.position } };
+  }
+
+  /** A child is new only if every existing one is accounted for, so that there are never too many. */
+  #withoutMatch(call: Call): Placement<Call> {
+    const [other] = this.#unclaimed;
+    const assumed = this.#unclaimed.has(call.position) ? call.position : other;
+    if (assumed !== undefined) {
+      this.#assumed.set(assumed, call);
+      warnOfChangedChild(this.#type);
+      return this.#take(assumed);
+    }
+    let position = this.#taken.has(call.position) ? this.#last + 1 : call.position;
+    while (this.#taken.has(position)) position += 1;
+    return this.#take(position);
+  }
+
+  #take(position: number): Placement<Call> {
+    this.#taken.add(position);
+    this.#unclaimed.delete(position);
+    return { position, exists: this.#existing.has(position) };
+  }
+
+  #isContradicted(withoutMatch: readonly Pending<Call>[]): boolean {
+    if (this.#assumed.size === 0) return false;
+    if (this.#moves.length > 0) return true;
+    const last = this.#existing.get(this.#last);
+    return withoutMatch.some(({ call, placement }) => {
+      const child = this.#existing.get(placement?.position ?? 0);
+      if (child !== undefined) return this.#evidence.isLater(call, child);
+      if (call.mayBeShared || placement?.position !== this.#last + 1) return false;
+      return last !== undefined && this.#evidence.wasLast(last);
+    });
+  }
+}

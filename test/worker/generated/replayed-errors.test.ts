@@ -1,0 +1,71 @@
+// A handler that branches on the data of a step's error takes the same branch in a replay, or fails.
+import { describe, expect, test, vi } from "vitest";
+import type { HandlerContext } from "../../../src/worker/attempts/handler.js";
+import { restoreError, serializeError } from "../../../src/worker/attempts/step-errors.js";
+import { SimulatedTask } from "./simulated-task.js";
+
+vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
+
+class Unregistered extends Error {}
+
+const declined = () =>
+  Object.assign(new Error("declined", { cause: new Unregistered() }), {
+    response: { data: { reason: "funds", tags: ["soft"] }, headers: { retry: "no" } },
+    raw: new Response("", { statusText: "Declined" }),
+    body: "x".repeat(2_000),
+  });
+type Declined = ReturnType<typeof declined>;
+type Condition = (error: Declined) => unknown;
+
+async function branching(isExpected: Condition, how: "step" | "submit" | "return" = "step") {
+  const done: string[] = [];
+  const charge = vi.fn(() => Promise.reject(declined()));
+  const act = (ctx: HandlerContext, name: string) =>
+    how === "submit" ? ctx.submit(name) : ctx.step(name, () => done.push(name));
+  const task = new SimulatedTask(async (ctx) => {
+    const error = await ctx.step("card", charge).catch((thrown: unknown) => thrown as Declined);
+    if (isExpected(error)) await act(ctx, "invoice");
+    else if (how === "return") return;
+    else await act(ctx, "cancel");
+    await ctx.sleep("nap", 1_000);
+  });
+  const outcome = await task.finish();
+  expect(charge).toHaveBeenCalledOnce();
+  expect([...done, ...task.children.keys()].join()).toMatch(/^invoice( #1)?$/);
+  return outcome;
+}
+
+test.for<[string, Condition]>([
+  ["a nested property", ({ response }) => response.data.reason === "funds"],
+  ["an array", ({ response }) => response.data.tags.includes("soft")],
+  ["something that was not stored, but does not matter", ({ body }) => body !== "other"],
+])("a replay keeps a branch on %s", async ([, isExpected]) => {
+  expect(await branching(isExpected)).toMatchObject({ kind: "result" });
+});
+
+describe.for(["step", "submit", "return"] as const)("a replay fails before another %s", (how) => {
+  test.for<[string, Condition]>([
+    ["a private property", ({ response }) => "headers" in response],
+    ["a part of a private property", ({ response }) => response.headers.retry === "no"],
+    ["a getter", ({ raw }) => raw.statusText === "Declined"],
+    ["a long string", ({ body }) => typeof body === "string"],
+    ["the class of a cause", ({ cause }) => cause instanceof Unregistered],
+  ])("after a branch on %s", async ([, isExpected]) => {
+    expect(await branching(isExpected, how)).toHaveProperty(
+      "failure.error.message",
+      expect.stringMatching(/step "card".*(Read it inside the step|registerErrors)/),
+    );
+  });
+});
+
+test("the stored data is bounded, and has no credentials", () => {
+  const wide: Record<string, unknown> = { accessToken: "hidden" };
+  for (let key = 0; key < 100; key += 1) wide[key] = { text: "x".repeat(1_000), wide };
+  const response = { wide, request: { body: "hidden" }, status: 402 };
+
+  const json = serializeError(Object.assign(new Error("failed"), { response }));
+
+  expect(json.length).toBeLessThan(16_384);
+  expect(json).not.toContain("hidden");
+  expect(restoreError(json).error).toHaveProperty("response.status", 402);
+});
