@@ -191,6 +191,32 @@ def test_a_replayed_error_has_its_cause_and_the_codes_of_its_response(seed: int)
     assert seen == {("ConnectionRefusedError(111, 'refused')", 402, False)}
 
 
+@pytest.mark.parametrize("attribute", ["data", "response", "connection"])
+def test_a_branch_on_an_attribute_of_an_error_is_kept_or_fails(attribute: str) -> None:
+    error: Any = RuntimeError("failed")
+    values = {"data": {"card": {"reason": "funds"}}, "response": Response(), "connection": object()}
+    setattr(error, attribute, values[attribute])
+    invoice, cancel = Mock(return_value=None), Mock(return_value=None)
+
+    def handler() -> None:
+        ctx = current_task()
+        try:
+            ctx.step("charge", Mock(side_effect=error))
+        except RuntimeError as caught:
+            found = getattr(caught, attribute, None)
+            if attribute == "response":
+                found = getattr(found, "headers", None)
+            ctx.step(*(("invoice", invoice) if found else ("cancel", cancel)))
+        ctx.sleep("pause", 1)
+
+    if attribute == "data":
+        run(handler)
+    else:
+        with pytest.raises(Exception, match="all its attributes"):
+            run(handler)
+    assert (invoice.call_count, cancel.call_count) == (1, 0)
+
+
 def test_a_stored_error_omits_other_attributes_of_its_response() -> None:
     error: Any = RuntimeError()
     error.response = Response()

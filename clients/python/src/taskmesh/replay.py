@@ -58,7 +58,7 @@ class Replay:
         self.idle_wakes = 0
         #: The latest outcome of a call, if it is an error.
         self.latest_error: Failure | None = None
-        #: By call, the replayed error just before it, if that has lost its class.
+        #: By call, the replayed error just before it, if that has lost its class or an attribute.
         self._changed_errors: dict[Call, Failure] = {}
         #: Whether the handler is reacting to the error of a step or asyncio task.
         self.follows_error = False
@@ -237,7 +237,7 @@ class Replay:
         branch = self._run.branches.current()
         is_alone = self._is_alone and not self.open and not self._run.branches.unlisted
         call = Call(label, self.record.next_key(label), branch, branch.has_raced, is_alone)
-        if self.latest_error is not None and self.latest_error.has_lost_class:
+        if self.latest_error is not None and self.latest_error.may_mislead:
             self._changed_errors[call] = self.latest_error
         self.record.counts[label] += 1
         branch.has_cancelled = False
@@ -309,9 +309,10 @@ class Replay:
             or (has_caught_up and not failure.next_call and self._lacks_later_calls(failure, call))
         ):
             return (
-                f"the error of step {failure.step!r} cannot be restored with its class, and this "
-                f"replay reached {call.label} instead of the calls that had followed it. Define "
-                "and import the class at module level, or catch the error inside the step"
+                f"the error of step {failure.step!r} cannot be restored with its class and all its "
+                f"attributes, and this replay reached {call.label} instead of the calls that had "
+                "followed it. Define and import the class at module level, or catch the error "
+                "inside the step"
             )
         for missed in self._overtaken_in(call):
             return (

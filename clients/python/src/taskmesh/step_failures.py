@@ -11,13 +11,14 @@ import hashlib
 import json
 from collections import Counter
 from dataclasses import dataclass
+from typing import Any
 
 from .branches import digest
 from .call_record import Call
 from .errors import NonRetryableError
 from .run import Run, current_branch
 from .step_log import RESERVED_PREFIX, StepLog
-from .step_values import error_json, has_lost_class, stored_error
+from .step_values import error_json, may_mislead, stored_error
 from .turns import END_OF_REPLAY
 
 FAILED_PREFIX = f"{RESERVED_PREFIX}failed:"
@@ -45,11 +46,16 @@ class Failure:
     was_handled: bool = False
     #: Whether the error is a copy that has lost its class or an attribute.
     is_inexact: bool = False
-    has_lost_class: bool = False
+    #: What an earlier run has stored of the error.
+    stored: dict[str, Any] | None = None
     #: The digest of the call with which the handler first reacted to it, if that is known.
     next_call: str = ""
     #: How often this run has raised it in place of another call of the step.
     repeats: int = 0
+
+    @property
+    def may_mislead(self) -> bool:
+        return self.stored is not None and may_mislead(self.stored, self.error)
 
 
 class StepFailures:
@@ -92,12 +98,12 @@ class StepFailures:
                     )
                 failure = self._replayed[step] = Failure(
                     step,
-                    error := stored_error(marker.step.value),
+                    stored_error(marker.step.value),
                     id,
                     position,
                     was_handled="unhandled" not in value,
                     is_inexact="inexact" in value,
-                    has_lost_class=has_lost_class(marker.step.value, error),
+                    stored=value,
                     next_call=value.get("next", ""),
                 )
                 return failure

@@ -48,6 +48,13 @@ class Codes:
     def __init__(self, codes: dict[str, Any], is_true: bool) -> None:
         vars(self).update(codes)
         self._is_true = is_true
+        #: Whether the handler has asked for an attribute that was not stored.
+        self._was_missed = False
+
+    def __getattr__(self, name: str) -> Any:
+        if not name.startswith("_"):
+            self._was_missed = True
+        raise AttributeError(f"a replayed error does not have {name!r}; read it inside the step")
 
     def __bool__(self) -> bool:
         # A response of `requests` is false if its status is an error.
@@ -93,16 +100,19 @@ def stored_error(text: str) -> Exception:
     return _rebuild(json.loads(text))
 
 
-def has_lost_class(text: str, copy: BaseException) -> bool:
-    """Whether the copy of a stored error, or of a cause or member, has only a base class."""
+def may_mislead(stored: dict[str, Any], copy: BaseException) -> bool:
+    """Whether the handler may have told the copy of a stored error from the original so far.
 
-    def differs(stored: dict[str, Any], error: BaseException) -> bool:
-        parts = list(zip(stored.get("members", ()), getattr(error, "exceptions", ()), strict=False))
-        parts += [(stored["cause"], error.__cause__)] if "cause" in stored else []
-        is_same = stored.get("classes", ())[:1] == [_class_name(type(error))]
-        return not is_same or any(differs(*part) for part in parts)
-
-    return differs(json.loads(text), copy)
+    That includes its causes and members. Only `Codes` can report that a missing attribute was read.
+    """
+    parts = list(zip(stored.get("members", ()), getattr(copy, "exceptions", ()), strict=False))
+    parts += [(stored["cause"], copy.__cause__)] if "cause" in stored and copy.__cause__ else []
+    return (
+        stored.get("classes", ())[:1] != [_class_name(type(copy))]
+        or "partial" in stored
+        or any(isinstance(one, Codes) and one._was_missed for one in vars(copy).values())
+        or any(may_mislead(*part) for part in parts)
+    )
 
 
 def _is_exact(copy: BaseException, error: BaseException) -> bool:
@@ -148,6 +158,8 @@ def _describe(error: Exception, causes: int) -> dict[str, Any]:
         for name, value in list(attributes.items())[:MAX_ERROR_PARTS]
         if name not in small and (codes := _codes_of(value))
     }
+    if len(args) < len(error.args) or len(small) + len(stored["codes"]) < len(attributes):
+        stored["partial"] = True
     return stored
 
 
