@@ -76,6 +76,14 @@ beforeAll(async () => {
         return (await ctx.waitForChildren()).completed;
       },
       noop: () => undefined,
+      // Each attempt submits its own list, as after a deploy. All but the last one fail.
+      shifting: async ({ data, attempt }, ctx) => {
+        const lists = data as string[][];
+        const ids: string[] = [];
+        for (const name of lists[attempt - 1] ?? []) ids.push((await ctx.submit("noop", name)).id);
+        if (attempt < lists.length) throw new Error("failed");
+        return ids;
+      },
       share,
       page: async ({ data, queue }, ctx) => {
         const left = data as number;
@@ -408,3 +416,21 @@ test.each([1, 10])(
     expect(await statuses()).not.toContain("cancelled");
   },
 );
+
+test.for([
+  [["b", "a", "c"], "completed", 3],
+  [["x", "a", "b"], "dead", 2],
+] as const)("a retry that submits %j instead of a and b is %s", async ([names, status, total]) => {
+  const data = [["a", "b"], names];
+  const { id } = await mesh.http.submit({ type: "shifting", data, maxAttempts: 2 });
+
+  const parent = await mesh.http.ended(id);
+
+  expect(parent.status).toBe(status);
+  expect((await resultsOf(id, "of=children")).results).toHaveLength(total);
+  if (status === "dead") expect(parent).toHaveProperty("error.name", "ReplayDivergedError");
+  else {
+    const children = await Promise.all((parent.result as string[]).map(current));
+    expect(children.map((child) => child.data)).toEqual(names);
+  }
+});
