@@ -13,6 +13,7 @@ import {
 } from "./commands/tasks/task.js";
 import { configCommand } from "./commands/cluster/config.js";
 import { deadLettersCommand } from "./commands/tasks/dead-letters.js";
+import { editCommands } from "./commands/tasks/edit.js";
 import { redisCommand } from "./commands/redis/redis.js";
 import { tokensCommand } from "./commands/security/tokens.js";
 import { transferCommand, drainCommand, verifyCommand } from "./commands/cluster/maintenance.js";
@@ -87,6 +88,7 @@ export function program(): Command {
     taskCommand(),
     cancelCommand(),
     retryCommand(),
+    ...editCommands(),
     deadLettersCommand(),
     whyCommand(),
     stepsCommand(),

@@ -25,6 +25,11 @@ beforeAll(async () => {
     if (line.startsWith("GET /queues")) return [200, { queues: QUEUES.map((name) => ({ name })) }];
     if (line === "GET /workers")
       return [200, { workers: [{ id: "n1", types: ["process", ...NO_NAMES] }] }];
+    if (line.startsWith("GET /tasks"))
+      return [
+        200,
+        { tasks: [{ id: "a", uniqueKey: "u" }, { id: "b", uniqueKey: "u" }, { id: "c" }] },
+      ];
     return [404, {}];
   });
 });
@@ -75,12 +80,14 @@ describe("the words that may come next", () => {
     expect(await valuesFor(...words)).toEqual(expected);
   });
 
-  test("are what the gateway knows now: queues, nodes, types", async () => {
+  test("are what the gateway knows now: queues, nodes, types, tasks, keys", async () => {
     const at = ["--url", gateway.url];
 
     expect(await valuesFor("queue", "pause", ...at, "")).toEqual(QUEUES);
     expect(await valuesFor("drain", ...at, "")).toEqual(["n1"]);
     expect(await valuesFor("submit", ...at, "")).toEqual(["process"]);
+    expect(await valuesFor("edit", ...at, "")).toEqual(["a", "b", "c"]);
+    expect(await valuesFor("tasks", ...at, "--unique-key", "")).toEqual(["u"]);
   });
 
   test("are none where there is no gateway", async () => {

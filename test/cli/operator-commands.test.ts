@@ -177,7 +177,7 @@ describe("taskmesh tasks", () => {
 
   test.each([
     [["retry"], "select tasks with --ids or a filter"],
-    [["--yes"], "--ids and --yes apply only to retry, cancel and drop"],
+    [["--yes"], "--ids and --yes apply only to retry, cancel, delete and drop"],
     [["drop", "--limit", "3", "--type", "mail"], "--limit and --oldest apply only to list"],
     [["--from", "yesterday"], "--from yesterday: it"],
   ])("%j does nothing and says what is wrong", async (args, said) => {

@@ -4,7 +4,14 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { registryKeyKinds, RegistryKeys } from "../../src/platform/discovery/keys.js";
 import { queueKeyKinds } from "../../src/queue/redis/key-kinds.js";
 import { RedisKeys } from "../../src/queue/redis/keys.js";
-import { AppliedLog, assign, dead, finish, submit } from "../queue/redis/applied-log.js";
+import {
+  AppliedLog,
+  assign,
+  dead,
+  definition,
+  finish,
+  submit,
+} from "../queue/redis/applied-log.js";
 import { RedisServer } from "../support/redis-server.js";
 import { buildCli, cli, type Ended } from "./built-cli.js";
 
@@ -95,6 +102,19 @@ describe("taskmesh redis", () => {
       data: { text: '"Hello World"' },
       definition: { type: "process" },
     });
+  });
+
+  test("task shows debouncing and retention, and the sets that they use", async () => {
+    const options = { debounce: { key: "doc", delayMs: 0 }, retention: { deadMs: 90_000 } };
+    await log.append([submit({ ...definition("c"), ...options }), assign(["c"])]);
+    await log.append(finish(dead("c", log.lastIndex)));
+
+    const { stdout } = await look("task", "c");
+
+    expect(stdout).toMatch(/^debounce +doc \(0s after the latest submission\)$/m);
+    expect(stdout).toMatch(/^retention +dead or cancelled: 1m30s$/m);
+    expect(stdout).toContain("ended:dead:own");
+    expect(stdout).toContain("keyed:debounce:doc");
   });
 
   test("says in one line what it does not find", async () => {

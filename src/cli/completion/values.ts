@@ -3,6 +3,7 @@ import type { WorkerJson, WorkersJson } from "../../contract/resources/cluster.j
 import type { QueueJson } from "../../contract/resources/queue.js";
 import type { QueuePage, SchedulePage, TaskPage } from "../../contract/resources/responses.js";
 import type { ScheduleJson } from "../../contract/resources/schedule.js";
+import type { TaskJson } from "../../contract/resources/task.js";
 import { gatewayOf } from "../context.js";
 import { exitLineOf } from "../exit.js";
 import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";
@@ -67,10 +68,17 @@ const named =
       (await gateway().call<Partial<QueuePage & SchedulePage>>(`/${resource}`))[resource],
     ).flatMap(({ name }) => toldName(name));
 
+const recentTasks = async (gateway: Gateway): Promise<readonly TaskJson[]> =>
+  objectsOf((await gateway().call<TaskPage>(`/tasks?limit=${MAX_TASKS}`)).tasks);
+
 const tasks: Source = async (gateway) =>
-  objectsOf((await gateway().call<TaskPage>(`/tasks?limit=${MAX_TASKS}`)).tasks).flatMap(
-    ({ id, type, status }) => toldName(id, type, status),
-  );
+  (await recentTasks(gateway)).flatMap(({ id, type, status }) => toldName(id, type, status));
+
+/** The keys of recent tasks. */
+const keys =
+  (keyOf: (task: TaskJson) => unknown): Source =>
+  async (gateway) =>
+    [...new Set((await recentTasks(gateway)).map(keyOf))].flatMap((key) => toldName(key));
 
 /** By the name of a value in the definition of its command. What begins with a colon is found by the shell. */
 const SOURCES: Readonly<Record<string, Source>> = {
@@ -91,6 +99,9 @@ const SOURCES: Readonly<Record<string, Source>> = {
   schedule: named("schedules"),
   id: tasks,
   ids: tasks,
+  "concurrency-key": keys((task) => task.concurrencyKey),
+  "unique-key": keys((task) => task.uniqueKey),
+  "debounce-key": keys((task) => task.debounce?.key),
 };
 
 /**

@@ -10,7 +10,7 @@ const TIMEOUT_MS = 15_000;
 export type JsonObject = Readonly<Record<string, unknown>>;
 
 export interface CallOptions {
-  readonly method?: "GET" | "POST" | "DELETE" | "PUT";
+  readonly method?: "GET" | "POST" | "DELETE" | "PUT" | "PATCH";
   readonly body?: unknown;
   readonly headers?: Readonly<Record<string, string>>;
   /** Added to the bound of the call: how long the gateway itself may wait. */

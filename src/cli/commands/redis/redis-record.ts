@@ -1,7 +1,14 @@
 // Reads everything that Redis has of one task, as it is stored, and decodes it.
 import type { Redis } from "ioredis";
-import { AttemptOutcome, OnDependencyFailure, TaskStatus } from "../../../gen/mesh/v1/task.js";
-import { laneName, RedisKeys } from "../../../queue/redis/keys.js";
+import { debounceText, retentionText } from "../../../contract/option-text.js";
+import {
+  AttemptOutcome,
+  KeyScope,
+  type TaskDefinition,
+  OnDependencyFailure,
+  TaskStatus,
+} from "../../../gen/mesh/v1/task.js";
+import { laneName, RedisKeys, retentionSuffix } from "../../../queue/redis/keys.js";
 import {
   decodeRunState,
   definitionOf,
@@ -49,7 +56,7 @@ async function recordOf(redis: Redis, keys: RedisKeys, id: string, stored: Buffe
     partOf(redis, keys.result(id)),
     partOf(redis, keys.progress(id)),
     redis.xlen(keys.log(id)),
-    membershipsOf(redis, keys, id, state),
+    membershipsOf(redis, keys, id, state, definition),
   ]);
   return {
     id,
@@ -74,6 +81,8 @@ async function recordOf(redis: Redis, keys: RedisKeys, id: string, stored: Buffe
       ...definition,
       data: undefined,
       onDependencyFailure: wordOf(OnDependencyFailure, definition.onDependencyFailure),
+      keyScope:
+        definition.keyScope === undefined ? undefined : wordOf(KeyScope, definition.keyScope),
       bytes: state.definition.length,
     },
     data: data ?? inline(payloadText(definition.data)),
@@ -104,11 +113,17 @@ async function membershipsOf(
   keys: RedisKeys,
   id: string,
   { queue, priority }: RunState,
+  { uniqueKey, debounce }: TaskDefinition,
 ): Promise<readonly Membership[]> {
+  const suffixes = [{}, { ownAge: true }, { queue }].map(retentionSuffix);
   const sets = [
     ...[keys.all, keys.lane(laneName(queue, priority)), keys.scheduled, keys.due, keys.running],
     ...[keys.completed, keys.dead, keys.cancelled, keys.deadlines, keys.settling],
-    ...[keys.endedCompleted, keys.endedDead, keys.endedCancelled],
+    ...[keys.endedCompleted, keys.endedDead, keys.endedCancelled].flatMap((key) =>
+      suffixes.map((suffix) => key + suffix),
+    ),
+    ...(uniqueKey === "" ? [] : [keys.keyed("unique", uniqueKey)]),
+    ...(debounce === undefined ? [] : [keys.keyed("debounce", debounce.key)]),
   ];
   const scores = await Promise.all(sets.map((key) => redis.zscore(key, id)));
   return sets.flatMap((key, at) => {
@@ -132,6 +147,7 @@ const TEXT_LENGTH = 200;
 /** Lines for people. */
 export function recordLines(record: TaskRecord): string[] {
   const { definition } = record;
+  const { debounce } = definition;
   const rows: (readonly [string, string])[] = [
     ["key", `${record.key} (string, ${record.bytes} bytes)`],
     ["status", status(record.status)],
@@ -147,11 +163,22 @@ export function recordLines(record: TaskRecord): string[] {
     ["changed", `by entry ${record.changedIndex} of the log`],
     ["waits for", record.waitsFor.join(", ")],
     ["definition", `TaskDefinition in protobuf, ${definition.bytes} bytes of the record`],
+    [
+      "edited",
+      definition.edited === true ? "data or priority differ from the submission in the log" : "",
+    ],
     ["created", new Date(definition.createdAtMs).toISOString()],
     ["timeout", definition.timeoutMs === 0 ? "" : `${definition.timeoutMs} ms`],
     ["requires", definition.requires.map(textOf).join(", ")],
     ["idempotency", textOf(definition.idempotencyKey)],
     ["unique key", textOf(definition.uniqueKey)],
+    ["key scope", definition.keyScope ?? ""],
+    [
+      "debounce",
+      debounce === undefined ? "" : `${textOf(debounce.key)} (${debounceText(debounce)})`,
+    ],
+    ["retention", retentionText(definition.retention)],
+    ["queue retention", retentionText(definition.queueRetention)],
     ["concurrency key", textOf(definition.concurrencyKey)],
     ["schedule", definition.schedule],
     ["data", partText(record.data)],
@@ -161,7 +188,7 @@ export function recordLines(record: TaskRecord): string[] {
     ["log", record.logLines === 0 ? "" : `${record.logLines} lines: taskmesh logs ${record.id}`],
     [
       "member of",
-      record.standsIn.map(({ key, score }) => `${shortKey(key)} by ${score}`).join(", "),
+      record.standsIn.map(({ key, score }) => `${textOf(shortKey(key))} by ${score}`).join(", "),
     ],
   ];
   return [...pairs(rows.filter(([, value]) => value !== "")), ...historyLines(record)];

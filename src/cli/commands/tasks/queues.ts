@@ -1,5 +1,7 @@
 // `taskmesh queues` and `taskmesh queue`: what named queues hold, and what is set for them.
 import { Argument, type Command } from "commander";
+import { QUEUE_LIMITS } from "../../../contract/input/request-limits.js";
+import { retentionText } from "../../../contract/option-text.js";
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
 import {
@@ -35,6 +37,11 @@ interface QueueOptions extends ClientOptions {
   readonly keyBurst?: number;
   readonly keyOrdered?: boolean;
   readonly clearKeyLimits?: boolean;
+  readonly keepCompleted?: number;
+  readonly keepDead?: number;
+  readonly keepCompletedCount?: number;
+  readonly keepDeadCount?: number;
+  readonly clearRetention?: boolean;
 }
 
 const ACTIONS = ["show", "pause", "resume", "set"] as const;
@@ -101,9 +108,30 @@ export function queueCommand(): Command {
     )
     .option("--key-ordered", "with set: run each key's tasks one at a time, in submission order")
     .option("--clear-key-limits", "with set: remove the per-key limits")
+    .option(
+      "--keep-completed <time>",
+      "with set: how long to keep completed tasks",
+      duration("--keep-completed"),
+    )
+    .option(
+      "--keep-dead <time>",
+      "with set: how long to keep dead and cancelled tasks",
+      duration("--keep-dead"),
+    )
+    .option(
+      "--keep-completed-count <count>",
+      "with set: maximum number of completed tasks to keep",
+      integer("--keep-completed-count", 0, QUEUE_LIMITS.retainedTasks),
+    )
+    .option(
+      "--keep-dead-count <count>",
+      "with set: maximum number of dead tasks to keep, and of cancelled tasks",
+      integer("--keep-dead-count", 0, QUEUE_LIMITS.retainedTasks),
+    )
+    .option("--clear-retention", "with set: remove the queue's retention")
     .addHelpText(
       "after",
-      "\nset clears every queue-wide limit that you do not specify. It keeps the per-key\nlimits unless you give a --key option, which replaces all of them.",
+      "\nset clears every queue-wide limit that you do not specify. It keeps the per-key\nlimits unless you give a --key option, which replaces all of them. The same goes\nfor the retention and the --keep options, which apply to tasks submitted later.",
     )
     .action((action: Action, name: string, options: QueueOptions) => queue(action, name, options));
 }
@@ -142,7 +170,8 @@ function callOf(
 ): Parameters<GatewayClient["call"]> {
   const { concurrency, rate: asked, burst, weight } = options;
   const perKey = perKeyOf(options);
-  const isSetting = [concurrency, asked, burst, weight, perKey].some(
+  const retention = retentionOf(options);
+  const isSetting = [concurrency, asked, burst, weight, perKey, retention].some(
     (value) => value !== undefined,
   );
   if (isSetting && action !== "set") {
@@ -158,7 +187,7 @@ function callOf(
     case "resume":
       return [`${path}/${action}`, { method: "POST" }];
     case "set": {
-      const body = { concurrency, rate: asked && { ...asked, burst }, weight, perKey };
+      const body = { concurrency, rate: asked && { ...asked, burst }, weight, perKey, retention };
       return [path, { method: "PUT", body }];
     }
   }
@@ -183,18 +212,41 @@ function perKeyOf(options: QueueOptions): object | null | undefined {
   return null;
 }
 
-/** Per-key limits follow the table, which has no room for them in 80 columns. */
+/** Undefined keeps the queue's retention, and null removes it. */
+function retentionOf(options: QueueOptions): object | null | undefined {
+  const retention = {
+    completedMs: options.keepCompleted,
+    deadMs: options.keepDead,
+    completedCount: options.keepCompletedCount,
+    deadCount: options.keepDeadCount,
+  };
+  const isSetting = Object.values(retention).some((value) => value !== undefined);
+  if (options.clearRetention !== true) return isSetting ? retention : undefined;
+  if (isSetting) {
+    throw new ExitError(
+      "--clear-retention cannot be combined with a --keep option",
+      exitCode.usage,
+    );
+  }
+  return null;
+}
+
+/** Per-key limits and retention follow the table, which has no room for them in 80 columns. */
 function queueTable(queues: readonly QueueJson[]): string[] {
-  const rules = queues.flatMap(({ name, perKey }) => {
-    if (!perKey) return [];
-    const limits = [
-      perKey.ordered ? "ordered" : "",
-      perKey.concurrency === null ? "" : `concurrency ${textOf(perKey.concurrency)}`,
-      perKey.rate === null ? "" : `rate ${rateText(perKey.rate)}`,
-    ];
-    return `${textOf(name)} per key: ${limits.filter(Boolean).join(", ")}`;
-  });
+  const rules = queues.flatMap(({ name, perKey, retention }) => [
+    ...(perKey ? [`${textOf(name)} per key: ${perKeyText(perKey)}`] : []),
+    ...(retention ? [`${textOf(name)} keeps ${retentionText(retention)}`] : []),
+  ]);
   return [...table(HEAD, queues.map(row)), ...(rules.length > 0 ? ["", ...rules] : [])];
+}
+
+function perKeyText({ ordered, concurrency, rate }: NonNullable<QueueJson["perKey"]>): string {
+  const limits = [
+    ordered ? "ordered" : "",
+    concurrency === null ? "" : `concurrency ${textOf(concurrency)}`,
+    rate === null ? "" : `rate ${rateText(rate)}`,
+  ];
+  return limits.filter(Boolean).join(", ");
 }
 
 function rateText({ count, perMs }: Rate): string {

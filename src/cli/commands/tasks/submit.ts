@@ -1,5 +1,7 @@
 // `taskmesh submit`: hands a task to the mesh, and waits for its end where asked to.
 import { type Command, Option } from "commander";
+import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
+import { KEY_SCOPES } from "../../../contract/resources/submission.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import {
   askGateway,
@@ -11,6 +13,7 @@ import {
   integer,
   warn,
 } from "../../context.js";
+import { submissionWarnings } from "../../../contract/option-text.js";
 import { jsonFaultOf } from "../../../contract/input/json-text.js";
 import { exitCode, ExitError } from "../../exit.js";
 import { type GatewayClient, textOf } from "../../connect/gateway-client.js";
@@ -32,6 +35,12 @@ interface SubmitOptions extends ClientOptions {
   readonly idempotencyKey?: string;
   readonly deadline?: number;
   readonly unique?: string;
+  readonly keyScope?: string;
+  readonly debounce?: string;
+  readonly debounceDelay?: number;
+  readonly debounceMaxDelay?: number;
+  readonly keepCompleted?: number;
+  readonly keepDead?: number;
   readonly concurrencyKey?: string;
   readonly after?: readonly string[];
   readonly onDependencyFailure?: string;
@@ -75,6 +84,36 @@ export function submitCommand(): Command {
       duration("--deadline"),
     )
     .option("--unique <key>", "deduplication key: if an unfinished task has it, return that task")
+    .addOption(
+      new Option(
+        "--key-scope <scope>",
+        "which tasks share unique and idempotency keys (default: mesh)",
+      ).choices(Object.keys(KEY_SCOPES)),
+    )
+    .option(
+      "--debounce <key>",
+      "if a task with this key is waiting, replace its data and postpone it",
+    )
+    .option(
+      "--debounce-delay <time>",
+      "with --debounce: start this long after the latest submission",
+      duration("--debounce-delay"),
+    )
+    .option(
+      "--debounce-max-delay <time>",
+      "with --debounce: start at most this long after the first submission",
+      duration("--debounce-max-delay"),
+    )
+    .option(
+      "--keep-completed <time>",
+      "how long to keep the task if it completes",
+      duration("--keep-completed"),
+    )
+    .option(
+      "--keep-dead <time>",
+      "how long to keep the task if it is dead or cancelled",
+      duration("--keep-dead"),
+    )
     .option("--concurrency-key <key>", "tenant or account, for the queue's per-key limits")
     .option("--after <ids>", "tasks that must finish first: ID,ID", splitList)
     .addOption(
@@ -96,10 +135,11 @@ export function submitCommand(): Command {
 
 async function submit(type: string, data: string | undefined, options: SubmitOptions) {
   const gateway = gatewayOf(options);
-  const submitted = await askGateway<TaskJson>(gateway, "/tasks", {
+  const submitted = await askGateway<SubmittedTaskJson>(gateway, "/tasks", {
     method: "POST",
     body: requestBody(type, data, options),
   });
+  for (const warning of submissionWarnings(submitted)) warn(textOf(warning));
   const task =
     options.wait === undefined
       ? submitted
@@ -123,7 +163,7 @@ async function submit(type: string, data: string | undefined, options: SubmitOpt
 }
 
 function requestBody(type: string, data: string | undefined, options: SubmitOptions): object {
-  const { backoff, backoffDelay } = options;
+  const { backoff, backoffDelay, keepCompleted, keepDead } = options;
   return {
     type,
     data: data === undefined ? undefined : parseData(data),
@@ -141,11 +181,24 @@ function requestBody(type: string, data: string | undefined, options: SubmitOpti
     idempotencyKey: options.idempotencyKey,
     deadlineMs: options.deadline,
     uniqueKey: options.unique,
+    keyScope: options.keyScope,
+    debounce: debounceOf(options),
+    retention:
+      keepCompleted === undefined && keepDead === undefined
+        ? undefined
+        : { completedMs: keepCompleted, deadMs: keepDead },
     concurrencyKey: options.concurrencyKey,
     after: options.after,
     onDependencyFailure: options.onDependencyFailure,
     metadata: options.metadata,
   };
+}
+
+function debounceOf(options: SubmitOptions): object | undefined {
+  const { debounce: key, debounceDelay: delayMs, debounceMaxDelay: maxDelayMs } = options;
+  if (key !== undefined && delayMs !== undefined) return { key, delayMs, maxDelayMs };
+  if (key === undefined && delayMs === undefined && maxDelayMs === undefined) return undefined;
+  throw new ExitError("debouncing needs both --debounce and --debounce-delay", exitCode.usage);
 }
 
 /**
@@ -179,7 +232,7 @@ function metadataOption(
   return { ...before, [key]: text.slice(key.length + 1) };
 }
 
-function parsePriority(text: string): number | string {
+export function parsePriority(text: string): number | string {
   return /^\d$/.test(text) ? Number(text) : text;
 }
 

@@ -1,12 +1,16 @@
 // How a task looks on a terminal.
 import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
 import { errorLines } from "../../../contract/error-text.js";
+import { debounceText, retentionText } from "../../../contract/option-text.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { objectOf, objectsOf, textOf } from "../../connect/gateway-client.js";
 import { cut, pairs, status } from "../../terminal/output.js";
 import { type Column, table, relativeTime, timeOfDay } from "../../terminal/table.js";
 
 const CELL_LENGTH = 40;
+
+/** The history gets a table, and warnings go to standard error. */
+const NOT_LISTED = ["history", "warnings"];
 
 const TASK_COLUMNS: readonly (string | Column)[] = [
   "ID",
@@ -46,11 +50,15 @@ export function taskTable(tasks: readonly TaskJson[]): string[] {
 /** Lines that show one task with all that is known of it. */
 export function taskDetails(task: TaskJson): string[] {
   const shown = Object.entries(task).filter(
-    ([name, value]) => name !== "history" && textOf(value) !== "",
+    ([name, value]) => !NOT_LISTED.includes(name) && textOf(value) !== "",
   );
-  const rows = shown.map(
-    ([name, value]) => [name, name === "status" ? status(textOf(value)) : line(value)] as const,
-  );
+  const { debounce, retention } = task;
+  const formatted: Readonly<Record<string, string | undefined>> = {
+    status: status(textOf(task.status)),
+    debounce: debounce && `${textOf(debounce.key)} (${debounceText(debounce)})`,
+    retention: retention && retentionText(retention),
+  };
+  const rows = shown.map(([name, value]) => [name, formatted[name] ?? line(value)] as const);
   return [...pairs(rows), ...causeLines(task), ...historyLines(task)];
 }
 

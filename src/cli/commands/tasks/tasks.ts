@@ -1,4 +1,4 @@
-// `taskmesh tasks`: tasks that match a filter, listed, or run again, cancelled or dropped together.
+// `taskmesh tasks`: tasks that match a filter, listed, or retried, cancelled or deleted together.
 import { Argument, type Command } from "commander";
 import type { ActionPage, TaskPage } from "../../../contract/resources/responses.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
@@ -10,7 +10,7 @@ import { withProgress } from "../../terminal/progress.js";
 import { taskTable } from "./task-view.js";
 
 const DEFAULT_LIMIT = 50;
-const ACTIONS = ["list", "retry", "cancel", "drop"] as const;
+const ACTIONS = ["list", "retry", "cancel", "delete", "drop"] as const;
 
 interface TasksOptions extends ClientOptions, TaskFilterOptions {
   readonly ids?: readonly string[];
@@ -32,6 +32,7 @@ export function tasksCommand(): Command {
     .option("--cursor <cursor>", "continue a previous listing or action")
     .option("--descendants", "with cancel: also cancel the unfinished descendants of each task")
     .option("--yes", "perform the action; otherwise only count the matching tasks")
+    .addHelpText("after", "\ndelete removes any finished task, and drop only dead ones.")
     .action((action: (typeof ACTIONS)[number], options: TasksOptions) => {
       const { ids, limit, oldest, cursor, descendants, yes = false } = options;
       if (descendants !== undefined && action !== "cancel") {
@@ -52,7 +53,10 @@ export function tasksCommand(): Command {
 async function listTasks(options: TasksOptions): Promise<void> {
   const { ids, yes, oldest, limit = DEFAULT_LIMIT } = options;
   if (ids !== undefined || yes !== undefined) {
-    throw new ExitError("--ids and --yes apply only to retry, cancel and drop", exitCode.usage);
+    throw new ExitError(
+      "--ids and --yes apply only to retry, cancel, delete and drop",
+      exitCode.usage,
+    );
   }
   const gateway = gatewayOf(options);
   const tasks: TaskJson[] = [];
@@ -83,9 +87,9 @@ async function listTasks(options: TasksOptions): Promise<void> {
   printMore(cursor ?? "");
 }
 
-// Runs many tasks again, cancels or drops them: first how many they are, then step by step.
+// Bulk actions: count the matching tasks, or change them page by page.
 
-const DONE = { retry: "retried", cancel: "cancelled", drop: "dropped" } as const;
+const DONE = { retry: "retried", cancel: "cancelled", delete: "deleted", drop: "dropped" } as const;
 
 /** As POST /tasks/actions takes it. */
 export interface TaskChange {
@@ -151,6 +155,9 @@ export interface TaskFilterOptions {
   readonly queue?: string;
   readonly worker?: string;
   readonly concurrencyKey?: string;
+  readonly uniqueKey?: string;
+  readonly debounceKey?: string;
+  readonly idempotencyKey?: string;
   readonly parent?: string;
   readonly from?: string;
   readonly to?: string;
@@ -165,8 +172,14 @@ function withTaskFilter(command: Command): Command {
     .option("--status <list>", "scheduled, pending, running, completed, dead, cancelled")
     .option("--type <list>", "filter by task types (comma-separated)")
     .option("--queue <list>", "filter by queues (comma-separated)")
-    .option("--worker <list>", "filter by the node of the latest attempt (comma-separated)")
+    .option("--worker <list>", "filter by the worker of the latest attempt (comma-separated)")
     .option("--concurrency-key <key>", "filter by concurrency key")
+    .option("--unique-key <key>", "filter by unique key")
+    .option("--debounce-key <key>", "filter by debounce key")
+    .option(
+      "--idempotency-key <key>",
+      "filter by idempotency key; a scoped key also needs --type or --queue",
+    )
     .option("--parent <id>", "filter by parent task")
     .option("--from <date>", "submitted at this time or later", dateTime("--from"))
     .option("--to <date>", "submitted before this time", dateTime("--to"))
@@ -178,12 +191,16 @@ function withTaskFilter(command: Command): Command {
 /** Names and values as the gateway takes them. */
 function filterOf({ search, ...options }: TaskFilterOptions): Record<string, string> {
   const { status, type, queue, worker, concurrencyKey, parent, from, to, error, group } = options;
+  const { uniqueKey, debounceKey, idempotencyKey } = options;
   const all = {
     status,
     type,
     queue,
     worker,
     concurrencyKey,
+    uniqueKey,
+    debounceKey,
+    idempotencyKey,
     parent,
     from,
     to,

@@ -1,0 +1,69 @@
+// `taskmesh edit` and `taskmesh delete`: change a waiting task, or remove a finished one.
+import { type Command, Option } from "commander";
+import type { TaskJson } from "../../../contract/resources/task.js";
+import { textOf } from "../../connect/gateway-client.js";
+import {
+  askGateway,
+  clientCommand,
+  type ClientOptions,
+  dateTime,
+  duration,
+  gatewayOf,
+} from "../../context.js";
+import { exitCode, ExitError } from "../../exit.js";
+import { print, printJson } from "../../terminal/output.js";
+import { parseData, parsePriority } from "./submit.js";
+import { taskDetails } from "./task-view.js";
+
+interface EditOptions extends ClientOptions {
+  readonly data?: string;
+  readonly priority?: string;
+  readonly delay?: number;
+  readonly runAt?: string;
+}
+
+export function editCommands(): readonly Command[] {
+  return [
+    clientCommand("edit", "change the data, priority or start time of a waiting task")
+      .argument("<id>", "task ID")
+      .option("--data <data>", "new data as JSON; anything else is sent as a string")
+      .option("--priority <priority>", "high, normal, low or 0 to 9 (9 first)")
+      .option("--delay <time>", "start this long from now; 0 starts it now", duration("--delay"))
+      .addOption(
+        new Option("--run-at <time>", "new start time in ISO 8601, such as 2030-01-31T12:00+01:00")
+          .argParser(dateTime("--run-at"))
+          .conflicts("delay"),
+      )
+      .action(editTask),
+    clientCommand("delete", "delete a finished task with its data, result, steps and logs")
+      .argument("<id>", "task ID")
+      .addHelpText("after", "\nTo delete many tasks, use taskmesh tasks delete.")
+      .action(deleteTask),
+  ];
+}
+
+async function editTask(id: string, options: EditOptions): Promise<void> {
+  const { data, priority, delay, runAt } = options;
+  if ([data, priority, delay, runAt].every((value) => value === undefined)) {
+    throw new ExitError("specify --data, --priority, --delay or --run-at", exitCode.usage);
+  }
+  const body = {
+    data: data === undefined ? undefined : parseData(data),
+    priority: priority === undefined ? undefined : parsePriority(priority),
+    delayMs: delay,
+    runAt,
+  };
+  const path = `/tasks/${encodeURIComponent(id)}`;
+  const task = await askGateway<TaskJson>(gatewayOf(options), path, { method: "PATCH", body });
+  if (options.json === true) printJson(task);
+  else for (const line of taskDetails(task)) print(line);
+}
+
+async function deleteTask(id: string, options: ClientOptions): Promise<void> {
+  const path = `/tasks/${encodeURIComponent(id)}/delete`;
+  const deleted = await askGateway<{ readonly id: string }>(gatewayOf(options), path, {
+    method: "POST",
+  });
+  if (options.json === true) printJson(deleted);
+  else print(`${textOf(deleted.id)} is deleted`);
+}

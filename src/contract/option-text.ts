@@ -1,0 +1,57 @@
+// Describes the options of a submission in the same words for the CLI and the dashboard.
+import type { SubmittedTaskJson } from "./resources/schemas.js";
+
+const UNITS = [
+  ["d", 86_400_000],
+  ["h", 3_600_000],
+  ["m", 60_000],
+  ["s", 1_000],
+  ["ms", 1],
+] as const;
+
+/** JSON has null for an unset limit, and protobuf has undefined. */
+type Limits<Name extends string> = { readonly [Key in Name]?: number | null | undefined };
+
+/** Formats a duration without rounding, so `parseDurationMs` reads it back: "1h30m", "0s". */
+export function durationText(ms: number): string {
+  let [text, leftMs] = ["", ms];
+  for (const [unit, unitMs] of UNITS) {
+    if (leftMs >= unitMs) text += `${Math.floor(leftMs / unitMs)}${unit}`;
+    leftMs %= unitMs;
+  }
+  return text || "0s";
+}
+
+/** "2s after the latest submission, at most 30s after the first" */
+export function debounceText(debounce: { delayMs: number } & Limits<"maxDelayMs">): string {
+  const { delayMs, maxDelayMs } = debounce;
+  const limit =
+    typeof maxDelayMs === "number" ? `, at most ${durationText(maxDelayMs)} after the first` : "";
+  return `${durationText(delayMs)} after the latest submission${limit}`;
+}
+
+/** "completed: 1h, at most 500; dead or cancelled: 7d". Empty if nothing is set. */
+export function retentionText(
+  retention: Limits<"completedMs" | "deadMs" | "completedCount" | "deadCount"> = {},
+): string {
+  const rules = [
+    ["completed", retention.completedMs, retention.completedCount],
+    ["dead or cancelled", retention.deadMs, retention.deadCount],
+  ] as const;
+  return rules
+    .flatMap(([status, ms, count]) => {
+      const limits = [
+        ...(typeof ms === "number" ? [durationText(ms)] : []),
+        ...(typeof count === "number" ? [`at most ${count.toLocaleString("en")}`] : []),
+      ];
+      return limits.length === 0 ? [] : [`${status}: ${limits.join(", ")}`];
+    })
+    .join("; ");
+}
+
+/** The warnings of a response to `POST /tasks`, including one for `differs`. */
+export function submissionWarnings({ differs, warnings = [] }: SubmittedTaskJson): string[] {
+  if (differs === undefined) return [...warnings];
+  const fields = new Intl.ListFormat("en").format(differs);
+  return [`the key returned an existing task, which differs in ${fields}`, ...warnings];
+}
