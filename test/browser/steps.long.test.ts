@@ -71,4 +71,35 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await seeRow(/children wait.*waiting.*0 of 1 finished/);
     await window.close();
   });
+
+  test("draws an external worker, lists its tasks and sends one of them an event", async () => {
+    const { http, ports } = shown.mesh;
+    await expect.poll(() => http.speaks(SPOKEN_VERSION)).toBe(true);
+    const worker = createWorker({
+      name: "reviewer",
+      nodes: `127.0.0.1:${String(ports[1])}`,
+      stopOnSignals: false,
+      handlers: { review: (_, ctx) => ctx.waitForEvent("sign/off", { timeoutMs: HOUR_MS }) },
+    });
+    await worker.start();
+    onTestFinished(() => worker.stop());
+    const { id } = await http.submit({ type: "review" });
+    const window = await shown.browser.open("mesh");
+    const { page } = window;
+    const name = new RegExp(`reviewer~.*PID ${process.pid}`);
+
+    await page.getByRole("link", { name }).click();
+    await page.getByText("Connected to").waitFor();
+    await window.goTo("tasks");
+    const label = await page.getByRole("option", { name }).innerText();
+    await page.getByLabel("Worker").selectOption({ label });
+    await page.getByText("1 found", { exact: true }).waitFor();
+    await page.getByRole("gridcell", { name: "review", exact: true }).click();
+    await page.getByRole("button", { name: "Send event…" }).click();
+    await page.getByLabel("Value").fill('{"by": "ada"}');
+    await page.getByRole("button", { name: "Send", exact: true }).click();
+
+    expect(JSON.stringify((await http.ended(id)).result)).toContain('{"by":"ada"}');
+    await window.close();
+  });
 });

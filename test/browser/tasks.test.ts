@@ -3,6 +3,7 @@ import { rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { describe, expect, test } from "vitest";
+import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
 import { waitFor } from "../support/wait-for.js";
 import { chromiumPath, showMesh } from "./dashboard-page.js";
 
@@ -42,7 +43,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     const window = await shown.browser.open("tasks");
     const { page } = window;
     await page.getByRole("link", { name: "Submit a task" }).click();
-    await page.getByLabel("Type").selectOption("mail");
+    await page.getByRole("combobox", { name: "Type", exact: true }).selectOption("mail");
     const data = page.getByLabel("Data");
     await waitFor("the last data is the example", async () =>
       (await data.inputValue()).includes('"ada"'),
@@ -64,6 +65,53 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     expect(await window.breaches()).toEqual([]);
     await window.close();
   }, 60_000);
+
+  test("a debounced task is submitted, edited and deleted", async () => {
+    const { http } = shown.mesh;
+    await expect.poll(() => http.speaks(SPOKEN_VERSION)).toBe(true);
+    const window = await shown.browser.open("tasks/new?type=mail");
+    const { page } = window;
+    await page.getByText("keys and retention").click();
+    await page.getByLabel("Debounce key").fill("doc 1");
+    await page.getByLabel("Debounce delay", { exact: true }).fill("1h");
+    await page.getByLabel("Keep if completed").fill("30d");
+    await page.getByRole("button", { name: "Submit" }).click();
+    await page.getByText("completed: 30d").waitFor();
+
+    await page.getByRole("button", { name: "Edit…" }).click();
+    // Saving other fields must not bring back the data that the dialog shows.
+    const debounce = { key: "doc 1", delayMs: 3_600_000 };
+    const { id } = await http.submit({ type: "mail", data: { to: "newer" }, debounce });
+    await page.getByLabel("Start in").fill("0");
+    await page.getByLabel("Priority").fill("9");
+    await page.keyboard.press("Enter");
+    expect(await http.ended(id)).toMatchObject({ priority: 9, result: { sent: "newer" } });
+
+    await page.getByRole("button", { name: "Delete…" }).click();
+    await page.getByRole("button", { name: "Delete task" }).click();
+    await page.getByText("Task deleted.").waitFor();
+    await page.goBack();
+    await page.getByText(`There is no task ${id}`).waitFor();
+    await window.close();
+  });
+
+  test("the finished tasks of a key are deleted together", async () => {
+    const { http } = shown.mesh;
+    const finish = async (uniqueKey: string) =>
+      http.ended((await http.submit({ type: "mail", data: { to: "ada" }, uniqueKey })).id);
+    const [{ id }, other] = [await finish("erase"), await finish("keep"), await finish("erase")];
+    const window = await shown.browser.open(`tasks/${id}`);
+    const { page } = window;
+
+    await page.getByRole("link", { name: "erase" }).click();
+    await page.getByRole("button", { name: "Select all matching" }).click();
+    await page.getByRole("button", { name: "Delete…" }).click();
+    await page.getByRole("button", { name: "Delete 2" }).click();
+
+    await page.getByText("No task matches all of these filters.").waitFor();
+    expect((await http.task(other.id)).status).toBe("completed");
+    await window.close();
+  });
 
   test("a few that failed are found among many, and run again", async () => {
     const downWhile = path.join(shown.mesh.folder, "mail-is-down");

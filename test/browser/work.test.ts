@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
+import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
 import { FULL_SCHEDULE } from "../support/full-schedule.js";
 import { waitFor } from "../support/wait-for.js";
 import { chromiumPath, showMesh } from "./dashboard-page.js";
@@ -85,9 +86,14 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await window.close();
   }, 60_000);
 
-  test("per-key limits are edited, and survive a change to another limit", async () => {
+  test("per-key limits and retention are edited, and survive a change to another limit", async () => {
     const rate = { count: 10, perMs: 2_000, burst: 7 };
-    await shown.mesh.http.expectOk("PUT", "/queues/tenants", { perKey: { rate, ordered: true } });
+    const limits = {
+      perKey: { rate, ordered: true },
+      retention: { completedMs: 5_400_001, deadCount: 0 },
+    };
+    await expect.poll(() => shown.mesh.http.speaks(SPOKEN_VERSION)).toBe(true);
+    await shown.mesh.http.expectOk("PUT", "/queues/tenants", limits);
     const window = await shown.browser.open("queues/tenants");
     const { page } = window;
     const perKey = page.getByRole("group", { name: "Per key" });
@@ -98,14 +104,18 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     expect(await window.breaches()).toEqual([]);
     await page.getByRole("button", { name: "Save", exact: true }).click();
     await page.getByRole("region", { name: "Settings" }).getByText("3", { exact: true }).waitFor();
-    expect(await stored()).toMatchObject({ weight: 3, perKey: { rate, ordered: true } });
+    expect(await stored()).toMatchObject({ weight: 3, ...limits });
 
     await page.getByRole("button", { name: "Change limits" }).click();
     await perKey.getByLabel("in order").uncheck();
     await perKey.getByLabel("Concurrency").fill("4");
     await perKey.getByLabel("Rate limit").fill("");
+    await page.getByLabel("Dead or cancelled: keep for").fill("7d");
     await page.getByRole("button", { name: "Save", exact: true }).click();
     await page.getByText("4 at a time", { exact: true }).waitFor();
+    expect(await stored()).toMatchObject({
+      retention: { ...limits.retention, deadMs: 604_800_000 },
+    });
     await window.close();
   }, 60_000);
 

@@ -1,5 +1,5 @@
-// Runs many tasks again, cancels or drops them: counts first, asks with the count, then goes on a thousand at a
-// time and tells how far it is.
+// Retries, cancels or deletes many tasks: counts them, asks for confirmation, then changes a thousand at a time
+// and reports the progress.
 import { signal } from "@preact/signals";
 import type { ActionPage } from "../../contract/resources/responses.js";
 import { askAgain } from "../state/answers.js";
@@ -7,7 +7,7 @@ import { call, reasonOf, type TaskFilter } from "../state/calls.js";
 import { confirmed, type Question, tell, tellProblem } from "./confirm.js";
 import { formatNumber } from "./figure.js";
 
-export type ManyAction = "retry" | "cancel" | "drop";
+export type ManyAction = "retry" | "cancel" | "delete" | "drop";
 
 /** The tasks that are meant: by id, or all that a filter finds. */
 export type Meant =
@@ -40,6 +40,14 @@ const WORDS: Readonly<Record<ManyAction, Words>> = {
     consequence:
       "Waiting tasks will not start, and running tasks are aborted. A cancelled task can be retried.",
     can: "Only unfinished tasks can be cancelled.",
+  },
+  delete: {
+    verb: "Delete",
+    doing: "Deleting",
+    done: "deleted",
+    consequence:
+      "They are permanently deleted with their data, results, steps and logs. This cannot be undone.",
+    can: "Only finished tasks that no other task needs can be deleted.",
   },
   drop: {
     verb: "Drop",

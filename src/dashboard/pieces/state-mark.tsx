@@ -27,6 +27,8 @@ const OF_STATE: Readonly<Record<string, MarkName>> = {
   timed_out: "failed",
   abandoned: "cancelled",
   active: "done",
+  paused: "waiting",
+  stuck: "failed",
   draining: "waiting",
   drained: "cancelled",
   silent: "lost",

@@ -2,7 +2,7 @@
 // says that the mesh has changed, and kept for a while, so that a step back in time shows what was there.
 import { signal, useSignal, useSignalEffect } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { call, reasonOf } from "./calls.js";
+import { call, CallFailed, reasonOf } from "./calls.js";
 import { newestFrame, pastMs } from "./store.js";
 
 /** Between two calls for the same, in ms, unless the view says otherwise. */
@@ -17,12 +17,15 @@ interface KeptAnswer {
   readonly chars: number;
 }
 
+/** Error codes after which an earlier response must not be shown as current. */
+const GONE: readonly (string | null)[] = ["not_found", "gone"];
+
 const changes = signal(0);
 const kept: KeptAnswer[] = [];
 let keptChars = 0;
 
 export interface Answer<T> {
-  /** Undefined until there is one, and for a moment at which this page had not asked. */
+  /** Undefined until there is one, once the resource is deleted, and for a moment at which this page had not asked. */
   readonly data: T | undefined;
   /** Why there is no newer one. */
   readonly problem: string | null;
@@ -57,7 +60,10 @@ export function useAnswer<T>(path: string | null, options: AnswerOptions = {}): 
         answer.value = one;
         problem.value = null;
       },
-      onProblem: (reason) => (problem.value = reason),
+      onProblem: (error) => {
+        if (error instanceof CallFailed && GONE.includes(error.code)) answer.value = undefined;
+        problem.value = reasonOf(error);
+      },
     });
   });
   const isCurrent = answer.value?.path === path;
@@ -71,7 +77,7 @@ export function askAgain(): void {
 
 interface AnswerListener {
   readonly onAnswer: (answer: KeptAnswer) => void;
-  readonly onProblem: (reason: string) => void;
+  readonly onProblem: (error: unknown) => void;
 }
 
 /** Asks now and whenever a new frame has come since; returns what ends it. */
@@ -94,7 +100,7 @@ function keepFresh(
       if (coversPast) forgetAnswer(path);
       onAnswer(keepAnswer(path, data, frame?.atMs));
     } catch (error) {
-      if (!isEnded()) onProblem(reasonOf(error));
+      if (!isEnded()) onProblem(error);
     }
     setTimeout(() => {
       isAsking = false;

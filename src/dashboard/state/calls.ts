@@ -21,7 +21,7 @@ export class CallFailed extends Error {
  * @throws CallFailed
  */
 export async function call<T>(
-  method: "GET" | "POST" | "PUT" | "DELETE",
+  method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE",
   path: string,
   body?: unknown,
   signal?: AbortSignal,
@@ -75,6 +75,9 @@ export type TaskFilter = Readonly<
       | "queue"
       | "worker"
       | "concurrencyKey"
+      | "uniqueKey"
+      | "debounceKey"
+      | "idempotencyKey"
       | "from"
       | "to"
       | "q"

@@ -1,5 +1,6 @@
-// The node or link that was chosen in the ring: what is known of it, and what can be done to it.
+// The chosen node, link or external worker: what is known of it, and what can be done to it.
 import { useSignal } from "@preact/signals";
+import type { WorkerJson } from "../../../contract/resources/cluster.js";
 import type { Frame, FrameLink, FrameNode } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
 import { Age, formatSpan } from "../../pieces/age.js";
@@ -12,16 +13,25 @@ import { StateMark } from "../../pieces/state-mark.js";
 import { call } from "../../state/calls.js";
 import { currentRoute, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
+import { ExternalWorkerFacts } from "../workers/external.js";
 import { Troubles } from "../workers/troubles.js";
 import { LEARN } from "./concept.js";
 import { linksOf, type Link, troubleOf } from "./places.js";
 
-export function Chosen({ moment, id }: { readonly moment: Moment; readonly id: string }) {
+export interface ChosenProps {
+  readonly moment: Moment;
+  /** The external workers. */
+  readonly workers: readonly WorkerJson[];
+  readonly id: string;
+}
+
+export function Chosen({ moment, workers, id }: ChosenProps) {
   const { frame } = moment;
   const { params } = currentRoute();
   const section = useInSight(id);
   const node = frame.nodes.find((one) => one.id === id);
   const link = linksOf(frame).find(({ a, b }) => `${a}~${b}` === id);
+  const worker = workers.find((one) => one.id === id);
   const canAct = canDo(moment, "admin");
   return (
     <section ref={section} class="chosen" aria-labelledby="chosen">
@@ -35,7 +45,13 @@ export function Chosen({ moment, id }: { readonly moment: Moment; readonly id: s
       {link === undefined ? null : (
         <ChosenLink link={link} canAct={canAct && frame.chaos.enabled} />
       )}
-      {node === undefined && link === undefined ? (
+      {worker === undefined ? null : (
+        <>
+          <ExternalWorkerFacts worker={worker} />
+          <Troubles only={id} />
+        </>
+      )}
+      {node === undefined && link === undefined && worker === undefined ? (
         <p>It is not part of the mesh at this time.</p>
       ) : null}
     </section>

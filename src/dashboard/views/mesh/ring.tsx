@@ -1,10 +1,12 @@
 // The nodes as a ring: roles, links and what travels on them. Lines are SVG, everything with words is HTML, so
 // that text keeps its size on every screen. Nodes and links are links of the page: Enter opens them.
+import type { WorkerJson } from "../../../contract/resources/cluster.js";
 import type { Frame, FrameNode, Happening } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { hrefOf } from "../../state/route.js";
+import { WorkerLoad } from "./attached-workers.js";
 import { type Link, linksOf, type Place, placesOf, shownNodes, troubleOf } from "./places.js";
 
 /** Delays of links that are well are shown up to so many nodes. */
@@ -12,11 +14,13 @@ const MAX_LABELLED = 6;
 
 export interface RingProps {
   readonly moment: Moment;
+  /** The external workers. */
+  readonly workers: readonly WorkerJson[];
   /** A node's id, or that of a link: "n1~n2". */
   readonly chosen: string | null;
 }
 
-export function Ring({ moment, chosen }: RingProps) {
+export function Ring({ moment, workers, chosen }: RingProps) {
   const { frame } = moment;
   const nodes = shownNodes(frame);
   const places = placesOf(nodes);
@@ -69,6 +73,7 @@ export function Ring({ moment, chosen }: RingProps) {
           key={node.id}
           node={node}
           frame={frame}
+          workers={workers.filter(({ attachedBy }) => attachedBy === node.id)}
           place={places.get(node.id)}
           isChosen={node.id === chosen}
         />
@@ -176,11 +181,13 @@ function wordsOf({ a, b, there, back }: Link): {
 interface RingNodeProps {
   readonly node: FrameNode;
   readonly frame: Frame;
+  /** The external workers that are connected to it. */
+  readonly workers: readonly WorkerJson[];
   readonly place: Place | undefined;
   readonly isChosen: boolean;
 }
 
-function RingNode({ node, frame, place, isChosen }: RingNodeProps) {
+function RingNode({ node, frame, workers, place, isChosen }: RingNodeProps) {
   if (place === undefined) return null;
   const { id, role, state, running, concurrency } = node;
   const isWell = state === "active";
@@ -203,6 +210,11 @@ function RingNode({ node, frame, place, isChosen }: RingNodeProps) {
           {leaseOf(node)}
           <Figure value={running} />/<Figure value={concurrency} /> slots used
         </span>
+        {workers.length === 0 ? null : (
+          <span class="load">
+            + <WorkerLoad workers={workers} />
+          </span>
+        )}
       </span>
     </a>
   );

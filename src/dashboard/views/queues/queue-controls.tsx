@@ -1,5 +1,6 @@
-// What is set for a queue: how many of its tasks run at a time, how quickly they start, and its share.
+// What is set for a queue: how many of its tasks run at a time, how quickly they start, its share and its retention.
 import { useSignal } from "@preact/signals";
+import { durationText, retentionText } from "../../../contract/option-text.js";
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { Moment } from "../../state/history.js";
 import { doAndTell } from "../../pieces/confirm.js";
@@ -10,6 +11,7 @@ import { useInSight } from "../../pieces/in-sight.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { call } from "../../state/calls.js";
 import { canDo } from "../../state/session.js";
+import { durationOf, fieldText } from "../form-fields.js";
 import { pauseOrResume } from "./queue.js";
 
 type Rate = NonNullable<QueueJson["rate"]>;
@@ -39,6 +41,9 @@ export function QueueControls({ queue, moment }: QueueControlsProps) {
         <Fact name="Rate limit">{rate === null ? "no limit" : rateText(rate)}</Fact>
         <Fact name="Weight">{formatNumber(weight)}</Fact>
         <Fact name="Per key">{perKey === null ? "no limit" : perKeyText(perKey)}</Fact>
+        <Fact name="Retention">
+          {retentionText(queue.retention) || "as configured for the mesh"}
+        </Fact>
       </Facts>
       {canAct ? (
         <div class="buttons">
@@ -75,9 +80,8 @@ function LimitsForm({ queue, onEnd }: LimitsFormProps) {
   const { name, concurrency, rate, weight, perKey } = queue;
   const save = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
-    const limits = limitsOf(new FormData(event.currentTarget as HTMLFormElement), queue);
-    const path = `queues/${encodeURIComponent(name)}`;
-    await doAndTell(call("PUT", path, limits).then(onEnd), () => `Saved the limits of ${name}.`);
+    const fields = new FormData(event.currentTarget as HTMLFormElement);
+    await doAndTell(saveLimits(fields, queue).then(onEnd), () => `Saved the limits of ${name}.`);
   };
   return (
     <form class="controls limits" aria-label="Limits" onSubmit={(event) => void save(event)}>
@@ -101,11 +105,48 @@ function LimitsForm({ queue, onEnd }: LimitsFormProps) {
           One at a time, in order
         </label>
       </fieldset>
+      <RetentionFields retention={queue.retention} />
       <button type="submit">Save</button>
       <button type="button" class="quiet" onClick={onEnd}>
         Go back
       </button>
     </form>
+  );
+}
+
+const RETAINED = [
+  { status: "completed", title: "Completed" },
+  { status: "dead", title: "Dead or cancelled" },
+] as const;
+
+function RetentionFields({ retention }: { readonly retention: QueueJson["retention"] }) {
+  return (
+    <fieldset class="controls">
+      <legend>Retention of tasks submitted from now on</legend>
+      {RETAINED.map(({ status, title }) => {
+        const ms = retention?.[`${status}Ms`] ?? null;
+        return (
+          <div key={status} class="retained" role="group" aria-label={title}>
+            <label>
+              {title}: keep for{" "}
+              <input
+                name={`${status}Ms`}
+                defaultValue={ms === null ? "" : durationText(ms)}
+                placeholder="1h, 30d"
+                autocomplete="off"
+              />
+            </label>
+            <Field
+              label="at most"
+              name={`${status}Count`}
+              value={retention?.[`${status}Count`] ?? null}
+              hint="no limit"
+              min="0"
+            />
+          </div>
+        );
+      })}
+    </fieldset>
   );
 }
 
@@ -136,16 +177,17 @@ interface FieldProps {
   /** What an empty field means. */
   readonly hint: string;
   readonly step?: string;
+  readonly min?: string;
 }
 
-function Field({ label, name, value, hint, step = "1" }: FieldProps) {
+function Field({ label, name, value, hint, step = "1", min = step }: FieldProps) {
   return (
     <label>
       {label}{" "}
       <input
         type="number"
         name={name}
-        min={step}
+        min={min}
         step={step}
         // The list is told anew while somebody types.
         defaultValue={value === null ? "" : String(value)}
@@ -155,8 +197,12 @@ function Field({ label, name, value, hint, step = "1" }: FieldProps) {
   );
 }
 
+async function saveLimits(fields: FormData, queue: QueueJson): Promise<void> {
+  await call("PUT", `queues/${encodeURIComponent(queue.name)}`, limitsOf(fields, queue));
+}
+
 /** The body of `PUT /queues/{name}`; `burst` has no field and stays as long as the rate does. */
-function limitsOf(fields: FormData, { rate, perKey }: QueueJson): object {
+function limitsOf(fields: FormData, { rate, perKey, retention: stored }: QueueJson): object {
   const numberOf = (name: string): number | null => {
     const text = fields.get(name);
     return typeof text === "string" && text !== "" ? Number(text) : null;
@@ -167,7 +213,19 @@ function limitsOf(fields: FormData, { rate, perKey }: QueueJson): object {
     const perMs = Math.round((numberOf(`${name}.seconds`) ?? 1) * 1_000);
     return current?.count === count && current.perMs === perMs ? current : { count, perMs };
   };
+  const [completedMs, deadMs] = RETAINED.map(({ status, title }) => {
+    const text = fieldText(fields, `${status}Ms`);
+    return text === "" ? null : durationOf(`“${title}: keep for”`, text);
+  });
+  const retention = {
+    completedMs,
+    deadMs,
+    completedCount: numberOf("completedCount"),
+    deadCount: numberOf("deadCount"),
+  };
   return {
+    // Omitting it keeps it, and lets a mesh below version 4 accept the other limits.
+    retention: retentionText(retention) === retentionText(stored) ? undefined : retention,
     concurrency: numberOf("concurrency"),
     rate: rateOf("rate", rate),
     weight: numberOf("weight"),

@@ -5,6 +5,7 @@ import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { sentence } from "./story.js";
 import { Figure } from "../../pieces/figure.js";
 import { hrefOf } from "../../state/route.js";
+import { processOf, useExternalWorkers } from "../workers/external.js";
 import { Part } from "./part.js";
 
 export interface AttemptsProps {
@@ -14,6 +15,7 @@ export interface AttemptsProps {
 
 export function Attempts({ task: { history }, why }: AttemptsProps) {
   const attempts = why?.attempts.toReversed() ?? [];
+  const external = useExternalWorkers({ pauseMs: 5_000 });
   if (attempts.length === 0) return null;
   return (
     <Part title="Attempts">
@@ -23,6 +25,7 @@ export function Attempts({ task: { history }, why }: AttemptsProps) {
             key={one.fence}
             why={one}
             ended={history.find(({ fence }) => fence === one.fence)}
+            process={processOf(external.find(({ id }) => id === one.workerId))}
             isOpen={at === 0}
           />
         ))}
@@ -35,17 +38,19 @@ interface AttemptProps {
   readonly why: WhyJson["attempts"][number];
   /** Undefined while it runs. */
   readonly ended: AttemptJson | undefined;
+  /** Host and PID of an external worker that is still connected; otherwise empty. */
+  readonly process: string;
   readonly isOpen: boolean;
 }
 
-function Attempt({ why, ended, isOpen }: AttemptProps) {
+function Attempt({ why, ended, process, isOpen }: AttemptProps) {
   const { attempt, workerId, fence, placed } = why;
   const error = ended === undefined ? null : (ended.stack ?? attemptErrorText(ended));
   return (
     <li>
       <h3>
-        Attempt {attempt} on <a href={hrefOf("workers", workerId)}>{workerId}</a>, fence{" "}
-        <Figure value={fence} />
+        Attempt {attempt} on <a href={hrefOf("workers", workerId)}>{workerId}</a>
+        {process === "" ? "" : ` (${process})`}, fence <Figure value={fence} />
       </h3>
       {placed === null ? null : <p class="aside">{sentence(placed)}</p>}
       {why.ended === null || error !== null ? null : <p>{sentence(why.ended)}</p>}

@@ -14,7 +14,14 @@ const SELDOM = { pauseMs: 3_000 };
 
 export function Dependencies({ task }: { readonly task: TaskJson }) {
   const { after, onDependencyFailure, waitsFor } = task;
-  if (after.length === 0) return null;
+  if (after.length === 0) {
+    return waitsFor.length === 0 ? null : (
+      <Part title="Runs after">
+        <Branch ids={waitsFor} level={1} />
+        <p class="aside">That task has the same debounce key and has already started.</p>
+      </Part>
+    );
+  }
   return (
     <Part title="Runs after">
       <Branch ids={after} level={1} />

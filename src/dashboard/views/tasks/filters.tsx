@@ -10,6 +10,7 @@ import { useTypedText } from "../../pieces/typed-text.js";
 import { useAnswer } from "../../state/answers.js";
 import { setParams, currentRoute } from "../../state/route.js";
 import { endMs } from "../../state/store.js";
+import { processOf, useExternalWorkers } from "../workers/external.js";
 import type { Order } from "./task-search.js";
 import { useTypes } from "./types.js";
 
@@ -17,11 +18,19 @@ const STATES = ["scheduled", "pending", "running", "completed", "dead", "cancell
 /** Queues that can be chosen from the list; any other by its address. */
 const QUEUES = "queues?limit=200";
 
+const KEY_TITLES = {
+  concurrencyKey: "Concurrency key",
+  uniqueKey: "Unique key",
+  debounceKey: "Debounce key",
+  idempotencyKey: "Idempotency key",
+} as const;
+const KEY_NAMES = Object.keys(KEY_TITLES) as readonly (keyof typeof KEY_TITLES)[];
+
 export function Filters({ frame }: { readonly frame: Frame }) {
   const filter = chosenFilter();
   const types = useTypes();
   const errorField = useTypedText(filter.error ?? "");
-  const keyField = useTypedText(filter.concurrencyKey ?? "");
+  const external = useExternalWorkers({ pauseMs: 5_000 });
   const queues = useAnswer<QueuePage>(QUEUES, {
     pauseMs: 10_000,
   }).data;
@@ -43,16 +52,12 @@ export function Filters({ frame }: { readonly frame: Frame }) {
       <div class="choices" data-open={isOpen.value}>
         <Choice name="queue" title="Queue" options={queues?.queues.map(({ name }) => name) ?? []} />
         <Choice name="type" title="Type" options={types} />
-        <Choice name="worker" title="Worker" options={frame.nodes.map(({ id }) => id)} />
-        <label>
-          Concurrency key
-          <input
-            type="search"
-            maxLength={256}
-            ref={keyField}
-            onChange={({ currentTarget }) => choose("concurrencyKey", currentTarget.value)}
-          />
-        </label>
+        <Choice
+          name="worker"
+          title="Worker"
+          options={[...frame.nodes, ...external].map(({ id }) => id)}
+          notes={new Map(external.map((worker) => [worker.id, processOf(worker)]))}
+        />
         <TimeFilter />
         <label>
           Error contains
@@ -75,9 +80,28 @@ export function Filters({ frame }: { readonly frame: Frame }) {
             <option value="oldest">oldest first</option>
           </select>
         </label>
+        {KEY_NAMES.map((name) => (
+          <KeyFilter key={name} name={name} />
+        ))}
       </div>
       <TextFound />
     </form>
+  );
+}
+
+function KeyFilter({ name }: { readonly name: keyof typeof KEY_TITLES }) {
+  const field = useTypedText(chosenFilter()[name] ?? "");
+  return (
+    <label>
+      {KEY_TITLES[name]}
+      <input
+        type="search"
+        size={12}
+        maxLength={256}
+        ref={field}
+        onChange={({ currentTarget }) => choose(name, currentTarget.value)}
+      />
+    </label>
   );
 }
 
@@ -111,9 +135,11 @@ interface ChoiceProps {
   readonly name: "queue" | "type" | "worker";
   readonly title: string;
   readonly options: readonly string[];
+  /** Shown in parentheses after an option. */
+  readonly notes?: ReadonlyMap<string, string>;
 }
 
-function Choice({ name, title, options }: ChoiceProps) {
+function Choice({ name, title, options, notes }: ChoiceProps) {
   const chosen = chosenFilter()[name] ?? "";
   // An address may name what is not there any more, or several with commas between them.
   const all = chosen === "" || options.includes(chosen) ? options : [chosen, ...options];
@@ -124,7 +150,7 @@ function Choice({ name, title, options }: ChoiceProps) {
         <option value="">any</option>
         {all.map((option) => (
           <option key={option} value={option}>
-            {option}
+            {notes?.get(option) ? `${option} (${notes.get(option) ?? ""})` : option}
           </option>
         ))}
       </select>
@@ -167,7 +193,7 @@ const NAMES = [
   "type",
   "queue",
   "worker",
-  "concurrencyKey",
+  ...KEY_NAMES,
   "from",
   "to",
   "q",
@@ -182,7 +208,7 @@ export function chosenFilter(): TaskFilter {
   return Object.fromEntries(
     NAMES.flatMap((name) => {
       // Spaces are part of a key.
-      const value = (name === "concurrencyKey" ? params[name] : params[name]?.trim()) ?? "";
+      const value = (name in KEY_TITLES ? params[name] : params[name]?.trim()) ?? "";
       return value === "" ? [] : [[name, value]];
     }),
   );

@@ -1,17 +1,15 @@
 // One task: why it stands where it does, its story, and everything that is known of it.
 import { errorLines } from "../../../contract/error-text.js";
+import { debounceText, retentionText } from "../../../contract/option-text.js";
 import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
 import type { Moment } from "../../state/history.js";
 import { formatClock, formatSpan } from "../../pieces/age.js";
-import { changeMany } from "../../pieces/change-many.js";
-import { confirmed, doAndTell } from "../../pieces/confirm.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { Empty } from "../../pieces/empty.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useAnswer } from "../../state/answers.js";
-import { call } from "../../state/calls.js";
 import { hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { Attempts } from "./attempts.js";
@@ -19,6 +17,7 @@ import { Dependencies } from "./dependencies.js";
 import { JsonText, Part } from "./part.js";
 import { StepTimeline } from "./step-timeline.js";
 import { storyOf, Story, sentence } from "./story.js";
+import { TaskActions } from "./task-actions.js";
 
 export interface OneTaskProps {
   readonly id: string;
@@ -37,7 +36,7 @@ export function OneTask({ id, moment }: OneTaskProps) {
         <h1>{task.type}</h1>
         <StateMark state={task.status} />
         <Copyable text={task.id} />
-        {canAct ? <Actions task={task} /> : null}
+        {canAct ? <TaskActions task={task} /> : null}
       </div>
       <div class="why" role="status" aria-label="Status explanation">
         {why.data?.reasons.map((reason) => (
@@ -77,56 +76,6 @@ function Payload({ task, value }: { readonly task: TaskJson; readonly value: unk
   return <p class="aside">Hidden: requires the operate role for this queue.</p>;
 }
 
-function Actions({ task: { id, type, status, children } }: { readonly task: TaskJson }) {
-  const canRetry = status === "dead" || status === "cancelled";
-  const hasEnded = canRetry || status === "completed";
-  const retry = (query: string, notice: string): void =>
-    void doAndTell(call("POST", `tasks/${id}/retry${query}`), () => notice);
-  return (
-    <div class="task-actions">
-      {canRetry ? (
-        <>
-          <button type="button" onClick={() => retry("", "Task retried.")}>
-            Retry
-          </button>
-          <button
-            type="button"
-            title="Also retry the dependents and descendants that were cancelled with it"
-            onClick={() => retry("?dependents=true", "Task retried with its dependents.")}
-          >
-            Retry with dependents
-          </button>
-        </>
-      ) : null}
-      {hasEnded ? null : (
-        <button type="button" onClick={() => void changeMany("cancel", { ids: new Set([id]) })}>
-          Cancel…
-        </button>
-      )}
-      {children ? (
-        <button type="button" onClick={() => void cancelDescendants(id, hasEnded)}>
-          {hasEnded ? "Cancel descendants…" : "Cancel with descendants…"}
-        </button>
-      ) : null}
-      <a href={hrefOf("tasks", "new", { type, like: id })}>Submit a copy</a>
-    </div>
-  );
-}
-
-async function cancelDescendants(id: string, hasEnded: boolean): Promise<void> {
-  const isConfirmed = await confirmed({
-    title: hasEnded ? "Cancel this task's descendants?" : "Cancel this task and its descendants?",
-    consequence:
-      "Unfinished children are cancelled at every depth, and running handlers are aborted. Finished tasks are not affected.",
-    action: "Cancel all",
-  });
-  if (!isConfirmed) return;
-  await doAndTell(
-    call("DELETE", `tasks/${id}?descendants=true`),
-    () => "Unfinished tasks cancelled.",
-  );
-}
-
 interface NoTaskProps {
   readonly id: string;
   readonly problem: string | null;
@@ -141,8 +90,9 @@ function NoTask({ id, problem, isPast }: NoTaskProps) {
         <Empty>The dashboard had not loaded this task at that time.</Empty>
       ) : problem === null ? null : (
         <Empty>
-          {problem} Finished tasks are deleted after the retention period, and <code>{id}</code> may
-          be one of them. <a href={hrefOf("tasks")}>All tasks</a>
+          {sentence({ message: problem })} Finished tasks can be deleted, or expire after their
+          retention period, and <code>{id}</code> may be one of them.{" "}
+          <a href={hrefOf("tasks")}>All tasks</a>
         </Empty>
       )}
     </section>
@@ -184,7 +134,7 @@ export interface SettingsProps {
 
 function Settings({ task, traceId }: SettingsProps) {
   const { queue, priority, maxAttempts, backoff, timeoutMs, requires, schedule, parent } = task;
-  const { concurrencyKey } = task;
+  const retention = retentionText(task.retention);
   return (
     <Part title="Submitted with">
       <Facts>
@@ -200,13 +150,8 @@ function Settings({ task, traceId }: SettingsProps) {
         <Time name="Not before" at={task.status === "scheduled" ? task.runAt : null} />
         <Time name="Deadline" at={task.deadlineAt} />
         {requires.length === 0 ? null : <Fact name="Required labels">{requires.join(", ")}</Fact>}
-        {concurrencyKey === null ? null : (
-          <Fact name="Concurrency key">
-            <a href={hrefOf("tasks", null, { queue, concurrencyKey })}>{concurrencyKey}</a>
-          </Fact>
-        )}
-        <Key name="Idempotency key" text={task.idempotencyKey} />
-        <Key name="Unique key" text={task.uniqueKey} />
+        <Keys task={task} />
+        {retention === "" ? null : <Fact name="Retention">{retention}</Fact>}
         {schedule === null ? null : (
           <Fact name="Schedule">
             <a href={hrefOf("schedules", schedule)}>{schedule}</a>
@@ -223,6 +168,38 @@ function Settings({ task, traceId }: SettingsProps) {
         <Key name="Trace" text={traceId} />
       </Facts>
     </Part>
+  );
+}
+
+/** A key that other tasks can have links to those tasks. */
+function Keys({ task }: { readonly task: TaskJson }) {
+  const { queue, type, concurrencyKey, uniqueKey, keyScope, debounce } = task;
+  const scope = keyScope === undefined ? {} : { [keyScope]: task[keyScope] };
+  return (
+    <>
+      {concurrencyKey === null ? null : (
+        <Fact name="Concurrency key">
+          <a href={hrefOf("tasks", null, { queue, concurrencyKey })}>{concurrencyKey}</a>
+        </Fact>
+      )}
+      <Key name="Idempotency key" text={task.idempotencyKey} />
+      {uniqueKey === null ? null : (
+        <Fact name="Unique key">
+          <a href={hrefOf("tasks", null, { ...scope, uniqueKey })}>{uniqueKey}</a>
+        </Fact>
+      )}
+      {keyScope === undefined ? null : <Fact name="Key scope">this {keyScope}</Fact>}
+      {debounce === undefined ? null : (
+        <>
+          <Fact name="Debounce key">
+            <a href={hrefOf("tasks", null, { queue, type, debounceKey: debounce.key })}>
+              {debounce.key}
+            </a>
+          </Fact>
+          <Fact name="Debounce delay">{debounceText(debounce)}</Fact>
+        </>
+      )}
+    </>
   );
 }
 

@@ -20,7 +20,7 @@ const ACTIONS: readonly {
   { action: "retry", title: "Retry", of: ["dead", "cancelled"] },
   { action: "cancel", title: "Cancel", of: UNFINISHED },
   { action: "cancel", title: "Cancel with descendants", descendants: true, of: UNFINISHED },
-  { action: "drop", title: "Drop", of: ["dead"] },
+  { action: "delete", title: "Delete", of: ["completed", "dead", "cancelled"] },
 ];
 
 export interface SelectionBarProps {
@@ -64,7 +64,7 @@ export function SelectionBar({ selection, rows, filter, onChanged }: SelectionBa
               <button
                 key={title}
                 type="button"
-                class={action === "drop" ? "danger" : undefined}
+                class={action === "delete" ? "danger" : undefined}
                 onClick={() => void act(action, descendants)}
               >
                 {title}…

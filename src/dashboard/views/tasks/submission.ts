@@ -1,8 +1,7 @@
 // What the form submits: the body of `POST /tasks`, made from its fields.
-import { DURATION_RULE, parseDurationMs } from "../../../contract/input/duration.js";
-import { parseFormJson } from "../form-json.js";
+import { durationOf, fieldText, jsonOf } from "../form-fields.js";
 
-/** Fields beside type and data, each as `POST /tasks` names it (docs/reference/http-api.md). */
+/** Fields beside type and data, each with its path in the body of `POST /tasks` (docs/reference/http-api.md). */
 export const OPTIONS = [
   { name: "queue", title: "Queue", hint: "default" },
   { name: "priority", title: "Priority", hint: "0 to 9, high, normal or low" },
@@ -12,6 +11,37 @@ export const OPTIONS = [
   { name: "concurrencyKey", title: "Concurrency key", hint: "a tenant or account" },
   { name: "uniqueKey", title: "Unique key", hint: "one unfinished task per key" },
   { name: "idempotencyKey", title: "Idempotency key", hint: "deduplicates submissions" },
+  {
+    name: "keyScope",
+    title: "Key scope",
+    hint: "default: mesh",
+    choices: ["mesh", "queue", "type"],
+  },
+  { name: "debounce.key", title: "Debounce key", hint: "merges submissions" },
+  {
+    name: "debounce.delayMs",
+    title: "Debounce delay",
+    hint: "after the latest one: 2s",
+    isDuration: true,
+  },
+  {
+    name: "debounce.maxDelayMs",
+    title: "Maximum debounce delay",
+    hint: "none; after the first one: 30s",
+    isDuration: true,
+  },
+  {
+    name: "retention.completedMs",
+    title: "Keep if completed",
+    hint: "as configured; 0, 1h, 30d",
+    isDuration: true,
+  },
+  {
+    name: "retention.deadMs",
+    title: "Keep if dead or cancelled",
+    hint: "as configured; 0, 1h, 30d",
+    isDuration: true,
+  },
   { name: "after", title: "Runs after", hint: "comma-separated task IDs" },
 ] as const;
 
@@ -25,43 +55,26 @@ export const EXAMPLES: Readonly<Record<string, unknown>> = {
 
 /** @throws Error in words for people, where the data is no JSON */
 export function submissionOf(fields: FormData): Record<string, unknown> {
-  const textOf = (name: string): string => {
-    const value = fields.get(name);
-    return typeof value === "string" ? value.trim() : "";
+  const textOf = (name: string): string => fieldText(fields, name);
+  const body: Record<string, unknown> = {
+    type: textOf("type"),
+    data: jsonOf("data", textOf("data")),
   };
-  const body: Record<string, unknown> = { type: textOf("type"), data: dataOf(textOf("data")) };
   for (const option of OPTIONS) {
     const text = textOf(option.name);
     if (text === "") continue;
-    body[option.name] = valueOf(option, text);
+    const [outer = "", inner] = option.name.split(".");
+    const value = valueOf(option, text);
+    body[outer] =
+      inner === undefined ? value : { ...(body[outer] as object | undefined), [inner]: value };
   }
   return body;
 }
 
 function valueOf(option: (typeof OPTIONS)[number], text: string): unknown {
   if (option.name === "after") return text.split(/[\s,]+/).filter((id) => id !== "");
-  if ("isDuration" in option) {
-    const ms = parseDurationMs(text, "ms");
-    if (ms === undefined) throw new Error(`${option.title} ${DURATION_RULE}.`);
-    return ms;
-  }
+  if ("isDuration" in option) return durationOf(option.title, text);
   // What is no number is sent as it is: the gateway's refusal names field and remedy.
   const isNumber = "isNumber" in option || option.name === "priority";
   return isNumber && /^\d+$/.test(text) ? Number(text) : text;
-}
-
-function dataOf(text: string): unknown {
-  if (text === "") return null;
-  try {
-    return parseFormJson("data", text);
-  } catch (error) {
-    if (error instanceof RangeError) throw error;
-    const reason = error instanceof Error ? error.message : String(error);
-    throw new Error(
-      `The data is not valid JSON: ${reason}. Put strings in quotes: "Hello World".`,
-      {
-        cause: error,
-      },
-    );
-  }
 }

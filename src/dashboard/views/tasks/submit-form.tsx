@@ -1,13 +1,17 @@
 // Submits a task, with the types that living nodes handle, and what such a task was last given as an example.
 import { useSignal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
+import { submissionWarnings } from "../../../contract/option-text.js";
 import type { TaskPage } from "../../../contract/resources/responses.js";
+import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import type { Moment } from "../../state/history.js";
+import { tellProblem } from "../../pieces/confirm.js";
 import { Empty } from "../../pieces/empty.js";
 import { call, reasonOf } from "../../state/calls.js";
 import { currentRoute, goTo, hrefOf, setParams } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
+import { sentence } from "./story.js";
 import { EXAMPLES, OPTIONS, submissionOf } from "./submission.js";
 import { useTypes } from "./types.js";
 
@@ -60,8 +64,10 @@ function Form({ type, types, like }: FormProps) {
     problem.value = null;
     try {
       const fields = new FormData(event.currentTarget as HTMLFormElement);
-      const { id } = await call<TaskJson>("POST", "tasks", submissionOf(fields));
-      goTo("tasks", id);
+      const task = await call<SubmittedTaskJson>("POST", "tasks", submissionOf(fields));
+      const warnings = submissionWarnings(task).map((message) => sentence({ message }));
+      if (warnings.length > 0) tellProblem(warnings.join(" "));
+      goTo("tasks", task.id);
     } catch (error) {
       problem.value = reasonOf(error);
     }
@@ -86,13 +92,10 @@ function Form({ type, types, like }: FormProps) {
         <textarea ref={data} name="data" rows={8} spellcheck={false} />
       </label>
       <details>
-        <summary>Queue, priority, time and keys</summary>
+        <summary>Queue, priority, time, keys and retention</summary>
         <div class="options">
-          {OPTIONS.map(({ name, title, hint }) => (
-            <label key={name}>
-              {title}
-              <input name={name} placeholder={hint} autocomplete="off" />
-            </label>
+          {OPTIONS.map((option) => (
+            <OptionField key={option.name} option={option} />
           ))}
         </div>
       </details>
@@ -104,6 +107,25 @@ function Form({ type, types, like }: FormProps) {
         <a href={hrefOf("tasks")}>Back to the list</a>
       </div>
     </form>
+  );
+}
+
+function OptionField({ option }: { readonly option: (typeof OPTIONS)[number] }) {
+  const { name, title, hint } = option;
+  return (
+    <label>
+      {title}
+      {"choices" in option ? (
+        <select name={name}>
+          <option value="">{hint}</option>
+          {option.choices.map((choice) => (
+            <option key={choice}>{choice}</option>
+          ))}
+        </select>
+      ) : (
+        <input name={name} placeholder={hint} autocomplete="off" />
+      )}
+    </label>
   );
 }
 

@@ -123,7 +123,12 @@ const COLUMNS: readonly Column<TaskJson>[] = [
   },
   { title: "Error or data", width: "minmax(8ch, 3fr)", cell: says },
   { title: "Queue", width: "minmax(6ch, 10ch)", isExtra: true, cell: ({ queue }) => queue },
-  { title: "Worker", width: "8ch", isExtra: true, cell: ({ workerId }) => workerId },
+  {
+    title: "Worker",
+    width: "8ch",
+    isExtra: true,
+    cell: ({ workerId }) => <span title={workerId ?? undefined}>{workerId}</span>,
+  },
   {
     title: "Attempts",
     width: "8ch",

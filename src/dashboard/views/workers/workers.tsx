@@ -1,6 +1,6 @@
 // Who runs tasks: slots, lease, what each node has done, and taking one out of work gently. The example to
 // follow for other views (docs/internals/dashboard.md).
-import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
+import type { WorkerJson } from "../../../contract/resources/cluster.js";
 import type { FrameNode } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
 import { formatSpan } from "../../pieces/age.js";
@@ -10,10 +10,10 @@ import { Empty } from "../../pieces/empty.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { type Column, Table } from "../../pieces/table.js";
-import { useAnswer } from "../../state/answers.js";
 import { call } from "../../state/calls.js";
 import { currentRoute, goTo } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
+import { ExternalWorkerFacts, processOf, stateOf, useExternalWorkers } from "./external.js";
 import { Troubles } from "./troubles.js";
 import { Worker } from "./worker.js";
 
@@ -100,7 +100,7 @@ export function Workers({ moment }: { readonly moment: Moment }) {
         }
       />
       {node === undefined ? null : <Worker node={node} />}
-      <ExternalWorkers />
+      <ExternalWorkers chosen={chosen} />
     </section>
   );
 }
@@ -132,16 +132,17 @@ async function drain({ id, running }: FrameNode): Promise<void> {
 
 const EXTERNAL_COLUMNS: readonly Column<WorkerJson>[] = [
   { title: "Worker", width: "minmax(12ch, 30ch)", cell: ({ id }) => <Copyable text={id} /> },
+  {
+    title: "Process",
+    width: "minmax(12ch, 28ch)",
+    isExtra: true,
+    cell: (worker) => <span title={processOf(worker)}>{processOf(worker)}</span>,
+  },
   { title: "Node", width: "8ch", isExtra: true, cell: ({ attachedBy }) => attachedBy },
   {
     title: "State",
     width: "10ch",
-    cell: ({ state, heldTypes }) =>
-      state === "active" && heldTypes.length > 0 ? (
-        <StateMark state="failed">stuck</StateMark>
-      ) : (
-        <StateMark state={state} />
-      ),
+    cell: (worker) => <StateMark state={stateOf(worker)} />,
   },
   RUNNING,
   COMPLETED,
@@ -155,21 +156,29 @@ const EXTERNAL_COLUMNS: readonly Column<WorkerJson>[] = [
 ];
 
 /** Nothing where there are none. */
-function ExternalWorkers() {
-  const { data } = useAnswer<WorkersJson>("workers");
-  const workers = (data?.workers ?? []).filter(({ role }) => role === "external");
+function ExternalWorkers({ chosen }: { readonly chosen: string | null }) {
+  const workers = useExternalWorkers();
+  const worker = workers.find(({ id }) => id === chosen);
   if (workers.length === 0) return null;
   return (
-    <section aria-labelledby="external-workers">
-      <h2 id="external-workers">External workers</h2>
-      <Table
-        label="External workers"
-        columns={EXTERNAL_COLUMNS}
-        rows={workers}
-        keyOf={({ id }) => id}
-        onOpen={({ id }) => goTo("tasks", null, { worker: id })}
-        empty={null}
-      />
-    </section>
+    <>
+      {worker === undefined ? null : (
+        <section aria-labelledby="worker">
+          <h2 id="worker">{worker.id}</h2>
+          <ExternalWorkerFacts worker={worker} />
+        </section>
+      )}
+      <section aria-labelledby="external-workers">
+        <h2 id="external-workers">External workers</h2>
+        <Table
+          label="External workers"
+          columns={EXTERNAL_COLUMNS}
+          rows={workers}
+          keyOf={({ id }) => id}
+          onOpen={({ id }) => goTo("tasks", null, { worker: id })}
+          empty={null}
+        />
+      </section>
+    </>
   );
 }

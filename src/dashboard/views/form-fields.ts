@@ -1,0 +1,31 @@
+// Reads the fields of a form. Errors are sentences that the form can show.
+import { DURATION_RULE, parseDurationMs } from "../../contract/input/duration.js";
+import { parseFormJson } from "./form-json.js";
+
+/** The trimmed text of a field; empty if the form has no such field. */
+export function fieldText(fields: FormData, name: string): string {
+  const value = fields.get(name);
+  return typeof value === "string" ? value.trim() : "";
+}
+
+/** Milliseconds. @throws Error if the text is not a duration */
+export function durationOf(title: string, text: string): number {
+  const ms = parseDurationMs(text, "ms");
+  if (ms === undefined) throw new Error(`${title} ${DURATION_RULE}.`);
+  return ms;
+}
+
+/** Empty text is null. @throws Error if the text is not valid JSON */
+export function jsonOf(field: string, text: string): unknown {
+  if (text === "") return null;
+  try {
+    return parseFormJson(field, text);
+  } catch (error) {
+    if (error instanceof RangeError) throw error;
+    const reason = error instanceof Error ? error.message : String(error);
+    throw new Error(
+      `The ${field} is not valid JSON: ${reason}. Put strings in quotes: "Hello World".`,
+      { cause: error },
+    );
+  }
+}

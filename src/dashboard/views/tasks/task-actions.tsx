@@ -1,0 +1,91 @@
+// The buttons that change one task.
+import { useSignal } from "@preact/signals";
+import type { TaskJson } from "../../../contract/resources/task.js";
+import { changeMany } from "../../pieces/change-many.js";
+import { confirmed, doAndTell } from "../../pieces/confirm.js";
+import { call } from "../../state/calls.js";
+import { goTo, hrefOf } from "../../state/route.js";
+import { EditDialog, EventDialog } from "./task-dialogs.js";
+
+export function TaskActions({ task }: { readonly task: TaskJson }) {
+  const { id, type, status, children, suspension } = task;
+  // A dialog stays open if the task moves on, so that nothing typed is lost.
+  const dialog = useSignal<"edit" | "event" | null>(null);
+  const close = (): void => void (dialog.value = null);
+  const canRetry = status === "dead" || status === "cancelled";
+  const hasEnded = canRetry || status === "completed";
+  const retry = (query: string, notice: string): void =>
+    void doAndTell(call("POST", `tasks/${id}/retry${query}`), () => notice);
+  return (
+    <div class="task-actions">
+      {suspension === undefined || suspension.events.length === 0 ? null : (
+        <button type="button" onClick={() => (dialog.value = "event")}>
+          Send event…
+        </button>
+      )}
+      {hasEnded || status === "running" ? null : (
+        <button type="button" onClick={() => (dialog.value = "edit")}>
+          Edit…
+        </button>
+      )}
+      {canRetry ? (
+        <>
+          <button type="button" onClick={() => retry("", "Task retried.")}>
+            Retry
+          </button>
+          <button
+            type="button"
+            title="Also retry the dependents and descendants that were cancelled with it"
+            onClick={() => retry("?dependents=true", "Task retried with its dependents.")}
+          >
+            Retry with dependents
+          </button>
+        </>
+      ) : null}
+      {hasEnded ? null : (
+        <button type="button" onClick={() => void changeMany("cancel", { ids: new Set([id]) })}>
+          Cancel…
+        </button>
+      )}
+      {children ? (
+        <button type="button" onClick={() => void cancelDescendants(id, hasEnded)}>
+          {hasEnded ? "Cancel descendants…" : "Cancel with descendants…"}
+        </button>
+      ) : null}
+      {hasEnded ? (
+        <button type="button" class="danger" onClick={() => void deleteTask(id)}>
+          Delete…
+        </button>
+      ) : null}
+      <a href={hrefOf("tasks", "new", { type, like: id })}>Submit a copy</a>
+      {dialog.value === "edit" ? <EditDialog task={task} onClose={close} /> : null}
+      {dialog.value === "event" ? <EventDialog task={task} onClose={close} /> : null}
+    </div>
+  );
+}
+
+async function cancelDescendants(id: string, hasEnded: boolean): Promise<void> {
+  const isConfirmed = await confirmed({
+    title: hasEnded ? "Cancel this task's descendants?" : "Cancel this task and its descendants?",
+    consequence:
+      "Unfinished children are cancelled at every depth, and running handlers are aborted. Finished tasks are not affected.",
+    action: "Cancel all",
+  });
+  if (!isConfirmed) return;
+  await doAndTell(
+    call("DELETE", `tasks/${id}?descendants=true`),
+    () => "Unfinished tasks cancelled.",
+  );
+}
+
+async function deleteTask(id: string): Promise<void> {
+  const isConfirmed = await confirmed({
+    title: "Delete this task?",
+    consequence:
+      "It is permanently deleted with its data, result, steps and logs. This cannot be undone.",
+    action: "Delete task",
+  });
+  if (!isConfirmed) return;
+  const deleted = call("POST", `tasks/${id}/delete`).then(() => goTo("tasks"));
+  await doAndTell(deleted, () => "Task deleted.");
+}

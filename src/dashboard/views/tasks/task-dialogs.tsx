@@ -1,0 +1,141 @@
+// The forms that edit a waiting task and send it an event.
+import { useSignal } from "@preact/signals";
+import type { ComponentChildren } from "preact";
+import { useEffect, useRef, useState } from "preact/hooks";
+import type { TaskJson } from "../../../contract/resources/task.js";
+import { tell } from "../../pieces/confirm.js";
+import { askAgain } from "../../state/answers.js";
+import { call, reasonOf } from "../../state/calls.js";
+import { durationOf, fieldText, jsonOf } from "../form-fields.js";
+
+export interface TaskDialogProps {
+  readonly task: TaskJson;
+  readonly onClose: () => void;
+}
+
+export function EditDialog({ task: latest, onClose }: TaskDialogProps) {
+  const [task] = useState(latest);
+  const [data] = useState(() => JSON.stringify(task.data, null, 2));
+  // Only changed fields are sent: a debounced submission may have replaced the data meanwhile.
+  const save = async (fields: FormData): Promise<string> => {
+    const [text, priority, delay, runAt] = ["data", "priority", "delay", "runAt"].map((name) =>
+      fieldText(fields, name),
+    );
+    const changes = {
+      ...(text !== data && { data: jsonOf("data", text ?? "") }),
+      ...(Number(priority) !== task.priority && { priority: Number(priority) }),
+      ...(delay ? { delayMs: durationOf("Start in", delay) } : {}),
+      ...(runAt ? { runAt: new Date(runAt).toISOString() } : {}),
+    };
+    if (delay && runAt) throw new Error("Fill in only one of the two start times.");
+    if (Object.keys(changes).length === 0) return "Nothing was changed.";
+    await call("PATCH", `tasks/${task.id}`, changes);
+    return "Task saved.";
+  };
+  return (
+    <FormDialog title="Edit this task" action="Save" send={save} onClose={onClose}>
+      <label>
+        Data, as JSON
+        <textarea name="data" rows={8} spellcheck={false} defaultValue={data} />
+      </label>
+      <label>
+        Priority (9 runs first)
+        <input
+          type="number"
+          name="priority"
+          min={0}
+          max={9}
+          required
+          defaultValue={String(task.priority)}
+        />
+      </label>
+      {task.suspension === undefined ? (
+        <div class="options">
+          <label>
+            Start in
+            <input name="delay" placeholder="unchanged; 0 for now, 10s, 1h" autocomplete="off" />
+          </label>
+          <label>
+            Or start at
+            <input type="datetime-local" name="runAt" />
+          </label>
+        </div>
+      ) : null}
+    </FormDialog>
+  );
+}
+
+export function EventDialog({ task, onClose }: TaskDialogProps) {
+  const [events] = useState(task.suspension?.events ?? []);
+  const send = async (fields: FormData): Promise<string> => {
+    const name = events[Number(fieldText(fields, "event"))] ?? "";
+    const path = `tasks/${task.id}/events/${encodeURIComponent(name)}`;
+    const value = jsonOf("value", fieldText(fields, "value"));
+    const { created } = await call<{ readonly created: boolean }>("POST", path, value);
+    return created ? `Sent ${name}.` : `The task already has ${name}, and keeps its first value.`;
+  };
+  return (
+    <FormDialog title="Send an event" action="Send" send={send} onClose={onClose}>
+      <label>
+        Event
+        <select name="event">
+          {events.map((name, at) => (
+            <option key={name} value={at}>
+              {name}
+            </option>
+          ))}
+        </select>
+      </label>
+      <label>
+        Value, as JSON
+        <textarea name="value" rows={5} spellcheck={false} placeholder="null" />
+      </label>
+    </FormDialog>
+  );
+}
+
+interface FormDialogProps {
+  readonly title: string;
+  /** The label of the submit button. */
+  readonly action: string;
+  /** Resolves with a notice. If it rejects, the dialog stays open and shows the error. */
+  readonly send: (fields: FormData) => Promise<string>;
+  readonly onClose: () => void;
+  readonly children: ComponentChildren;
+}
+
+function FormDialog({ title, action, send, onClose, children }: FormDialogProps) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  const problem = useSignal<string | null>(null);
+  const isSending = useRef(false);
+  useEffect(() => dialog.current?.showModal(), []);
+  const submit = async (event: SubmitEvent): Promise<void> => {
+    event.preventDefault();
+    if (isSending.current) return;
+    isSending.current = true;
+    problem.value = null;
+    try {
+      tell(await send(new FormData(event.currentTarget as HTMLFormElement)));
+      dialog.current?.close();
+      askAgain();
+    } catch (error) {
+      problem.value = reasonOf(error);
+    }
+    isSending.current = false;
+  };
+  return (
+    <dialog ref={dialog} aria-labelledby="form-title" onClose={onClose}>
+      <h2 id="form-title">{title}</h2>
+      <form class="submit" onSubmit={(event) => void submit(event)}>
+        {children}
+        {problem.value === null ? null : <p role="alert">{problem.value}</p>}
+        <div class="actions">
+          <button type="button" onClick={() => dialog.current?.close()}>
+            Go back
+          </button>
+          <button type="submit">{action}</button>
+        </div>
+      </form>
+    </dialog>
+  );
+}
