@@ -40,7 +40,7 @@ function keysOf(keys: RedisKeys | RegistryKeys): string[] {
   const made = methods
     .filter((name) => name !== "constructor")
     .flatMap((name) =>
-      (Reflect.get(keys, name) as (id: string) => string | string[]).call(keys, "x"),
+      (Reflect.get(keys, name) as (...parts: string[]) => string | string[]).call(keys, "x", "x"),
     );
   return [...Object.values(keys).filter((key) => typeof key === "string"), ...made];
 }
@@ -48,7 +48,10 @@ function keysOf(keys: RedisKeys | RegistryKeys): string[] {
 describe("the guide to the keys", () => {
   test("explains every key that the queue and the registry can make", () => {
     const guide = [...queueKeyKinds("m"), ...registryKeyKinds("m")];
-    const explained = guide.map(({ key }) => key.replaceAll(/<[^>]+>(:<[^>]+>)?/g, "x"));
+    // Two adjacent parts may be passed as one argument or as two.
+    const explained = guide.flatMap(({ key }) =>
+      [/<[^>]+>(:<[^>]+>)?/g, /<[^>]+>/g].map((part) => key.replaceAll(part, "x")),
+    );
     const isPrefix = (key: string) => key.endsWith(":");
 
     const keys = [...keysOf(new RedisKeys("m")), ...keysOf(new RegistryKeys("m"))];
