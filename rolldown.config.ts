@@ -29,6 +29,8 @@ const APART = [
   /^@opentelemetry\/api/,
   // These start threads from files of their own, or are not JavaScript.
   ...["@swc/wasm-typescript", "fs-native-extensions", "pino", "pino-pretty"],
+  // Optional: only `taskmesh outbox` loads it.
+  "pg",
 ];
 
 const MODULE_URL = /import\.meta\.url/g;

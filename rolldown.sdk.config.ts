@@ -9,7 +9,7 @@ import { defineConfig, type OutputBundle, type OutputChunk, type Plugin } from "
 const root = fileURLToPath(new URL(".", import.meta.url));
 const src = path.join(root, "src");
 
-const PUBLIC_ENTRIES = ["client/index", "worker/index", "testing/index"];
+const PUBLIC_ENTRIES = ["client/index", "worker/index", "outbox/index", "testing/index"];
 const THREAD_ENTRY = "worker/thread/thread";
 /** Valid from every entry point and chunk. */
 const THREAD_MODULES = "../worker/thread-modules.cjs";
@@ -116,7 +116,8 @@ export default defineConfig({
     [...PUBLIC_ENTRIES, THREAD_ENTRY].map((entry) => [entry, path.join(src, `sdk/${entry}.ts`)]),
   ),
   platform: "node",
-  external: [THREAD_MODULES],
+  // The outbox relay loads the application's own `pg`.
+  external: [THREAD_MODULES, "pg"],
   makeAbsoluteExternalsRelative: false,
   plugins: [embedFiles, loadBuiltins, embedThread, wrapAsModules, collectLicenses],
   optimization: { inlineConst: false },

@@ -1,10 +1,11 @@
 // A temporary PostgreSQL server with default settings: it syncs every commit and has no replica.
-import { execFileSync, spawn } from "node:child_process";
+import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { chownSync, copyFileSync, existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { ended } from "../../test/cli/built-cli.js";
 import { freePorts } from "../../test/support/free-ports.js";
+import { descendantsOf } from "../../test/support/process-tree.js";
 import { runProgram } from "../../test/support/run-program.js";
 import { waitFor } from "../../test/support/wait-for.js";
 import { MissingTool } from "../headline/environments.js";
@@ -19,6 +20,10 @@ export interface Postgres {
   /** Without a database name. */
   readonly url: string;
   readonly pid: number;
+  /** `kill -9` for the server and all its processes. */
+  kill(): Promise<void>;
+  /** Starts the server again on its data and port. */
+  restart(): Promise<void>;
   stop(): Promise<void>;
 }
 
@@ -40,6 +45,15 @@ export function findPostgres(): string {
   return found;
 }
 
+export function hasPostgres(): boolean {
+  try {
+    return findPostgres() !== "";
+  } catch (error) {
+    if (error instanceof MissingTool) return false;
+    throw error;
+  }
+}
+
 /** @throws MissingTool */
 export async function startPostgres(env: NodeJS.ProcessEnv = {}): Promise<Postgres> {
   const bin = findPostgres();
@@ -48,19 +62,34 @@ export async function startPostgres(env: NodeJS.ProcessEnv = {}): Promise<Postgr
   const isRoot = process.getuid?.() === 0;
   if (isRoot) chownSync(folder, NOBODY.uid, NOBODY.gid);
   const options = { cwd: folder, ...(isRoot && NOBODY) };
-  const settings = ["-U", "postgres", "-A", "trust", "-E", "UTF8"];
+  const settings = ["-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync"];
   execFileSync(path.join(bin, "initdb"), ["-D", folder, ...settings], options);
   const address = ["-h", "127.0.0.1", "-p", String(port)];
-  const child = spawn(path.join(bin, "postgres"), ["-D", folder, "-k", folder, ...address], {
-    ...options,
-    env: { ...process.env, ...env, ...preloadFrom(folder, env) },
-  });
-  const exit = ended(child);
+  let child: ChildProcess | undefined;
+  let exit: Promise<unknown> | undefined;
   const server: Postgres = {
     url: `postgresql://postgres@127.0.0.1:${port}`,
-    pid: child.pid ?? Number.NaN,
+    get pid() {
+      return child?.pid ?? Number.NaN;
+    },
+    async kill() {
+      // Stopped first, so that it can neither start nor reap a process while they are listed.
+      child?.kill("SIGSTOP");
+      for (const { pid } of descendantsOf(server.pid)) process.kill(pid, "SIGKILL");
+      child?.kill("SIGKILL");
+      await exit;
+    },
+    async restart() {
+      child = spawn(path.join(bin, "postgres"), ["-D", folder, "-k", folder, ...address], {
+        ...options,
+        env: { ...process.env, ...env, ...preloadFrom(folder, env) },
+      });
+      exit = ended(child);
+      const isReady = path.join(bin, "pg_isready");
+      await waitFor("PostgreSQL is ready", async () => (await runProgram(isReady, address)).ok);
+    },
     async stop() {
-      child.kill("SIGQUIT");
+      child?.kill("SIGQUIT");
       await exit;
       rmSync(folder, { recursive: true, force: true });
       forget(server);
@@ -68,8 +97,7 @@ export async function startPostgres(env: NodeJS.ProcessEnv = {}): Promise<Postgr
   };
   remember(server);
   try {
-    const isReady = path.join(bin, "pg_isready");
-    await waitFor("PostgreSQL is ready", async () => (await runProgram(isReady, address)).ok);
+    await server.restart();
     return server;
   } catch (error) {
     await server.stop();

@@ -116,6 +116,30 @@ groups:
           summary: "Tasks of queue {{ $labels.queue }} are failing permanently"
           description: GET /dead-letters lists them with their errors. POST /dead-letters/retry retries them.
 
+      - alert: TaskmeshOutboxLag
+        expr: max by (job) (taskmesh_outbox_lag_seconds) > 60
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "An outbox row has waited {{ $value | humanizeDuration }} to become a task"
+          description: The relay's log shows whether it can reach the mesh. Rows of taskmesh_outbox with the status waiting have the reason in their error column.
+
+      - alert: TaskmeshOutboxRejected
+        expr: max by (job) (taskmesh_outbox_rows{status="rejected"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The outbox has {{ $value }} rejected rows"
+          description: Read their error column in taskmesh_outbox. Correct them and set their status to ready, or delete them.
+
+      - alert: TaskmeshOutboxUnreadable
+        expr: taskmesh_outbox_database_up == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot read the outbox"
+          description: PostgreSQL is unreachable, or the table or a privilege is missing. The relay's log shows the error.
+
       - alert: TaskmeshDiskFull
         expr: predict_linear(taskmesh_data_free_bytes[1h], 4 * 3600) < 0
         for: 10m

@@ -285,3 +285,21 @@ tests:
       - expr: 'count by (job) (ALERTS{alertname="TaskmeshWorkerStuck", alertstate="firing"})'
         eval_time: 2m
         exp_samples: [{ labels: '{job="a"}', value: 1 }]
+
+  - name: an outbox lags, has rejected rows or cannot be read, and a healthy one only has a backlog
+    interval: 1m
+    input_series:
+      - { series: 'taskmesh_outbox_lag_seconds{job="a", instance="r1"}', values: "0+60x5" }
+      - { series: 'taskmesh_outbox_lag_seconds{job="a", instance="r2"}', values: "0+60x5" }
+      - { series: 'taskmesh_outbox_rows{job="b", status="rejected"}', values: "0 2x5" }
+      - { series: 'taskmesh_outbox_database_up{job="c", instance="r1"}', values: "1 0x5" }
+      - { series: 'taskmesh_outbox_lag_seconds{job="d"}', values: "0 5 90 5 0 0" }
+      - { series: 'taskmesh_outbox_rows{job="d", status="ready"}', values: "900x5" }
+      - { series: 'taskmesh_outbox_database_up{job="d"}', values: "1 1 1 0 1 1" }
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertname=~"TaskmeshOutbox.*", alertstate="firing"})'
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="TaskmeshOutboxLag", job="a"}', value: 1 }
+          - { labels: '{alertname="TaskmeshOutboxRejected", job="b"}', value: 1 }
+          - { labels: '{alertname="TaskmeshOutboxUnreadable", job="c"}', value: 1 }

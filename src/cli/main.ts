@@ -28,6 +28,7 @@ import { gatewayCommand } from "./commands/cluster/gateway.js";
 import { importCommand } from "./import/command.js";
 import { keysCommand } from "./commands/security/keys.js";
 import { nodeCommand } from "./commands/cluster/node.js";
+import { outboxCommand } from "./outbox/command.js";
 import { printError } from "./terminal/output.js";
 import { probeCommand } from "./commands/cluster/probe.js";
 import { exemptLoopback } from "./connect/proxy-exemptions.js";
@@ -114,6 +115,7 @@ export function program(): Command {
     keysCommand(),
     redisCommand(),
     importCommand(),
+    outboxCommand(),
     callCommand(),
     chaosCommand(),
     scenarioCommand(),

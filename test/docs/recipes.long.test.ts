@@ -1,8 +1,9 @@
 // Each recipe runs with its printed command against a real mesh, and prints what its page shows.
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { startTestMesh, type TestMesh } from "taskmesh/testing";
+import { hasPostgres, startPostgres } from "../../bench/systems/postgres.js";
 import { buildCli, packageRoot } from "../cli/built-cli.js";
 import { codeBlocks } from "./code-blocks.js";
 import { ShellCommand } from "./shell-command.js";
@@ -22,20 +23,31 @@ afterAll(() => mesh.stop());
 const block = (recipe: string, language: string) =>
   codeBlocks(`recipes/${recipe}.md`, language).join("");
 
-function run(recipe: string): Promise<string> {
-  return new ShellCommand(block(recipe, "sh"), programs, { TASKMESH_NODES: mesh.nodes[0] }).exits();
+function run(recipe: string, more: NodeJS.ProcessEnv = {}): Promise<string> {
+  const env = { TASKMESH_NODES: mesh.nodes[0], ...more };
+  return new ShellCommand(block(recipe, "sh"), programs, env).exits();
 }
 
 test.for(recipes)("%s: the page shows the program's file", (recipe) => {
   expect(block(recipe, "ts")).toBe(readFileSync(path.join(programs, `${recipe}.ts`), "utf8"));
 });
 
-test.for(recipes.filter((recipe) => recipe !== "webhooks"))(
+test.for(recipes.filter((recipe) => !["webhooks", "mail-after-commit"].includes(recipe)))(
   "%s: the program prints the page's output",
   async (recipe) => {
     expect(await run(recipe)).toBe(block(recipe, "text"));
   },
 );
+
+test("mail-after-commit: only the sign-up that commits gets a mail", async (context) => {
+  if (!hasPostgres()) context.skip("PostgreSQL is missing");
+  const postgres = await startPostgres();
+  onTestFinished(() => postgres.stop());
+
+  const output = await run("mail-after-commit", { DATABASE_URL: `${postgres.url}/postgres` });
+
+  expect(output).toBe(block("mail-after-commit", "text"));
+});
 
 test("webhooks: every event is delivered, within the customer's rate limit", async () => {
   const lines = (await run("webhooks")).split("\n");

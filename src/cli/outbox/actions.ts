@@ -1,0 +1,108 @@
+// What `taskmesh outbox init` and `taskmesh outbox relay` do.
+import type { Config } from "../../platform/config/schema.js";
+import { captureGrpcLog, createLogger, logField } from "../../platform/telemetry/logger.js";
+import { serveMetrics } from "../../platform/telemetry/metrics-server.js";
+import type { NodeDirectory } from "../../rpc/calls/peers.js";
+import { directoryOf } from "../../sdk/client/mesh-place.js";
+import { Database, reasonOf } from "../../sdk/outbox/database.js";
+import { POLL_MS, RunningRelay } from "../../sdk/outbox/relay.js";
+import { OUTBOX_SQL } from "../../sdk/outbox/schema.js";
+import { relayClient } from "../../sdk/outbox/start-relay.js";
+import { channelOf, fetchOf } from "../connect/credentials.js";
+import { nodeAddress, nodePlaces } from "../connect/places.js";
+import { type CommonOptions, configOf } from "../context.js";
+import { exitCode, ExitError } from "../exit.js";
+import { host } from "../launcher/hosted.js";
+import { print } from "../terminal/output.js";
+
+/** Long enough for a batch that waits for an unavailable mesh. */
+const STOP_MS = 20_000;
+
+export interface InitOptions {
+  readonly databaseUrl?: string;
+  readonly print?: boolean;
+}
+
+export interface RelayOptions extends CommonOptions {
+  readonly databaseUrl?: string;
+  readonly nodes?: string;
+  readonly url?: string;
+  readonly token?: string;
+  readonly poll?: number;
+  readonly listen: boolean;
+  readonly metricsPort?: number;
+  readonly metricsHost: string;
+}
+
+export async function init(options: InitOptions): Promise<void> {
+  if (options.print === true) {
+    process.stdout.write(OUTBOX_SQL);
+    return;
+  }
+  const database = await databaseOf(options.databaseUrl);
+  await database.createTable().catch((error: unknown) => {
+    throw new ExitError(`cannot create taskmesh_outbox: ${reasonOf(error)}`);
+  });
+  print("taskmesh_outbox is ready");
+}
+
+export async function relay(options: RelayOptions): Promise<void> {
+  const { poll: pollMs = POLL_MS.default, listen, metricsHost, metricsPort } = options;
+  if (pollMs < POLL_MS.min || pollMs > POLL_MS.max)
+    throw usage(`--poll must be ${POLL_MS.min}ms to ${POLL_MS.max / 1_000}s`);
+  const database = await databaseOf(options.databaseUrl);
+  const { config } = configOf(options);
+  const directory = await nodesOf(options, config);
+  const channel = await channelOf(config, options.token);
+  const logger = createLogger({ log: config.log, fields: { [logField.component]: "outbox" } });
+  captureGrpcLog(logger);
+  const start = async (): Promise<RunningRelay> => {
+    const mesh = relayClient(directory, channel);
+    const running = new RunningRelay({
+      ...{ database, mesh, pollMs, listen },
+      log: ({ level, message, fields }) => logger[level](fields, message),
+      closeMesh: () => mesh.stop(),
+    });
+    if (metricsPort !== undefined) {
+      await serveMetrics({
+        host: metricsHost,
+        port: metricsPort,
+        text: () => running.metrics(),
+        onError: (error) => logger.error(`cannot collect metrics: ${reasonOf(error)}`),
+      }).catch(async (error: unknown) => {
+        await running.stop();
+        throw new ExitError(`cannot serve metrics: ${reasonOf(error)}`);
+      });
+    }
+    logger.info("the relay has started");
+    return running;
+  };
+  await host({ start, logger, stopTimeoutMs: STOP_MS });
+}
+
+async function databaseOf(given: string | undefined): Promise<Database> {
+  const url = given ?? process.env["DATABASE_URL"];
+  if (url === undefined) throw usage("pass --database-url, or set DATABASE_URL");
+  const source = given === undefined ? "DATABASE_URL" : "--database-url";
+  return Database.at(url, source).catch((error: unknown) => {
+    throw usage(reasonOf(error));
+  });
+}
+
+async function nodesOf(
+  { nodes, url, token }: RelayOptions,
+  config: Config,
+): Promise<NodeDirectory> {
+  if (nodes !== undefined && url !== undefined) throw usage("pass either --nodes or --url");
+  const configured = nodePlaces(config).map(({ port }) => nodeAddress(config, port));
+  const place = url === undefined ? { nodes: nodes?.split(",") ?? configured } : { gateway: url };
+  return directoryOf(place, () => Promise.resolve(fetchOf(config, token))).catch(
+    (error: unknown) => {
+      throw usage(`${url === undefined ? "--nodes" : "--url"}: ${reasonOf(error)}`);
+    },
+  );
+}
+
+function usage(line: string): ExitError {
+  return new ExitError(line, exitCode.usage);
+}

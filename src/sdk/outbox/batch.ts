@@ -1,0 +1,195 @@
+// Submits a batch of rows in order, and decides what becomes of each.
+import { DEFAULT_QUEUE } from "../../contract/input/identifiers.js";
+import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { RefusedError } from "../../rpc/calls/client-errors.js";
+import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
+import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
+import { isOfTheMoment } from "../../rpc/transport/call-outcome.js";
+import { submissionOfRow } from "./row-submission.js";
+import type { BatchTransaction, Blocker, Row, Verdict } from "./table.js";
+
+/** No round starts after this long, so that a long line does not keep the transaction open. */
+const BATCH_MS = 1_000;
+/** The mesh keeps an idempotency key for 24 hours. An older row is first looked up by its ID. */
+const KEY_TRUSTED_MS = 23 * 3_600_000;
+const RELAYED: Verdict = { status: "relayed" };
+const NEVER_ABORTED = new AbortController().signal;
+
+export type RelayMesh = Pick<MeshCalls, "submitAll" | "call" | "get">;
+
+interface Item {
+  readonly row: Row;
+  readonly request: SubmitTaskRequest;
+  /** The row may not pass an earlier row in one of these. */
+  lines: readonly string[];
+}
+
+export class Batch {
+  /** A row without a verdict stays as it is. */
+  readonly verdicts = new Map<Row, Verdict>();
+  readonly #mesh: RelayMesh;
+  readonly #rows: readonly Row[];
+  /** For each line, the `seq` of its earliest waiting row. */
+  readonly #blocked = new Map<string, bigint>();
+  #items: Item[] = [];
+  #failure: Error | undefined;
+
+  constructor(mesh: RelayMesh, rows: readonly Row[]) {
+    this.#mesh = mesh;
+    this.#rows = rows;
+    for (const row of rows) {
+      try {
+        const request = submissionOfRow(row);
+        const lines = [row.keyLine, row.debounceLine].filter((line) => line !== null);
+        this.#items.push({ row, request, lines });
+      } catch (error) {
+        if (!(error instanceof RefusedError)) throw error;
+        this.verdicts.set(row, { status: "rejected", error: `${error.code}: ${error.message}` });
+      }
+    }
+  }
+
+  /** The temporary failure of the mesh that ended the batch, if any. */
+  get failure(): Error | undefined {
+    return this.#failure;
+  }
+
+  /**
+   * The mesh accepts or rejects the items of a call independently, so a later item could pass one that
+   * fails temporarily. Each round therefore sends at most one row of each line.
+   */
+  async submit(table: Pick<BatchTransaction, "blockers">): Promise<void> {
+    const needed = new Set(this.#items.flatMap(needsOf));
+    const blockers = await table.blockers(this.#rows, [...needed]);
+    for (const { line, seq } of blockers) this.#blocked.set(line, BigInt(seq));
+    await this.#releaseUnorderedKeys(blockers);
+    await this.#skipSubmittedLongAgo();
+    const endsAtMs = performance.now() + BATCH_MS;
+    while (this.#failure === undefined && this.#items.length > 0) {
+      const round = this.#takeRound();
+      const outcomes = await this.#mesh.submitAll(round.map(({ request }) => request));
+      for (const [at, item] of round.entries()) {
+        const outcome = outcomes[at];
+        if (outcome?.$case === "submitted") this.verdicts.set(item.row, RELAYED);
+        else this.#fail(item, outcome?.error);
+      }
+      if (performance.now() >= endsAtMs) return;
+    }
+  }
+
+  /** A concurrency key is only a line if its queue is ordered. The mesh is asked only if it matters. */
+  async #releaseUnorderedKeys(blockers: readonly Blocker[]): Promise<void> {
+    const seen = new Set(blockers.map(({ line }) => line));
+    const contested = new Set<string>();
+    for (const { row, request } of this.#items) {
+      if (row.keyLine === null) continue;
+      if (seen.has(row.keyLine)) contested.add(request.queue);
+      seen.add(row.keyLine);
+    }
+    const unordered = new Set<string>();
+    await Promise.all(
+      [...contested].map(async (queue) => {
+        if (!(await this.#mayBeOrdered(queue))) unordered.add(queue);
+      }),
+    );
+    for (const item of this.#items) {
+      if (unordered.has(item.request.queue))
+        item.lines = item.lines.filter((line) => line !== item.row.keyLine);
+    }
+  }
+
+  async #mayBeOrdered(name: string): Promise<boolean> {
+    try {
+      const { queue } = await this.#mesh.call("getQueue", { name: name || DEFAULT_QUEUE });
+      return queue?.controls?.limits?.perKey?.ordered === true;
+    } catch (error) {
+      if (isTemporary(error)) this.#failure ??= asError(error);
+      return codeOf(error) !== "not_found";
+    }
+  }
+
+  async #skipSubmittedLongAgo(): Promise<void> {
+    const old = this.#items.filter(({ row }) => row.ageMs >= KEY_TRUSTED_MS);
+    if (old.length === 0 || this.#failure !== undefined) return;
+    await Promise.all(
+      old.map(async (item) => {
+        const request = { id: item.row.id, waitMs: 0, linearizable: true, minIndex: 0 };
+        try {
+          await this.#mesh.get(request, NEVER_ABORTED);
+          this.verdicts.set(item.row, RELAYED);
+        } catch (error) {
+          if (codeOf(error) !== "not_found") this.#fail(item, error);
+        }
+      }),
+    );
+    this.#items = this.#items.filter(({ row }) => !this.verdicts.has(row));
+  }
+
+  /** Removes the items that can be sent now, and those that must wait for a blocked line. */
+  #takeRound(): Item[] {
+    const round: Item[] = [];
+    const later: Item[] = [];
+    const taken = new Set<string>();
+    for (const item of this.#items) {
+      const needs = needsOf(item);
+      const blocker = needs
+        .map((line) => this.#blocked.get(line))
+        .find((seq) => seq !== undefined && seq < BigInt(item.row.seq));
+      if (blocker !== undefined) {
+        this.#hold(item, `waits for the row with seq ${blocker}`);
+        continue;
+      }
+      (needs.some((line) => taken.has(line)) ? later : round).push(item);
+      for (const line of holdsOf(item)) taken.add(line);
+    }
+    this.#items = later;
+    return round;
+  }
+
+  #fail(item: Item, error: unknown): void {
+    if (!(error instanceof MeshRefusal) || isTemporary(error)) {
+      this.#failure ??= asError(error);
+      return;
+    }
+    const { code, message } = error.problem;
+    const reason = `${code}: ${message}`;
+    // "gone" means that the task has already run and been removed.
+    if (code === "gone") this.verdicts.set(item.row, RELAYED);
+    else if (code === "invalid_field" || code === "body_too_large")
+      this.verdicts.set(item.row, { status: "rejected", error: reason });
+    // A deploy can make it valid without a change to the row: a new worker, permission or mesh version.
+    else this.#hold(item, reason);
+  }
+
+  #hold(item: Item, error: string): void {
+    this.verdicts.set(item.row, { status: "waiting", error });
+    const seq = BigInt(item.row.seq);
+    for (const line of holdsOf(item)) {
+      if (seq <= (this.#blocked.get(line) ?? seq)) this.#blocked.set(line, seq);
+    }
+  }
+}
+
+function needsOf({ lines, request }: Item): readonly string[] {
+  return [...lines, ...request.after];
+}
+
+function holdsOf({ lines, row }: Item): readonly string[] {
+  return [...lines, row.id];
+}
+
+/** Whether the failure says nothing about the row. An error that may be specific to it must not stall the others. */
+function isTemporary(error: unknown): boolean {
+  if (!(error instanceof MeshRefusal)) return true;
+  const { code } = error.problem;
+  if (code === "not_upgraded" || code === "internal") return false;
+  return code === "unauthenticated" || isOfTheMoment(error.problem);
+}
+
+function codeOf(error: unknown): string | undefined {
+  return error instanceof MeshRefusal ? error.problem.code : undefined;
+}
+
+function asError(error: unknown): Error {
+  return error instanceof Error ? error : new Error(String(error));
+}

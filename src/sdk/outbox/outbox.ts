@@ -1,0 +1,95 @@
+// Writes tasks to the outbox table on the caller's transaction. It needs no driver and no mesh.
+import { withDefaults } from "../../contract/task-types/define-tasks.js";
+import type { DataOf, SubmitOptions, TaskTypes } from "../../contract/task-types/index.js";
+import { invalidField } from "../../rpc/calls/client-errors.js";
+import { holdTo, isArray, isObject } from "../../rpc/calls/option-rules.js";
+import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
+import { taskIds } from "../../rpc/transport/task-ids.js";
+import type { Submission } from "../client/client.js";
+
+/** Runs SQL with `$1` parameters on the caller's transaction, as a client of `pg` does. */
+export interface Transaction {
+  query(text: string, values: string[]): PromiseLike<unknown>;
+}
+
+export interface OutboxOptions<Types extends TaskTypes = TaskTypes> {
+  /** Task types from `defineTasks`. Default: any type, with any data. */
+  readonly tasks?: Types | undefined;
+}
+
+/** Writes tasks that exist only if the caller's transaction commits. Created by `createOutbox`. */
+export interface Outbox<Types extends TaskTypes = TaskTypes> {
+  /**
+   * Writes a task and returns its ID. If one of its keys matches an existing task, no task gets that ID.
+   *
+   * @throws RefusedError "invalid_field", before anything is written; the driver's errors
+   */
+  submit<Name extends keyof Types & string>(
+    transaction: Transaction,
+    type: Name,
+    data: DataOf<Types[Name]>,
+    options?: SubmitOptions,
+  ): Promise<string>;
+  /** Writes several tasks in one statement, or none if one is invalid. Returns their IDs in order. */
+  submitMany(transaction: Transaction, tasks: readonly Submission<Types>[]): Promise<string[]>;
+}
+
+// All values are text, so that no driver encodes the JSON a second time.
+const INSERT = `INSERT INTO taskmesh_outbox (id, type, data, options)
+SELECT id, type, data::json, options::jsonb
+FROM json_to_recordset($1::text::json) AS task (id text, type text, data text, options text)`;
+
+/** Returns a writer for the outbox table. It opens no connection. */
+export function createOutbox<const Types extends TaskTypes = TaskTypes>(
+  options: OutboxOptions<Types> = {},
+): Outbox<Types> {
+  holdTo({ tasks: [isObject, "must be the result of defineTasks()"] }, options);
+  const newId = taskIds();
+
+  async function rowOf(type: string, value: unknown, given: SubmitOptions) {
+    const declared = options.tasks?.[type];
+    const resolved = withDefaults(declared, given);
+    const data = await dataTextOf(type, value, declared);
+    const { traceparent, tracestate } = submissionOf(type, data, resolved);
+    const stored = { ...resolved, traceparent: traceparent || undefined, tracestate };
+    return { id: newId(), type, data, options: JSON.stringify(stored) };
+  }
+
+  return {
+    async submit(transaction, type, data, given = {}) {
+      const row = await rowOf(type, data, given);
+      await insert(transaction, [row]);
+      return row.id;
+    },
+    async submitMany(transaction, tasks) {
+      if (!isArray(tasks) || !tasks.every(isObject))
+        throw invalidField("tasks", "must be an array of objects with type and data");
+      const rows = [];
+      for (const { type, data, ...given } of tasks) rows.push(await rowOf(type, data, given));
+      await insert(transaction, rows);
+      return rows.map(({ id }) => id);
+    },
+  };
+}
+
+async function insert(transaction: Transaction, rows: readonly object[]): Promise<void> {
+  if (!isObject(transaction) || typeof transaction.query !== "function") {
+    const rule =
+      "must have a query(text, values) method, as a pg client or fromDrizzle(tx, sql) has";
+    throw invalidField("transaction", rule);
+  }
+  await transaction.query(INSERT, [JSON.stringify(rows)]);
+}
+
+/** Adapts a transaction of Drizzle ORM. `sql` is the template tag that `drizzle-orm` exports. */
+export function fromDrizzle<Query>(
+  transaction: { execute(query: NoInfer<Query>): PromiseLike<unknown> },
+  sql: (strings: TemplateStringsArray, ...values: string[]) => Query,
+): Transaction {
+  return {
+    query(text, values) {
+      const strings = text.split(/\$\d+/);
+      return transaction.execute(sql(Object.assign(strings, { raw: strings }), ...values));
+    },
+  };
+}

@@ -1,0 +1,220 @@
+// The relay's loop: it moves committed rows to the mesh, and outlasts outages of both.
+import type { Client } from "pg";
+import type { WorkerLog } from "../worker/worker-options.js";
+import { Batch, type RelayMesh } from "./batch.js";
+import { type Database, disconnect, reasonOf } from "./database.js";
+import { metricsText } from "./metrics.js";
+import { CHANNEL } from "./schema.js";
+import { BatchTransaction, readBacklog, type Row, type RowStatus } from "./table.js";
+
+export const POLL_MS = { min: 1, default: 250, max: 60_000 } as const;
+/** How long a call looks for a leader before the relay lets another relay try. */
+export const MESH_RETRY_MS = 5_000;
+/** Not every commit notifies, so polls follow any activity closely and then slow down. */
+const FIRST_POLL_MS = 5;
+const POLL_GROWTH = 3;
+const RETRY_MS = { min: 100, max: 2_000 } as const;
+/** The pause after a pass over the waiting rows grows with the time that it took. */
+const SWEEP_PAUSE = { minMs: 1_000, maxMs: 30_000, factor: 10 } as const;
+const FIRST_SEQ = "0";
+
+/** A running relay, created by `startRelay`. */
+export interface Relay {
+  /** Reads the table's lag and size, and returns them in Prometheus' text format. */
+  metrics(): Promise<string>;
+  /** Finishes the current batch and closes the connections. Other rows stay for the next relay. */
+  stop(): Promise<void>;
+}
+
+export interface RelayParts {
+  readonly database: Database;
+  readonly mesh: RelayMesh;
+  readonly pollMs: number;
+  readonly listen: boolean;
+  readonly log: WorkerLog;
+  /** Called once the relay has stopped. */
+  readonly closeMesh: () => void;
+}
+
+class MeshFailure extends Error {}
+
+/** "locked" means that another relay is working on a batch. */
+type Progress =
+  { readonly kind: "locked" | "empty" } | { readonly kind: "rows"; readonly nextSeq: string };
+
+/** A pass over the waiting rows, in order. Its batches alternate with those of new rows. */
+interface Sweep {
+  readonly startsAtMs: number;
+  fromSeq: string;
+  workMs: number;
+}
+
+export class RunningRelay implements Relay {
+  readonly #parts: RelayParts;
+  readonly #stopped: Promise<void>;
+  #client: Client | undefined;
+  #sweep: Sweep = { startsAtMs: 0, fromSeq: FIRST_SEQ, workMs: 0 };
+  #relayed = 0;
+  #isStopping = false;
+  #isNotified = false;
+  #doubtsMesh = false;
+  #pause: { readonly end: () => void; readonly isIdle: boolean } | undefined;
+  /** The failure that was logged last, until a batch succeeds. */
+  #failure: string | undefined;
+
+  constructor(parts: RelayParts) {
+    this.#parts = parts;
+    this.#stopped = this.#run();
+  }
+
+  async metrics(): Promise<string> {
+    const backlog = await this.#parts.database.withConnection(readBacklog).catch(() => undefined);
+    return metricsText(backlog, this.#relayed);
+  }
+
+  stop(): Promise<void> {
+    this.#isStopping = true;
+    this.#pause?.end();
+    return this.#stopped;
+  }
+
+  async #run(): Promise<void> {
+    let idleMs = FIRST_POLL_MS;
+    let failures = 0;
+    while (!this.#isStopping) {
+      try {
+        if (this.#takeNotification()) idleMs = FIRST_POLL_MS;
+        const isBusy = await this.#step();
+        failures = 0;
+        this.#report(undefined);
+        if (isBusy) {
+          idleMs = FIRST_POLL_MS;
+        } else if (!this.#isNotified) {
+          await this.#sleep(Math.min(idleMs, this.#parts.pollMs), true);
+          idleMs = Math.min(idleMs * POLL_GROWTH, POLL_MS.max);
+        }
+      } catch (error) {
+        const isMesh = (this.#doubtsMesh = error instanceof MeshFailure);
+        this.#report(`${isMesh ? "the mesh" : "PostgreSQL"} failed: ${reasonOf(error)}`);
+        if (!isMesh) await this.#disconnect();
+        failures += 1;
+        await this.#sleep(Math.min(RETRY_MS.min * 2 ** (failures - 1), RETRY_MS.max), false);
+      }
+    }
+    await this.#disconnect();
+    this.#parts.closeMesh();
+  }
+
+  /** Returns whether there may be more to do immediately. */
+  async #step(): Promise<boolean> {
+    if (this.#doubtsMesh) await this.#reachMesh();
+    const client = await this.#connect();
+    // No position is kept for new rows, so a transaction that commits late cannot be skipped.
+    const ready = await this.#relayBatch(client, "ready", FIRST_SEQ);
+    if (ready.kind === "locked") return false;
+    const hadRows = ready.kind === "rows";
+    const sweep = this.#sweep;
+    const startedAtMs = performance.now();
+    if (startedAtMs < sweep.startsAtMs || this.#isStopping) return hadRows;
+    const waiting = await this.#relayBatch(client, "waiting", sweep.fromSeq);
+    if (waiting.kind === "locked") return hadRows;
+    if (waiting.kind === "rows") {
+      sweep.fromSeq = waiting.nextSeq;
+      sweep.workMs += performance.now() - startedAtMs;
+      return true;
+    }
+    const { minMs, maxMs, factor } = SWEEP_PAUSE;
+    const pauseMs = Math.min(Math.max(sweep.workMs * factor, minMs), maxMs);
+    this.#sweep = { startsAtMs: performance.now() + pauseMs, fromSeq: FIRST_SEQ, workMs: 0 };
+    return hadRows;
+  }
+
+  async #relayBatch(client: Client, status: RowStatus, fromSeq: string): Promise<Progress> {
+    const transaction = await BatchTransaction.begin(client);
+    if (transaction === undefined) return { kind: "locked" };
+    const rows = await transaction.read(status, fromSeq);
+    const batch = new Batch(this.#parts.mesh, rows);
+    await batch.submit(transaction);
+    await transaction.commit(batch.verdicts);
+    this.#record(batch, status);
+    if (batch.failure !== undefined) throw new MeshFailure(batch.failure.message);
+    const last = rows.at(-1);
+    if (last === undefined) return { kind: "empty" };
+    const undecided = rows.find((row) => !batch.verdicts.has(row));
+    return { kind: "rows", nextSeq: undecided?.seq ?? String(BigInt(last.seq) + 1n) };
+  }
+
+  /** Counts the delivered rows, and logs one line for each kind of row that was newly set aside. */
+  #record({ verdicts }: Batch, previous: RowStatus): void {
+    const kept = new Map<string, { row: Row; error: string; rows: number }>();
+    for (const [row, verdict] of verdicts) {
+      if (verdict.status === "relayed") this.#relayed += 1;
+      else if (verdict.status !== previous) {
+        const first = kept.get(verdict.status) ?? { row, error: verdict.error, rows: 0 };
+        kept.set(verdict.status, { ...first, rows: first.rows + 1 });
+      }
+    }
+    for (const [status, { row, error, rows }] of kept) {
+      this.#log("warn", `rows of taskmesh_outbox are ${status}`, { rows, firstId: row.id, error });
+    }
+  }
+
+  /** A relay that is cut off from the mesh must not keep taking the lock from those that are not. */
+  async #reachMesh(): Promise<void> {
+    await this.#parts.mesh.call("getCluster", { withoutCounts: true }).catch((cause: unknown) => {
+      throw new MeshFailure(reasonOf(cause), { cause });
+    });
+    this.#doubtsMesh = false;
+  }
+
+  async #connect(): Promise<Client> {
+    if (this.#client !== undefined) return this.#client;
+    const wake = (): void => {
+      this.#isNotified = true;
+      if (this.#pause?.isIdle === true) this.#pause.end();
+    };
+    const client = (this.#client = await this.#parts.database.connect(wake));
+    if (this.#parts.listen) await client.on("notification", wake).query(`LISTEN ${CHANNEL}`);
+    return client;
+  }
+
+  async #disconnect(): Promise<void> {
+    const client = this.#client;
+    this.#client = undefined;
+    if (client !== undefined) await disconnect(client);
+  }
+
+  #takeNotification(): boolean {
+    const isNotified = this.#isNotified;
+    this.#isNotified = false;
+    return isNotified;
+  }
+
+  /** @param isIdle whether a notification ends the pause */
+  async #sleep(ms: number, isIdle: boolean): Promise<void> {
+    if (this.#isStopping) return;
+    let timer: NodeJS.Timeout | undefined;
+    await new Promise<void>((end) => {
+      timer = setTimeout(end, ms);
+      this.#pause = { end, isIdle };
+    });
+    clearTimeout(timer);
+    this.#pause = undefined;
+  }
+
+  /** Logs a failure when it begins or changes, instead of on every retry. */
+  #report(failure: string | undefined): void {
+    if (failure === this.#failure) return;
+    this.#failure = failure;
+    if (failure === undefined) this.#log("info", "the relay has recovered");
+    else this.#log("warn", `${failure}; retrying`);
+  }
+
+  #log(level: "info" | "warn", message: string, fields = {}): void {
+    try {
+      this.#parts.log({ level, message, fields });
+    } catch {
+      // A broken logger must not stop the relay.
+    }
+  }
+}

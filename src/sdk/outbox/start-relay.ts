@@ -1,0 +1,75 @@
+// Starts a relay inside an application's process.
+import type { ChannelCredentials } from "@grpc/grpc-js";
+import { MeshClient } from "../../rpc/calls/mesh-client.js";
+import { FLAG, holdTo, isWhole, type Rule, type Rules } from "../../rpc/calls/option-rules.js";
+import type { NodeDirectory } from "../../rpc/calls/peers.js";
+import { directoryOf, type MeshPlace } from "../client/mesh-place.js";
+import { PROOF_RULES, type Proofs, securedBy } from "../client/secured.js";
+import type { WorkerLog } from "../worker/worker-options.js";
+import { Database } from "./database.js";
+import { MESH_RETRY_MS, POLL_MS, type Relay, RunningRelay } from "./relay.js";
+
+/** Connection options, as for a client, plus the relay's settings. */
+export type RelayOptions = MeshPlace &
+  Proofs & {
+    /** `postgresql://user:password@host:5432/database`. Add `?sslmode=verify-full` for TLS. */
+    readonly databaseUrl: string;
+    /** The longest time between two reads of the table, 1 to 60,000 milliseconds. Default: 250. */
+    readonly pollMs?: number | undefined;
+    /** Whether to use LISTEN in addition to polling. Turn it off behind a transaction pooler. Default: true. */
+    readonly listen?: boolean | undefined;
+    /** Receives log lines. Default: they are written to stderr. */
+    readonly log?: WorkerLog | undefined;
+  };
+
+/** These are validated where they are used. */
+const ANY: Rule = [() => true, ""];
+const RULES: Rules<RelayOptions> = {
+  nodes: ANY,
+  gateway: ANY,
+  registry: ANY,
+  ...PROOF_RULES,
+  databaseUrl: ANY,
+  pollMs: [
+    (value) => isWhole(value) && Number(value) >= POLL_MS.min && Number(value) <= POLL_MS.max,
+    `must be a whole number from ${POLL_MS.min} to ${POLL_MS.max}`,
+  ],
+  listen: FLAG,
+  log: [(value) => typeof value === "function", "must be a function"],
+};
+
+/**
+ * Starts a relay, which runs until `stop`. It does not wait for PostgreSQL or the mesh: failures are
+ * logged and retried.
+ *
+ * @throws RefusedError "invalid_field"; Error if `pg` is not installed
+ */
+export async function startRelay(options: RelayOptions): Promise<Relay> {
+  holdTo(RULES, options);
+  const { databaseUrl, pollMs = POLL_MS.default, listen = true, log = writeLine } = options;
+  const database = await Database.at(databaseUrl);
+  const secured = await securedBy(options);
+  try {
+    const mesh = relayClient(await directoryOf(options, secured.fetch), secured.channel);
+    const closeMesh = (): void => {
+      mesh.stop();
+      secured.close();
+    };
+    return new RunningRelay({ database, mesh, pollMs, listen, log, closeMesh });
+  } catch (error) {
+    secured.close();
+    throw error;
+  }
+}
+
+/** @internal */
+export function relayClient(directory: NodeDirectory, channel?: ChannelCredentials): MeshClient {
+  const mesh = new MeshClient({ directory, retryForMs: MESH_RETRY_MS, channel });
+  mesh.start();
+  return mesh;
+}
+
+const writeLine: WorkerLog = ({ message, fields }) => {
+  const more = Object.keys(fields).length === 0 ? "" : ` ${JSON.stringify(fields)}`;
+  process.stderr.write(`taskmesh outbox: ${message}${more}\n`);
+};

@@ -1,0 +1,149 @@
+// The relay's queries. All state is local to a transaction, so they work through a transaction pooler.
+import type { Client } from "pg";
+import { DEFAULT_QUEUE } from "../../contract/input/identifiers.js";
+import { LOCKS } from "./schema.js";
+
+const BATCH_ROWS = 1_000;
+/** A batch ends with the row that reaches this size. A larger row is rejected without being read. */
+export const MAX_BYTES = 8 * 1_048_576;
+const MAX_ERROR_LENGTH = 1_000;
+
+export type RowStatus = "ready" | "waiting" | "rejected";
+
+export interface Row {
+  /** The order of insertion, a bigint. */
+  readonly seq: string;
+  readonly id: string;
+  readonly type: string;
+  /** JSON text. It is never parsed and written again, which would round large numbers. */
+  readonly data: string;
+  readonly options: string;
+  readonly bytes: number;
+  /** By the database's clock. */
+  readonly ageMs: number;
+  /** Rows that share a line must reach the mesh in order. A row's ID is also a line. */
+  readonly keyLine: string | null;
+  readonly debounceLine: string | null;
+}
+
+/** An earlier row, outside the batch, that has not reached the mesh. */
+export interface Blocker {
+  readonly line: string;
+  readonly seq: string;
+}
+
+export type Verdict =
+  | { readonly status: "relayed" }
+  | { readonly status: "waiting" | "rejected"; readonly error: string };
+
+/** What the outbox holds. */
+export interface Backlog {
+  /** The age of the oldest row that is not rejected, or 0. */
+  readonly lagSeconds: number;
+  readonly rows: Readonly<Record<RowStatus, number>>;
+}
+
+const KEY_LINE = `'key ' || coalesce(nullif(options->>'queue', ''), '${DEFAULT_QUEUE}') || ' ' || (options->>'concurrencyKey')`;
+const DEBOUNCE_LINE = `'debounce ' || type || ' ' || (options#>>'{debounce,key}')`;
+
+// The idle timeout frees the lock of a frozen relay. A commit that a crash loses only causes a resend,
+// so it need not wait for the disk. The table's statistics are always stale, so plans are pinned to its indexes.
+const BEGIN = `BEGIN ISOLATION LEVEL READ COMMITTED;
+SET LOCAL idle_in_transaction_session_timeout = '30s'; SET LOCAL statement_timeout = '20s';
+SET LOCAL synchronous_commit = off;
+SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL jit = off;
+SELECT WHERE pg_try_advisory_xact_lock(${LOCKS.relay}, 'taskmesh_outbox'::regclass::oid::integer)`;
+
+const ifFits = (column: string): string => `CASE WHEN bytes <= ${MAX_BYTES} THEN ${column} END`;
+
+const READ = `SELECT batch.seq::text, id, bytes,
+  coalesce(${ifFits("type")}, '') AS type,
+  coalesce(${ifFits("data::text")}, 'null') AS data,
+  coalesce(${ifFits("options::text")}, 'null') AS options,
+  ${ifFits(KEY_LINE)} AS "keyLine", ${ifFits(DEBOUNCE_LINE)} AS "debounceLine",
+  floor((date_part('epoch', clock_timestamp()) - date_part('epoch', created_at)) * 1000) AS "ageMs"
+FROM (
+  SELECT *, sum(bytes) OVER (ORDER BY seq) - bytes AS bytes_before FROM taskmesh_outbox
+  WHERE status = $1 AND seq >= $2 ORDER BY seq LIMIT ${BATCH_ROWS}
+) batch WHERE bytes_before < ${MAX_BYTES} ORDER BY batch.seq`;
+
+const BLOCKERS = `SELECT line, min(seq)::text AS seq
+FROM taskmesh_outbox, LATERAL (VALUES (id::text), (${KEY_LINE}), (${DEBOUNCE_LINE})) lines (line)
+WHERE status IN ('ready', 'waiting') AND seq < $1 AND seq <> ALL ($2::bigint[]) AND line = ANY ($3::text[])
+GROUP BY line`;
+
+const DELETE = "DELETE FROM taskmesh_outbox WHERE seq = ANY ($1::bigint[])";
+
+const KEEP = `UPDATE taskmesh_outbox stored SET status = kept.status, error = kept.error
+FROM unnest($1::bigint[], $2::text[], $3::text[]) kept (seq, status, error)
+WHERE stored.seq = ANY ($1::bigint[]) AND stored.seq = kept.seq
+  AND (stored.status, stored.error) IS DISTINCT FROM (kept.status, kept.error)`;
+
+const BACKLOG = `SELECT status, count(*)::float8 AS count,
+  date_part('epoch', clock_timestamp()) - date_part('epoch', min(created_at)) AS age
+FROM taskmesh_outbox GROUP BY status`;
+
+/** The transaction of one batch. Only one relay has one at a time, which keeps rows in order. */
+export class BatchTransaction {
+  readonly #client: Client;
+
+  private constructor(client: Client) {
+    this.#client = client;
+  }
+
+  /** Returns undefined if another relay is working on a batch. */
+  static async begin(client: Client): Promise<BatchTransaction | undefined> {
+    // The driver returns a result for each statement, which its types do not reflect.
+    const results = [await client.query(BEGIN)].flat();
+    if (results.at(-1)?.rowCount === 1) return new BatchTransaction(client);
+    await client.query("ROLLBACK");
+    return undefined;
+  }
+
+  async read(status: RowStatus, fromSeq: string): Promise<Row[]> {
+    return (await this.#client.query<Row>(READ, [status, fromSeq])).rows;
+  }
+
+  /** Returns the earliest blocker of each line that has one. */
+  async blockers(batch: readonly Row[], lines: readonly string[]): Promise<Blocker[]> {
+    if (lines.length === 0) return [];
+    const seqs = batch.map(({ seq }) => seq);
+    return (await this.#client.query<Blocker>(BLOCKERS, [seqs.at(-1), seqs, lines])).rows;
+  }
+
+  async commit(verdicts: ReadonlyMap<Row, Verdict>): Promise<void> {
+    const relayed: string[] = [];
+    const kept = { seqs: [] as string[], statuses: [] as string[], errors: [] as string[] };
+    for (const [{ seq }, verdict] of verdicts) {
+      if (verdict.status === "relayed") {
+        relayed.push(seq);
+        continue;
+      }
+      kept.seqs.push(seq);
+      kept.statuses.push(verdict.status);
+      kept.errors.push(storable(verdict.error));
+    }
+    if (relayed.length > 0) await this.#client.query(DELETE, [relayed]);
+    if (kept.seqs.length > 0)
+      await this.#client.query(KEEP, [kept.seqs, kept.statuses, kept.errors]);
+    await this.#client.query("COMMIT");
+  }
+}
+
+/** An error can quote a character that the database cannot store, which would fail the batch forever. */
+function storable(error: string): string {
+  return error
+    .slice(0, MAX_ERROR_LENGTH)
+    .replace(/[^ -~]/g, (other) => `\\u${other.charCodeAt(0).toString(16).padStart(4, "0")}`);
+}
+
+export async function readBacklog(client: Client): Promise<Backlog> {
+  const groups = await client.query<{ status: RowStatus; count: number; age: number }>(BACKLOG);
+  const rows = { ready: 0, waiting: 0, rejected: 0 };
+  let lagSeconds = 0;
+  for (const { status, count, age } of groups.rows) {
+    rows[status] = count;
+    if (status !== "rejected") lagSeconds = Math.max(lagSeconds, age);
+  }
+  return { lagSeconds, rows };
+}

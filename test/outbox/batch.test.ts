@@ -1,0 +1,102 @@
+// A batch against a mesh that fails single items, which a real one does too rarely to test.
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import { SubmitTaskResponse } from "../../src/gen/mesh/v1/task_service.js";
+import { MeshRefusal, unavailable } from "../../src/rpc/calls/mesh-refusal.js";
+import { taskIds } from "../../src/rpc/transport/task-ids.js";
+import { Batch, type RelayMesh } from "../../src/sdk/outbox/batch.js";
+import type { Row } from "../../src/sdk/outbox/table.js";
+
+const newId = taskIds();
+const NO_BLOCKERS = { blockers: () => Promise.resolve([]) };
+const ACCEPTED = {
+  $case: "submitted",
+  value: SubmitTaskResponse.decode(new Uint8Array()),
+} as const;
+
+function rowsOf(keys: readonly string[], line: "keyLine" | "debounceLine" = "keyLine"): Row[] {
+  return keys.map((key, seq) => ({
+    ...{ seq: String(seq), id: newId(), type: "entry", data: String(seq), options: "{}" },
+    ...{ bytes: 1, ageMs: 0, keyLine: null, debounceLine: null, [line]: key },
+  }));
+}
+
+function refusal(code: string, httpStatus: number): MeshRefusal {
+  const problem = { code, httpStatus, message: "no", field: "", retryAfterMs: 0, logTimeMs: 0 };
+  return new MeshRefusal(problem);
+}
+
+/** `calls` has the accepted rows of each call. */
+function meshWith(failureOf: () => Error | undefined, queueError = refusal("forbidden", 403)) {
+  const calls: number[][] = [];
+  const mesh: RelayMesh = {
+    submitAll(items) {
+      const errors = items.map(failureOf);
+      calls.push(items.filter((_, at) => !errors[at]).map(({ data }) => Number(data)));
+      return Promise.resolve(
+        errors.map((error) => (error ? { $case: "failed", error } : ACCEPTED)),
+      );
+    },
+    call: () => Promise.reject(queueError),
+    get: () => Promise.reject(refusal("not_found", 404)),
+  };
+  return { mesh, calls };
+}
+
+test.for(["keyLine", "debounceLine"] as const)(
+  "rows that share a %s keep their order, whichever items fail temporarily",
+  async (line) => {
+    const failures = [
+      undefined,
+      unavailable("redis_unavailable", ""),
+      refusal("unknown_type", 422),
+    ];
+    const keysAndFailures = [
+      fc.array(fc.constantFrom("a", "b", "c"), { maxLength: 20 }),
+      fc.array(fc.constantFrom(...failures), { maxLength: 30 }),
+    ] as const;
+    await fc.assert(
+      fc.asyncProperty(...keysAndFailures, async (keys, script) => {
+        const remaining = [...script];
+        const { mesh, calls } = meshWith(() => remaining.shift());
+        for (let rows = rowsOf(keys, line); rows.length > 0;) {
+          const batch = new Batch(mesh, rows);
+          await batch.submit(NO_BLOCKERS);
+          rows = rows.filter((row) => batch.verdicts.get(row)?.status !== "relayed");
+        }
+        for (const key of ["a", "b", "c"]) {
+          const ofKey = (seq: number): boolean => keys[seq] === key;
+          expect(calls.flat().filter(ofKey)).toEqual([...keys.keys()].filter(ofKey));
+        }
+      }),
+    );
+  },
+);
+
+test("a key of a queue that is not ordered goes in one call", async () => {
+  const { mesh, calls } = meshWith(() => undefined, refusal("not_found", 404));
+
+  await new Batch(mesh, rowsOf(["a", "a", "a"])).submit(NO_BLOCKERS);
+
+  expect(calls).toEqual([[0, 1, 2]]);
+});
+
+test.for([
+  ["invalid_field", 422, "rejected"],
+  ["body_too_large", 413, "rejected"],
+  ["gone", 410, "relayed"],
+  ["unknown_type", 422, "waiting"],
+  ["forbidden", 403, "waiting"],
+  ["not_upgraded", 503, "waiting"],
+  ["internal", 500, "waiting"],
+  ["unauthenticated", 401, "unchanged"],
+  ["rate_limited", 429, "unchanged"],
+  ["outcome_unknown", 503, "unchanged"],
+] as const)("after %s (%i), a row is %s", async ([code, httpStatus, status]) => {
+  const batch = new Batch(meshWith(() => refusal(code, httpStatus)).mesh, rowsOf(["a"]));
+
+  await batch.submit(NO_BLOCKERS);
+
+  expect([...batch.verdicts.values()][0]?.status ?? "unchanged").toBe(status);
+  expect(batch.failure !== undefined).toBe(status === "unchanged");
+});

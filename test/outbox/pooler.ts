@@ -1,0 +1,37 @@
+// PgBouncer in transaction mode, with one server connection that all its clients share.
+import { spawn } from "node:child_process";
+import { chmodSync, existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { onTestFinished } from "vitest";
+import { killed } from "../../bench/measuring/ended-process.js";
+import { freePorts } from "../support/free-ports.js";
+
+const PROGRAM = "/usr/sbin/pgbouncer";
+
+export const hasPooler = existsSync(PROGRAM);
+
+/** Returns the database's URL through a pooler, which stops with the test and may not be listening yet. */
+export async function pooled(databaseUrl: string): Promise<string> {
+  const url = new URL(databaseUrl);
+  const [port = 0] = await freePorts(1);
+  const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-pooler-"));
+  chmodSync(folder, 0o755);
+  const file = path.join(folder, "pgbouncer.ini");
+  const settings = [
+    "[databases]",
+    `${url.pathname.slice(1)} = host=127.0.0.1 port=${url.port} user=postgres`,
+    "[pgbouncer]",
+    ...["listen_addr = 127.0.0.1", `listen_port = ${port}`, "unix_socket_dir ="],
+    ...["auth_type = any", "pool_mode = transaction", "default_pool_size = 1"],
+  ];
+  writeFileSync(file, `${settings.join("\n")}\n`);
+  const user = process.getuid?.() === 0 ? ["--user", "nobody"] : [];
+  const child = spawn(PROGRAM, [...user, file], { stdio: "ignore" });
+  onTestFinished(async () => {
+    await killed(child);
+    rmSync(folder, { recursive: true });
+  });
+  url.port = String(port);
+  return url.href;
+}
