@@ -32,6 +32,7 @@ const PYTHON_PAGES = {
 For an introduction, see [the guide](../../guide/python.md).
 
 - [taskmesh](taskmesh.md)
+- [taskmesh.outbox](outbox.md)
 - [taskmesh.testing](testing.md)
 `,
   "taskmesh.md": [
@@ -40,6 +41,7 @@ For an introduction, see [the guide](../../guide/python.md).
       (name) => `::: taskmesh.${name}\n    options: { show_root_heading: true }\n`,
     ),
   ].join("\n"),
+  "outbox.md": "# taskmesh.outbox\n\n::: taskmesh.outbox\n",
   "testing.md": `# taskmesh.testing
 
 ::: taskmesh.testing
