@@ -1,0 +1,132 @@
+// The PostgreSQL outbox: time from commit to handler start, throughput compared with pg-boss, and exactly one
+// task per row under kills. npm run bench -- outbox
+import { spawn } from "node:child_process";
+import { fileURLToPath } from "node:url";
+import { Argument } from "commander";
+import { integer } from "../src/cli/context.js";
+import { ExitError } from "../src/cli/exit.js";
+import { print } from "../src/cli/terminal/output.js";
+import { ended } from "../test/cli/built-cli.js";
+import { benchmark, type OutputOptions, run } from "./measuring/command.js";
+import { killed } from "./measuring/ended-process.js";
+import { forget, remember } from "./measuring/interrupted.js";
+import { Results } from "./measuring/results.js";
+import { percentile } from "./measuring/statistics.js";
+import { relayUnderKills } from "./outbox/kills.js";
+import { installPgBoss, PG_BOSS } from "./outbox/pg-boss.js";
+import { withRig } from "./outbox/rig.js";
+import { startPostgres } from "./systems/postgres.js";
+
+interface Options extends OutputOptions {
+  readonly rounds: number;
+  readonly samples: number;
+  readonly rows: number;
+  readonly killRows: number;
+  readonly killRounds: number;
+}
+
+interface Measured {
+  readonly latenciesMs: readonly number[];
+  readonly perSecond: readonly number[];
+}
+
+const TASKMESH = "taskmesh";
+const APPLICATION = fileURLToPath(new URL("outbox/application.mjs", import.meta.url));
+const CASES = { latency, throughput, kills };
+type Case = keyof typeof CASES;
+/** Reported after the results have been printed. */
+let failure: string | undefined;
+
+const command = benchmark("outbox", "The transactional outbox. It needs PostgreSQL.")
+  .addArgument(
+    new Argument("[cases...]", "what to measure; all by default").choices(Object.keys(CASES)),
+  )
+  .option("--samples <count>", "commits for the latency", integer("--samples", 1, 1e5), 150)
+  .option("--rounds <count>", "throughput measurements", integer("--rounds", 1, 100), 3)
+  .option(
+    "--rows <count>",
+    "rows of each; a quarter with one per commit",
+    integer("--rows", 4, 1e7),
+    20_000,
+  )
+  .option("--kill-rows <count>", "rows under kills", integer("--kill-rows", 1_000, 1e6), 100_000)
+  .option("--kill-rounds <count>", "kills of each kind", integer("--kill-rounds", 1, 100), 3)
+  .action(async (chosen: readonly Case[], options: Options) => {
+    const results = new Results("Transactional outbox", [TASKMESH, PG_BOSS]);
+    for (const name of chosen.length > 0 ? chosen : (Object.keys(CASES) as Case[])) {
+      await CASES[name](results, options);
+    }
+    results.print();
+    results.write(options);
+    if (failure !== undefined) throw new ExitError(failure);
+  });
+await run(command);
+
+async function latency(results: Results, { samples }: Options): Promise<void> {
+  print("measuring the latency");
+  const { latenciesMs } = await measureOutbox({ samples, loads: [] });
+  const work = "from sending COMMIT to the handler's start";
+  results.add(TASKMESH, work, "median, ms", percentile(latenciesMs, 0.5));
+  results.add(TASKMESH, work, "p99, ms", percentile(latenciesMs, 0.99));
+}
+
+async function throughput(results: Results, { rounds, rows }: Options): Promise<void> {
+  const loads = [
+    { rows: Math.round(rows / 4), perCommit: 1 },
+    { rows, perCommit: 100 },
+  ];
+  const pgBoss = installPgBoss();
+  const systems = [
+    [TASKMESH, () => measureOutbox({ samples: 0, loads })],
+    [PG_BOSS, () => measurePgBoss({ samples: 0, loads, pgBoss })],
+  ] as const;
+  for (let round = 0; round < rounds; round += 1) {
+    for (const [name, measure] of round % 2 === 0 ? systems : systems.toReversed()) {
+      print(`round ${round + 1} of ${rounds}: ${name}`);
+      const { perSecond } = await measure();
+      for (const [at, { perCommit }] of loads.entries()) {
+        const work = `16 connections, ${perCommit} per commit`;
+        results.add(name, work, "jobs committed and started per s", perSecond[at] ?? Number.NaN);
+      }
+    }
+  }
+}
+
+async function kills(results: Results, { killRows, killRounds }: Options): Promise<void> {
+  print("killing the relays, the leader and PostgreSQL");
+  // The tasks are counted at the end, so retention must keep them all.
+  const retention = { completed: { maxCount: 2 * killRows } };
+  const tally = await withRig((rig) => relayUnderKills(rig, killRows, killRounds), { retention });
+  const work = `${killRows} rows, ${killRounds} kills each of both relays, the leader and PostgreSQL`;
+  for (const figure of ["tasks", "missing", "duplicates"] as const) {
+    results.add(TASKMESH, work, figure, tally[figure]);
+  }
+  if (tally.missing + tally.duplicates > 0)
+    failure = `${tally.missing} rows have no task, and ${tally.duplicates} tasks are duplicates`;
+}
+
+function measureOutbox(settings: object): Promise<Measured> {
+  return withRig(({ databaseUrl, nodes, startRelay }) => {
+    startRelay();
+    return runApplication({ ...settings, databaseUrl, nodes });
+  });
+}
+
+async function measurePgBoss(settings: object): Promise<Measured> {
+  const postgres = await startPostgres();
+  try {
+    return await runApplication({ ...settings, databaseUrl: `${postgres.url}/postgres` });
+  } finally {
+    await postgres.stop();
+  }
+}
+
+async function runApplication(settings: object): Promise<Measured> {
+  const child = spawn(process.execPath, [APPLICATION, JSON.stringify(settings)]);
+  const running = { stop: () => killed(child) };
+  remember(running);
+  const { code, stdout, stderr } = await ended(child);
+  forget(running);
+  if (code !== 0) throw new ExitError(`the application failed: ${stderr}`);
+  return JSON.parse(stdout) as Measured;
+}

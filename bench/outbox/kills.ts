@@ -1,0 +1,71 @@
+// Commits rows while relays, the leader and PostgreSQL are killed, and compares the tasks with what committed.
+import { setTimeout as sleep } from "node:timers/promises";
+import { print } from "../../src/cli/terminal/output.js";
+import { connect } from "../../src/sdk/client/connect.js";
+import { readBacklog } from "../../src/sdk/outbox/table.js";
+import { waitFor } from "../../test/support/wait-for.js";
+import { killed } from "../measuring/ended-process.js";
+import type { Rig } from "./rig.js";
+
+const QUEUE = "kills";
+const VICTIMS = ["relay", "leader", "PostgreSQL"] as const;
+const PATIENCE_MS = 300_000;
+
+const WRITE = `INSERT INTO taskmesh_outbox (type, data, options)
+SELECT 'process', to_json(n), '{"queue": "${QUEUE}"}' FROM generate_series($1::integer, $2::integer) n`;
+
+export interface Tally {
+  readonly tasks: number;
+  readonly missing: number;
+  readonly duplicates: number;
+}
+
+/** Each of the rounds kills every victim once, while a share of the rows is being relayed. */
+export async function relayUnderKills(rig: Rig, rows: number, rounds: number): Promise<Tally> {
+  const { database, mesh, postgres, nodes, startRelay } = rig;
+  let relays = [startRelay(), startRelay()];
+  const backlog = async () => (await database.withConnection(readBacklog)).rows.ready;
+  const kill = {
+    async relay() {
+      await Promise.all(relays.map(killed));
+      relays = [startRelay(), startRelay()];
+    },
+    async leader() {
+      await waitFor("the leader is killed", async () =>
+        process.kill(mesh.nodePid(await mesh.leaderId()), "SIGKILL"),
+      );
+    },
+    async PostgreSQL() {
+      await postgres.kill();
+      await postgres.restart();
+    },
+  };
+  const victims = Array.from({ length: rounds }, () => VICTIMS).flat();
+  const boundary = (share: number): number => Math.round((rows * share) / victims.length);
+  for (const [share, victim] of victims.entries()) {
+    const range = [boundary(share) + 1, boundary(share + 1)];
+    await database.withConnection((client) => client.query(WRITE, range));
+    // Kill once a relay is at work on this share, at a random point of a batch.
+    const size = boundary(share + 1) - boundary(share);
+    await waitFor("a relay is at work", async () => (await backlog()) < size, PATIENCE_MS);
+    await sleep(Math.random() * 50);
+    await kill[victim]();
+    print(`killed: ${victim}`);
+    await waitFor("the outbox is empty", async () => (await backlog()) === 0, PATIENCE_MS);
+    await mesh.whole();
+  }
+  const client = await connect({ nodes, timeoutMs: PATIENCE_MS });
+  try {
+    // Listings can trail the log. This task completes after all the others have been stored.
+    await (await client.submit("process", "last")).result();
+    const numbers = new Set<unknown>();
+    let tasks = 0;
+    for await (const { data } of client.list({ queue: QUEUE })) {
+      numbers.add(data);
+      tasks += 1;
+    }
+    return { tasks, missing: rows - numbers.size, duplicates: tasks - numbers.size };
+  } finally {
+    await client.close();
+  }
+}
