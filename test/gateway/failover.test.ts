@@ -121,6 +121,7 @@ describe("a submission", () => {
 
     expect(status).toBe(503);
     expect(body["code"]).toBe("no_leader");
+    expect(JSON.stringify(body)).toContain("not accepted");
     expect(headers["retry-after"]).toBe("1");
     expect(target.tasks.size).toBe(0);
   });

@@ -12,10 +12,11 @@ import pytest
 from conftest import eventually
 from scripted_leader import Leader
 
-from taskmesh import App, RefusedError, UnavailableError
+from taskmesh import App, RefusedError, Submission, UnavailableError
 from taskmesh.batcher import ITEM_CREDIT_BYTES, MAX_CALLS_IN_FLIGHT
 from taskmesh.channel import Channels
 from taskmesh.connection import Connection, within
+from taskmesh.delivery import Delivery, current_delivery
 from taskmesh.gen.steps_pb2 import StepWrite
 from taskmesh.gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResult
 from taskmesh.writes import outcomes_of
@@ -159,6 +160,40 @@ def test_writes_in_flight_stay_within_the_credit(
     assert not any(isinstance(one, Exception) for one in outcomes.result(WAIT_SECONDS))
     assert sum(len(getattr(call.request, kind)) for call in leader.calls) == 201
     assert len({call.request.sender for call in leader.calls} - {""}) == 1
+
+
+def test_writes_to_a_mesh_that_is_down_are_not_accepted(leader: Leader) -> None:
+    leader.stop()
+    app = App(leader.address, timeout=0.3)
+    calls: list[Callable[[], object]] = [
+        lambda: app.submit("test"),
+        lambda: app.submit("test", concurrency_key="key"),
+        lambda: app.handle("id").cancel(),
+    ]
+    for call in calls:
+        with pytest.raises(UnavailableError, match="not accepted"):
+            call()
+    assert "not accepted" in str(app.submit_many([Submission("test", None, {})])[0])
+    app.close()
+
+
+def test_a_submission_that_timed_out_unsent_is_never_sent(leader: Leader, connect: Connect) -> None:
+    connection = connect()
+    late, patient = task("1"), task("2")
+
+    async def submit_both() -> None:
+        delivery = Delivery()
+        current_delivery.set(delivery)
+        first = asyncio.create_task(connection.submit(late))
+        second = asyncio.create_task(connection.timed(connection.submit(patient)))
+        delivery.has_timed_out = True
+        with pytest.raises(UnavailableError, match="not accepted"):
+            await first
+        assert (await second).created
+
+    connection.background.start(submit_both()).result(WAIT_SECONDS)
+
+    assert [one.data for call in leader.calls for one in call.request.items] == ["2"]
 
 
 def test_a_write_that_waits_too_long_is_not_accepted(leader: Leader, connect: Connect) -> None:

@@ -9,9 +9,12 @@ import { carrierOf, contextOf } from "./propagation.js";
 
 /** What tells that a caller has given up: an AbortSignal, or what costs less. */
 export interface GivenUp extends Pick<AbortSignal, "aborted" | "reason"> {
-  /** Called when the caller's items are queued, and when the first of them is sent. */
-  reached?(stage: "waiting" | "sent"): void;
+  /** Reports how far the caller's items have come. */
+  reached?(stage: DeliveryStage): void;
 }
+
+/** "connecting": in a call that looks for a node. "returned": the node that it was sent to did nothing. */
+export type DeliveryStage = "waiting" | "connecting" | "sent" | "returned";
 
 /** Submits one task; not any more once its caller has given up, unless it is under way. */
 export type Submit = (item: SubmitTaskRequest, caller?: GivenUp) => Promise<SubmitTaskResponse>;

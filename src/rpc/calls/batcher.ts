@@ -191,7 +191,7 @@ export class Batcher<Item, Outcome> {
       }
       if (part.to > part.from) {
         call.parts.push(part);
-        group.caller?.reached?.("sent");
+        group.caller?.reached?.("connecting");
       }
       this.#dequeue(group, part.to);
       if (part.to < group.items.length) break;

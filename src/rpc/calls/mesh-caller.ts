@@ -14,7 +14,7 @@ import { type PeerStub, stubOf, tryPeer } from "../transport/unary-client.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { LeaderTracker } from "./leader-tracker.js";
 import { CALL_TRY_MS, CONNECT_MS, MAX_TRY_MS } from "./fixed-bounds.js";
-import { MeshRefusal, unavailable } from "./mesh-refusal.js";
+import { MeshRefusal, notAccepted, unavailable } from "./mesh-refusal.js";
 import type { Peers } from "./peers.js";
 import { type Attempts, retryCall } from "./retry.js";
 import {
@@ -32,6 +32,8 @@ export interface CallLimits {
   readonly retryForMs?: number;
   /** Gives the call up. */
   readonly signal?: AbortSignal | undefined;
+  /** For a write: called when an attempt is sent, and again if the node certainly did nothing. */
+  readonly onDelivery?: ((stage: "sent" | "returned") => void) | undefined;
 }
 
 export interface MeshOperation<Request, Response> extends CallLimits {
@@ -40,7 +42,10 @@ export interface MeshOperation<Request, Response> extends CallLimits {
   readonly stream?: (peer: PeerClients) => CallStream<Request, Response>;
   /** The size of a request that may take long to send. */
   readonly requestBytes?: number;
-  /** @param sentBefore whether an earlier try reached a node */
+  /**
+   * Called immediately before each attempt is sent.
+   * @param sentBefore whether an earlier try reached a node
+   */
   readonly request: (sentBefore: boolean) => Request;
   /** Who may answer; default: the leader. */
   readonly target?: "leader" | "any";
@@ -157,8 +162,10 @@ export class MeshCaller {
         const message = "the response was lost: the call may or may not have taken effect";
         throw unavailable("outcome_unknown", message, outcome.error);
       }
-      case "gave-up":
-        throw gaveUp(outcome.last);
+      case "gave-up": {
+        const refusal = gaveUp(outcome.last, this.#peers.lookupFailure);
+        throw repeat === "none" ? refusal : notAccepted(refusal);
+      }
     }
   }
 
@@ -172,13 +179,19 @@ export class MeshCaller {
       await this.#leaders.look();
     }
     const { stub, timeoutMs } = this.#transport(operation, attempts, progress);
+    const onDelivery = operation.repeat === "none" ? undefined : operation.onDelivery;
+    const send: PeerStub<undefined, Response> = (peer) => (_, metadata, options, callback) => {
+      const request = operation.request(progress.sentBefore);
+      onDelivery?.("sent");
+      return stub(peer)(request, metadata, options, callback);
+    };
     let last: CallFailure = NO_NODE_KNOWN;
     for (const address of this.#candidates(target)) {
-      const request = operation.request(progress.sentBefore);
       const node = { peer: this.#pool.at(address), address };
       const { slackMs } = this.#leaders;
       const bounds = { connectMs: CONNECT_MS + slackMs, timeoutMs: timeoutMs + slackMs, signal };
-      const outcome = await tryPeer(node, stub, request, bounds);
+      const outcome = await tryPeer(node, send, undefined, bounds);
+      if (outcome.kind === "not-done" && !isOutOfReach(outcome)) onDelivery?.("returned");
       this.#peers.noteReach(address, !isOutOfReach(outcome));
       if (outcome.kind === "answered" || outcome.kind === "refused") return outcome;
       last = outcome;
@@ -256,12 +269,13 @@ function isElsewhere(outcome: CallFailure): boolean {
   return isWrongNode || isOutOfReach(outcome);
 }
 
-function gaveUp(last: CallFailure): MeshRefusal {
+function gaveUp(last: CallFailure, lookupFailure: string | undefined): MeshRefusal {
   if (last.kind === "not-done" && last.problem !== undefined) {
     const { code, message } = last.problem;
     if (code === "wrong_node") return unavailable(code, message, last.error);
     return unavailable("no_leader", "no leader with a quorum was found in time", last.error);
   }
   const what = last.kind === "lost" ? "responded" : "could be reached";
-  return unavailable("no_node", `no node of the mesh ${what} in time`, last.error);
+  const lookup = lookupFailure === undefined ? "" : ` (${lookupFailure})`;
+  return unavailable("no_node", `no node of the mesh ${what} in time${lookup}`, last.error);
 }

@@ -31,7 +31,7 @@ import {
 } from "./fixed-bounds.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
 import { checkingVersions, requirementOf } from "./version-support.js";
-import { MeshRefusal, unavailable } from "./mesh-refusal.js";
+import { MeshRefusal, notAccepted, unavailable } from "./mesh-refusal.js";
 import { problemFrom } from "../transport/status.js";
 import type { Peers } from "./peers.js";
 import { present } from "./answers.js";
@@ -146,7 +146,11 @@ export class MeshCalls {
   async #supports(version: number, limits?: CallLimits): Promise<boolean> {
     const { leaders } = this.#parts;
     if (leaders.version >= version) return true;
-    const cluster = await this.#caller.invoke("getCluster", { withoutCounts: true }, limits);
+    const cluster = await this.#caller
+      .invoke("getCluster", { withoutCounts: true }, limits)
+      .catch((error: unknown) => {
+        throw error instanceof MeshRefusal ? notAccepted(error) : error;
+      });
     leaders.learn(cluster);
     return cluster.version >= version;
   }

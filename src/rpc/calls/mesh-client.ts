@@ -1,8 +1,7 @@
 // The mesh over gRPC, as one process calls it: its connections, the nodes that it knows, who leads them, and the
 // calls that can be made.
-import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { Caller } from "../transport/caller-identity.js";
-import { ClientPool } from "../transport/client-pool.js";
+import { ClientPool, type ClientPoolOptions } from "../transport/client-pool.js";
 import type { OwnLinks } from "../links/own-links.js";
 import { type ClusterListener, ClusterFollower } from "./cluster-follower.js";
 import { NODE_PING_MS } from "./fixed-bounds.js";
@@ -22,8 +21,8 @@ export interface MeshClientOptions {
   readonly links?: OwnLinks | undefined;
   /** Where submissions are traced. */
   readonly spans?: SubmissionTracing | undefined;
-  /** Credentials for nodes. Default: no TLS. */
-  readonly channel?: ChannelCredentials | undefined;
+  /** Credentials for nodes. A function is not called before the directory names one. Default: no TLS. */
+  readonly channel?: ClientPoolOptions["credentials"];
 }
 
 interface OwnParts extends MeshParts {
@@ -82,7 +81,9 @@ export class MeshClient extends MeshCalls {
 function partsOf({ directory, caller, links, channel, ...shared }: MeshClientOptions): OwnParts {
   const peers = new Peers(directory);
   const credentials =
-    links?.credentials("calls", (address) => peers.nameOf(address), channel) ?? channel;
+    typeof channel === "function"
+      ? channel
+      : (links?.credentials("calls", (address) => peers.nameOf(address), channel) ?? channel);
   const pool = new ClientPool({ credentials, caller, pingEveryMs: NODE_PING_MS });
   const leaders = new LeaderTracker(pool, peers);
   const recent = new RecentSubmissions(() => caller?.meshId() ?? leaders.meshId);

@@ -22,6 +22,11 @@ export function unavailable(code: string, message: string, cause?: unknown): Mes
   return new MeshRefusal(problem, cause);
 }
 
+/** Marks a failure after which a write is known to have had no effect. */
+export function notAccepted({ problem, cause }: MeshRefusal): MeshRefusal {
+  return new MeshRefusal({ ...problem, message: `not accepted: ${problem.message}` }, cause);
+}
+
 /** Undefined where the mesh refused or did not answer. */
 export async function orUndefined<T>(answer: Promise<T>): Promise<T | undefined> {
   try {

@@ -15,6 +15,8 @@ export interface NodeDirectory {
   readonly formation: { readonly members: readonly NodeAddress[] } | undefined;
   /** Told where no node that is known names a leader: there may be others by now. */
   lookAgain?(): void;
+  /** Why the latest lookup found no nodes. */
+  readonly failure?: string | undefined;
 }
 
 /** In the order of preference. "lost": it was reachable before the latest attempt. */
@@ -122,6 +124,10 @@ export class Peers {
     if (untilMs > performance.now()) return true;
     this.#avoided.delete(address);
     return false;
+  }
+
+  get lookupFailure(): string | undefined {
+    return this.#directory.failure;
   }
 
   /** No node that is known names a leader. */

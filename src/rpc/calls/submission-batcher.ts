@@ -12,6 +12,8 @@ import { stubOf } from "../transport/unary-client.js";
 import { Batcher, type BatcherOptions } from "./batcher.js";
 import { SUBMIT_TRY_MS } from "./fixed-bounds.js";
 import type { MeshCaller } from "./mesh-caller.js";
+import { unavailable } from "./mesh-refusal.js";
+import { mergeResults } from "./partial-batch.js";
 import { outcomeOf, type SubmitOutcome } from "./submission-outcome.js";
 
 /** Sends one batch. The response has one result per item, in order. */
@@ -25,6 +27,14 @@ export interface SubmissionTracing {
   submitting(submit: Submit): Submit;
   calling(send: SendBatch): SendBatch;
 }
+
+/** The callers that track the delivery of their item. */
+const trackers = new WeakMap<SubmitTaskRequest, GivenUp>();
+
+const { problem: WITHDRAWN } = unavailable(
+  "no_node",
+  "not accepted: the caller gave up before it was sent",
+);
 
 type Limits = Pick<BatcherOptions<never, never>, "maxWaitMs" | "maxCallsInFlight">;
 
@@ -43,6 +53,7 @@ export class SubmissionBatcher extends Batcher<SubmitTaskRequest, SubmitOutcome>
 
   /** Rejects with the item's own problem or that of its call, or with the reason of `caller`. */
   async submit(item: SubmitTaskRequest, caller?: GivenUp): Promise<SubmitTaskResponse> {
+    if (caller?.reached !== undefined) trackers.set(item, caller);
     const [outcome] = await this.add([item], caller);
     if (outcome?.$case === "submitted") return outcome.value;
     throw outcome?.error;
@@ -59,30 +70,41 @@ function encodedBytesOf(item: SubmitTaskRequest): number {
   return bytes;
 }
 
-/** The returned function rejects with MeshRefusal if the whole call fails. */
+/**
+ * The returned function rejects with MeshRefusal if the whole call fails. An item whose caller
+ * gives up before it is delivered is left out, because that caller reports it as not accepted.
+ */
 export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): SendBatch {
   const stub = stubOf("submitTasks");
-  return (items, sender) => {
+  return async (all, sender) => {
     const endsAtMs = Date.now() + OPERATION_LIFETIME_MS;
     // An earlier attempt of a handler may have submitted the same.
-    const mayBeKnown = items.some(({ parent }) => parent !== "");
-    return caller.inLogTime((logTimeOf) => {
+    const mayBeKnown = all.some(({ parent }) => parent !== "");
+    let items = all;
+    let deliveries = 0;
+    const response = await caller.inLogTime((logTimeOf) => {
       const expiresAtMs = logTimeOf(endsAtMs);
       return caller.call({
         stub,
         stream: (peer) => peer.submissions,
-        request: (sentBefore) => ({
-          items,
-          resend: sentBefore || mayBeKnown,
-          expiresAtMs,
-          brief: true,
-          withoutData: true,
-          sender,
-        }),
+        request: (sentBefore) => {
+          if (deliveries === 0) items = items.filter((item) => !trackers.get(item)?.aborted);
+          if (items.length === 0) throw new Error("every caller has given up");
+          const resend = sentBefore || mayBeKnown;
+          return { items, resend, expiresAtMs, brief: true, withoutData: true, sender };
+        },
+        onDelivery: (stage) => {
+          deliveries += stage === "sent" ? 1 : -1;
+          for (const item of items) trackers.get(item)?.reached?.(stage);
+        },
         repeat: "same",
         tryMs: SUBMIT_TRY_MS,
-        requestBytes: items.reduce((sum, { data }) => sum + data.length, 0),
+        requestBytes: all.reduce((sum, { data }) => sum + data.length, 0),
       });
     });
+    if (items.length === all.length) return response;
+    const positions = items.map((item) => all.indexOf(item));
+    const unsent = all.map(() => ({ outcome: { $case: "refused", value: WITHDRAWN } }) as const);
+    return { ...response, results: mergeResults(unsent, positions, response.results) };
   };
 }

@@ -14,6 +14,7 @@ import type {
   SubmitTaskResult,
 } from "../../gen/mesh/v1/task_service.js";
 import { problemFrom } from "../transport/status.js";
+import { mergeResults } from "./partial-batch.js";
 import type { SendBatch } from "./submission-batcher.js";
 
 export type Requirement = readonly [field: string, version: number];
@@ -85,13 +86,6 @@ export function checkingVersions(
     });
     if (supported.length === 0) return { results };
     const { results: sent } = await send(supported, sender);
-    for (const [index, position] of positions.entries()) {
-      const outcome = sent[index]?.outcome;
-      results[position] =
-        outcome?.$case === "like"
-          ? { outcome: { $case: "like", value: positions[outcome.value] ?? position } }
-          : { outcome };
-    }
-    return { results };
+    return { results: mergeResults(results, positions, sent) };
   };
 }

@@ -47,8 +47,8 @@ export interface PeerClients {
 }
 
 export interface ClientPoolOptions {
-  /** Default: no TLS. */
-  readonly credentials?: ChannelCredentials | undefined;
+  /** A function is called for each new connection. Default: no TLS. */
+  readonly credentials?: ChannelCredentials | (() => ChannelCredentials | undefined) | undefined;
   /** Past it the connection that was not used for longest is closed. Default `MAX_POOLED_PEERS`. */
   readonly maxPeers?: number;
   /** While calls are under way a peer is asked so often whether it lives; default: as `NODE_CHANNEL_OPTIONS`. */
@@ -69,7 +69,8 @@ export class ClientPool implements PeerPool {
   readonly #maxPeers: number;
   /** In the order of use, the longest unused first. */
   readonly #peers = new Map<string, PeerClients>();
-  readonly #credentials: ChannelCredentials;
+  readonly #given: ClientPoolOptions["credentials"];
+  readonly #insecure = credentials.createInsecure();
   readonly #interceptors: Interceptor[];
   readonly #channelOptions: Partial<ClientOptions>;
   #isClosed = false;
@@ -81,7 +82,7 @@ export class ClientPool implements PeerPool {
       ...(pingEveryMs === undefined ? {} : { "grpc.keepalive_time_ms": pingEveryMs }),
     };
     this.#maxPeers = options.maxPeers ?? MAX_POOLED_PEERS;
-    this.#credentials = options.credentials ?? credentials.createInsecure();
+    this.#given = options.credentials;
     const introductions = caller === undefined ? [] : [introducing(caller)];
     this.#interceptors = [takingAnswersAtOnce, ...introductions];
   }
@@ -124,6 +125,10 @@ export class ClientPool implements PeerPool {
     this.#isClosed = true;
     for (const peer of this.#peers.values()) closePeer(peer);
     this.#peers.clear();
+  }
+
+  get #credentials(): ChannelCredentials {
+    return (typeof this.#given === "function" ? this.#given() : this.#given) ?? this.#insecure;
   }
 
   #open(address: string): PeerClients {

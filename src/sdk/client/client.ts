@@ -32,7 +32,7 @@ import {
   TaskmeshError,
   UnavailableError,
 } from "../../rpc/calls/client-errors.js";
-import { Delivery, notSentInTime } from "./delivery.js";
+import { Delivery } from "./delivery.js";
 import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-bounds.js";
 import { CALL_RULES, type CallOptions, type OpenCall, type OpenCalls } from "./open-calls.js";
 import {
@@ -119,8 +119,8 @@ export interface Connection {
 }
 
 /**
- * A connection to a mesh, created by `connect`. Methods reject with a TaskmeshError, or with the
- * abort reason of the caller's signal.
+ * A connection to a mesh, created by `connect` or `createClient`. Methods reject with a
+ * TaskmeshError, or with the abort reason of the caller's signal.
  */
 export class Client<Types extends TaskTypes = TaskTypes> {
   readonly schedules: Schedules<Types>;
@@ -170,7 +170,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
         LATE_SUBMISSION,
       );
     } catch (error) {
-      throw delivery?.isUnsentAt(error) === true ? notSentInTime() : error;
+      throw delivery?.unsentError(error) ?? error;
     } finally {
       turn?.release();
     }
@@ -494,10 +494,10 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     } catch (error) {
       for (const turn of turns) turn?.release();
       const failed = failedOutcome(error);
-      const unsent = { error: notSentInTime() };
-      return settled.map(
-        (outcome, at) => outcome ?? (deliveries[at]?.isUnsentAt(error) === true ? unsent : failed),
-      );
+      return settled.map((outcome, at) => {
+        const unsent = outcome === undefined ? deliveries[at]?.unsentError(error) : undefined;
+        return outcome ?? (unsent === undefined ? failed : { error: unsent });
+      });
     }
   }
 

@@ -8,10 +8,10 @@ import { Client, type ClientMiddleware } from "./client.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_TIMEOUT_MS } from "./fixed-bounds.js";
 import { FoundNodes } from "./found-nodes.js";
-import { directoryOf, type MeshPlace } from "./mesh-place.js";
+import { checkPlace, directoryOf, type MeshPlace } from "./mesh-place.js";
 import { type CallOptions, OpenCalls, retryTimeOf } from "./open-calls.js";
 import { FUNCTIONS, holdTo, type Rule } from "../../rpc/calls/option-rules.js";
-import { PROOF_RULES, type Proofs, securedBy } from "./secured.js";
+import { PROOF_RULES, type Proofs, type Secured, securedBy } from "./secured.js";
 
 export type ConnectOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
   Proofs & {
@@ -45,21 +45,9 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
   call: CallOptions = {},
 ): Promise<Client<Types>> {
   holdTo(RULES, options);
-  const {
-    tasks,
-    middleware,
-    timeoutMs = DEFAULT_TIMEOUT_MS,
-    tls,
-    token,
-    insecure,
-    ...place
-  } = options;
+  const { tasks, middleware, timeoutMs = DEFAULT_TIMEOUT_MS, tls } = options;
   const calls = new OpenCalls(timeoutMs);
-  const secured = await securedBy({ tls, token, insecure });
-  const directory = await directoryOf(place, secured.fetch).catch((error: unknown) => {
-    secured.close();
-    throw error;
-  });
+  const { secured, directory } = await prepare(options);
   const { channel } = secured;
   const mesh = new MeshClient({ directory, retryForMs: retryTimeOf(timeoutMs), channel });
   const stop = (): void => {
@@ -76,6 +64,63 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
   return new Client({ mesh, calls, stop }, tasks, middleware);
 }
 
+/**
+ * Creates a client that connects on its first call, so an application can start while the mesh is
+ * down. If `gateway`, `registry`, `tls` or `token` is invalid, every call rejects with that error.
+ *
+ * @throws RefusedError "invalid_field" for any other invalid option
+ */
+export function createClient<const Types extends TaskTypes = TaskTypes>(
+  options: ConnectOptions<Types>,
+): Client<Types> {
+  holdTo(RULES, options);
+  checkPlace(options);
+  const { tasks, middleware, timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+  const calls = new OpenCalls(timeoutMs);
+  let prepared: Prepared | undefined;
+  let isStopped = false;
+  // The first call looks for nodes, which runs this. Lookups never overlap.
+  const directory = new FoundNodes(async () => {
+    prepared ??= await prepare(options).catch((error: unknown) => {
+      calls.fail(error);
+      throw error;
+    });
+    if (isStopped) prepared.secured.close();
+    else mesh.start();
+    const source = prepared.directory;
+    if (source instanceof FoundNodes) await source.look();
+    if (source.failure !== undefined) throw new Error(source.failure);
+    return source.records();
+  });
+  const mesh: MeshClient = new MeshClient({
+    directory,
+    retryForMs: retryTimeOf(timeoutMs),
+    channel: () => prepared?.secured.channel,
+  });
+  const stop = (): void => {
+    isStopped = true;
+    mesh.stop();
+    prepared?.secured.close();
+  };
+  return new Client({ mesh, calls, stop }, tasks, middleware);
+}
+
+interface Prepared {
+  readonly secured: Secured;
+  readonly directory: NodeDirectory;
+}
+
+/** Loads the credentials and the means of discovery, without using the network. */
+async function prepare(options: MeshPlace & Proofs): Promise<Prepared> {
+  const secured = await securedBy(options);
+  try {
+    return { secured, directory: await directoryOf(options, secured.fetch) };
+  } catch (error) {
+    secured.close();
+    throw error;
+  }
+}
+
 async function meet(mesh: MeshClient, directory: NodeDirectory, limits: CallLimits): Promise<void> {
   if (directory instanceof FoundNodes) await directory.look();
   await mesh.meet(limits);
@@ -84,7 +129,7 @@ async function meet(mesh: MeshClient, directory: NodeDirectory, limits: CallLimi
 /** Where nobody named a node, that is the reason; where the time was up, no node has answered. */
 function whyNone(error: unknown, directory: NodeDirectory, hasTls: boolean): unknown {
   if (!(error instanceof UnavailableError)) return error;
-  const failure = directory instanceof FoundNodes ? directory.failure : undefined;
+  const { failure } = directory;
   if (failure === undefined && error.code !== "timed_out" && error.code !== "no_node") return error;
   const addresses = directory
     .records()

@@ -1,11 +1,13 @@
 // Tracks whether a submission has left the client, so that a timeout can say if it was accepted.
-import type { GivenUp } from "../../platform/tracing/send-spans.js";
+import type { DeliveryStage, GivenUp } from "../../platform/tracing/send-spans.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-bounds.js";
 
 export class Delivery implements GivenUp {
   readonly #call: GivenUp;
-  #stage: "waiting" | "sent" | undefined;
+  #stage: Exclude<DeliveryStage, "sent"> | "preparing" = "preparing";
+  /** Attempts that may have been accepted. Middleware can submit a task more than once. */
+  #deliveries = 0;
 
   constructor(call: GivenUp) {
     this.#call = call;
@@ -19,19 +21,26 @@ export class Delivery implements GivenUp {
     return this.#call.reason as unknown;
   }
 
-  /** Middleware can submit a task more than once, and any attempt may have been accepted. */
-  reached(stage: "waiting" | "sent"): void {
-    if (this.#stage !== "sent") this.#stage = stage;
+  reached(stage: DeliveryStage): void {
+    if (stage === "sent") this.#deliveries += 1;
+    else this.#stage = stage;
+    if (stage === "returned") this.#deliveries -= 1;
   }
 
-  /** Whether `error` is a timeout that left the task unsent behind earlier submissions. */
-  isUnsentAt(error: unknown): boolean {
+  /** The error to report instead of `error`, if that is a timeout and the task was not delivered. */
+  unsentError(error: unknown): UnavailableError | undefined {
     const isTimeout = error instanceof UnavailableError && error.code === "timed_out";
-    return isTimeout && this.#stage === "waiting";
+    if (!isTimeout || this.#deliveries > 0) return undefined;
+    const [code, when] = UNSENT[this.#stage];
+    return new UnavailableError(code, `not accepted: the call timed out ${when}`, {
+      retryAfterMs: DEFAULT_RETRY_AFTER_MS,
+    });
   }
 }
 
-export function notSentInTime(): UnavailableError {
-  const message = "not accepted: the call timed out while the task waited behind earlier ones";
-  return new UnavailableError("overloaded", message, { retryAfterMs: DEFAULT_RETRY_AFTER_MS });
-}
+const UNSENT = {
+  preparing: ["timed_out", "before the task was sent"],
+  waiting: ["overloaded", "while the task waited behind earlier ones"],
+  connecting: ["no_node", "before a node could be reached"],
+  returned: ["no_leader", "before a leader was found"],
+} as const;

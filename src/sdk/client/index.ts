@@ -9,7 +9,7 @@ import {
 
 shareErrorIdentity({ RefusedError, TaskFailedError, TaskmeshError, UnavailableError });
 
-export { connect, type ConnectOptions } from "./connect.js";
+export { connect, createClient, type ConnectOptions } from "./connect.js";
 export type { MeshPlace } from "./mesh-place.js";
 export type { Proofs } from "./secured.js";
 export type {

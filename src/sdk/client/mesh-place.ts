@@ -38,10 +38,7 @@ export async function directoryOf(
   send: () => Promise<Fetch> = () => Promise.resolve(fetch),
 ): Promise<NodeDirectory> {
   const { nodes, gateway, registry } = place;
-  const given = [nodes, gateway, registry].filter((way) => way !== undefined);
-  if (given.length > 1) {
-    throw invalidField("nodes", "must be used alone: set only one of nodes, gateway and registry");
-  }
+  checkPlace(place);
   if (gateway !== undefined) {
     const { gatewayLookup } = await import("./gateway-lookup.js");
     return new FoundNodes(gatewayLookup(gateway, await send()));
@@ -52,6 +49,15 @@ export async function directoryOf(
   }
   const seeds = addressesOf(nodes).map((address) => ({ id: address, address }));
   return { records: () => seeds, formation: undefined };
+}
+
+/** The checks that need no further module. @throws RefusedError "invalid_field" */
+export function checkPlace({ nodes, gateway, registry }: MeshPlace): void {
+  const given = [nodes, gateway, registry].filter((way) => way !== undefined);
+  if (given.length > 1) {
+    throw invalidField("nodes", "must be used alone: set only one of nodes, gateway and registry");
+  }
+  if (gateway === undefined && registry === undefined) addressesOf(nodes);
 }
 
 function addressesOf(nodes: unknown): readonly string[] {

@@ -42,14 +42,10 @@ export class OpenCalls {
 
   /**
    * Begins a call and ends it in time.
-   * @param late what there is to say where the time is up
+   * @param late explains a timeout; default: whether a write may have taken effect
    * @throws TaskmeshError, and the reason of the caller's signal
    */
-  run<T>(
-    options: CallOptions,
-    call: (open: OpenCall) => Promise<T>,
-    late = "the call may or may not have taken effect",
-  ): Promise<T> {
+  run<T>(options: CallOptions, call: (open: OpenCall) => Promise<T>, late?: string): Promise<T> {
     return this.#within(options, this.#defaultTimeoutMs, this.#bounded, call, late);
   }
 
@@ -70,12 +66,18 @@ export class OpenCalls {
     if (this.#bounded.size > 0) await new Promise<void>((resolve) => (this.#onIdle = resolve));
   }
 
+  /** Fails all current and future calls with `error`. */
+  fail(error: unknown): void {
+    this.#closing.abort(error);
+    for (const call of [...this.#bounded, ...this.#waiting]) call.abort(error);
+  }
+
   async #within<T>(
     options: CallOptions,
     defaultMs: number | undefined,
     group: Set<OpenCall>,
     call: (open: OpenCall) => Promise<T>,
-    late: string,
+    late: string | undefined,
   ): Promise<T> {
     holdTo(CALL_RULES, options);
     const { signal, timeoutMs = defaultMs } = options;
@@ -98,7 +100,7 @@ export class OpenCalls {
         const timer =
           timeoutMs === undefined
             ? undefined
-            : setTimeout(() => open.abort(timedOut(timeoutMs, late)), timeoutMs);
+            : setTimeout(() => open.abort(timedOut(timeoutMs, late ?? open.effect)), timeoutMs);
         end = () => {
           clearTimeout(timer);
           if (signal !== undefined) this.#signals.leave(signal, open);
@@ -131,6 +133,8 @@ export class OpenCall {
   #isAborted = false;
   #reason: unknown;
   #controller: AbortController | undefined;
+  /** Attempts of a write that may have taken effect. */
+  #deliveries = 0;
   readonly #retryForMs: number;
   readonly #onAbort: (reason: unknown) => void;
 
@@ -152,7 +156,18 @@ export class OpenCall {
   get limits(): CallLimits & { readonly signal: AbortSignal; readonly retryForMs: number } {
     this.#controller ??= new AbortController();
     if (this.#isAborted) this.#controller.abort(this.#reason);
-    return { signal: this.#controller.signal, retryForMs: this.#retryForMs };
+    return {
+      signal: this.#controller.signal,
+      retryForMs: this.#retryForMs,
+      onDelivery: (stage) => (this.#deliveries += stage === "sent" ? 1 : -1),
+    };
+  }
+
+  /** What is known about the writes that were made with `limits`. */
+  get effect(): string {
+    return this.#deliveries > 0
+      ? "the call may or may not have taken effect"
+      : "the call was not accepted and changed nothing";
   }
 
   abort(reason: unknown): void {

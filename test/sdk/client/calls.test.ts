@@ -1,12 +1,13 @@
 // What a client sends, in which calls, and what it does where nodes do not answer: against fake nodes.
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import {
   type Client,
   connect,
   type ConnectOptions,
+  createClient,
   defineTasks,
   task,
 } from "../../../src/sdk/client/index.js";
@@ -130,6 +131,87 @@ describe("connecting", () => {
       await expect(connecting).rejects.toMatchObject({ code: "invalid_field", field: "nodes" });
     },
   );
+});
+
+describe("a mesh that is down", () => {
+  const NOTE = { type: "note", data: 1 };
+  const SHORT = { timeoutMs: 150 };
+  const lazy = (options: ConnectOptions): Client => {
+    const created = createClient(options);
+    onTestFinished(() => created.close());
+    return created;
+  };
+  const notAccepted = (code?: string): unknown =>
+    expect.objectContaining({
+      message: expect.stringMatching(/^(?!.*may or may not).*not accepted/) as unknown,
+      ...(code === undefined ? {} : { code }),
+    });
+
+  test("does not keep a client from being created, and is found once it is up", async () => {
+    const { address, port } = nodeAt(0);
+    for (const node of nodes) node.kill();
+    const early = lazy({ nodes: address, timeoutMs: 30_000 });
+
+    const submit = (type: string, call = {}) => early.submit(type, 1, {}, call);
+    const [late, patient] = [submit("late", SHORT), submit("patient")];
+    await expect(late).rejects.toEqual(notAccepted("no_node"));
+    const leader = new FakeNode("n1", new Map(), new Map());
+    nodes = [leader];
+    leader.members = nodes;
+    elect(leader);
+    await leader.start(port);
+
+    expect((await patient).created).toBe(true);
+    expect([...leader.tasks.values()].map(({ type }) => type)).toEqual(["patient"]);
+  });
+
+  test.each(["from the start", "later"])("%s: no write is accepted", async (when) => {
+    const user = lazy({ nodes: nodeAt(0).address, timeoutMs: when === "later" ? 2_000 : 300 });
+    if (when === "later") await user.submit("note", 1);
+    for (const node of nodes) node.kill();
+    // A read fails only once the client has seen the connections close.
+    await expect(user.get("id", SHORT)).rejects.toMatchObject({ name: "UnavailableError" });
+
+    const failures = await Promise.all(
+      [{}, SHORT].flatMap((call) => [
+        user.submit("note", 1, {}, call).catch((error: unknown) => error),
+        user.submit("note", 1, { concurrencyKey: "k" }, call).catch((error: unknown) => error),
+        user.submitMany([NOTE], call).then(([outcome]) => outcome?.error),
+        user.cancel("id", call).catch((error: unknown) => error),
+        user.queues.pause("mail", call).catch((error: unknown) => error),
+      ]),
+    );
+
+    expect(failures).toEqual(failures.map(() => notAccepted()));
+  });
+
+  test("without a leader, a submission is not accepted", async () => {
+    for (const node of nodes) node.behaviour = "no_leader";
+    const user = lazy({ nodes: nodeAt(0).address, timeoutMs: 2_000 });
+
+    await expect(user.submit("note", 1)).rejects.toEqual(notAccepted("no_leader"));
+  });
+
+  test("a failed gateway lookup is named", async () => {
+    const gateway = createServer((_request, response) => response.writeHead(502).end());
+    await new Promise<void>((resolve) => gateway.listen(0, "127.0.0.1", resolve));
+    onTestFinished(() => void gateway.close());
+    const url = `http://127.0.0.1:${(gateway.address() as AddressInfo).port}`;
+    const user = lazy({ gateway: url, timeoutMs: 500 });
+
+    await expect
+      .poll(() => user.submit("note", 1).catch(String), { timeout: 30_000 })
+      .toMatch(/not accepted.*returned status 502/);
+  });
+
+  test("invalid options are reported at creation or by every call", async () => {
+    expect(() => createClient({ nodes: "localhost" })).toThrow(/nodes must be host:port/);
+    const user = lazy({ nodes: nodeAt(0).address, token: "two words" });
+    const invalid = { code: "invalid_field", field: "token" };
+
+    await expect(user.submit("note", 1)).rejects.toMatchObject(invalid);
+    await expect(user.get("id")).rejects.toMatchObject(invalid);
+  });
 });
 
 describe("submissions at the same time", () => {

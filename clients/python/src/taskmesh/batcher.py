@@ -15,6 +15,7 @@ from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
+from .delivery import Delivery, current_delivery
 from .errors import TaskmeshError, UnavailableError
 
 Item = TypeVar("Item", bound=Message)
@@ -50,6 +51,8 @@ class Batch(Generic[Item]):
     retry_for: float
     #: Whether the items were part of an earlier call.
     was_sent: bool = False
+    #: One for each item, in order.
+    deliveries: Sequence[Delivery] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +70,7 @@ class Write(Generic[Item, Result]):
     size_bytes: int
     added_at: float
     result: asyncio.Future[Result]
+    delivery: Delivery
 
     def settle(self, outcome: Result | Exception) -> None:
         if self.result.done():
@@ -115,7 +119,8 @@ class Batcher(Generic[Item, Result]):
         if len(self._waiting) >= MAX_WAITING_ITEMS or self._waiting_bytes >= MAX_WAITING_BYTES:
             raise overloaded("too many submissions or steps are waiting")
         result: asyncio.Future[Result] = self._loop.create_future()
-        write = Write(item, key, item.ByteSize(), self._now(), result)
+        delivery = current_delivery.get() or Delivery()
+        write = Write(item, key, item.ByteSize(), self._now(), result, delivery)
         self._waiting.append(write)
         self._waiting_bytes += write.size_bytes
         self._schedule()
@@ -201,6 +206,7 @@ class Batcher(Generic[Item, Result]):
     ) -> None:
         """Settles the writes. If a proxy rejects them as too large, they are sent in halves."""
         ends_at = self._now() + batch.retry_for
+        batch = replace(batch, deliveries=[write.delivery for write in writes])
         try:
             response = await (self._send_paced(batch) if is_split else self._send(batch))
             self._credit_bytes = response.credit_bytes or DEFAULT_CREDIT_BYTES

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from .background import BackgroundLoop
 from .channel import Channels
+from .delivery import Delivery, current_delivery
 from .errors import TimedOutError
 from .forks import PerProcess
 from .gen.steps_pb2 import StepWrite
@@ -91,8 +92,10 @@ class Connection:
         return await self.background.arun(self.timed(work))
 
     async def timed(self, work: Coroutine[Any, Any, T]) -> T:
-        """Applies the timeout. Use it only in the background loop."""
-        return await within(self.timeout, work, clock=self._clock)
+        """Applies the timeout. Run it as a task of its own in the background loop."""
+        delivery = Delivery()
+        current_delivery.set(delivery)
+        return await within(self.timeout, work, clock=self._clock, delivery=delivery)
 
     @property
     def _clock(self) -> TransferClock | None:
@@ -108,6 +111,7 @@ async def within(
     work: Coroutine[Any, Any, T],
     late: str = "the operation may or may not have been applied",
     clock: TransferClock | None = None,
+    delivery: Delivery | None = None,
 ) -> T:
     try:
         if clock is not None and seconds is not None:
@@ -115,4 +119,8 @@ async def within(
         async with asyncio.timeout(seconds):
             return await work
     except TimeoutError:
+        if delivery is not None:
+            delivery.has_timed_out = True
+            if delivery.is_withdrawn:
+                late = "the call was not accepted and changed nothing"
         raise TimedOutError(f"no response within {seconds} s: {late}") from None

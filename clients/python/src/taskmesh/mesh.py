@@ -16,12 +16,13 @@ from typing import Any, TypeVar
 from grpclib.const import Status
 
 from .channel import Channels, RpcError
+from .delivery import current_delivery
 from .dial import seeds_of
 from .errors import RefusedError, TaskmeshError, UnavailableError
 from .gen.cluster_service_pb2 import GetClusterRequest
 from .gen.operation_pb2 import Operation
 from .node import CONNECT_SECONDS, Method, Node, Reach
-from .outcomes import Fate, judged, no_node, outcome_unknown, problem_of
+from .outcomes import Fate, judged, no_node, not_accepted, outcome_unknown, problem_of
 from .transfer_clock import TransferClock
 
 T = TypeVar("T")
@@ -90,6 +91,7 @@ class Mesh:
         changes: bool = False,
         first_try: float = TRY,
         stream: Method | None = None,
+        on_delivery: Callable[[int], None] | None = None,
     ) -> Any:
         """The answer of a node.
 
@@ -98,7 +100,10 @@ class Mesh:
         :param changes: whether it changes something: the leader then has it first, and a lost answer
             leaves open whether it was done
         :param stream: the stream that carries `method`, used if the mesh supports it
+        :param on_delivery: replaces `Delivery.count` of the current call
         """
+        if on_delivery is None and changes and (delivery := current_delivery.get()):
+            on_delivery = delivery.count
         ends_at, losses, silence = self._clock.now() + retry_for, 0, SILENCE
         pause, within, sent, may_be_done = FIRST_PAUSE, first_try, False, False
         error: TaskmeshError = no_node(f"cannot connect to {', '.join(self._nodes)}")
@@ -107,19 +112,19 @@ class Mesh:
             for node in self._in_order(changes):
                 if not await self._is_in_reach(node):
                     continue
-                sent_at = time.monotonic()
+                sent_at, message = time.monotonic(), request(sent)
+                if on_delivery is not None:
+                    on_delivery(1)
                 try:
                     if stream is None or self._version < STREAMS_VERSION:
-                        return await node.ask(method, request(sent), within)
+                        return await node.ask(method, message, within)
                     if losses == 0:
-                        return await self._ask_on_stream(
-                            node, stream, request(sent), ends_at, silence
-                        )
+                        return await self._ask_on_stream(node, stream, message, ends_at, silence)
                     if losses == 1:
-                        return await self._resend(node, method, request(sent), ends_at)
+                        return await self._resend(node, method, message, ends_at)
                     # A proxy may be closing the connection for its total size.
                     async with self._resending:
-                        return await self._resend(node, method, request(sent), ends_at)
+                        return await self._resend(node, method, message, ends_at)
                 except SilentStream:
                     # The next stream may lead to another node. A unary call has no heartbeats.
                     sent, may_be_done, silence, self._leader = True, changes, 2 * silence, None
@@ -134,6 +139,8 @@ class Mesh:
                             error = outcome_unknown()
                         raise error from failure
                     sent = True
+                    if fate is Fate.NOT_DONE and on_delivery is not None:
+                        on_delivery(-1)
                     if node.address == self._leader:
                         self._leader = None
                     if fate is Fate.LOST:
@@ -141,7 +148,9 @@ class Mesh:
                         node.avoided_until = time.monotonic() + AVOID
                         break
             if self._clock.now() + pause >= ends_at:
-                raise outcome_unknown() if may_be_done else error
+                if may_be_done:
+                    raise outcome_unknown()
+                raise not_accepted(error) if changes else error
             await asyncio.sleep(pause * random.uniform(1, 2))
             pause = min(2 * pause, LONGEST_PAUSE)
             within = max(first_try, min(2 * within, LONGEST_TRY))
@@ -161,9 +170,12 @@ class Mesh:
         """Older nodes would silently ignore the fields that this version introduced."""
         if self._version < version:
             request = GetClusterRequest(without_counts=True)
-            cluster = await self.call(
-                lambda node: node.cluster.GetCluster, lambda _: request, retry_for=retry_for
-            )
+            try:
+                cluster = await self.call(
+                    lambda node: node.cluster.GetCluster, lambda _: request, retry_for=retry_for
+                )
+            except UnavailableError as error:
+                raise not_accepted(error) from error.__cause__
             self._version = cluster.version
         return self._version >= version
 

@@ -68,6 +68,12 @@ def no_node(why: str) -> UnavailableError:
     return UnavailableError("no_node", f"no node responded: {why}")
 
 
+def not_accepted(error: TaskmeshError) -> TaskmeshError:
+    """Marks a failure after which a write is known to have had no effect."""
+    error.args = (f"not accepted: {error}",)
+    return error
+
+
 def outcome_unknown() -> UnavailableError:
     message = "the response was lost: the operation may or may not have been applied"
     return UnavailableError("outcome_unknown", message)

@@ -9,6 +9,8 @@ from collections.abc import Callable, Sequence
 from typing import Literal
 
 from .batcher import Batch, Batcher, BatchResponse
+from .delivery import current_delivery
+from .errors import UnavailableError
 from .gen.steps_pb2 import StepWrite
 from .gen.task_service_pb2 import (
     RecordStepsRequest,
@@ -54,42 +56,56 @@ class Writes:
 
     async def record_step(self, step: StepWrite) -> None:
         """Returns once the step is durable. The steps of a task are committed in order."""
+        # A step stays in its batch after a timeout.
+        if delivery := current_delivery.get():
+            delivery.count(1)
         await self._steps.add(step, step.task_id)
 
     async def _send_submissions(
         self, batch: Batch[SubmitTaskRequest]
     ) -> BatchResponse[SubmitTaskResponse]:
         ends_at = time.monotonic() + batch.retry_for
-        tasks = batch.items
+        tasks, deliveries = batch.items, batch.deliveries
         unsupported = await self._unsupported(tasks, batch.retry_for)
-        if unsupported:
-            tasks = [task for at, task in enumerate(tasks) if at not in unsupported]
+        # The positions of the tasks in the request.
+        sent = [at for at in range(len(tasks)) if at not in unsupported]
         # An earlier attempt of the parent may have submitted a child.
         has_children = any(task.parent for task in tasks)
 
+        def count(change: int) -> None:
+            for at in sent:
+                deliveries[at].count(change)
+
         async def send(expires_at_ms: int) -> SubmitTasksResponse:
-            response: SubmitTasksResponse = await self._mesh.call(
-                lambda node: node.tasks.SubmitTasks,
-                lambda sent_before: SubmitTasksRequest(
-                    items=tasks,
+            def request(sent_before: bool) -> SubmitTasksRequest:
+                sent[:] = [at for at in sent if not deliveries[at].is_withdrawn]
+                if not sent:
+                    raise withdrawn()
+                return SubmitTasksRequest(
+                    items=[tasks[at] for at in sent],
                     resend=sent_before or batch.was_sent or has_children,
                     expires_at_ms=expires_at_ms,
                     brief=True,
                     without_data=True,
                     sender=batch.sender,
-                ),
+                )
+
+            response: SubmitTasksResponse = await self._mesh.call(
+                lambda node: node.tasks.SubmitTasks,
+                request,
                 retry_for=ends_at - time.monotonic(),
                 changes=True,
                 first_try=FIRST_TRY_SECONDS,
                 stream=lambda node: node.tasks.StreamSubmissions,
+                on_delivery=count,
             )
             return response
 
-        response = await self._mesh.in_log_time(send) if tasks else SubmitTasksResponse()
-        outcomes = outcomes_of(tasks, response.results)
-        if unsupported:
-            of_sent = iter(outcomes)
-            outcomes = [unsupported.get(at) or next(of_sent) for at in range(len(batch.items))]
+        response = await self._mesh.in_log_time(send) if sent else SubmitTasksResponse()
+        outcomes = outcomes_of([tasks[at] for at in sent], response.results)
+        if len(sent) < len(tasks):
+            known = {**unsupported, **dict(zip(sent, outcomes, strict=True))}
+            outcomes = [known[at] if at in known else withdrawn() for at in range(len(tasks))]
         return BatchResponse(outcomes, response.credit_bytes)
 
     async def _unsupported(
@@ -111,6 +127,7 @@ class Writes:
             retry_for=batch.retry_for,
             changes=True,
             stream=lambda node: node.tasks.StreamSteps,
+            on_delivery=lambda _: None,
         )
         errors = {step.position: error_of(step.problem) for step in response.rejected}
         outcomes = [errors.get(position) for position in range(len(batch.items))]
@@ -124,6 +141,10 @@ class Writes:
         drawn = (time.time_ns() // 1_000_000) << 80 | secrets.randbits(80)
         number = self._last_id = max(drawn, self._last_id + 1)
         return "".join([DIGIT_PAIRS[number >> shift & 1023] for shift in range(120, -1, -10)])
+
+
+def withdrawn() -> UnavailableError:
+    return UnavailableError("no_node", "not accepted: the call timed out before it was sent")
 
 
 def outcomes_of(

@@ -1,0 +1,27 @@
+"""Tracks whether a write has left the client, so that a timeout can say if it was accepted."""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class Delivery:
+    """The writes of one call that has a timeout. Used only in the background loop."""
+
+    #: Attempts that may have taken effect.
+    attempts: int = 0
+    has_timed_out: bool = False
+
+    def count(self, change: int) -> None:
+        """:param change: 1 when an attempt is sent, and -1 if its node certainly did nothing"""
+        self.attempts += change
+
+    @property
+    def is_withdrawn(self) -> bool:
+        """Its caller was told that it was not accepted, so it must not be sent any more."""
+        return self.has_timed_out and self.attempts == 0
+
+
+current_delivery: ContextVar[Delivery | None] = ContextVar("taskmesh_delivery", default=None)

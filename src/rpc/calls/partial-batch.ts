@@ -1,0 +1,22 @@
+// Maps the results of a call that carried only some items of a batch back to the whole batch.
+import type { SubmitTaskResult } from "../../gen/mesh/v1/task_service.js";
+
+/**
+ * @param unsent a result for each item of the batch, which stays if the item was not sent
+ * @param positions of the items that were sent, in order
+ */
+export function mergeResults(
+  unsent: readonly SubmitTaskResult[],
+  positions: readonly number[],
+  sent: readonly SubmitTaskResult[],
+): SubmitTaskResult[] {
+  const results = [...unsent];
+  for (const [index, position] of positions.entries()) {
+    const outcome = sent[index]?.outcome;
+    results[position] =
+      outcome?.$case === "like"
+        ? { outcome: { $case: "like", value: positions[outcome.value] ?? position } }
+        : { outcome };
+  }
+  return results;
+}
