@@ -15,6 +15,11 @@ export const MAX_HELD_ATTEMPTS = 4 * MAX_WORKER_SLOTS;
 /** Queues that it may name. */
 export const MAX_WORKER_QUEUES = 100;
 
+/** The handler name of a worker that takes the types it has no other handler for. */
+export const FALLBACK_TYPE = "*";
+/** The size limit of a progress value, as JSON text. */
+export const MAX_PROGRESS_BYTES = 8_192;
+
 /** A running task. `fence` is the index of the log entry that assigned it. */
 export interface RunningTask {
   readonly nodeId: string;

@@ -103,6 +103,74 @@ export const CASES: Cases = {
     ]);
   },
 
+  async "a handler sees when its task was created"(sdk, http) {
+    const id = await sdk.submit([["createdAt"]]);
+    const [createdAt] = await sdk.result(id);
+    expect(new Date(String(createdAt))).toEqual(new Date((await http.task(id)).createdAt));
+  },
+
+  async "progress is a percentage or JSON, and an invalid value is logged"(sdk, http) {
+    const report = async (...values: readonly unknown[]): Promise<string> => {
+      const id = await sdk.submit(values.map((value) => ["progress", value]));
+      await sdk.result(id);
+      return id;
+    };
+    for (const [values, shown] of [
+      [[{ done: 0 }, 0], { progress: 0 }],
+      [[40, { done: VALUES }], { progress: null, progressData: { done: VALUES } }],
+      [[1_500], { progress: 100, progressData: 1_500 }],
+    ] as const) {
+      const id = await report(...values);
+      await expect.poll(() => sdk.call("get", id)).toMatchObject(shown);
+      await expect.poll(() => http.task(id)).toMatchObject(shown);
+    }
+    const id = await report("x".repeat(8_191));
+    await expect
+      .poll(async () => JSON.stringify(await http.expectOk("GET", `/tasks/${id}/logs`)))
+      .toContain("progress was ignored: it has 8193 bytes");
+  },
+
+  async "a paused worker finishes its task and starts no other"(sdk, http) {
+    const running = await sdk.submit([["hold"]]);
+    await expect.poll(() => sdk.call("held")).toBe(1);
+    await sdk.call("pause");
+    const waiting = await sdk.submit([["trace", "started"]]);
+    await sdk.call("release");
+    await sdk.result(running);
+    await expect
+      .poll(async () => JSON.stringify(await http.expectOk("GET", `/tasks/${waiting}/why`)))
+      .toContain("is paused");
+    expect(await sdk.call("trace", waiting)).toEqual([]);
+    await sdk.call("resume");
+    await sdk.result(waiting);
+    expect((await http.task(waiting)).history).toHaveLength(1);
+  },
+
+  async "concurrency can be raised and lowered"(sdk, http) {
+    const ids: string[] = [];
+    for (let count = 0; count < 5; count += 1) ids.push(await sdk.submit([["hold"]]));
+    await sdk.call("setConcurrency", 3);
+    await expect.poll(() => sdk.call("held")).toBe(3);
+    await sdk.call("setConcurrency", 1);
+    for (const pending of [1, 0]) {
+      await sdk.call("release");
+      await expect.poll(() => sdk.call("held")).toBe(1);
+      const statuses = () => Promise.all(ids.map(async (id) => (await http.task(id)).status));
+      await expect
+        .poll(async () => (await statuses()).filter((status) => status === "pending"))
+        .toHaveLength(pending);
+    }
+    await sdk.call("release");
+    for (const id of ids) await sdk.result(id);
+  },
+
+  async "a fallback handler takes unknown types in its queue"(sdk, http) {
+    const task = { type: "https://example.com/inbox", queue: `any-${sdk.type}`, data: { n: 1 } };
+    await sdk.call("startFallback", task.queue);
+    const { id } = await waitFor("the fallback is declared", () => http.submit(task));
+    expect((await http.ended(id)).result).toEqual([task.type, task.data]);
+  },
+
   async "a retry skips committed steps and repeats the code between them"(sdk) {
     const id = await sdk.submit([step("a"), ["trace", "between"], ["step", "b", FAIL_ONCE]]);
     expect(await sdk.result(id)).toEqual(["a", "between", null]);

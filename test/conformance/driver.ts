@@ -19,6 +19,9 @@ export type Instruction =
   | readonly ["event", name: string, timeoutMs?: number]
   | readonly ["snooze", ms: number]
   | readonly ["submit", Script, key?: string]
+  | readonly ["progress", unknown]
+  /** "hold" keeps the slot until the call "release". */
+  | readonly ["createdAt" | "hold"]
   | readonly ["children" | "results" | "context" | "fail" | "die"]
   /** "once" acts only in the task's first run; "catch" swallows whatever is thrown. */
   | readonly ["once" | "catch", Instruction]

@@ -12,6 +12,9 @@ const traces = new Map();
 /** @type {Map<string, string[]>} How each run ended, as worker middleware saw it. */
 const runs = new Map();
 
+/** @type {(() => void)[]} */
+const held = [];
+
 const worker = createWorker({
   nodes,
   concurrency: 1,
@@ -65,6 +68,12 @@ const worker = createWorker({
             const { metadata, concurrencyKey } = task;
             return { attempt, maxAttempts, isLastAttempt, metadata, concurrencyKey };
           }
+          case "progress":
+            return ctx.progress(op[1]);
+          case "createdAt":
+            return task.createdAt;
+          case "hold":
+            return new Promise((resolve) => held.push(() => resolve(null)));
           case "fail":
             return ctx.retryAfter(1, "failed on purpose");
           case "die":
@@ -141,6 +150,17 @@ const methods = {
   schedule: (/** @type {"get" | "delete"} */ method, name) => client.schedules[method](name),
   putSchedule: (name, cron, script) =>
     client.schedules.put(name, { cron, task: { type, data: { script } } }),
+  pause: () => worker.pause(),
+  resume: () => worker.resume(),
+  setConcurrency: (count) => worker.setConcurrency(count),
+  held: () => held.length,
+  release: () => held.splice(0).forEach((release) => release()),
+  startFallback: (queue) =>
+    createWorker({
+      nodes,
+      queues: [queue],
+      handlers: { "*": (task) => [task.type, task.data] },
+    }).start(),
   runs: (id) => runs.get(id) ?? [],
   trace: (id) => traces.get(id) ?? [],
 };

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import sys
+import threading
 from collections.abc import Coroutine, Iterator
 from typing import Any
 
@@ -29,6 +30,8 @@ app = App(NODES)
 traces: dict[str, list[str]] = {}
 #: How each run ended, as worker middleware saw it.
 runs: dict[str, list[str]] = {}
+held: list[threading.Event] = []
+workers: list[Worker] = []
 
 
 class Declined(Exception):
@@ -138,6 +141,13 @@ async def run(op: list[Any], is_first_run: bool) -> Any:
                 "metadata": dict(ctx.metadata),
                 "concurrencyKey": ctx.concurrency_key,
             }
+        case ["progress", value]:
+            return ctx.progress(value)
+        case ["createdAt"]:
+            return ctx.created_at.isoformat()
+        case ["hold"]:
+            held.append(released := threading.Event())
+            return await asyncio.to_thread(released.wait) if IS_ASYNC else released.wait()
         case ["fail"]:
             raise RetryAfterError(0.001, "failed on purpose")
         case ["die"]:
@@ -222,6 +232,23 @@ async def call(request: list[Any]) -> Any:
             return await invoke(app.schedules, method, name)
         case ["putSchedule", name, cron, script]:
             return await invoke(app.schedules, "put", name, cron, TYPE, {"script": script})
+        case ["pause"]:
+            return await invoke(workers[0], "pause")
+        case ["resume"]:
+            return workers[0].resume()
+        case ["setConcurrency", count]:
+            return workers[0].set_concurrency(count)
+        case ["held"]:
+            return len(held)
+        case ["release"]:
+            while held:
+                held.pop().set()
+            return None
+        case ["startFallback", queue]:
+            other = App(NODES)
+            other.task(name="*")(lambda **data: [current_task().name, data])
+            run_worker = Worker(other, queues=[queue]).run
+            return threading.Thread(target=lambda: asyncio.run(run_worker()), daemon=True).start()
         case ["runs", id]:
             return runs.get(id, [])
         case ["trace", id]:
@@ -244,7 +271,8 @@ async def serve() -> None:
 
 async def main() -> None:
     app.task(name=TYPE)(interpret if IS_ASYNC else lambda script: blocking(interpret(script)))
-    await asyncio.gather(Worker(app, concurrency=1).run(), serve())
+    workers.append(Worker(app, concurrency=1))
+    await asyncio.gather(workers[0].run(), serve())
 
 
 asyncio.run(main())

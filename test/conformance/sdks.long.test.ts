@@ -1,5 +1,6 @@
 // Runs the conformance cases and the guide's order example against both SDKs.
 import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
@@ -7,6 +8,7 @@ import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
 import { cli, ended, packageRoot, plainEnvironment } from "../cli/built-cli.js";
 import { PythonPackage } from "../languages/python-package.js";
 import { MeshProcess } from "../support/mesh-process.js";
+import { startMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 import { CASES, CONCURRENT_CASES } from "./cases.js";
 import { Driver } from "./driver.js";
@@ -42,6 +44,59 @@ describe.for([
     await run(driver, mesh.http);
   });
 });
+
+test.for([
+  ["typescript", process.execPath, "killed-worker.mjs"],
+  ["python", python.interpreter, "-B", "-m", "taskmesh", "worker", "-A", "killed_worker"],
+] as const)(
+  "%s: a kill costs a task nothing after SIGTERM",
+  { timeout: 240_000 },
+  async ([name, program, ...args], context) => {
+    if (program === python.interpreter) python.skipIfMissing(context);
+    // One loss is enough to make the task dead.
+    const three = await startMesh({ retries: { maxLosses: 1 }, worker: { leaseMs: 3_000 } });
+    onTestFinished(() => three.close());
+    const { http } = three;
+    await waitFor("the mesh is upgraded", () => http.speaks(SPOKEN_VERSION));
+    const nodes = [...three.nodes.keys()].map((id) => three.addressOf(id)).join();
+    let id = "";
+    const startWorker = async () => {
+      const worker = spawn(program, args, {
+        cwd: HERE,
+        env: plainEnvironment({ TASKMESH_NODES: nodes }),
+      });
+      onTestFinished(() => void worker.kill("SIGKILL"));
+      const started = once(worker.stdout, "data");
+      id ||= (await waitFor("the type is declared", () => http.submit({ type: `long-${name}` })))
+        .id;
+      await started;
+      return worker;
+    };
+
+    for (const killsLeader of [false, true]) {
+      const worker = await startWorker();
+      const leader = await three.leader();
+      worker.kill("SIGTERM");
+      await waitFor("the shutdown is announced", async () =>
+        (await http.workers()).some(({ pid, state }) => pid === worker.pid && state === "draining"),
+      );
+      // A later entry commits after the record of the shutdown.
+      await http.submit({ type: "process", data: "" });
+      worker.kill("SIGKILL");
+      if (killsLeader) three.kill(leader);
+      await waitFor("the task is released", async () => (await http.task(id)).status !== "running");
+      expect(await http.task(id)).toMatchObject({ status: "pending", attempts: 0 });
+    }
+    (await startWorker()).kill("SIGKILL");
+
+    const { status, history } = await http.ended(id);
+    expect(status).toBe("dead");
+    expect(history.slice(0, 2)).toMatchObject([
+      { outcome: "handed_back" },
+      { outcome: "handed_back" },
+    ]);
+  },
+);
 
 test.for([
   ["order.ts", process.execPath, "--import", "taskmesh/typescript", "order.ts"],

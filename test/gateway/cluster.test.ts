@@ -28,6 +28,7 @@ describe("the cluster", () => {
       lastSeen: "2023-11-14T22:13:20.000Z",
       host: "test",
       pid: 7,
+      paused: false,
       version: "0.1.0",
       relativeServiceTime: 1,
       stalls: 2,

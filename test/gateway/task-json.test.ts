@@ -31,6 +31,7 @@ const OTHER: Required<Task> = {
   error: { name: "Error", message: "broken", stack: "" },
   suspension: { sleeps: ["nap"], events: ["approval"], children: true, wakeAtMs: 9 },
   progress: 50,
+  progressData: '{"done":1}',
   history: [{ ...ATTEMPT, outcome: 1, error: "broken", stack: "" }],
   backoff: { type: 1, delayMs: 1, maxMs: 2, jitter: 0.5 },
   timeoutMs: 10,

@@ -233,7 +233,7 @@ describe("Executor: progress", () => {
   test("passes on clamped progress at a bounded rate, the last of it at the end, and none after", async () => {
     let nowMs = 0;
     vi.spyOn(own, "elapsedMs").mockImplementation(() => nowMs);
-    const seen: number[] = [];
+    const seen: (number | undefined)[] = [];
     let escape: ((percent: number) => void) | undefined;
     const { executor, reports } = benchWith(
       {

@@ -88,7 +88,7 @@ export async function hostBench(
     places: { thread: threads, host },
     report: (report) => reports.push(report),
     line: (_assignment, line) => lines.push(line),
-    progress: (_taskId, _fence, percent) => progress.push(percent),
+    progress: (_taskId, _fence, percent) => progress.push(percent ?? -1),
     ...more,
   });
   onTestFinished(() => executor.stop(0));

@@ -68,7 +68,8 @@ function sdkWorker(): Bench {
     slots: 1,
     cell,
     send: (batch) => {
-      for (const message of batch) if (message.kind !== "stop") host.take(message);
+      for (const message of batch)
+        if (message.kind !== "stop" && message.kind !== "capacity") host.take(message);
     },
   });
   const handlers = registryOfUser([["sleep", { thread: false }]]);

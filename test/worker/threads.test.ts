@@ -73,7 +73,7 @@ async function threadBench(
       handlers: registryOfUser(await loadUserTypes(userModule)),
       places: { thread: threadPool({ userModule, ...options }), host: NOWHERE },
       line: (_assignment, line) => lines.push(line),
-      progress: (_taskId, _fence, percent) => progress.push(percent),
+      progress: (_taskId, _fence, percent) => progress.push(percent ?? -1),
       ...more,
     },
   );

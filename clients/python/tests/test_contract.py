@@ -59,6 +59,7 @@ def test_task_info_equals_the_http_response() -> None:
         expected = {
             "payload_hidden": False,
             "suspension": None,
+            "progress_data": None,
             "error_code": None,
             "error_causes": (),
             "key_scope": None,

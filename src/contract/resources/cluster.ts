@@ -59,7 +59,9 @@ export const WORKER = table<wire.Worker>()({
   completed: count.example(480),
   failed: count.example(2),
   labels: texts.example(["gpu"]),
-  types: texts.describe("Task types that it handles.").example(["process", "sleep"]),
+  types: texts
+    .describe("Task types that it handles; `*` is a fallback handler.")
+    .example(["process", "sleep"]),
   host: text.example("box"),
   pid: count.example(4711),
   version: text.example("0.2.0"),
@@ -77,6 +79,9 @@ export const WORKER = table<wire.Worker>()({
   certificateTrouble: textOrNull.describe(
     "Current or upcoming problems with its certificate, tokens or keys.",
   ),
+  paused: flag
+    .describe("Whether its application has paused it.")
+    .from((worker) => worker.paused === true),
   releaseInMs: count
     .describe(
       "For a silent worker that still owns tasks: the maximum time until they are released.",

@@ -280,4 +280,10 @@ export const payload = new Codec<string | undefined, unknown>(
   (json = "") => json || "null",
 );
 
+/** A payload whose type excludes undefined, so that a row can be optional. */
+export const definedPayload = payload as Codec<
+  string | undefined,
+  object | string | number | boolean | null
+>;
+
 export const cursor = textOrNull.describe("Cursor for the next page; null on the last page.");

@@ -1,5 +1,5 @@
 // The responses of `GET /health` and `GET /overview`, which the gateway assembles itself.
-import type { ClusterJson } from "./cluster.js";
+import type { ClusterJson, WorkerJson } from "./cluster.js";
 import type { QueueJson } from "./queue.js";
 
 export type HealthStatus = "healthy" | "degraded" | "unhealthy";
@@ -57,6 +57,21 @@ export interface FrameNode {
   readonly labels: readonly string[];
 }
 
+/** An external worker, as the leader last described it. */
+export type FrameWorker = Pick<
+  WorkerJson,
+  | "id"
+  | "host"
+  | "pid"
+  | "state"
+  | "paused"
+  | "attachedBy"
+  | "running"
+  | "concurrency"
+  | "completed"
+  | "failed"
+>;
+
 export interface FrameLink {
   readonly from: string;
   readonly to: string;
@@ -83,6 +98,8 @@ export interface Frame {
   readonly term: number;
   readonly leaderId: string | null;
   readonly nodes: readonly FrameNode[];
+  /** External workers, by ID. Older gateways omit them. */
+  readonly workers?: readonly FrameWorker[];
   readonly links: readonly FrameLink[];
   readonly redis: {
     readonly connected: boolean;

@@ -24,6 +24,7 @@ import type { ListTasksResponse } from "../../gen/mesh/v1/task_service.js";
 import {
   Codec,
   count,
+  definedPayload,
   cursor,
   enumeration,
   flag,
@@ -210,6 +211,9 @@ export const TASK = table<Task, "unopened">()({
   result: payload.example({ output: "Processed: Hello World" }),
   error: ERROR.nullable().example(null),
   progress: number.nullable().describe("The latest progress reported by the handler, 0 to 100."),
+  progressData: definedPayload
+    .describe("The latest progress, if it is not a number from 0 to 100.")
+    .optional(),
   history: list(ATTEMPT).describe("The last 20 finished attempts."),
   backoff: BACKOFF.nullable(),
   timeoutMs: count.nullable(0),
@@ -401,6 +405,7 @@ function isNew(task: Task): boolean {
     task.result === undefined &&
     task.error === undefined &&
     task.progress === undefined &&
+    task.progressData === undefined &&
     task.suspension === undefined &&
     task.children === undefined &&
     task.payloadHidden !== true &&

@@ -1,7 +1,8 @@
 // Puts a frame together from what each node says of itself, what the leader says of all, and what this gateway
 // knows. Pure.
 import type { ActiveLinkRule } from "../../gen/mesh/v1/chaos_service.js";
-import { type Worker, WorkerState } from "../../gen/mesh/v1/cluster_service.js";
+import { WORKER } from "../../contract/resources/cluster.js";
+import { NodeRole, type Worker, WorkerState } from "../../gen/mesh/v1/cluster_service.js";
 import { type NodeStanding, RaftRole } from "../../gen/mesh/v1/node_watch.js";
 import { alignLogs } from "./align-logs.js";
 import { judge } from "./health.js";
@@ -11,6 +12,7 @@ import type {
   FrameContent,
   FrameLink,
   FrameNode,
+  FrameWorker,
   FrameRole,
   NodeState,
   Rates,
@@ -102,6 +104,7 @@ export function buildFrame(parts: FrameParts): FrameContent {
     term,
     leaderId,
     nodes: aligned.nodes,
+    workers: [...workers.values()].filter(({ role }) => role === NodeRole.EXTERNAL).map(workerOf),
     links: linksOf(parts, shown),
     redis: {
       connected,
@@ -130,6 +133,12 @@ export function leadershipOf(
   const term = Math.max(0, ...known.map((one) => one.term));
   const told = heard.find((one) => one.term === term && one.leaderId !== "");
   return { term, leaderId: told?.leaderId ?? null };
+}
+
+function workerOf(worker: Worker): FrameWorker {
+  const { id, host, pid, state, paused, attachedBy, running, concurrency, completed, failed } =
+    WORKER.value(worker);
+  return { id, host, pid, state, paused, attachedBy, running, concurrency, completed, failed };
 }
 
 function nodeOf(

@@ -117,7 +117,8 @@ export function healthReport(input: HealthInput): HealthReport {
 }
 
 function countActive(workers: readonly Worker[]): number {
-  return workers.filter(({ state }) => state === WorkerState.ACTIVE).length;
+  return workers.filter(({ state, paused }) => state === WorkerState.ACTIVE && paused !== true)
+    .length;
 }
 
 function withReason(what: string, reason: string): string {

@@ -98,7 +98,7 @@ export class NodeRedis {
       owner,
     });
     this.restorer = new RedisRestorer(this.#writer.client, keys, owner);
-    this.progress = new ProgressWriter(this.#writer.client, keys);
+    this.progress = new ProgressWriter(this.#writer.client, keys, seals);
     this.logWriter = new LogWriter(this.#writer.client, keys, seals);
     this.settings = new SettingsWriter(this.#writer.client, keys);
     this.logReader = new LogReader(reading);

@@ -86,6 +86,7 @@ export class WorkerView {
       clockAheadMs: clockAheadMs(id),
       attachedBy: hello?.attachedBy ?? "",
       queues: hello?.queues ?? [],
+      paused: hello?.paused,
       releaseInMs: attempts?.releaseInMs(id, performance.now()),
     };
   }

@@ -95,6 +95,7 @@ function taskToRun(
     traceparent,
     tracestate,
     after,
+    createdAtMs: definition.createdAtMs,
     resumed: assignment.resumed,
     ordered: isOrdered ? true : undefined,
     prefetched: assignment.behindSlots === undefined ? undefined : true,

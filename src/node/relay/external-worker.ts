@@ -19,12 +19,18 @@ import {
   type ExternalWorkerHello,
   type WorkerWelcome,
 } from "../../gen/mesh/v1/external_worker_service.js";
-import type { LeaseGrant, TaskLog, WorkerHello } from "../../gen/mesh/v1/worker_service.js";
+import type {
+  LeaseGrant,
+  TaskLog,
+  TaskProgress,
+  WorkerHello,
+} from "../../gen/mesh/v1/worker_service.js";
 import type { AssignmentTable } from "../../queue/state/assignment-table.js";
 import { ReportOutbox, unopenedReport, handBackReport } from "../../worker/agent/outboxes.js";
+import { clampedPercent, ignoredProgress, progressFault } from "../../worker/attempts/progress.js";
 import type { LeaderLink, LinkChannel, LinkedAgent } from "./leader-link.js";
 import { Deliveries, type DeliveriesOptions } from "./deliveries.js";
-import { LineGate, boundedPercent, boundedReport } from "./worker-words.js";
+import { LineGate, boundedReport } from "./worker-words.js";
 
 export type EndingChange = Extract<QueueChange, { readonly running: RunningTask | undefined }>;
 
@@ -192,15 +198,9 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
         if (ours.length > 0) channel.reports(ours.map(boundedReport));
         break;
       }
-      case "progress": {
-        const ours = message.value.tasks.filter((one) => this.#isOurs(one));
-        const told = ours.flatMap((one) => {
-          const percent = boundedPercent(one.percent);
-          return percent === undefined ? [] : { ...one, percent };
-        });
-        if (told.length > 0) channel.progress(told);
+      case "progress":
+        this.#progress(channel, message.value.tasks);
         break;
-      }
       case "logs":
         this.#logs(channel, message.value.tasks);
         break;
@@ -263,6 +263,22 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
     this.#endings = [];
     const value = { index: this.#changedIndex, attempts };
     this.#options.connection.send({ $case: "endings", value });
+  }
+
+  #progress(channel: LinkChannel, all: readonly TaskProgress[]): void {
+    const valid: TaskProgress[] = [];
+    for (const one of all.filter((progress) => this.#isOurs(progress))) {
+      const { taskId, fence, percent, data } = one;
+      const fault = progressFault(percent, data);
+      if (fault === undefined) {
+        valid.push({ ...one, percent: percent && clampedPercent(percent) });
+      } else {
+        const message = ignoredProgress(fault);
+        const line = { atMs: Date.now(), attempt: 0, level: "warn", message, fields: "" };
+        this.#logs(channel, [{ taskId, fence, lines: [line] }]);
+      }
+    }
+    if (valid.length > 0) channel.progress(valid);
   }
 
   #logs(channel: LinkChannel, logs: readonly TaskLog[]): void {

@@ -142,8 +142,10 @@ export class ExternalWorkers implements ExternalWorkerBackend {
 
   #describe(id: string, attachment: number, hello: ExternalWorkerHello): WorkerHello {
     const { nodeId, address, meshId } = this.#options;
-    const { slots, types, labels, queues, host, pid, version, draining, startedAtMs } = hello;
-    const { stuck = "" } = hello;
+    const { slots, types, labels, queues, host, pid, version, startedAtMs } = hello;
+    const { stuck = "", paused, fallback } = hello;
+    // An older leader knows no pause.
+    const draining = hello.draining || paused === true;
     return {
       nodeId: id,
       attachedBy: nodeId,
@@ -162,6 +164,8 @@ export class ExternalWorkers implements ExternalWorkerBackend {
       },
       concurrency: slots,
       prefetch: hello.prefetch,
+      paused,
+      fallback,
       stalls: 0,
       longestStallMs: 0,
       heldTypes: stuck === "" ? [] : types,

@@ -98,11 +98,6 @@ function boundedLine(line: TaskLogLine, attempt: number, nowMs: number): TaskLog
   };
 }
 
-/** Undefined for what is no number. */
-export function boundedPercent(percent: number): number | undefined {
-  return Number.isNaN(percent) ? undefined : Math.min(100, Math.max(0, percent));
-}
-
 // What the tasks of an external worker write down, at the pace that a node holds its own tasks to.
 
 export class LineGate {

@@ -1,5 +1,6 @@
 // What a balancing policy is: it says which of the nodes that could run a task gets it. Slots, types and
 // labels are not its business: it is only asked about nodes that have them.
+import { FALLBACK_TYPE } from "../../contract/worker-protocol.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import type { NodePace } from "./service-times.js";
 
@@ -57,6 +58,8 @@ export type CandidateHello = Pick<
 export interface Candidate {
   readonly id: string;
   readonly hello: CandidateHello;
+  /** For a worker with a fallback handler: whether it takes a type that it does not list. */
+  readonly isFallbackFor?: ((type: string) => boolean) | undefined;
   /** Running tasks, those proposed but not yet committed included. */
   readonly running: number;
   /** How long it takes for each type, beside the other nodes. */
@@ -68,12 +71,21 @@ export function takesQueue({ hello }: Pick<Candidate, "hello">, queue: string): 
   return hello.queues.length === 0 || hello.queues.includes(queue);
 }
 
+type Handling = Pick<Candidate, "hello" | "isFallbackFor">;
+
+/** Whether a worker has a handler for the type. */
+export function hasHandler({ hello, isFallbackFor }: Handling, type: string): boolean {
+  return hello.types.includes(type) || isFallbackFor?.(type) === true;
+}
+
+/** Whether the handler that would run the type cannot start tasks now. */
+export function isHeld({ types, heldTypes }: CandidateHello, type: string): boolean {
+  return heldTypes.length > 0 && heldTypes.includes(types.includes(type) ? type : FALLBACK_TYPE);
+}
+
 /** Whether a node can run a task of this type with these requirements now, free or not. */
-export function fits(
-  { hello }: Pick<Candidate, "hello">,
-  type: string,
-  requires: readonly string[],
-): boolean {
-  if (!hello.types.includes(type) || hello.heldTypes.includes(type)) return false;
+export function fits(worker: Handling, type: string, requires: readonly string[]): boolean {
+  const { hello } = worker;
+  if (!hasHandler(worker, type) || isHeld(hello, type)) return false;
   return requires.every((label) => hello.labels.includes(label));
 }

@@ -12,6 +12,9 @@ const STEPS_PER_DOUBLING = 2;
 /** However slow a node is found, it goes on getting enough to show that it is better again. */
 const MAX_STEPS = 6;
 
+/** A fallback worker can run any number of types. Beyond this many, the oldest is forgotten. */
+const MAX_TYPES = 1_024;
+
 interface Mean {
   ms: number;
   attempts: number;
@@ -45,6 +48,8 @@ export class NodePace {
     if (mean === undefined) {
       mean = { ms: 0, attempts: 0, slowness: 1 };
       this.#means.set(type, mean);
+      const [oldest = type] = this.#means.keys();
+      if (this.#means.size > MAX_TYPES) this.#means.delete(oldest);
     }
     mean.attempts += 1;
     mean.ms += Math.max(NEWEST_WEIGHT, 1 / mean.attempts) * (durationMs - mean.ms);

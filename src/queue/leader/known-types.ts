@@ -1,11 +1,11 @@
 // Which task types are accepted: those that a live worker handles or that the mesh remembers. After an
 // election or a disconnect, workers get a moment to attach before any other type is rejected.
 import { noLongerLeading } from "../../contract/errors.js";
-import { isExternalWorker } from "../../contract/input/identifiers.js";
+import { DEFAULT_QUEUE, isExternalWorker } from "../../contract/input/identifiers.js";
 import { nearest } from "../../contract/input/nearest.js";
 import type { DeclaredType } from "../../gen/mesh/v1/command.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
-import { TYPES_SINCE } from "../state/mesh-version.js";
+import { FALLBACK_SINCE, TYPES_SINCE } from "../state/mesh-version.js";
 import { MAX_REMEMBERED_TYPES, TypeTable } from "../state/type-table.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 
@@ -17,6 +17,13 @@ const MAX_NAMED_TYPES = 20;
 
 /** Character comparisons per second for suggestions, so that a batch of bad names cannot stall the leader. */
 const SUGGESTION_BUDGET = 4_000_000;
+
+/** Starts the name of a record that stands for a fallback worker. No task type contains it. */
+const FALLBACK_PREFIX = "\u0001";
+
+/** @param queue default: all queues */
+const fallbackRecord = (queue = ""): string => FALLBACK_PREFIX + queue;
+const isType = (name: string): boolean => !name.startsWith(FALLBACK_PREFIX);
 
 export interface KnownTypesParts {
   readonly workers: Pick<WorkerDirectory, "handles" | "types">;
@@ -49,9 +56,11 @@ export class KnownTypes {
     this.#steadySinceMs = parts.monotonicMs();
   }
 
-  takes(type: string): boolean {
+  takes(type: string, queue = DEFAULT_QUEUE): boolean {
     const { acceptUnknown, remembered, workers } = this.#parts;
-    return acceptUnknown || remembered?.has(type) === true || workers.handles(type);
+    if (acceptUnknown || remembered?.has(type) === true || workers.handles(type, queue))
+      return true;
+    return [fallbackRecord(), fallbackRecord(queue)].some((name) => remembered?.has(name) === true);
   }
 
   /** What is wrong with a type that is not taken, and what there is. */
@@ -91,9 +100,11 @@ export class KnownTypes {
    * Resolves once every one of these types is taken, or surely unknown.
    * @throws QueueError "not_leader"
    */
-  async settled(items: readonly { readonly type: string }[]): Promise<void> {
+  async settled(
+    items: readonly { readonly type: string; readonly queue?: string }[],
+  ): Promise<void> {
     const { monotonicMs } = this.#parts;
-    while (!items.every(({ type }) => this.takes(type))) {
+    while (!items.every(({ type, queue = "" }) => this.takes(type, queue || DEFAULT_QUEUE))) {
       if (this.#closed) throw noLongerLeading();
       const leftMs = this.#steadySinceMs + KNOWN_AFTER_MS - monotonicMs();
       if (leftMs <= 0) return;
@@ -161,14 +172,16 @@ export class TypeRecorder {
 
   names(): readonly string[] {
     const all = [...this.#parts.table.toSnapshot(), ...this.#uncommitted.toSnapshot()];
-    return all.map(({ name }) => name);
+    return all.map(({ name }) => name).filter(isType);
   }
 
-  record({ nodeId, types, examples }: WorkerHello): void {
+  record({ nodeId, types, examples, fallback, queues }: WorkerHello): void {
     const external = isExternalWorker(nodeId);
     // Repeating a declaration only postpones eviction, which is not worth an entry in a small table.
     const shouldRefresh = this.#parts.table.size > MAX_REMEMBERED_TYPES / 2;
-    for (const name of types) {
+    const served = queues.length === 0 ? [undefined] : queues;
+    const fallbacks = fallback === undefined ? [] : served.map((queue) => fallbackRecord(queue));
+    for (const name of [...types, ...fallbacks]) {
       if (examples?.types.includes(name) === true) continue;
       const isKnown = external ? this.isExternal(name) : this.has(name);
       if (!isKnown || shouldRefresh) this.#uncommitted.declare({ name, external });
@@ -180,7 +193,10 @@ export class TypeRecorder {
   flush(): void {
     const uncommitted = this.#uncommitted;
     if (uncommitted.size === 0 || this.#isProposing || this.#parts.version() < TYPES_SINCE) return;
-    const proposed = new Set(uncommitted.toSnapshot().slice(0, MAX_TYPES_PER_COMMAND));
+    const hasFallbacks = this.#parts.version() >= FALLBACK_SINCE;
+    const allowed = uncommitted.toSnapshot().filter(({ name }) => hasFallbacks || isType(name));
+    if (allowed.length === 0) return;
+    const proposed = new Set(allowed.slice(0, MAX_TYPES_PER_COMMAND));
     this.#isProposing = true;
     this.#parts.propose([...proposed]).then(
       () => {

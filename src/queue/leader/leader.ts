@@ -4,13 +4,19 @@ import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import type { QueueChange } from "../../contract/worker-protocol.js";
-import { SPOKEN_VERSION, PREFETCH_SINCE, START_PERMITS_SINCE } from "../state/mesh-version.js";
+import {
+  SPOKEN_VERSION,
+  PREFETCH_SINCE,
+  SHUTDOWNS_SINCE,
+  START_PERMITS_SINCE,
+} from "../state/mesh-version.js";
 import { Admission } from "./admission.js";
 import { Affinity } from "./affinity.js";
 import { Backlog } from "./backlog.js";
 import { createPolicy } from "../balancing/policies.js";
 import { configuredChanges, QueueControls } from "../controls/queue-controls.js";
 import { QueueGates } from "../controls/queue-gates.js";
+import { isExternalWorker } from "../../contract/input/identifiers.js";
 import { noLongerLeading } from "../../contract/errors.js";
 import { Dependents } from "./dependents.js";
 import { CountedLog } from "./counted-log.js";
@@ -232,6 +238,7 @@ export class QueueLeader {
     );
     if (isNew)
       logger.info({ worker: hello.nodeId, concurrency: hello.concurrency }, "worker attached");
+    this.#recordShutdown(worker);
     this.#recorder?.record(hello);
     this.workers.retireExamples((type) => this.#recorder?.isExternal(type) === true);
     this.#types.attached();
@@ -299,6 +306,17 @@ export class QueueLeader {
       // A turn that found only blocked keys has made room for others.
       this.#sync.requestRead();
     }
+  }
+
+  /** If the worker is killed before its tasks finish, a later leader must not charge them either. */
+  #recordShutdown({ id: nodeId, hello, draining, running }: AttachedWorker): void {
+    const { drains, version } = this.#parts;
+    if (!draining || running === 0 || !isExternalWorker(nodeId)) return;
+    const { startedAtMs } = hello;
+    if ((version?.() ?? SPOKEN_VERSION) < SHUTDOWNS_SINCE || drains?.holds(nodeId, startedAtMs))
+      return;
+    // The worker repeats its hello to the next leader.
+    this.command({ $case: "drainNode", value: { nodeId, startedAtMs } }).catch(() => undefined);
   }
 
   #followConfiguration(): void {

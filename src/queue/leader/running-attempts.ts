@@ -11,6 +11,7 @@ import {
   endingOf,
   endingOfWorkerLoss,
   endingOfRevocation,
+  endingOfShutdown,
   type EndingRules,
   type Loss,
   PROCESS_EXITED,
@@ -197,10 +198,14 @@ export class RunningAttempts {
   }
 
   #releaseAll(nodeId: string, loss: Loss, cause: string): void {
-    const { table, logger } = this.#parts;
+    const { table, workers, logger } = this.#parts;
     const rules = this.#rules();
+    const isLeaving = workers.isLeaving(nodeId);
     const tasks = [...table.ofNode(nodeId)].filter((running) =>
-      this.#end(running, endingOfWorkerLoss(running, loss, rules, cause)),
+      this.#end(
+        running,
+        isLeaving ? endingOfShutdown(running) : endingOfWorkerLoss(running, loss, rules, cause),
+      ),
     ).length;
     if (tasks === 0) return;
     logger.warn({ worker: nodeId, tasks, loss, cause }, "worker lost: reassigning its tasks");

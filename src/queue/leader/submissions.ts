@@ -197,7 +197,7 @@ export class Submissions {
     // Such a child could be based on steps, or belong to a parent, that the recovery has discarded.
     const { parentFence = Infinity } = asked;
     if (parentFence <= recoveredIndex) throw attemptEnded(definition.parent, parentFence);
-    if (!types.takes(definition.type)) {
+    if (!types.takes(definition.type, definition.queue)) {
       throw new QueueError("unknown_type", types.whyNot(definition.type), { field: "type" });
     }
     return asSpoken(definition, this.#parts.version?.() ?? SPOKEN_VERSION);

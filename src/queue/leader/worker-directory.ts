@@ -1,10 +1,11 @@
 // The nodes that take work, as the leader knows them: what they can run, how many slots are free,
 // and when a silent one may be taken for lost. One directory per leader's term.
-import { isExternalWorker } from "../../contract/input/identifiers.js";
+import { BUILTIN_TYPE_NAMES, isExternalWorker } from "../../contract/input/identifiers.js";
 import { DrainTable } from "../state/drain-table.js";
 import {
   type Candidate,
   fits,
+  hasHandler,
   takesQueue,
   type BalancerPolicy,
   type Opening,
@@ -34,6 +35,7 @@ export type Reachability = "direct" | "through-peers" | "none";
 
 export interface AttachedWorker extends Candidate {
   hello: WorkerHello;
+  isFallbackFor?: Candidate["isFallbackFor"];
   connected: boolean;
   /** It has been granted a lease since it attached: what is assigned before that it would hand back. */
   leased: boolean;
@@ -99,9 +101,11 @@ export class WorkerDirectory {
   /** @param running tasks that the table knows on the node */
   attach(hello: WorkerHello, running: number, nowMs: number): AttachedWorker {
     const known = this.#workers.get(hello.nodeId);
-    const { draining } = hello;
+    const draining = hello.draining && hello.paused !== true;
+    const isFallbackFor = this.#fallbackOf(hello);
     if (known !== undefined) {
       known.hello = hello;
+      known.isFallbackFor = isFallbackFor;
       known.connected = true;
       known.leased = false;
       known.overdue = false;
@@ -114,6 +118,7 @@ export class WorkerDirectory {
     const worker: AttachedWorker = {
       id: hello.nodeId,
       hello,
+      isFallbackFor,
       connected: true,
       leased: false,
       overdue: false,
@@ -131,6 +136,21 @@ export class WorkerDirectory {
     };
     this.#workers.set(hello.nodeId, worker);
     return worker;
+  }
+
+  /** A fallback leaves the nodes their example types. To take one over, a worker must name it. */
+  #fallbackOf({ fallback }: WorkerHello): Candidate["isFallbackFor"] {
+    if (fallback === undefined) return undefined;
+    const except = new Set(fallback.except);
+    return (type) => !except.has(type) && !this.#isExample(type);
+  }
+
+  #isExample(type: string): boolean {
+    if (!BUILTIN_TYPE_NAMES.includes(type)) return false;
+    for (const { hello } of this.#workers.values()) {
+      if (hello.examples?.types.includes(type) === true && hello.types.includes(type)) return true;
+    }
+    return false;
   }
 
   askedLeaseMs(id: string): number {
@@ -195,13 +215,14 @@ export class WorkerDirectory {
   takesWork(worker: AttachedWorker): boolean {
     const { connected, leased, overdue, reachability } = worker;
     const isHeard = connected && !overdue && reachability === "direct";
-    return isHeard && leased && !this.isDraining(worker);
+    return isHeard && leased && worker.hello.paused !== true && !this.isDraining(worker);
   }
 
   /** In one word, for people. */
   stateOf(worker: AttachedWorker): NodeStanding["state"] {
     if (!worker.connected || worker.overdue) return "lost";
     if (this.isDraining(worker)) return "draining";
+    if (worker.hello.paused === true) return "paused";
     return worker.leased ? "active" : "joining";
   }
 
@@ -241,6 +262,14 @@ export class WorkerDirectory {
   /** Takes no more work: it is being stopped, or is to leave. */
   isDraining({ id, draining, hello }: AttachedWorker): boolean {
     return draining || this.#drains.holds(id, hello.startedAtMs);
+  }
+
+  /** Whether the worker is known to be shutting down, to this leader or from the log. */
+  isLeaving(id: string): boolean {
+    const worker = this.#workers.get(id);
+    if (worker !== undefined) return this.isDraining(worker);
+    // A node keeps its ID when it restarts, so its record may be of an earlier process.
+    return isExternalWorker(id) && this.#drains.holds(id, undefined);
   }
 
   /** Recent assignments for each unit of a share, over the mesh. */
@@ -305,6 +334,7 @@ export class WorkerDirectory {
   serves({ queue, type, requires }: QueuedNeed): boolean {
     for (const worker of this.#workers.values()) {
       const isLive = worker.connected && !worker.overdue && !this.isDraining(worker);
+      if (worker.hello.paused === true) continue;
       if (isLive && takesQueue(worker, queue) && fits(worker, type, requires)) return true;
     }
     return false;
@@ -316,10 +346,12 @@ export class WorkerDirectory {
     return [...new Set(connected.flatMap(({ hello }) => hello.types))].sort();
   }
 
-  /** Whether a live node handles the type, free or not. */
-  handles(type: string): boolean {
+  /** Whether a live worker handles the type, free or not. A fallback counts only in its queues. */
+  handles(type: string, queue?: string): boolean {
     for (const worker of this.#workers.values()) {
-      if (worker.connected && worker.hello.types.includes(type)) return true;
+      if (!worker.connected || !hasHandler(worker, type)) continue;
+      if (queue === undefined || worker.hello.types.includes(type) || takesQueue(worker, queue))
+        return true;
     }
     return false;
   }

@@ -1,5 +1,6 @@
 // Workers that own tasks but may not be making progress: silent ones, and stuck ones.
 import type { Reason } from "../../gen/mesh/v1/task_why.js";
+import { isHeld } from "../balancing/policy.js";
 import { isRestarting } from "../why/node-reasons.js";
 import { reason } from "../why/reason.js";
 import type { RunningAttempts } from "./running-attempts.js";
@@ -22,6 +23,6 @@ export function ownerReasons(id: string, type: string, sources: WorkerSources): 
     return [reason("worker_silent", message)];
   }
   const hello = sources.workers.get(id)?.hello;
-  if (hello === undefined || !hello.heldTypes.includes(type) || isRestarting(hello)) return [];
+  if (hello === undefined || !isHeld(hello, type) || isRestarting(hello)) return [];
   return [reason("worker_stuck", `${id} is stuck: ${hello.handlerTrouble}`)];
 }

@@ -144,7 +144,7 @@ export class TaskStore {
       if (definition !== undefined) {
         const view = taskView(state, definition, result);
         if (view.waitsFor.length > MAX_EXACT_WAITS) view.waitsFor = await this.#stillAwaited(view);
-        const task = { ...view, progress: progressOf(reached.get(id), state.fence) };
+        const task = { ...view, ...progressOf(reached.get(id), state.fence) };
         tasks.push(openedTask(extent === "whole" ? task : withoutStacks(task), this.#seals));
       }
     }
@@ -190,8 +190,14 @@ function withoutStacks(task: Task): Task {
   return { ...task, history: task.history.map((attempt) => ({ ...attempt, stack: "" })) };
 }
 
-/** Undefined where the stored progress is that of an earlier attempt. */
-function progressOf(stored: Buffer | null | undefined, fence: number): number | undefined {
-  const [storedFence, percent] = stored?.toString("latin1").split(" ") ?? [];
-  return percent !== undefined && Number(storedFence) === fence ? Number(percent) : undefined;
+const STORED_PROGRESS = /^(\d+) ([^ ]*)(?: (.+))?$/s;
+
+/** Empty if the stored progress is that of an earlier attempt. */
+function progressOf(
+  stored: Buffer | null | undefined,
+  fence: number,
+): Pick<Task, "progress" | "progressData"> {
+  const [, storedFence, percent, data] = STORED_PROGRESS.exec(stored?.toString("utf8") ?? "") ?? [];
+  if (Number(storedFence) !== fence) return {};
+  return { progress: percent === "" ? undefined : Number(percent), progressData: data };
 }

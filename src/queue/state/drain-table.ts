@@ -1,5 +1,6 @@
 // The nodes that are to leave, as every node holds them in memory: they change only by applying the
 // log, so that the decision to drain one outlives the leader that took it.
+import { isExternalWorker } from "../../contract/input/identifiers.js";
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 
 /** Decisions kept, the newest; a name that is used again takes the place of its older one. */
@@ -58,7 +59,10 @@ export class DrainTable {
   #keep(record: DrainRecord): void {
     this.#byNode.delete(record.nodeId);
     this.#byNode.set(record.nodeId, record);
-    const [oldest] = this.#byNode.keys();
-    if (this.#byNode.size > MAX_DRAINS && oldest !== undefined) this.#byNode.delete(oldest);
+    if (this.#byNode.size <= MAX_DRAINS) return;
+    // Workers shut down far more often than nodes are drained, and must not undo such a drain.
+    const ids = [...this.#byNode.keys()];
+    const oldest = ids.find(isExternalWorker) ?? ids[0];
+    if (oldest !== undefined) this.#byNode.delete(oldest);
   }
 }

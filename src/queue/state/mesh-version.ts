@@ -46,6 +46,10 @@ export const SCHEDULE_PAUSE_SINCE = 4;
 export const SCHEDULE_SKIPS_SINCE = 4;
 /** From this version on, errors have a code and causes. An older leader would omit them from Redis. */
 export const ERROR_DETAILS_SINCE = 4;
+/** From this version on, the table of types also records the queues of fallback workers. */
+export const FALLBACK_SINCE = 4;
+/** From this version on, the log records that an external worker has announced its shutdown. */
+export const SHUTDOWNS_SINCE = 4;
 export { BULK_SINCE } from "../../contract/input/bulk-actions.js";
 export { TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
 export { KEYS_SINCE } from "../../contract/input/concurrency-keys.js";

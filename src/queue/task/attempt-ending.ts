@@ -30,6 +30,8 @@ import type { Suspension } from "../../gen/mesh/v1/steps.js";
 /** Why the leader releases tasks before the lease has expired. */
 export const PROCESS_EXITED = "the worker's process exited or closed all its connections";
 
+const LOST_IN_SHUTDOWN = "the worker was killed or lost while it was shutting down";
+
 /** Minimum wait of a task that asks to be suspended before the mesh supports it. */
 const UPGRADE_WAIT_MS = 1_000;
 
@@ -148,6 +150,11 @@ export function endingOfWorkerLoss(
 ): Ending {
   if (!isPrefetched(running)) return endingOfLoss(running, loss, rules, cause);
   return release(running, AttemptOutcome.HANDED_BACK, cause, 0);
+}
+
+/** The worker was lost after it had announced its shutdown, so the task is not suspected. */
+export function endingOfShutdown(running: RunningTask): Ending {
+  return release(running, AttemptOutcome.HANDED_BACK, LOST_IN_SHUTDOWN, 0);
 }
 
 /**

@@ -27,6 +27,7 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     result: state.result,
     error: state.error,
     progress: state.progress,
+    progressData: state.progressData,
     history: state.history,
     suspension: state.suspension,
     backoff: definition.backoff,

@@ -1,7 +1,7 @@
 // Why no node takes a task: none has its type, none has its labels, or those
 // that have cannot start it now, or are full.
 import type { ConsideredNode, Reason } from "../../gen/mesh/v1/task_why.js";
-import { type Candidate, takesQueue } from "../balancing/policy.js";
+import { type Candidate, hasHandler, isHeld, takesQueue } from "../balancing/policy.js";
 import type { QueuedNeed } from "../balancing/openings.js";
 import { listed, loadText, reason } from "./reason.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
@@ -10,7 +10,7 @@ import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 export interface NodeStanding {
   readonly node: Candidate & { readonly hello: { readonly handlerTrouble: string } };
   /** In one word, for people. */
-  readonly state: "active" | "joining" | "draining" | "lost";
+  readonly state: "active" | "joining" | "paused" | "draining" | "lost";
   /** Whether it is given work at all, as soon as a slot is free. */
   readonly takesWork: boolean;
   /** Slots that may be filled now. */
@@ -34,10 +34,10 @@ export function nodeReasons(
     missingLabels: lacks(one),
     relativeServiceTime: one.node.pace.overall,
   });
-  const withType = standings.filter(({ node }) => node.hello.types.includes(type));
+  const withType = standings.filter(({ node }) => hasHandler(node, type));
   const live = withType.filter(({ takesWork }) => takesWork);
   if (live.length === 0) {
-    const others = all.some(({ node, takesWork }) => takesWork && node.hello.types.includes(type));
+    const others = all.some(({ node, takesWork }) => takesWork && hasHandler(node, type));
     return [noType(type, others ? queue : undefined, withType.map(described))];
   }
   const fitting = live.filter((one) => lacks(one).length === 0);
@@ -46,7 +46,7 @@ export function nodeReasons(
     const missing = requires.filter((label) => live.every((one) => lacks(one).includes(label)));
     return [noLabels(type, missing, live.map(described), away.map(described))];
   }
-  const able = fitting.filter(({ node }) => !node.hello.heldTypes.includes(type));
+  const able = fitting.filter(({ node }) => !isHeld(node.hello, type));
   if (able.length === 0) {
     const nodes = fitting.map(described);
     if (fitting.every(({ node }) => isRestarting(node.hello))) return [held(type, nodes)];

@@ -167,7 +167,7 @@ export class OpenCall {
   get effect(): string {
     return this.#deliveries > 0
       ? "the call may or may not have taken effect"
-      : "the call was not accepted and changed nothing";
+      : "this request was not accepted and changed nothing";
   }
 
   abort(reason: unknown): void {

@@ -1,17 +1,21 @@
 // A worker in the application's own process: its handlers run in the thread that made it, and a thread beside
 // it speaks to the mesh.
+import { setImmediate as nextTurn } from "node:timers/promises";
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
 import type { SuspendedRun } from "../../worker/attempts/wake-listener.js";
 import { checkedHandlers } from "./handlers.js";
 import {
+  type Concurrency,
   type Lane,
+  laneKey,
   lanesOf,
   type ResolvedOptions,
   resolveOptions,
   type WorkerOptions,
 } from "./worker-options.js";
 import { MeshLink } from "./mesh-link.js";
+import type { Capacity } from "./messages.js";
 
 /** Wait before a thread that has failed is replaced. */
 const RESTART_MS = 1_000;
@@ -37,6 +41,19 @@ export interface Worker {
    * have had up to 2 s to clean up.
    */
   stop(): Promise<void>;
+  readonly isPaused: boolean;
+  /**
+   * Stops taking tasks until `resume`. Once it resolves, no further task starts, even while the mesh
+   * is down. Running tasks continue, and the others return to their queues without using an attempt.
+   */
+  pause(): Promise<void>;
+  resume(): void;
+  /**
+   * Changes the concurrency. Tasks beyond a lower limit continue until they finish.
+   *
+   * @throws TypeError if a limit is invalid, or it names other types or queues than `createWorker` did
+   */
+  setConcurrency(concurrency: Concurrency): void;
 }
 
 /**
@@ -50,18 +67,30 @@ export function createWorker<Types extends TaskTypes = TaskTypes>(
 ): Worker {
   const handlers = checkedHandlers(options.handlers, options.tasks);
   const resolved = resolveOptions(options);
-  const lanes = lanesOf(options.concurrency, [...handlers.keys()], resolved.queues);
-  const workers = lanes.map((lane) => new ApplicationWorker(resolved, handlers, lane));
-  const [first] = workers;
-  return first !== undefined && workers.length === 1 ? first : new WorkerGroup(workers);
+  const lanesFor = (concurrency: Concurrency | undefined): readonly Lane[] =>
+    lanesOf(concurrency, [...handlers.keys()], resolved.queues);
+  const workers = lanesFor(options.concurrency).map(
+    (lane) => new LaneWorker(resolved, handlers, lane),
+  );
+  return new WorkerGroup(workers, lanesFor);
 }
 
-/** Workers that start and stop together. */
+/** One worker for each concurrency limit. They start, pause and stop together. */
 class WorkerGroup implements Worker {
-  readonly #workers: readonly Worker[];
+  readonly #workers: readonly LaneWorker[];
+  readonly #lanesFor: (concurrency: Concurrency) => readonly Lane[];
+  #isPaused = false;
 
-  constructor(workers: readonly Worker[]) {
+  constructor(
+    workers: readonly LaneWorker[],
+    lanesFor: (concurrency: Concurrency) => readonly Lane[],
+  ) {
     this.#workers = workers;
+    this.#lanesFor = lanesFor;
+  }
+
+  get isPaused(): boolean {
+    return this.#isPaused;
   }
 
   get id(): string | undefined {
@@ -80,12 +109,42 @@ class WorkerGroup implements Worker {
   async stop(): Promise<void> {
     await Promise.all(this.#workers.map((worker) => worker.stop()));
   }
+
+  async pause(): Promise<void> {
+    this.#setPaused(true);
+    // An attempt that has just started may be a few microtasks away from its handler.
+    await nextTurn();
+  }
+
+  resume(): void {
+    this.#setPaused(false);
+  }
+
+  setConcurrency(concurrency: Concurrency): void {
+    if (
+      !["number", "string", "object"].includes(typeof concurrency) ||
+      (concurrency as unknown) === null
+    ) {
+      throw new TypeError("concurrency must be a number, or limits by type or by queue");
+    }
+    const slots = new Map(this.#lanesFor(concurrency).map((lane) => [laneKey(lane), lane.slots]));
+    if (slots.size !== this.#workers.length || !this.#workers.every(({ key }) => slots.has(key))) {
+      throw new TypeError("concurrency must name the same types or queues as in createWorker()");
+    }
+    for (const worker of this.#workers) worker.change({ slots: slots.get(worker.key) });
+  }
+
+  #setPaused(isPaused: boolean): void {
+    this.#isPaused = isPaused;
+    for (const worker of this.#workers) worker.change({ isPaused });
+  }
 }
 
-class ApplicationWorker implements Worker {
+class LaneWorker {
   readonly #options: ResolvedOptions;
   readonly #handlers: ReadonlyMap<string, TaskHandler>;
-  readonly #lane: Lane;
+  readonly key: string;
+  #lane: Lane & Capacity;
   readonly #onSignal = (signal: NodeJS.Signals): void => void this.#stopBy(signal);
   /** Suspended runs outlive the connection thread. Their wakes wait here for its replacement. */
   readonly #unsentWakes: SuspendedRun[] = [];
@@ -100,7 +159,18 @@ class ApplicationWorker implements Worker {
   constructor(options: ResolvedOptions, handlers: ReadonlyMap<string, TaskHandler>, lane: Lane) {
     this.#options = options;
     this.#handlers = handlers;
-    this.#lane = lane;
+    this.key = laneKey(lane);
+    this.#lane = { ...lane, isPaused: false };
+  }
+
+  change({
+    slots = this.#lane.slots,
+    isPaused = this.#lane.isPaused,
+  }: {
+    readonly [Name in keyof Capacity]?: Capacity[Name] | undefined;
+  }): void {
+    this.#lane = { ...this.#lane, slots, isPaused };
+    this.#link?.setCapacity({ slots, isPaused });
   }
 
   get id(): string | undefined {

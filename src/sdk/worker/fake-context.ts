@@ -17,6 +17,7 @@ import type { LogLevel } from "../../worker/attempts/log-line.js";
 import { DEFAULT_MAX_RESULT_BYTES, resultOf } from "../../worker/attempts/outcome.js";
 import type { StepLog } from "../../worker/attempts/step-log.js";
 import type { ChildrenWait, Positioned } from "../../worker/attempts/steps.js";
+import { progressOf } from "../../worker/attempts/progress.js";
 import type { Handler } from "./handlers.js";
 import { MemorySteps } from "./memory-steps.js";
 import { SimulatedRuns } from "./simulated-runs.js";
@@ -41,8 +42,10 @@ export interface FakeContextOptions {
 
 /** A test context that records the handler's calls. */
 export interface FakeContext extends HandlerContext {
-  /** Every value of `progress`, in order. */
+  /** Every number passed to `progress`, in order. */
   readonly progressed: readonly number[];
+  /** Every value that a mesh would show as `progressData`. An invalid value adds a warning to `lines`. */
+  readonly progressData: readonly unknown[];
   readonly lines: readonly FakeLine[];
   /** Submitted child tasks, in order, with the ids `child-1`, `child-2` and so on. */
   readonly submitted: readonly SubmittedChild[];
@@ -89,6 +92,7 @@ export function fakeContext({
 }: FakeContextOptions = {}): FakeContext {
   const controller = new AbortController();
   const progressed: number[] = [];
+  const progressData: unknown[] = [];
   const lines: FakeLine[] = [];
   const at =
     (level: LogLevel) =>
@@ -98,13 +102,26 @@ export function fakeContext({
   const family = new FakeChildren(children, descendants);
   const runs = new SimulatedRuns(store, TASK.type, () => family.beginRun());
   const context: FakeContext = {
-    ...{ attempt, maxAttempts, fence, progressed, lines, submitted: family.submitted },
+    ...{
+      attempt,
+      maxAttempts,
+      fence,
+      progressed,
+      progressData,
+      lines,
+      submitted: family.submitted,
+    },
     isLastAttempt: attempt >= maxAttempts,
     isSuspended: false,
     steps: store.steps,
     sleeps: store.sleeps,
     signal: controller.signal,
-    progress: (percent) => void progressed.push(percent),
+    progress: (value) => {
+      const progress = progressOf(value);
+      if (progress.kind === "invalid") at("warn")(progress.warning);
+      else if (progress.data !== undefined) progressData.push(JSON.parse(progress.data));
+      if (typeof value === "number") progressed.push(value);
+    },
     log: { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") },
     retryAfter: (ms, message) => {
       throw new RetryAfterError(ms, message);
@@ -249,8 +266,8 @@ export async function runHandler<Data, Returned>(
   data: Data,
   context: HandlerContext = fakeContext(),
 ): Promise<Returned> {
-  const run = (): unknown =>
-    handler({ ...TASK, attempt: context.attempt, data: throughJson(data) as Data }, context);
+  const task = { ...TASK, attempt: context.attempt, createdAt: new Date() };
+  const run = (): unknown => handler({ ...task, data: throughJson(data) as Data }, context);
   const returned = await (runners.get(context)?.(run) ?? run());
   const result = resultOf(returned, DEFAULT_MAX_RESULT_BYTES);
   if (result.kind === "result") return JSON.parse(result.json) as Returned;

@@ -5,9 +5,9 @@ import { AttemptRunner } from "../../worker/host/attempt-runner.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { Assign, AttemptCommand, AttemptNumber } from "../../worker/protocol/messages.js";
 import type { SharedCell } from "../../worker/protocol/shared-cell.js";
-import type { LeaseCell, FromApplication } from "./messages.js";
+import type { Capacity, LeaseCell, FromApplication } from "./messages.js";
 import { isLate } from "../../worker/attempts/start-limit.js";
-import { LEASE_HAD_RUN_OUT, UNSTARTED } from "../../contract/worker-protocol.js";
+import { FALLBACK_TYPE, LEASE_HAD_RUN_OUT, UNSTARTED } from "../../contract/worker-protocol.js";
 
 export interface HandlerRunnerOptions {
   readonly handlers: ReadonlyMap<string, TaskHandler>;
@@ -15,6 +15,8 @@ export interface HandlerRunnerOptions {
   readonly lease: Pick<LeaseCell, "isHeld">;
   readonly cell: Pick<SharedCell, "claim" | "recallsSent" | "prefetchedThrough">;
   readonly slots: number;
+  /** Default: false. */
+  readonly isPaused?: boolean;
   readonly send: (batch: readonly FromApplication[]) => void;
 }
 
@@ -25,10 +27,14 @@ export class HandlerRunner {
   readonly #aborted = new Set<AttemptNumber>();
   /** Pending calls of `startNext`. Each has a slot reserved. */
   #scheduled = 0;
+  #capacity: Capacity;
+  /** The leader may still count on slots that no longer exist. */
+  #hasShrunk = false;
   #onIdle: (() => void) | undefined;
 
   constructor(options: HandlerRunnerOptions) {
     this.#options = options;
+    this.#capacity = { slots: options.slots, isPaused: options.isPaused ?? false };
     const outbox = new BatchSender(options.send);
     this.#runner = new AttemptRunner({
       outbox,
@@ -46,17 +52,39 @@ export class HandlerRunner {
   }
 
   take(command: AttemptCommand): void {
+    const isRejected = command.kind === "assign" && !this.#accepts(command);
     this.#runner.take(command);
+    if (isRejected) this.#runner.giveBack(command.number, UNSTARTED);
     if (command.kind === "cancel" && this.#runner.running.get(command.number))
       this.#aborted.add(command.number);
     this.resume();
   }
 
+  /** Takes effect immediately. After a pause or a reduction, waiting tasks return to their queues. */
+  setCapacity(capacity: Capacity): void {
+    const shrinks = capacity.slots < this.#capacity.slots;
+    this.#hasShrunk ||= shrinks;
+    this.#capacity = capacity;
+    if (shrinks || capacity.isPaused) {
+      for (const [number] of [...this.#runner.waiting]) this.#runner.giveBack(number, UNSTARTED);
+    }
+    this.resume();
+  }
+
+  /** Only a prefetched task has a start limit. Any other could wait for a slot indefinitely. */
+  #accepts({ assignment }: Assign): boolean {
+    if (this.#capacity.isPaused) return false;
+    if (!this.#hasShrunk || assignment.startByMs !== undefined) return true;
+    return this.#runner.waiting.size < this.#freeSlots;
+  }
+
+  get #freeSlots(): number {
+    return this.#capacity.slots - this.#runner.running.size + this.#aborted.size;
+  }
+
   /** Schedules a start for each free slot. */
   resume(): void {
-    const { waiting, running } = this.#runner;
-    const freeSlots = this.#options.slots - running.size + this.#aborted.size;
-    const startable = Math.min(waiting.size, freeSlots);
+    const startable = Math.min(this.#runner.waiting.size, this.#freeSlots);
     // One callback each, so that a handler that finishes immediately settles before the next can block.
     for (; this.#scheduled < startable; this.#scheduled += 1) setImmediate(() => this.#startNext());
   }
@@ -81,6 +109,7 @@ export class HandlerRunner {
 
   #startNext(): void {
     this.#scheduled -= 1;
+    if (this.#freeSlots <= 0) return;
     for (const [number, assign] of this.#runner.waiting) {
       if (!this.#runner.mayStart) return;
       // Nothing may overtake a late task. The other thread is about to recall it, and then sends a ping.
@@ -93,7 +122,7 @@ export class HandlerRunner {
   #start(assign: Assign): boolean {
     const { handlers, middleware, lease } = this.#options;
     const { type, startByMs } = assign.assignment;
-    const handler = handlers.get(type);
+    const handler = handlers.get(type) ?? handlers.get(FALLBACK_TYPE);
     // Earlier handlers in this turn may have blocked the thread for longer than the lease.
     if (handler !== undefined && lease.isHeld)
       return this.#runner.start(assign, (run) => run({ handler, middleware }));

@@ -8,6 +8,7 @@ import {
   withDefaults,
 } from "../../contract/task-types/define-tasks.js";
 import type { ChildOptions } from "../../contract/task-types/index.js";
+import { FALLBACK_TYPE } from "../../contract/worker-protocol.js";
 import { isObject } from "../../rpc/calls/option-rules.js";
 import {
   type ChildTask,
@@ -93,6 +94,15 @@ export type HandlersOf<Types extends TaskTypes> = {
   >;
 };
 
+/** The handler for every type that has none of its own. */
+export interface FallbackHandler<Types extends TaskTypes> {
+  readonly "*"?: Handler<
+    unknown,
+    unknown,
+    string extends keyof Types ? HandlerContext : ContextOf<Types>
+  >;
+}
+
 /** The handlers as they are run: data and result are held to the schemas of their types. */
 export function checkedHandlers<Types extends TaskTypes>(
   handlers: HandlersOf<Types>,
@@ -104,6 +114,10 @@ export function checkedHandlers<Types extends TaskTypes>(
   for (const [type, handler] of Object.entries(handlers)) {
     if (typeof handler !== "function") {
       throw new TypeError(`handlers.${type} must be a function`);
+    }
+    if (type === FALLBACK_TYPE) {
+      checked.set(type, withChildDefaults(withSchemasOfTask(handler, tasks), tasks));
+      continue;
     }
     if (tasks !== undefined && !Object.hasOwn(tasks, type)) {
       throw new TypeError(`handlers.${type} is not defined in tasks`);
@@ -123,6 +137,13 @@ function withChildDefaults(handler: TaskHandler, tasks: TaskTypes = {}): TaskHan
     // Each attempt has its own context. A copy would read `signal`, which is created lazily.
     return handler(task, Object.assign(context, { submit }));
   };
+}
+
+function withSchemasOfTask(handler: Handler, tasks: TaskTypes = {}): TaskHandler {
+  const byType = new Map(
+    Object.entries(tasks).map(([name, type]) => [name, withSchemas(handler, type)]),
+  );
+  return (task, context) => (byType.get(task.type) ?? handler)(task, context);
 }
 
 function withSchemas(handler: Handler, type: TaskTypes[string] | undefined): TaskHandler {

@@ -7,6 +7,7 @@ import { SharedCell } from "../../worker/protocol/shared-cell.js";
 import { HandlerRunner } from "./handler-runner.js";
 import type { Lane, ResolvedOptions } from "./worker-options.js";
 import {
+  type Capacity,
   LeaseCell,
   type FromApplication,
   type ThreadSetting,
@@ -70,7 +71,7 @@ export class MeshLink {
   constructor(
     options: ResolvedOptions,
     handlers: ReadonlyMap<string, TaskHandler>,
-    lane: Lane,
+    lane: Lane & Capacity,
     listener: MeshLinkListener,
   ) {
     this.#options = options;
@@ -103,6 +104,7 @@ export class MeshLink {
       handlers,
       middleware: options.middleware,
       slots: lane.slots,
+      isPaused: lane.isPaused,
       lease: this.#lease,
       cell,
       send: (batch) => this.#send(batch),
@@ -124,6 +126,12 @@ export class MeshLink {
     this.#runner.take({ kind: "drain" });
     await this.#ended;
     await this.#runner.idle(CLEANUP_MS);
+  }
+
+  setCapacity(capacity: Capacity): void {
+    // First, so that the leader does not assign the returned tasks here again.
+    this.#send([{ kind: "capacity", capacity }]);
+    this.#runner.setCapacity(capacity);
   }
 
   /** Wakes the task of a run that an earlier link started. Call it only after `attached`. */

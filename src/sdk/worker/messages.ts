@@ -18,7 +18,16 @@ export type ToApplication =
   | { readonly kind: "stopped" };
 
 export type FromApplication =
-  AttemptEvent | Pong | { readonly kind: "stop"; readonly graceMs: number };
+  | AttemptEvent
+  | Pong
+  | { readonly kind: "capacity"; readonly capacity: Capacity }
+  | { readonly kind: "stop"; readonly graceMs: number };
+
+/** The settings that can change while the worker runs. */
+export interface Capacity {
+  readonly slots: number;
+  readonly isPaused: boolean;
+}
 
 export interface SaidLine {
   readonly level: "debug" | "info" | "warn" | "error";
@@ -27,14 +36,15 @@ export interface SaidLine {
 }
 
 /** What the thread is started with. */
-export interface ThreadSetting {
+export interface ThreadSetting extends Capacity {
   readonly place: MeshPlace;
   readonly proofs: Proofs;
   readonly name: string;
   readonly types: readonly string[];
   readonly labels: readonly string[];
   readonly queues: readonly string[];
-  readonly slots: number;
+  /** With a fallback handler: the types that it leaves to other lanes. */
+  readonly fallbackExcept?: readonly string[] | undefined;
   readonly leaseMs: number | undefined;
   readonly fastTakeover: boolean;
   readonly prefetch: boolean;

@@ -4,12 +4,12 @@ import { isWorkerName, WORKER_NAME_RULE } from "../../contract/input/identifiers
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import { warnOfUnknownOptions } from "../../contract/task-types/warnings.js";
-import { MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
+import { FALLBACK_TYPE, MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
 import { FUNCTIONS } from "../../rpc/calls/option-rules.js";
 import type { WorkerMiddleware } from "../../worker/attempts/handler.js";
 import type { MeshPlace } from "../client/mesh-place.js";
 import type { Proofs } from "../client/secured.js";
-import type { HandlersOf } from "./handlers.js";
+import type { FallbackHandler, HandlersOf } from "./handlers.js";
 import type { SaidLine } from "./messages.js";
 
 // What an application says of its worker, with the defaults, and checked in one place.
@@ -22,8 +22,8 @@ export type WorkerLog = (line: SaidLine) => void;
 /** Connection options, as for a client, plus the worker's settings. */
 export type WorkerOptions<Types extends TaskTypes = TaskTypes> = MeshPlace &
   Proofs & {
-    /** A handler for each task type that this process runs. */
-    readonly handlers: HandlersOf<Types>;
+    /** A handler for each task type that this process runs. The one named "*" takes all others. */
+    readonly handlers: HandlersOf<Types> & FallbackHandler<NoInfer<Types>>;
     /** Task types from `defineTasks`, used to type the handlers and validate data and results. */
     readonly tasks?: Types | undefined;
     /** Functions that wrap each run of a handler, outermost first. */
@@ -212,6 +212,8 @@ export interface Lane {
   /** None: all. */
   readonly queues: readonly string[];
   readonly slots: number;
+  /** If it has the fallback handler: the types of the other lanes. */
+  readonly fallbackExcept?: readonly string[] | undefined;
 }
 
 /**
@@ -220,6 +222,23 @@ export interface Lane {
  */
 export function lanesOf(
   concurrency: Concurrency = DEFAULT_CONCURRENCY,
+  types: readonly string[],
+  queues: readonly string[],
+): readonly Lane[] {
+  return limitsOf(concurrency, types, queues).map((lane) =>
+    lane.types.includes(FALLBACK_TYPE)
+      ? { ...lane, fallbackExcept: types.filter((type) => !lane.types.includes(type)) }
+      : lane,
+  );
+}
+
+/** Identifies a lane, whatever its number of slots. */
+export function laneKey({ types, queues }: Lane): string {
+  return JSON.stringify([types, queues]);
+}
+
+function limitsOf(
+  concurrency: Concurrency,
   types: readonly string[],
   queues: readonly string[],
 ): readonly Lane[] {

@@ -32,8 +32,8 @@ export function openedDefinition(definition: TaskDefinition, seals: Seals): Task
 
 /** `unopened` says why, where something of it does not open. */
 export function openedTask(task: Task, seals: Seals): Task {
-  const { id, result, error, history } = task;
-  const texts = [result, error?.message, ...history.map((attempt) => attempt.error)];
+  const { id, result, progressData, error, history } = task;
+  const texts = [result, progressData, error?.message, ...history.map((attempt) => attempt.error)];
   const mayBeSealed =
     error?.details !== undefined || texts.some((text) => text !== undefined && isSealed(text));
   if (!hasSealed(task) && !mayBeSealed) return task;
@@ -42,6 +42,7 @@ export function openedTask(task: Task, seals: Seals): Task {
     ...task,
     ...openedGiven(task, look.json, look.words),
     result: result === undefined ? undefined : look.json(result, taskPlace(id, FIELD.result)),
+    progressData: progressData && look.json(progressData, taskPlace(id, FIELD.progress)),
     error: error && mapErrorTexts(id, error, look.words),
     history: history.map((attempt) => ({
       ...attempt,
@@ -89,6 +90,10 @@ export function openedSchedule(state: ScheduleState, seals: Seals): ScheduleStat
   if (schedule === undefined || task === undefined) return state;
   const opened = seenDefinition({ ...task, schedule: schedule.name }, seals);
   return { ...state, schedule: { ...schedule, task: { ...opened, schedule: task.schedule } } };
+}
+
+export function sealedProgress(taskId: string, data: string, seals: Seals): string {
+  return seals.seal(data, taskPlace(taskId, FIELD.progress));
 }
 
 /** What a handler has written, as it is kept. */

@@ -159,6 +159,7 @@ export function taskPlace(id: string, field: string): Place {
 export const FIELD = {
   data: "data",
   result: "result",
+  progress: "progress",
   /** Of an error, also as the history and the stream of events have it; and why a node gave a task back. */
   message: "message",
   stack: "stack",

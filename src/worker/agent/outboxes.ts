@@ -253,6 +253,8 @@ export function unopenedReport(
 
 /** What is reported within this time travels together. */
 const PROGRESS_BATCH_MS = 100;
+/** With values of the maximum size, a message stays below 1 MiB. */
+const PROGRESS_BATCH_TASKS = 100;
 
 export class ProgressOutbox {
   readonly #send: (progress: readonly TaskProgress[]) => void;
@@ -278,7 +280,9 @@ export class ProgressOutbox {
     if (this.#newest.size === 0) return;
     const newest = [...this.#newest.values()];
     this.#newest.clear();
-    this.#send(newest);
+    for (let from = 0; from < newest.length; from += PROGRESS_BATCH_TASKS) {
+      this.#send(newest.slice(from, from + PROGRESS_BATCH_TASKS));
+    }
   }
 
   /** Drops what waits. */

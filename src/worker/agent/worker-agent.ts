@@ -294,6 +294,7 @@ export class WorkerAgent {
       fence,
       type: definition.type,
       dataJson: payloadText(definition.data),
+      createdAtMs: definition.createdAtMs,
       attempt: assignment.attempt,
       maxAttempts: assignment.maxAttempts,
       resumed: assignment.resumed,

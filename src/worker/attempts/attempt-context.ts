@@ -15,6 +15,7 @@ import {
   logLine,
 } from "./log-line.js";
 import { own } from "./own-builtins.js";
+import { type Progress, progressOf } from "./progress.js";
 import type { ReplayPlan } from "./replay.js";
 
 /** Shortest time between two reported values of progress, so that a handler cannot flood the node. */
@@ -65,7 +66,8 @@ export class AttemptContext {
   /** Monotonic, as the wall clock may be set while the handler runs. */
   #progressAtMs = Number.NEGATIVE_INFINITY;
   /** The newest value, where it came too soon after the one before. */
-  #heldBackPercent: number | undefined;
+  #heldBack: Extract<Progress, { kind: "valid" }> | undefined;
+  #hasWarnedOfProgress = false;
   #timer: NodeJS.Timeout | undefined;
 
   /** @param onLife the suspended run needs its task back */
@@ -92,8 +94,8 @@ export class AttemptContext {
         warn: (message, fields) => this.#line("warn", message, fields),
         error: (message, fields) => this.#line("error", message, fields),
       },
-      progress: (percent) => {
-        this.#progress(percent);
+      progress: (value) => {
+        this.#progress(value);
       },
       retryAfter: (ms, message) => {
         throw new RetryAfterError(ms, message);
@@ -168,9 +170,15 @@ export class AttemptContext {
     this.#options.listener.line(logLine(this.#options.nowMs(), "warn", text, undefined));
   }
 
-  #progress(percent: number): void {
-    if (typeof percent !== "number" || Number.isNaN(percent) || this.#isOver()) return;
-    this.#heldBackPercent = Math.min(100, Math.max(0, percent));
+  #progress(value: unknown): void {
+    if (this.#isOver()) return;
+    const progress = progressOf(value);
+    if (progress.kind === "invalid") {
+      if (!this.#hasWarnedOfProgress) this.#line("warn", progress.warning, undefined);
+      this.#hasWarnedOfProgress = true;
+      return;
+    }
+    this.#heldBack = progress;
     const waitMs = this.#progressAtMs + PROGRESS_INTERVAL_MS - own.elapsedMs();
     if (waitMs <= 0) {
       this.#sayProgress();
@@ -188,9 +196,9 @@ export class AttemptContext {
 
   #sayProgress(): void {
     this.#stopTimer();
-    if (this.#heldBackPercent === undefined) return;
-    this.#options.listener.progress(this.#heldBackPercent);
-    this.#heldBackPercent = undefined;
+    if (this.#heldBack === undefined) return;
+    this.#options.listener.progress(this.#heldBack.percent, this.#heldBack.data);
+    this.#heldBack = undefined;
     this.#progressAtMs = own.elapsedMs();
   }
 }

@@ -20,6 +20,8 @@ export interface TaskAssignment extends HandlerFields, StartLimited {
   readonly type: string;
   /** JSON text; empty means null. */
   readonly dataJson: string;
+  /** When the task was submitted, in milliseconds since the epoch. Default: now. */
+  readonly createdAtMs?: number | undefined;
   readonly attempt: number;
   readonly maxAttempts: number;
   /** Whether the task may have stored steps. */
@@ -53,8 +55,8 @@ export interface AttemptListener {
   started?(): void;
   /** When the handler really ran, from a host in which attempts wait for a slot. */
   ran?(startedAtMs: number, tookMs: number): void;
-  /** 0 to 100; at most every 200 ms, and once more at the end. */
-  progress(percent: number): void;
+  /** 0 to 100, JSON text or both; at most every 200 ms, and once more at the end. */
+  progress(percent: number | undefined, data?: string): void;
   line(line: LogLine): void;
   /** Never rejects. */
   ask(request: MeshRequest): Promise<MeshAnswer>;
@@ -64,7 +66,7 @@ export interface AttemptListener {
 export interface AttemptOwner {
   /** Runs the handler, in whichever thread; never rejects. */
   readonly run: (attempt: Attempt, order: StopOrder) => Promise<AttemptResult>;
-  readonly progress: (assignment: TaskAssignment, percent: number) => void;
+  readonly progress: (assignment: TaskAssignment, percent?: number, data?: string) => void;
   readonly line: (assignment: TaskAssignment, line: LogLine) => void;
   /** Does what the handler asks of the mesh, until `signal` is aborted; never rejects. */
   readonly ask: (
@@ -166,8 +168,8 @@ export class Attempt implements AttemptListener {
     this.#order.give(reason);
   }
 
-  progress(percent: number): void {
-    if (!this.#over) this.#owner.progress(this.assignment, percent);
+  progress(percent: number | undefined, data?: string): void {
+    if (!this.#over) this.#owner.progress(this.assignment, percent, data);
   }
 
   line(line: LogLine): void {

@@ -39,8 +39,7 @@ export class Executor {
     () => this.#waiting.values(),
     () => this.#returnPrefetched(),
   );
-  /** Attempts that are passed to their places at a time. */
-  readonly #capacity: number;
+  #slots: number;
   readonly #wake = (taskId: string, fence: number): void => this.#wakes?.woke({ taskId, fence });
   #wakes: WakeListener | undefined;
   #permitUntilMs = Number.POSITIVE_INFINITY;
@@ -57,13 +56,13 @@ export class Executor {
       throw new RangeError(`slots must be a positive integer, not ${options.slots}`);
     }
     this.#options = options;
-    this.#capacity = options.slots + (options.hostEnforcesSlots === true ? MAX_PREFETCH : 0);
+    this.#slots = options.slots;
     this.#maxResultBytes = options.maxResultBytes ?? DEFAULT_MAX_RESULT_BYTES;
     this.#nowMs = options.nowMs ?? Date.now;
     const { progress, line, ask } = options;
     this.#owner = {
       run: (attempt, order) => this.#runAttempt(attempt, order),
-      progress: ({ taskId, fence }, percent) => progress?.(taskId, fence, percent),
+      progress: ({ taskId, fence }, percent, data) => progress?.(taskId, fence, percent, data),
       line: (assignment, said) => line?.(assignment, said),
       ask: (assignment, request, signal) =>
         ask?.(assignment, request, signal) ?? Promise.resolve(NOT_ASKED_ANY_MORE),
@@ -77,6 +76,17 @@ export class Executor {
       events.on("woke", (run) => this.#wakes?.woke(run));
       events.on("lost", (runs) => this.#wakes?.lost(runs));
     }
+  }
+
+  /** Attempts that are passed to their places at a time. */
+  get #capacity(): number {
+    return this.#slots + (this.#options.hostEnforcesSlots === true ? MAX_PREFETCH : 0);
+  }
+
+  /** Changes the number of slots. Attempts that are running continue. */
+  resize(slots: number): void {
+    this.#slots = slots;
+    this.#schedule();
   }
 
   /** Sets the one listener for suspended runs, in this thread and in every place. */
@@ -185,7 +195,7 @@ export class Executor {
 
   /** Whether every slot has a task and more are waiting. */
   get hasBacklog(): boolean {
-    return this.#running.size + this.#waiting.size > this.#options.slots;
+    return this.#running.size + this.#waiting.size > this.#slots;
   }
 
   counts(): ExecutorCounts {
@@ -236,7 +246,7 @@ export class Executor {
     const refusal = this.#refusalOfType(assignment.type);
     if (refusal !== undefined) return refusal;
     const credit = assignment.startByMs === undefined ? 0 : MAX_PREFETCH;
-    if (this.#waiting.size >= this.#options.slots * MAX_WAITING_PER_SLOT + credit) {
+    if (this.#waiting.size >= this.#slots * MAX_WAITING_PER_SLOT + credit) {
       return "the node has no free slot";
     }
     return undefined;
@@ -388,7 +398,7 @@ export interface ExecutorOptions {
   /** Called once for each assignment that was not taken away, in the order of ending. */
   readonly report: (report: TaskReport) => void;
   /** Called at most every 200 ms and task, and once more at the end of an attempt. */
-  readonly progress?: (taskId: string, fence: number, percent: number) => void;
+  readonly progress?: (taskId: string, fence: number, percent?: number, data?: string) => void;
   /**
    * Asked before each handler is started: the one before may have held up the event loop. Where it is
    * false the waiting assignments stay until `abort`. Default: yes.

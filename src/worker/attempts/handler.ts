@@ -12,6 +12,8 @@ export interface HandledTask extends HandlerFields {
   readonly data: unknown;
   /** Attempt number, starting at 1. */
   readonly attempt: number;
+  /** When the task was submitted. Workers always set it; tests that build a task may omit it. */
+  readonly createdAt?: Date;
 }
 
 type WriteLine = (message: string, fields?: Readonly<Record<string, unknown>>) => void;
@@ -47,8 +49,11 @@ export interface HandlerContext {
   readonly isLastAttempt: boolean;
   /** For middleware: true once the run has ended in a wait or a snooze. */
   readonly isSuspended: boolean;
-  /** Reports progress from 0 to 100. Out-of-range numbers are clamped; invalid values are ignored. */
-  readonly progress: (percent: number) => void;
+  /**
+   * Reports progress: a percentage from 0 to 100, or any JSON value of at most 8 KiB. An invalid
+   * value is ignored, with a warning in the task's log.
+   */
+  readonly progress: (value: unknown) => void;
   readonly log: TaskLog;
   /**
    * Fails the attempt and retries after `ms` milliseconds, overriding the backoff. Unlike `snooze`,

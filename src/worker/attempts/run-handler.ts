@@ -150,6 +150,9 @@ function parseData({ dataJson }: TaskAssignment): unknown {
   return dataJson === "" ? null : parse(dataJson);
 }
 
+/** Handlers may replace globals. */
+const OwnDate = Date;
+
 function callHandler(
   options: RunHandlerOptions,
   data: unknown,
@@ -157,7 +160,8 @@ function callHandler(
 ): Promise<unknown> {
   const { assignment, around } = options;
   const { taskId: id, type, attempt } = assignment;
-  const task = withHandlerFields(assignment, { id, type, data, attempt });
+  const createdAt = new OwnDate(assignment.createdAtMs ?? options.nowMs());
+  const task = withHandlerFields(assignment, { id, type, data, attempt, createdAt });
   if (around === undefined) return runChain(options, task, context, 0);
   return Promise.resolve(around(assignment, () => runChain(options, task, context, 0)));
 }

@@ -156,7 +156,7 @@ export class AttemptRunner {
       maxResultBytes,
       nowMs: own.nowMs,
       listener: {
-        progress: (percent) => outbox.add({ kind: "progress", number, percent }),
+        progress: (percent, data) => outbox.add({ kind: "progress", number, percent, data }),
         line: (line) => outbox.add({ kind: "line", number, line }),
         ask: (request) =>
           this.#questions.ask((question) => outbox.add({ kind: "ask", number, question, request })),

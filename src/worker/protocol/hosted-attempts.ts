@@ -87,7 +87,7 @@ export class HostedAttempts implements AttemptHost {
         attempt?.listener.started?.();
         break;
       case "progress":
-        attempt?.listener.progress(event.percent);
+        attempt?.listener.progress(event.percent, event.data);
         break;
       case "line":
         attempt?.listener.line(event.line);

@@ -79,7 +79,12 @@ export interface HostedType {
 /** What every host reports about attempts. */
 export type AttemptEvent =
   | { readonly kind: "started"; readonly number: AttemptNumber }
-  | { readonly kind: "progress"; readonly number: AttemptNumber; readonly percent: number }
+  | {
+      readonly kind: "progress";
+      readonly number: AttemptNumber;
+      readonly percent: number | undefined;
+      readonly data?: string | undefined;
+    }
   | { readonly kind: "line"; readonly number: AttemptNumber; readonly line: LogLine }
   | {
       readonly kind: "ask";

@@ -283,6 +283,21 @@ describe("a node that relays for an external worker", () => {
     expect(leader.told).toEqual([]);
   });
 
+  test("clamps progress, and replaces an invalid value with a warning", () => {
+    const { apply, connect, leader } = node();
+    const stream = connect();
+    apply(submit("a"));
+    const attempt = { taskId: "a", fence: apply(assign("a", ID)) };
+
+    for (const value of [{ percent: 1e9 }, { percent: Number.NaN }, { data: "{" }]) {
+      stream.say({ $case: "progress", value: { tasks: [{ ...attempt, ...value }] } });
+    }
+
+    const told = JSON.stringify(leader.told);
+    expect(told.match(/"percent":\w+|"data"/g)).toEqual(['"percent":100']);
+    expect(told.match(/progress was ignored/g)).toHaveLength(2);
+  });
+
   test("tells one whose caller reaches other queues nothing of a task, and takes no word on it", () => {
     const { apply, connect, leader } = node();
     const stream = connect({}, ["mail"]);

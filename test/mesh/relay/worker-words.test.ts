@@ -1,6 +1,6 @@
 // An external worker may say anything: what others read of it is what a node's own worker could have said.
 import { expect, test } from "vitest";
-import { LineGate, boundedPercent, boundedReport } from "../../../src/node/relay/worker-words.js";
+import { LineGate, boundedReport } from "../../../src/node/relay/worker-words.js";
 import { taskReport } from "../../support/queue-fixtures.js";
 
 const NOW_MS = Date.now();
@@ -76,8 +76,4 @@ test("a task writes no more lines than one in a node", () => {
   const { lines } = new LineGate().pass({ taskId: "a", fence: 7, lines: flood }, 1);
 
   expect(lines).toHaveLength(1_000);
-});
-
-test("progress stays within 0 and 100", () => {
-  expect([-5, 40, 1e9, Number.NaN].map(boundedPercent)).toEqual([0, 40, 100, undefined]);
 });

@@ -39,6 +39,11 @@ const nodeAt = (at: number): FakeNode => {
 const callSizes = () =>
   nodes.flatMap(({ submissions }) => submissions.map((call) => call.items.length));
 
+/** A call that times out while it is still connecting is reported as not accepted. */
+async function connectToLeader(): Promise<void> {
+  await expect(client.cancel("unknown")).rejects.toMatchObject({ code: "not_found" });
+}
+
 async function startNodes(): Promise<void> {
   const tasks = new Map<string, Task>();
   const operations = new Map<string, Task>();
@@ -242,6 +247,7 @@ describe("submissions at the same time", () => {
   });
 
   test("keep the outcomes that were known when their call timed out", async () => {
+    await connectToLeader();
     nodeAt(0).behaviour = "hang";
 
     const outcomes = await client.submitMany(
@@ -293,6 +299,7 @@ describe("a submission whose leader does not answer", () => {
   });
 
   test("ends with its time, and says that it may have been taken", async () => {
+    await connectToLeader();
     nodeAt(0).behaviour = "keep_and_hang";
 
     const submitting = client.submit("note", 1, {}, { timeoutMs: 200 });
@@ -329,6 +336,7 @@ describe("submissions that time out behind others", () => {
   const notes = (count: number) => Array.from({ length: count }, () => ({ type: "note", data: 1 }));
 
   test("are reported as not accepted, unless they were sent", async () => {
+    await connectToLeader();
     nodeAt(0).behaviour = "hang";
 
     const many = client.submitMany(notes(1_000), { timeoutMs: 500 });
@@ -343,6 +351,7 @@ describe("submissions that time out behind others", () => {
   });
 
   test("leave no gap in the order of a concurrency key", async () => {
+    await connectToLeader();
     nodeAt(0).behaviour = "hang";
     const keyed = notes(MAX_SUBMITTED_TOGETHER + 1).map((one) => ({ ...one, concurrencyKey: "k" }));
 

@@ -50,6 +50,8 @@ def nodes_from_environment() -> list[str]:
 
 
 DEFAULT_TIMEOUT_SECONDS = 10.0
+#: The name of the task that runs every type that has no task of its own.
+FALLBACK = "*"
 
 
 class App:
@@ -103,7 +105,7 @@ class App:
     ) -> Any:
         """Declares a task: `@app.task`, or `@app.task(queue="mail", max_attempts=5)`.
 
-        :param name: the task type; defaults to the function's name
+        :param name: the task type; defaults to the function's name. "*" takes all other types
         """
         if isinstance(function, str):
             raise TypeError(f"pass the name as a keyword: @app.task(name={function!r})")
@@ -281,6 +283,9 @@ class App:
         if self._workers:
             raise RuntimeError("stop the app's Worker before calling close()")
         self.connection.close()
+
+    def _handler(self, type: str) -> Task[..., Any]:
+        return self.tasks.get(type) or self.tasks[FALLBACK]
 
     def _outgoing(self, task: Submission) -> Outgoing:
         if not isinstance(task, Submission):

@@ -192,6 +192,7 @@ def current_of(assigned: TaskToRun) -> ObservedTask:
         metadata=dict(assigned.metadata) if assigned.metadata else {},
         after=tuple(assigned.after) if assigned.after else (),
         deadline_at=time_of(assigned.deadline_at_ms) if assigned.deadline_at_ms else None,
+        created_at=time_of(assigned.created_at_ms or now_ms()),
     )
 
 
@@ -314,7 +315,7 @@ def notify_middleware(app: App, assigned: TaskToRun, error: Exception) -> None:
 
     def notify() -> None:
         current = current_of(assigned)
-        start_run(app.tasks[assigned.type], assigned, current).close()
+        start_run(app._handler(assigned.type), assigned, current).close()
         with suppress(type(error)), running(current), app._worker_chain.around(current):
             raise error
 

@@ -122,5 +122,5 @@ async def within(
         if delivery is not None:
             delivery.has_timed_out = True
             if delivery.is_withdrawn:
-                late = "the call was not accepted and changed nothing"
+                late = "this request was not accepted and changed nothing"
         raise TimedOutError(f"no response within {seconds} s: {late}") from None

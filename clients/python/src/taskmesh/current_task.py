@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 import logging
 import os
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from copy import copy
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any, NoReturn, ParamSpec, TypeVar, cast, overload
 
@@ -22,6 +23,7 @@ from .gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_O
 from .gen.steps_pb2 import Step as StoredStep
 from .gen.task_log_pb2 import TaskLogLine
 from .listing import Listing
+from .progress import Progress, ignored, progress_of
 from .run import Run, is_step_aborted
 from .step_function import awaited
 from .step_options import Step, step_of, wait_ms
@@ -105,9 +107,14 @@ class CurrentTask:
     #: IDs of the task's dependencies.
     after: tuple[str, ...] = ()
     deadline_at: datetime | None = None
+    #: When the task was submitted.
+    created_at: datetime = field(default_factory=lambda: datetime.now(UTC))
 
     def __post_init__(self) -> None:
         self._link: Link | None = None
+        #: The latest progress, until the worker takes it.
+        self._unsent_progress: deque[Progress] = deque(maxlen=1)
+        self._has_warned_of_progress = False
         #: Set once the worker has reported that the attempt timed out.
         self._timeout: TimeoutError | None = None
 
@@ -124,9 +131,27 @@ class CurrentTask:
         """Whether any failure now makes the task dead. A NonRetryableError always does."""
         return self.attempt >= self.max_attempts
 
-    def progress(self, percent: float) -> None:
-        """Reports progress, from 0 to 100."""
-        self.percent = float(percent)
+    def progress(self, percent: Any) -> None:
+        """Reports progress: a percentage from 0 to 100, or any JSON value of at most 8 KiB.
+
+        An invalid value is ignored, with a warning in the task's log.
+        """
+        try:
+            progress = progress_of(percent)
+        except (TypeError, ValueError) as error:
+            if not self._has_warned_of_progress:
+                self._has_warned_of_progress = True
+                message = plain(ignored(error), MOST_CHARACTERS)
+                now_ms = time.time_ns() // 1_000_000
+                self.lines.append(
+                    TaskLogLine(at_ms=now_ms, attempt=self.attempt, level="warn", message=message)
+                )
+            return
+        self.percent = progress.percent
+        self._unsent_progress.append(progress)
+
+    def _take_progress(self) -> Progress | None:
+        return self._unsent_progress.pop() if self._unsent_progress else None
 
     def step(
         self, name: str | Step, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs

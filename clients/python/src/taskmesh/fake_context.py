@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections import deque
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, ParamSpec, TypeVar, overload
 
 from .app import Task
-from .attempt import call_coroutine, call_function, current_of, start_run
+from .attempt import call_coroutine, call_function, current_of, now_ms, start_run
 from .channel import Channels
 from .connection import Connection
 from .current_task import CurrentTask
@@ -33,6 +34,7 @@ from .gen.task_service_pb2 import (
 from .mesh import Mesh
 from .node import Method
 from .options import Submission
+from .progress import Progress
 from .step_log import RESERVED_PREFIX, REVISIT_PREFIX, TIMER_PREFIX
 from .step_values import step_json, step_result
 from .values import json_of, restore
@@ -77,6 +79,7 @@ class FakeContext:
     ) -> None:
         self._mesh = MemoryMesh(children, results, descendants)
         self._submitted: list[Submission] = []
+        self._progress: deque[Progress] = deque()
         self._assigned = TaskToRun(
             task_id=TASK_ID,
             queue="default",
@@ -86,6 +89,7 @@ class FakeContext:
             metadata=metadata,
             after=[one.id for one in self._mesh.dependencies],
             resumed=True,
+            created_at_ms=now_ms(),
         )
         for name, value in (steps or {}).items():
             self._mesh.add(pb.STEP_KIND_RUN, name, step_json(name, value, Any))
@@ -109,6 +113,11 @@ class FakeContext:
             for (kind, name), step in self._mesh.steps.items()
             if kind == pb.STEP_KIND_SLEEP and not name.startswith((TIMER_PREFIX, REVISIT_PREFIX))
         }
+
+    @property
+    def progressed(self) -> list[Any]:
+        """Every valid value of `progress`, in order, including those of replays."""
+        return [percent if data is None else json.loads(data) for percent, data in self._progress]
 
     @property
     def submitted(self) -> list[Submission]:
@@ -163,6 +172,7 @@ class FakeContext:
     def _next_run(self, task: Task[..., Any]) -> Iterator[CurrentTask]:
         self._assigned.fence += 1
         current = current_of(self._assigned)
+        current._unsent_progress = self._progress
         run = start_run(task, self._assigned, current)
         try:
             yield current

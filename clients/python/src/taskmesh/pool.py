@@ -57,10 +57,10 @@ class Child:
         if attempt.current.is_draining():
             self.drain()
         while True:
-            percent, lines, outcome, self.resident_bytes = await self._receive()
+            progress, lines, outcome, self.resident_bytes = await self._receive()
             attempt.current.lines.extend(map(TaskLogLine.FromString, lines))
-            if percent is not None:
-                attempt.current.percent = percent
+            if progress is not None:
+                attempt.current._unsent_progress.append(progress)
             if outcome is not None:
                 self.tasks_run += 1
                 self._has_request = False

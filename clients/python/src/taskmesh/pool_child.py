@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from types import ModuleType
 
 from . import forks
-from .app import App
+from .app import FALLBACK, App
 from .attempt import UNSTARTED, Outcome, current_of, failed_outside_handler, run_function
 from .current_task import CurrentTask, TaskLogHandler
 from .errors import invalid
@@ -159,10 +159,10 @@ class Updates:
 
     def _send(self, outcome: bytes | None) -> None:
         current = self._current
-        percent, current.percent = current.percent, None
+        progress = current._take_progress()
         lines = [current.lines.popleft().SerializeToString() for _ in range(len(current.lines))]
-        if lines or percent is not None or outcome is not None:
-            self._socket.sendall(frame((percent, lines, outcome, resident_bytes())))
+        if lines or progress is not None or outcome is not None:
+            self._socket.sendall(frame((progress, lines, outcome, resident_bytes())))
 
 
 def run(app: App, assigned: TaskToRun, start_limit: float, updates: Updates) -> None:
@@ -172,7 +172,7 @@ def run(app: App, assigned: TaskToRun, start_limit: float, updates: Updates) -> 
     outcome: Outcome
     if time.monotonic() >= start_limit:
         outcome = {"handed_back": UNSTARTED}
-    elif task := app.tasks.get(assigned.type):
+    elif task := app.tasks.get(assigned.type) or app.tasks.get(FALLBACK):
         outcome = run_function(task, assigned, current)
     else:
         message = f"the process pool requires {assigned.type} to be declared at import time"

@@ -9,11 +9,16 @@ from .attempt import Attempt
 
 class Slots:
     def __init__(self, count: int) -> None:
-        self._count = count
+        self.count = count
         self._occupied: set[Attempt] = set()
         #: In order of arrival, with their sizes in bytes.
         self.waiting: OrderedDict[Attempt, int] = OrderedDict()
         self.waiting_bytes = 0
+
+    @property
+    def is_full(self) -> bool:
+        """Whether one more attempt would have to wait for a slot."""
+        return len(self._occupied) + len(self.waiting) >= self.count
 
     def enqueue(self, attempt: Attempt) -> None:
         size = self.waiting[attempt] = attempt.assigned.ByteSize()
@@ -26,7 +31,7 @@ class Slots:
 
     def take_next(self) -> Attempt | None:
         """Gives a free slot, if there is one, to the attempt that has waited longest."""
-        if not self.waiting or len(self._occupied) >= self._count:
+        if not self.waiting or len(self._occupied) >= self.count:
             return None
         attempt, size = self.waiting.popitem(last=False)
         self.waiting_bytes -= size

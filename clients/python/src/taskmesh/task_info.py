@@ -246,6 +246,8 @@ class TaskInfo:
     key_scope: Literal["queue", "type"] | None = None
     debounce: Debounce | None = None
     retention: Retention | None = None
+    #: The latest progress, if it is not a number from 0 to 100.
+    progress_data: Any = field(default=None, hash=False)
 
     @classmethod
     def of(cls, task: task_pb2.Task) -> TaskInfo:
@@ -258,6 +260,7 @@ class TaskInfo:
             status=status_of(task.status),
             attempts=task.attempts,
             progress=task.progress if task.HasField("progress") else None,
+            progress_data=json.loads(task.progress_data or "null"),
             result=json.loads(task.result or "null"),
             error=f"{task.error.name}: {task.error.message}" if task.HasField("error") else None,
             worker_id=task.worker_id or None,

@@ -18,7 +18,7 @@ from importlib.metadata import version
 from typing import Any, Literal, TypeVar
 
 from . import forks
-from .app import App
+from .app import FALLBACK, App
 from .attempt import (
     LEASE_EXPIRED,
     UNSTARTED,
@@ -41,6 +41,7 @@ from .gen.external_worker_service_pb2 import (
     WorkResponse,
 )
 from .gen.worker_service_pb2 import (
+    Fallback,
     LeaseGrant,
     PermitRequest,
     TaskLog,
@@ -58,11 +59,11 @@ from .pool import ProcessPool
 from .prefetch import MAX_TASKS, MAX_WAITING_BYTES, Permit
 from .presence import Presence
 from .report_window import MAX_RESETS, ReportWindow
-from .runners import LoopRunner, ThreadRunner
+from .runners import MAX_CONCURRENCY, LoopRunner, ThreadRunner
 from .slots import Slots
 from .task_info import Duration, seconds_of
 
-T = TypeVar("T", TaskLog, TaskReport)
+T = TypeVar("T", TaskLog, TaskProgress, TaskReport)
 
 logger = logging.getLogger(__package__)
 
@@ -159,7 +160,11 @@ class Worker:
             started_at_ms=now_ms(),
             long_lease_ms=round((lease or 0) * 1000),
             prefetch=MAX_TASKS if prefetch else None,
+            fallback=Fallback() if FALLBACK in app.tasks else None,
         )
+        self._is_paused = self._is_stopping = False
+        #: The leader may still count on slots that no longer exist.
+        self._has_shrunk = False
         self._background = app.connection.background
         self._lease = Lease()
         self._stream = NodeStream(
@@ -239,7 +244,57 @@ class Worker:
         """Starts a graceful shutdown. Safe to call from any thread."""
         self._background.loop.call_soon_threadsafe(self._stop_asked.set)
 
+    @property
+    def is_paused(self) -> bool:
+        return self._is_paused
+
+    def pause(self) -> None:
+        """Stops taking tasks until `resume`. Once it returns, no further task starts, even while
+        the mesh is down. Running tasks continue, and the others return to their queues without
+        using an attempt. Safe to call from any thread."""
+        self._background.run(self._set_paused(True))
+
+    async def apause(self) -> None:
+        await self._background.arun(self._set_paused(True))
+
+    def resume(self) -> None:
+        """Safe to call from any thread."""
+        self._background.run(self._set_paused(False))
+
+    def set_concurrency(self, concurrency: int) -> None:
+        """Tasks beyond a lower limit continue until they finish. Safe to call from any thread."""
+        if not isinstance(concurrency, int) or not 1 <= concurrency <= MAX_CONCURRENCY:
+            rule = f"must be an integer from 1 to {MAX_CONCURRENCY}, not {concurrency!r}"
+            raise invalid("concurrency", rule)
+        self._background.run(self._resize(int(concurrency)))
+
     # From here on everything happens in the background loop.
+
+    async def _set_paused(self, is_paused: bool) -> None:
+        self._is_paused = is_paused
+        self._announce()
+        if is_paused:
+            self._return_unstarted()
+
+    async def _resize(self, count: int) -> None:
+        shrinks = count < self._slots.count
+        self._has_shrunk |= shrinks
+        self._identity.slots = self._slots.count = self._threads.spares = count
+        self._announce()
+        if shrinks:
+            self._return_unstarted()
+        self._start_waiting()
+
+    def _announce(self) -> None:
+        # Older nodes know no pause, but assign nothing to a draining worker either.
+        self._identity.draining = self._is_stopping or self._is_paused
+        self._identity.paused = self._is_paused and not self._is_stopping
+        self._stream.hello_changed()
+
+    def _return_unstarted(self) -> None:
+        for attempt in self._attempts.values():
+            if attempt.report is None and attempt.withdraw():
+                self._return(attempt)
 
     async def _serve(self) -> None:
         serving = asyncio.create_task(self._stream.run())
@@ -289,8 +344,8 @@ class Worker:
     async def _drain(self) -> None:
         if self._pool is not None:
             self._pool.drain()
-        self._identity.draining = True
-        self._stream.hello_changed()
+        self._is_stopping = True
+        self._announce()
         self._return_prefetched()
         self._start_waiting()
         await self._until(
@@ -438,10 +493,14 @@ class Worker:
             attempt.start_limit = limit
             if self._start_limit_timer is None:
                 self._watch_start_limit(limit)
-        elif self._is_recalled(attempt):
+        elif self._is_recalled(attempt) or self._has_no_room():
             self._return(attempt)
             return
         self._slots.enqueue(attempt)
+
+    def _has_no_room(self) -> bool:
+        """Only a prefetched task has a start limit. Any other could wait for a slot indefinitely."""
+        return self._is_paused or (self._has_shrunk and self._slots.is_full)
 
     def _accepts_prefetched(self) -> bool:
         return (
@@ -478,7 +537,7 @@ class Worker:
         self._report(attempt.end(handed_back=UNSTARTED))
 
     def _start_waiting(self) -> None:
-        if self._identity.draining:
+        if self._is_stopping:
             for waiting in list(self._slots.waiting):
                 self._hand_back(waiting, "the worker is stopping")
         if not self._lease.is_held or self._identity.stuck or self._awaits_witness:
@@ -494,7 +553,7 @@ class Worker:
                 self._hand_back(attempt, LEASE_EXPIRED)
 
     def _start(self, attempt: Attempt) -> None:
-        task = self._app.tasks[attempt.assigned.type]
+        task = self._app._handler(attempt.assigned.type)
         attempt.is_dispatched, attempt.permit = True, self._permit
         attempt.current.is_draining = self._stop_asked.is_set
         runner = self._coroutines if task.is_async else self._pool or self._threads
@@ -525,7 +584,7 @@ class Worker:
             self._return_prefetched()
         elif outcome.get("handed_back") != UNSTARTED or attempt.is_stopped:
             self._report(attempt.end(**outcome))
-        elif self._is_recalled(attempt):
+        elif self._is_recalled(attempt) or self._has_no_room():
             self._return(attempt)
         else:
             attempt.defer()
@@ -536,7 +595,7 @@ class Worker:
             message = f"the handler did not finish within {attempt.assigned.timeout_ms} ms"
             error = attempt.current._timeout = TimeoutError(message)
             self._abandon(attempt)
-            if self._pool is not None and not self._app.tasks[attempt.assigned.type].is_async:
+            if self._pool is not None and not self._app._handler(attempt.assigned.type).is_async:
                 notify_middleware(self._app, attempt.assigned, error)
             outcome = failed_outside_handler(attempt.assigned, "timeout", message, timed_out=True)
             if attempt.assigned.ordered:
@@ -667,18 +726,18 @@ class Worker:
         progress, logs = [], []
         for id, attempt in self._attempts.items():
             current = attempt.current
-            if current.percent is None and not current.lines:
+            latest = current._take_progress()
+            if latest is None and not current.lines:
                 continue
             key: dict[str, Any] = {"task_id": id, "fence": attempt.assigned.fence}
-            if current.percent is not None:
-                progress.append(TaskProgress(**key, percent=current.percent))
-                current.percent = None
+            if latest is not None:
+                progress.append(TaskProgress(**key, percent=latest.percent, data=latest.data))
             while current.lines:
                 count = min(len(current.lines), LINES_OF_A_LOG)
                 lines = [current.lines.popleft() for _ in range(count)]
                 logs.append(TaskLog(**key, lines=lines))
-        if progress:
-            self._stream.send(progress=TaskProgresses(tasks=progress))
+        for some in in_parts(progress):
+            self._stream.send(progress=TaskProgresses(tasks=some))
         for part in in_parts(logs):
             self._stream.send(logs=TaskLogs(tasks=part))
 

@@ -114,6 +114,7 @@ const COLUMNS: readonly (string | Column)[] = [
   { title: "COMPLETED", narrow: { title: "DONE" } },
   "FAILED",
   { title: "LABELS", min: 6, isOptional: true },
+  { title: "HOST", min: 6, isOptional: true },
   { title: "PID", isOptional: true },
 ];
 
@@ -134,11 +135,12 @@ export function workerTable(workers: readonly WorkerJson[]): string[] {
     textOf(worker.id),
     textOf(worker.address),
     status(textOf(worker.role)),
-    status(textOf(worker.state)),
+    status(worker.paused && worker.state === "active" ? "paused" : textOf(worker.state)),
     `${textOf(worker.running)}/${known(worker.concurrency)}`,
     textOf(worker.completed),
     textOf(worker.failed),
     Array.isArray(worker.labels) ? worker.labels.map(textOf).join(",") : "",
+    textOf(worker.host),
     known(worker.pid),
   ]);
   return table(COLUMNS, rows);

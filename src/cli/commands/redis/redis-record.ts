@@ -184,7 +184,10 @@ export function recordLines(record: TaskRecord): string[] {
     ["data", partText(record.data)],
     ["result", partText(record.result)],
     ["error", record.error === undefined ? "" : cut(storedText(record.error.message), TEXT_LENGTH)],
-    ["progress", record.progress === undefined ? "" : `${record.progress.text} (fence, percent)`],
+    [
+      "progress",
+      record.progress === undefined ? "" : `${record.progress.text} (fence, percent, data)`,
+    ],
     ["log", record.logLines === 0 ? "" : `${record.logLines} lines: taskmesh logs ${record.id}`],
     [
       "member of",

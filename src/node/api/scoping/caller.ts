@@ -157,12 +157,13 @@ export class NarrowCaller {
     const copy = Object.fromEntries(
       Object.entries(value).map(([key, one]) => [key, this.#withoutPayloads(one)]),
     );
-    const { data, queue, result } = copy;
+    const { data, queue, result, progressData } = copy;
     if (typeof data !== "string" || typeof queue !== "string" || this.opens(queue)) return copy;
     return {
       ...copy,
       data: HIDDEN_PAYLOAD,
       ...(result === undefined ? {} : { result: HIDDEN_PAYLOAD }),
+      ...(progressData === undefined ? {} : { progressData: HIDDEN_PAYLOAD }),
       metadata: {},
       payloadHidden: true,
     };

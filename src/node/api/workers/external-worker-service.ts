@@ -15,6 +15,7 @@ import { isPlain } from "../../../contract/input/text-rule.js";
 import {
   type ToWorker,
   type FromWorker,
+  FALLBACK_TYPE,
   MAX_WORKER_SLOTS,
   MAX_WORKER_TYPES,
   MAX_HELD_ATTEMPTS,
@@ -177,6 +178,14 @@ function checkWorkerHello(hello: ExternalWorkerHello): void {
     text.length >= 1 && text.length <= typeLength && isPlain(text);
   const textRule = `must have 1 to ${typeLength} characters each, none of them a control character`;
   requireThat(types.every(isShort), "hello.types", textRule);
+  if (hello.fallback !== undefined) {
+    const { except } = hello.fallback;
+    const fallbackRule = `must include "${FALLBACK_TYPE}" if fallback is set`;
+    requireThat(types.includes(FALLBACK_TYPE), "hello.types", fallbackRule);
+    const exceptRule = `must name at most ${MAX_WORKER_TYPES} types`;
+    requireThat(except.length <= MAX_WORKER_TYPES, "hello.fallback.except", exceptRule);
+    requireThat(except.every(isShort), "hello.fallback.except", textRule);
+  }
   requireThat(labels.length <= maxLabels, "hello.labels", `must be at most ${maxLabels}`);
   requireThat(labels.every(isShort), "hello.labels", textRule);
   const queuesRule = `must name at most ${MAX_WORKER_QUEUES} queues`;

@@ -1,7 +1,7 @@
 // Writes to Redis on which no promise hangs: one at a time, and what Redis does not take is lost.
 import type { Redis } from "ioredis";
 import { TaskLogLine } from "../../../gen/mesh/v1/task_log.js";
-import { sealedLine } from "../../../security/encryption/opened.js";
+import { sealedLine, sealedProgress } from "../../../security/encryption/opened.js";
 import { NO_SEALS, type Seals } from "../../../security/encryption/seals.js";
 import { callRedis } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
@@ -135,16 +135,18 @@ const MAX_WAITING = 10_000;
 
 const progressScript = new RedisScript("progress.lua");
 
-/** How far an attempt has come, 0 to 100. */
+/** A percentage, JSON text or both. With neither, the percentage is 0. */
 export interface AttemptProgress {
   readonly taskId: string;
   readonly fence: number;
-  readonly percent: number;
+  readonly percent?: number | undefined;
+  readonly data?: string | undefined;
 }
 
 export class ProgressWriter {
   readonly #redis: Redis;
   readonly #keys: RedisKeys;
+  readonly #seals: Seals;
   readonly #waiting = new Map<string, AttemptProgress>();
   readonly #writes = new BackgroundWrites({
     isEmpty: () => this.#waiting.size === 0,
@@ -152,9 +154,10 @@ export class ProgressWriter {
     letGo: () => this.#waiting.clear(),
   });
 
-  constructor(redis: Redis, keys: RedisKeys) {
+  constructor(redis: Redis, keys: RedisKeys, seals: Seals = NO_SEALS) {
     this.#redis = redis;
     this.#keys = keys;
+    this.#seals = seals;
   }
 
   /**
@@ -173,7 +176,11 @@ export class ProgressWriter {
   async #writeSome(): Promise<void> {
     const some = [...this.#waiting.values()].slice(0, MAX_TASKS_PER_WRITE);
     for (const { taskId } of some) this.#waiting.delete(taskId);
-    const args = some.flatMap(({ taskId, fence, percent }) => [taskId, fence, percent]);
+    const args = some.flatMap(({ taskId, fence, percent, data }) => {
+      if (data === undefined) return [taskId, fence, percent ?? 0];
+      // An older node reads only the percentage, and takes an empty one for 0.
+      return [taskId, fence, `${percent ?? ""} ${sealedProgress(taskId, data, this.#seals)}`];
+    });
     await callRedis(() => progressScript.run(this.#redis, this.#keys.prefix, args));
   }
 }

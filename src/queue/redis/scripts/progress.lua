@@ -2,7 +2,7 @@
 -- that of the running or last attempt, as Redis knows it, is dropped: the last value may come after the end,
 -- and the first one before Redis knows of the attempt.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV     id, fence, percent, and so on
+-- ARGV     id, fence, "<percent>" or "<percent> <data>", and so on
 -- Returns  how many were kept
 --- @include "state.lua"
 --- @include "ahead.lua"

@@ -89,6 +89,7 @@ export class AssignedTasks {
         traceparent,
         tracestate,
         after,
+        createdAtMs: task.createdAtMs ?? nowMs,
       });
       this.#seenIndex = Math.max(this.#seenIndex, fence);
       this.#tasks.set(taskId, { running, definition, hasOrderedKey: task.ordered === true });

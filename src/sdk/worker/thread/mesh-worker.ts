@@ -2,6 +2,7 @@
 // by the node that it is attached to.
 import { write } from "node:fs";
 import { hostname } from "node:os";
+import { isDeepStrictEqual } from "node:util";
 import type {
   ExternalWorkerHello,
   WorkerWelcome,
@@ -19,11 +20,17 @@ import type { LogLine } from "../../../worker/attempts/log-line.js";
 import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
 import { NOT_STARTED } from "../../../worker/protocol/stuck-watch.js";
 import { FoundNodes } from "../../client/found-nodes.js";
-import { LeaseCell, type SaidLine, type ThreadSetting, type ToApplication } from "../messages.js";
+import {
+  type Capacity,
+  LeaseCell,
+  type SaidLine,
+  type ThreadSetting,
+  type ToApplication,
+} from "../messages.js";
 import type { ApplicationPlace } from "./application-place.js";
 import { AssignedTasks } from "./assigned-tasks.js";
 import { NodeStream, type ReachedMesh } from "./node-stream.js";
-import { MAX_PREFETCH } from "../../../contract/worker-protocol.js";
+import { FALLBACK_TYPE, MAX_PREFETCH } from "../../../contract/worker-protocol.js";
 
 /** How long the last stream is given to end well. */
 const LAST_WORDS_MS = 50;
@@ -42,7 +49,7 @@ export interface MeshWorkerOptions {
   readonly application: ApplicationPlace;
 }
 
-type Availability = Pick<ExternalWorkerHello, "stuck" | "draining">;
+type Availability = Pick<ExternalWorkerHello, "stuck" | "draining" | "paused" | "slots">;
 
 export class MeshWorker {
   readonly #options: MeshWorkerOptions;
@@ -62,6 +69,7 @@ export class MeshWorker {
   #meshId = "";
   /** Of the last welcome, until a lease shows that the leader has the worker, too, and knows its types. */
   #welcomedAs: string | undefined;
+  #capacity: Capacity;
   #draining = false;
   #nodeIgnoresStuck = false;
   /** As of the last hello. */
@@ -71,6 +79,7 @@ export class MeshWorker {
   constructor(options: MeshWorkerOptions) {
     this.#options = options;
     const { setting, mesh } = options;
+    this.#capacity = setting;
     this.#tasks = new AssignedTasks(setting.slots);
     this.#lease = new LeaseCell(setting.lease);
     const records = () => this.#stream.nodes.map((address) => ({ id: address, address }));
@@ -122,6 +131,13 @@ export class MeshWorker {
     this.#stream.start();
   }
 
+  /** The application's thread has already applied it. */
+  setCapacity(capacity: Capacity): void {
+    this.#capacity = capacity;
+    this.#agent?.executor.resize(capacity.slots);
+    this.#announce();
+  }
+
   /** Takes no more tasks, lets those that run end within the grace, and waits until the mesh knows it. */
   async stop(graceMs: number): Promise<void> {
     this.#draining = true;
@@ -144,14 +160,13 @@ export class MeshWorker {
   /** An older node would assign returned tasks here again and again, so it is told that the worker is draining. */
   get #availability(): Availability {
     const { stuck } = this.#options.application;
-    return { stuck, draining: this.#draining || (stuck !== undefined && this.#nodeIgnoresStuck) };
+    const { slots, isPaused } = this.#capacity;
+    const draining = this.#draining || isPaused || (stuck !== undefined && this.#nodeIgnoresStuck);
+    return { stuck, draining, paused: isPaused && !this.#draining, slots };
   }
 
   #announce(): void {
-    const { stuck, draining } = this.#availability;
-    if (stuck !== this.#announced?.stuck || draining !== this.#announced?.draining) {
-      this.#stream.helloChanged();
-    }
+    if (!isDeepStrictEqual(this.#availability, this.#announced)) this.#stream.helloChanged();
   }
 
   /** Both the application's logger and `process.stderr` depend on the blocked thread. */
@@ -173,10 +188,11 @@ export class MeshWorker {
   #hello(attachment: number) {
     this.#announced = this.#availability;
     const { session, version, setting } = this.#options;
-    const { name, slots, types, labels, queues } = setting;
+    const { name, types, labels, queues, fallbackExcept } = setting;
     return {
-      ...{ name, session, version, attachment, slots, types: [...types], labels: [...labels] },
+      ...{ name, session, version, attachment, types: [...types], labels: [...labels] },
       queues: [...queues],
+      fallback: fallbackExcept && { except: [...fallbackExcept] },
       ...this.#announced,
       seenIndex: this.#tasks.seenIndex,
       meshId: this.#meshId,
@@ -251,7 +267,7 @@ export class MeshWorker {
       bornAtIndex: 0,
       executor: (report, progress, mayStart, keepLine) =>
         new Executor({
-          slots: setting.slots,
+          slots: this.#capacity.slots,
           hostEnforcesSlots: true,
           handlers: registryOf(setting.types),
           places: { thread: NOWHERE, host: application },
@@ -259,7 +275,7 @@ export class MeshWorker {
           mayStart,
           ask: (assignment, request, signal) => calls.answer(assignment, request, signal),
           failed: (assignment, result) => this.#failed(assignment, result),
-          progress: (taskId, fence, percent) => progress({ taskId, fence, percent }),
+          progress: (taskId, fence, percent, data) => progress({ taskId, fence, percent, data }),
           line: ({ taskId, fence, attempt }, line) =>
             keepLine(taskId, fence, storedLine(attempt, line)),
         }),
@@ -305,7 +321,8 @@ export class MeshWorker {
 
 function registryOf(types: readonly string[]): HandlerRegistry {
   const known = new Set(types);
-  return { types, get: (type) => (known.has(type) ? { place: "host" } : undefined) };
+  const takesAll = known.has(FALLBACK_TYPE);
+  return { types, get: (type) => (takesAll || known.has(type) ? { place: "host" } : undefined) };
 }
 
 function storedLine(attempt: number, { atMs, level, message, fieldsJson }: LogLine) {

@@ -38,7 +38,8 @@ async function openWorker({ place, proofs }: ThreadSetting): Promise<MeshWorker>
 function serve(worker: MeshWorker | undefined): void {
   port.on("message", (batch: readonly FromApplication[]) => {
     for (const message of batch) {
-      if (message.kind !== "stop") application.take(message);
+      if (message.kind === "capacity") worker?.setCapacity(message.capacity);
+      else if (message.kind !== "stop") application.take(message);
       else if (worker !== undefined) void worker.stop(message.graceMs).then(() => port.close());
       else port.postMessage([{ kind: "stopped" }] satisfies ToApplication[]);
     }

@@ -1,0 +1,54 @@
+// Converts and validates the values of `ctx.progress`.
+import { jsonFaultOf, stringifyField } from "../../contract/input/json-text.js";
+import { MAX_PROGRESS_BYTES } from "../../contract/worker-protocol.js";
+import { describeThrown } from "./outcome.js";
+
+export type Progress =
+  /** `data` is JSON text. A number outside 0 to 100 has both: it is clamped, and kept as data. */
+  | { readonly kind: "valid"; readonly percent?: number; readonly data?: string }
+  | { readonly kind: "invalid"; readonly warning: string };
+
+/** Never throws: released handlers may report values such as `0 / 0`, which must not fail them. */
+export function progressOf(value: unknown): Progress {
+  if (typeof value === "number") {
+    if (Number.isNaN(value)) return invalid("it is NaN");
+    const percent = clampedPercent(value);
+    const isExact = percent === value || !Number.isFinite(value);
+    return isExact ? { kind: "valid", percent } : { kind: "valid", percent, data: String(value) };
+  }
+  let data: string | undefined;
+  try {
+    data = stringifyField("progress", value);
+  } catch (error) {
+    return invalid(`it is not JSON: ${describeThrown(error)}`);
+  }
+  if (data === undefined) return invalid(`its type is ${typeof value}`);
+  const fault = progressFault(undefined, data);
+  return fault === undefined ? { kind: "valid", data } : invalid(fault);
+}
+
+/** Why the mesh cannot store this progress, if it cannot. */
+export function progressFault(
+  percent: number | undefined,
+  data: string | undefined,
+): string | undefined {
+  if (Number.isNaN(percent)) return "it is NaN";
+  if (data === undefined) return undefined;
+  const bytes = Buffer.byteLength(data);
+  if (bytes > MAX_PROGRESS_BYTES) return `it has ${bytes} bytes`;
+  const fault = jsonFaultOf(data);
+  return fault && `${["progress", ...fault.path].join(".")} ${fault.problem}`;
+}
+
+export function clampedPercent(percent: number): number {
+  return Math.min(100, Math.max(0, percent));
+}
+
+/** The warning in the task's log. */
+export function ignoredProgress(fault: string): string {
+  return `progress was ignored: ${fault}; pass a number, or JSON of at most ${MAX_PROGRESS_BYTES} bytes`;
+}
+
+function invalid(fault: string): Progress {
+  return { kind: "invalid", warning: ignoredProgress(fault) };
+}
