@@ -283,6 +283,22 @@ export const RPCS = {
     runsOn: "leader",
     changes: true,
   },
+  runSchedule: {
+    route: "POST /schedules/:name/run",
+    right: "operate",
+    scope: "custom",
+    runsOn: "leader",
+    changes: true,
+    tryMs: SLOW_TRY_MS,
+  },
+  syncSchedules: {
+    route: "POST /schedules/sync",
+    right: "operate",
+    scope: "custom",
+    runsOn: "leader",
+    changes: true,
+    tryMs: SLOW_TRY_MS,
+  },
   deleteSchedule: {
     route: "DELETE /schedules/:name",
     right: "operate",

@@ -239,6 +239,26 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await window.close();
   }, 60_000);
 
+  test("an interval with a limit is created, finishes, and is reached by a name with a colon", async () => {
+    const window = await shown.browser.open("schedules?new=yes");
+    const { page } = window;
+
+    await page.getByLabel("Name").fill("app:twice");
+    await page.getByLabel("Repeat").selectOption("interval");
+    await page.getByLabel("Every").fill("often");
+    await page.getByRole("alert").getByText("The interval must be").waitFor();
+    await page.getByLabel("Every").fill("200ms");
+    await page.getByLabel("Limit of runs").fill("2");
+    expect(await window.breaches()).toEqual([]);
+    await page.screenshot({ path: "/tmp/sched-form.png" });
+    await page.getByRole("button", { name: "Save", exact: true }).click();
+
+    await page.getByRole("row").filter({ hasText: "app:twice" }).getByText("finished").waitFor();
+    await page.getByText("0 of 2 runs left").waitFor();
+    await page.screenshot({ path: "/tmp/sched-one.png" });
+    await window.close();
+  }, 60_000);
+
   test("a schedule shows its skips and links to its last real task", async () => {
     const { http } = shown.mesh;
     await http.expectOk("POST", "/queues/stopped/pause");

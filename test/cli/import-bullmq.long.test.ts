@@ -221,19 +221,39 @@ describe.each([
         maxAttempts: template?.opts?.attempts ?? 1,
         priority: priorityOf(template?.opts?.priority),
       });
-      if (key !== "due") expect(Date.parse(String(nextAt))).toBe(next - (next % 1_000));
+      if (key !== "due") expect(Date.parse(String(nextAt))).toBe(next);
     }
     expect(await runImport("--drain")).toEqual(report);
     expect(new Set((await tasksByJobId()).keys())).toEqual(new Set([retried.id, due.id]));
     expect(await contents()).toEqual([[], []]);
   });
 
+  test("schedulers keep their interval, start, end and remaining runs", async () => {
+    const upsert = queue.upsertJobScheduler.bind(queue);
+    const every = DAY_MS + 1;
+    const [startDate, endDate] = [Date.now() + 2 * DAY_MS, Date.now() + 9 * DAY_MS];
+    await upsert("begun", { every, limit: 3 }, PROCESS);
+    await runNext();
+    await upsert("due", { every, limit: 3 }, PROCESS);
+    await upsert("later", { ...DAILY, startDate, endDate, limit: 3 }, PROCESS);
+    const nextAt = async (id: string, afterMs = 0): Promise<string> =>
+      new Date(((await queue.getJobScheduler(id))?.next ?? 0) + afterMs).toISOString();
+    const expected = [
+      { everyMs: every, remaining: 2, nextAt: await nextAt("begun") },
+      { everyMs: every, remaining: 2, nextAt: await nextAt("due", every) },
+      { remaining: 3, nextAt: await nextAt("later"), endAt: new Date(endDate).toISOString() },
+    ];
+
+    const report = await runImport();
+
+    expect([report.tasks, report.schedules, report.left]).toEqual([1, 3, {}]);
+    expect(await Promise.all(["begun", "due", "later"].map(schedule))).toMatchObject(expected);
+    expect(await runImport("--drain")).toEqual(report);
+  });
+
   test("--dry-run predicts what stays, and --drain leaves it intact", async () => {
     const upsert = queue.upsertJobScheduler.bind(queue);
-    await upsert("odd", { every: DAY_MS + 1 }, PROCESS);
-    await upsert("limit", { ...DAILY, limit: 3 }, PROCESS);
-    await upsert("ends", { ...DAILY, endDate: Date.now() + 9 * DAY_MS }, PROCESS);
-    await upsert("later", { ...DAILY, startDate: Date.now() + DAY_MS }, PROCESS);
+    await upsert("odd", { every: 99 }, PROCESS);
     await upsert("unknown", DAILY, { name: "unhandled" });
     await upsert("large", DAILY, { ...PROCESS, data: "x".repeat(65_535) });
     await upsert("zone", { ...DAILY, tz: "UTC+3" }, PROCESS);
@@ -251,12 +271,12 @@ describe.each([
     await upsert("largest", DAILY, { ...PROCESS, data: "x".repeat(65_534) });
 
     for (const flags of [["--drain", "--dry-run"], ["--drain"]]) {
-      expect(await queue.getJobSchedulersCount()).toBe(11);
+      expect(await queue.getJobSchedulersCount()).toBe(8);
       const report = await runImport(...flags);
       expect(
         [report.tasks, report.schedules, Object.keys(report.left).length],
         reasons(report),
-      ).toEqual([0, 1, 13]);
+      ).toEqual([0, 1, 10]);
     }
 
     expect(await contents()).toEqual(before);
@@ -351,11 +371,12 @@ test("BullMQ 5 repeatable jobs keep their data and options", SLOW, async () => {
     cron: DAILY.pattern,
     task: { data: { a: 1 }, maxAttempts: 4, priority: 3 },
   });
-  expect([report.tasks, report.schedules]).toEqual([0, 1]);
-  expect((await queue.getDelayed()).map(({ repeatJobKey }) => repeatJobKey)).toEqual([
-    "limit",
-    "later",
-  ]);
+  expect([report.tasks, report.schedules]).toEqual([0, 3]);
+  expect(await schedule("limit")).toMatchObject({ limit: 2 });
+  expect(Date.parse(String((await schedule("later"))["nextAt"]))).toBeGreaterThanOrEqual(
+    startDate.getTime(),
+  );
+  expect(await queue.getDelayed()).toEqual([]);
 });
 
 test("a pattern that BullMQ evaluated in a local zone needs --timezone", SLOW, async () => {

@@ -1,5 +1,8 @@
 // `taskmesh schedule` and `taskmesh schedules` against a real mesh.
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import type { ScheduleJson } from "../../src/contract/resources/schedule.js";
 import { FULL_SCHEDULE } from "../support/full-schedule.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -30,6 +33,11 @@ describe("taskmesh schedule", { timeout: 120_000 }, () => {
   test.each([
     [definition, { cron: "@yearly" }],
     [["--timezone", "UTC"], { timezone: "UTC" }],
+    [["--every", "1h30m"], { cron: null, everyMs: 5_400_000 }],
+    [
+      ["--no-limit", "--end-at", "2095-01-01T00:00Z"],
+      { limit: null, endAt: "2095-01-01T00:00:00.000Z" },
+    ],
     [["--no-skip-missed"], { misfire: "once" }],
     [["--data", "null", "--queue", "other"], { task: { ...task, data: null, queue: "other" } }],
   ])("%j keeps every other field", async (options, changed) => {
@@ -44,6 +52,8 @@ describe("taskmesh schedule", { timeout: 120_000 }, () => {
     expect(await schedule("full", ...definition, "--replace")).toMatchObject({
       timezone: "UTC",
       misfire: "once",
+      startAt: null,
+      limit: null,
       task: { uniqueKey: null, queue: "default" },
     });
   });
@@ -62,7 +72,21 @@ describe("taskmesh schedule", { timeout: 120_000 }, () => {
     const { code, stderr } = await run("schedule", "new", "--paused");
 
     expect(code).toBe(2);
-    expect(stderr).toContain("does not exist: specify --cron and --type");
+    expect(stderr).toContain("does not exist: specify --type, and --cron or --every");
+  });
+
+  test("--sync declares schedules, --run runs one, and the list shows that it has finished", async () => {
+    const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-schedules-"));
+    onTestFinished(() => rmSync(folder, { recursive: true }));
+    const file = path.join(folder, "schedules.json");
+    const ended = { everyMs: 90_000, endAt: "2020-01-01T00:00Z", task: { type: "process" } };
+    writeFileSync(file, JSON.stringify({ "app:ended": ended }));
+
+    expect((await run("schedules", "--sync", file, "--owner", "app")).stdout).toBe(
+      "created app:ended\n",
+    );
+    expect((await run("schedule", "app:ended", "--run")).stdout).toMatch(/schedule +app:ended/);
+    expect((await run("schedules")).stdout).toMatch(/^app:ended +every 1m30s .* finished/m);
   });
 
   test("the list separates runs from skips", async () => {

@@ -215,7 +215,25 @@ test("a node without the key says so, runs nothing that it cannot read, and lose
   expect(seen?.unopened).toMatch(/this node does not have/);
   expect(JSON.parse(seen?.data ?? "")).toMatch(/this node does not have/);
 
+  const yearly = { cron: "@yearly", task: { type: "process", data: SECRET } };
+  await mesh.http.expectOk("POST", "/schedules/sync", { owner: "app", schedules: { yearly } });
+  const ran = await mesh.http.expectOk<{ id: string }>("POST", "/schedules/yearly/run");
+  expect(ran).toMatchObject({ data: SECRET });
+  expect((await mesh.http.ended(ran.id)).result).toEqual({ output: `Processed: ${SECRET}` });
+  expect(filesWith(SECRET, mesh.config.nodes.dataDir)).toEqual([]);
+
   await mesh.http.expectOk("POST", "/cluster/transfer", { to: node });
+  const unreadable = await mesh.http.expectOk<typeof yearly>("GET", "/schedules/yearly");
+  const copied = { ...yearly, task: { type: "process", data: unreadable.task.data } };
+  for (const [body, field] of [
+    [unreadable, "task.payloadHidden"],
+    [copied, "task.data"],
+  ] as const) {
+    expect((await mesh.http.call("PUT", "/schedules/yearly", body)).body).toMatchObject({
+      status: 422,
+      field,
+    });
+  }
   await mesh.http.submit({ type: "process", data: "seen" });
   await mesh.degraded(/the leader has no keys and stores tasks unencrypted/);
 
@@ -223,5 +241,6 @@ test("a node without the key says so, runs nothing that it cannot read, and lose
   await mesh.startNode(node);
   await mesh.http.expectOk("POST", `/tasks/${id}/retry`);
   expect(await mesh.http.ended(id)).toMatchObject({ result: "Hello, Ada" });
+  expect(await mesh.http.expectOk("DELETE", "/schedules/yearly")).toMatchObject(yearly);
   await mesh.healthy();
 }, 90_000);

@@ -175,6 +175,20 @@ describe("a caller of the queue mail", () => {
     expect(schedules.map(({ name }) => name)).toEqual(["weekly"]);
   });
 
+  test("syncs and runs only the schedules of its queues", async () => {
+    const schedule = (queue: string) => ({ cron: "0 0 1 1 *", task: { type: "process", queue } });
+    const sync = (schedules: object) =>
+      mail.call("POST", "/schedules/sync", { owner: "app", schedules, takeOver: true });
+    const schedules = { "app:mail": schedule("mail"), "app:reports": schedule("reports") };
+    await mesh.http.expectOk("POST", "/schedules/sync", { owner: "app", schedules });
+
+    expect(codeOf(await mail.call("POST", "/schedules/app:reports/run"))).toBe("404 not_found");
+    expect(codeOf(await sync({ other: schedule("reports") }))).toBe("403 forbidden");
+    expect(codeOf(await sync({ "app:reports": schedule("mail") }))).toBe("403 forbidden");
+    expect((await sync({})).body).toMatchObject({ deleted: ["app:mail"] });
+    await mesh.http.expectOk("DELETE", "/schedules/app:reports");
+  });
+
   test("runs dead tasks of his own queue again", async () => {
     const failing = { type: "fail", data: { times: 1 }, maxAttempts: 1 };
     const letters = await Promise.all(

@@ -8,7 +8,13 @@ import { type Action, isFinished, type QueueRules, type Spec, type Task } from "
 import type { World } from "./world.js";
 
 const eventName = fc.constantFrom("a", "b");
-const scheduleName = fc.constantFrom("s", "t");
+const SCHEDULE_NAMES = ["s", "t:u"];
+const scheduleName = fc.constantFrom(...SCHEDULE_NAMES);
+
+interface StoredSchedule {
+  readonly owner?: string | null;
+  readonly pausedByOperator?: boolean;
+}
 
 function running(world: World, at: number): Task | undefined {
   return pick(
@@ -89,6 +95,37 @@ async function fireSchedule(world: World, given: Draft, occurrences: number): Pr
     skipped,
     lastSkippedAt: skipped === 0 ? null : last["lastFiredAt"],
   });
+}
+
+async function runSchedule(world: World, given: Draft): Promise<void> {
+  const plain = { after: [], delayed: undefined, idempotencyKey: undefined, unserved: undefined };
+  const spec = specOf(world, { ...given, ...plain });
+  const [n, path] = [world.nextNumber(), [world.name("by-hand")]];
+  const body = { everyMs: 100, paused: true, task: world.submission(n, spec) };
+  await world.ok("putSchedule", { path, body });
+  const { id } = await world.ok("runSchedule", { path });
+  const expected = world.model.submit(n, spec);
+  if (expected.status === 201) world.ids.set(n, id);
+  expect(id).toBe(expected.task && world.id(expected.task));
+  expect(await world.ok("deleteSchedule", { path })).toMatchObject({ fired: 0 });
+}
+
+async function syncSchedules(world: World, names: readonly string[], takeOver = false): Promise<void> {
+  const { settings } = world.model;
+  const owner = world.name("app");
+  const definition = { cron: "0 0 29 2 *", task: { type: "scripted" } };
+  const stored = (name: string): StoredSchedule | undefined => settings.get(`schedules/${world.name(name)}`);
+  const schedules = Object.fromEntries(names.map((name) => [world.name(name), definition]));
+  const { status } = await world.call("syncSchedules", { body: { owner, schedules, takeOver } });
+  const isTaken = !takeOver && names.some((name) => stored(name)?.owner === null);
+  expect(status).toBe(isTaken ? 422 : 200);
+  if (isTaken) return;
+  for (const name of SCHEDULE_NAMES) {
+    const key = `schedules/${world.name(name)}`;
+    const paused = stored(name)?.pausedByOperator === true;
+    if (names.includes(name)) settings.set(key, { ...definition, owner, paused, pausedByOperator: paused });
+    else if (stored(name)?.owner === owner) settings.delete(key);
+  }
 }
 
 const children = fc.array(draft, { minLength: 1, maxLength: 3 });
@@ -265,9 +302,10 @@ export const WRITES = [
       };
       const { status } = await world.call("putSchedule", { path: [world.name(name)], body });
       expect(status).toBe(world.model.settings.has(key) ? 200 : 201);
-      const before: { pausedByOperator?: boolean } = world.model.settings.get(key) ?? {};
+      const before: StoredSchedule = world.model.settings.get(key) ?? {};
       const pausedByOperator = before.pausedByOperator === true && paused !== false;
       world.model.settings.set(key, {
+        owner: before.owner ?? null,
         ...body,
         paused: paused ?? pausedByOperator,
         pausedByOperator,
@@ -289,6 +327,8 @@ export const WRITES = [
       world.model.settings.set(key, { ...before, paused: !resumes, pausedByOperator: !resumes });
     },
   ),
+  command("runSchedule", 1, { draft }, (world, input) => runSchedule(world, input.draft)),
+  command("syncSchedules", 1, { names: fc.subarray(SCHEDULE_NAMES), takeOver: rarely(2, true) }, (world, { names, takeOver }) => syncSchedules(world, names, takeOver)),
   command("deleteSchedule", 1, { name: scheduleName }, async (world, { name }) => {
     const { status } = await world.call("deleteSchedule", { path: [world.name(name)] });
     expect(status).toBe(world.model.settings.delete(`schedules/${world.name(name)}`) ? 200 : 404);

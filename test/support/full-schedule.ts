@@ -4,6 +4,9 @@ import type { ScheduleJson } from "../../src/contract/resources/schedule.js";
 export const FULL_SCHEDULE = {
   cron: "30 2 29 2 *",
   timezone: "Europe/Berlin",
+  startAt: "2090-01-01T00:00:00.000Z",
+  endAt: "2099-01-01T00:00:00.500Z",
+  limit: 9,
   misfire: "skip",
   task: {
     type: "process",
@@ -17,6 +20,8 @@ export const FULL_SCHEDULE = {
     deadlineMs: 600_000,
     concurrencyKey: "tenant",
     uniqueKey: "report",
+    keyScope: "queue",
+    retention: { completedMs: 1_000, deadMs: 2_000 },
     metadata: { owner: "finance" },
   },
 } satisfies Partial<ScheduleJson>;

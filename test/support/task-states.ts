@@ -204,6 +204,7 @@ export class TaskStates {
       case "deleteSchedule":
       case "fireSchedule":
       case "pauseSchedule":
+      case "syncSchedules":
       case "resolveOccurrences":
       case "drainNode":
       case "configureQueue":

@@ -2,6 +2,7 @@
 import { createHash } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import { isName } from "../../contract/input/identifiers.js";
+import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
 import { cronToStore, nextOccurrence } from "../../queue/schedules/cron.js";
 import { type JsonObject, objectOf, textOf } from "../connect/gateway-client.js";
 import {
@@ -17,21 +18,29 @@ import type { BullScheduler } from "./bullmq-source.js";
 
 /** The resolution of cron. */
 const SECOND_MS = 1_000;
+/** A next job that is due within this time might be due before its schedule exists. */
+const HANDOVER_MS = 60_000;
+
+interface Timing {
+  readonly cron?: string;
+  readonly timezone?: string;
+  readonly everyMs?: number;
+}
+
+interface Bounds {
+  readonly startAt?: string;
+  readonly endAt?: string;
+  readonly limit?: number;
+}
 
 export interface ScheduleDraft {
   readonly kind: "schedule";
   readonly name: string;
-  readonly body: { readonly cron: string; readonly timezone: string; readonly task: JsonObject };
+  readonly body: Timing & Bounds & { readonly task: JsonObject };
   readonly losses: readonly string[];
   /** The scheduler's next job, to be submitted unless the schedule fires at `nextAtMs`. */
   readonly nextTask: TaskDraft | undefined;
   readonly nextAtMs: number;
-}
-
-interface Timing {
-  readonly kind: "timing";
-  readonly cron: string;
-  readonly timezone: string;
 }
 
 /** @param timezone for patterns without `tz`, which BullMQ evaluates in each worker's local zone */
@@ -57,9 +66,10 @@ export function scheduleOfScheduler(
   const dueMs = [nextMs, nextMs + Number(repeat["offset"] ?? 0)].find(
     (atMs) => Math.abs(atMs - (nextJob?.runAtMs ?? atMs)) < SECOND_MS,
   );
-  const nextAtMs = Math.floor((dueMs ?? nextMs) / SECOND_MS) * SECOND_MS;
+  const resolutionMs = patternOf(repeat) === "" ? 1 : SECOND_MS;
+  const nextAtMs = Math.floor((dueMs ?? nextMs) / resolutionMs) * resolutionMs;
   const timing = timingOf(repeat, nextAtMs, Number(options["delay"]) > 0, timezone);
-  if (timing.kind === "left") return timing;
+  if ("kind" in timing) return timing;
 
   const metadata = { "bullmq-scheduler": id };
   const task = taskOfTemplate(
@@ -76,15 +86,52 @@ export function scheduleOfScheduler(
   if (nextJob?.state === "delayed" && (isEdited || dueMs === undefined)) {
     return left("its next job was edited; let it run, or reset it with upsertJobScheduler");
   }
+  // No occurrence stands in for an edited job, or for one that was promoted to run early.
+  const isDetached = nextJob?.state !== "delayed" && (isEdited || nextAtMs > Date.now());
+  const isUpcoming = nextJob?.state === "delayed" && nextAtMs > Date.now() + HANDOVER_MS;
+  const bounds = boundsOf(repeat, timing, nextAtMs, isUpcoming);
+  if ("kind" in bounds) return bounds;
   return {
     kind: "schedule",
     name: nameOf(translation.queue, id),
-    body: { cron: timing.cron, timezone: timing.timezone, task: task.body },
+    body: { ...timing, ...bounds, task: task.body },
     losses: [...new Set([...task.losses, ...(nextTask?.losses ?? [])])],
     nextTask,
-    // No occurrence stands in for an edited job, or for one that was promoted to run early.
-    nextAtMs: nextJob?.state !== "delayed" && (isEdited || nextAtMs > Date.now()) ? 0 : nextAtMs,
+    nextAtMs: isDetached ? 0 : nextAtMs,
   };
+}
+
+/**
+ * An interval, a limit or a future start makes the first occurrence matter, so `startAt` fixes it.
+ * @param isUpcoming whether that is the time of the next job; otherwise that job becomes a task
+ */
+function boundsOf(
+  repeat: JsonObject,
+  { everyMs }: Timing,
+  nextAtMs: number,
+  isUpcoming: boolean,
+): Bounds | Left {
+  const endMs = timeOf(repeat["endDate"]);
+  const end = endMs > 0 ? { endAt: new Date(endMs).toISOString() } : {};
+  const total = Number(repeat["limit"]) || Infinity;
+  if (everyMs === undefined && total === Infinity && timeOf(repeat["startDate"]) <= Date.now())
+    return end;
+  const startMs = isUpcoming ? nextAtMs : nextAtMs + (everyMs ?? 1);
+  // BullMQ's count includes the next job.
+  const limit = total - Number(repeat["ic"] ?? repeat["count"] ?? 1) + (isUpcoming ? 1 : 0);
+  if (limit < 1 || (endMs > 0 && endMs < startMs)) {
+    return left("it has no runs left after its next job; let that run, or remove the scheduler");
+  }
+  return { startAt: new Date(startMs).toISOString(), ...end, ...(limit < Infinity && { limit }) };
+}
+
+/** Milliseconds since the epoch, or 0 if the option is not set. */
+function timeOf(option: unknown): number {
+  return Number(textOf(option)) || Date.parse(textOf(option)) || 0;
+}
+
+function patternOf(repeat: JsonObject): string {
+  return textOf(repeat["pattern"] ?? repeat["cron"]);
 }
 
 /** @param isOccurrence false if `nextAtMs` may be the extra run requested by `immediately` */
@@ -94,19 +141,14 @@ function timingOf(
   isOccurrence: boolean,
   defaultZone: string | undefined,
 ): Timing | Left {
-  const unsupported = ["limit", "endDate", "nthDayOfWeek"].find((option) =>
-    Boolean(repeat[option]),
-  );
-  if (unsupported !== undefined) return left(`schedules do not support ${unsupported}`);
-  const start = textOf(repeat["startDate"]);
-  if ((Number(start) || Date.parse(start)) > Date.now()) {
-    return left("its startDate is in the future; import it after that date");
-  }
-  const pattern = textOf(repeat["pattern"] ?? repeat["cron"]);
+  if (Number(repeat["nthDayOfWeek"]) > 0) return left("schedules do not support nthDayOfWeek");
+  const pattern = patternOf(repeat);
   if (pattern === "") {
-    const cron = cronOfEvery(Number(repeat["every"]), nextAtMs);
-    if (cron !== undefined) return { kind: "timing", cron, timezone: "UTC" };
-    return left(`every ${textOf(repeat["every"])} ms cannot be written as a cron expression`);
+    const everyMs = Number(repeat["every"]);
+    const { minEveryMs, maxEveryMs } = SCHEDULE_LIMITS;
+    if (Number.isInteger(everyMs) && everyMs >= minEveryMs && everyMs <= maxEveryMs)
+      return { everyMs };
+    return left(`every must be a whole number from ${minEveryMs} ms to ten years`);
   }
 
   const ownZone = repeat["utc"] === true ? "UTC" : textOf(repeat["tz"]);
@@ -126,33 +168,7 @@ function timingOf(
     const next = new Date(nextAtMs).toISOString();
     return left(`its next run (${next}) does not match "${pattern}" in ${timezone}; ${remedy}`);
   }
-  return { kind: "timing", cron: pattern, timezone };
-}
-
-/** A UTC cron expression that fires at `atMs`, if the period evenly divides a minute, hour or day. */
-export function cronOfEvery(periodMs: number, atMs = 0): string | undefined {
-  const seconds = periodMs / SECOND_MS;
-  const minutes = seconds / 60;
-  const hours = minutes / 60;
-  const phase = new Date(atMs % periodMs);
-  const [second, minute, hour] = [
-    phase.getUTCSeconds(),
-    phase.getUTCMinutes(),
-    phase.getUTCHours(),
-  ];
-  const lead = second === 0 ? "" : `${second} `;
-  if (divides(seconds, 60)) return `${range(second, 59)}/${seconds} * * * * *`;
-  if (divides(minutes, 60)) return `${lead}${range(minute, 59)}/${minutes} * * * *`;
-  if (divides(hours, 24)) return `${lead}${minute} ${range(hour, 23)}/${hours} * * *`;
-  return hours === 24 ? `${lead}${minute} ${hour} * * *` : undefined;
-}
-
-function range(first: number, last: number): string {
-  return first === 0 ? "*" : `${first}-${last}`;
-}
-
-function divides(count: number, whole: number): boolean {
-  return Number.isInteger(count) && count >= 1 && count < whole && whole % count === 0;
+  return { cron: pattern, timezone };
 }
 
 /** Deterministic, so that a second import finds the schedule. */

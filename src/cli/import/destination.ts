@@ -28,7 +28,9 @@ const LARGE_BODY_LENGTH = 65_536;
 const HIDDEN = "already in the mesh, but this token cannot read payloads to verify the copy";
 
 /** "stored" means that the mesh holds an equal copy, so the original can be deleted. */
-export type Receipt = { readonly kind: "stored"; readonly createdAtMs: number } | Left;
+export type Receipt =
+  | { readonly kind: "stored"; readonly createdAtMs: number; readonly startAt?: string | null }
+  | Left;
 
 export interface Destination {
   /** Returns one receipt per task, in order. */
@@ -48,7 +50,7 @@ export function meshDestination(gateway: GatewayClient): Destination {
         `/schedules/${draft.name}`,
         put,
       );
-      return "cron" in response ? stored(response) : rejected(response);
+      return "cron" in response ? storedSchedule(response) : rejected(response);
     },
   };
 }
@@ -96,10 +98,12 @@ async function checkSchedule(
   const { task } = existing;
   if (task.payloadHidden === true) return left(HIDDEN);
   const fields = [
-    ...differences(body, existing, ["cron", "timezone"]),
+    ...differences({ ...body }, existing, ["cron", "timezone", "everyMs", "endAt"]),
+    // Their values depend on how far the scheduler has advanced.
+    ...(["startAt", "limit"] as const).filter((field) => field in body && existing[field] === null),
     ...differences(body.task, task, Object.keys(body.task)),
   ];
-  if (fields.length === 0) return stored(existing);
+  if (fields.length === 0) return storedSchedule(existing);
   return left(
     `schedule ${name} exists with different ${fields.join(", ")}; delete it to import again`,
   );
@@ -173,8 +177,12 @@ function dataBytes({ data }: JsonObject): number {
   return Buffer.byteLength(JSON.stringify(data));
 }
 
-function stored({ createdAt }: TaskJson | ScheduleJson): Receipt {
+function stored({ createdAt }: TaskJson): Receipt {
   return { kind: "stored", createdAtMs: Date.parse(textOf(createdAt)) };
+}
+
+function storedSchedule({ createdAt, startAt }: ScheduleJson): Receipt {
+  return { kind: "stored", createdAtMs: Date.parse(textOf(createdAt)), startAt };
 }
 
 function rejected({ code, detail }: ProblemJson): Left {

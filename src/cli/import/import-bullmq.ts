@@ -187,8 +187,10 @@ class Importer {
     if (receipt.kind === "left") return receipt;
     this.report.schedules += 1;
     for (const loss of draft.losses) tally(this.report.omitted, loss);
-    // A schedule fires only for times after its creation.
-    if (draft.nextTask !== undefined && draft.nextAtMs <= receipt.createdAtMs) {
+    // A schedule fires from its start on, or else for times after its creation.
+    const startAt = receipt.startAt ?? draft.body.startAt;
+    const firesFromMs = startAt === undefined ? receipt.createdAtMs + 1 : Date.parse(startAt);
+    if (draft.nextTask !== undefined && draft.nextAtMs < firesFromMs) {
       const [next] = await this.#destination.submit([draft.nextTask.body]);
       if (next?.kind === "left") return left(`imported without its next job: ${next.why}`);
       this.report.tasks += 1;

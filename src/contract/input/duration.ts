@@ -43,3 +43,16 @@ export function parseDurationMs(text: string, bareUnit: "ms" | "s"): number | un
   // Zero often means "no limit", so a positive duration never rounds down to it.
   return totalMs === 0 ? 0 : Math.max(1, Math.round(totalMs));
 }
+
+const WRITTEN_UNITS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
+
+/** Formats a positive duration without rounding, such as "1h30m". */
+export function exactDuration(ms: number): string {
+  let leftMs = ms;
+  let text = "";
+  for (const [unit, unitMs] of Object.entries(WRITTEN_UNITS)) {
+    if (leftMs >= unitMs) text += `${Math.floor(leftMs / unitMs)}${unit}`;
+    leftMs %= unitMs;
+  }
+  return text;
+}

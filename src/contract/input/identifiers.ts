@@ -1,7 +1,7 @@
 // The syntax of names and IDs.
 import { isPlain } from "./text-rule.js";
 
-// What the names of queues and schedules look like, for the node and the gateway alike.
+// What the names of queues look like, for the node and the gateway alike.
 
 export const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 

@@ -70,6 +70,13 @@ export const SCHEDULE_LIMITS = {
   timezoneLength: 64,
   /** Every node keeps all schedules in memory, and one log entry can fire many of them. */
   dataBytes: 64 * 1024,
+  minEveryMs: 100,
+  maxEveryMs: SUBMISSION_LIMITS.aheadMs,
+  /** The highest `limit`. */
+  occurrences: 1_000_000_000,
+  /** Schedules of one sync, and their total size. They share a log entry. */
+  synced: 1_000,
+  syncBytes: 1_048_576,
 } as const;
 
 /** Bounds of what is set for a queue. */

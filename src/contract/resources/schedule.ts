@@ -1,5 +1,6 @@
 // The public fields of a schedule.
 import { MisfirePolicy, type Schedule, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
+import type { SyncSchedulesResponse } from "../../gen/mesh/v1/schedule_service.js";
 import { scheduleWarnings } from "../input/cron-dialects.js";
 import {
   count,
@@ -15,10 +16,18 @@ import {
 } from "./fields.js";
 import { TASK_TEMPLATE } from "./task.js";
 
-export const SCHEDULE = table<Schedule & ScheduleState, "schedule" | "unresolved">()({
+export const SCHEDULE = table<
+  Schedule & ScheduleState,
+  "schedule" | "unresolved" | "originMs" | "towardLimit"
+>()({
   name: text.example("nightly"),
-  cron: text.example("30 2 * * *"),
+  cron: textOrNull.describe("Null if `everyMs` is set.").example("30 2 * * *"),
+  everyMs: count.nullable(),
   timezone: text.example("Europe/Berlin"),
+  startAt: time.nullable().from((schedule) => schedule.startAtMs),
+  endAt: time.nullable().from((schedule) => schedule.endAtMs),
+  limit: count.nullable(),
+  owner: textOrNull.describe("The application whose sync manages the schedule."),
   task: TASK_TEMPLATE.from(({ task }) => present(task)),
   paused: flag,
   pausedByOperator: flag.describe(
@@ -27,6 +36,13 @@ export const SCHEDULE = table<Schedule & ScheduleState, "schedule" | "unresolved
   misfire: literal("once", "skip").from(({ misfire }) =>
     misfire === MisfirePolicy.SKIP ? "skip" : "once",
   ),
+  finished: flag
+    .describe("No occurrences are left, because of `limit` or `endAt`.")
+    .from(({ finished }) => finished === true),
+  remaining: count
+    .nullable()
+    .describe("Occurrences that `limit` still allows.")
+    .from(({ limit, towardLimit = 0 }) => limit && Math.max(0, limit - towardLimit)),
   nextAt: time
     .nullable()
     .example("2030-02-01T01:30:00.000Z")
@@ -52,4 +68,13 @@ export const SCHEDULE = table<Schedule & ScheduleState, "schedule" | "unresolved
     .from(({ cron, timezone }) => scheduleWarnings(cron, timezone)),
 }).via((state: ScheduleState) => ({ ...state, ...present(state.schedule) }));
 
+export const SCHEDULE_SYNC = table<SyncSchedulesResponse>()({
+  owner: text.example("billing"),
+  created: texts.example(["billing:invoices"]),
+  updated: texts,
+  deleted: texts,
+  warnings: texts.optional(),
+});
+
+export type ScheduleSyncJson = JsonOf<typeof SCHEDULE_SYNC>;
 export type ScheduleJson = JsonOf<typeof SCHEDULE>;

@@ -5,6 +5,7 @@ import { z } from "zod";
 import { OPERATIONS, type RoutedName } from "../../contract/operations.js";
 import { VERSION } from "../../platform/config/version.js";
 import { name } from "../schemas/query-schema.js";
+import { scheduleName } from "../schemas/schedule-schema.js";
 import { type Description, routeOf } from "../routes/endpoint.js";
 import { SECTIONS } from "../routes/index.js";
 import { submission } from "../submissions/submission-schema.js";
@@ -59,7 +60,7 @@ const PARAMS: Readonly<Record<string, z.ZodObject>> = {
   "/workers/:id": z.object({ id: responses.aNode }),
   "/chaos/nodes/:id": z.object({ id: responses.aNode }),
   "/queues/:name": z.object({ name: name.meta({ examples: ["mail"] }) }),
-  "/schedules/:name": z.object({ name: name.meta({ examples: ["nightly"] }) }),
+  "/schedules/:name": z.object({ name: scheduleName.meta({ examples: ["nightly"] }) }),
 };
 
 /** An endpoint joined with its row in the operation table. */

@@ -10,7 +10,7 @@ import {
   schemaOf,
 } from "../../contract/resources/schemas.js";
 import { QUEUE } from "../../contract/resources/queue.js";
-import { SCHEDULE } from "../../contract/resources/schedule.js";
+import { SCHEDULE, SCHEDULE_SYNC } from "../../contract/resources/schedule.js";
 import { CLUSTER, COUNTS, VERIFICATION, WORKERS } from "../../contract/resources/cluster.js";
 import { STATISTICS } from "../../contract/resources/statistics.js";
 import { DEAD_LETTER_GROUP, TASK_RESULTS } from "../../contract/resources/task.js";
@@ -20,6 +20,7 @@ export { overview } from "./overview.js";
 
 export const queue = schemaOf(QUEUE);
 export const schedule = schemaOf(SCHEDULE);
+export const scheduleSync = schemaOf(SCHEDULE_SYNC);
 export const workers = schemaOf(WORKERS);
 export const cluster = schemaOf(CLUSTER);
 export const verified = schemaOf(VERIFICATION);

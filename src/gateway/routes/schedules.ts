@@ -1,10 +1,17 @@
-// /schedules: tasks that are submitted at the times of a cron expression.
+// /schedules: tasks that are submitted by a cron expression or an interval.
 import { present } from "../../rpc/calls/answers.js";
-import { namedPageFrom, namedPageQuery } from "../schemas/query-schema.js";
+import { validated } from "../http/validated.js";
+import { taskJson } from "../../contract/resources/task.js";
 import { requireBody } from "../http/request-body.js";
 import { sendJson } from "./context.js";
-import { SCHEDULE } from "../../contract/resources/schedule.js";
-import { scheduleFrom, schedule as scheduleBody } from "../schemas/schedule-schema.js";
+import { SCHEDULE, SCHEDULE_SYNC } from "../../contract/resources/schedule.js";
+import {
+  scheduleFrom,
+  schedule as scheduleBody,
+  schedulePageQuery,
+  scheduleSync,
+  syncFrom,
+} from "../schemas/schedule-schema.js";
 import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";
 import type { SchedulePage, SchemaKeys } from "../../contract/resources/responses.js";
@@ -12,16 +19,17 @@ import type { Section } from "./endpoint.js";
 
 export const scheduleSection = {
   title: "Schedules",
-  description: "Submit a task exactly once each time a cron expression fires.",
+  description: "Submit a task exactly once at each occurrence of a cron expression or an interval.",
   endpoints: {
     listSchedules: {
       summary: "List schedules",
       description: "Sorted by name.",
-      query: namedPageQuery,
+      query: schedulePageQuery,
       response: ({ nextCursor, schedule }) =>
         z.object({ schedules: z.array(schedule), nextCursor }) satisfies SchemaKeys<SchedulePage>,
       handle: async ({ rpc, request, reply }) => {
-        const { schedules, nextAfter } = await rpc(namedPageFrom(request.query));
+        const { limit = 0, cursor = "" } = validated(schedulePageQuery, request.query);
+        const { schedules, nextAfter } = await rpc({ limit, after: cursor });
         const next = nextAfter === "" ? "null" : JSON.stringify(nextAfter);
         const list = schedules.map(SCHEDULE.json).join(",");
         return sendJson(reply, `{"schedules":[${list}],"nextCursor":${next}}`);
@@ -45,6 +53,11 @@ export const scheduleSection = {
             cron: "30 2 * * *",
             timezone: "Europe/Berlin",
             task: { type: "process", data: "report" },
+          },
+          "Every 90 seconds, ten times": {
+            everyMs: 90_000,
+            limit: 10,
+            task: { type: "process", data: "poll" },
           },
         },
       },
@@ -81,6 +94,47 @@ export const scheduleSection = {
       handle: async ({ rpc, params, reply }) => {
         const { schedule } = await rpc({ name: params.name });
         return sendJson(reply, SCHEDULE.json(present(schedule)));
+      },
+    },
+    runSchedule: {
+      summary: "Run a schedule now",
+      description:
+        "Submits its task once, even if it is paused or finished. This does not count as an occurrence.",
+      statuses: {
+        201: "The task was created.",
+        200: "The call was repeated, or another task holds the `uniqueKey`; returns that task.",
+      },
+      response: ({ task }) => task,
+      errors: ["not_found", "gone", "not_upgraded"],
+      handle: async ({ rpc, params, request, reply }) => {
+        const response = await rpc({ name: params.name });
+        const task = present(response.task);
+        reply.code(response.created ? 201 : 200);
+        reply.header("location", `${pathPrefix(request)}/tasks/${task.id}`);
+        return sendJson(reply, taskJson(task));
+      },
+    },
+    syncSchedules: {
+      summary: "Sync an application's schedules",
+      description: "Puts the listed schedules and deletes the owner's other ones, all or nothing.",
+      body: {
+        schema: scheduleSync,
+        examples: {
+          "Two schedules": {
+            owner: "billing",
+            schedules: {
+              "billing:invoices": { cron: "0 6 1 * *", task: { type: "process" } },
+              "billing:rates": { everyMs: 900_000, task: { type: "process" } },
+            },
+          },
+        },
+      },
+      response: ({ scheduleSync: result }) => result,
+      errors: ["unknown_type", "not_upgraded"],
+      handle: async ({ rpc, request, reply, context: { config } }) => {
+        requireBody(request.body, "a JSON object");
+        const response = await rpc(syncFrom(request.body, config.retries.backoff));
+        return sendJson(reply, SCHEDULE_SYNC.json(response));
       },
     },
     deleteSchedule: {

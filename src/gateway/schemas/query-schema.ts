@@ -34,7 +34,7 @@ export const pageLimit = wholeNumber(1, 1_000).describe("Page size.");
 export const plainText = (maxLength: number) =>
   z.string().min(1).max(maxLength).refine(isPlain, PLAIN_RULE);
 
-/** The name of a queue or of a schedule. */
+/** The name of a queue. */
 export const name = z.string().regex(NAME, NAME_RULE);
 
 /** A node, or a worker in a process of its own. */

@@ -39,6 +39,8 @@ const runAt = z
     return z.NEVER;
   });
 
+export { runAt as instant };
+
 const backoff = z.strictObject({
   type: z.enum(["exponential", "fixed"]).nullish(),
   delayMs: milliseconds.describe("Delay before the first retry.").nullish(),

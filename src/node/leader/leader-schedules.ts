@@ -1,7 +1,8 @@
 // What clients ask of schedules, where this node leads.
 import type { Handlers } from "../api/handlers.js";
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
-import { openedSchedule } from "../../security/encryption/opened.js";
+import { openedSchedule, openedTask } from "../../security/encryption/opened.js";
+import { queueErrorFrom } from "../../rpc/transport/status.js";
 import type { Seals } from "../../security/encryption/seals.js";
 import type { Schedules } from "../../queue/schedules/schedules.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
@@ -29,6 +30,15 @@ export function scheduleHandlers(
     resumeSchedule: async (request) => ({
       schedule: decrypted(await schedules().setPaused(request, false)),
     }),
+    runSchedule: async (request) => {
+      const { outcome } = await schedules().run(request);
+      if (outcome?.$case === "refused")
+        throw queueErrorFrom(outcome.value) ?? new Error(outcome.value.message);
+      if (outcome?.$case !== "submitted") throw new Error("the submission has no result");
+      const { task, ...response } = outcome.value;
+      return { ...response, task: task && openedTask(task, seals) };
+    },
+    syncSchedules: (request) => schedules().sync(request),
     deleteSchedule: async (request) => ({ schedule: decrypted(await schedules().delete(request)) }),
   };
 }

@@ -6,6 +6,7 @@ import type {
   Finish,
   FireScheduleCommand,
   OperateCommand,
+  PutScheduleCommand,
   Release,
 } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -178,8 +179,8 @@ export class OutgoingCommands {
   /** A change of a schedule waits for its occurrences, which would otherwise run uncounted or after a pause. */
   #takeOperations(): Waiter<OperateCommand>[] {
     const blockedAt = this.#operations.findIndex(({ value }) => {
-      const name = scheduleChangedBy(value);
-      return name !== undefined && this.#fires.some(({ command }) => command.name === name);
+      const names = schedulesChangedBy(value);
+      return names.length > 0 && this.#fires.some(({ command }) => names.includes(command.name));
     });
     if (blockedAt === 0) return [];
     const maxCount = blockedAt < 0 ? MAX_OPERATIONS : Math.min(blockedAt, MAX_OPERATIONS);
@@ -209,10 +210,13 @@ export function commandsOf(outgoing: Outgoing): Command[] {
   return commands;
 }
 
-function scheduleChangedBy({ command }: OperateCommand): string | undefined {
+function schedulesChangedBy({ command }: OperateCommand): readonly (string | undefined)[] {
   const kind = command?.kind;
-  if (kind?.$case === "putSchedule") return kind.value.schedule?.name;
-  return kind?.$case === "pauseSchedule" ? kind.value.name : undefined;
+  if (kind?.$case === "putSchedule") return [kind.value.schedule?.name];
+  if (kind?.$case === "syncSchedules") {
+    return [...kind.value.puts.map(({ schedule }) => schedule?.name), ...kind.value.deletedNames];
+  }
+  return kind?.$case === "pauseSchedule" ? [kind.value.name] : [];
 }
 
 /** Length of what the client chose. */
@@ -256,13 +260,21 @@ function textOfOperation({ operation, command, note }: OperateCommand): number {
       return kind.value.taskIds.reduce((sum, id) => sum + id.length, own);
     case "edit":
       return own + (kind.value.data?.length ?? 0);
-    case "putSchedule": {
-      const task = kind.value.schedule?.task;
-      return own + (task === undefined ? 0 : textOfTask(task));
-    }
+    case "putSchedule":
+      return own + textOfPut(kind.value);
+    case "syncSchedules":
+      return kind.value.puts.reduce(
+        (sum, put) => sum + textOfPut(put),
+        own + kind.value.deletedNames.join().length,
+      );
     default:
       return own;
   }
+}
+
+function textOfPut({ schedule }: PutScheduleCommand): number {
+  if (schedule?.task === undefined) return 0;
+  return schedule.name.length + schedule.cron.length + textOfTask(schedule.task);
 }
 
 /** Takes the oldest that fit: at most so many, and one at least. */

@@ -115,6 +115,18 @@ export class Submissions {
     return results;
   }
 
+  /** Submits a task that the leader has defined itself, from a schedule's template. */
+  async submitDefined(definition: TaskDefinition): Promise<SubmitTaskResult> {
+    this.#parts.admission.admitSubmission();
+    const request = { items: [], resend: false };
+    const call: Call = { request, results: [], acceptedIds: new Set(), proposed: undefined };
+    await this.#knownTasks.ready([definition], false);
+    const found = await this.#knownTasks.lookUp([definition], false);
+    const taken = this.#refuseUnseen([{ position: 0, definition, known: undefined }], found, call);
+    await this.#answerAll(taken, await this.#reserveFresh(taken).proposed, call);
+    return call.results[0] ?? NO_RESULT;
+  }
+
   async #submitSlice(call: Call, slice: Slice, start: Promise<Release> | undefined): Promise<void> {
     const { resend } = call.request;
     const previous = call.proposed;

@@ -4,12 +4,10 @@ import { ulid } from "ulid";
 import type { FireScheduleCommand } from "../../gen/mesh/v1/command.js";
 import { MisfirePolicy } from "../../gen/mesh/v1/schedule.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { nextOccurrence } from "./cron.js";
 import { waitUntilMs } from "../log-time/clocks.js";
 import type { ScheduleRecord, ScheduleTable } from "../state/schedule-table.js";
+import { MISFIRE_GRACE_MS, occurrenceAfter, remainingOf, timingOf } from "./timing.js";
 
-/** Occurrences that are late by no more than this are made up for one by one. */
-export const MISFIRE_GRACE_MS = 60_000;
 /** Occurrences of one turn: finding the next time of each takes about 0.1 ms. */
 const MAX_FIRES_PER_TURN = 100;
 /** Occurrences that wait for the log; past it the clock waits, too. */
@@ -40,6 +38,8 @@ export interface ScheduleClockParts {
 interface Due {
   readonly record: ScheduleRecord;
   atMs: number;
+  /** Occurrences that the limit still allows. */
+  remaining: number;
 }
 
 export class ScheduleClock {
@@ -75,8 +75,13 @@ export class ScheduleClock {
   }
 
   /** The change was applied, or will never be. */
-  changed(name: string): void {
+  changed(...names: readonly string[]): void {
     if (!this.#running) return;
+    for (const name of names) this.#release(name);
+    this.#arm();
+  }
+
+  #release(name: string): void {
     const held = this.#held.get(name);
     this.#held.delete(name);
     this.#due.delete(name);
@@ -87,13 +92,12 @@ export class ScheduleClock {
       if (held?.record.revision === record.revision) this.#due.set(name, held);
       else this.#expect(record);
     }
-    this.#arm();
   }
 
   #expect(record: ScheduleRecord): void {
     const { schedule, nextAtMs } = record;
     if (!schedule.paused && nextAtMs !== undefined) {
-      this.#due.set(schedule.name, { record, atMs: nextAtMs });
+      this.#due.set(schedule.name, { record, atMs: nextAtMs, remaining: remainingOf(record) });
     }
   }
 
@@ -105,8 +109,11 @@ export class ScheduleClock {
     for (const due of this.#due.values()) {
       if (this.#isBlocked(due, nowMs)) continue;
       while (due.atMs <= nowMs && fires.length < Math.min(room, MAX_FIRES_PER_TURN)) {
-        const { fire, nextAtMs } = occurrence(due.record, due.atMs, nowMs, countsSkips);
-        if (fire !== undefined) fires.push(fire);
+        const { fire, nextAtMs } = occurrence(due, nowMs, countsSkips);
+        if (fire !== undefined) {
+          fires.push(fire);
+          due.remaining -= 1;
+        }
         due.atMs = nextAtMs ?? Infinity;
       }
     }
@@ -136,19 +143,20 @@ export class ScheduleClock {
 
 /** What becomes of the occurrence at `atMs`, and when the one after it is. */
 function occurrence(
-  { schedule, revision }: ScheduleRecord,
-  atMs: number,
+  { record, atMs, remaining }: Due,
   nowMs: number,
   countsSkips: boolean,
 ): { readonly fire: Fire | undefined; readonly nextAtMs: number | undefined } {
-  const { name, cron, timezone, task: template, misfire } = schedule;
+  const { schedule, revision } = record;
+  const { name, task: template, misfire } = schedule;
   const youngMs = nowMs - MISFIRE_GRACE_MS;
   const isOld = atMs < youngMs;
   // One occurrence stands for all that were missed before the last minute.
-  const nextAtMs = nextOccurrence(cron, timezone, isOld ? youngMs - 1 : atMs);
+  const followingMs = occurrenceAfter(timingOf(record), isOld ? youngMs - 1 : atMs);
   if (template === undefined || (isOld && misfire === MisfirePolicy.SKIP)) {
-    return { fire: undefined, nextAtMs };
+    return { fire: undefined, nextAtMs: followingMs };
   }
+  const nextAtMs = remaining > 1 ? followingMs : undefined;
   const id = ulid(nowMs);
   const task = { ...template, id, schedule: name, createdAtMs: nowMs, runAtMs: atMs };
   const unresolved = (countsSkips && task.uniqueKey !== "") || undefined;

@@ -1,4 +1,5 @@
 // Schedules as the leader manages them for one term: checked, put into the log, and kept on time.
+import { createHash } from "node:crypto";
 import { ulid } from "ulid";
 import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
@@ -12,18 +13,27 @@ import {
   PauseScheduleResponse,
   type PutScheduleRequest,
   PutScheduleResponse,
+  type RunScheduleRequest,
+  type SyncSchedulesRequest,
+  SyncSchedulesResponse,
 } from "../../gen/mesh/v1/schedule_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import type { SubmitTaskResult } from "../../gen/mesh/v1/task_service.js";
 import { QueueError, requireThat } from "../../contract/errors.js";
-import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
-import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
-import { cronToStore, nextOccurrence, TIME_ZONE_RULE } from "./cron.js";
+import { notUpgraded } from "../../contract/input/mesh-versions.js";
+import {
+  intervalFieldOf,
+  INTERVALS_SINCE,
+  SCHEDULE_NAME,
+  SCHEDULE_NAME_RULE,
+} from "../../contract/input/schedule-rules.js";
 import { SCHEDULE_PAUSE_SINCE, SCHEDULE_SKIPS_SINCE } from "../state/mesh-version.js";
+import { definePut, defineTemplate, type TaskTemplates } from "./define-schedule.js";
+import { declaredBy, defineSync, staleNames } from "./define-sync.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
 import { scheduleWarnings } from "../../contract/input/cron-dialects.js";
-import { isNativeZone } from "./time-zone.js";
+import { MISFIRE_GRACE_MS, occurrenceAfter, remainingOf, timingOf } from "./timing.js";
 
 const MAX_LISTED = 1_000;
 const DEFAULT_LISTED = 100;
@@ -47,15 +57,16 @@ export interface ScheduleOperations {
   run(operation: Operation | undefined, kind: NonNullable<Command["kind"]>): Promise<Operated>;
   /** As `run`, for a call that is refused now. @throws the error */
   refuse(operation: Operation | undefined, error: QueueError): Promise<Operated>;
+  /** Whether no earlier try has taken effect. @throws QueueError "invalid_field", "expired" */
+  isNew(operation: Operation | undefined): boolean;
 }
 
 interface Operated {
   readonly known: { readonly answer: Uint8Array };
 }
 
-export interface TaskTemplates {
-  /** A task with every default resolved. @throws QueueError "invalid_field", "unknown_type" */
-  define(request: SubmitTaskRequest): Promise<TaskDefinition>;
+export interface ScheduleSubmissions extends TaskTemplates {
+  submitDefined(definition: TaskDefinition): Promise<SubmitTaskResult>;
 }
 
 export interface SchedulesParts {
@@ -63,7 +74,7 @@ export interface SchedulesParts {
   readonly now: () => number;
   readonly proposer: ScheduleProposer;
   readonly operations: ScheduleOperations;
-  readonly templates: TaskTemplates;
+  readonly templates: ScheduleSubmissions;
   /** `flush` waits until the proposed occurrences are counted, unless Redis is unavailable. */
   readonly occurrences: { flush(): Promise<void> };
   /** The active mesh version. */
@@ -81,16 +92,10 @@ export class Schedules {
   constructor(parts: SchedulesParts) {
     this.#parts = parts;
     const { table, now, proposer, version, traceOf } = parts;
-    const traced = (fire: Fire): Fire =>
-      traceOf
-        ? {
-            ...fire,
-            task: { ...fire.task, traceparent: traceOf(fire.task), tracestate: undefined },
-          }
-        : fire;
     this.#clock = new ScheduleClock({
       ...{ table, now },
-      fire: (fires) => proposer.fire(fires.map(traced)),
+      fire: (fires) =>
+        proposer.fire(fires.map((fire) => ({ ...fire, task: traced(fire.task, traceOf) }))),
       waiting: () => proposer.waitingFires,
       countsSkips: () => version() >= SCHEDULE_SKIPS_SINCE,
     });
@@ -105,31 +110,95 @@ export class Schedules {
   }
 
   /**
-   * One that is as asked for already goes on as it is.
-   * @throws QueueError "invalid_field", "unknown_type", "too_many_items", "overloaded"
+   * An identical definition changes nothing.
+   * @throws QueueError "invalid_field", "unknown_type", "too_many_items", "overloaded", "not_upgraded"
    */
   async put(request: PutScheduleRequest): Promise<PutScheduleResponse> {
     const { name, operation } = request;
-    requireThat(isName(name), "name", NAME_RULE);
-    const { table, operations, now } = this.#parts;
-    let defined: Omit<Schedule, "paused">;
-    try {
-      defined = await this.#define(request);
-    } catch (error) {
-      if (!(error instanceof QueueError) || error.code === "not_leader") throw error;
-      return putAnswer(await operations.refuse(operation, error));
-    }
-    const { cron, timezone } = defined;
-    return this.#inTurn(name, async () => {
-      // Read in turn, so that it reflects a pause that was still in flight.
-      const staysPaused = request.resume !== true && table.get(name)?.pausedByOperator === true;
-      const paused = request.paused || staysPaused;
-      const schedule = { ...defined, paused };
-      const nextAtMs = paused ? undefined : nextOccurrence(cron, timezone, now());
-      const command = { $case: "putSchedule", value: { schedule, nextAtMs } } as const;
-      const warning = scheduleWarnings(cron, timezone).join("\n") || undefined;
-      return { ...putAnswer(await operations.run(operation, command)), warning };
+    requireName(name);
+    this.#requireVersion(intervalFieldOf(request));
+    const { table, operations, templates, now, version } = this.#parts;
+    const operated = await this.#refusing(operation, async () => {
+      const template = await defineTemplate(request.task, templates);
+      // Defined in turn, so that it reflects the changes that were still in flight.
+      return () =>
+        this.#inTurn([name], () =>
+          this.#refusing(operation, () => {
+            const context = {
+              template,
+              current: table.get(name),
+              nowMs: now(),
+              version: version(),
+            };
+            const value = definePut(request, context);
+            return () => operations.run(operation, { $case: "putSchedule", value });
+          }),
+        );
     });
+    const { schedule: state, created } = PutScheduleResponse.decode(operated.known.answer);
+    if (state?.schedule === undefined) throw tooMany("name");
+    const warning = warningsOf(state.schedule).join("\n") || undefined;
+    return { schedule: this.#shown(state), created, warning };
+  }
+
+  /**
+   * Applies all of the changes or none.
+   * @throws QueueError as `put`, and "forbidden"
+   */
+  async sync(request: SyncSchedulesRequest): Promise<SyncSchedulesResponse> {
+    this.#requireVersion("syncSchedules");
+    const { owner, operation } = request;
+    const { table, operations, templates, now, version } = this.#parts;
+    const listed = request.schedules.map(({ name }) => name);
+    const operated = await this.#refusing(operation, async () => {
+      const declared = await declaredBy(request, templates);
+      const apply = (): Promise<Operated> =>
+        this.#refusing(operation, async () => {
+          const value = await defineSync(request, declared, {
+            table,
+            nowMs: now(),
+            version: version(),
+          });
+          return () => operations.run(operation, { $case: "syncSchedules", value });
+        });
+      // Only a sync gives an owner new schedules, so the stale ones are known during the owner's turn.
+      return () =>
+        this.#inTurn([`owner ${owner}`], () =>
+          this.#inTurn([...listed, ...staleNames(request, table)], apply),
+        );
+    });
+    const response = SyncSchedulesResponse.decode(operated.known.answer);
+    if (response.owner === "") throw tooMany("schedules");
+    const warnings = listed.flatMap((name) =>
+      warningsOf(table.get(name)?.schedule).map((warning) => `${name}: ${warning}`),
+    );
+    return { ...response, warnings };
+  }
+
+  /**
+   * Submits the task once, apart from the occurrences. The operation becomes the task's idempotency key,
+   * which makes a resend harmless.
+   *
+   * @throws QueueError "not_found", "not_upgraded", "overloaded", "expired"
+   */
+  run({ name, operation }: RunScheduleRequest): Promise<SubmitTaskResult> {
+    requireName(name);
+    this.#requireVersion("runSchedule");
+    const { table, operations, templates, now, traceOf } = this.#parts;
+    if (!operations.isNew(operation)) {
+      const message = "this operation.id was already used for a different request: use another one";
+      throw new QueueError("key_reused", message);
+    }
+    const template = table.get(name)?.schedule.task;
+    if (template === undefined) throw notFound(name);
+    const nowMs = now();
+    const digest = createHash("sha256").update(`${name} ${operation?.id}`).digest("base64url");
+    const task = {
+      ...template,
+      ...{ id: ulid(nowMs), schedule: name, createdAtMs: nowMs, runAtMs: nowMs },
+      idempotencyKey: `schedule-run:${digest}`,
+    };
+    return templates.submitDefined(traced(task, traceOf));
   }
 
   /** Pauses or resumes a schedule for an operator. @throws QueueError "not_found", "not_upgraded" */
@@ -137,7 +206,7 @@ export class Schedules {
     { name, operation }: PauseScheduleRequest,
     paused: boolean,
   ): Promise<ScheduleState> {
-    requireThat(isName(name), "name", NAME_RULE);
+    requireName(name);
     const { table, operations, version, now } = this.#parts;
     if (version() < SCHEDULE_PAUSE_SINCE) {
       const message =
@@ -145,14 +214,14 @@ export class Schedules {
         `upgrade and start every node, or put the schedule with paused set to ${paused}`;
       throw new QueueError("not_upgraded", message, { retryAfterMs: RETRY_AFTER_MS });
     }
-    return this.#inTurn(name, async () => {
-      const resumed = paused ? undefined : table.get(name)?.schedule;
-      const nextAtMs = resumed && nextOccurrence(resumed.cron, resumed.timezone, now());
+    return this.#inTurn([name], async () => {
+      const resumed = paused ? undefined : table.get(name);
+      const nextAtMs = resumed && occurrenceAfter(timingOf(resumed), now());
       const command = { $case: "pauseSchedule", value: { name, paused, nextAtMs } } as const;
       const { known } = await operations.run(operation, command);
       const { schedule } = PauseScheduleResponse.decode(known.answer);
       if (schedule === undefined) throw notFound(name);
-      return schedule;
+      return this.#shown(schedule);
     });
   }
 
@@ -160,7 +229,7 @@ export class Schedules {
   get(name: string): ScheduleState {
     const record = this.#parts.table.get(name);
     if (record === undefined) throw notFound(name);
-    return record;
+    return this.#shown(record);
   }
 
   /** A page of schedules, by name. @throws QueueError "invalid_field" */
@@ -171,7 +240,9 @@ export class Schedules {
     }
     const all = this.#parts.table.toSnapshot().filter(({ schedule }) => nameOf(schedule) > after);
     all.sort((a, b) => (nameOf(a.schedule) < nameOf(b.schedule) ? -1 : 1));
-    const schedules = all.slice(0, limit === 0 ? DEFAULT_LISTED : limit);
+    const schedules = all
+      .slice(0, limit === 0 ? DEFAULT_LISTED : limit)
+      .map((one) => this.#shown(one));
     const isWhole = schedules.length === all.length;
     return { schedules, nextAfter: isWhole ? "" : nameOf(schedules.at(-1)?.schedule) };
   }
@@ -183,7 +254,7 @@ export class Schedules {
    * @throws QueueError "not_found"
    */
   delete({ name, operation }: DeleteScheduleRequest): Promise<ScheduleState> {
-    return this.#inTurn(name, async () => {
+    return this.#inTurn([name], async () => {
       const { table, operations, proposer, occurrences } = this.#parts;
       proposer.dropFires(name);
       const { schedule: current, unresolved = [] } = table.get(name) ?? {};
@@ -192,101 +263,96 @@ export class Schedules {
       const { known } = await operations.run(operation, command);
       const { schedule } = DeleteScheduleResponse.decode(known.answer);
       if (schedule === undefined) throw notFound(name);
-      return schedule;
+      return this.#shown(schedule);
     });
   }
 
-  /** Changes of one schedule follow one another, and nothing of it is submitted meanwhile. */
-  #inTurn<T>(name: string, change: () => Promise<T>): Promise<T> {
-    if (this.#changes.size >= MAX_CHANGES_UNDER_WAY) {
+  /** The state as callers see it. */
+  #shown(state: ScheduleState): ScheduleState {
+    const { schedule } = state;
+    if (schedule === undefined) return state;
+    const record = { ...state, schedule };
+    const nowMs = this.#parts.now();
+    let { nextAtMs } = state;
+    // The log does not record the occurrences that the misfire policy skips.
+    const graceFromMs = nowMs - MISFIRE_GRACE_MS;
+    if (schedule.misfire === MisfirePolicy.SKIP && (nextAtMs ?? Infinity) < graceFromMs) {
+      nextAtMs = occurrenceAfter(timingOf(record), graceFromMs - 1);
+    }
+    const finished = schedule.paused
+      ? remainingOf(record) === 0 || (schedule.endAtMs ?? Infinity) < nowMs
+      : nextAtMs === undefined;
+    return { ...state, nextAtMs, finished };
+  }
+
+  #requireVersion(field: string | undefined): void {
+    if (field !== undefined && this.#parts.version() < INTERVALS_SINCE) {
+      throw notUpgraded(field, INTERVALS_SINCE);
+    }
+  }
+
+  /** Runs the action that `prepare` returns. If `prepare` rejects the call, that is logged for its resends. */
+  async #refusing(
+    operation: Operation | undefined,
+    prepare: () => Action | Promise<Action>,
+  ): Promise<Operated> {
+    let act: Action;
+    try {
+      act = await prepare();
+    } catch (error) {
+      if (!(error instanceof QueueError) || error.code === "not_leader") throw error;
+      return this.#parts.operations.refuse(operation, error);
+    }
+    return act();
+  }
+
+  /** Changes of one schedule follow one another, and it does not fire meanwhile. */
+  #inTurn<T>(names: readonly string[], change: () => Promise<T>): Promise<T> {
+    const changes = this.#changes;
+    // A sync holds many names, but is one change.
+    if (
+      changes.size >= MAX_CHANGES_UNDER_WAY &&
+      new Set(changes.values()).size >= MAX_CHANGES_UNDER_WAY
+    ) {
       const message = "too many schedule changes are in flight";
       throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
     }
-    const done = this.#afterOthers(name, change);
-    this.#changes.set(name, done);
+    const done = Promise.allSettled(names.flatMap((name) => changes.get(name) ?? [])).then(change);
+    for (const name of names) {
+      this.#clock.hold(name);
+      changes.set(name, done);
+    }
     const settled = (): void => {
-      if (this.#changes.get(name) !== done) return;
-      this.#changes.delete(name);
-      this.#clock.changed(name);
+      const released = names.filter((name) => changes.get(name) === done);
+      for (const name of released) changes.delete(name);
+      this.#clock.changed(...released);
     };
     done.then(settled, settled);
     return done;
   }
-
-  async #afterOthers<T>(name: string, change: () => Promise<T>): Promise<T> {
-    const others = this.#changes.get(name);
-    this.#clock.hold(name);
-    await others?.catch(() => undefined);
-    return change();
-  }
-
-  async #define(request: PutScheduleRequest): Promise<Omit<Schedule, "paused">> {
-    const { name, timezone, task, misfire } = request;
-    const current = this.#parts.table.get(name)?.schedule;
-    const cron = cronToStore(request.cron, current?.cron);
-    if (task === undefined) {
-      throw new QueueError("invalid_field", "task is required", { field: "task" });
-    }
-    const zone = timezone === "" ? "UTC" : timezone;
-    const schedule = {
-      name,
-      cron,
-      timezone: zone,
-      task: await this.#template(task),
-      misfire: misfire === MisfirePolicy.SKIP ? MisfirePolicy.SKIP : MisfirePolicy.ONCE,
-    };
-    if (nextOccurrence(cron, zone, this.#parts.now()) === undefined) {
-      throw new QueueError("invalid_field", "cron never fires", { field: "cron" });
-    }
-    requireThat(zone === current?.timezone || isNativeZone(zone), "timezone", TIME_ZONE_RULE);
-    return schedule;
-  }
-
-  async #template(request: SubmitTaskRequest): Promise<TaskDefinition> {
-    const { id, delayMs, runAtMs, idempotencyKey, after, data } = request;
-    if (request.debounce !== undefined)
-      throw inTask("debounce", "is not supported in a schedule: use uniqueKey");
-    const own = { id: id !== "", delayMs: delayMs !== undefined, runAt: runAtMs !== undefined };
-    for (const [field, isGiven] of Object.entries({
-      ...own,
-      idempotencyKey: idempotencyKey !== "",
-    })) {
-      if (isGiven) throw inTask(field, "cannot be set: each occurrence has its own");
-    }
-    if (after.length > 0) {
-      throw inTask(
-        "after",
-        "is not supported in a schedule: every occurrence would depend on the same tasks",
-      );
-    }
-    if (Buffer.byteLength(data) > SCHEDULE_LIMITS.dataBytes) {
-      throw inTask("data", `must have at most ${SCHEDULE_LIMITS.dataBytes} bytes as JSON`);
-    }
-    try {
-      const definition = await this.#parts.templates.define({ ...request, id: ulid() });
-      return { ...definition, id: "", createdAtMs: 0, runAtMs: 0 };
-    } catch (error) {
-      if (!(error instanceof QueueError) || error.field === undefined) throw error;
-      const field = `task.${error.field}`;
-      throw new QueueError(error.code, error.message, { field, cause: error });
-    }
-  }
 }
 
-/** @throws QueueError "too_many_items" where there was no room for it */
-function putAnswer({ known }: Operated): PutScheduleResponse {
-  const answer = PutScheduleResponse.decode(known.answer);
-  if (answer.schedule !== undefined) return answer;
+type Action = () => Promise<Operated>;
+
+function traced(task: TaskDefinition, traceOf: SchedulesParts["traceOf"]): TaskDefinition {
+  return traceOf ? { ...task, traceparent: traceOf(task), tracestate: undefined } : task;
+}
+
+function warningsOf(schedule: Schedule | undefined): readonly string[] {
+  return schedule === undefined ? [] : scheduleWarnings(schedule.cron, schedule.timezone);
+}
+
+function requireName(name: string): void {
+  requireThat(SCHEDULE_NAME.test(name), "name", SCHEDULE_NAME_RULE);
+}
+
+function tooMany(field: string): QueueError {
   const message = `the limit of ${MAX_SCHEDULES} schedules has been reached: delete some`;
-  throw new QueueError("too_many_items", message, { field: "name" });
+  return new QueueError("too_many_items", message, { field });
 }
 
 function nameOf(schedule: Schedule | undefined): string {
   return schedule?.name ?? "";
-}
-
-function inTask(field: string, message: string): QueueError {
-  return new QueueError("invalid_field", `task.${field} ${message}`, { field: `task.${field}` });
 }
 
 function notFound(name: string): QueueError {

@@ -139,6 +139,7 @@ export class AssignmentTable {
         case "deleteSchedule":
         case "fireSchedule":
         case "pauseSchedule":
+        case "syncSchedules":
         case "resolveOccurrences":
         case "drainNode":
         case "configureQueue":

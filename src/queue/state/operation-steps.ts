@@ -1,10 +1,16 @@
 // Cuts an entry into what takes effect: a call that was known before, or has expired, is left out.
-import type { Command, CommandBatch, OperateCommand } from "../../gen/mesh/v1/command.js";
+import type {
+  Command,
+  CommandBatch,
+  OperateCommand,
+  SyncSchedulesCommand,
+} from "../../gen/mesh/v1/command.js";
 import { QueueControls } from "../../gen/mesh/v1/queue.js";
 import {
   DeleteScheduleResponse,
   PauseScheduleResponse,
   PutScheduleResponse,
+  SyncSchedulesResponse,
 } from "../../gen/mesh/v1/schedule_service.js";
 import { NO_LIMITS, type QueueTable } from "./queue-table.js";
 import type { ScheduleTable } from "./schedule-table.js";
@@ -75,6 +81,8 @@ export function pendingAnswer(
       const { name } = kind.value;
       return () => PauseScheduleResponse.encode({ schedule: schedules.get(name) }).finish();
     }
+    case "syncSchedules":
+      return pendingSync(schedules, kind.value);
     case "deleteSchedule": {
       const schedule = schedules.get(kind.value.name);
       return () => DeleteScheduleResponse.encode({ schedule }).finish();
@@ -82,4 +90,21 @@ export function pendingAnswer(
     default:
       return undefined;
   }
+}
+
+/** The response is empty if the table has no room. */
+function pendingSync(schedules: ScheduleTable, command: SyncSchedulesCommand): () => Uint8Array {
+  if (!schedules.hasRoomFor(command)) return () => new Uint8Array();
+  const names = command.puts.map(({ schedule }) => schedule?.name ?? "").sort();
+  const before = new Map(names.map((name) => [name, schedules.get(name)]));
+  const created = names.filter((name) => before.get(name) === undefined);
+  const deleted = command.deletedNames.toSorted();
+  return () => {
+    const updated = names.filter((name) => {
+      const record = before.get(name);
+      return record !== undefined && record !== schedules.get(name);
+    });
+    const response = { owner: command.owner, created, updated, deleted, warnings: [] };
+    return SyncSchedulesResponse.encode(response).finish();
+  };
 }

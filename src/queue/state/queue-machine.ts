@@ -304,6 +304,7 @@ function isSetting({ kind }: Command): boolean {
     case "deleteSchedule":
     case "fireSchedule":
     case "pauseSchedule":
+    case "syncSchedules":
     case "resolveOccurrences":
     case "drainNode":
     case "declareTypes":

@@ -5,6 +5,8 @@ import type {
   FireScheduleCommand,
   OccurrenceResolution,
   PauseScheduleCommand,
+  PutScheduleCommand,
+  SyncSchedulesCommand,
 } from "../../gen/mesh/v1/command.js";
 import {
   Schedule,
@@ -52,18 +54,26 @@ export class ScheduleTable {
     return [...this.#unresolved].flatMap((name) => this.#byName.get(name) ?? []);
   }
 
+  hasRoomFor({ puts, deletedNames }: SyncSchedulesCommand): boolean {
+    const added = puts.filter(({ schedule }) => !this.#byName.has(schedule?.name ?? ""));
+    const deleted = deletedNames.filter((name) => this.#byName.has(name));
+    return this.size + added.length - deleted.length <= MAX_SCHEDULES;
+  }
+
   /** Applies the commands of the entry at `index`. Reads no clock; the same log gives the same table. */
   apply(index: number, batch: CommandBatch): void {
     for (const { kind } of batch.commands) {
       switch (kind?.$case) {
         case "putSchedule":
-          if (kind.value.schedule !== undefined) {
-            this.#put(index, batch.atMs, kind.value.schedule, kind.value.nextAtMs);
-          }
+          this.#put(index, batch.atMs, kind.value);
+          break;
+        case "syncSchedules":
+          if (!this.hasRoomFor(kind.value)) break;
+          for (const name of kind.value.deletedNames) this.#delete(name);
+          for (const put of kind.value.puts) this.#put(index, batch.atMs, put);
           break;
         case "deleteSchedule":
-          this.#byName.delete(kind.value.name);
-          this.#unresolved.delete(kind.value.name);
+          this.#delete(kind.value.name);
           break;
         case "fireSchedule":
           this.#fired(index, kind.value);
@@ -98,26 +108,39 @@ export class ScheduleTable {
   }
 
   #set(record: ScheduleRecord): void {
-    const { name } = record.schedule;
-    this.#byName.set(name, record);
+    const { name, limit = Infinity } = record.schedule;
+    const isAtLimit = (record.towardLimit ?? 0) >= limit;
+    this.#byName.set(name, isAtLimit ? { ...record, nextAtMs: undefined } : record);
     if (record.unresolved.length > 0) this.#unresolved.add(name);
     else this.#unresolved.delete(name);
   }
 
-  #put(index: number, atMs: number, schedule: Schedule, nextAtMs: number | undefined): void {
+  #delete(name: string): void {
+    this.#byName.delete(name);
+    this.#unresolved.delete(name);
+  }
+
+  #put(index: number, atMs: number, command: PutScheduleCommand): void {
+    const { schedule, originMs, keepsNext } = command;
+    if (schedule === undefined) return;
     const before = this.#byName.get(schedule.name);
     // As asked for already: its occurrences go on as they are.
     if (before !== undefined && isSame(before.schedule, schedule)) return;
     if (before === undefined && this.#byName.size >= MAX_SCHEDULES) return;
     // A payload view would keep its log entry in memory for as long as the schedule exists.
     const task = schedule.task && { ...schedule.task, data: payloadText(schedule.task.data) };
+    const pendingMs = keepsNext === true && !schedule.paused ? before?.nextAtMs : undefined;
+    // A new start begins a new series.
+    const used = before?.schedule.startAtMs === schedule.startAtMs ? before?.towardLimit : 0;
     this.#set({
       ...(before ?? NEVER_FIRED),
       schedule: { ...schedule, task },
       revision: index,
       createdAtMs: before?.createdAtMs ?? atMs,
       updatedAtMs: atMs,
-      nextAtMs,
+      nextAtMs: pendingMs ?? command.nextAtMs,
+      originMs,
+      towardLimit: schedule.limit === undefined ? undefined : (used ?? 0),
       pausedByOperator: schedule.paused && before?.pausedByOperator === true,
     });
   }
@@ -145,7 +168,8 @@ export class ScheduleTable {
       command.unresolved === true
         ? { ...before, unresolved: [...before.unresolved, occurrence] }
         : counted(before, occurrence, false);
-    this.#set({ ...record, nextAtMs });
+    const towardLimit = before.towardLimit === undefined ? undefined : before.towardLimit + 1;
+    this.#set({ ...record, nextAtMs, towardLimit });
   }
 
   #resolve({ schedule, taskId, skipped }: OccurrenceResolution): void {

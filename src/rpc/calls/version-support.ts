@@ -3,6 +3,7 @@
 import { BULK_SINCE } from "../../contract/input/bulk-actions.js";
 import { hasKeyLimits, KEYS_SINCE } from "../../contract/input/concurrency-keys.js";
 import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
+import { intervalFieldOf, INTERVALS_SINCE } from "../../contract/input/schedule-rules.js";
 import type { UnaryName } from "../../contract/operations.js";
 import { hasRetention } from "../../contract/resources/queue.js";
 import type { QueueLimits } from "../../gen/mesh/v1/queue.js";
@@ -34,6 +35,9 @@ export function requirementOf(name: UnaryName, request: object): Requirement | u
   const { action, filter, task, limits, selection, dependents, descendants }: VersionedRequest =
     request;
   if (name === "editTask" || name === "deleteTask") return [name, TASK_CONTROL_SINCE];
+  if (name === "runSchedule" || name === "syncSchedules") return [name, INTERVALS_SINCE];
+  const ofSchedule = name === "putSchedule" ? intervalFieldOf(request) : undefined;
+  if (ofSchedule !== undefined) return [ofSchedule, INTERVALS_SINCE];
   if (action === TaskAction.DELETE) return ["action", TASK_CONTROL_SINCE];
   for (const key of ["uniqueKey", "debounceKey", "idempotencyKey"] as const) {
     if (filter?.[key] !== undefined) return [key, TASK_CONTROL_SINCE];

@@ -143,7 +143,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     this.#calls = calls;
     this.#stop = stop;
     this.#types = types;
-    this.schedules = new Schedules(mesh, calls, types);
+    this.schedules = new Schedules(mesh, calls, types, (...task) => this.#resultOf(...task));
     this.queues = new Queues(mesh, calls);
   }
 

@@ -41,7 +41,14 @@ export type {
   QueueRetention,
   Queues,
 } from "./queues.js";
-export type { Schedule, ScheduledTask, ScheduleOptions, Schedules } from "./schedules.js";
+export type {
+  Schedule,
+  ScheduledTask,
+  ScheduleOptions,
+  Schedules,
+  SyncOptions,
+  SyncResult,
+} from "./schedules.js";
 export type { Attempt, Task, TaskStatus } from "../../contract/task-types/task.js";
 export type { EndedAttempt, TaskChange, TaskChanges, WatchFilter } from "./task-changes.js";
 export type { TaskFilter } from "./task-filter.js";

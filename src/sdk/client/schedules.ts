@@ -1,13 +1,17 @@
-// Tasks that the mesh submits by itself, at the times that a cron expression names.
+// Tasks that the mesh submits automatically, by a cron expression or an interval.
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import { present } from "../../rpc/calls/answers.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { MisfirePolicy, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
+import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
+import { SCHEDULE } from "../../contract/resources/schedule.js";
 import type { DataOf, TaskOptions, TaskTypes } from "../../contract/task-types/index.js";
 import { withDefaults } from "../../contract/task-types/define-tasks.js";
+import { TaskHandle } from "./task-handle.js";
 import { PAGE_ITEMS } from "./fixed-bounds.js";
-import type { CallOptions, OpenCalls } from "./open-calls.js";
+import { CALL_RULES, type CallOptions, type OpenCalls } from "./open-calls.js";
 import {
+  DURATION,
   FLAG,
   hasEach,
   holdTo,
@@ -17,13 +21,14 @@ import {
   type Rules,
   TEXT,
   isObject,
+  WHOLE,
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
-import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
-import { textOrNull, time, type ValueOf } from "../../contract/resources/fields.js";
-import { TASK_TEMPLATE } from "../../contract/resources/task.js";
-import { invalidField } from "../../rpc/calls/client-errors.js";
+import { dataTextOf, submissionOf, SUBMIT_RULES } from "../../rpc/calls/submission.js";
+import type { ValueOf } from "../../contract/resources/fields.js";
+import type { TASK_TEMPLATE } from "../../contract/resources/task.js";
+import { invalidField, RefusedError } from "../../rpc/calls/client-errors.js";
 
 /** The type, data and options of the task that a schedule submits. */
 export type ScheduledTask<Types extends TaskTypes> = {
@@ -35,7 +40,15 @@ export type ScheduledTask<Types extends TaskTypes> = {
 
 export interface ScheduleOptions<Types extends TaskTypes> {
   /** Five fields, six with seconds first, or `@hourly`, `@daily`, `@weekly` and so on. */
-  readonly cron: string;
+  readonly cron?: string | undefined;
+  /** An interval of at least 100 ms, instead of `cron`. It begins at `startAt`, or else immediately. */
+  readonly everyMs?: number | undefined;
+  /** No occurrence is before this time. Changing it restarts the count toward `limit`. */
+  readonly startAt?: Date | undefined;
+  /** No occurrence is after this time. */
+  readonly endAt?: Date | undefined;
+  /** Maximum number of occurrences, including skipped ones. */
+  readonly limit?: number | undefined;
   /** IANA name such as `Europe/Berlin`. Default `UTC`. */
   readonly timezone?: string | undefined;
   readonly task: ScheduledTask<Types>;
@@ -47,13 +60,24 @@ export interface ScheduleOptions<Types extends TaskTypes> {
 
 export interface Schedule {
   readonly name: string;
+  /** Empty if `everyMs` is set. */
   readonly cron: string;
+  readonly everyMs: number | null;
   readonly timezone: string;
+  readonly startAt: Date | null;
+  readonly endAt: Date | null;
+  readonly limit: number | null;
+  /** The application whose `sync` manages the schedule. */
+  readonly owner: string | null;
   readonly task: ValueOf<typeof TASK_TEMPLATE>;
   readonly paused: boolean;
   /** Paused by `pause`, so a `put` that omits `paused` does not resume it. */
   readonly pausedByOperator: boolean;
   readonly misfire: "once" | "skip";
+  /** No occurrences are left, because of `limit` or `endAt`. */
+  readonly finished: boolean;
+  /** Occurrences that `limit` still allows. */
+  readonly remaining: number | null;
   readonly nextAt: Date | null;
   /** The last occurrence, even if it was skipped. */
   readonly lastFiredAt: Date | null;
@@ -70,9 +94,26 @@ export interface Schedule {
   readonly updatedAt: Date;
 }
 
+export interface SyncOptions extends CallOptions {
+  /** Take over listed schedules that have another owner or none, instead of failing. */
+  readonly takeOver?: boolean | undefined;
+}
+
+/** The names of the schedules that a `sync` changed. */
+export interface SyncResult {
+  readonly created: readonly string[];
+  readonly updated: readonly string[];
+  readonly deleted: readonly string[];
+}
+
+type ResultOfTask = (type: string, id: string, options: CallOptions) => Promise<unknown>;
+
 const READ_ONLY: ReadonlySet<string> = new Set<keyof Schedule>([
   "name",
+  "owner",
   "pausedByOperator",
+  "finished",
+  "remaining",
   "nextAt",
   "lastFiredAt",
   "lastTaskId",
@@ -88,6 +129,10 @@ const MISFIRES = { once: MisfirePolicy.ONCE, skip: MisfirePolicy.SKIP } as const
 
 const RULES: Rules<ScheduleOptions<TaskTypes>> = {
   cron: TEXT,
+  everyMs: DURATION,
+  startAt: SUBMIT_RULES.runAt,
+  endAt: SUBMIT_RULES.runAt,
+  limit: WHOLE,
   timezone: TEXT,
   task: [hasEach("type"), "must be an object with type and data"],
   paused: FLAG,
@@ -98,12 +143,14 @@ export class Schedules<Types extends TaskTypes> {
   readonly #mesh: MeshCalls;
   readonly #calls: OpenCalls;
   readonly #types: Types | undefined;
+  readonly #resultOf: ResultOfTask;
 
   /** @internal */
-  constructor(mesh: MeshCalls, calls: OpenCalls, types: Types | undefined) {
+  constructor(mesh: MeshCalls, calls: OpenCalls, types: Types | undefined, resultOf: ResultOfTask) {
     this.#mesh = mesh;
     this.#calls = calls;
     this.#types = types;
+    this.#resultOf = resultOf;
   }
 
   /** Creates or replaces a schedule. */
@@ -113,29 +160,8 @@ export class Schedules<Types extends TaskTypes> {
     options: CallOptions = {},
   ): Promise<Schedule> {
     requireText("name", name);
-    const schedule = settingsOf(name, given);
-    holdTo(RULES, schedule);
-    requireEach(RULES, schedule, "cron", "task");
-    const { cron, timezone = "", paused, misfire = "once" } = schedule;
-    if ("payloadHidden" in schedule.task) {
-      throw invalidField(
-        "task.payloadHidden",
-        "means that data and metadata were hidden from you: supply them and remove this field",
-      );
-    }
-    const { type, data, ...others } = schedule.task;
-    const text = await dataTextOf(type, data, this.#types?.[type]);
     const request = {
-      name,
-      cron,
-      timezone,
-      task: submissionOf(type, text, {
-        ...withDefaults(this.#types?.[type], others),
-        traceparent: "",
-      }),
-      paused: paused ?? false,
-      resume: paused === false || undefined,
-      misfire: MISFIRES[misfire],
+      ...(await this.#putRequest(name, given)),
       operation: newOperation(Date.now()),
     };
     const answer = await this.#calls.run(options, ({ limits }) =>
@@ -144,6 +170,53 @@ export class Schedules<Types extends TaskTypes> {
     if (answer.warning !== undefined)
       process.emitWarning(`schedule ${name}: ${answer.warning}`, "TaskmeshWarning");
     return scheduleFrom(present(answer.schedule));
+  }
+
+  /**
+   * Puts an application's schedules and deletes the other schedules of that owner, all or nothing.
+   *
+   * @throws RefusedError "invalid_field" if a name belongs to a schedule with another owner or none
+   */
+  async sync(
+    owner: string,
+    schedules: Readonly<Record<string, ScheduleOptions<Types> | Schedule>>,
+    { takeOver = false, ...options }: SyncOptions = {},
+  ): Promise<SyncResult> {
+    requireText("owner", owner);
+    holdTo({ takeOver: FLAG, ...CALL_RULES }, { takeOver, ...options });
+    // A Map has no entries as an object, and would delete every schedule.
+    if (!isObject(schedules) || Symbol.iterator in schedules) {
+      throw invalidField("schedules", "must be a plain object of schedules by name");
+    }
+    const puts = await Promise.all(
+      Object.entries(schedules).map(([name, given]) =>
+        this.#putRequest(name, given).catch((error: unknown) => {
+          throw inSchedule(name, error);
+        }),
+      ),
+    );
+    const request = { owner, schedules: puts, takeOver, operation: newOperation(Date.now()) };
+    const { created, updated, deleted, warnings } = await this.#calls.run(options, ({ limits }) =>
+      this.#mesh.call("syncSchedules", request, limits),
+    );
+    for (const warning of warnings) process.emitWarning(`schedule ${warning}`, "TaskmeshWarning");
+    return { created, updated, deleted };
+  }
+
+  /**
+   * Submits the schedule's task now, even if the schedule is paused or finished. This does not count
+   * as an occurrence. If another task holds the `uniqueKey`, the handle refers to that task.
+   *
+   * @throws RefusedError "not_found" if the schedule does not exist
+   */
+  async run(name: string, options: CallOptions = {}): Promise<TaskHandle> {
+    requireText("name", name);
+    const request = { name, operation: newOperation(Date.now()) };
+    const { task, created } = await this.#calls.run(options, ({ limits }) =>
+      this.#mesh.call("runSchedule", request, limits),
+    );
+    const { id, type } = present(task);
+    return new TaskHandle(id, created, (call) => this.#resultOf(type, id, call));
   }
 
   /** @throws RefusedError "not_found" if the schedule does not exist */
@@ -193,6 +266,41 @@ export class Schedules<Types extends TaskTypes> {
     return this.#change("deleteSchedule", name, options);
   }
 
+  async #putRequest(name: string, given: unknown): Promise<PutScheduleRequest> {
+    const schedule = settingsOf(name, given);
+    holdTo(RULES, schedule);
+    const { cron = "", everyMs, timezone = "", paused, misfire = "once" } = schedule;
+    if (cron === "" && everyMs === undefined) {
+      throw invalidField("cron", "is missing: set cron or everyMs");
+    }
+    requireEach(RULES, schedule, "task");
+    if ("payloadHidden" in schedule.task) {
+      throw invalidField(
+        "task.payloadHidden",
+        "means that data and metadata were hidden from you: supply them and remove this field",
+      );
+    }
+    const { type, data, ...others } = schedule.task;
+    const text = await dataTextOf(type, data, this.#types?.[type]);
+    return {
+      name,
+      cron,
+      everyMs,
+      timezone,
+      startAtMs: schedule.startAt?.getTime(),
+      endAtMs: schedule.endAt?.getTime(),
+      limit: schedule.limit,
+      task: submissionOf(type, text, {
+        ...withDefaults(this.#types?.[type], others),
+        traceparent: "",
+      }),
+      paused: paused ?? false,
+      resume: paused === false || undefined,
+      misfire: MISFIRES[misfire],
+      clear: { startAt: true, endAt: true, limit: true, taskOptions: true },
+    };
+  }
+
   async #change(
     rpc: "pauseSchedule" | "resumeSchedule" | "deleteSchedule",
     name: string,
@@ -218,26 +326,13 @@ function settingsOf(name: string, given: unknown): ScheduleOptions<TaskTypes> {
   return withoutNulls(settings as ScheduleOptions<TaskTypes>);
 }
 
-const dateOf = time.nullable().value;
+function inSchedule(name: string, error: unknown): unknown {
+  if (!(error instanceof RefusedError) || error.field === undefined) return error;
+  const reason = error.message.replace(`${error.field} `, "");
+  return invalidField(`schedules.${name}.${error.field}`, reason, error);
+}
 
 function scheduleFrom(state: ScheduleState): Schedule {
-  const { name, cron, timezone, task, paused, misfire } = present(state.schedule);
-  return {
-    name,
-    cron,
-    timezone,
-    task: TASK_TEMPLATE.value(present(task)),
-    paused,
-    pausedByOperator: state.pausedByOperator,
-    misfire: misfire === MisfirePolicy.SKIP ? "skip" : "once",
-    nextAt: dateOf(state.nextAtMs),
-    lastFiredAt: dateOf(state.lastFiredAtMs),
-    lastTaskId: textOrNull.value(state.lastTaskId),
-    lastTaskAt: dateOf(state.lastTaskAtMs),
-    lastSkippedAt: dateOf(state.lastSkippedAtMs),
-    fired: state.fired,
-    skipped: state.skipped,
-    createdAt: new Date(state.createdAtMs),
-    updatedAt: new Date(state.updatedAtMs),
-  };
+  const { revision: _revision, warnings: _warnings, ...schedule } = SCHEDULE.value(state);
+  return { ...schedule, cron: schedule.cron ?? "" };
 }

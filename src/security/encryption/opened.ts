@@ -16,7 +16,7 @@ import {
   type Place,
 } from "./sealed-text.js";
 import { CannotOpen, type Seals } from "./seals.js";
-import { payloadText } from "../../wire/payload.js";
+import { type Payload, payloadText } from "../../wire/payload.js";
 import type { ListTaskStepsResponse, Step } from "../../gen/mesh/v1/steps.js";
 
 type Given = DataOwner & Pick<TaskDefinition, "data" | "metadata">;
@@ -84,12 +84,24 @@ export function seenDefinition(definition: TaskDefinition, seals: Seals): TaskDe
     : definition;
 }
 
+/** A template that cannot be decrypted is marked as hidden, so that clients do not put its placeholders back. */
 export function openedSchedule(state: ScheduleState, seals: Seals): ScheduleState {
   const { schedule } = state;
   const { task } = schedule ?? {};
-  if (schedule === undefined || task === undefined) return state;
-  const opened = seenDefinition({ ...task, schedule: schedule.name }, seals);
-  return { ...state, schedule: { ...schedule, task: { ...opened, schedule: task.schedule } } };
+  if (schedule === undefined || task === undefined || !hasSealed(task)) return state;
+  const look = new Look(seals);
+  const opened = openedGiven({ ...task, schedule: schedule.name }, look.json, look.words);
+  const payloadHidden = look.fault !== undefined || undefined;
+  return { ...state, schedule: { ...schedule, task: { ...task, ...opened, payloadHidden } } };
+}
+
+/** The messages of CannotOpen, as `Look` wraps them. */
+const PLACEHOLDER =
+  /^"?\((encrypted with the key \w+, which this node does not have: |\S+ of schedule \S+ was modified after it was encrypted )/;
+
+/** Whether a value is what a reader of a schedule was given for one that could not be decrypted. */
+export function isPlaceholder(value: Payload): boolean {
+  return PLACEHOLDER.test(payloadText(value));
 }
 
 export function sealedProgress(taskId: string, data: string, seals: Seals): string {

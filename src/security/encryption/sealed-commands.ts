@@ -6,9 +6,9 @@ import type {
   Dead,
   Finish,
   OperateCommand,
+  PutScheduleCommand,
   Release,
 } from "../../gen/mesh/v1/command.js";
-import type { Schedule } from "../../gen/mesh/v1/schedule.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { mapErrorTexts } from "./error-texts.js";
 import { FIELD, givenPlace, metadataField, stepField, taskPlace } from "./sealed-text.js";
@@ -50,11 +50,11 @@ function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
         value: { ...kind.value, data: seals.seal(data, { owner, field: FIELD.data }) },
       };
     }
-    case "putSchedule": {
-      const { schedule } = kind.value;
-      if (schedule === undefined || !seals.isOn) return kind;
-      const value = { ...kind.value, schedule: sealedSchedule(schedule, seals) };
-      return { $case: "putSchedule", value };
+    case "putSchedule":
+      return { $case: "putSchedule", value: sealedPut(kind.value, seals) };
+    case "syncSchedules": {
+      const puts = kind.value.puts.map((put) => sealedPut(put, seals));
+      return { $case: "syncSchedules", value: { ...kind.value, puts } };
     }
     case "operate":
       return { $case: "operate", value: sealedOperation(kind.value, seals) };
@@ -103,11 +103,14 @@ function sealedDefinition(task: TaskDefinition, seals: Seals): TaskDefinition {
   };
 }
 
-function sealedSchedule(schedule: Schedule, seals: Seals): Schedule {
-  const { name, task } = schedule;
-  if (task === undefined) return schedule;
-  const sealed = sealedDefinition({ ...task, schedule: name }, seals);
-  return { ...schedule, task: { ...sealed, schedule: task.schedule } };
+function sealedPut(put: PutScheduleCommand, seals: Seals): PutScheduleCommand {
+  const { schedule } = put;
+  if (schedule?.task === undefined || !seals.isOn) return put;
+  const sealed = sealedDefinition({ ...schedule.task, schedule: schedule.name }, seals);
+  return {
+    ...put,
+    schedule: { ...schedule, task: { ...sealed, schedule: schedule.task.schedule } },
+  };
 }
 
 function sealedFinish(finish: Finish, seals: Seals): Finish {

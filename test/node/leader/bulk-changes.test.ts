@@ -34,6 +34,17 @@ test("callers check the version only for fields that an older node would ignore"
     "task.retention",
     4,
   ]);
+  for (const request of [
+    { everyMs: 100 },
+    { startAtMs: 0 },
+    { endAtMs: 0 },
+    { limit: 1 },
+    { name: "a:b" },
+  ]) {
+    expect(requirementOf("putSchedule", request)?.[1]).toBe(4);
+  }
+  expect(requirementOf("listSchedules", { limit: 1 })).toBeUndefined();
+  expect(requirementOf("syncSchedules", {})).toEqual(["syncSchedules", 4]);
   expect(requirementOf("limitQueue", { limits: { retention: { deadCount: 0 } } })).toEqual([
     "retention",
     4,

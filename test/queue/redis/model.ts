@@ -66,6 +66,7 @@ export class TaskModel {
       case "deleteSchedule":
       case "fireSchedule":
       case "pauseSchedule":
+      case "syncSchedules":
       case "resolveOccurrences":
       case "configureQueue":
       case "drainNode":

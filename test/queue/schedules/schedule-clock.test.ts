@@ -80,6 +80,18 @@ afterEach(() => vi.useRealTimers());
 const pass = (seconds: number): Promise<unknown> => vi.advanceTimersByTimeAsync(seconds * SECOND);
 
 describe("the clock of the schedules", () => {
+  test("stops at the limit while it catches up, whichever leader's proposals were lost", async () => {
+    log.put({ cron: "", everyMs: SECOND, limit: 4 }, START + SECOND);
+    log.elect(({ command }) => command.firedAtMs <= START + SECOND);
+    await pass(10);
+
+    log.elect();
+    await pass(10);
+
+    expect(log.occurrences()).toEqual([1, 2, 3, 4]);
+    expect(log.table.get("s")).toMatchObject({ towardLimit: 4, nextAtMs: undefined });
+  });
+
   test("submits each occurrence at its time, as a task that names the schedule", async () => {
     log.put({}, START + SECOND);
     log.elect();

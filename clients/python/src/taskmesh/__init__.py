@@ -19,7 +19,7 @@ from .handle import Handle
 from .listing import Listing
 from .options import Submission
 from .queues import PerKey, Queue, QueueRetention, Rate
-from .schedules import Schedule
+from .schedules import Schedule, ScheduleSpec, SyncResult
 from .step_options import Step
 from .task_info import (
     AttemptInfo,
@@ -59,11 +59,13 @@ __all__ = [
     "Retention",
     "RetryAfterError",
     "Schedule",
+    "ScheduleSpec",
     "Step",
     "StepInfo",
     "StepTimeoutError",
     "Submission",
     "SuspensionInfo",
+    "SyncResult",
     "Task",
     "TaskChange",
     "TaskFailedError",

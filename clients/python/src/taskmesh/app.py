@@ -275,7 +275,7 @@ class App:
 
     @property
     def schedules(self) -> Schedules:
-        return Schedules(self.connection)
+        return Schedules(self.connection, self._result_type)
 
     def close(self) -> None:
         """Closes the connections and their thread, and cancels calls in flight. A later call

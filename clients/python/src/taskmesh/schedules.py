@@ -1,27 +1,31 @@
-"""Cron schedules, which submit tasks automatically."""
+"""Schedules, which submit tasks by a cron expression or at an interval."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, tzinfo
 from typing import Any, Literal, Unpack
 
 from .connection import Connection
-from .errors import converting
-from .gen import schedule_pb2, schedule_service_pb2
+from .errors import RefusedError, converting, invalid
+from .gen import schedule_pb2, schedule_service_pb2, task_pb2
+from .handle import Handle
 from .listing import Listing, Page
 from .option_values import warn_caller
 from .options import Options, child_key, submission_of
-from .task_info import Backoff, backoff_of, time_of
+from .task_info import KEY_SCOPES, Backoff, Duration, Retention, backoff_of, milliseconds, time_of
 
 PAGE = 100
+#: The mesh version that intervals, bounds, `run`, `sync` and ":" in names require.
+INTERVALS_SINCE = 4
 
 
 @dataclass(frozen=True)
 class Schedule:
     name: str
+    #: Empty if `every` is set.
     cron: str
     timezone: str
     #: Type, data and queue of the task.
@@ -59,6 +63,19 @@ class Schedule:
     #: Occurrences that created no task because the `unique_key` was held.
     skipped: int = 0
     last_skipped_at: datetime | None = None
+    #: The interval in seconds.
+    every: float | None = None
+    start_at: datetime | None = None
+    end_at: datetime | None = None
+    limit: int | None = None
+    #: Occurrences that `limit` still allows.
+    remaining: int | None = None
+    #: No occurrences are left, because of `limit` or `end_at`.
+    finished: bool = False
+    #: The application whose `sync` manages the schedule.
+    owner: str | None = None
+    key_scope: Literal["queue", "type"] | None = None
+    retention: Retention | None = None
 
     @classmethod
     def of(cls, state: schedule_pb2.ScheduleState) -> Schedule:
@@ -94,14 +111,50 @@ class Schedule:
             last_task_at=time_of(state.last_task_at_ms) if state.last_task_at_ms else None,
             skipped=state.skipped,
             last_skipped_at=time_of(state.last_skipped_at_ms) if state.skipped else None,
+            every=schedule.every_ms / 1000 or None,
+            start_at=time_of(schedule.start_at_ms) if schedule.HasField("start_at_ms") else None,
+            end_at=time_of(schedule.end_at_ms) if schedule.HasField("end_at_ms") else None,
+            limit=schedule.limit or None,
+            remaining=max(0, schedule.limit - state.toward_limit) if schedule.limit else None,
+            finished=state.finished,
+            owner=schedule.owner or None,
+            key_scope=KEY_SCOPES.get(schedule.task.key_scope),
+            retention=Retention.of(schedule.task.retention) if schedule.task.HasField("retention") else None,
         )
+
+
+@dataclass(frozen=True)
+class ScheduleSpec:
+    """A schedule to `sync`. The fields are the arguments of `put`."""
+
+    cron: str | Duration
+    type: str
+    data: Any = None
+    _: KW_ONLY
+    timezone: str | tzinfo = "UTC"
+    paused: bool | None = None
+    misfire: Literal["once", "skip"] = "once"
+    start_at: datetime | None = None
+    end_at: datetime | None = None
+    limit: int | None = None
+    options: Options = field(default_factory=Options)
+
+
+@dataclass(frozen=True)
+class SyncResult:
+    """The names of the schedules that a `sync` changed."""
+
+    created: tuple[str, ...]
+    updated: tuple[str, ...]
+    deleted: tuple[str, ...]
 
 
 class Schedules:
     """Each blocking method has an asyncio variant with the prefix `a`."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, result_types: Callable[[str], Any] = lambda _: Any) -> None:
         self._connection = connection
+        self._result_types = result_types
 
     def list(self) -> Listing[Schedule]:
         """Sorted by name: `for schedule in app.schedules.list()`, or `async for`."""
@@ -110,40 +163,73 @@ class Schedules:
     def put(
         self,
         name: str,
-        cron: str,
+        cron: str | Duration,
         type: str,
         data: Any = None,
         *,
         timezone: str | tzinfo = "UTC",
         paused: bool | None = None,
         misfire: Literal["once", "skip"] = "once",
+        start_at: datetime | None = None,
+        end_at: datetime | None = None,
+        limit: int | None = None,
         **options: Unpack[Options],
     ) -> Schedule:
         """Creates or replaces a schedule.
 
-        :param cron: five fields, six with seconds first, or `@hourly`, `@daily`, `@weekly` and so on
+        :param cron: five fields, six with seconds first, or `@hourly`, `@daily`, `@weekly` and so on;
+            or an interval, in seconds or as a timedelta, which begins at `start_at` or else immediately
         :param type: the task type; a Python handler receives an object in `data` as keyword arguments
         :param timezone: IANA name such as Europe/Berlin
         :param paused: by default the schedule runs, unless `pause` has paused it
         :param misfire: whether runs missed without a leader produce one task or are skipped
+        :param start_at: no occurrence is before this time; changing it restarts the count toward `limit`
+        :param end_at: no occurrence is after this time
+        :param limit: maximum number of occurrences, including skipped ones
         """
-        request = _request(name, cron, type, data, timezone, paused, misfire, options)
-        return _stored(self._connection.run(self._put(request)))
+        spec = ScheduleSpec(cron, type, data, timezone=timezone, paused=paused, misfire=misfire, start_at=start_at, end_at=end_at, limit=limit, options=options)
+        return _stored(self._connection.run(self._put(_request(name, spec))))
 
     async def aput(
         self,
         name: str,
-        cron: str,
+        cron: str | Duration,
         type: str,
         data: Any = None,
         *,
         timezone: str | tzinfo = "UTC",
         paused: bool | None = None,
         misfire: Literal["once", "skip"] = "once",
+        start_at: datetime | None = None,
+        end_at: datetime | None = None,
+        limit: int | None = None,
         **options: Unpack[Options],
     ) -> Schedule:
-        request = _request(name, cron, type, data, timezone, paused, misfire, options)
-        return _stored(await self._connection.arun(self._put(request)))
+        spec = ScheduleSpec(cron, type, data, timezone=timezone, paused=paused, misfire=misfire, start_at=start_at, end_at=end_at, limit=limit, options=options)
+        return _stored(await self._connection.arun(self._put(_request(name, spec))))
+
+    def sync(self, owner: str, schedules: Mapping[str, ScheduleSpec], *, take_over: bool = False) -> SyncResult:
+        """Puts an application's schedules and deletes the other schedules of that owner, all or nothing.
+
+        :param take_over: take over listed schedules that have another owner or none, instead of failing
+        """
+        request = _sync_request(owner, schedules, take_over)
+        return _synced(self._connection.run(self._sync(request)))
+
+    async def async_(self, owner: str, schedules: Mapping[str, ScheduleSpec], *, take_over: bool = False) -> SyncResult:
+        """The asyncio variant of `sync`. `async` is a reserved word."""
+        request = _sync_request(owner, schedules, take_over)
+        return _synced(await self._connection.arun(self._sync(request)))
+
+    def run(self, name: str) -> Handle[Any]:
+        """Submits the task now, even if the schedule is paused or finished. This is not an occurrence.
+
+        If another task holds the `unique_key`, the handle refers to that task.
+        """
+        return self._connection.run(self._run(name))
+
+    async def arun(self, name: str) -> Handle[Any]:
+        return await self._connection.arun(self._run(name))
 
     def get(self, name: str) -> Schedule:
         return self._connection.run(self._get(name))
@@ -180,12 +266,27 @@ class Schedules:
     async def _put(
         self, request: schedule_service_pb2.PutScheduleRequest
     ) -> schedule_service_pb2.PutScheduleResponse:
+        if newer := _newer_field(request):
+            await self._connection.require_version(newer, INTERVALS_SINCE)
         if request.task.HasField("concurrency_key"):
             await self._connection.require_version("concurrency_key")
         response: schedule_service_pb2.PutScheduleResponse = await self._connection.change(
             lambda node: node.schedules.PutSchedule, request
         )
         return response
+
+    async def _sync(self, request: schedule_service_pb2.SyncSchedulesRequest) -> schedule_service_pb2.SyncSchedulesResponse:
+        await self._connection.require_version("sync", INTERVALS_SINCE)
+        response: schedule_service_pb2.SyncSchedulesResponse = await self._connection.change(
+            lambda node: node.schedules.SyncSchedules, request
+        )
+        return response
+
+    async def _run(self, name: str) -> Handle[Any]:
+        request = schedule_service_pb2.RunScheduleRequest(name=name)
+        await self._connection.require_version("run", INTERVALS_SINCE)
+        response = await self._connection.change(lambda node: node.schedules.RunSchedule, request)
+        return Handle(self._connection, response.task.id, response.created, response.index, self._result_types)
 
     async def _get(self, name: str) -> Schedule:
         request = schedule_service_pb2.GetScheduleRequest(name=name)
@@ -209,30 +310,83 @@ class Schedules:
         await self._connection.change(lambda node: node.schedules.DeleteSchedule, request)
 
 
-def _request(
-    name: str,
-    cron: str,
-    type: str,
-    data: Any,
-    timezone: str | tzinfo,
-    paused: bool | None,
-    misfire: Literal["once", "skip"],
-    options: Options,
-) -> schedule_service_pb2.PutScheduleRequest:
+def _request(name: str, spec: ScheduleSpec) -> schedule_service_pb2.PutScheduleRequest:
+    options, timezone = spec.options, spec.timezone
     child_key(options, is_child=False)
-    with converting("misfire", misfire, '"once" or "skip"'):
-        policy = schedule_pb2.Schedule(misfire=f"MISFIRE_POLICY_{misfire.upper()}").misfire
-    return schedule_service_pb2.PutScheduleRequest(
+    with converting("misfire", spec.misfire, '"once" or "skip"'):
+        policy = schedule_pb2.Schedule(misfire=f"MISFIRE_POLICY_{spec.misfire.upper()}").misfire
+    request = schedule_service_pb2.PutScheduleRequest(
         name=name,
-        cron=cron,
         timezone=str(timezone) if isinstance(timezone, tzinfo) else timezone,
         task=submission_of(
-            type, data, {**options, "traceparent": options.get("traceparent") or ""}
+            spec.type, spec.data, {**options, "traceparent": options.get("traceparent") or ""}
         ),
-        paused=False if paused is None else paused,
-        resume=paused is False,
+        paused=False if spec.paused is None else spec.paused,
+        resume=spec.paused is False,
         misfire=policy,
+        start_at_ms=_wire_time("start_at", spec.start_at),
+        end_at_ms=_wire_time("end_at", spec.end_at),
+        clear=schedule_service_pb2.ClearedScheduleFields(start_at=True, end_at=True, limit=True, task_options=True),
     )
+    with converting("cron", spec.cron, "a cron expression, or an interval in seconds or as a timedelta"):
+        if not spec.cron:
+            raise ValueError("empty")
+        if isinstance(spec.cron, str):
+            request.cron = spec.cron
+        else:
+            request.every_ms = milliseconds(spec.cron)
+    if spec.limit is not None:
+        with converting("limit", spec.limit, "a positive integer"):
+            request.limit = spec.limit
+    return request
+
+
+def _wire_time(field: str, time: datetime | None) -> int | None:
+    """A naive time would give the same definition different meanings on different machines."""
+    if time is None:
+        return None
+    with converting(field, time, "an aware datetime, such as datetime(2030, 1, 31, tzinfo=UTC)"):
+        if time.utcoffset() is None:
+            raise ValueError("no time zone")
+        return round(time.timestamp() * 1000)
+
+
+def _newer_field(request: schedule_service_pb2.PutScheduleRequest) -> str | None:
+    """The first field that requires INTERVALS_SINCE. An older node would ignore it."""
+    is_set = {
+        "every": request.HasField("every_ms"),
+        "start_at": request.HasField("start_at_ms"),
+        "end_at": request.HasField("end_at_ms"),
+        "limit": request.HasField("limit"),
+        "name": ":" in request.name,
+        "retention": request.task.HasField("retention"),
+        "key_scope": request.task.key_scope > task_pb2.KEY_SCOPE_MESH,
+    }
+    return next((name for name, value in is_set.items() if value), None)
+
+
+def _sync_request(owner: str, schedules: Mapping[str, ScheduleSpec], take_over: bool) -> schedule_service_pb2.SyncSchedulesRequest:
+    if not isinstance(schedules, Mapping) or not all(
+        isinstance(name, str) and isinstance(spec, ScheduleSpec) for name, spec in schedules.items()
+    ):
+        raise invalid("schedules", "must be a dict of ScheduleSpec by name")
+    with converting("owner", owner, "the application's name"):
+        request = schedule_service_pb2.SyncSchedulesRequest(owner=owner)
+    with converting("take_over", take_over, "True or False"):
+        request.take_over = take_over
+    for name, spec in schedules.items():
+        try:
+            request.schedules.append(_request(name, spec))
+        except RefusedError as error:
+            error.add_note(f"in the schedule {name}")
+            raise
+    return request
+
+
+def _synced(response: schedule_service_pb2.SyncSchedulesResponse) -> SyncResult:
+    for warning in response.warnings:
+        warn_caller(f"schedule {warning}")
+    return SyncResult(tuple(response.created), tuple(response.updated), tuple(response.deleted))
 
 
 def _stored(response: schedule_service_pb2.PutScheduleResponse) -> Schedule:

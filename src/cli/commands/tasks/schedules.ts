@@ -1,28 +1,44 @@
 // `taskmesh schedules` and `taskmesh schedule`: what is submitted again and again.
+import { readFileSync } from "node:fs";
 import type { Command } from "commander";
 import type { ProblemJson, SchedulePage } from "../../../contract/resources/responses.js";
-import type { ScheduleJson } from "../../../contract/resources/schedule.js";
+import type { ScheduleJson, ScheduleSyncJson } from "../../../contract/resources/schedule.js";
+import type { TaskJson } from "../../../contract/resources/task.js";
+import { exactDuration } from "../../../contract/input/duration.js";
+import { SCHEDULE_LIMITS } from "../../../contract/input/request-limits.js";
 import {
   askGateway,
   clientCommand,
   type ClientOptions,
+  dateTime,
+  duration,
   gatewayOf,
   integer,
   warn,
 } from "../../context.js";
+import { jsonFaultOf } from "../../../contract/input/json-text.js";
 import { exitCode, ExitError } from "../../exit.js";
 import { type GatewayClient, objectsOf, searchOf, textOf } from "../../connect/gateway-client.js";
 import { pairs, print, printJson, printMore } from "../../terminal/output.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
 import { parseData } from "./submit.js";
+import { taskDetails } from "./task-view.js";
 
 interface ListOptions extends ClientOptions {
   readonly limit?: number;
   readonly cursor?: string;
+  readonly sync?: string;
+  readonly owner?: string;
+  readonly takeOver?: boolean;
 }
 
 interface ScheduleOptions extends ClientOptions {
   readonly cron?: string;
+  readonly every?: number;
+  /** False removes the field. */
+  readonly startAt?: string | false;
+  readonly endAt?: string | false;
+  readonly limit?: number | false;
   readonly timezone?: string;
   readonly type?: string;
   readonly data?: string;
@@ -33,11 +49,16 @@ interface ScheduleOptions extends ClientOptions {
   readonly replace?: boolean;
   readonly pause?: boolean;
   readonly resume?: boolean;
+  readonly run?: boolean;
   readonly delete?: boolean;
 }
 
 const SETTINGS = [
   "cron",
+  "every",
+  "startAt",
+  "endAt",
+  "limit",
   "timezone",
   "type",
   "data",
@@ -47,16 +68,19 @@ const SETTINGS = [
   "paused",
   "replace",
 ] as const satisfies readonly (keyof ScheduleOptions)[];
-const ACTIONS = ["pause", "resume", "delete"] as const;
+const ACTIONS = ["pause", "resume", "run", "delete"] as const;
 
 const COLUMNS: readonly (string | Column)[] = [
   { title: "NAME", min: 8 },
-  { title: "CRON", min: 9 },
+  { title: "REPEATS", min: 9 },
   { title: "TIMEZONE", min: 8 },
   { title: "TYPE", min: 6 },
   {
     title: "NEXT",
-    narrow: { title: "NEXT", cell: (at) => (at === "paused" ? at : relativeTime(at)) },
+    narrow: {
+      title: "NEXT",
+      cell: (at) => (at === "paused" || at === "finished" ? at : relativeTime(at)),
+    },
   },
   { title: "LAST RUN", narrow: { title: "LAST", cell: relativeTime } },
   "RUNS",
@@ -65,20 +89,38 @@ const COLUMNS: readonly (string | Column)[] = [
 
 /** The command `schedules`. */
 export function schedulesCommand(): Command {
-  return clientCommand("schedules", "list the schedules by name")
+  return clientCommand("schedules", "list the schedules by name, or sync those of an application")
     .option("--limit <count>", "schedules to list", integer("--limit", 1, 1_000))
     .option("--cursor <cursor>", "continue from a previous page")
-    .action((options: ListOptions) => list(options));
+    .option("--sync <file>", "put the schedules in this JSON object, and delete the owner's others")
+    .option("--owner <name>", "with --sync: the application that the schedules belong to")
+    .option("--take-over", "with --sync: take over schedules that have another owner or none")
+    .action((options: ListOptions) =>
+      (options.sync ?? options.owner ?? options.takeOver) === undefined
+        ? list(options)
+        : sync(options),
+    );
 }
 
 /** The command `schedule`. */
 export function scheduleCommand(): Command {
-  return clientCommand("schedule", "show, create, edit, pause, resume or delete a schedule")
+  return clientCommand("schedule", "show, create, edit, pause, resume, run or delete a schedule")
     .argument("<schedule>", "schedule name")
     .option(
       "--cron <expression>",
       'cron expression, such as "*/5 9-17 * * 1-5"; a leading seconds field is optional',
     )
+    .option("--every <time>", "interval, instead of --cron: 30s, 5m, 1h30m", duration("--every"))
+    .option("--start-at <time>", "earliest run, in ISO 8601", dateTime("--start-at"))
+    .option("--no-start-at", "remove the start")
+    .option("--end-at <time>", "latest run, in ISO 8601", dateTime("--end-at"))
+    .option("--no-end-at", "remove the end")
+    .option(
+      "--limit <count>",
+      "maximum number of runs, including skipped ones",
+      integer("--limit", 1, SCHEDULE_LIMITS.occurrences),
+    )
+    .option("--no-limit", "remove the limit")
     .option("--timezone <zone>", "IANA name such as Europe/Berlin (default UTC)")
     .option("--type <type>", "task type")
     .option("--data <data>", "task data as JSON; anything else is sent as a string")
@@ -90,6 +132,7 @@ export function scheduleCommand(): Command {
     .option("--replace", "reset the fields that are not specified, instead of keeping them")
     .option("--pause", "pause the schedule, even if it is defined again")
     .option("--resume", "end any pause")
+    .option("--run", "submit its task now, even if it is paused")
     .option("--delete", "delete the schedule")
     .action((name: string, options: ScheduleOptions) => schedule(name, options));
 }
@@ -114,6 +157,41 @@ async function list(options: ListOptions): Promise<void> {
   printMore(textOf(answer.nextCursor));
 }
 
+async function sync(options: ListOptions): Promise<void> {
+  const { sync: file, owner, takeOver } = options;
+  if (file === undefined || owner === undefined) {
+    throw new ExitError("a sync needs both --sync and --owner", exitCode.usage);
+  }
+  const body = { owner, takeOver, schedules: readSchedules(file) };
+  const result = await askGateway<ScheduleSyncJson>(gatewayOf(options), "/schedules/sync", {
+    method: "POST",
+    body,
+  });
+  for (const warning of result.warnings ?? []) warn(`schedule ${textOf(warning)}`);
+  if (options.json === true) {
+    printJson(result);
+    return;
+  }
+  const changes = (["created", "updated", "deleted"] as const).flatMap((change) =>
+    result[change].map((name) => `${change} ${textOf(name)}`),
+  );
+  for (const line of changes.length === 0 ? ["no changes"] : changes) print(line);
+}
+
+function readSchedules(file: string): unknown {
+  try {
+    const text = readFileSync(file, "utf8");
+    // JSON.parse would silently drop a schedule whose name is repeated, and round large integers.
+    const fault = jsonFaultOf(text);
+    if (fault !== undefined)
+      throw new Error(`${fault.path.join(".") || "the file"} ${fault.problem}`);
+    return JSON.parse(text);
+  } catch (error) {
+    const reason = error instanceof Error ? error.message : String(error);
+    throw new ExitError(`--sync ${file}: ${reason}`, exitCode.usage);
+  }
+}
+
 function printWarnings({ name, warnings }: ScheduleJson): void {
   if (!Array.isArray(warnings)) return;
   for (const warning of warnings) warn(`schedule ${textOf(name)}: ${textOf(warning)}`);
@@ -124,10 +202,10 @@ function row(one: ScheduleJson): string[] {
   const skipped = one.skipped || 0;
   return [
     textOf(one.name),
-    textOf(one.cron),
+    typeof one.everyMs === "number" ? `every ${exactDuration(one.everyMs)}` : textOf(one.cron),
     textOf(one.timezone),
     textOf(one.task.type),
-    one.paused ? "paused" : textOf(one.nextAt),
+    one.finished ? "finished" : one.paused ? "paused" : textOf(one.nextAt),
     textOf(skipped === 0 ? one.lastFiredAt : one.lastTaskAt),
     textOf(one.fired - skipped),
     textOf(skipped),
@@ -135,7 +213,16 @@ function row(one: ScheduleJson): string[] {
 }
 
 async function schedule(name: string, options: ScheduleOptions): Promise<void> {
-  const answer = await send(name, options);
+  const gateway = gatewayOf(options);
+  const path = `/schedules/${encodeURIComponent(name)}`;
+  const action = actionOf(options);
+  if (action === "run") {
+    const task = await askGateway<TaskJson>(gateway, `${path}/run`, { method: "POST" });
+    if (options.json === true) printJson(task);
+    else for (const line of taskDetails(task)) print(line);
+    return;
+  }
+  const answer = await send(gateway, path, action, options);
   printWarnings(answer);
   if (options.json === true) printJson(answer);
   else {
@@ -146,16 +233,26 @@ async function schedule(name: string, options: ScheduleOptions): Promise<void> {
   }
 }
 
-function send(name: string, options: ScheduleOptions): Promise<ScheduleJson> {
-  const gateway = gatewayOf(options);
-  const path = `/schedules/${encodeURIComponent(name)}`;
+type Action = (typeof ACTIONS)[number] | "edit" | "show";
+
+function actionOf(options: ScheduleOptions): Action {
   const isEdit = SETTINGS.some((setting) => options[setting] !== undefined);
   const [action, other] = ACTIONS.filter((one) => options[one] === true);
-  if (action === undefined)
-    return isEdit ? edit(gateway, path, options) : askGateway(gateway, path);
+  if (action === undefined) return isEdit ? "edit" : "show";
   if (isEdit || other !== undefined) {
     throw new ExitError(`--${action} cannot be combined with other options`, exitCode.usage);
   }
+  return action;
+}
+
+function send(
+  gateway: GatewayClient,
+  path: string,
+  action: Exclude<Action, "run">,
+  options: ScheduleOptions,
+): Promise<ScheduleJson> {
+  if (action === "show") return askGateway(gateway, path);
+  if (action === "edit") return edit(gateway, path, options);
   return action === "delete"
     ? askGateway(gateway, path, { method: "DELETE" })
     : askGateway(gateway, `${path}/${action}`, { method: "POST" });
@@ -167,14 +264,22 @@ async function edit(
   path: string,
   options: ScheduleOptions,
 ): Promise<ScheduleJson> {
-  const { cron, timezone, type, queue, concurrencyKey, skipMissed, replace } = options;
+  const { cron, every, timezone, type, queue, concurrencyKey, skipMissed, replace } = options;
   const data = options.data === undefined ? undefined : parseData(options.data);
-  const current = replace === true ? undefined : await find(gateway, path);
-  const isDefinition = cron !== undefined && type !== undefined;
+  const existing = await find(gateway, path);
+  const current = replace === true ? undefined : existing;
+  const bound = <T>(
+    given: T | false | undefined,
+    stored: T | null = null,
+  ): T | null | undefined => {
+    if (given !== undefined) return given === false ? null : given;
+    return replace === true && stored !== null ? null : undefined;
+  };
+  const isDefinition = (cron ?? every) !== undefined && type !== undefined;
   if (current === undefined && !isDefinition) {
     const problem =
       replace === true ? "--replace needs a whole schedule" : "the schedule does not exist";
-    throw new ExitError(`${problem}: specify --cron and --type`, exitCode.usage);
+    throw new ExitError(`${problem}: specify --type, and --cron or --every`, exitCode.usage);
   }
   const changes = Object.entries({ type, queue, concurrencyKey, data }).filter(
     ([, value]) => value !== undefined,
@@ -182,7 +287,12 @@ async function edit(
   // As in a PUT, a definition without --paused ends a pause that a definition set.
   const staysPaused = !isDefinition && current?.paused === true;
   const body = {
-    cron: cron ?? current?.cron,
+    // Omitted fields are kept, and a gateway of an earlier release would reject them.
+    cron: cron ?? (every === undefined ? current?.cron : undefined),
+    everyMs: every,
+    startAt: bound(options.startAt, existing?.startAt),
+    endAt: bound(options.endAt, existing?.endAt),
+    limit: bound(options.limit, existing?.limit),
     timezone: timezone ?? current?.timezone,
     task: { ...current?.task, ...Object.fromEntries(changes) },
     paused: options.paused ?? (staysPaused || undefined),
@@ -190,7 +300,7 @@ async function edit(
   };
   const saved = await askGateway<ScheduleJson>(gateway, path, { method: "PUT", body });
   if (current?.paused === true && !saved.paused) {
-    warn("the schedule was resumed, because --cron and --type were specified without --paused");
+    warn("the schedule was resumed, because it was defined again without --paused");
   }
   return saved;
 }

@@ -1,36 +1,37 @@
-// When a schedule comes true next, by the very rule that the leader goes by.
+// A schedule's next occurrences, computed by the same rules as on the leader.
 import { formatDuration } from "../../pieces/age.js";
 import { reasonOf } from "../../state/calls.js";
-import { cronToStore, nextOccurrence } from "../../../queue/schedules/cron.js";
+import { occurrenceAfter, type Timing } from "../../../queue/schedules/timing.js";
 import { scheduleWarnings } from "../../../contract/input/cron-dialects.js";
 
 const SHOWN = 5;
 
+export interface Preview {
+  readonly timing: Timing;
+  /** Occurrences that the limit still allows; null without a limit. */
+  readonly remaining: number | null;
+  /** Occurrences from this time on are listed. */
+  readonly fromMs: number;
+}
+
 export interface OccurrencesProps {
-  readonly cron: string;
-  /** The current expression; undefined for a new schedule. */
-  readonly storedCron: string | undefined;
-  readonly timezone: string;
+  /** May throw an error that describes invalid input. */
+  readonly preview: () => Preview;
   readonly nowMs: number;
 }
 
-export function Occurrences({ cron, storedCron, timezone, nowMs }: OccurrencesProps) {
-  const { times, problem } = timesOf(cron, storedCron, timezone, nowMs);
-  if (problem !== null) return <p role="alert">{problem}</p>;
-  if (times.length === 0) return <p>This expression never matches.</p>;
-  const inZone = new Intl.DateTimeFormat("en-GB", {
-    timeZone: timezone,
-    weekday: "short",
-    day: "numeric",
-    month: "short",
-    year: "numeric",
-    hour: "2-digit",
-    minute: "2-digit",
-    second: "2-digit",
-  });
+export function Occurrences({ preview, nowMs }: OccurrencesProps) {
+  let upcoming: Upcoming;
+  try {
+    upcoming = upcomingOf(preview());
+  } catch (error) {
+    return <p role="alert">{reasonOf(error)}</p>;
+  }
+  const { times, warnings, inZone } = upcoming;
+  if (times.length === 0) return <p>No runs are left.</p>;
   return (
     <>
-      {scheduleWarnings(cronToStore(cron, storedCron), timezone).map((warning) => (
+      {warnings.map((warning) => (
         <p key={warning} role="note">
           Warning: {warning}.
         </p>
@@ -49,22 +50,32 @@ export function Occurrences({ cron, storedCron, timezone, nowMs }: OccurrencesPr
   );
 }
 
-function timesOf(
-  cron: string,
-  storedCron: string | undefined,
-  timezone: string,
-  nowMs: number,
-): { readonly times: readonly number[]; readonly problem: string | null } {
+interface Upcoming {
+  readonly times: readonly number[];
+  readonly warnings: readonly string[];
+  readonly inZone: Intl.DateTimeFormat;
+}
+
+function upcomingOf({ timing, remaining, fromMs }: Preview): Upcoming {
   const times: number[] = [];
-  try {
-    for (let afterMs = nowMs; times.length < SHOWN;) {
-      const atMs = nextOccurrence(cronToStore(cron, storedCron), timezone, afterMs);
-      if (atMs === undefined) break;
-      times.push(atMs);
-      afterMs = atMs;
-    }
-    return { times, problem: null };
-  } catch (error) {
-    return { times, problem: reasonOf(error) };
+  while (times.length < Math.min(SHOWN, remaining ?? SHOWN)) {
+    const atMs = occurrenceAfter(timing, times.at(-1) ?? fromMs - 1);
+    if (atMs === undefined) break;
+    times.push(atMs);
   }
+  const { cron, timezone } = timing;
+  return { times, warnings: scheduleWarnings(cron, timezone), inZone: formatIn(timezone) };
+}
+
+export function formatIn(timeZone: string): Intl.DateTimeFormat {
+  return new Intl.DateTimeFormat("en-GB", {
+    timeZone,
+    weekday: "short",
+    day: "numeric",
+    month: "short",
+    year: "numeric",
+    hour: "2-digit",
+    minute: "2-digit",
+    second: "2-digit",
+  });
 }

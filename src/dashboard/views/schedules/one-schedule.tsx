@@ -1,6 +1,7 @@
 // One schedule: what it submits and when, and running, pausing, changing and deleting it.
 import { useSignal } from "@preact/signals";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
+import { exactDuration } from "../../../contract/input/duration.js";
 import type { Moment } from "../../state/history.js";
 import { Age } from "../../pieces/age.js";
 import { confirmed, doAndTell } from "../../pieces/confirm.js";
@@ -9,8 +10,9 @@ import { formatNumber } from "../../pieces/figure.js";
 import { useInSight } from "../../pieces/in-sight.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import { Occurrences } from "./occurrences.js";
+import { formatIn, Occurrences } from "./occurrences.js";
 import { deleteSchedule, queueOf, runNow, setPaused, withoutNulls } from "./schedule.js";
+import { previewOf } from "./timing-fields.js";
 import { ScheduleForm } from "./schedule-form.js";
 
 export interface OneScheduleProps {
@@ -21,7 +23,7 @@ export interface OneScheduleProps {
 export function OneSchedule({ schedule, moment }: OneScheduleProps) {
   const isChanging = useSignal(false);
   const inSight = useInSight(schedule.name);
-  const { name, cron, timezone, paused, misfire, lastTaskId, task } = schedule;
+  const { name, finished, owner, paused, misfire, lastTaskId, task } = schedule;
   const { pausedByOperator, skipped, lastSkippedAt } = schedule;
   const canAct = canDo(moment, "operate", queueOf(schedule));
   if (canAct && isChanging.value) {
@@ -51,12 +53,16 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
       </div>
       <div class="parts">
         <section>
-          <h3>{paused ? "Next runs, if resumed" : "Next runs"}</h3>
-          <Occurrences cron={cron} storedCron={cron} timezone={timezone} nowMs={moment.nowMs} />
+          <h3>{finished ? "Finished" : paused ? "Next runs, if resumed" : "Next runs"}</h3>
+          <Occurrences
+            preview={() => previewOf(schedule, schedule, moment.nowMs)}
+            nowMs={moment.nowMs}
+          />
           <Facts>
-            <Fact name="Cron">
-              <code>{cron}</code> in {timezone}
-            </Fact>
+            <TimingFacts schedule={schedule} />
+            {owner === null ? null : (
+              <Fact name="Owner">{owner}, whose next sync replaces any changes</Fact>
+            )}
             <Fact name="Runs missed">{misfire === "once" ? "run once" : "skip"}</Fact>
             {paused ? (
               <Fact name="Paused">{pausedByOperator ? "by an operator" : "by its definition"}</Fact>
@@ -83,10 +89,38 @@ export function OneSchedule({ schedule, moment }: OneScheduleProps) {
   );
 }
 
+function TimingFacts({ schedule }: Pick<OneScheduleProps, "schedule">) {
+  const { cron, everyMs, timezone, startAt, endAt, limit, remaining } = schedule;
+  const shown = (date: string): string =>
+    `${formatIn(timezone).format(Date.parse(date))} ${timezone}`;
+  return (
+    <>
+      {everyMs === null ? (
+        <Fact name="Cron">
+          <code>{cron}</code> in {timezone}
+        </Fact>
+      ) : (
+        <Fact name="Every">
+          {exactDuration(everyMs)}, shown in {timezone}
+        </Fact>
+      )}
+      {startAt === null ? null : <Fact name="Start">{shown(startAt)}</Fact>}
+      {endAt === null ? null : <Fact name="End">{shown(endAt)}</Fact>}
+      {limit === null ? null : (
+        <Fact name="Limit">
+          {formatNumber(remaining ?? 0)} of {formatNumber(limit)} runs left
+        </Fact>
+      )}
+    </>
+  );
+}
+
 async function run(schedule: ScheduleJson): Promise<void> {
-  await doAndTell(runNow(schedule), ({ id }) => {
+  await doAndTell(runNow(schedule.name), ({ id, uniqueKey }) => {
     goTo("tasks", id);
-    return `${schedule.name} was run once. Its schedule is unchanged.`;
+    return uniqueKey === null
+      ? `${schedule.name} was run once. Its schedule is unchanged.`
+      : `This task holds the unique key of ${schedule.name}. The schedule is unchanged.`;
   });
 }
 

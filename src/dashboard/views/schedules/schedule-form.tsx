@@ -7,6 +7,13 @@ import { tell } from "../../pieces/confirm.js";
 import { askAgain } from "../../state/answers.js";
 import { Occurrences } from "./occurrences.js";
 import { putSchedule, type Template, withoutNulls } from "./schedule.js";
+import {
+  previewOf,
+  type TimingSettings,
+  timingSettings,
+  type TimingText,
+  timingText,
+} from "./timing-fields.js";
 import { parseFormJson } from "../form-json.js";
 
 export interface ScheduleFormProps {
@@ -20,15 +27,9 @@ export interface ScheduleFormProps {
 const TEMPLATE: Template = { type: "process", data: "report" };
 
 export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
-  const cron = useSignal(schedule?.cron ?? "30 2 * * *");
-  const timezone = useSignal(
-    schedule?.timezone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
-  );
+  const text = useSignal(timingText(schedule));
   const misfire = useSignal(schedule?.misfire ?? "once");
-  const timing = (): Pick<ScheduleJson, "cron" | "timezone"> => ({
-    cron: cron.value === schedule?.cron ? cron.value : cron.value.trim(),
-    timezone: timezone.value.trim(),
-  });
+  const timing = (): TimingSettings => timingSettings(text.value, schedule);
   const problem = useSignal<string | null>(null);
   const save = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
@@ -57,25 +58,10 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
           {schedule === undefined ? (
             <label>
               Name
-              <input name="name" required pattern="[A-Za-z0-9._\-]{1,63}" autocomplete="off" />
+              <input name="name" required pattern="[A-Za-z0-9._:\-]{1,63}" autocomplete="off" />
             </label>
           ) : null}
-          <label>
-            Cron: minute, hour, day, month, day of week
-            <input
-              value={cron.value}
-              spellcheck={false}
-              onInput={({ currentTarget }) => (cron.value = currentTarget.value)}
-            />
-          </label>
-          <label>
-            Time zone
-            <input
-              value={timezone.value}
-              spellcheck={false}
-              onInput={({ currentTarget }) => (timezone.value = currentTarget.value)}
-            />
-          </label>
+          <TimingFields text={text} />
           <MisfireField misfire={misfire} />
           <label>
             Task, as for POST /tasks
@@ -89,7 +75,7 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
         </div>
         <section>
           <h3>Next runs</h3>
-          <Occurrences {...timing()} storedCron={schedule?.cron} nowMs={nowMs} />
+          <Occurrences preview={() => previewOf(timing(), schedule, nowMs)} nowMs={nowMs} />
         </section>
       </div>
       {problem.value === null ? null : <p role="alert">{problem.value}</p>}
@@ -100,6 +86,54 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
         </button>
       </div>
     </form>
+  );
+}
+
+function TimingFields({ text }: { readonly text: Signal<TimingText> }): JSX.Element {
+  const field = (
+    name: Exclude<keyof TimingText, "isInterval">,
+    label: string,
+    placeholder = "",
+  ): JSX.Element => (
+    <label key={name}>
+      {label}
+      <input
+        value={text.value[name]}
+        placeholder={placeholder}
+        spellcheck={false}
+        onInput={({ currentTarget }) =>
+          (text.value = { ...text.value, [name]: currentTarget.value })
+        }
+      />
+    </label>
+  );
+  const { isInterval } = text.value;
+  return (
+    <>
+      <label>
+        Repeat
+        <select
+          value={isInterval ? "interval" : "calendar"}
+          onChange={({ currentTarget }) =>
+            (text.value = { ...text.value, isInterval: currentTarget.value === "interval" })
+          }
+        >
+          <option value="calendar">By the calendar</option>
+          <option value="interval">At an interval</option>
+        </select>
+      </label>
+      {isInterval
+        ? field("every", "Every: such as 30s, 5m or 1h30m")
+        : [
+            field("cron", "Cron: minute, hour, day, month, day of week"),
+            field("timezone", "Time zone"),
+          ]}
+      <div class="bounds">
+        {field("startAt", "Start (optional)", "2030-01-31T12:00Z")}
+        {field("endAt", "End (optional)", "2030-12-31T12:00Z")}
+        {field("limit", "Limit of runs (optional)")}
+      </div>
+    </>
   );
 }
 

@@ -2,12 +2,14 @@
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { call } from "../../state/calls.js";
+import type { TimingSettings } from "./timing-fields.js";
 
 /** What a schedule submits; what is not set is null. */
 export type Template = Readonly<Record<string, unknown>> & { readonly type: string };
 
 /** What `PUT /schedules/{name}` takes. */
-export type ScheduleSettings = Pick<ScheduleJson, "cron" | "timezone" | "misfire"> & {
+export type ScheduleSettings = TimingSettings & {
+  readonly misfire: ScheduleJson["misfire"];
   /** Omit it to keep an operator's pause. */
   readonly paused: true | undefined;
   readonly task: Template;
@@ -17,14 +19,7 @@ const pathOf = (name: string): string => `schedules/${encodeURIComponent(name)}`
 
 /** @throws CallFailed */
 export function putSchedule(name: string, settings: ScheduleSettings): Promise<ScheduleJson> {
-  const { cron, timezone, task, paused, misfire } = settings;
-  return call("PUT", pathOf(name), {
-    cron,
-    timezone,
-    task,
-    paused,
-    misfire,
-  });
+  return call("PUT", pathOf(name), settings);
 }
 
 /** @throws CallFailed */
@@ -44,8 +39,8 @@ export function deleteSchedule(name: string): Promise<ScheduleJson> {
 }
 
 /** Submits the task of a schedule once, apart from its occurrences. @throws CallFailed */
-export function runNow({ task }: ScheduleJson): Promise<TaskJson> {
-  return call("POST", "tasks", task);
+export function runNow(name: string): Promise<TaskJson> {
+  return call("POST", `${pathOf(name)}/run`);
 }
 
 /** Of settings: `data` may be null. */

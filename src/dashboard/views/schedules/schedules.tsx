@@ -1,6 +1,7 @@
 // Schedules: the list, one of them, or the form that makes one.
 import type { SchedulePage } from "../../../contract/resources/responses.js";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
+import { exactDuration } from "../../../contract/input/duration.js";
 import type { Moment } from "../../state/history.js";
 import { Age, formatDuration } from "../../pieces/age.js";
 import { curl, Empty } from "../../pieces/empty.js";
@@ -41,7 +42,7 @@ export function Schedules({ moment }: { readonly moment: Moment }) {
           onOpen={({ name }) => goTo("schedules", name)}
           empty={
             <Empty command={curl("PUT", "schedules/nightly", EXAMPLE)}>
-              No schedules yet. A schedule submits a task whenever its cron expression matches.
+              No schedules yet. A schedule submits a task by a cron expression or at an interval.
             </Empty>
           }
         />
@@ -68,10 +69,18 @@ function columnsAt(nowMs: number): readonly Column<ScheduleJson>[] {
     { title: "Schedule", width: "minmax(8ch, 1fr)", cell: ({ name }) => name },
     {
       title: "State",
-      width: "9ch",
-      cell: ({ paused }) => (paused ? <StateMark state="waiting">paused</StateMark> : "on"),
+      width: "11ch",
+      cell: ({ paused, finished }) => {
+        if (finished) return <StateMark state="done">finished</StateMark>;
+        return paused ? <StateMark state="waiting">paused</StateMark> : "on";
+      },
     },
-    { title: "Cron", width: "minmax(10ch, 18ch)", cell: ({ cron }) => <code>{cron}</code> },
+    {
+      title: "Repeats",
+      width: "minmax(10ch, 18ch)",
+      cell: ({ cron, everyMs }) =>
+        everyMs === null ? <code>{cron}</code> : `every ${exactDuration(everyMs)}`,
+    },
     { title: "Time zone", width: "16ch", isExtra: true, cell: ({ timezone }) => timezone },
     { title: "Type", width: "minmax(8ch, 16ch)", isExtra: true, cell: ({ task }) => task.type },
     {

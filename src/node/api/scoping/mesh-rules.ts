@@ -42,6 +42,21 @@ export const MESH_RULES = {
     await requireSchedule(request.name, caller, ask);
     return ask("resumeSchedule", request);
   },
+  runSchedule: async (request, caller, ask) => {
+    await requireSchedule(request.name, caller, ask);
+    const response = await ask("runSchedule", request);
+    if (caller.reaches(response.task?.queue ?? "")) return response;
+    const message =
+      "a task of another queue holds the schedule's uniqueKey: try again when it has finished";
+    throw new QueueError("forbidden", message, { field: "task.uniqueKey" });
+  },
+  syncSchedules: async (request, caller, ask) => {
+    for (const { name, task } of request.schedules) {
+      caller.requireQueue(task?.queue ?? "", `schedules.${name}.task.queue`);
+    }
+    const queues = (request.within?.queues ?? caller.queues)?.filter((one) => caller.reaches(one));
+    return ask("syncSchedules", { ...request, within: queues && { queues } });
+  },
   deleteSchedule: async (request, caller, ask) => {
     // Once it is deleted, a repeated call is told so by the service.
     const there = await scheduleNamed(request.name, ask);

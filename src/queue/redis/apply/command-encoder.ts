@@ -185,6 +185,7 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case "deleteSchedule":
     case "fireSchedule":
     case "pauseSchedule":
+    case "syncSchedules":
     case "resolveOccurrences":
     case "drainNode":
     case "configureQueue":

@@ -65,6 +65,7 @@ export function taskCount(batch: CommandBatch | undefined): number {
       case "deleteSchedule":
       case "fireSchedule":
       case "pauseSchedule":
+      case "syncSchedules":
       case "resolveOccurrences":
       case "drainNode":
       case "configureQueue":
@@ -85,6 +86,7 @@ export function concernsTasks({ kind }: Command): boolean {
     case "deleteSchedule":
     case "fireSchedule":
     case "pauseSchedule":
+    case "syncSchedules":
     case "resolveOccurrences":
     case "drainNode":
     case "configureQueue":

@@ -1,0 +1,88 @@
+// Converts between a schedule's timing, the text in the form, and the preview of its next runs.
+import { parseDateTime } from "../../../contract/input/date-time.js";
+import {
+  DURATION_RULE,
+  exactDuration,
+  isBareNumber,
+  parseDurationMs,
+} from "../../../contract/input/duration.js";
+import type { ScheduleJson } from "../../../contract/resources/schedule.js";
+import { cronToStore } from "../../../queue/schedules/cron.js";
+import type { Preview } from "./occurrences.js";
+
+export type TimingSettings = Pick<
+  ScheduleJson,
+  "cron" | "everyMs" | "timezone" | "startAt" | "endAt" | "limit"
+>;
+
+export type TimingText = Readonly<
+  Record<"cron" | "every" | "timezone" | "startAt" | "endAt" | "limit", string>
+> & {
+  readonly isInterval: boolean;
+};
+
+export function timingText(schedule: ScheduleJson | undefined): TimingText {
+  const everyMs = schedule?.everyMs ?? null;
+  return {
+    isInterval: everyMs !== null,
+    cron: schedule?.cron ?? "30 2 * * *",
+    every: everyMs === null ? "5m" : exactDuration(everyMs),
+    timezone: schedule?.timezone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
+    startAt: schedule?.startAt ?? "",
+    endAt: schedule?.endAt ?? "",
+    limit: String(schedule?.limit ?? ""),
+  };
+}
+
+/** @throws Error that names the invalid field */
+export function timingSettings(text: TimingText, stored: ScheduleJson | undefined): TimingSettings {
+  const cron = text.cron === stored?.cron ? text.cron : text.cron.trim();
+  const limit = text.limit.trim();
+  if (!/^([1-9]\d*)?$/.test(limit)) throw new Error("The limit must be a positive whole number.");
+  return {
+    cron: text.isInterval ? null : cron,
+    everyMs: text.isInterval ? intervalMs(text.every) : null,
+    timezone: text.timezone.trim(),
+    startAt: dateOf("start", text.startAt.trim()),
+    endAt: dateOf("end", text.endAt.trim()),
+    limit: limit === "" ? null : Number(limit),
+  };
+}
+
+/** The runs that would follow if `stored` were saved with these settings. @throws QueueError */
+export function previewOf(
+  settings: TimingSettings,
+  stored: ScheduleJson | undefined,
+  nowMs: number,
+): Preview {
+  const { cron, everyMs, timezone, startAt, endAt, limit } = settings;
+  const startAtMs = msOf(startAt);
+  const pendingAt = stored?.everyMs === everyMs ? stored.nextAt : null;
+  const originMs = startAtMs ?? msOf(pendingAt) ?? msOf(stored?.lastFiredAt) ?? nowMs;
+  const used = stored?.startAt === startAt ? (stored.limit ?? 0) - (stored.remaining ?? 0) : 0;
+  return {
+    timing: {
+      cron: cron === null ? "" : cronToStore(cron, stored?.cron ?? undefined),
+      ...{ everyMs: everyMs ?? undefined, timezone, startAtMs, endAtMs: msOf(endAt), originMs },
+    },
+    remaining: limit === null ? null : Math.max(0, limit - used),
+    fromMs: stored === undefined ? nowMs : nowMs + 1,
+  };
+}
+
+function intervalMs(text: string): number {
+  const ms = isBareNumber(text) ? undefined : parseDurationMs(text, "s");
+  if (ms === undefined || ms === 0) throw new Error(`The interval ${DURATION_RULE}.`);
+  return ms;
+}
+
+function dateOf(field: string, text: string): string | null {
+  if (text === "") return null;
+  const parsed = parseDateTime(text);
+  if (parsed.kind === "refused") throw new Error(`The ${field} ${parsed.reason}.`);
+  return new Date(parsed.atMs).toISOString();
+}
+
+function msOf(date: string | null | undefined): number | undefined {
+  return typeof date === "string" ? Date.parse(date) : undefined;
+}

@@ -1,0 +1,149 @@
+// Validates a put request and turns it into a log command.
+import { ulid } from "ulid";
+import { QueueError, requireThat } from "../../contract/errors.js";
+import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
+import { INTERVALS_SINCE } from "../../contract/input/schedule-rules.js";
+import type { PutScheduleCommand } from "../../gen/mesh/v1/command.js";
+import { MisfirePolicy, type Schedule } from "../../gen/mesh/v1/schedule.js";
+import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
+import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
+import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { isPlaceholder } from "../../security/encryption/opened.js";
+import type { ScheduleRecord } from "../state/schedule-table.js";
+import { cronToStore, nextOccurrence, TIME_ZONE_RULE } from "./cron.js";
+import { isNativeZone } from "./time-zone.js";
+import { firstOccurrence, occurrenceAfter } from "./timing.js";
+
+const LATEST_MS = Date.UTC(10_000, 0) - 1;
+const TIMING_FIELDS = ["cron", "timezone", "everyMs", "startAtMs", "endAtMs"] as const;
+
+export interface TaskTemplates {
+  /** A task with every default resolved. @throws QueueError "invalid_field", "unknown_type" */
+  define(request: SubmitTaskRequest): Promise<TaskDefinition>;
+}
+
+export interface PutContext {
+  readonly template: TaskDefinition;
+  readonly current: ScheduleRecord | undefined;
+  readonly nowMs: number;
+  /** The active mesh version. */
+  readonly version: number;
+  /** Default: the current owner. */
+  readonly owner?: string;
+}
+
+/** @throws QueueError "invalid_field" */
+export function definePut(request: PutScheduleRequest, context: PutContext): PutScheduleCommand {
+  const { current, nowMs, version } = context;
+  const schedule = merged(request, context);
+  checkTiming(schedule, current?.schedule, nowMs);
+  const keepsNext =
+    version >= INTERVALS_SINCE &&
+    TIMING_FIELDS.every((field) => schedule[field] === current?.schedule[field]);
+  const originMs = originOf(schedule, current, nowMs);
+  const isRestart = current === undefined || schedule.startAtMs !== current.schedule.startAtMs;
+  const mayFireNow =
+    isRestart && originMs !== undefined && originMs > (current?.lastFiredAtMs ?? 0);
+  const next = mayFireNow ? firstOccurrence : occurrenceAfter;
+  const nextAtMs = schedule.paused ? undefined : next({ ...schedule, originMs }, nowMs);
+  return { schedule, nextAtMs, originMs, keepsNext: keepsNext || undefined };
+}
+
+/** The requested schedule, with the current values of the fields that an older client cannot send. */
+function merged(request: PutScheduleRequest, { template, current, owner }: PutContext): Schedule {
+  const { name, cron, timezone, clear } = request;
+  const before = current?.schedule;
+  const everyMs = request.everyMs ?? (cron === "" ? before?.everyMs : undefined);
+  requireThat(cron !== "" || everyMs !== undefined, "cron", "is missing: set cron or everyMs");
+  requireThat(cron === "" || everyMs === undefined, "everyMs", "cannot be combined with cron");
+  const keptTask = clear?.taskOptions === true ? undefined : before?.task;
+  return {
+    name,
+    cron: cron === "" ? "" : cronToStore(cron, before?.cron),
+    everyMs,
+    timezone: timezone === "" ? "UTC" : timezone,
+    startAtMs: request.startAtMs ?? (clear?.startAt === true ? undefined : before?.startAtMs),
+    endAtMs: request.endAtMs ?? (clear?.endAt === true ? undefined : before?.endAtMs),
+    limit: request.limit ?? (clear?.limit === true ? undefined : before?.limit),
+    task: {
+      ...template,
+      retention: template.retention ?? keptTask?.retention,
+      keyScope: request.task?.keyScope === undefined ? keptTask?.keyScope : template.keyScope,
+    },
+    paused: request.paused || (request.resume !== true && current?.pausedByOperator === true),
+    misfire: request.misfire === MisfirePolicy.SKIP ? MisfirePolicy.SKIP : MisfirePolicy.ONCE,
+    owner: owner ?? before?.owner,
+  };
+}
+
+/** An end in the past is valid: the application that declares it must still be able to start. */
+function checkTiming(schedule: Schedule, before: Schedule | undefined, nowMs: number): void {
+  const { cron, timezone, everyMs, startAtMs = 0, endAtMs = LATEST_MS, limit = 1 } = schedule;
+  const { minEveryMs, maxEveryMs, occurrences } = SCHEDULE_LIMITS;
+  if (everyMs === undefined) {
+    const isKnown = cron === before?.cron && timezone === before.timezone;
+    requireThat(
+      isKnown || nextOccurrence(cron, timezone, nowMs) !== undefined,
+      "cron",
+      "never fires",
+    );
+  } else {
+    const rule = `must be ${minEveryMs} to ${maxEveryMs} (ten years)`;
+    requireThat(everyMs >= minEveryMs && everyMs <= maxEveryMs, "everyMs", rule);
+  }
+  requireThat(timezone === before?.timezone || isNativeZone(timezone), "timezone", TIME_ZONE_RULE);
+  for (const [field, atMs] of Object.entries({ startAt: startAtMs, endAt: endAtMs })) {
+    requireThat(atMs >= 0 && atMs <= LATEST_MS, field, "must be in the years 1970 to 9999");
+  }
+  requireThat(endAtMs >= startAtMs, "endAt", "must not be before startAt");
+  requireThat(limit >= 1 && limit <= occurrences, "limit", `must be 1 to ${occurrences}`);
+}
+
+/** A changed interval is counted from the last occurrence, so that an edit causes no extra run. */
+function originOf(
+  { everyMs, startAtMs }: Schedule,
+  current: ScheduleRecord | undefined,
+  nowMs: number,
+): number | undefined {
+  if (everyMs === undefined) return undefined;
+  if (startAtMs !== undefined) return startAtMs;
+  const { schedule, originMs = Infinity, lastFiredAtMs = nowMs } = current ?? {};
+  return schedule?.everyMs === everyMs && originMs <= nowMs ? originMs : lastFiredAtMs;
+}
+
+/** The task that each occurrence submits. @throws QueueError "invalid_field", "unknown_type" */
+export async function defineTemplate(
+  request: SubmitTaskRequest | undefined,
+  templates: TaskTemplates,
+): Promise<TaskDefinition> {
+  if (request === undefined) {
+    throw new QueueError("invalid_field", "task is required", { field: "task" });
+  }
+  const { id, delayMs, runAtMs, idempotencyKey, after, data, debounce } = request;
+  const unsupported = "is not supported in a schedule";
+  requireThat(debounce === undefined, "task.debounce", `${unsupported}: use uniqueKey`);
+  const own = { id: id !== "", delayMs: delayMs !== undefined, runAt: runAtMs !== undefined };
+  for (const [field, isSet] of Object.entries({ ...own, idempotencyKey: idempotencyKey !== "" })) {
+    requireThat(!isSet, `task.${field}`, "cannot be set: each occurrence has its own");
+  }
+  const afterRule = `${unsupported}: every occurrence would depend on the same tasks`;
+  requireThat(after.length === 0, "task.after", afterRule);
+  const { dataBytes } = SCHEDULE_LIMITS;
+  const sizeRule = `must have at most ${dataBytes} bytes as JSON`;
+  requireThat(Buffer.byteLength(data) <= dataBytes, "task.data", sizeRule);
+  const placeholderRule =
+    "is the placeholder for a value that could not be decrypted: supply the value";
+  requireThat(!isPlaceholder(data), "task.data", placeholderRule);
+  requireThat(
+    !Object.values(request.metadata).some(isPlaceholder),
+    "task.metadata",
+    placeholderRule,
+  );
+  try {
+    const definition = await templates.define({ ...request, id: ulid() });
+    return { ...definition, id: "", createdAtMs: 0, runAtMs: 0 };
+  } catch (error) {
+    if (!(error instanceof QueueError) || error.field === undefined) throw error;
+    throw new QueueError(error.code, error.message, { field: `task.${error.field}`, cause: error });
+  }
+}
