@@ -415,6 +415,19 @@ export const CASES: Cases = {
     expect(await sdk.result(id)).toEqual([1]);
     await expect(get()).rejects.toMatchObject({ code: "not_found" });
   },
+
+  async "a synced interval finishes at its limit, can still be run, and is deleted when stale"(
+    sdk,
+  ) {
+    const [owner, name] = [sdk.type, `${sdk.type}:once`];
+    const sync = (names: string[]) => sdk.call("syncSchedules", owner, names, [["value", 1]]);
+    expect(await sync([name])).toEqual({ created: [name], updated: [], deleted: [] });
+    const get = () => sdk.call<{ finished: boolean }>("schedule", "get", name);
+    await waitFor("the schedule finishes", async () => (await get()).finished);
+    expect(await sdk.result(await sdk.call<string>("runSchedule", name))).toEqual([1]);
+    expect(await get()).toMatchObject({ owner, fired: 1, limit: 1, remaining: 0 });
+    expect(await sync([])).toEqual({ created: [], updated: [], deleted: [name] });
+  },
 };
 
 /** For handlers that can await several things at once. */

@@ -161,6 +161,11 @@ const methods = {
       queues: [queue],
       handlers: { "*": (task) => [task.type, task.data] },
     }).start(),
+  runSchedule: async (name) => (await client.schedules.run(name)).id,
+  syncSchedules: (owner, /** @type {string[]} */ names, script) => {
+    const once = { everyMs: 100, limit: 1, task: { type, data: { script } } };
+    return client.schedules.sync(owner, Object.fromEntries(names.map((name) => [name, once])));
+  },
   runs: (id) => runs.get(id) ?? [],
   trace: (id) => traces.get(id) ?? [],
 };

@@ -18,6 +18,7 @@ from taskmesh import (
     QueueRetention,
     Retention,
     RetryAfterError,
+    ScheduleSpec,
     Submission,
     TaskmeshError,
     Worker,
@@ -249,6 +250,13 @@ async def call(request: list[Any]) -> Any:
             other.task(name="*")(lambda **data: [current_task().name, data])
             run_worker = Worker(other, queues=[queue]).run
             return threading.Thread(target=lambda: asyncio.run(run_worker()), daemon=True).start()
+        case ["runSchedule", name]:
+            return (await invoke(app.schedules, "run", name)).id
+        case ["syncSchedules", owner, names, script]:
+            specs = dict.fromkeys(names, ScheduleSpec(0.1, TYPE, {"script": script}, limit=1))
+            if IS_ASYNC:
+                return await app.schedules.async_(owner, specs)
+            return app.schedules.sync(owner, specs)
         case ["runs", id]:
             return runs.get(id, [])
         case ["trace", id]:

@@ -110,11 +110,16 @@ async function runSchedule(world: World, given: Draft): Promise<void> {
   expect(await world.ok("deleteSchedule", { path })).toMatchObject({ fired: 0 });
 }
 
-async function syncSchedules(world: World, names: readonly string[], takeOver = false): Promise<void> {
+async function syncSchedules(
+  world: World,
+  names: readonly string[],
+  takeOver = false,
+): Promise<void> {
   const { settings } = world.model;
   const owner = world.name("app");
   const definition = { cron: "0 0 29 2 *", task: { type: "scripted" } };
-  const stored = (name: string): StoredSchedule | undefined => settings.get(`schedules/${world.name(name)}`);
+  const stored = (name: string): StoredSchedule | undefined =>
+    settings.get(`schedules/${world.name(name)}`);
   const schedules = Object.fromEntries(names.map((name) => [world.name(name), definition]));
   const { status } = await world.call("syncSchedules", { body: { owner, schedules, takeOver } });
   const isTaken = !takeOver && names.some((name) => stored(name)?.owner === null);
@@ -123,7 +128,8 @@ async function syncSchedules(world: World, names: readonly string[], takeOver = 
   for (const name of SCHEDULE_NAMES) {
     const key = `schedules/${world.name(name)}`;
     const paused = stored(name)?.pausedByOperator === true;
-    if (names.includes(name)) settings.set(key, { ...definition, owner, paused, pausedByOperator: paused });
+    if (names.includes(name))
+      settings.set(key, { ...definition, owner, paused, pausedByOperator: paused });
     else if (stored(name)?.owner === owner) settings.delete(key);
   }
 }
@@ -328,7 +334,12 @@ export const WRITES = [
     },
   ),
   command("runSchedule", 1, { draft }, (world, input) => runSchedule(world, input.draft)),
-  command("syncSchedules", 1, { names: fc.subarray(SCHEDULE_NAMES), takeOver: rarely(2, true) }, (world, { names, takeOver }) => syncSchedules(world, names, takeOver)),
+  command(
+    "syncSchedules",
+    1,
+    { names: fc.subarray(SCHEDULE_NAMES), takeOver: rarely(2, true) },
+    (world, { names, takeOver }) => syncSchedules(world, names, takeOver),
+  ),
   command("deleteSchedule", 1, { name: scheduleName }, async (world, { name }) => {
     const { status } = await world.call("deleteSchedule", { path: [world.name(name)] });
     expect(status).toBe(world.model.settings.delete(`schedules/${world.name(name)}`) ? 200 : 404);

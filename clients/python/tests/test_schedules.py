@@ -28,7 +28,9 @@ def test_sync_deletes_the_schedules_that_are_no_longer_declared() -> None:
     owner = uuid4().hex
     kept, stale = f"{owner}:kept", f"{owner}:stale"
     start, end = datetime(2090, 1, 1, tzinfo=UTC), datetime(2091, 1, 1, tzinfo=UTC)
-    spec = ScheduleSpec(60, "process", start_at=start, end_at=end, options={"retention": Retention(60)})
+    spec = ScheduleSpec(
+        60, "process", start_at=start, end_at=end, options={"retention": Retention(60)}
+    )
 
     assert app.schedules.sync(owner, {kept: spec, stale: spec}).created == (kept, stale)
     assert asyncio.run(app.schedules.async_(owner, {kept: spec})) == SyncResult((), (), (stale,))

@@ -119,7 +119,9 @@ class Schedule:
             finished=state.finished,
             owner=schedule.owner or None,
             key_scope=KEY_SCOPES.get(schedule.task.key_scope),
-            retention=Retention.of(schedule.task.retention) if schedule.task.HasField("retention") else None,
+            retention=Retention.of(schedule.task.retention)
+            if schedule.task.HasField("retention")
+            else None,
         )
 
 
@@ -152,7 +154,9 @@ class SyncResult:
 class Schedules:
     """Each blocking method has an asyncio variant with the prefix `a`."""
 
-    def __init__(self, connection: Connection, result_types: Callable[[str], Any] = lambda _: Any) -> None:
+    def __init__(
+        self, connection: Connection, result_types: Callable[[str], Any] = lambda _: Any
+    ) -> None:
         self._connection = connection
         self._result_types = result_types
 
@@ -187,7 +191,18 @@ class Schedules:
         :param end_at: no occurrence is after this time
         :param limit: maximum number of occurrences, including skipped ones
         """
-        spec = ScheduleSpec(cron, type, data, timezone=timezone, paused=paused, misfire=misfire, start_at=start_at, end_at=end_at, limit=limit, options=options)
+        spec = ScheduleSpec(
+            cron,
+            type,
+            data,
+            timezone=timezone,
+            paused=paused,
+            misfire=misfire,
+            start_at=start_at,
+            end_at=end_at,
+            limit=limit,
+            options=options,
+        )
         return _stored(self._connection.run(self._put(_request(name, spec))))
 
     async def aput(
@@ -205,10 +220,23 @@ class Schedules:
         limit: int | None = None,
         **options: Unpack[Options],
     ) -> Schedule:
-        spec = ScheduleSpec(cron, type, data, timezone=timezone, paused=paused, misfire=misfire, start_at=start_at, end_at=end_at, limit=limit, options=options)
+        spec = ScheduleSpec(
+            cron,
+            type,
+            data,
+            timezone=timezone,
+            paused=paused,
+            misfire=misfire,
+            start_at=start_at,
+            end_at=end_at,
+            limit=limit,
+            options=options,
+        )
         return _stored(await self._connection.arun(self._put(_request(name, spec))))
 
-    def sync(self, owner: str, schedules: Mapping[str, ScheduleSpec], *, take_over: bool = False) -> SyncResult:
+    def sync(
+        self, owner: str, schedules: Mapping[str, ScheduleSpec], *, take_over: bool = False
+    ) -> SyncResult:
         """Puts an application's schedules and deletes the other schedules of that owner, all or nothing.
 
         :param take_over: take over listed schedules that have another owner or none, instead of failing
@@ -216,7 +244,9 @@ class Schedules:
         request = _sync_request(owner, schedules, take_over)
         return _synced(self._connection.run(self._sync(request)))
 
-    async def async_(self, owner: str, schedules: Mapping[str, ScheduleSpec], *, take_over: bool = False) -> SyncResult:
+    async def async_(
+        self, owner: str, schedules: Mapping[str, ScheduleSpec], *, take_over: bool = False
+    ) -> SyncResult:
         """The asyncio variant of `sync`. `async` is a reserved word."""
         request = _sync_request(owner, schedules, take_over)
         return _synced(await self._connection.arun(self._sync(request)))
@@ -275,7 +305,9 @@ class Schedules:
         )
         return response
 
-    async def _sync(self, request: schedule_service_pb2.SyncSchedulesRequest) -> schedule_service_pb2.SyncSchedulesResponse:
+    async def _sync(
+        self, request: schedule_service_pb2.SyncSchedulesRequest
+    ) -> schedule_service_pb2.SyncSchedulesResponse:
         await self._connection.require_version("sync", INTERVALS_SINCE)
         response: schedule_service_pb2.SyncSchedulesResponse = await self._connection.change(
             lambda node: node.schedules.SyncSchedules, request
@@ -286,7 +318,9 @@ class Schedules:
         request = schedule_service_pb2.RunScheduleRequest(name=name)
         await self._connection.require_version("run", INTERVALS_SINCE)
         response = await self._connection.change(lambda node: node.schedules.RunSchedule, request)
-        return Handle(self._connection, response.task.id, response.created, response.index, self._result_types)
+        return Handle(
+            self._connection, response.task.id, response.created, response.index, self._result_types
+        )
 
     async def _get(self, name: str) -> Schedule:
         request = schedule_service_pb2.GetScheduleRequest(name=name)
@@ -326,9 +360,13 @@ def _request(name: str, spec: ScheduleSpec) -> schedule_service_pb2.PutScheduleR
         misfire=policy,
         start_at_ms=_wire_time("start_at", spec.start_at),
         end_at_ms=_wire_time("end_at", spec.end_at),
-        clear=schedule_service_pb2.ClearedScheduleFields(start_at=True, end_at=True, limit=True, task_options=True),
+        clear=schedule_service_pb2.ClearedScheduleFields(
+            start_at=True, end_at=True, limit=True, task_options=True
+        ),
     )
-    with converting("cron", spec.cron, "a cron expression, or an interval in seconds or as a timedelta"):
+    with converting(
+        "cron", spec.cron, "a cron expression, or an interval in seconds or as a timedelta"
+    ):
         if not spec.cron:
             raise ValueError("empty")
         if isinstance(spec.cron, str):
@@ -365,7 +403,9 @@ def _newer_field(request: schedule_service_pb2.PutScheduleRequest) -> str | None
     return next((name for name, value in is_set.items() if value), None)
 
 
-def _sync_request(owner: str, schedules: Mapping[str, ScheduleSpec], take_over: bool) -> schedule_service_pb2.SyncSchedulesRequest:
+def _sync_request(
+    owner: str, schedules: Mapping[str, ScheduleSpec], take_over: bool
+) -> schedule_service_pb2.SyncSchedulesRequest:
     if not isinstance(schedules, Mapping) or not all(
         isinstance(name, str) and isinstance(spec, ScheduleSpec) for name, spec in schedules.items()
     ):
