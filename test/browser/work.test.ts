@@ -250,12 +250,10 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await page.getByLabel("Every").fill("200ms");
     await page.getByLabel("Limit of runs").fill("2");
     expect(await window.breaches()).toEqual([]);
-    await page.screenshot({ path: "/tmp/sched-form.png" });
     await page.getByRole("button", { name: "Save", exact: true }).click();
 
     await page.getByRole("row").filter({ hasText: "app:twice" }).getByText("finished").waitFor();
     await page.getByText("0 of 2 runs left").waitFor();
-    await page.screenshot({ path: "/tmp/sched-one.png" });
     await window.close();
   }, 60_000);
 

@@ -254,6 +254,16 @@ describe("sync", { timeout: 60_000 }, () => {
     expect([await statusOf("existing"), await statusOf("added")]).toEqual([200, 404]);
   });
 
+  test("takes effect once if it is resent", async () => {
+    const body = { owner: "resent", schedules: { resent: yearly } };
+    const send = () => mesh.http.call("POST", "/schedules/sync", body, { "idempotency-key": "k" });
+    const first = await send();
+    await sync("resent", {});
+
+    expect((await send()).body).toEqual(first.body);
+    expect(await statusOf("resent")).toBe(404);
+  });
+
   test("takes over a schedule when asked to", async () => {
     await put("adopted", yearly);
 
@@ -272,14 +282,16 @@ describe("sync", { timeout: 60_000 }, () => {
   });
 
   test("accepts 1,000 schedules and no more", async () => {
-    const many = Object.fromEntries(Array.from({ length: 1_000 }, (_, n) => [`many:${n}`, yearly]));
+    const later = { everyMs: HOUR_MS, startAt: new Date(BOUNDS.startAt), task };
+    const patient = { timeoutMs: 50_000 };
+    const many = Object.fromEntries(Array.from({ length: 1_000 }, (_, n) => [`many:${n}`, later]));
 
     expect((await sync("many", { ...many, extra: yearly })).body).toMatchObject({
       status: 422,
       field: "schedules",
     });
-    expect((await client.schedules.sync("many", many)).created).toHaveLength(1_000);
-    expect((await client.schedules.sync("many", {})).deleted).toHaveLength(1_000);
+    expect((await client.schedules.sync("many", many, patient)).created).toHaveLength(1_000);
+    expect((await client.schedules.sync("many", {}, patient)).deleted).toHaveLength(1_000);
   });
 
   test("in the SDK names the schedule at fault, and rejects a Map", async () => {

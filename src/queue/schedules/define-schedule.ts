@@ -36,7 +36,7 @@ export interface PutContext {
 export function definePut(request: PutScheduleRequest, context: PutContext): PutScheduleCommand {
   const { current, nowMs, version } = context;
   const schedule = merged(request, context);
-  checkTiming(schedule, current?.schedule, nowMs);
+  checkTiming(schedule, current?.schedule);
   const keepsNext =
     version >= INTERVALS_SINCE &&
     TIMING_FIELDS.every((field) => schedule[field] === current?.schedule[field]);
@@ -46,6 +46,10 @@ export function definePut(request: PutScheduleRequest, context: PutContext): Put
     isRestart && originMs !== undefined && originMs > (current?.lastFiredAtMs ?? 0);
   const next = mayFireNow ? firstOccurrence : occurrenceAfter;
   const nextAtMs = schedule.paused ? undefined : next({ ...schedule, originMs }, nowMs);
+  if (nextAtMs === undefined && schedule.cron !== "") {
+    const fires = nextOccurrence(schedule.cron, schedule.timezone, nowMs) !== undefined;
+    requireThat(fires, "cron", "never fires");
+  }
   return { schedule, nextAtMs, originMs, keepsNext: keepsNext || undefined };
 }
 
@@ -77,21 +81,19 @@ function merged(request: PutScheduleRequest, { template, current, owner }: PutCo
 }
 
 /** An end in the past is valid: the application that declares it must still be able to start. */
-function checkTiming(schedule: Schedule, before: Schedule | undefined, nowMs: number): void {
-  const { cron, timezone, everyMs, startAtMs = 0, endAtMs = LATEST_MS, limit = 1 } = schedule;
+function checkTiming(schedule: Schedule, before: Schedule | undefined): void {
   const { minEveryMs, maxEveryMs, occurrences } = SCHEDULE_LIMITS;
-  if (everyMs === undefined) {
-    const isKnown = cron === before?.cron && timezone === before.timezone;
-    requireThat(
-      isKnown || nextOccurrence(cron, timezone, nowMs) !== undefined,
-      "cron",
-      "never fires",
-    );
-  } else {
-    const rule = `must be ${minEveryMs} to ${maxEveryMs} (ten years)`;
-    requireThat(everyMs >= minEveryMs && everyMs <= maxEveryMs, "everyMs", rule);
-  }
-  requireThat(timezone === before?.timezone || isNativeZone(timezone), "timezone", TIME_ZONE_RULE);
+  const {
+    timezone,
+    everyMs = minEveryMs,
+    startAtMs = 0,
+    endAtMs = LATEST_MS,
+    limit = 1,
+  } = schedule;
+  const isInRange = everyMs >= minEveryMs && everyMs <= maxEveryMs;
+  requireThat(isInRange, "everyMs", `must be ${minEveryMs} to ${maxEveryMs} (ten years)`);
+  const isKnownZone = timezone === "UTC" || timezone === before?.timezone;
+  requireThat(isKnownZone || isNativeZone(timezone), "timezone", TIME_ZONE_RULE);
   for (const [field, atMs] of Object.entries({ startAt: startAtMs, endAt: endAtMs })) {
     requireThat(atMs >= 0 && atMs <= LATEST_MS, field, "must be in the years 1970 to 9999");
   }

@@ -154,6 +154,8 @@ export class Schedules {
       const declared = await declaredBy(request, templates);
       const apply = (): Promise<Operated> =>
         this.#refusing(operation, async () => {
+          // A resend that waited behind its first try only needs that try's result.
+          requireThat(operations.isNew(operation), "operation.id", "was already used");
           const value = await defineSync(request, declared, {
             table,
             nowMs: now(),
