@@ -198,7 +198,7 @@ attempt 1 on n3 (entry 58)
   test.each([
     [["--delete", "--cron", "* * * * *"], "--delete cannot be combined with other options"],
     [["--pause", "--resume"], "--pause cannot be combined with other options"],
-    [["--replace", "--cron", "* * * * *"], "specify --cron and --type"],
+    [["--replace", "--cron", "* * * * *"], "specify --type, and --cron or --every"],
   ])("schedule %j is refused and does nothing by halves", async (options, said) => {
     const before = requests.length;
 

@@ -34,6 +34,10 @@ test("a delayed task and a schedule", async () => {
   await runBlock("schedules.md", "nightly", { mesh: client });
 
   expect(await client.schedules.get("nightly")).toMatchObject({ task: { uniqueKey: "nightly" } });
+  await runBlock("schedules.md", "startAt", { mesh: client });
+  await runBlock("schedules.md", "sync(", { mesh: client });
+  expect((await client.schedules.get("trial:reminders")).limit).toBe(3);
+  expect((await client.schedules.get("billing:rates")).owner).toBe("billing");
 });
 
 test("an ordered key waits for its oldest task, and another key does not", async () => {

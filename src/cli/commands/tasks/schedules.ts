@@ -266,7 +266,8 @@ async function edit(
 ): Promise<ScheduleJson> {
   const { cron, every, timezone, type, queue, concurrencyKey, skipMissed, replace } = options;
   const data = options.data === undefined ? undefined : parseData(options.data);
-  const existing = await find(gateway, path);
+  const isDefinition = (cron ?? every) !== undefined && type !== undefined;
+  const existing = replace === true && !isDefinition ? undefined : await find(gateway, path);
   const current = replace === true ? undefined : existing;
   const bound = <T>(
     given: T | false | undefined,
@@ -275,7 +276,6 @@ async function edit(
     if (given !== undefined) return given === false ? null : given;
     return replace === true && stored !== null ? null : undefined;
   };
-  const isDefinition = (cron ?? every) !== undefined && type !== undefined;
   if (current === undefined && !isDefinition) {
     const problem =
       replace === true ? "--replace needs a whole schedule" : "the schedule does not exist";
