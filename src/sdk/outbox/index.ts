@@ -6,6 +6,5 @@ export {
   type OutboxOptions,
   type Transaction,
 } from "./outbox.js";
-export type { Relay } from "./relay.js";
 export { OUTBOX_SQL } from "./schema.js";
-export { type RelayOptions, startRelay } from "./start-relay.js";
+export { type Relay, type RelayOptions, startRelay } from "./start-relay.js";

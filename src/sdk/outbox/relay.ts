@@ -18,14 +18,6 @@ const RETRY_MS = { min: 100, max: 2_000 } as const;
 const SWEEP_PAUSE = { minMs: 1_000, maxMs: 30_000, factor: 10 } as const;
 const FIRST_SEQ = "0";
 
-/** A running relay, created by `startRelay`. */
-export interface Relay {
-  /** Reads the table's lag and size, and returns them in Prometheus' text format. */
-  metrics(): Promise<string>;
-  /** Finishes the current batch and closes the connections. Other rows stay for the next relay. */
-  stop(): Promise<void>;
-}
-
 export interface RelayParts {
   readonly database: Database;
   readonly mesh: RelayMesh;
@@ -49,7 +41,7 @@ interface Sweep {
   workMs: number;
 }
 
-export class RunningRelay implements Relay {
+export class RunningRelay {
   readonly #parts: RelayParts;
   readonly #stopped: Promise<void>;
   #client: Client | undefined;

@@ -7,7 +7,7 @@ import { directoryOf, type MeshPlace } from "../client/mesh-place.js";
 import { PROOF_RULES, type Proofs, securedBy } from "../client/secured.js";
 import type { WorkerLog } from "../worker/worker-options.js";
 import { Database } from "./database.js";
-import { MESH_RETRY_MS, POLL_MS, type Relay, RunningRelay } from "./relay.js";
+import { MESH_RETRY_MS, POLL_MS, RunningRelay } from "./relay.js";
 
 /** Connection options, as for a client, plus the relay's settings. */
 export type RelayOptions = MeshPlace &
@@ -21,6 +21,14 @@ export type RelayOptions = MeshPlace &
     /** Receives log lines. Default: they are written to stderr. */
     readonly log?: WorkerLog | undefined;
   };
+
+/** A running relay, created by `startRelay`. */
+export interface Relay {
+  /** Reads the table's lag and size, and returns them in Prometheus' text format. */
+  metrics(): Promise<string>;
+  /** Finishes the current batch and closes the connections. Other rows stay for the next relay. */
+  stop(): Promise<void>;
+}
 
 /** These are validated where they are used. */
 const ANY: Rule = [() => true, ""];
