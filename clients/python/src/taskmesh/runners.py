@@ -14,7 +14,6 @@ from .background import Mailbox
 #: Counting checks instead of time excludes pauses of the whole process.
 BLOCKED_AFTER_CHECKS = 4
 MAX_CONCURRENCY = 1_024
-MAX_THREADS = 2 * MAX_CONCURRENCY
 
 
 class LoopRunner:
@@ -67,10 +66,15 @@ class LoopRunner:
 class ThreadRunner:
     def __init__(self, concurrency: int) -> None:
         # Threads cannot be killed, so spare ones replace those that ignore cancellation.
-        self.spares = concurrency
-        # Threads start on demand, so the worker's slots and the spares limit their number.
-        self._threads = ThreadPoolExecutor(MAX_THREADS, thread_name_prefix="taskmesh-task")
+        self._spares = concurrency
+        self._threads = ThreadPoolExecutor(2 * concurrency, thread_name_prefix="taskmesh-task")
         self.running: set[Attempt] = set()
+
+    def resize(self, concurrency: int) -> None:
+        """An executor has a fixed size. The previous one's threads exit once they are idle."""
+        self._threads.shutdown(wait=False)
+        self._spares = concurrency
+        self._threads = ThreadPoolExecutor(2 * concurrency, thread_name_prefix="taskmesh-task")
 
     def start(self, task: Task[..., Any], attempt: Attempt) -> None:
         def run() -> None:
@@ -85,7 +89,7 @@ class ThreadRunner:
     def check(self) -> str:
         """Returns why there is not a thread for every slot, or an empty string."""
         types = [one.assigned.type for one in self.running.copy() if one.is_stopped]
-        if len(types) <= self.spares:
+        if len(types) <= self._spares:
             return ""
         return (
             f"{len(types)} threads still run cancelled or timed-out tasks, such as {min(types)}; "

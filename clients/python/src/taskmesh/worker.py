@@ -279,7 +279,8 @@ class Worker:
     async def _resize(self, count: int) -> None:
         shrinks = count < self._slots.count
         self._has_shrunk |= shrinks
-        self._identity.slots = self._slots.count = self._threads.spares = count
+        self._identity.slots = self._slots.count = count
+        self._threads.resize(count)
         self._announce()
         if shrinks:
             self._return_unstarted()
