@@ -176,7 +176,14 @@ export class Reference {
   }
 
   /** Returns the HTTP status. */
-  edit(task: Task, changes: { version?: number; priority?: number; isDelayed?: boolean }): number {
+  edit(
+    task: Task,
+    changes: {
+      version: number | undefined;
+      priority: number | undefined;
+      isDelayed: boolean | undefined;
+    },
+  ): number {
     const { version = task.version, priority = task.spec.priority, isDelayed } = changes;
     if (task.isRemoved) return 404;
     if (task.phase !== "waiting" || (task.isSuspended && isDelayed !== undefined)) return 409;
