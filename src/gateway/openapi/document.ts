@@ -5,7 +5,7 @@ import { z } from "zod";
 import { OPERATIONS, type RoutedName } from "../../contract/operations.js";
 import { VERSION } from "../../platform/config/version.js";
 import { name } from "../schemas/query-schema.js";
-import { scheduleName } from "../schemas/schedule-schema.js";
+import { schedule as scheduleDefinition, scheduleName } from "../schemas/schedule-schema.js";
 import { type Description, routeOf } from "../routes/endpoint.js";
 import { SECTIONS } from "../routes/index.js";
 import { submission } from "../submissions/submission-schema.js";
@@ -42,6 +42,7 @@ const COMPONENTS: Readonly<Record<string, z.ZodType>> = {
   Reason: responses.reason,
   Queue: responses.queue,
   Schedule: responses.schedule,
+  ScheduleDefinition: scheduleDefinition,
   Worker: responses.worker,
   Problem: responses.problem,
 };
