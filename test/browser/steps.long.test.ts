@@ -1,4 +1,5 @@
 // A multi-step task on the dashboard: its timeline, its children, and actions on related tasks.
+import { once } from "node:events";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { createWorker } from "taskmesh/worker";
 import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
@@ -72,14 +73,21 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await window.close();
   });
 
-  test("draws an external worker, lists its tasks and sends one of them an event", async () => {
+  test("shows an external worker, its tasks and their progress, and sends an event", async () => {
     const { http, ports } = shown.mesh;
     await expect.poll(() => http.speaks(SPOKEN_VERSION)).toBe(true);
     const worker = createWorker({
       name: "reviewer",
       nodes: `127.0.0.1:${String(ports[1])}`,
       stopOnSignals: false,
-      handlers: { review: (_, ctx) => ctx.waitForEvent("sign/off", { timeoutMs: HOUR_MS }) },
+      stopGraceMs: 0,
+      handlers: {
+        review: (_, ctx) => ctx.waitForEvent("sign/off", { timeoutMs: HOUR_MS }),
+        scan: async (_, ctx) => {
+          ctx.progress({ page: 3 });
+          await once(ctx.signal, "abort");
+        },
+      },
     });
     await worker.start();
     onTestFinished(() => worker.stop());
@@ -100,6 +108,12 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await page.getByRole("button", { name: "Send", exact: true }).click();
 
     expect(JSON.stringify((await http.ended(id)).result)).toContain('{"by":"ada"}');
+
+    await window.goTo(`tasks/${(await http.submit({ type: "scan" })).id}`);
+    await page.getByRole("region", { name: "Progress" }).getByText('"page": 3').waitFor();
+    await worker.pause();
+    await window.goTo("mesh");
+    await page.getByRole("link", { name: /reviewer~.*1\/10 slots used paused/ }).waitFor();
     await window.close();
   });
 });

@@ -24,7 +24,7 @@ beforeAll(async () => {
   gateway = await FakeGateway.start((line) => {
     if (line.startsWith("GET /queues")) return [200, { queues: QUEUES.map((name) => ({ name })) }];
     if (line === "GET /workers")
-      return [200, { workers: [{ id: "n1", types: ["process", ...NO_NAMES] }] }];
+      return [200, { workers: [{ id: "n1", types: ["process", "*", ...NO_NAMES] }] }];
     if (line.startsWith("GET /tasks"))
       return [
         200,

@@ -57,7 +57,8 @@ const ofNodes =
   async (gateway) => {
     const lists = (await workers(gateway)).map((worker) => worker[field]);
     const items = lists.flatMap((list): readonly unknown[] => (Array.isArray(list) ? list : []));
-    const texts = items.filter((item) => typeof item === "string");
+    // "*" stands for a fallback handler and is not a type.
+    const texts = items.filter((item): item is string => typeof item === "string" && item !== "*");
     return [...new Set(texts)].sort().flatMap((text) => toldName(text));
   };
 

@@ -65,6 +65,7 @@ export type FrameWorker = Pick<
   | "pid"
   | "state"
   | "paused"
+  | "heldTypes"
   | "attachedBy"
   | "running"
   | "concurrency"

@@ -138,7 +138,20 @@ export function leadershipOf(
 function workerOf(worker: Worker): FrameWorker {
   const { id, host, pid, state, paused, attachedBy, running, concurrency, completed, failed } =
     WORKER.value(worker);
-  return { id, host, pid, state, paused, attachedBy, running, concurrency, completed, failed };
+  const { heldTypes } = worker;
+  return {
+    id,
+    host,
+    pid,
+    state,
+    paused,
+    heldTypes,
+    attachedBy,
+    running,
+    concurrency,
+    completed,
+    failed,
+  };
 }
 
 function nodeOf(

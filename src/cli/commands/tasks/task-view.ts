@@ -57,6 +57,7 @@ export function taskDetails(task: TaskJson): string[] {
     status: status(textOf(task.status)),
     debounce: debounce && `${textOf(debounce.key)} (${debounceText(debounce)})`,
     retention: retention && retentionText(retention),
+    progressData: textOf(task.progressData),
   };
   const rows = shown.map(([name, value]) => [name, formatted[name] ?? line(value)] as const);
   return [...pairs(rows), ...causeLines(task), ...historyLines(task)];

@@ -1,5 +1,5 @@
 // The external workers below the ring: a load gauge for each, grouped by node.
-import type { WorkerJson } from "../../../contract/resources/cluster.js";
+import type { FrameWorker } from "../../../contract/resources/overview.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { hrefOf } from "../../state/route.js";
@@ -9,7 +9,7 @@ import { processOf, stateOf } from "../workers/external.js";
 const MAX_LABELLED = 5;
 
 export interface AttachedWorkersProps {
-  readonly workers: readonly WorkerJson[];
+  readonly workers: readonly FrameWorker[];
   readonly chosen: string | null;
 }
 
@@ -56,7 +56,7 @@ export function AttachedWorkers({ workers, chosen }: AttachedWorkersProps) {
 }
 
 export interface WorkerLoadProps {
-  readonly workers: readonly WorkerJson[];
+  readonly workers: readonly FrameWorker[];
   readonly noun?: string;
 }
 
@@ -74,7 +74,7 @@ export function WorkerLoad({ workers, noun = "worker" }: WorkerLoadProps) {
 }
 
 interface WorkerLinkProps {
-  readonly worker: WorkerJson;
+  readonly worker: FrameWorker;
   readonly isLabelled: boolean;
   readonly isChosen: boolean;
   readonly isTabStop: boolean;

@@ -1,6 +1,5 @@
 // The chosen node, link or external worker: what is known of it, and what can be done to it.
 import { useSignal } from "@preact/signals";
-import type { WorkerJson } from "../../../contract/resources/cluster.js";
 import type { Frame, FrameLink, FrameNode } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
 import { Age, formatSpan } from "../../pieces/age.js";
@@ -18,20 +17,13 @@ import { Troubles } from "../workers/troubles.js";
 import { LEARN } from "./concept.js";
 import { linksOf, type Link, troubleOf } from "./places.js";
 
-export interface ChosenProps {
-  readonly moment: Moment;
-  /** The external workers. */
-  readonly workers: readonly WorkerJson[];
-  readonly id: string;
-}
-
-export function Chosen({ moment, workers, id }: ChosenProps) {
+export function Chosen({ moment, id }: { readonly moment: Moment; readonly id: string }) {
   const { frame } = moment;
   const { params } = currentRoute();
   const section = useInSight(id);
   const node = frame.nodes.find((one) => one.id === id);
   const link = linksOf(frame).find(({ a, b }) => `${a}~${b}` === id);
-  const worker = workers.find((one) => one.id === id);
+  const worker = frame.workers?.find((one) => one.id === id);
   const canAct = canDo(moment, "admin");
   return (
     <section ref={section} class="chosen" aria-labelledby="chosen">

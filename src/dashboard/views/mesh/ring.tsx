@@ -1,6 +1,5 @@
 // The nodes as a ring: roles, links and what travels on them. Lines are SVG, everything with words is HTML, so
 // that text keeps its size on every screen. Nodes and links are links of the page: Enter opens them.
-import type { WorkerJson } from "../../../contract/resources/cluster.js";
 import type { Frame, FrameNode, Happening } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
@@ -14,13 +13,11 @@ const MAX_LABELLED = 6;
 
 export interface RingProps {
   readonly moment: Moment;
-  /** The external workers. */
-  readonly workers: readonly WorkerJson[];
   /** A node's id, or that of a link: "n1~n2". */
   readonly chosen: string | null;
 }
 
-export function Ring({ moment, workers, chosen }: RingProps) {
+export function Ring({ moment, chosen }: RingProps) {
   const { frame } = moment;
   const nodes = shownNodes(frame);
   const places = placesOf(nodes);
@@ -73,7 +70,6 @@ export function Ring({ moment, workers, chosen }: RingProps) {
           key={node.id}
           node={node}
           frame={frame}
-          workers={workers.filter(({ attachedBy }) => attachedBy === node.id)}
           place={places.get(node.id)}
           isChosen={node.id === chosen}
         />
@@ -181,15 +177,14 @@ function wordsOf({ a, b, there, back }: Link): {
 interface RingNodeProps {
   readonly node: FrameNode;
   readonly frame: Frame;
-  /** The external workers that are connected to it. */
-  readonly workers: readonly WorkerJson[];
   readonly place: Place | undefined;
   readonly isChosen: boolean;
 }
 
-function RingNode({ node, frame, workers, place, isChosen }: RingNodeProps) {
+function RingNode({ node, frame, place, isChosen }: RingNodeProps) {
   if (place === undefined) return null;
   const { id, role, state, running, concurrency } = node;
+  const workers = (frame.workers ?? []).filter(({ attachedBy }) => attachedBy === id);
   const isWell = state === "active";
   const isBehind = node.term !== 0 && node.term !== frame.term;
   return (

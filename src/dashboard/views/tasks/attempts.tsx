@@ -1,21 +1,22 @@
 // The attempts of a task, the last one first: why each ran where it did, and the whole error where it failed.
+import type { FrameWorker } from "../../../contract/resources/overview.js";
 import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
 import { sentence } from "./story.js";
 import { Figure } from "../../pieces/figure.js";
 import { hrefOf } from "../../state/route.js";
-import { processOf, useExternalWorkers } from "../workers/external.js";
+import { processOf } from "../workers/external.js";
 import { Part } from "./part.js";
 
 export interface AttemptsProps {
   readonly task: TaskJson;
   readonly why: WhyJson | undefined;
+  readonly workers: readonly FrameWorker[];
 }
 
-export function Attempts({ task: { history }, why }: AttemptsProps) {
+export function Attempts({ task: { history }, why, workers }: AttemptsProps) {
   const attempts = why?.attempts.toReversed() ?? [];
-  const external = useExternalWorkers({ pauseMs: 5_000 });
   if (attempts.length === 0) return null;
   return (
     <Part title="Attempts">
@@ -25,7 +26,7 @@ export function Attempts({ task: { history }, why }: AttemptsProps) {
             key={one.fence}
             why={one}
             ended={history.find(({ fence }) => fence === one.fence)}
-            process={processOf(external.find(({ id }) => id === one.workerId))}
+            process={processOf(workers.find(({ id }) => id === one.workerId))}
             isOpen={at === 0}
           />
         ))}

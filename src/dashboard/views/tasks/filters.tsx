@@ -10,7 +10,7 @@ import { useTypedText } from "../../pieces/typed-text.js";
 import { useAnswer } from "../../state/answers.js";
 import { setParams, currentRoute } from "../../state/route.js";
 import { endMs } from "../../state/store.js";
-import { processOf, useExternalWorkers } from "../workers/external.js";
+import { externalWorkersOf, processOf } from "../workers/external.js";
 import type { Order } from "./task-search.js";
 import { useTypes } from "./types.js";
 
@@ -30,7 +30,7 @@ export function Filters({ frame }: { readonly frame: Frame }) {
   const filter = chosenFilter();
   const types = useTypes();
   const errorField = useTypedText(filter.error ?? "");
-  const external = useExternalWorkers({ pauseMs: 5_000 });
+  const external = externalWorkersOf(frame);
   const queues = useAnswer<QueuePage>(QUEUES, {
     pauseMs: 10_000,
   }).data;

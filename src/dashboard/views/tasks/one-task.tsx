@@ -50,6 +50,11 @@ export function OneTask({ id, moment }: OneTaskProps) {
         <Part title="Data">
           <Payload task={task} value={task.data} />
         </Part>
+        {task.progressData === undefined ? null : (
+          <Part title="Progress">
+            <Payload task={task} value={task.progressData} />
+          </Part>
+        )}
         {task.status === "completed" ? (
           <Part title="Result">
             <Payload task={task} value={task.result} />
@@ -62,7 +67,7 @@ export function OneTask({ id, moment }: OneTaskProps) {
             </pre>
           </Part>
         )}
-        <Attempts task={task} why={why.data} />
+        <Attempts task={task} why={why.data} workers={moment.frame.workers ?? []} />
         <TaskLog path={`${path}/logs`} />
         <Dependencies task={task} />
         <Settings task={task} traceId={why.data?.accepted?.traceId ?? null} />

@@ -9,5 +9,6 @@ const SELDOM = { pauseMs: 5_000 };
 export function useTypes(): readonly string[] {
   const workers = useAnswer<WorkersJson>("workers", SELDOM).data?.workers ?? [];
   const living = workers.filter(({ state }) => state !== "lost");
-  return [...new Set(living.flatMap(({ types }) => types))].sort();
+  // "*" stands for a fallback handler and is not a type.
+  return [...new Set(living.flatMap(({ types }) => types))].filter((type) => type !== "*").sort();
 }

@@ -1,33 +1,34 @@
 // External workers, as the Mesh, Tasks and Workers views show them.
-import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
+import type { WorkersJson } from "../../../contract/resources/cluster.js";
+import type { Frame, FrameWorker } from "../../../contract/resources/overview.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { type AnswerOptions, useAnswer } from "../../state/answers.js";
+import { useAnswer } from "../../state/answers.js";
 import { hrefOf } from "../../state/route.js";
 
 const BY_NAME = new Intl.Collator("en", { numeric: true });
 
-/** Sorted by ID; empty until they are known. */
-export function useExternalWorkers(options?: AnswerOptions): readonly WorkerJson[] {
-  const workers = useAnswer<WorkersJson>("workers", options).data?.workers ?? [];
-  return workers
-    .filter(({ role }) => role === "external")
-    .sort((a, b) => BY_NAME.compare(a.id, b.id));
+/** Sorted by ID. */
+export function externalWorkersOf({ workers = [] }: Frame): readonly FrameWorker[] {
+  return workers.toSorted((a, b) => BY_NAME.compare(a.id, b.id));
 }
 
 /** "box, PID 4711", or as much of that as the worker reported. */
-export function processOf(worker: WorkerJson | undefined): string {
+export function processOf(worker: FrameWorker | undefined): string {
   const { host = "", pid = 0 } = worker ?? {};
   return [host, pid === 0 ? "" : `PID ${pid}`].filter(Boolean).join(", ");
 }
 
-export function stateOf({ state, heldTypes }: WorkerJson): string {
-  return state === "active" && heldTypes.length > 0 ? "stuck" : state;
+export function stateOf({ state, paused, heldTypes }: FrameWorker): string {
+  if (state !== "active") return state;
+  if (paused) return "paused";
+  return heldTypes.length > 0 ? "stuck" : state;
 }
 
-export function ExternalWorkerFacts({ worker }: { readonly worker: WorkerJson }) {
-  const { id, attachedBy, running, concurrency, completed, failed, types, queues } = worker;
+export function ExternalWorkerFacts({ worker }: { readonly worker: FrameWorker }) {
+  const { id, attachedBy, running, concurrency, completed, failed } = worker;
+  const details = useAnswer<WorkersJson>("workers").data?.workers.find((one) => one.id === id);
   return (
     <Facts>
       <Fact name="State">
@@ -47,8 +48,12 @@ export function ExternalWorkerFacts({ worker }: { readonly worker: WorkerJson })
       <Fact name="Attempts">
         <Figure value={completed} /> completed, <Figure value={failed} /> failed
       </Fact>
-      <Fact name="Task types">{types.join(", ")}</Fact>
-      <Fact name="Queues">{queues.length === 0 ? "all" : queues.join(", ")}</Fact>
+      {details === undefined ? null : (
+        <>
+          <Fact name="Task types">{details.types.join(", ")}</Fact>
+          <Fact name="Queues">{details.queues.join(", ") || "all"}</Fact>
+        </>
+      )}
     </Facts>
   );
 }

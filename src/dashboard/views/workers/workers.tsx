@@ -1,6 +1,6 @@
 // Who runs tasks: slots, lease, what each node has done, and taking one out of work gently. The example to
 // follow for other views (docs/internals/dashboard.md).
-import type { WorkerJson } from "../../../contract/resources/cluster.js";
+import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
 import type { FrameNode } from "../../../contract/resources/overview.js";
 import type { Moment } from "../../state/history.js";
 import { formatSpan } from "../../pieces/age.js";
@@ -10,10 +10,11 @@ import { Empty } from "../../pieces/empty.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { type Column, Table } from "../../pieces/table.js";
+import { useAnswer } from "../../state/answers.js";
 import { call } from "../../state/calls.js";
 import { currentRoute, goTo } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import { ExternalWorkerFacts, processOf, stateOf, useExternalWorkers } from "./external.js";
+import { ExternalWorkerFacts, processOf, stateOf } from "./external.js";
 import { Troubles } from "./troubles.js";
 import { Worker } from "./worker.js";
 
@@ -157,7 +158,8 @@ const EXTERNAL_COLUMNS: readonly Column<WorkerJson>[] = [
 
 /** Nothing where there are none. */
 function ExternalWorkers({ chosen }: { readonly chosen: string | null }) {
-  const workers = useExternalWorkers();
+  const { data } = useAnswer<WorkersJson>("workers");
+  const workers = (data?.workers ?? []).filter(({ role }) => role === "external");
   const worker = workers.find(({ id }) => id === chosen);
   if (workers.length === 0) return null;
   return (
