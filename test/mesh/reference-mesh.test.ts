@@ -53,7 +53,7 @@ async function prepare(call: string): Promise<string> {
   }
   if (!call.includes("/tasks/{id}")) return "";
   const id = await waitingTask();
-  if (call.endsWith("/retry")) await ask("DELETE /tasks/{id}", `/tasks/${id}`);
+  if (/\/(retry|delete)$/.test(call)) await ask("DELETE /tasks/{id}", `/tasks/${id}`);
   return id;
 }
 

@@ -50,6 +50,20 @@ const link = z.object({
     .meta({ description: "The injected fault.", examples: [null] }),
 });
 
+const worker = z.object({
+  id: z.string().meta({ examples: ["worker~2780a727"] }),
+  host: z.string().meta({ examples: ["box"] }),
+  pid: count,
+  state: z.enum(["active", "draining", "drained", "lost", "unknown"]),
+  paused: z.boolean(),
+  heldTypes: z.array(z.string()).describe("Types that it cannot start now."),
+  attachedBy: aNode.nullable(),
+  running: count,
+  concurrency: count,
+  completed: count,
+  failed: count,
+});
+
 const id = z.string().meta({ examples: ["lq3k2v1a-17"] });
 const atMs = z.number().meta({
   description: "Milliseconds since 1970, by this gateway's clock.",
@@ -69,6 +83,7 @@ const frame = z.object({
   term: count,
   leaderId: aNode.nullable(),
   nodes: z.array(node),
+  workers: z.array(worker).describe("External workers."),
   links: z.array(link),
   redis: z
     .object({
