@@ -210,6 +210,7 @@ export class TaskStates {
       case "configureQueue":
       case "recordSteps":
       case "keep":
+      case "edit":
       case "declareTypes":
       case "activateVersion":
       case "transfer":

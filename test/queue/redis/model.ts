@@ -72,6 +72,7 @@ export class TaskModel {
       case "drainNode":
       case "recordSteps":
       case "keep":
+      case "edit":
       case "declareTypes":
       case "activateVersion":
       case "transfer":
