@@ -79,10 +79,15 @@ export const CASES: Cases = {
     const id = await sdk.submit([], { retention: { deadMs: 0 } });
     expect(await http.task(id)).toMatchObject({ retention: { completedMs: null, deadMs: 0 } });
     const retention = { completedMs: 5_000, deadCount: 0 };
+    const limits = { concurrency: 3, weight: 2 };
+    await sdk.call("limit", `kept-${sdk.type}`, limits);
     expect(await sdk.call("limit", `kept-${sdk.type}`, { retention })).toMatchObject({
       retention: { deadCount: 0 },
     });
-    expect(await http.expectOk("GET", `/queues/kept-${sdk.type}`)).toMatchObject({ retention });
+    expect(await http.expectOk("GET", `/queues/kept-${sdk.type}`)).toMatchObject({
+      ...limits,
+      retention,
+    });
   },
 
   async "errors have a class, a code and a field"(sdk) {

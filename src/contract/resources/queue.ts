@@ -91,6 +91,8 @@ export function wireLimits({
     };
   }
   if (retention !== undefined) {
+    // Without a weight, a request that removes a limit would read as one that sets only the retention.
+    if ([concurrency, rate, weight].some((limit) => limit !== undefined)) limits.weight ||= 1;
     limits.retention = {
       completedMs: retention?.completedMs ?? undefined,
       deadMs: retention?.deadMs ?? undefined,
@@ -104,6 +106,18 @@ export function wireLimits({
 /** An empty rule removes the retention of a queue. */
 export function hasRetention(rule: QueueRetention | undefined): boolean {
   return rule !== undefined && Object.values(rule).some((value) => value !== undefined);
+}
+
+/** Such a change keeps the other limits of a queue. */
+export function isRetentionOnly({
+  concurrency,
+  rate,
+  weight,
+  perKey,
+  retention,
+}: QueueLimits): boolean {
+  const setsOthers = concurrency > 0 || weight > 0 || rate !== undefined || perKey !== undefined;
+  return retention !== undefined && !setsOthers;
 }
 
 function wireRate(rate: GivenLimits["rate"]): RateLimit | undefined {

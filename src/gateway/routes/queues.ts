@@ -35,7 +35,7 @@ export const queueSection = {
     limitQueue: {
       summary: "Set queue limits",
       description:
-        "Omitted limits are removed, except `perKey` and `retention`: send null to remove them.",
+        "Omitted limits are removed, except `perKey` and `retention`: send null to remove them. `retention` alone changes nothing else.",
       errors: ["not_upgraded"],
       body: {
         schema: queueLimits,

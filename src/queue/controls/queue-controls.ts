@@ -18,7 +18,7 @@ import {
   type RateLimit,
 } from "../../gen/mesh/v1/queue.js";
 import { notUpgraded } from "../../contract/input/mesh-versions.js";
-import { hasRetention } from "../../contract/resources/queue.js";
+import { hasRetention, isRetentionOnly } from "../../contract/resources/queue.js";
 import { KEYS_SINCE, SPOKEN_VERSION, TASK_CONTROL_SINCE } from "../state/mesh-version.js";
 import { checkedRetention } from "../task/define-task.js";
 import {
@@ -71,7 +71,8 @@ export class QueueControls {
   }
 
   /**
-   * Replaces the limits, but keeps `perKey` and `retention` if they are absent. A paused queue stays paused.
+   * Replaces the limits, but keeps `perKey` and `retention` if they are absent. A request with only
+   * `retention` changes nothing else. A paused queue stays paused.
    *
    * @throws QueueError "invalid_field", "too_many_items", "overloaded", "not_upgraded"
    */
@@ -86,10 +87,14 @@ export class QueueControls {
     if (hasRetention(limits?.retention) && this.#version() < TASK_CONTROL_SINCE) {
       throw notUpgraded("retention", TASK_CONTROL_SINCE);
     }
+    const resolved = resolvedLimits(limits);
+    const keepsOthers = limits !== undefined && isRetentionOnly(limits);
+    // An earlier mesh has no retention to remove.
+    const partial = this.#version() < TASK_CONTROL_SINCE ? undefined : { ...resolved, weight: 0 };
     return this.#configure(operation, {
       name,
       paused: undefined,
-      limits: resolvedLimits(limits),
+      limits: keepsOthers ? partial : resolved,
       configured: undefined,
     });
   }

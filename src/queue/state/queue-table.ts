@@ -1,7 +1,7 @@
 // What is set for named queues, as every node holds it in memory: it changes only by applying the
 // log, so that a pause outlives the leader, and a new leader's rate limits go on where the last one's
 // were.
-import { hasRetention } from "../../contract/resources/queue.js";
+import { hasRetention, isRetentionOnly } from "../../contract/resources/queue.js";
 import { hasKeyLimits } from "../../contract/input/concurrency-keys.js";
 import type { CommandBatch, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import type {
@@ -29,7 +29,7 @@ function changedLimits(before: QueueLimits, change: QueueLimits | undefined): Qu
   const perKey = change.perKey ?? before.perKey;
   const retention = change.retention ?? before.retention;
   return {
-    ...change,
+    ...(isRetentionOnly(change) ? before : change),
     perKey: hasKeyLimits(perKey) ? perKey : undefined,
     retention: hasRetention(retention) ? retention : undefined,
   };

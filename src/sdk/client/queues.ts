@@ -133,7 +133,10 @@ export class Queues {
     return QUEUE.value(present(queue));
   }
 
-  /** Replaces the limits of the queue, but keeps `perKey` and `retention` if they are omitted. */
+  /**
+   * Replaces the limits of the queue, but keeps `perKey` and `retention` if they are omitted.
+   * `{ retention }` alone changes nothing else.
+   */
   async limit(name: string, limits: QueueLimits, options: CallOptions = {}): Promise<Queue> {
     holdTo(LIMITS, withoutNulls(limits));
     const { rate, perKey, retention } = limits;

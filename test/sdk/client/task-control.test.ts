@@ -253,7 +253,10 @@ test(
     for (const id of doomed) await removed(id);
 
     for (const id of [overriding, newest]) expect((await client.get(id)).status).toBe("completed");
-    expect((await client.queues.limit("counted", { retention: null })).retention).toBeUndefined();
+    const { retention, weight } = await client.queues.limit("counted", { retention: null });
+    expect({ retention, weight }).toEqual({ retention: undefined, weight: 2 });
+    const cleared = await client.queues.limit("counted", { retention: null, weight: null });
+    expect(cleared.weight).toBe(1);
   },
 );
 

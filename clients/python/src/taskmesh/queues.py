@@ -116,14 +116,15 @@ class Queues:
         *,
         concurrency: int = 0,
         rate: Rate | None = None,
-        weight: int = 1,
+        weight: int | None = None,
         per_key: PerKey | None = None,
         retention: QueueRetention | None = None,
     ) -> Queue:
         """Replaces the limits of the queue. Omitted limits are removed, except the last two.
 
         :param per_key: None keeps the current per-key limits, and `PerKey()` removes them
-        :param retention: likewise; it applies to tasks that are submitted from now on
+        :param retention: likewise; it applies to tasks that are submitted from now on. If it is
+            the only argument, the other limits are kept.
         """
         return self._connection.run(
             self._limit(name, concurrency, rate, weight, per_key, retention)
@@ -135,7 +136,7 @@ class Queues:
         *,
         concurrency: int = 0,
         rate: Rate | None = None,
-        weight: int = 1,
+        weight: int | None = None,
         per_key: PerKey | None = None,
         retention: QueueRetention | None = None,
     ) -> Queue:
@@ -171,7 +172,7 @@ class Queues:
         name: str,
         concurrency: int,
         rate: Rate | None,
-        weight: int,
+        weight: int | None,
         per_key: PerKey | None,
         retention: QueueRetention | None,
     ) -> Queue:

@@ -131,7 +131,7 @@ export function queueCommand(): Command {
     .option("--clear-retention", "with set: remove the queue's retention")
     .addHelpText(
       "after",
-      "\nset clears every queue-wide limit that you do not specify. It keeps the per-key\nlimits unless you give a --key option, which replaces all of them. The same goes\nfor the retention and the --keep options, which apply to tasks submitted later.",
+      "\nset clears every queue-wide limit that you do not specify. It keeps the per-key\nlimits unless you give a --key option, which replaces all of them. The same goes\nfor the retention and the --keep options, which apply to tasks submitted later.\nOn their own, they change no other limit.",
     )
     .action((action: Action, name: string, options: QueueOptions) => queue(action, name, options));
 }
