@@ -138,7 +138,9 @@ function restored(stored: StoredError, onLoss: (loss: string) => void): unknown 
       enumerable: true,
       configurable: true,
     });
-  const onMissing = (): void => onLoss(LOST_PROPERTY);
+  const onMissing = (): undefined => {
+    onLoss(LOST_PROPERTY);
+  };
   for (const [key, value] of Object.entries(own)) define(key, restoreData(value, onMissing));
   for (const key of omitted) {
     const set = (to: unknown): unknown => define(key, to);
