@@ -52,7 +52,7 @@ export function createAgent(
         mayStart,
         ask: (assignment, request, signal) => calls.answer(assignment, request, signal),
         failed: (assignment, result) => writeFailure(loggerOf(assignment), assignment, result),
-        progress: (taskId, fence, percent, data) => progress({ taskId, fence, percent, data }),
+        progress: (taskId, fence, percent = 0, data) => progress({ taskId, fence, percent, data }),
         line: (assignment, line) => {
           writeLine(loggerOf(assignment), assignment, line);
           keepLine(assignment.taskId, assignment.fence, storedLine(assignment, line));

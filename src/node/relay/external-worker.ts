@@ -271,7 +271,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
       const { taskId, fence, percent, data } = one;
       const fault = progressFault(percent, data);
       if (fault === undefined) {
-        valid.push({ ...one, percent: percent && clampedPercent(percent) });
+        valid.push({ ...one, percent: clampedPercent(percent) });
       } else {
         const message = ignoredProgress(fault);
         const line = { atMs: Date.now(), attempt: 0, level: "warn", message, fields: "" };

@@ -289,7 +289,7 @@ describe("a node that relays for an external worker", () => {
     apply(submit("a"));
     const attempt = { taskId: "a", fence: apply(assign("a", ID)) };
 
-    for (const value of [{ percent: 1e9 }, { percent: Number.NaN }, { data: "{" }]) {
+    for (const value of [{ percent: 1e9 }, { percent: Number.NaN }, { percent: 0, data: "{" }]) {
       stream.say({ $case: "progress", value: { tasks: [{ ...attempt, ...value }] } });
     }
 

@@ -135,11 +135,11 @@ const MAX_WAITING = 10_000;
 
 const progressScript = new RedisScript("progress.lua");
 
-/** A percentage, JSON text or both. With neither, the percentage is 0. */
+/** A percentage, JSON text or both. See `TaskProgress`. */
 export interface AttemptProgress {
   readonly taskId: string;
   readonly fence: number;
-  readonly percent?: number | undefined;
+  readonly percent: number;
   readonly data?: string | undefined;
 }
 
@@ -177,9 +177,14 @@ export class ProgressWriter {
     const some = [...this.#waiting.values()].slice(0, MAX_TASKS_PER_WRITE);
     for (const { taskId } of some) this.#waiting.delete(taskId);
     const args = some.flatMap(({ taskId, fence, percent, data }) => {
-      if (data === undefined) return [taskId, fence, percent ?? 0];
+      if (data === undefined) return [taskId, fence, percent];
       // An older node reads only the percentage, and takes an empty one for 0.
-      return [taskId, fence, `${percent ?? ""} ${sealedProgress(taskId, data, this.#seals)}`];
+      const hasPercent = percent !== 0 || Number.isFinite(Number(data));
+      return [
+        taskId,
+        fence,
+        `${hasPercent ? percent : ""} ${sealedProgress(taskId, data, this.#seals)}`,
+      ];
     });
     await callRedis(() => progressScript.run(this.#redis, this.#keys.prefix, args));
   }

@@ -275,7 +275,8 @@ export class MeshWorker {
           mayStart,
           ask: (assignment, request, signal) => calls.answer(assignment, request, signal),
           failed: (assignment, result) => this.#failed(assignment, result),
-          progress: (taskId, fence, percent, data) => progress({ taskId, fence, percent, data }),
+          progress: (taskId, fence, percent = 0, data) =>
+            progress({ taskId, fence, percent, data }),
           line: ({ taskId, fence, attempt }, line) =>
             keepLine(taskId, fence, storedLine(attempt, line)),
         }),
