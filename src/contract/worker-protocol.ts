@@ -102,11 +102,13 @@ export function isPrefetched({ assignment }: RunningTask): boolean {
   return assignment.behindSlots !== undefined;
 }
 
-/** Whether the next task of the same key must wait for this one's handler. */
+/** Whether the next task of the same ordered or debounce key must wait for this one's handler. */
 export function hasOrderedKey(
   { assignment }: RunningTask,
+  { debounce }: TaskDefinition,
   isOrdered: ((queue: string) => boolean) | undefined,
 ): boolean {
+  if (debounce !== undefined) return true;
   return assignment.concurrencyKey !== undefined && isOrdered?.(assignment.queue) === true;
 }
 

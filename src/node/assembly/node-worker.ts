@@ -40,7 +40,8 @@ export function createAgent(
     leaseMs: shortLeaseMs(config.worker),
     table: machine.table,
     definitions: machine.definitions,
-    hasOrderedKey: (running) => hasOrderedKey(running, (queue) => machine.queues.isOrdered(queue)),
+    hasOrderedKey: (running, definition) =>
+      hasOrderedKey(running, definition, (queue) => machine.queues.isOrdered(queue)),
     bornAtIndex: storage.lastIndex(),
     executor: (report, progress, mayStart, keepLine) =>
       new Executor({

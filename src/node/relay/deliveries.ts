@@ -52,7 +52,13 @@ export class Deliveries extends DefinitionQueue {
         return false;
       const definition = this.#opened(running, known);
       if (definition !== undefined)
-        batch.push(taskToRun(running, definition, hasOrderedKey(running, this.#options.isOrdered)));
+        batch.push(
+          taskToRun(
+            running,
+            definition,
+            hasOrderedKey(running, definition, this.#options.isOrdered),
+          ),
+        );
       return true;
     });
     this.#maxLength = Math.min(MESSAGE_LENGTH, 2 * this.#maxLength);

@@ -303,7 +303,7 @@ export class WorkerAgent {
       tracestate: definition.tracestate,
       after: definition.after,
       startByMs,
-      hasOrderedKey: this.#options.hasOrderedKey?.(running),
+      hasOrderedKey: this.#options.hasOrderedKey?.(running, definition),
     });
     this.executor.run(toRun);
   }
@@ -392,7 +392,7 @@ export interface WorkerAgentOptions {
   };
   readonly definitions: { get(taskId: string): TaskDefinition | undefined };
   /** Default: no task has one. */
-  readonly hasOrderedKey?: (running: RunningTask) => boolean;
+  readonly hasOrderedKey?: (running: RunningTask, definition: TaskDefinition) => boolean;
   /** Newest entry that was on disk when this process started: what it assigned ran in an older one. */
   readonly bornAtIndex: number;
   readonly executor: (

@@ -33,6 +33,17 @@ beforeAll(async () => {
       echo: ({ data, priority }) => ({ data, priority }),
       other: () => "other",
       gated: ({ data }) => new Promise((resolve) => gates.set(data, () => resolve(data))),
+      stubborn: ({ data }, { signal }) =>
+        new Promise((resolve) =>
+          signal.addEventListener("abort", () => gates.set(data, () => resolve(data))),
+        ),
+      failing: async ({ data }, ctx) => {
+        if (data === "fine") return;
+        if (Number(data) > 0)
+          await ctx.submit("failing", Number(data) - 1, { queue: "family", maxAttempts: 1 });
+        await ctx.waitForChildren();
+        throw new Error("failed");
+      },
       asleep: (_, ctx) => ctx.waitForEvent("go"),
       index: ({ data }) => {
         const { document, version } = data as { document: string; version: number };
@@ -65,6 +76,19 @@ describe("debounce", { timeout: 90_000 }, () => {
 
     expect(second).toMatchObject({ id: first.id, created: false, differs: [] });
     expect(await first.result()).toMatchObject({ data: LARGE });
+  });
+
+  test("holds the follow-up until a handler that has timed out returns", async () => {
+    const options = { debounce: { key: "slow", delayMs: 0 }, timeoutMs: 50, maxAttempts: 1 };
+    const first = await client.submit("stubborn", "timed out", options);
+    const finishFirst = await started("timed out");
+    const followUp = await client.submit("stubborn", "next", options);
+    await (await client.submit("echo", 1)).result();
+
+    expect(await client.get(first.id)).toMatchObject({ status: "running" });
+    expect(await client.get(followUp.id)).toMatchObject({ status: "scheduled" });
+    finishFirst();
+    (await started("next"))();
   });
 
   test("runs one follow-up after a running task", async () => {
