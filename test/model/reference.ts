@@ -296,7 +296,11 @@ export class Reference {
 
   isRetryable(task: Task): boolean {
     const holder = this.holder(task.spec.uniqueKey) ?? this.debouncing(task.spec);
-    return !task.isRemoved && hasFailed(task) && holder === undefined;
+    const { debounceKey } = task.spec;
+    const isSuperseded = this.tasks(({ n, phase }) => n > task.n && phase === "completed").some(
+      ({ spec }) => debounceKey !== undefined && spec.debounceKey === debounceKey,
+    );
+    return !task.isRemoved && hasFailed(task) && holder === undefined && !isSuperseded;
   }
 
   /** What a retry with dependents restores besides the task. */

@@ -61,7 +61,9 @@ export class BulkChanges {
       if (version() < TASK_CONTROL_SINCE) throw notUpgraded("action", TASK_CONTROL_SINCE);
       await changes.settled();
     }
-    const { ids, nextCursor = "" } = await this.#find({ ...request, limit }, wanted);
+    const { ids: found, nextCursor = "" } = await this.#find({ ...request, limit }, wanted);
+    const successors = await changes.successorsOf(action === TaskAction.RETRY ? found : []);
+    const ids = found.filter((id) => !successors.has(id));
     // Where to go on is part of what the first try did: a repeated call is told the same.
     const note = Buffer.from(nextCursor);
     const { known } = await family.withFirstDescendants(

@@ -29,6 +29,7 @@ const RETRY_AFTER_MS = 1_000;
 /** How long a deletion waits for tasks that have just finished to release their relatives. */
 const SETTLE_MS = 500;
 const SETTLE_POLL_MS = 20;
+const FAILED: readonly TaskStatus[] = [TaskStatus.DEAD, TaskStatus.CANCELLED];
 
 export interface TaskChangesOptions {
   readonly raft: Pick<RaftNode, "status">;
@@ -66,10 +67,10 @@ export class TaskChanges {
   /** @throws QueueError "not_found", "not_retryable", and what an operation is refused with */
   async retry({ id, operation }: RetryTaskRequest, descendantsReadAt?: number): Promise<Task> {
     const { operations } = this.#options.leadership.requireLeader();
-    const { known } = await operations.run(
-      operation,
-      this.retryCommand([id], false, { descendantsReadAt }),
-    );
+    const successor = (await this.successorsOf([id])).get(id);
+    const { known } = await (successor === undefined
+      ? operations.run(operation, this.retryCommand([id], false, { descendantsReadAt }))
+      : operations.refuse(operation, superseded(id, successor)));
     const { task, before, holder } = await this.answerTo(known);
     if (task !== undefined) return task;
     if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
@@ -130,6 +131,35 @@ export class TaskChanges {
       ? `task ${id} is still needed by its parent, a child or a dependent task: let that finish, or cancel and delete it first`
       : `task ${id} is ${statusText(before)}: cancel it first, or let it finish`;
     throw new QueueError("not_deletable", message);
+  }
+
+  /**
+   * For each failed debounced task, a newer task of its key that has completed. A retry would overwrite that
+   * task's work with older data.
+   * @throws QueueError "redis_unavailable"
+   */
+  async successorsOf(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
+    const successors = new Map<string, string>();
+    if (ids.length === 0 || this.#options.version() < TASK_CONTROL_SINCE) return successors;
+    await this.#read(async (reader) => {
+      const lookups = Array.from(await reader.getStates(ids), async ([id, state]) => {
+        const { debounce, queue, type } = definitionOf(state);
+        if (debounce === undefined || !FAILED.includes(state.status)) return;
+        const { ids: newest } = await reader.listIds({
+          debounceKey: debounce.key,
+          queues: [queue],
+          types: [type],
+          statuses: [TaskStatus.COMPLETED],
+          limit: 1,
+          patienceMs: Infinity,
+        });
+        for (const [other, { sequence }] of await reader.getStates(newest)) {
+          if (sequence > state.sequence) successors.set(id, other);
+        }
+      });
+      await Promise.all(lookups);
+    });
+    return successors;
   }
 
   /** Waits briefly until finished tasks have released the relatives that they no longer need. */
@@ -200,6 +230,11 @@ export class TaskChanges {
 
 function notFound(id: string): QueueError {
   return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
+}
+
+function superseded(id: string, successor: string): QueueError {
+  const message = `task ${successor} has completed with newer data for the debounce key of ${id}: submit a new task`;
+  return new QueueError("not_retryable", message, { field: "debounce" });
 }
 
 function statusText(status: TaskStatus): string {

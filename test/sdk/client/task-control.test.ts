@@ -91,6 +91,19 @@ describe("debounce", { timeout: 90_000 }, () => {
     (await started("next"))();
   });
 
+  test("does not retry old data after newer data has completed", async () => {
+    const options = { queue: "stale", debounce: { key: "k", delayMs: 0 }, maxAttempts: 1 };
+    const old = await client.submit("failing", 0, options);
+    await expect(old.result()).rejects.toThrow("failed");
+    await (await client.submit("failing", "fine", options)).result();
+
+    await expect(client.retry(old.id)).rejects.toMatchObject({
+      code: "not_retryable",
+      field: "debounce",
+    });
+    expect(await client.retryMany({ queue: "stale" })).toBe(0);
+  });
+
   test("runs one follow-up after a running task", async () => {
     const options = { debounce: { key: "follow", delayMs: 0 } };
     const first = await client.submit("gated", "v1", options);
