@@ -95,8 +95,9 @@ export class TaskChanges {
     const values = submissions.defineEdit(request);
     const state = await this.#stateOf(id);
     const dataOwner = state && givenPlace(definitionOf(state), FIELD.data).owner;
-    const { known } = await (dataOwner === undefined
-      ? operations.refuse(operation, notFound(id))
+    const refusal = state && pastDeadline(state, request, values.runAtMs);
+    const { known } = await (dataOwner === undefined || refusal !== undefined
+      ? operations.refuse(operation, refusal ?? notFound(id))
       : operations.run(operation, {
           $case: "edit",
           value: { taskIds: [id], ...values, dataOwner },
@@ -235,6 +236,17 @@ function notFound(id: string): QueueError {
 function superseded(id: string, successor: string): QueueError {
   const message = `task ${successor} has completed with newer data for the debounce key of ${id}: submit a new task`;
   return new QueueError("not_retryable", message, { field: "debounce" });
+}
+
+function pastDeadline(
+  { status, options: { deadlineAtMs } }: RunState,
+  { delayMs }: EditTaskRequest,
+  runAtMs = 0,
+): QueueError | undefined {
+  if (deadlineAtMs === 0 || runAtMs < deadlineAtMs || isEnd(status)) return undefined;
+  const field = delayMs === undefined ? "runAt" : "delayMs";
+  const message = `${field} must start the task before its deadline, ${new Date(deadlineAtMs).toISOString()}: choose an earlier time, or submit another task`;
+  return new QueueError("invalid_field", message, { field });
 }
 
 function statusText(status: TaskStatus): string {

@@ -228,6 +228,15 @@ describe("an edit", { timeout: 60_000 }, () => {
     expect(await client.get(postponed.id)).toMatchObject({ status: "scheduled" });
   });
 
+  test("cannot move the start past the deadline", async () => {
+    const { id } = await client.submit("echo", 1, { delayMs: HOUR_MS, deadlineMs: 2 * HOUR_MS });
+    await expect(client.edit(id, { delayMs: 3 * HOUR_MS })).rejects.toMatchObject({
+      code: "invalid_field",
+      field: "delayMs",
+    });
+    await client.cancel(id);
+  });
+
   test("cannot move the wake-up of a suspended task", async () => {
     const { id } = await client.submit("asleep", null);
     await vi.waitUntil(async () => (await client.get(id)).suspension);
