@@ -16,6 +16,7 @@ import {
   TaskAction,
 } from "../../gen/mesh/v1/task_selection.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
+import { decodeDeletePass, nextDeleteCursor } from "../../queue/redis/search/delete-passes.js";
 import type { IdPage } from "../../queue/redis/search/task-list.js";
 import type { RaftNode } from "../../raft/index.js";
 import { type ChangeableTasks, changeableBy, taskFilterOf } from "../reads/task-filter.js";
@@ -61,11 +62,13 @@ export class BulkChanges {
       if (version() < TASK_CONTROL_SINCE) throw notUpgraded("action", TASK_CONTROL_SINCE);
       await changes.settled();
     }
-    const { ids: found, nextCursor = "" } = await this.#find({ ...request, limit }, wanted);
+    const pass = action === TaskAction.DELETE ? decodeDeletePass(request.cursor) : undefined;
+    const { cursor } = pass ?? request;
+    const { ids: found, nextCursor = "" } = await this.#find({ ...request, limit, cursor }, wanted);
     const successors = await changes.successorsOf(action === TaskAction.RETRY ? found : []);
     const ids = found.filter((id) => !successors.has(id));
     // Where to go on is part of what the first try did: a repeated call is told the same.
-    const note = Buffer.from(nextCursor);
+    const note = Buffer.from(pass ? `${nextCursor} ${ids.length}` : nextCursor);
     const { known } = await family.withFirstDescendants(
       descendants ? ids : [],
       "",
@@ -75,7 +78,9 @@ export class BulkChanges {
     const { changed } = await changes.answerTo(known);
     if (action === TaskAction.CANCEL) await recall.ofCancelled(changed, known.index);
     if (descendants) await family.cancelDescendants(changed, request);
-    return { ids: [...changed], nextCursor: Buffer.from(known.note).toString() };
+    const [next = "", selected] = Buffer.from(known.note).toString().split(" ");
+    const page = { selected: Number(selected), deleted: changed.length, nextCursor: next };
+    return { ids: [...changed], nextCursor: pass ? nextDeleteCursor(pass, page) : next };
   }
 
   async #find(request: ChangeTasksRequest, filter: ChangeableTasks): Promise<IdPage> {

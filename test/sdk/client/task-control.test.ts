@@ -273,6 +273,25 @@ test(
   },
 );
 
+test.for([undefined, 1])(
+  "a bulk deletion reaches the tasks that it frees (page size %s)",
+  { timeout: 60_000 },
+  async (limit) => {
+    const root = await client.submit("failing", 2, { queue: "family", maxAttempts: 1 });
+    await expect(root.result()).rejects.toThrow("failed");
+
+    let cursor: unknown;
+    do {
+      const request = { action: "delete", filter: { queue: "family" }, limit, cursor };
+      const { status, body } = await mesh.http.call("POST", "/tasks/actions", request);
+      expect(status).toBe(200);
+      cursor = (body as { nextCursor: unknown }).nextCursor;
+    } while (cursor !== null);
+
+    expect(await client.deleteMany({ queue: "family" }, { dryRun: true })).toBe(0);
+  },
+);
+
 test(
   "retention of tasks and queues removes tasks after their results were read",
   { timeout: 60_000 },

@@ -1,5 +1,6 @@
 // The position of a bulk action, as opaque text for clients.
 import { InvalidCursor } from "../errors.js";
+import { decodeDeletePass } from "./delete-passes.js";
 import { EVERY_SEQUENCE, type SequenceRange } from "./sequence-index.js";
 import { decodeCursor, encodeCursor } from "./task-list.js";
 
@@ -40,7 +41,8 @@ export function decodeBulkCursor(cursor: string, nowMs: number): BulkCursor {
 }
 
 /** The cursor from which a dry run counts the rest of an action. @throws InvalidCursor */
-export function listCursorOf(cursor: string): string {
+export function listCursorOf(given: string): string {
+  const { cursor } = decodeDeletePass(given);
   if (!isBulkCursor(cursor)) return cursor;
   return encodeCursor(decodeBulkCursor(cursor, 0).range.below);
 }

@@ -1,0 +1,45 @@
+// Repeats a bulk deletion while that helps. A task that a relative still needs is skipped, but the same pass
+// may go on to delete the relative. The state of the pass follows the page's cursor.
+
+export interface DeletePass {
+  /** The cursor within the pass; empty at its start. */
+  readonly cursor: string;
+  readonly skipped: number;
+  /** Whether anything was deleted since the page with the first skip. */
+  readonly mayHaveFreed: boolean;
+  /** The skips of the previous pass, or 0 in the first. */
+  readonly skippedBefore: number;
+}
+
+interface DeletedPage {
+  readonly selected: number;
+  readonly deleted: number;
+  readonly nextCursor: string;
+}
+
+const FORMAT = /^([\w-]*)\.(\d{1,15})\.([01])\.(\d{1,15})$/;
+
+export function decodeDeletePass(text: string): DeletePass {
+  const [, cursor = text, skipped = 0, freed, before = 0] = FORMAT.exec(text) ?? [];
+  return {
+    cursor,
+    skipped: Number(skipped),
+    mayHaveFreed: freed === "1",
+    skippedBefore: Number(before),
+  };
+}
+
+/** Returns the client's next cursor, or "" at the end. Each further pass must skip fewer tasks, so it ends. */
+export function nextDeleteCursor(
+  pass: DeletePass,
+  { selected, deleted, nextCursor }: DeletedPage,
+): string {
+  const { skippedBefore } = pass;
+  const skipped = pass.skipped + selected - deleted;
+  if (skipped === 0 && (skippedBefore === 0 || nextCursor === "")) return nextCursor;
+  const mayHaveFreed = pass.mayHaveFreed || (skipped > 0 && deleted > 0);
+  if (nextCursor !== "")
+    return [nextCursor, skipped, Number(mayHaveFreed), skippedBefore].join(".");
+  const isRepeated = mayHaveFreed && (skippedBefore === 0 || skipped < skippedBefore);
+  return isRepeated ? `.0.0.${skipped}` : "";
+}
