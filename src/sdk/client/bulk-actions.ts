@@ -2,7 +2,7 @@
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
-import { FLAG, holdTo, TEXTS } from "../../rpc/calls/option-rules.js";
+import { FLAG, holdTo, isObject, TEXTS } from "../../rpc/calls/option-rules.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import { CALL_RULES, type CallOptions, type OpenCalls } from "./open-calls.js";
 import { requireSelectors, selectionOf, type TaskFilter } from "./task-filter.js";
@@ -30,6 +30,7 @@ export async function changeTasks(
   selection: TaskSelection,
   options: BulkCancelOptions,
 ): Promise<number> {
+  if (isObject(selection) && Array.isArray(selection.ids) && selection.ids.length === 0) return 0;
   requireSelectors(selection);
   holdTo({ dryRun: FLAG, descendants: FLAG, ...CALL_RULES }, options);
   const { ids = [], ...fields } = selection;

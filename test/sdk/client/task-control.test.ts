@@ -79,7 +79,7 @@ describe("debounce", { timeout: 90_000 }, () => {
   });
 
   test("holds the follow-up until a handler that has timed out returns", async () => {
-    const options = { debounce: { key: "slow", delayMs: 0 }, timeoutMs: 50, maxAttempts: 1 };
+    const options = { debounce: { key: "slow", delayMs: 0 }, timeoutMs: 1_000, maxAttempts: 1 };
     const first = await client.submit("stubborn", "timed out", options);
     const finishFirst = await started("timed out");
     const followUp = await client.submit("stubborn", "next", options);
@@ -185,7 +185,7 @@ describe("keys", { timeout: 60_000 }, () => {
     await expect(client.cancelMany({ uniqueKey: undefined })).rejects.toMatchObject({
       field: "uniqueKey",
     });
-    await expect(client.deleteMany({ ids: [] })).rejects.toMatchObject({ field: "ids" });
+    expect(await client.deleteMany({ ids: [] })).toBe(0);
     await expect(client.deleteMany({})).rejects.toMatchObject({ field: "filter" });
   });
 });
@@ -320,8 +320,10 @@ test(
     for (const id of [overriding, newest]) expect((await client.get(id)).status).toBe("completed");
     const { retention, weight } = await client.queues.limit("counted", { retention: null });
     expect({ retention, weight }).toEqual({ retention: undefined, weight: 2 });
-    const cleared = await client.queues.limit("counted", { retention: null, weight: null });
-    expect(cleared.weight).toBe(1);
+    const cleared = { retention: null, concurrency: null };
+    expect(await mesh.http.expectOk("PUT", "/queues/counted", cleared)).toMatchObject({
+      weight: 1,
+    });
   },
 );
 

@@ -223,31 +223,31 @@ class App:
         :param dry_run: only count them
         :param descendants: also cancel their unfinished descendants, which are not counted
         """
-        work = change_tasks(self.connection, "cancel", selected(filters), dry_run, descendants)
+        work = change_tasks(self.connection, "cancel", filters, dry_run, descendants)
         return self.connection.background.run(work)
 
     async def acancel_many(
         self, *, dry_run: bool = False, descendants: bool = False, **filters: Unpack[Selection]
     ) -> int:
-        work = change_tasks(self.connection, "cancel", selected(filters), dry_run, descendants)
+        work = change_tasks(self.connection, "cancel", filters, dry_run, descendants)
         return await self.connection.background.arun(work)
 
     def retry_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
         """Retries the dead tasks that match, and cancelled ones that `ids` or `status` select."""
-        work = change_tasks(self.connection, "retry", selected(filters), dry_run)
+        work = change_tasks(self.connection, "retry", filters, dry_run)
         return self.connection.background.run(work)
 
     async def aretry_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
-        work = change_tasks(self.connection, "retry", selected(filters), dry_run)
+        work = change_tasks(self.connection, "retry", filters, dry_run)
         return await self.connection.background.arun(work)
 
     def delete_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
         """Deletes the finished tasks that match, except those that another task still needs."""
-        work = change_tasks(self.connection, "delete", selected(filters), dry_run)
+        work = change_tasks(self.connection, "delete", filters, dry_run)
         return self.connection.background.run(work)
 
     async def adelete_many(self, *, dry_run: bool = False, **filters: Unpack[Selection]) -> int:
-        work = change_tasks(self.connection, "delete", selected(filters), dry_run)
+        work = change_tasks(self.connection, "delete", filters, dry_run)
         return await self.connection.background.arun(work)
 
     def watch(

@@ -10,9 +10,10 @@ from .connection import Connection
 from .errors import converting, invalid
 from .gen.task_selection_pb2 import ChangeTasksRequest, CountTasksRequest, TaskFilter
 from .gen.task_service_pb2 import ListTasksRequest
+from .handle import Handle
 from .listing import Listing, Page
 from .mesh import REQUIRED_VERSION, TASK_CONTROL_VERSION
-from .options import KEY, each, wire_text
+from .options import KEY, each, wire_after, wire_text
 from .task_info import Key, Status, TaskInfo
 
 PAGE = 100
@@ -22,7 +23,7 @@ MAX_IDS = 1_000
 class Selection(TypedDict, total=False):
     """The filters of `App.list`, and `ids`. It needs at least one, and none may be empty."""
 
-    ids: Sequence[str]
+    ids: Sequence[str | Handle[Any]]
     status: Status | Sequence[Status]
     type: str | Sequence[str]
     queue: str | Sequence[str]
@@ -59,7 +60,7 @@ FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "unique_key": ("unique_key", wire_text, KEY),
     "debounce_key": ("debounce_key", wire_text, KEY),
     "idempotency_key": ("idempotency_key", wire_text, KEY),
-    "ids": ("ids", each, "a list of task IDs"),
+    "ids": ("ids", wire_after, "a list of task IDs or handles"),
     "parent": ("parent", lambda id: id, "a task ID"),
     "since": ("from_ms", _epoch_ms, "a datetime"),
     "until": ("to_ms", _epoch_ms, "a datetime"),
@@ -120,9 +121,16 @@ def tasks_like(
 
 
 async def change_tasks(
-    connection: Connection, action: str, wire: TaskFilter, dry_run: bool, descendants: bool = False
+    connection: Connection,
+    action: str,
+    selection: Mapping[str, Any],
+    dry_run: bool,
+    descendants: bool = False,
 ) -> int:
     """Returns the number of tasks that were changed. The time limit applies to each page."""
+    if selection.get("ids") in ([], ()):
+        return 0
+    wire = selected(selection)
 
     async def page(part: TaskFilter, cursor: str) -> tuple[int, str]:
         await _require_versions(connection, part)
