@@ -22,6 +22,8 @@ import type { ChildrenWait, Positioned } from "./steps.js";
 /** The number of children without a key, by type. */
 type Positions = Record<string, number | undefined>;
 
+type Digests = Record<string, string | undefined>;
+
 interface Outcome extends ChildCounts {
   /** For descendants: the log index at which they were counted, and the number of direct children. */
   readonly tree?: { readonly index: number | undefined; readonly children: number };
@@ -35,6 +37,8 @@ interface Checkpoint extends Outcome {
   readonly positions?: Positions | undefined;
   /** The calls of `ctx.submit` outside steps that the wait covered, if `positions` cannot say. */
   readonly calls?: Positions | undefined;
+  /** By type, the joined digests of the data of the children without a key since the previous wait. */
+  readonly data?: Digests | undefined;
   /** Digests of the keys since the previous wait. */
   readonly keys?: readonly string[] | undefined;
   /** When the wait started, since the handler was called. Only if every step so far had a stored outcome. */
@@ -53,6 +57,9 @@ const REMOVED_CHILD = "removed-child";
 const MAX_MARKED_WAITS = 100;
 /** More would not fit into a checkpoint. */
 const MAX_CHECKPOINT_KEYS = 50_000;
+/** Bounds the digests of data in a task's record. Later children before a passed wait keep their positions. */
+const MAX_DIGESTS = 10_000;
+const DIGEST_LENGTH = 4;
 const COUNTS = ["total", "completed", "dead", "cancelled"] as const;
 
 export class Children {
@@ -73,6 +80,8 @@ export class Children {
     (Positioned<Checkpoint> & { keys?: Set<string> }) | undefined
   >();
   #keys: string[] = [];
+  readonly #digests = new Map<string, string>();
+  #digestCount = 0;
   /** False once a position may have no task of its own. */
   #arePositionsExact = true;
   #waits = 0;
@@ -111,8 +120,11 @@ export class Children {
     const { dataJson } = request;
     const call: ChildCall = { request, scope, position, after, dataJson, mayBeShared };
     if (scope !== undefined) return () => this.#sendFromStep(call);
-    if (key === undefined) this.#hasUnnamedSinceWait = true;
-    else this.#keys.push(digestOf(request));
+    if (key === undefined) {
+      this.#hasUnnamedSinceWait = true;
+      if ((this.#digestCount += 1) > MAX_DIGESTS) this.#digests.clear();
+      else this.#digests.set(type, (this.#digests.get(type) ?? "") + dataDigestOf(request));
+    } else this.#keys.push(digestOf(request));
     const wait = this.#waits + 1;
     return () => this.#track(this.#send(call, wait));
   }
@@ -123,6 +135,8 @@ export class Children {
     const calls = { ...this.#positions.get(undefined) };
     const keys = this.#keys.length <= MAX_CHECKPOINT_KEYS ? this.#keys : undefined;
     this.#keys = [];
+    const data = this.#digests.size === 0 ? undefined : Object.fromEntries(this.#digests);
+    this.#digests.clear();
     this.#hold?.release();
     this.#hold = undefined;
     const isAlone = this.#run.calls.open.size === 0 && !this.#run.failures.hasUnstored;
@@ -153,6 +167,7 @@ export class Children {
       const checkpoint: Checkpoint = {
         ...outcome,
         keys,
+        data: this.#arePositionsExact ? data : undefined,
         aloneAfterMs: isAlone ? afterMs : undefined,
         [this.#arePositionsExact ? "positions" : "calls"]: calls,
       };
@@ -264,12 +279,12 @@ export class Children {
   async #send(call: ChildCall, wait: number): Promise<ChildTask> {
     const { request, position } = call;
     const { log, replay, isProbe } = this.#run;
-    const covered = this.#checkpoint(wait)?.value.positions?.[request.type] ?? 0;
+    const isCovered = covers(this.#checkpoint(wait)?.value, call);
     // Once children are being matched, every call must account for its own.
     const isMatched =
       this.#matchings.get(undefined)?.has(request.type) === true ||
       log.findMarker(REMOVED_CHILD) !== undefined;
-    if (isProbe || (position <= covered && !isMatched)) return this.#submitAt(call, position, true);
+    if (isProbe || (isCovered && !isMatched)) return this.#submitAt(call, position, true);
     // With I/O in a parallel branch, the child may have come after the start of the wait.
     const isParallel = replay.wasOpen({ key: `${wait} waitForChildren` });
     if (!isParallel && this.#isNewBefore(wait, request, position))
@@ -372,6 +387,19 @@ export class Children {
 
 function identityOf(scope: StepScope | undefined, position: number): string {
   return scope === undefined ? `#${position}` : `step ${JSON.stringify(scope.name)} #${position}`;
+}
+
+/** Whether a finished wait covers a child at the call's position, with the same data if that is recorded. */
+function covers(checkpoint: Checkpoint | undefined, { request, position }: ChildCall): boolean {
+  const last = checkpoint?.positions?.[request.type] ?? 0;
+  if (!(position <= last)) return false;
+  const digests = checkpoint?.data?.[request.type] ?? "";
+  const offset = digests.length - DIGEST_LENGTH * (last - position + 1);
+  return offset < 0 || digests.startsWith(dataDigestOf(request), offset);
+}
+
+function dataDigestOf({ dataJson }: ChildRequest): string {
+  return shortDigest(dataJson).slice(0, DIGEST_LENGTH);
 }
 
 function markerOf(wait: number, revision = 0): string {

@@ -7,7 +7,7 @@ import { monotonicMs } from "./virtual-clock.js";
 
 vi.mock("../../../src/worker/attempts/real-time.js", () => import("./virtual-clock.js"));
 
-const PAUSES = ["sleep", "event", "children", "retry", "step"] as const;
+const PAUSES = ["sleep", "event", "children", "a passed wait", "retry", "step"] as const;
 type Pause = (typeof PAUSES)[number];
 
 /**
@@ -15,18 +15,24 @@ type Pause = (typeof PAUSES)[number];
  * "@" stands for the time. Returns the children's names, and the names of the children that each call got.
  */
 async function deploy(before: string, after: string, pause: Pause) {
+  let hasPassed = false;
   const task: SimulatedTask = new SimulatedTask(async (ctx) => {
+    const isDeployed = pause === "a passed wait" ? hasPassed : ctx.fence > 1;
     const got: string[] = [];
     const submit = async (name: string) => {
       const { id } = await ctx.submit("pay", name.replace("@", ` ${monotonicMs()}`));
       return nameOf(task.childData.get(id));
     };
-    for (const word of (ctx.fence === 1 ? before : after).split(" ")) {
+    for (const word of (isDeployed ? after : before).split(" ")) {
       if (word !== "|") got.push(...(await Promise.all(word.split("+").map(submit))));
       else if (pause === "sleep") await ctx.sleep("nap", 2_000);
       else if (pause === "event") await ctx.waitForEvent("go");
       else if (pause === "children") await ctx.waitForChildren();
-      else {
+      else if (pause === "a passed wait") {
+        await ctx.waitForChildren();
+        hasPassed = true;
+        await ctx.sleep("nap", 2_000);
+      } else {
         if (pause === "step") await ctx.step("work", () => 1);
         if (ctx.fence === 1) throw new Error("failed");
       }
@@ -56,7 +62,10 @@ describe.for(PAUSES)("with a pause for %s", (pause) => {
     ["a@+b+c@ | a@+b", "a@+b+c@ | a@+b", "a b c a b", "a b c a b"],
     ["a a | a", "a a | a", "a a a", "a a a"],
   ] as const)("%s continues as %s", async ([before, after, children, result]) => {
-    expect(await deploy(before, after, pause)).toEqual({ children, result });
+    const isAdded = before.length < after.length && pause === "a passed wait";
+    expect(await deploy(before, after, pause)).toMatchObject(
+      isAdded ? { children: "a b", result: DIVERGED } : { children, result },
+    );
   });
 
   test.for([
