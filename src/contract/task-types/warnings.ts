@@ -33,7 +33,7 @@ export function warnOfChangedChild(childType: string): void {
   warnOnce(
     "TASKMESH_CHILD_CHANGED",
     `ctx.submit("${childType}") was ignored, because an earlier run submitted different data at the same position. ` +
-      "Give each child a stable { key }",
+      "Give each child a stable { key }, in new tasks only: a key makes it another child",
   );
 }
 

@@ -16,6 +16,8 @@ const CAUSE = "taskmesh:cause";
 /** The names of the properties that were not stored. */
 const OMITTED = "taskmesh:omitted";
 const MAX_OMITTED_LENGTH = 100;
+/** These are often not enumerable, or are getters of the class. */
+const HIDDEN = ["cause", "response"];
 const STANDARD = new Set(["name", "message", "stack"]);
 
 export const LOST_CLASS =
@@ -80,7 +82,7 @@ function storedForm(error: unknown, causes: number, data: ErrorData): StoredErro
   const cause = propertyOf(error, "cause");
   const hasCause = causes > 0 && cause instanceof Error;
   const isOther = (key: string): boolean => !STANDARD.has(key) && !(hasCause && key === "cause");
-  const keys = new Set([...Object.keys(error ?? {}).slice(0, MAX_PROPERTIES), ...CODES, "cause"]);
+  const keys = new Set([...Object.keys(error ?? {}).slice(0, MAX_PROPERTIES), ...CODES, ...HIDDEN]);
   const properties = new Map(
     [...keys]
       .filter(isOther)

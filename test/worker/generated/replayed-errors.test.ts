@@ -58,6 +58,14 @@ describe.for(["step", "submit", "return"] as const)("a replay fails before anoth
   });
 });
 
+test("a response is stored even if it is not enumerable", () => {
+  const error = Object.defineProperty(new Error("failed"), "response", {
+    value: { statusCode: 404 },
+  });
+
+  expect(restoreError(serializeError(error)).error).toHaveProperty("response.statusCode", 404);
+});
+
 test("the stored data is bounded, and has no credentials", () => {
   const wide: Record<string, unknown> = { accessToken: "hidden" };
   for (let key = 0; key < 100; key += 1) wide[key] = { text: "x".repeat(1_000), wide };
