@@ -33,7 +33,7 @@ beforeAll(async () => {
       echo: ({ data, priority }) => ({ data, priority }),
       other: () => "other",
       gated: ({ data }) => new Promise((resolve) => gates.set(data, () => resolve(data))),
-      stubborn: ({ data }, { signal }) =>
+      slowToStop: ({ data }, { signal }) =>
         new Promise((resolve) =>
           signal.addEventListener("abort", () => gates.set(data, () => resolve(data))),
         ),
@@ -80,9 +80,9 @@ describe("debounce", { timeout: 90_000 }, () => {
 
   test("holds the follow-up until a handler that has timed out returns", async () => {
     const options = { debounce: { key: "slow", delayMs: 0 }, timeoutMs: 1_000, maxAttempts: 1 };
-    const first = await client.submit("stubborn", "timed out", options);
+    const first = await client.submit("slowToStop", "timed out", options);
     const finishFirst = await started("timed out");
-    const followUp = await client.submit("stubborn", "next", options);
+    const followUp = await client.submit("slowToStop", "next", options);
     await (await client.submit("echo", 1)).result();
 
     expect(await client.get(first.id)).toMatchObject({ status: "running" });
