@@ -197,6 +197,13 @@ test("tasks that wait while the key changes run with what they were given", asyn
 }, 60_000);
 
 test("a node without the key says so, runs nothing that it cannot read, and loses nothing", async () => {
+  const yearly = { cron: "@yearly", task: { type: "process", data: SECRET } };
+  await mesh.http.expectOk("POST", "/schedules/sync", { owner: "app", schedules: { yearly } });
+  const ran = await mesh.http.expectOk<{ id: string }>("POST", "/schedules/yearly/run");
+  expect(ran).toMatchObject({ data: SECRET });
+  expect((await mesh.http.ended(ran.id)).result).toEqual({ output: `Processed: ${SECRET}` });
+  expect(filesWith(SECRET, mesh.config.nodes.dataDir)).toEqual([]);
+
   const node = await mesh.follower();
   await mesh.stopNode(node);
   await mesh.startNode(node, { encryption: {} });
@@ -214,13 +221,6 @@ test("a node without the key says so, runs nothing that it cannot read, and lose
   expect([known?.data, known?.unopened]).toEqual(['"Ada"', undefined]);
   expect(seen?.unopened).toMatch(/this node does not have/);
   expect(JSON.parse(seen?.data ?? "")).toMatch(/this node does not have/);
-
-  const yearly = { cron: "@yearly", task: { type: "process", data: SECRET } };
-  await mesh.http.expectOk("POST", "/schedules/sync", { owner: "app", schedules: { yearly } });
-  const ran = await mesh.http.expectOk<{ id: string }>("POST", "/schedules/yearly/run");
-  expect(ran).toMatchObject({ data: SECRET });
-  expect((await mesh.http.ended(ran.id)).result).toEqual({ output: `Processed: ${SECRET}` });
-  expect(filesWith(SECRET, mesh.config.nodes.dataDir)).toEqual([]);
 
   await mesh.http.expectOk("POST", "/cluster/transfer", { to: node });
   const unreadable = await mesh.http.expectOk<typeof yearly>("GET", "/schedules/yearly");

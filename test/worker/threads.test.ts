@@ -121,6 +121,7 @@ describe("a handler in a thread", () => {
         priority: 5,
         attempt: 3,
         metadata: {},
+        createdAt: expect.any(String),
       },
       fence: 12,
       attempt: 3,
