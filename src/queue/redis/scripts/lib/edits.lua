@@ -94,9 +94,10 @@ setmetatable(edits, { __index = function(_, name)
 
   -- The newest unfinished task of a debounce key. The set may still list tasks that this batch finished.
   function edits.newest_of(key)
-    local ids = redis.call("ZREVRANGE", DEBOUNCING .. key, 0, -1)
+    local ids = redis.call("ZRANGE", DEBOUNCING .. key, 0, -1)
     load(ids)
-    for _, id in ipairs(ids) do
+    for i = #ids, 1, -1 do
+      local id = ids[i]
       if tasks[id] and not has_ended(tasks[id]) then return id end
     end
   end
