@@ -18,7 +18,7 @@ import { submissionFrom } from "../../src/gateway/submissions/submission-schema.
 import { TaskToRun } from "../../src/gen/mesh/v1/external_worker_service.js";
 import { BackoffType, Task, TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { SubmitTaskRequest } from "../../src/gen/mesh/v1/task_service.js";
-import { defineTask } from "../../src/queue/task/define-task.js";
+import { defineTask } from "../../src/contract/input/define-task.js";
 import { isAlike, taskFromLog } from "../../src/queue/task/task-from-log.js";
 import { outcomeOf } from "../../src/rpc/calls/submission-outcome.js";
 import { submissionOf } from "../../src/rpc/calls/submission.js";

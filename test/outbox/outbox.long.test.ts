@@ -348,6 +348,8 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     test.for([
       ["data.text", () => outbox.submit(pool, "process", { text: 1 as never })],
       ["delayMs", () => outbox.submit(pool, "process", data, { delayMs: -1 })],
+      ["priority", () => outbox.submit(pool, "process", data, { priority: 99 })],
+      ["queue", () => outbox.submit(pool, "process", data, { queue: "a b" })],
       ["transaction", () => outbox.submit({} as never, "process", data)],
       ["tasks", () => outbox.submitMany(pool, [null as never])],
       ["pollMs", () => relay({ pollMs: 0 })],

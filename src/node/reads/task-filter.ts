@@ -13,7 +13,7 @@ import {
 import type { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
 import type { Order } from "../../queue/redis/search/sequence-index.js";
 import type { TaskFilter } from "../../queue/redis/search/task-filter.js";
-import { checkedConcurrencyKey, checkedKey } from "../../queue/task/define-task.js";
+import { checkedConcurrencyKey, checkedKey } from "../../contract/input/define-task.js";
 
 const NO_FILTER = AskedFilter.decode(new Uint8Array());
 

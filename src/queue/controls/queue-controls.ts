@@ -20,7 +20,7 @@ import {
 import { notUpgraded } from "../../contract/input/mesh-versions.js";
 import { hasRetention, isRetentionOnly } from "../../contract/resources/queue.js";
 import { KEYS_SINCE, SPOKEN_VERSION, TASK_CONTROL_SINCE } from "../state/mesh-version.js";
-import { checkedRetention } from "../task/define-task.js";
+import { checkedRetention } from "../../contract/input/define-task.js";
 import {
   DEFAULT_WEIGHT,
   MAX_CONFIGURED_QUEUES,

@@ -20,7 +20,7 @@ import type { LossRules } from "../task/attempt-ending.js";
 import type { RetentionReader, RetentionSettings } from "./retention.js";
 import type { ResumableSuspensions } from "../state/resumable-suspensions.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
-import type { SubmissionDefaults } from "../task/define-task.js";
+import type { SubmissionDefaults } from "../../contract/input/define-task.js";
 import type { SubmissionReader } from "./known-tasks.js";
 import type { Seals } from "../../security/encryption/seals.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";

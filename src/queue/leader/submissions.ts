@@ -13,7 +13,11 @@ import { bulkBytes, ITEM_CREDIT_BYTES } from "../../contract/input/request-limit
 import { isUnserved } from "../redis/errors.js";
 import { asSpoken, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
 import { SPOKEN_VERSION } from "../state/mesh-version.js";
-import { defineEdit, defineTask, type SubmissionDefaults } from "../task/define-task.js";
+import {
+  defineEdit,
+  defineTask,
+  type SubmissionDefaults,
+} from "../../contract/input/define-task.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "./entry-proposer.js";
 import { type Intake, type Release } from "./intake.js";

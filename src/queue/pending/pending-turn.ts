@@ -2,7 +2,7 @@
 // keys in turn; within a key, the oldest task. Anything that cannot start now is skipped.
 import { FairShare, type QueueGate } from "../controls/queue-gates.js";
 import { keyOf } from "../task/backlog-query.js";
-import { MAX_PRIORITY } from "../task/define-task.js";
+import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { isOverdue, type PendingTask } from "../task/pending-task.js";
 import type { Flow } from "./flow.js";
 import { HeadHeap } from "./head-heap.js";

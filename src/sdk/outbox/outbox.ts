@@ -1,7 +1,11 @@
 // Writes tasks to the outbox table on the caller's transaction. It needs no driver and no mesh.
+import { QueueError } from "../../contract/errors.js";
+import { defineTask, type SubmissionDefaults } from "../../contract/input/define-task.js";
 import { withDefaults } from "../../contract/task-types/define-tasks.js";
 import type { DataOf, SubmitOptions, TaskTypes } from "../../contract/task-types/index.js";
-import { invalidField } from "../../rpc/calls/client-errors.js";
+import { BackoffType } from "../../gen/mesh/v1/task.js";
+import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { invalidField, RefusedError } from "../../rpc/calls/client-errors.js";
 import { holdTo, isArray, isObject } from "../../rpc/calls/option-rules.js";
 import { dataTextOf, submissionOf } from "../../rpc/calls/submission.js";
 import { taskIds } from "../../rpc/transport/task-ids.js";
@@ -35,6 +39,13 @@ export interface Outbox<Types extends TaskTypes = TaskTypes> {
 }
 
 // All values are text, so that no driver encodes the JSON a second time.
+/** Valid defaults. The real ones, and the size limit, are settings of the mesh. */
+const ANY_MESH: SubmissionDefaults = {
+  maxAttempts: 1,
+  backoff: { type: BackoffType.FIXED, delayMs: 1, maxMs: 1, jitter: 0 },
+  maxDataBytes: Infinity,
+};
+
 const INSERT = `INSERT INTO taskmesh_outbox (id, type, data, options)
 SELECT id, type, data::json, options::jsonb
 FROM json_to_recordset($1::text::json) AS task (id text, type text, data text, options text)`;
@@ -50,9 +61,12 @@ export function createOutbox<const Types extends TaskTypes = TaskTypes>(
     const declared = options.tasks?.[type];
     const resolved = withDefaults(declared, given);
     const data = await dataTextOf(type, value, declared);
-    const { traceparent, tracestate } = submissionOf(type, data, resolved);
+    const request = submissionOf(type, data, resolved);
+    const id = newId();
+    validate(request, id);
+    const { traceparent, tracestate } = request;
     const stored = { ...resolved, traceparent: traceparent || undefined, tracestate };
-    return { id: newId(), type, data, options: JSON.stringify(stored) };
+    return { id, type, data, options: JSON.stringify(stored) };
   }
 
   return {
@@ -70,6 +84,16 @@ export function createOutbox<const Types extends TaskTypes = TaskTypes>(
       return rows.map(({ id }) => id);
     },
   };
+}
+
+/** Applies the mesh's rules now, because the relay would reject the row only after the commit. */
+function validate(request: SubmitTaskRequest, id: string): void {
+  try {
+    defineTask(request, id, Date.now(), ANY_MESH);
+  } catch (error) {
+    if (!(error instanceof QueueError)) throw error;
+    throw new RefusedError("invalid_field", error.message, { field: error.field });
+  }
 }
 
 async function insert(transaction: Transaction, rows: readonly object[]): Promise<void> {

@@ -7,7 +7,7 @@ import type { SubmitTaskRequest } from "../../../src/gen/mesh/v1/task_service.js
 import { DefinitionCache } from "../../../src/queue/state/definition-cache.js";
 import { endingOf, endingOfLoss, retryDelayMs } from "../../../src/queue/task/attempt-ending.js";
 import { LEASE_LOST, RESTARTED } from "../../../src/contract/worker-protocol.js";
-import { defineTask } from "../../../src/queue/task/define-task.js";
+import { defineTask } from "../../../src/contract/input/define-task.js";
 import {
   BACKOFF,
   NOW_MS,

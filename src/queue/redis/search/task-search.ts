@@ -4,7 +4,7 @@ import type { Redis } from "ioredis";
 import { KeyScope, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { Seals } from "../../../security/encryption/seals.js";
 import { scopedKey } from "../../state/definition-rules.js";
-import { MAX_PRIORITY } from "../../task/define-task.js";
+import { MAX_PRIORITY } from "../../../contract/input/define-task.js";
 import { callRedis } from "../errors.js";
 import { type RedisKeys, laneName } from "../keys.js";
 import { runPipeline } from "../pipeline.js";

@@ -1,7 +1,7 @@
 // From what a client asked for to a task with every default resolved, or to the refusal that names
 // the field at fault.
 import type { EditCommand } from "../../gen/mesh/v1/command.js";
-import type { Complete } from "../../contract/resources/fields.js";
+import type { Complete } from "../resources/fields.js";
 import {
   type AdoptionScope,
   type Backoff,
@@ -13,13 +13,13 @@ import {
   type TaskRetention,
 } from "../../gen/mesh/v1/task.js";
 import type { EditTaskRequest, SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
-import { requireThat } from "../../contract/errors.js";
-import { jsonFaultOf } from "../../contract/input/json-text.js";
-import { DEFAULT_QUEUE, isName, NAME_RULE, isUlid } from "../../contract/input/identifiers.js";
-import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
-import { SUBMISSION_LIMITS as LIMITS } from "../../contract/input/request-limits.js";
-import { timestampMs } from "../../contract/input/date-time.js";
-import { boundedTracestate } from "../../contract/input/tracestate.js";
+import { requireThat } from "../errors.js";
+import { jsonFaultOf } from "./json-text.js";
+import { DEFAULT_QUEUE, isName, NAME_RULE, isUlid } from "./identifiers.js";
+import { isPlain, PLAIN_RULE } from "./text-rule.js";
+import { SUBMISSION_LIMITS as LIMITS } from "./request-limits.js";
+import { timestampMs } from "./date-time.js";
+import { boundedTracestate } from "./tracestate.js";
 import { type Payload, payloadText } from "../../wire/payload.js";
 
 export const DEFAULT_PRIORITY = 5;
