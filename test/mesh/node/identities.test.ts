@@ -178,7 +178,7 @@ test("a gateway that finds nodes of another mesh at its addresses says so", asyn
   expect(answer.status).toBe(503);
   expect(await answer.json()).toMatchObject({
     code: "wrong_node",
-    detail: "node n1 belongs to mesh test, but the caller belongs to mesh another",
+    detail: "not accepted: node n1 belongs to mesh test, but the caller belongs to mesh another",
   });
   await gateway.stop();
 });
