@@ -161,6 +161,7 @@ class Simulation:
             assigned = TaskToRun(
                 task_id="test", fence=self.mesh.fence, attempt=attempt, resumed=bool(self.runs)
             )
+            assigned.created_at_ms = 1
             assigned.resumed |= bool(self.mesh.steps)
             current, began = current_of(assigned), self.clock.now
             running = asyncio.create_task(prepare_and_run(task, assigned, current))
