@@ -11,7 +11,7 @@ test("a node that the leader has never heard shows neither slots nor a process",
     state: "lost",
     labels: [],
   } as const;
-  const unknown = { running: 0, concurrency: 0, completed: 7, failed: 0, pid: 0 };
+  const unknown = { running: 0, concurrency: 0, completed: 7, failed: 0, pid: 0, host: "" };
 
   const [, line] = workerTable([{ ...(WORKER.sample as WorkerJson), ...silent, ...unknown }]);
 

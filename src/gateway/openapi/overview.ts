@@ -56,7 +56,9 @@ const worker = z.object({
   pid: count,
   state: z.enum(["active", "draining", "drained", "lost", "unknown"]),
   paused: z.boolean(),
-  heldTypes: z.array(z.string()).describe("Types that it cannot start now."),
+  heldTypes: z
+    .array(z.string())
+    .meta({ description: "Types that it cannot start now.", examples: [[]] }),
   attachedBy: aNode.nullable(),
   running: count,
   concurrency: count,
