@@ -86,7 +86,7 @@ describe.each(["thread", "process"] as const)("a handler host that is a %s", (is
         priority: 5,
         attempt: 3,
         metadata: {},
-        createdAt: expect.any(String),
+        createdAt: expect.any(String) as unknown,
       },
       fence: 12,
       attempt: 3,

@@ -121,7 +121,7 @@ describe("a handler in a thread", () => {
         priority: 5,
         attempt: 3,
         metadata: {},
-        createdAt: expect.any(String),
+        createdAt: expect.any(String) as unknown,
       },
       fence: 12,
       attempt: 3,
