@@ -19,6 +19,16 @@ local function place_of(sequence)
   return string.char(64 + #sequence) .. sequence
 end
 
+-- Returns the protobuf varint at a position, and the position after it.
+local function varint_at(bytes, at)
+  local value, scale = 0, 1
+  repeat
+    local part = string.byte(bytes, at)
+    value, scale, at = value + part % 128 * scale, scale * 128, at + 1
+  until part < 128
+  return value, at
+end
+
 -- Returns the line of a task, and its concurrency key or "". The stored definition is the only source
 -- that data of every release has. Its fields are varints or length-delimited, in number order.
 local function line_and_key(state)

@@ -9,17 +9,10 @@ local AFTER_TAG, POLICY_TAG, POLICY_RUN = 258, 264, 2 -- protobuf tags of TaskDe
 -- Returns the task's `after`, and its value for CANCELS. Options lose both once it has stopped waiting.
 local function dependencies_of(state)
   local bytes, at, ids = state[DEFINITION], 1, {}
-  local function varint()
-    local value, scale = 0, 1
-    repeat
-      local part = string.byte(bytes, at)
-      value, scale, at = value + part % 128 * scale, scale * 128, at + 1
-    until part < 128
-    return value
-  end
   while at < #bytes do
-    local tag = varint()
-    local value = varint()
+    local tag, value
+    tag, at = varint_at(bytes, at)
+    value, at = varint_at(bytes, at)
     if tag >= POLICY_TAG then return ids, (tag == POLICY_TAG and value == POLICY_RUN) and 0 or 1 end
     if tag == AFTER_TAG then ids[#ids + 1] = string.sub(bytes, at, at + value - 1) end
     if tag % 8 == 2 then at = at + value end

@@ -1,6 +1,7 @@
 -- Changes to a task that is waiting: an edit, and the merging of debounced submissions. Both rewrite its
 -- stored definition. Most calls need neither, so the functions are defined on first use.
 --- @include "outcome.lua"
+--- @include "backlog-index.lua"
 --- @include "flush.lua"
 --- @include "kept-keys.lua"
 local DATA_TAG, PRIORITY_TAG, EDITED_TAG = 26, 40, 392 -- protobuf tags of TaskDefinition
@@ -13,18 +14,11 @@ setmetatable(edits, { __index = function(_, name)
   -- Where a field starts, and the position after it. Both are where it belongs if it is absent.
   local function span_of(bytes, tag)
     local at = 1
-    local function varint()
-      local value, scale = 0, 1
-      repeat
-        local part = string.byte(bytes, at)
-        value, scale, at = value + part % 128 * scale, scale * 128, at + 1
-      until part < 128
-      return value
-    end
     while at <= #bytes do
-      local start, found = at, varint()
+      local start, found, value = at
+      found, at = varint_at(bytes, at)
       if found > tag then return start, start end
-      local value = varint()
+      value, at = varint_at(bytes, at)
       if found % 8 == 2 then at = at + value end
       if found == tag then return start, at end
     end
