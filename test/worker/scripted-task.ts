@@ -74,6 +74,7 @@ export class ScriptedTask {
     }
     if (request.kind === "existing")
       return { kind: "existing", children: request.children.map(() => null) };
+    if (request.kind === "siblings") return { kind: "siblings", children: [] };
     if (request.kind === "childCounts") {
       const counts = request.relation === "children" ? this.counts : this.descendants;
       return { kind: "childCounts", counts, incomplete: this.incomplete };

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from itertools import count, permutations
 from typing import Any
 
 import pytest
@@ -32,6 +33,43 @@ def test_a_new_step_cannot_add_a_child(seed: int) -> None:
     with pytest.raises(AssertionError, match="ReplayDivergedError"):
         simulation.run(handler)
     assert len(simulation.mesh._child_ends) == 1
+
+
+IDENTITIES = {
+    "no key": lambda app: app.asubmit("pay"),
+    "a key": lambda app: app.asubmit("pay", key="one"),
+    "another key": lambda app: app.asubmit("pay", key="two"),
+    "a step": lambda app: current_task().astep("submit", submit, app, "pay"),
+    "another step": lambda app: current_task().astep("renamed", submit, app, "pay"),
+}
+
+
+@pytest.mark.parametrize("wait", ["sleep", "children"])
+@pytest.mark.parametrize(("before", "after"), list(permutations(IDENTITIES, 2)))
+def test_a_child_with_another_identity_does_not_run_twice(before, after, wait) -> None:
+    simulation, runs = Simulation(1), count()
+
+    async def handler() -> None:
+        ctx = current_task()
+        await IDENTITIES[after if next(runs) else before](simulation.app)
+        await (ctx.asleep("pause", 60) if wait == "sleep" else ctx.await_for_children())
+
+    with pytest.raises(AssertionError, match="ReplayDivergedError"):
+        simulation.run(handler)
+    assert len(simulation.mesh._child_ends) == 1
+
+
+def test_steps_can_submit_the_same_child_again() -> None:
+    simulation = Simulation(1)
+
+    async def handler() -> None:
+        ctx = current_task()
+        for day in range(3):
+            await ctx.astep(f"remind {day}", submit, simulation.app, "remind")
+            await ctx.asleep(f"day {day}", 60)
+
+    simulation.run(handler)
+    assert len(simulation.mesh._child_ends) == 3
 
 
 def test_a_new_blocking_step_cannot_add_a_child() -> None:

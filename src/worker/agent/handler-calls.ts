@@ -34,6 +34,7 @@ import {
   type RelatedPage,
   type RelatedRequest,
   shortDigest,
+  type Sibling,
   type StoredResult,
 } from "../attempts/mesh-requests.js";
 import type { StoredStep } from "../attempts/step-log.js";
@@ -46,6 +47,9 @@ const MAX_RESULTS_BYTES = 4 * 1_048_576;
 const RETRY_MS = 200;
 /** Older nodes cannot list results, and allow this many dependencies. */
 const MAX_SINGLE_READS = 100;
+/** Limits the children whose data a replay compares with a new one, and the reads in flight. */
+const MAX_SIBLINGS = 10_000;
+const SIBLINGS_PER_PAGE = 100;
 const RELATIONS = {
   children: TaskRelation.CHILDREN,
   descendants: TaskRelation.DESCENDANTS,
@@ -127,6 +131,8 @@ export class HandlerCalls {
         const children = await Promise.all(ids.map((id) => this.#existing(task, id, signal)));
         return { kind: "existing", children };
       }
+      case "siblings":
+        return { kind: "siblings", children: await this.#siblings(task, asked.type, signal) };
       case "results":
         return { kind: "results", results: await this.#results(task, signal) };
       case "related":
@@ -176,6 +182,22 @@ export class HandlerCalls {
     if (child === undefined || child.payloadHidden === true || child.unopened !== undefined)
       return null;
     return { digest: shortDigest(child.data), createdAtMs: child.createdAtMs };
+  }
+
+  async #siblings(parent: AskingTask, type: string, signal: AbortSignal): Promise<Sibling[]> {
+    const siblings: Sibling[] = [];
+    let cursor = "";
+    do {
+      const next = { relation: "children", cursor } as const;
+      const page = await this.#listResults(parent, next, SIBLINGS_PER_PAGE, signal);
+      const read = async ({ id }: { id: string }): Promise<void> => {
+        const child = await this.#existing(parent, id, signal);
+        if (child !== null) siblings.push({ id, digest: child.digest });
+      };
+      await Promise.all(page.results.filter((child) => child.type === type).map(read));
+      cursor = page.nextCursor;
+    } while (cursor !== "" && siblings.length < MAX_SIBLINGS);
+    return siblings;
   }
 
   #minIndex(task: AskingTask): number {

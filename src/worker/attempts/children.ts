@@ -14,6 +14,7 @@ import {
 import { type ChildRequest, type MeshRequests, shortDigest } from "./mesh-requests.js";
 import { DEFAULT_MAX_RESULT_BYTES, jsonText } from "./outcome.js";
 import { monotonicMs, startTimer } from "./real-time.js";
+import { renamed, RenamedChildren } from "./renamed-children.js";
 import { maxWaitMs, ReplayDivergedError } from "./replay.js";
 import { never, type RunState } from "./run-state.js";
 import type { StepScope } from "./step-function.js";
@@ -65,12 +66,13 @@ const COUNTS = ["total", "completed", "dead", "cancelled"] as const;
 export class Children {
   readonly #mesh: MeshRequests;
   readonly #run: RunState;
+  readonly #renamed: RenamedChildren;
   /** By step and type. */
   readonly #matchings = new Map<StepScope | undefined, Map<string, ChildMatching<ChildCall>>>();
   /** By name, the first call of each step that has submitted a child in this run. */
   readonly #firstScopes = new Map<string, StepScope>();
   #hasRejection = false;
-  #hasUnnamedSinceWait = false;
+  #hasChildSinceWait = false;
   /** Each step counts separately, because a replay skips its submissions. */
   readonly #positions = new Map<StepScope | undefined, Positions>();
   readonly #submitting = new Set<Promise<unknown>>();
@@ -91,6 +93,7 @@ export class Children {
   constructor(mesh: MeshRequests, run: RunState) {
     this.#run = run;
     this.#mesh = mesh;
+    this.#renamed = new RenamedChildren(mesh, run);
   }
 
   /** Gives the child its identity, and returns the function that submits it. See `HandlerContext.submit`. */
@@ -119,9 +122,9 @@ export class Children {
     const mayBeShared = others.uniqueKey !== undefined;
     const { dataJson } = request;
     const call: ChildCall = { request, scope, position, after, dataJson, mayBeShared };
+    this.#hasChildSinceWait = true;
     if (scope !== undefined) return () => this.#sendFromStep(call);
     if (key === undefined) {
-      this.#hasUnnamedSinceWait = true;
       if ((this.#digestCount += 1) > MAX_DIGESTS) this.#digests.clear();
       else this.#digests.set(type, (this.#digests.get(type) ?? "") + dataDigestOf(request));
     } else this.#keys.push(digestOf(request));
@@ -141,8 +144,8 @@ export class Children {
     this.#hold = undefined;
     const isAlone = this.#run.calls.open.size === 0 && !this.#run.failures.hasUnstored;
     const afterMs = Math.round(monotonicMs() - this.#run.options.startedAtMs);
-    let needsMarker = this.#hasUnnamedSinceWait && number <= MAX_MARKED_WAITS;
-    this.#hasUnnamedSinceWait = false;
+    let needsMarker = this.#hasChildSinceWait && number <= MAX_MARKED_WAITS;
+    this.#hasChildSinceWait = false;
     const check = async (): Promise<Positioned<FinishedChildren> | undefined> => {
       await Promise.allSettled(this.#submitting);
       const stored = this.#checkpoint(number);
@@ -227,7 +230,9 @@ export class Children {
   async #track(submission: Promise<ChildTask>): Promise<ChildTask> {
     this.#submitting.add(submission);
     try {
-      return await submission;
+      const child = await submission;
+      this.#renamed.claim(child.id);
+      return child;
     } catch (error) {
       this.#arePositionsExact = false;
       if (!this.#hasRejection) void this.#mark(REJECTED_CHILD);
@@ -294,17 +299,32 @@ export class Children {
 
   async #submit(call: ChildCall): Promise<ChildTask> {
     const matching = this.#matchingFor(call);
-    if (matching === undefined) return this.#mesh.submit(call.request);
+    if (matching === undefined) return this.#submitUnmatched(call);
     const placement = await matching.place(call);
-    if (placement === undefined || this.#run.isAbandoned) {
-      // The run waits for the functions of its steps before it ends.
-      if (call.scope === undefined) return never();
-      throw new AttemptAborted("superseded");
-    }
+    if (placement === undefined || this.#run.isAbandoned) return abandoned(call);
     const { position, exists, displaced } = placement;
     if (position !== call.position) this.#arePositionsExact = false;
     if (displaced !== undefined) await this.#submitAt(displaced.call, displaced.position, false);
-    return this.#submitAt(call, position, exists);
+    return exists ? this.#submitAt(call, position, true) : this.#submitNew(call, position);
+  }
+
+  async #submitUnmatched(call: ChildCall): Promise<ChildTask> {
+    const { request, position } = call;
+    if (!this.#mayBeRenamed(call)) return this.#mesh.submit(request);
+    const [child] = await this.#mesh.existing(request.type, [request.child]);
+    return child ? this.#submitAt(call, position, true) : this.#submitNew(call, position);
+  }
+
+  async #submitNew(call: ChildCall, position: number): Promise<ChildTask> {
+    if (!this.#mayBeRenamed(call) || !(await this.#renamed.hasTwin(call.request)))
+      return this.#submitAt(call, position, false);
+    void this.#diverge(renamed(call.request));
+    return abandoned(call);
+  }
+
+  /** A child with a unique key may be another task, which no lookup by identity finds. */
+  #mayBeRenamed(call: ChildCall): boolean {
+    return !call.mayBeShared && this.#renamed.isBehindRecord;
   }
 
   #submitAt({ request, scope }: ChildCall, position: number, exists: boolean): Promise<ChildTask> {
@@ -383,6 +403,11 @@ export class Children {
     }
     return counts;
   }
+}
+
+/** A run that has ended waits for the functions of its steps, so a call inside one must settle. */
+function abandoned({ scope }: ChildCall): Promise<never> {
+  return scope === undefined ? never() : Promise.reject(new AttemptAborted("superseded"));
 }
 
 function identityOf(scope: StepScope | undefined, position: number): string {

@@ -15,6 +15,8 @@ import type { StopOrder } from "./stop-order.js";
 export type MeshRequest =
   | ChildRequest
   | ExistingRequest
+  /** Lists the task's children of a type. */
+  | { readonly kind: "siblings"; readonly type: string }
   | ResultsRequest
   | RelatedRequest
   | { readonly kind: "childCounts"; readonly relation: Offspring }
@@ -73,6 +75,10 @@ export interface ExistingChild {
   readonly createdAtMs: number;
 }
 
+export interface Sibling extends Pick<ExistingChild, "digest"> {
+  readonly id: string;
+}
+
 export function shortDigest(text: string): string {
   return createHash("sha256").update(text).digest("base64url").slice(0, 8);
 }
@@ -92,6 +98,7 @@ export type MeshAnswer =
   | { readonly kind: "submitted"; readonly id: string }
   /** Null for a child that does not exist, or whose data cannot be read. */
   | { readonly kind: "existing"; readonly children: readonly (ExistingChild | null)[] }
+  | { readonly kind: "siblings"; readonly children: readonly Sibling[] }
   | { readonly kind: "results"; readonly results: readonly StoredResult[] }
   | RelatedPage
   | ({ readonly kind: "childCounts" } & OffspringCounts)
@@ -176,6 +183,10 @@ export class MeshRequests implements StepStore {
     children: readonly string[],
   ): Promise<readonly (ExistingChild | null)[]> {
     return (await this.#request("existing", { kind: "existing", type, children })).children;
+  }
+
+  async siblings(type: string): Promise<readonly Sibling[]> {
+    return (await this.#request("siblings", { kind: "siblings", type })).children;
   }
 
   async list(): Promise<readonly StoredStep[]> {

@@ -89,6 +89,51 @@ describe.for(PAUSES)("with a pause for %s", (pause) => {
   });
 });
 
+type Context = Parameters<SimulatedHandler>[0];
+const IDENTITIES: Record<string, (ctx: Context, data: string) => Promise<unknown>> = {
+  "no key": (ctx, data) => ctx.submit("pay", data),
+  "a key": (ctx, data) => ctx.submit("pay", data, { key: "one" }),
+  "another key": (ctx, data) => ctx.submit("pay", data, { key: "two" }),
+  "a step": (ctx, data) => ctx.step("submit", () => ctx.submit("pay", data)),
+  "another step": (ctx, data) => ctx.step("renamed", () => ctx.submit("pay", data)),
+};
+const CHANGES = Object.keys(IDENTITIES).flatMap((from) =>
+  Object.keys(IDENTITIES).flatMap((to) => (from === to ? [] : [[from, to] as const])),
+);
+
+describe.for(["sleep", "event", "children"] as const)("a deploy during a wait for %s", (pause) => {
+  const wait = (ctx: Context) => {
+    if (pause === "sleep") return ctx.sleep("nap", 2_000);
+    return pause === "event" ? ctx.waitForEvent("go") : ctx.waitForChildren();
+  };
+  async function run(before: (ctx: Context) => unknown, after: (ctx: Context) => unknown) {
+    const task = new SimulatedTask(async (ctx) => {
+      await (ctx.fence === 1 ? before : after)(ctx);
+      await wait(ctx);
+    });
+    task.sendEventAt(2_000, "go");
+    return { outcome: await task.finish(), children: [...task.childData.values()].join() };
+  }
+
+  test.for(CHANGES)("does not repeat a child that moves from %s to %s", async ([from, to]) => {
+    const result = await run(
+      (ctx) => IDENTITIES[from]?.(ctx, "a"),
+      (ctx) => IDENTITIES[to]?.(ctx, "a"),
+    );
+
+    expect(result).toMatchObject({ outcome: DIVERGED, children: '"a"' });
+  });
+
+  test.for(["a", "b"])("can add a child with a key and the data %s", async (data) => {
+    const result = await run(
+      (ctx) => ctx.submit("pay", "a"),
+      (ctx) => Promise.all([ctx.submit("pay", data, { key: "new" }), ctx.submit("pay", "a")]),
+    );
+
+    expect(result).toMatchObject({ outcome: { kind: "result" }, children: `"a","${data}"` });
+  });
+});
+
 test("a child gets its own ID if another is removed before a wait that is over", async () => {
   const task = new SimulatedTask(async (ctx) => {
     if (monotonicMs() < 5_000) await ctx.submit("pay", "a");

@@ -243,6 +243,12 @@ export class SimulatedTask {
       });
       return { kind: "existing", children };
     }
+    if (request.kind === "siblings") {
+      const children = [...this.childData]
+        .filter(([id]) => id.startsWith(`${request.type} `))
+        .map(([id, data]) => ({ id, digest: shortDigest(data) }));
+      return { kind: "siblings", children };
+    }
     if (request.kind === "childCounts") {
       const completed = [...this.children.values()].filter(
         (atMs) => atMs + CHILD_MS <= now(),

@@ -203,6 +203,7 @@ class MemoryMesh(Connection):
         ]
         self._outcomes = iter(children)
         self._children: dict[str, RelatedResult] = {}
+        self._child_data: dict[str, str] = {}
         self._independent = self._now_ms = self._wakes_without_event = 0
 
     @property
@@ -258,6 +259,7 @@ class MemoryMesh(Connection):
             task.id = f"task-{task.idempotency_key or self._independent}"
         elif is_new:
             self._children[task.id] = _related(task.id, task.type, next(self._outcomes, None))
+            self._child_data[task.id] = task.data
         return SubmitTaskResponse(created=is_new)
 
     async def read(self, method: Method, request: Any) -> Any:
@@ -268,7 +270,7 @@ class MemoryMesh(Connection):
                 return GetTaskResponse(task={"id": TASK_ID, "started_at_ms": self._now_ms})
             if request.id not in self._children:
                 raise RefusedError("not_found", f"task {request.id} does not exist")
-            return GetTaskResponse(task={"id": request.id})
+            return GetTaskResponse(task={"id": request.id, "data": self._child_data[request.id]})
         if not isinstance(request, ListTaskResultsRequest):
             return await super().read(method, request)
         if request.relation == TASK_RELATION_DEPENDENCIES:

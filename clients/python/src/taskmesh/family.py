@@ -47,6 +47,15 @@ TIMESTAMP_LENGTH = 10
 DESCENDANTS_VERSION = 4
 #: Follows a checkpoint's name in a marker that names the first later step with children.
 NEXT_STEP_SUFFIX = ":next-step"
+#: Follows a checkpoint's name in a marker that shows that a run has started that wait.
+WAITING_SUFFIX = ":waiting"
+#: Those markers must leave room for the rest of the record.
+MAX_MARKED_WAITS = 100
+#: Limits the children whose data a replay compares with a new one.
+MAX_SIBLINGS = 10_000
+#: How long a parallel branch has to claim a child that looks renamed, and the polling interval.
+TWIN_WAIT_SECONDS = 10.0
+TWIN_POLL_SECONDS = 0.1
 
 
 @dataclass(frozen=True)
@@ -151,6 +160,10 @@ def input_digest(task: SubmitTaskRequest) -> str:
     return hashlib.sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()[:32]
 
 
+def _canonical(data: str) -> str:
+    return digest(json.dumps(json.loads(data or "null"), sort_keys=True))
+
+
 class Family:
     def __init__(self, run: Run, steps: Steps, result_types: ResultTypes) -> None:
         self._run, self._steps, self._result_types = run, steps, result_types
@@ -172,6 +185,11 @@ class Family:
         self._complete: set[str] = set()
         #: The markers with NEXT_STEP_SUFFIX that this run has written.
         self._noted: set[str] = set()
+        #: The children that calls of this run have named, if it is a replay.
+        self._claimed: set[str] = set()
+        #: By type, the IDs of the existing children by their data.
+        self._siblings: dict[str, dict[str, list[str]]] = {}
+        self._reading_siblings = asyncio.Lock()
 
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> Place:
         """Makes the submission a child, with an ID that is the same in every attempt."""
@@ -181,6 +199,8 @@ class Family:
         task.parent = parent.task_id
         task.parent_fence = parent.fence
         task.id = child_id(parent.task_id, task.type, identity)
+        if parent.resumed:
+            self._claimed.add(task.id)
         if parent.concurrency_key and not task.HasField("concurrency_key"):
             task.concurrency_key = parent.concurrency_key
         scope = step_scope.get()
@@ -310,6 +330,8 @@ class Family:
             if place.divergence and isinstance(await self._get(task.id), RelatedResult):
                 self._run.diverge(place.divergence)
             await self._require_covered(task, place)
+            if connection is self._run.connection:
+                await self._require_not_renamed(task, place)
             try:
                 response = await connection.submit(task)
             except RefusedError as error:
@@ -368,6 +390,47 @@ class Family:
                 "the earlier code"
             )
 
+    async def _require_not_renamed(self, task: SubmitTaskRequest, place: Place) -> None:
+        """A deploy that changes a child's key, or its step, makes it look like a new child."""
+        if task.unique_key or not self._is_behind_record(place):
+            return
+        if not isinstance(await self._get(task.id), RelatedResult):
+            return
+        twins = (await self._siblings_of(task.type)).get(_canonical(task.data), [])
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + TWIN_WAIT_SECONDS
+        while self._is_behind_record(place) and not self._claimed.issuperset(twins):
+            if loop.time() >= deadline:
+                self._run.diverge(
+                    f"the handler would run a child {task.type!r} twice: an earlier run submitted "
+                    "the same arguments with another key or other options, or inside or outside "
+                    "another step. Let such tasks finish on the earlier code"
+                )
+            await asyncio.sleep(TWIN_POLL_SECONDS)
+
+    def _is_behind_record(self, place: Place) -> bool:
+        """Whether an earlier run got to a step or wait that this one has not reached."""
+        is_before_wait = self._waits == place.waits
+        has_waited = self._log.has(place.checkpoint + WAITING_SUFFIX)
+        return self._log.has_unreached or (is_before_wait and has_waited)
+
+    async def _siblings_of(self, type: str) -> dict[str, list[str]]:
+        async with self._reading_siblings:
+            if type in self._siblings:
+                return self._siblings[type]
+            by_data: dict[str, list[str]] = {}
+            cursor, count = "", 0
+            while count < MAX_SIBLINGS:
+                page = await self._list(relation=TASK_RELATION_CHILDREN, cursor=cursor, limit=100)
+                ids = [child.id for child in page.results if child.type == type]
+                count += len(ids)
+                for child in await asyncio.gather(*map(self._get, ids)):
+                    if not isinstance(child, RelatedResult):
+                        by_data.setdefault(_canonical(child.data), []).append(child.id)
+                if not (cursor := page.next_cursor):
+                    break
+            return self._siblings.setdefault(type, by_data)
+
     def _is_new_before_wait(self, task: SubmitTaskRequest, place: Place) -> bool:
         if place.is_in_step:
             return place.sequential_step is not None and place.checkpoint in self._complete
@@ -391,6 +454,10 @@ class Family:
         if counts.completed + counts.dead + counts.cancelled < counts.total:
             if wait.creators and self._run.assigned.resumed and not is_poll:
                 await self._require_stable_children(wait)
+            marker = wait.checkpoint + WAITING_SUFFIX
+            is_new = not (is_poll or earlier or self._log.has(marker))
+            if is_new and self._waits <= MAX_MARKED_WAITS:
+                await self._log.flush(self._log.append(marker, "true"))
             return None
         if earlier is None or tally.revision != earlier.revision:
             more = {"tree": tally.tree, "ids": wait.listed, "others": wait.others}

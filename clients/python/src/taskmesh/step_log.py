@@ -99,6 +99,11 @@ class StepLog:
         with self._run.lock:
             return [self._stored[key] for key, one in self._unreached.items() if one > position]
 
+    @property
+    def has_unreached(self) -> bool:
+        """Whether the handler has yet to ask for a stored step or wait."""
+        return bool(self._unreached)
+
     def has_reached(self, name: str, kind: StepKind = STEP_KIND_RUN) -> bool:
         """Whether the handler has asked for this stored step or wait."""
         return self.has(name, kind) and (kind, name) not in self._unreached
