@@ -48,6 +48,7 @@ IDENTITIES = {
 @pytest.mark.parametrize(("before", "after"), list(permutations(IDENTITIES, 2)))
 def test_a_child_with_another_identity_does_not_run_twice(before, after, wait) -> None:
     simulation, runs = Simulation(1), count()
+    simulation.app.connection.timeout = App().connection.timeout
 
     async def handler() -> None:
         ctx = current_task()

@@ -75,7 +75,8 @@ export class RenamedChildren {
 
 export function renamed({ type }: ChildRequest): string {
   return (
-    `ctx.submit("${type}") would run a child twice: an earlier run submitted the same data with another key, ` +
-    "or inside or outside another step. Let such tasks finish on the earlier code"
+    `ctx.submit("${type}") could run a child twice: an earlier run submitted the same data with another key, ` +
+    "or inside or outside another step. If it is a second child, submit it after the first. " +
+    "Otherwise, let such tasks finish on the earlier code"
   );
 }

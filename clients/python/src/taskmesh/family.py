@@ -398,13 +398,15 @@ class Family:
             return
         twins = (await self._siblings_of(task.type)).get(_canonical(task.data), [])
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + TWIN_WAIT_SECONDS
+        # The submission must not time out first, which would look like an outage.
+        deadline = loop.time() + min(TWIN_WAIT_SECONDS, self._run.connection.timeout / 2)
         while self._is_behind_record(place) and not self._claimed.issuperset(twins):
             if loop.time() >= deadline:
                 self._run.diverge(
-                    f"the handler would run a child {task.type!r} twice: an earlier run submitted "
+                    f"the handler could run a child {task.type!r} twice: an earlier run submitted "
                     "the same arguments with another key or other options, or inside or outside "
-                    "another step. Let such tasks finish on the earlier code"
+                    "another step. If it is a second child, submit it after the first. Otherwise, "
+                    "let such tasks finish on the earlier code"
                 )
             await asyncio.sleep(TWIN_POLL_SECONDS)
 
