@@ -2,16 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
 import builtins
+import copy
 import functools
 import inspect
 import json
 import os
+import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    contextmanager,
+    nullcontext,
+)
+from contextvars import copy_context
 from datetime import datetime
-from itertools import islice
+from itertools import islice, takewhile
 from pathlib import Path
+from types import GenericAlias
 from typing import Any, Generic, Literal, ParamSpec, TypeVar, Unpack, cast, overload
 
 from .channel import Channels
@@ -29,6 +40,7 @@ from .queues import Queues
 from .round_trip import FOR_PYTHON, encode_as
 from .schedules import Schedules
 from .search import Selection, change_tasks, filter_of, selected, tasks_like
+from .soft_timeout import limit_coroutine, limit_function
 from .submitting import GROUP_SIZE, Group, Outgoing, SubmissionOutcome
 from .task_info import Duration, Key, Status, TaskInfo, seconds_of
 from .tls import Tls
@@ -40,6 +52,7 @@ R = TypeVar("R")
 T = TypeVar("T")
 WorkerMiddleware = Callable[[CurrentTask], Iterator[None]]
 ClientMiddleware = Callable[[Submission], Iterator[None]]
+ErrorTypes = type[BaseException] | Sequence[type[BaseException]]
 
 
 def nodes_from_environment() -> list[str]:
@@ -52,6 +65,8 @@ def nodes_from_environment() -> list[str]:
 DEFAULT_TIMEOUT_SECONDS = 10.0
 #: The name of the task that runs every type that has no task of its own.
 FALLBACK = "*"
+#: The key of the data that holds the values of a function's `*args`.
+EXTRA_ARGUMENTS = "*args"
 
 
 class App:
@@ -77,6 +92,26 @@ class App:
         timeout: Duration | None = None,
         tls: Tls | str | Path | None = None,
     ) -> None:
+        self._configure(nodes, token, insecure, timeout, tls)
+        self.tasks: dict[str, Task[..., Any]] = {}
+        self._worker_chain: Chain[CurrentTask] = Chain()
+        self._client_chain: Chain[Submission] = Chain()
+        self._process_hooks: list[Callable[[], object]] = []
+        #: The process in which those hooks have run.
+        self._started_pid = 0
+        self._connection = PerProcess(self._connect)
+        self._workers: set[object] = set()
+        self._test_nodes: tuple[str, ...] = ()
+        self._test_connections: dict[tuple[str, ...], PerProcess[Connection]] = {}
+
+    def _configure(
+        self,
+        nodes: str | Sequence[str],
+        token: str | None,
+        insecure: bool,
+        timeout: Duration | None,
+        tls: Tls | str | Path | None,
+    ) -> None:
         if not nodes:
             nodes = nodes_from_environment()
         if isinstance(nodes, str) and not nodes.startswith(("ipv4:", "ipv6:", "unix")):
@@ -86,26 +121,34 @@ class App:
         self.channels = Channels(None if tls is None else Tls.of(tls), token, insecure)
         self.timeout = DEFAULT_TIMEOUT_SECONDS if timeout is None else seconds_of(timeout)
         self._has_default_timeout = timeout is None
-        self.tasks: dict[str, Task[..., Any]] = {}
-        self._worker_chain: Chain[CurrentTask] = Chain()
-        self._client_chain: Chain[Submission] = Chain()
-        self._connection = PerProcess(self._connect)
-        self._workers: set[object] = set()
-        self._test_nodes: tuple[str, ...] = ()
-        self._test_connections: dict[tuple[str, ...], PerProcess[Connection]] = {}
 
     @overload
     def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
     @overload
     def task(
-        self, /, *, name: str = ..., **options: Unpack[Options]
+        self,
+        /,
+        *,
+        name: str = ...,
+        retry_on: ErrorTypes | None = ...,
+        soft_timeout: Duration | None = ...,
+        **options: Unpack[Options],
     ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
     def task(
-        self, function: Callable[..., Any] | None = None, /, *, name: str = "", **options: Any
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str = "",
+        retry_on: ErrorTypes | None = None,
+        soft_timeout: Duration | None = None,
+        **options: Any,
     ) -> Any:
         """Declares a task: `@app.task`, or `@app.task(queue="mail", max_attempts=5)`.
 
         :param name: the task type; defaults to the function's name. "*" takes all other types
+        :param retry_on: retry only these exceptions and `RetryAfterError`; default: all
+        :param soft_timeout: raise `SoftTimeoutError` in a handler that runs for this long
         """
         if isinstance(function, str):
             raise TypeError(f"pass the name as a keyword: @app.task(name={function!r})")
@@ -113,7 +156,14 @@ class App:
             warn_caller(f"{option} {UNKNOWN_OPTION}")
 
         def declare(function: Callable[P, R]) -> Task[P, R]:
-            task = Task(self, name or function.__name__, function, cast(Options, options))
+            task = Task(
+                self,
+                name or function.__name__,
+                function,
+                cast(Options, options),
+                retry_on,
+                soft_timeout,
+            )
             if self.tasks.setdefault(task.name, task) is not task:
                 raise ValueError(f"task {task.name!r} is already declared; pass another name=")
             return task
@@ -132,6 +182,14 @@ class App:
         self._client_chain.add(middleware)
         return middleware
 
+    def on_process_start(self, hook: Callable[[], T]) -> Callable[[], T]:
+        """Registers a function that runs once in a worker's process, and in each pool process,
+        before the first task."""
+        if inspect.iscoroutinefunction(hook) or not callable(hook):
+            raise TypeError("a process-start hook must be a plain `def` without parameters")
+        self._process_hooks.append(hook)
+        return hook
+
     def submit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
         """Submits a task that is declared elsewhere, in any language. In a handler, the task is a
         child, which a retry does not submit again.
@@ -139,11 +197,15 @@ class App:
         :param data: a JSON value. A Python handler receives an object as keyword arguments
         """
         with self._outgoing(Submission(name, data, options)) as task:
-            return self.connection.run(task.send())
+            handle = self.connection.run(task.send())
+        self.connection.after_submitting([handle.id])
+        return handle
 
     async def asubmit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
         with self._outgoing(Submission(name, data, options)) as task:
-            return await self.connection.arun(task.send())
+            handle = await self.connection.arun(task.send())
+        await self.connection.aafter_submitting([handle.id])
+        return handle
 
     def submit_many(self, tasks: Iterable[Submission]) -> builtins.list[SubmissionOutcome]:
         """Submits tasks in batches. Returns a Handle or a TaskmeshError for each, in order."""
@@ -151,6 +213,7 @@ class App:
         for group in self._groups(tasks):
             with group:
                 outcomes += self.connection.background.run(group.send())
+        self.connection.after_submitting(one.id for one in outcomes if isinstance(one, Handle))
         return outcomes
 
     async def asubmit_many(self, tasks: Iterable[Submission]) -> builtins.list[SubmissionOutcome]:
@@ -158,6 +221,9 @@ class App:
         for group in self._groups(tasks):
             with group:
                 outcomes += await self.connection.background.arun(group.send())
+        await self.connection.aafter_submitting(
+            one.id for one in outcomes if isinstance(one, Handle)
+        )
         return outcomes
 
     def handle(self, id: str) -> Handle[Any]:
@@ -284,6 +350,34 @@ class App:
             raise RuntimeError("stop the app's Worker before calling close()")
         self.connection.close()
 
+    def _start_process(self) -> None:
+        if self._started_pid != os.getpid():
+            for hook in self._process_hooks:
+                hook()
+            self._started_pid = os.getpid()
+
+    # The next five methods let a framework integration take part in running tasks.
+
+    def _pool_setup(self) -> Callable[[], object] | None:
+        """A picklable function that a pool process calls before it imports the tasks."""
+        return None
+
+    def _function_scope(self) -> AbstractContextManager[None]:
+        """Encloses a worker's run of a `def` task, including its middleware."""
+        return nullcontext()
+
+    def _coroutine_scope(self) -> AbstractAsyncContextManager[None]:
+        return nullcontext()
+
+    def _run_blocking(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Runs a coroutine from blocking code, whose thread may already have an event loop."""
+        with ThreadPoolExecutor(1) as thread:
+            context = copy_context()
+            return thread.submit(lambda: context.run(asyncio.run, function())).result()
+
+    async def _run_in_thread(self, function: Callable[[], T]) -> T:
+        return await asyncio.to_thread(function)
+
     def _handler(self, type: str) -> Task[..., Any]:
         return self.tasks.get(type) or self.tasks[FALLBACK]
 
@@ -336,30 +430,40 @@ class App:
 class Task(Generic[P, R]):
     """A function that workers run. Calling it directly runs it locally."""
 
-    def __init__(self, app: App, name: str, function: Callable[P, R], options: Options) -> None:
+    def __init__(
+        self,
+        app: App,
+        name: str,
+        function: Callable[P, R],
+        options: Options,
+        retry_on: ErrorTypes | None = None,
+        soft_timeout: Duration | None = None,
+    ) -> None:
         functools.update_wrapper(self, function)
         self.app = app
         self.name = name
         self.function = function
         self.options = options
         self.is_async = inspect.iscoroutinefunction(function)
-        self._signature = inspect.signature(function)
+        self.retry_on = None if retry_on is None else error_types("retry_on", retry_on)
+        self.soft_timeout = positive_seconds("soft_timeout", soft_timeout)
+        self._signature = self._signature_of(function)
         # Resolved on first use, because they may name classes that are defined later.
         self._annotation = functools.cache(functools.partial(annotation_of, function))
         #: Annotations by key of the last data. Binding is slow, and the keys rarely change.
         self._last_types: dict[str, Any] | None = None
-        for parameter in self._signature.parameters.values():
-            if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL):
-                raise TypeError(
-                    f"{name}: {parameter} is not supported; parameters must accept keywords"
-                )
+        parameters = self._signature.parameters.values()
+        self._positional = [one.name for one in parameters if one.kind < one.VAR_POSITIONAL]
+        self._positional_only = sum(one.kind is one.POSITIONAL_ONLY for one in parameters)
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.function(*args, **kwargs)
 
     def with_options(self, **options: Unpack[Options]) -> Task[P, R]:
         """Returns a copy with other options: `email.with_options(delay=60).submit(to=…)`."""
-        return Task(self.app, self.name, self.function, {**self.options, **options})
+        task = copy.copy(self)
+        task.options = {**self.options, **options}
+        return task
 
     @overload
     def submit(
@@ -394,23 +498,56 @@ class Task(Generic[P, R]):
         """
         try:
             if data is None or isinstance(data, dict):
-                return functools.partial(self.function, **self._keywords_of(data or {}))
+                args, kwargs = self._split(self._restored(data or {}))
+                return functools.partial(self.function, *args, **kwargs)
             (name,) = self._signature.bind(data).arguments
             return functools.partial(self.function, restore(data, self._annotation(name), name))
         except (TypeError, MismatchError) as error:
             raise NonRetryableError(f"the task's data does not fit {self.name}: {error}") from None
 
-    def _keywords_of(self, data: dict[str, Any]) -> dict[str, Any]:
+    def _call(self, current: CurrentTask) -> Any:
+        """Calls a `def` handler with the data of the running task."""
+        call = self.bind(current.data)
+        return call() if self.soft_timeout is None else limit_function(self.soft_timeout, call)
+
+    async def _acall(self, current: CurrentTask) -> Any:
+        work: Any = self.bind(current.data)()
+        return await (
+            work if self.soft_timeout is None else limit_coroutine(self.soft_timeout, work)
+        )
+
+    def _signature_of(self, function: Callable[..., Any]) -> inspect.Signature:
+        return inspect.signature(function)
+
+    def _split(self, data: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+        """Passes by position only the arguments that cannot be passed by keyword."""
+        if not self._positional_only and EXTRA_ARGUMENTS not in data:
+            return [], data
+        kwargs = data.copy()
+        extra = kwargs.pop(EXTRA_ARGUMENTS, [])
+        if not isinstance(extra, list):
+            raise TypeError(f"{EXTRA_ARGUMENTS} must be an array")
+        names = self._positional if extra else self._positional[: self._positional_only]
+        args = [kwargs.pop(name) for name in list(takewhile(kwargs.__contains__, names))]
+        if extra and len(args) < len(names):
+            raise TypeError(f"missing a required argument: {names[len(args)]!r}")
+        return args + extra, kwargs
+
+    def _restored(self, data: dict[str, Any]) -> dict[str, Any]:
         types = self._last_types
         if types is None or types.keys() != data.keys():
-            self._signature.bind(**data)
+            args, kwargs = self._split(data)
+            self._signature.bind(*args, **kwargs)
             types = {key: self._parameter_type(key) for key in data}
             self._last_types = types
         return {key: restore(value, types[key], key) for key, value in data.items()}
 
     def _parameter_type(self, key: str) -> Any:
         for name, parameter in self._signature.parameters.items():
-            if name == key or parameter.kind is parameter.VAR_KEYWORD:
+            if parameter.kind is parameter.VAR_POSITIONAL:
+                if key == EXTRA_ARGUMENTS:
+                    return GenericAlias(list, self._annotation(name))
+            elif name == key or parameter.kind is parameter.VAR_KEYWORD:
                 return self._annotation(name)
         return Any
 
@@ -425,4 +562,25 @@ class Task(Generic[P, R]):
 
     def _data_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         self._signature.bind(*args, **kwargs)
-        return dict(zip(self._signature.parameters, args, strict=False)) | kwargs
+        data = dict(zip(self._positional, args, strict=False))
+        if extra := args[len(self._positional) :]:
+            data[EXTRA_ARGUMENTS] = list(extra)
+        for key in kwargs.keys() & {EXTRA_ARGUMENTS, *self._positional[: self._positional_only]}:
+            raise TypeError(f"{self.name}: the keyword {key!r} also names a positional argument")
+        return data | kwargs
+
+
+def error_types(field: str, given: Any) -> tuple[type[BaseException], ...]:
+    types = tuple(given) if isinstance(given, list | tuple | set | frozenset) else (given,)
+    if not all(isinstance(one, type) and issubclass(one, BaseException) for one in types):
+        raise invalid(field, f"must be exception classes, such as (OSError,), not {given!r}")
+    return types
+
+
+def positive_seconds(field: str, duration: Duration | None) -> float | None:
+    if duration is None:
+        return None
+    with converting(field, duration, "a positive number of seconds, or a timedelta"):
+        if not 0 < seconds_of(duration) <= threading.TIMEOUT_MAX:
+            raise ValueError("out of range")
+        return seconds_of(duration)

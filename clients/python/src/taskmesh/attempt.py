@@ -20,6 +20,7 @@ from .errors import (
     RefusedError,
     RetryAfterError,
     TaskmeshError,
+    is_retryable,
     leaves_of,
     message_of,
     warn_once,
@@ -212,7 +213,8 @@ async def prepare_coroutine(
 
 async def run_coroutine(task: Task[..., Any], current: ObservedTask) -> Outcome:
     try:
-        return {"result": await call_coroutine(task, current)}
+        async with task.app._coroutine_scope():
+            return {"result": await call_coroutine(task, current)}
     except (KeyboardInterrupt, GeneratorExit):
         raise
     except BaseException as error:
@@ -222,7 +224,8 @@ async def run_coroutine(task: Task[..., Any], current: ObservedTask) -> Outcome:
 def run_function(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) -> Outcome:
     run = start_run(task, assigned, current)
     try:
-        return {"result": call_function(task, current)}
+        with task.app._function_scope():
+            return {"result": call_function(task, current)}
     except BaseException as error:
         return outcome_of_run(run, current, error)
 
@@ -238,7 +241,7 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
                 # The handler's first step or wait reports any error.
                 with suppress(TaskmeshError):
                     await link.steps.aload()
-            return result_of(task, await task.bind(current.data)())
+            return result_of(task, await task._acall(current))
     finally:
         try:
             ended = time.monotonic()
@@ -260,7 +263,7 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
     link, run = current._mesh, current._mesh.run
     try:
         with running(current), task.app._worker_chain.around(current), ReportedError(current), run:
-            return result_of(task, task.bind(current.data)())
+            return result_of(task, task._call(current))
     finally:
         try:
             ended = time.monotonic()
@@ -327,6 +330,7 @@ def start_run(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) 
         task.app.connection, assigned, current.is_attempt_cancelled, lambda: current.is_draining()
     )
     current._link = Link(run, task.app._result_type)
+    current._retry_on = task.retry_on
     return run
 
 
@@ -336,7 +340,8 @@ def outcome_of_run(run: Run, current: ObservedTask, error: BaseException) -> Out
     if run.is_superseded:
         return {"handed_back": LEASE_EXPIRED}
     outcome = outcome_of(error)
-    if (steps := current._mesh.used_steps) and steps.failures.is_final:
+    steps = current._mesh.used_steps
+    if (steps and steps.failures.is_final) or not is_retryable(error, current._retry_on):
         outcome["failure"].retryable = False
     if not current.saw_cancellation and current._timeout is None:
         log_failure(run.assigned, outcome["failure"], error)

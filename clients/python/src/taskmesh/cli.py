@@ -27,28 +27,36 @@ def main() -> None:
     options = parser().parse_args()
     logging.basicConfig(level=options.loglevel.upper(), format=LOG_FORMAT)
     try:
-        worker = Worker(
-            find_app(options.app),
-            concurrency=options.concurrency,
-            queues=[one.strip() for one in options.queues.split(",")] if options.queues else (),
-            name=options.name,
-            stop_grace=options.stop_grace,
-            lease=options.lease,
-            fast_takeover=options.fast_takeover,
-            prefetch=options.prefetch,
-            pool=options.pool,
-            max_tasks_per_child=options.max_tasks_per_child,
-            max_memory_per_child_mb=options.max_memory_per_child_mb,
-        )
+        worker = worker_of(find_app(options.app), options)
         asyncio.run(run_until_signal(worker))
     except TaskmeshError as error:
         sys.exit(f"taskmesh: {error}")
+    exit_if_stuck(worker)
+
+
+def worker_of(app: App, options: argparse.Namespace) -> Worker:
+    return Worker(
+        app,
+        concurrency=options.concurrency,
+        queues=[one.strip() for one in options.queues.split(",")] if options.queues else (),
+        name=options.name,
+        stop_grace=options.stop_grace,
+        lease=options.lease,
+        fast_takeover=options.fast_takeover,
+        prefetch=options.prefetch,
+        pool=options.pool,
+        max_tasks_per_child=options.max_tasks_per_child,
+        max_memory_per_child_mb=options.max_memory_per_child_mb,
+    )
+
+
+def exit_if_stuck(worker: Worker, code: int = 1) -> None:
     if worker.has_stuck_threads:
         logging.getLogger(__package__).warning(
             "exiting while cancelled tasks are still running in threads"
         )
         logging.shutdown()
-        os._exit(1)
+        os._exit(code)
 
 
 def forward_node_command(args: list[str]) -> None:
@@ -69,8 +77,13 @@ def parser() -> argparse.ArgumentParser:
         prog="taskmesh", epilog=f"Other commands are forwarded: see {NODE_COMMAND} --help."
     )
     worker = top.add_subparsers(required=True).add_parser("worker", help="run tasks")
+    worker.add_argument("-A", "--app", required=True, help="module with the App, or module:name")
+    add_worker_arguments(worker)
+    return top
+
+
+def add_worker_arguments(worker: argparse.ArgumentParser) -> None:
     add = worker.add_argument
-    add("-A", "--app", required=True, help="module with the App, or module:name")
     add("-c", "--concurrency", type=int, default=10, help="maximum concurrent tasks (10)")
     add("-Q", "--queues", help="comma-separated queues to serve (all)")
     add("-n", "--name", default="worker", help="name in worker lists and task history (worker)")
@@ -105,7 +118,6 @@ def parser() -> argparse.ArgumentParser:
         help="receive short tasks ahead of a free slot (on)",
     )
     add("-l", "--loglevel", default="info", help="debug, info, warning or error (info)")
-    return top
 
 
 def find_app(place: str) -> App:

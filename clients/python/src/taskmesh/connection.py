@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Coroutine, Sequence
-from typing import Any, TypeVar
+from collections.abc import Coroutine, Iterable, Sequence
+from typing import Any, TypeVar, cast
 
 from .background import BackgroundLoop
 from .channel import Channels
@@ -13,7 +13,8 @@ from .delivery import Delivery, current_delivery
 from .errors import TimedOutError
 from .forks import PerProcess
 from .gen.steps_pb2 import StepWrite
-from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
+from .gen.task_pb2 import Task
+from .gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
 from .mesh import REQUIRED_VERSION, Mesh, not_upgraded
 from .node import Method
 from .transfer_clock import TransferClock
@@ -24,6 +25,9 @@ T = TypeVar("T")
 
 class Connection:
     """:param excludes_transfers: whether `timeout` pauses while large messages are in transit"""
+
+    #: Whether tasks stay in this process, as in the eager and capture modes.
+    is_local = False
 
     def __init__(
         self,
@@ -65,6 +69,28 @@ class Connection:
 
     async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
         return await self._writes.get().submit(task)
+
+    def after_submitting(self, ids: Iterable[str]) -> None:
+        """Called on the submitter's thread, where the eager mode runs the new tasks."""
+
+    async def aafter_submitting(self, ids: Iterable[str]) -> None:
+        pass
+
+    async def get_task(self, id: str, wait: float, min_index: int, linearizable: bool) -> Task:
+        """:param wait: seconds for which the node may wait for the task to finish"""
+        mesh = self.mesh
+        response = await mesh.call(
+            lambda node: node.tasks.GetTask,
+            lambda _: GetTaskRequest(
+                id=id,
+                wait_ms=round(min(wait, mesh.longest_wait) * 1000),
+                min_index=min_index,
+                linearizable=linearizable,
+            ),
+            retry_for=self.retry_for,
+            first_try=wait + 2,
+        )
+        return cast(Task, response.task)
 
     async def record_step(self, step: StepWrite) -> None:
         await self._writes.get().record_step(step)

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any, NoReturn, ParamSpec, TypeVar, cast, overload
 
 from .connection import Connection
-from .errors import InvalidEventError
+from .errors import InvalidEventError, is_retryable
 from .family import Children, Family, ResultTypes, TaskResult
 from .gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_OUT, Suspension
 from .gen.steps_pb2 import Step as StoredStep
@@ -117,6 +117,7 @@ class CurrentTask:
         self._has_warned_of_progress = False
         #: Set once the worker has reported that the attempt timed out.
         self._timeout: TimeoutError | None = None
+        self._retry_on: tuple[type[BaseException], ...] | None = None
 
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "_link": None, "is_draining": bool}
@@ -130,6 +131,10 @@ class CurrentTask:
     def is_last_attempt(self) -> bool:
         """Whether any failure now makes the task dead. A NonRetryableError always does."""
         return self.attempt >= self.max_attempts
+
+    def will_retry(self, error: BaseException) -> bool:
+        """Whether another attempt follows if the handler raises this error."""
+        return not self.is_last_attempt and is_retryable(error, self._retry_on)
 
     def progress(self, percent: Any) -> None:
         """Reports progress: a percentage from 0 to 100, or any JSON value of at most 8 KiB.

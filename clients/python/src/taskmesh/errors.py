@@ -78,6 +78,13 @@ class StepTimeoutError(TimeoutError):
     """The function of a step did not finish within the step's `timeout`."""
 
 
+class SoftTimeoutError(Exception):
+    """Raised in a handler that has exceeded its `soft_timeout`, so that it can clean up."""
+
+    def __init__(self, message: str = "the handler exceeded its soft time limit") -> None:
+        super().__init__(message)
+
+
 class ReplayDivergedError(Exception):
     """A replay cannot follow the record of earlier runs. It fails the attempt, even if caught."""
 
@@ -107,6 +114,15 @@ def leaves_of(error: BaseException) -> list[BaseException]:
     if isinstance(error, BaseExceptionGroup):
         return [leaf for member in error.exceptions for leaf in leaves_of(member)]
     return [error]
+
+
+def is_retryable(error: BaseException, retry_on: tuple[type[BaseException], ...] | None) -> bool:
+    """Whether a task with this `retry_on` may be retried. A group needs only listed members."""
+    if isinstance(error, NonRetryableError):
+        return False
+    if retry_on is None or isinstance(error, retry_on):
+        return True
+    return all(isinstance(leaf, (RetryAfterError, *retry_on)) for leaf in leaves_of(error))
 
 
 def message_of(error: BaseException) -> str:

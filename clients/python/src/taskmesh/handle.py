@@ -24,7 +24,6 @@ from .gen.task_service_pb2 import (
     CancelTaskRequest,
     DeleteTaskRequest,
     EditTaskRequest,
-    GetTaskRequest,
     RetryTaskRequest,
 )
 from .listing import Listing, Page
@@ -257,19 +256,7 @@ class Handle(Generic[R]):
         return TaskInfo.of(await self._get(0))
 
     async def _get(self, wait: float, linearizable: bool = False) -> task_pb2.Task:
-        mesh = self._connection.mesh
-        response = await mesh.call(
-            lambda node: node.tasks.GetTask,
-            lambda _: GetTaskRequest(
-                id=self.id,
-                wait_ms=round(min(wait, mesh.longest_wait) * 1000),
-                min_index=self._index,
-                linearizable=linearizable,
-            ),
-            retry_for=self._connection.retry_for,
-            first_try=wait + 2,
-        )
-        return cast(task_pb2.Task, response.task)
+        return await self._connection.get_task(self.id, wait, self._index, linearizable)
 
     async def _cancel(self, descendants: bool) -> TaskInfo:
         if descendants:

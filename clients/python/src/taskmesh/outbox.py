@@ -8,8 +8,6 @@ from __future__ import annotations
 import inspect
 import json
 import re
-import secrets
-import time
 from collections.abc import Awaitable, Iterator
 from contextlib import closing, contextmanager, nullcontext
 from functools import partial
@@ -21,7 +19,7 @@ from .app import App, Task
 from .errors import invalid
 from .options import Submission, child_key, submission_of
 from .values import json_of
-from .writes import CROCKFORD
+from .writes import new_id
 
 __all__ = ["asubmit", "submit"]
 
@@ -120,7 +118,7 @@ def _row_of(task: object, args: Any, kwargs: Any) -> Iterator[tuple[str, str, st
         if "runAtMs" in fields:
             fields["runAt"] = fields.pop("runAtMs")
         stored = {name: value for name, value in fields.items() if name not in ("type", "data")}
-        id = _new_id()
+        id = new_id()
         yield id, request.type, request.data, json.dumps(stored)
         submission.id = id
 
@@ -143,10 +141,3 @@ def _json_of(message: Message, is_nested: bool = False) -> dict[str, Any]:
             value = dict(value) if hasattr(value, "keys") else list(value)
         fields[field.json_name] = value
     return fields
-
-
-def _new_id() -> str:
-    """A ULID. Microseconds follow the milliseconds, so that IDs sort in the order of the calls."""
-    milliseconds, microseconds = divmod(time.time_ns() // 1_000, 1_000)
-    number = milliseconds << 80 | microseconds << 70 | secrets.randbits(70)
-    return "".join(CROCKFORD[number >> shift & 31] for shift in range(125, -1, -5))

@@ -16,7 +16,7 @@ from typing import Any
 
 from .app import App, Task
 from .attempt import LEASE_EXPIRED, Attempt, Outcome, failed_outside_handler, notify_middleware
-from .errors import invalid
+from .errors import invalid, is_retryable
 from .forks import private
 from .gen.task_log_pb2 import TaskLogLine
 from .gen.worker_service_pb2 import TaskReport
@@ -157,8 +157,10 @@ class ProcessPool:
         return Child(self._location)
 
     def _fail(self, attempt: Attempt, name: str, message: str) -> None:
-        notify_middleware(self._app, attempt.assigned, ChildProcessError(message))
-        attempt.finish(failed_outside_handler(attempt.assigned, name, message))
+        assigned, error = attempt.assigned, ChildProcessError(message)
+        notify_middleware(self._app, assigned, error)
+        retryable = is_retryable(error, self._app._handler(assigned.type).retry_on)
+        attempt.finish(failed_outside_handler(assigned, name, message, retryable=retryable))
 
     async def _run(self, attempt: Attempt) -> None:
         try:

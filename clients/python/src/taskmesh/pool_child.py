@@ -14,7 +14,8 @@ import sys
 import threading
 import time
 import traceback
-from contextlib import nullcontext
+from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
 from types import ModuleType
 
@@ -47,6 +48,8 @@ class AppLocation:
     task_modules: list[str]
     #: The test mesh that the App is redirected to, if any.
     test_nodes: tuple[str, ...]
+    #: Prepares a framework that the imports depend on.
+    setup: Callable[[], object] | None
 
     @classmethod
     def of(cls, app: App) -> AppLocation:
@@ -61,9 +64,12 @@ class AppLocation:
             raise invalid("pool", '"process" requires the App to be a global variable of a module')
         modules = [task.function.__module__ for task in app.tasks.values()]
         middleware = [*app._worker_chain.modules, *app._client_chain.modules]
-        return cls(variables, middleware + modules, app._test_nodes)
+        hooks = [getattr(hook, "__module__", __name__) for hook in app._process_hooks]
+        return cls(variables, middleware + hooks + modules, app._test_nodes, app._pool_setup())
 
     def load(self) -> App:
+        if self.setup is not None:
+            self.setup()
         # sys.modules lists a module after those that it imports, so this starts at the entry point.
         found = [
             getattr(importlib.import_module(at), name, None) for at, name in self.variables[::-1]
@@ -91,18 +97,21 @@ def serve(location: AppLocation, sock: socket.socket, lifeline: socket.socket, l
         watch(lifeline)
     lifeline.close()
     forks.workers.add(sock)
+    redirection = ExitStack()
     try:
         app = location.load()
+        logging.basicConfig(level=level, format=LOG_FORMAT)
+        if location.test_nodes:
+            redirection.enter_context(app._redirected(location.test_nodes))
+        app._start_process()
     except Exception:
         # Exit before the socket closes, so that the worker does not kill the process mid-message.
         traceback.print_exc()
         os._exit(1)
-    logging.basicConfig(level=level, format=LOG_FORMAT)
     logging.getLogger().addHandler(TaskLogHandler())
     updates = Updates(sock)
     sock.sendall(frame("ready"))
-    target = app._redirected(location.test_nodes) if location.test_nodes else nullcontext()
-    with target, sock.makefile("rb") as requests:
+    with redirection, sock.makefile("rb") as requests:
         while header := requests.read(LENGTH.size):
             request, start_limit = pickle.loads(requests.read(*LENGTH.unpack(header)))
             run(app, TaskToRun.FromString(request), start_limit, updates)

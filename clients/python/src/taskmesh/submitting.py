@@ -21,6 +21,7 @@ from .handle import Difference, Handle
 from .middleware import Chain
 from .option_values import warn_caller
 from .options import Submission, child_key, submission_of
+from .writes import new_id
 
 #: How many tasks of `submit_many` are in flight together.
 GROUP_SIZE = 4_000
@@ -76,6 +77,11 @@ class Outgoing:
         self._stack.__exit__(kind, error, trace)
         if self._warning is not None:
             warn_caller(self._warning)
+
+    def reserve_id(self) -> str:
+        """Fixes the task's ID, for a `send` after the block has exited."""
+        self._submission.id = self._request.id = self._request.id or new_id()
+        return self._request.id
 
     async def send(self) -> Handle[Any]:
         request = self._request

@@ -1,4 +1,4 @@
-"""A fake context for unit tests, and a real one-node mesh for integration tests.
+"""A fake context and in-process modes for unit tests, and a real one-node mesh for integration tests.
 
 For the `taskmesh_mesh` fixture, add `pytest_plugins = ["taskmesh.testing"]` to conftest.py.
 """
@@ -24,9 +24,10 @@ from .cli import NODE_COMMAND
 from .errors import RefusedError
 from .fake_context import FakeContext, Snoozed
 from .gen.task_selection_pb2 import CountTasksRequest
+from .local_mesh import LocalMesh, capture, eager
 from .worker import Worker
 
-__all__ = ["FakeContext", "Snoozed", "TemporaryMesh"]
+__all__ = ["FakeContext", "LocalMesh", "Snoozed", "TemporaryMesh", "capture", "eager"]
 
 START_SECONDS = 120
 STOP_SECONDS = 30
@@ -96,6 +97,8 @@ class TemporaryMesh:
         """Connects the app to this mesh, and runs its worker in a thread until the block exits."""
         with app._redirected(self.nodes), ThreadPoolExecutor(1) as thread:
             worker = Worker(app, **worker_options)
+            # Outside the event loop, hooks can make blocking calls.
+            app._start_process()
             running = thread.submit(asyncio.run, worker.run())
             try:
                 if not wait([running, worker._registered], START_SECONDS, FIRST_COMPLETED).done:

@@ -31,7 +31,7 @@ from .attempt import (
 from .background import Mailbox
 from .current_task import TaskLogHandler
 from .dial import seeds_of
-from .errors import PROXY_LIMIT_HINT, invalid
+from .errors import PROXY_LIMIT_HINT, invalid, is_retryable
 from .gen.external_worker_service_pb2 import (
     AttemptEndings,
     ExternalWorkerHello,
@@ -126,6 +126,8 @@ class Worker:
     ) -> None:
         if not app.tasks:
             raise invalid("app.tasks", "is empty: import the modules that declare tasks")
+        if app.connection.is_local:
+            raise invalid("app", "is in the eager or capture mode, which has no workers")
         if not isinstance(concurrency, int) or concurrency < 1:
             raise invalid("concurrency", f"must be a positive integer, not {concurrency!r}")
         lease = None if lease is None else seconds_of(lease)
@@ -219,6 +221,7 @@ class Worker:
 
         :raises RefusedError: if the mesh rejects the worker
         """
+        self._app._start_process()
         self._coroutines = LoopRunner(asyncio.get_running_loop())
         forks.workers.add(self)
         self._app._workers.add(self)
@@ -598,7 +601,10 @@ class Worker:
             self._abandon(attempt)
             if self._pool is not None and not self._app._handler(attempt.assigned.type).is_async:
                 notify_middleware(self._app, attempt.assigned, error)
-            outcome = failed_outside_handler(attempt.assigned, "timeout", message, timed_out=True)
+            retryable = is_retryable(error, self._app._handler(attempt.assigned.type).retry_on)
+            outcome = failed_outside_handler(
+                attempt.assigned, "timeout", message, timed_out=True, retryable=retryable
+            )
             if attempt.assigned.ordered:
                 # The task stays running in the log, which holds its key under any leader.
                 attempt.held_failure = outcome

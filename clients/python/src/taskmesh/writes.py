@@ -143,6 +143,13 @@ class Writes:
         return "".join([DIGIT_PAIRS[number >> shift & 1023] for shift in range(120, -1, -10)])
 
 
+def new_id() -> str:
+    """A ULID. Microseconds follow the milliseconds, so that IDs sort in the order of the calls."""
+    milliseconds, microseconds = divmod(time.time_ns() // 1_000, 1_000)
+    number = milliseconds << 80 | microseconds << 70 | secrets.randbits(70)
+    return "".join(CROCKFORD[number >> shift & 31] for shift in range(125, -1, -5))
+
+
 def withdrawn() -> UnavailableError:
     return UnavailableError("no_node", "not accepted: the call timed out before it was sent")
 
