@@ -9,9 +9,10 @@ import { codeBlocks } from "./code-blocks.js";
 import { ShellCommand } from "./shell-command.js";
 
 const programs = path.join(packageRoot, "docs/examples/recipes");
-const recipes = readdirSync(path.join(packageRoot, "docs/recipes")).map(
-  (page) => path.parse(page).name,
-);
+// test/languages/python.long.test.ts runs the Django recipe.
+const recipes = readdirSync(path.join(packageRoot, "docs/recipes"))
+  .map((page) => path.parse(page).name)
+  .filter((recipe) => recipe !== "django");
 
 let mesh: TestMesh;
 beforeAll(async () => {

@@ -16,6 +16,8 @@ export const SLOW_TESTS = [
   "tests/test_prefetch.py",
   "tests/test_workflows.py",
 ];
+const INSTALL = ["pip", "install", "--quiet", "--disable-pip-version-check"];
+const PYTEST = ["pytest", "--quiet", "-o", `taskmesh_command="${process.execPath}" "${cliEntry}"`];
 /** What the build and the Python tests read. */
 const SOURCES = ["clients/python", "proto", "docs/examples", "docs/guide", "LICENSE"];
 
@@ -55,13 +57,30 @@ export class PythonPackage {
     onTestFinished(() => mesh.close(), 60_000);
     const [, ...grpcPorts] = mesh.ports;
     await this.run(
-      ["pytest", "--quiet", "-o", `taskmesh_command="${process.execPath}" "${cliEntry}"`, ...args],
+      [...PYTEST, ...args],
       [
         `TASKMESH_NODES=${grpcPorts.map((port) => `127.0.0.1:${port}`).join()}`,
         `TASKMESH_URL=${mesh.http.url}`,
         `TASKMESH_TOKEN=${tokens.admin}`,
       ],
     );
+  }
+
+  /**
+   * Runs the tests of `taskmesh.django`.
+   * @param python another interpreter, which has django_tests/requirements.txt installed
+   */
+  async testDjango(postgresUrl: string, python?: string): Promise<void> {
+    const { hostname, port, username } = new URL(postgresUrl);
+    const variables = [`PGHOST=${hostname}`, `PGPORT=${port}`, `PGUSER=${username}`];
+    if (python !== undefined) {
+      const target = path.join(this.#root, "package");
+      rmSync(target, { recursive: true, force: true });
+      await this.run([...INSTALL, "--no-build-isolation", "--no-deps", "--target", target, "."]);
+      variables.push(`PYTHONPATH=${target}`);
+    }
+    const folder = path.join(this.#folder, "django_tests");
+    await succeeds("env", "-C", folder, ...variables, python ?? this.#python, "-m", ...PYTEST);
   }
 
   async #install(): Promise<void> {
@@ -77,13 +96,12 @@ export class PythonPackage {
     }
     if (!existsSync(this.#python))
       await succeeds("python3", "-m", "venv", path.join(this.#root, "venv"));
-    const install = ["pip", "install", "--quiet", "--disable-pip-version-check"];
     const requirements = path.join(this.#folder, "requirements-dev.txt");
-    if (!(await runProgram(this.#python, ["-m", ...install, "-r", requirements])).ok) {
+    if (!(await runProgram(this.#python, ["-m", ...INSTALL, "-r", requirements])).ok) {
       this.#missing = "PyPI, for clients/python/requirements-dev.txt,";
       return;
     }
-    await this.run([...install, "--no-build-isolation", "--no-deps", "."]);
+    await this.run([...INSTALL, "--no-build-isolation", "--no-deps", "."]);
   }
 }
 

@@ -1,0 +1,22 @@
+import django
+
+from taskmesh.django import task
+
+
+@task
+def cleanup() -> str:
+    return "billing"
+
+
+if django.VERSION >= (6,):
+    from django.tasks import task as django_task
+
+    @django_task(takes_context=True)
+    def describe(context, *args, **kwargs):
+        return [context.attempt, context.task_result.task.priority, args, kwargs]
+
+    @django_task
+    async def reject(text):
+        import json
+
+        json.loads(text)

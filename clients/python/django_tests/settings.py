@@ -1,0 +1,29 @@
+"""A project for the tests. The variables PGHOST, PGPORT and PGUSER select the PostgreSQL server."""
+
+import json
+import os
+
+import django
+
+from taskmesh.django import crontab
+
+SECRET_KEY = "test"
+DEBUG = "TEST_DEBUG" in os.environ
+TIME_ZONE = "Europe/Berlin"
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+INSTALLED_APPS = ["taskmesh.django", "shop", "billing"]
+# This disables the loggers that the import above has created.
+LOGGING = {"version": 1, "disable_existing_loggers": True}
+FIRST_MONDAY = crontab(0, 3, day_of_week="monday", day_of_month="1-7")
+
+_database = {"ENGINE": "django.db.backends.postgresql", "NAME": os.getenv("TEST_DATABASE", "shop")}
+DATABASES = {
+    "default": {**_database, "CONN_MAX_AGE": None},
+    "pooled": {**_database, "OPTIONS": {"pool": {"min_size": 8}}, "TEST": {"MIRROR": "default"}},
+}
+
+# Nothing listens on the default address, so a test that reaches for a mesh fails.
+TASKMESH = {"NODES": "127.0.0.1:1", **json.loads(os.getenv("TEST_TASKMESH", "{}"))}
+
+if django.VERSION >= (6,):
+    TASKS = {"default": {"BACKEND": "taskmesh.django.backend.TaskmeshBackend", "QUEUES": []}}

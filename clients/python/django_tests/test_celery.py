@@ -1,0 +1,131 @@
+"""Celery's spellings keep Celery's meaning."""
+
+import errno
+import functools
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from typing import Any
+from unittest import mock
+from uuid import uuid4
+
+import pytest
+from shop.tasks import autoretry, echo, fail, retry_until, spin
+
+from taskmesh import TaskFailedError
+from taskmesh.django import (
+    AsyncResult,
+    Retry,
+    UnsupportedFeatureError,
+    app,
+    celery_app,
+    shared_task,
+)
+from taskmesh.testing import FakeContext, capture, eager
+
+
+@pytest.fixture(params=["mesh", "eager"])
+def running(request: pytest.FixtureRequest, transactional_db: None) -> Any:
+    if request.param == "eager":
+        scope = eager(app, propagate=False)
+    else:
+        scope = request.getfixturevalue("taskmesh_mesh").run(app)
+    with scope:
+        yield
+
+
+def test_a_task_is_retried_only_if_it_asks(running: None) -> None:
+    def outcome(result: AsyncResult) -> tuple[str, int]:
+        task = result.handle.wait(60)
+        return task.error.partition(":")[0], task.attempts
+
+    assert outcome(fail.delay()) == ("KeyError", 1)
+    assert outcome(retry_until.delay(2)) == ("MaxRetriesExceededError", 2)
+    assert outcome(autoretry.delay(errno.ECONNRESET)) == ("ConnectionResetError", 3)
+    assert outcome(autoretry.delay(errno.EACCES)) == ("PermissionError", 1)
+    result = retry_until.delay(5, max_retries=5)
+    assert result.get(60) == [result.id, 5]
+
+
+def test_arguments_results_and_limits(running: None) -> None:
+    args = (uuid4(), Decimal("1.10"), datetime.now(UTC), date.today(), b"\xff", 2**63 + 1)
+    kwargs = {"args": [{"$type": "uuid", "$value": 1}], "self": None}
+    result = echo.delay(*args, **kwargs)
+    assert result.get(60) == repr((args, kwargs))
+    assert (result.state, result.ready(), result.successful()) == ("SUCCESS", True, True)
+    assert celery_app.send_task("shop.tasks.echo", [1], ignore_result=True).get(60) is None
+    assert spin.apply_async(soft_time_limit=0.05).get(60) == "cleaned up"
+    expired = echo.apply_async(expires=datetime.now(UTC) - timedelta(seconds=1))
+    assert isinstance(expired.get(60, propagate=False), TaskFailedError)
+    assert expired.state == "REVOKED"
+
+
+def test_apply_async_options_reach_the_task() -> None:
+    eta = datetime(2030, 1, 31, 12)
+    with capture(app) as captured:
+        echo.apply_async(eta=eta, queue="mail", priority=9, time_limit=30)
+        echo.apply_async(countdown=90)
+        assert echo.delay_on_commit(1) is None
+    first, second, third = captured.tasks
+    assert first.run_at == eta.replace(tzinfo=UTC)
+    assert (first.queue, first.priority, first.timeout, first.max_attempts) == ("mail", 9, 30, 1)
+    assert second.run_at - second.created_at == timedelta(seconds=90)
+    assert third.data == {"*args": [1]}
+
+
+@pytest.mark.parametrize(
+    ("options", "delays"),
+    [
+        ({}, [180, 180, 180]),
+        ({"retry_kwargs": {"countdown": 7}}, [7, 7, 7]),
+        ({"retry_backoff": True, "retry_jitter": False}, [1, 2, 4]),
+        ({"retry_backoff": 5, "retry_backoff_max": 12, "retry_jitter": False}, [5, 10, 12]),
+    ],
+)
+def test_retry_delays(options: dict[str, Any], delays: list[int]) -> None:
+    @shared_task(autoretry_for=(Exception,), **options)
+    def divide() -> float:
+        return 1 / 0
+
+    for attempt, delay in enumerate(delays, 1):
+        with pytest.raises(Retry) as raised:
+            FakeContext(attempt=attempt, max_attempts=4).run(divide)
+        assert raised.value.seconds == delay
+    assert divide.apply().handle.info().attempts == 4
+    with pytest.raises(ZeroDivisionError):
+        divide()
+
+
+def test_a_decorator_receives_the_arguments_as_they_were_passed() -> None:
+    def with_prefix(function: Any) -> Any:
+        return functools.wraps(function)(lambda *args: function("dear", *args))
+
+    @shared_task
+    @with_prefix
+    def greet(prefix: str, name: str) -> str:
+        return f"{prefix} {name}"
+
+    assert greet.apply(["Ada"]).get() == "dear Ada"
+    with mock.patch.object(greet, "delay") as delay:
+        greet.delay("Ada")
+    delay.assert_called_once_with("Ada")
+
+
+@pytest.mark.parametrize(
+    ("feature", "use"),
+    [
+        ("rate_limit", lambda: shared_task(rate_limit="1/s")(len)),
+        ("serializer", lambda: shared_task(serializer="pickle")(len)),
+        ("acks_late=False", lambda: shared_task(acks_late=False)(len)),
+        ("base", lambda: shared_task(base=object)(len)),
+        ("link", lambda: echo.apply_async(link=echo)),
+        ("task_id", lambda: echo.apply_async(task_id="mine")),
+        ("Task.s;", lambda: echo.s(1)),
+        ("request.chain", lambda: echo.request.chain),
+        ("kwargs", lambda: echo.retry(kwargs={"a": 1})),
+        ("app.control", lambda: celery_app.control),
+        ("AsyncResult.parent", lambda: echo.delay().parent),
+    ],
+)
+def test_an_unsupported_feature_is_named(feature: str, use: Any) -> None:
+    with pytest.raises(UnsupportedFeatureError, match=feature):
+        use()

@@ -1,0 +1,104 @@
+"""`manage.py taskmesh_worker` as a process of its own."""
+
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+from billing import tasks as billing
+from conftest import eventually
+from django.db import connection
+from shop import tasks
+
+from taskmesh.django import app
+
+
+def drop_connections() -> None:
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity "
+            "WHERE datname = current_database() AND pid <> pg_backend_pid()"
+        )
+        assert cursor.rowcount > 0
+
+
+@pytest.mark.parametrize("pool", ["thread", "process"])
+def test_tasks_use_the_database_in_every_pool(start_worker: Any, pool: str) -> None:
+    def sessions() -> set[int]:
+        handles = app.submit_many(
+            task.submission(alias)
+            for task in (tasks.session, tasks.async_session)
+            for alias in ["default", "pooled"] * 3
+        )
+        return {handle.result(60) for handle in handles}
+
+    with start_worker("--pool", pool, "-c", "1") as worker:
+        assert tasks.cleanup.submit().result(60) == "shop"
+        assert billing.cleanup.submit().result(60) == "billing"
+        assert tasks.has_started.submit().result(60)
+        earlier = sessions()
+        drop_connections()
+        assert sessions().isdisjoint(earlier)
+        for alias in ("default", "pooled"):
+            before, child, after = tasks.sessions_around_fork.submit(alias).result(60)
+            assert before == after != child
+        worker.process.terminate()
+        assert worker.process.wait(60) == 0
+
+
+def test_a_crash_runs_a_task_again_without_a_retry(start_worker: Any, tmp_path: Path) -> None:
+    with start_worker():
+        result = tasks.hang_once.delay(str(tmp_path / "started"))
+        eventually("the task reports its state", lambda: result.info == {"done": 1})
+        eventually("the result has that state", lambda: result.state == "WORKING")
+    with start_worker():
+        assert result.get(60) == 0
+
+
+def test_schedules_follow_the_settings(start_worker: Any, settings: Any) -> None:
+    monthly = settings.FIRST_MONDAY
+    schedules = {
+        "echo often": {"task": "shop.tasks.echo", "schedule": 0.2, "args": [1], "kwargs": {"a": 2}},
+        "monthly": {"task": "shop.tasks.cleanup", "schedule": monthly, "options": {"queue": "q"}},
+    }
+    with start_worker(config={"SCHEDULES": schedules}) as worker:
+        worker.logs("synced 2 schedules")
+        stored = app.schedules.get("monthly")
+        assert (stored.queue, stored.timezone, stored.owner) == ("q", "Europe/Berlin", "settings")
+        assert stored.next_at.weekday() == 0
+        assert stored.next_at.day <= 7
+        assert app.schedules.run("echo-often").result(60) == "((1,), {'a': 2})"
+    with start_worker(config={"SCHEDULES": {}}) as worker:
+        worker.logs("synced 0 schedules")
+        assert list(app.schedules.list()) == []
+    schedules["monthly"]["schedule"] = "99 * * * *"
+    with start_worker(config={"SCHEDULES": schedules}) as worker:
+        assert worker.process.wait(60) == 1
+        worker.logs("monthly")
+
+
+def test_debug_reloads_changed_code_even_after_an_error(start_worker: Any, tmp_path: Path) -> None:
+    module = tmp_path / "edited.py"
+    source = "from taskmesh.django import task\n@task\ndef version(): return "
+    module.write_text(source + "1")
+    variables = {
+        "TEST_DEBUG": "1",
+        "PYTHONDONTWRITEBYTECODE": "1",
+        "PYTHONPATH": os.pathsep.join([str(tmp_path), os.getenv("PYTHONPATH", "")]),
+    }
+    with start_worker(config={"IMPORTS": ["edited"]}, **variables) as worker:
+
+        def edit(code: str, logged: str, times: int) -> None:
+            def has_restarted() -> bool:
+                # The reloader misses a change from before its first look at the file.
+                if worker.log.read_text().count("changed, reloading") == reloads:
+                    module.write_text(source + code)
+                return worker.log.read_text().count(logged) >= times
+
+            reloads = worker.log.read_text().count("changed, reloading")
+            eventually("the worker has restarted", has_restarted)
+
+        assert app.submit("edited.version").result(60) == 1
+        edit("(", "SyntaxError", 1)
+        edit("2", "takes tasks", 2)
+        assert app.submit("edited.version").result(60) == 2

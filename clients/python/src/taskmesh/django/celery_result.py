@@ -1,0 +1,118 @@
+"""A task's handle, with the interface of Celery's AsyncResult."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ..errors import RefusedError, TaskFailedError, TaskmeshError
+from ..handle import Handle
+from ..task_info import TaskInfo
+from .registry import app
+from .unsupported import unsupported_attribute, unsupported_option
+
+#: The name of the error of a task that has expired.
+REVOKED = "TaskRevokedError"
+#: Celery reports PENDING for a task that it does not know.
+UNKNOWN = ("not_found", "not_committed", "not_relayed")
+
+
+class AsyncResult:
+    def __init__(self, id: str | Handle[Any]) -> None:
+        #: The native handle.
+        self.handle = id if isinstance(id, Handle) else app.handle(str(id))
+
+    def __repr__(self) -> str:
+        return f"<AsyncResult: {self.id}>"
+
+    def __str__(self) -> str:
+        return self.id
+
+    def __getattr__(self, name: str) -> Any:
+        raise unsupported_attribute("AsyncResult", name)
+
+    @property
+    def id(self) -> str:
+        return self.handle.id
+
+    task_id = id
+
+    def get(self, timeout: float | None = None, propagate: bool = True, **options: Any) -> Any:
+        """:raises TaskFailedError: if the task has failed, unless `propagate` is false"""
+        # These tune how Celery waits, and do not change the outcome.
+        for option in options.keys() - {"interval", "disable_sync_subtasks"}:
+            raise unsupported_option("AsyncResult.get", option)
+        try:
+            return self.handle.result(timeout)
+        except TaskFailedError as error:
+            if propagate:
+                raise
+            return error
+
+    wait = get
+
+    @property
+    def state(self) -> str:
+        task = self._task()
+        if task is None:
+            return "PENDING"
+        if task.status == "dead":
+            return "REVOKED" if (task.error or "").startswith(REVOKED) else "FAILURE"
+        if task.status == "running":
+            return str(_custom_state(task).get("state") or "STARTED")
+        waiting = "RETRY" if task.attempts else "PENDING"
+        return {"completed": "SUCCESS", "cancelled": "REVOKED"}.get(task.status, waiting)
+
+    status = state
+
+    @property
+    def result(self) -> Any:
+        """The return value, the error, or the `meta` of `update_state`."""
+        task = self._task()
+        if task is None:
+            return None
+        if task.status in ("completed", "dead", "cancelled"):
+            return self.get(propagate=False)
+        return _custom_state(task).get("meta")
+
+    info = result
+
+    @property
+    def traceback(self) -> str | None:
+        task = self._task()
+        return task.history[-1].stack if task and task.history else None
+
+    def ready(self) -> bool:
+        return self.state in ("SUCCESS", "FAILURE", "REVOKED")
+
+    def successful(self) -> bool:
+        return self.state == "SUCCESS"
+
+    def failed(self) -> bool:
+        return self.state == "FAILURE"
+
+    def revoke(self, terminate: bool = False, **options: Any) -> None:
+        """Cancels the task. One that is running continues, unless `terminate` is true."""
+        for option in options:
+            raise unsupported_option("AsyncResult.revoke", option)
+        if terminate or self.handle.info().status != "running":
+            try:
+                self.handle.cancel()
+            except RefusedError as error:
+                if error.code != "already_ended":
+                    raise
+
+    def forget(self) -> None:
+        if self._task() is not None:
+            self.handle.delete()
+
+    def _task(self) -> TaskInfo | None:
+        try:
+            return self.handle.info()
+        except TaskmeshError as error:
+            if error.code not in UNKNOWN:
+                raise
+            return None
+
+
+def _custom_state(task: TaskInfo) -> dict[str, Any]:
+    return task.progress_data if isinstance(task.progress_data, dict) else {}

@@ -1,0 +1,304 @@
+"""`shared_task`: tasks with Celery's interface and Celery's rules for retries."""
+
+from __future__ import annotations
+
+import inspect
+import random
+import socket
+from collections.abc import Callable, Iterable, Mapping
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import partial
+from types import MethodType
+from typing import Any, NoReturn, TypeVar, cast, overload
+
+from ..app import error_types
+from ..attempt import LONGEST_RETRY
+from ..current_task import CurrentTask, current_task
+from ..errors import NonRetryableError, RetryAfterError, invalid
+from ..handle import Handle
+from ..local_mesh import LocalMesh
+from ..options import Options, submission_of
+from ..soft_timeout import limit_function
+from .celery_options import IGNORE_RESULT, SOFT_TIME_LIMIT, aware, expiry_of, translate
+from .celery_result import AsyncResult
+from .registry import app, type_of
+from .tagged_task import TaggedTask
+from .unsupported import unsupported, unsupported_attribute, unsupported_option
+
+R = TypeVar("R")
+
+#: The mesh's limit. A bound task gets it, because each `retry` can name its own `max_retries`.
+MAX_ATTEMPTS = 1_000
+#: Additional attempts of a task with `reject_on_worker_lost`, for pool processes that die.
+REDELIVERIES = 3
+#: The options that the worker applies, with Celery's defaults.
+DEFAULTS: dict[str, Any] = {
+    "bind": False,
+    "max_retries": 3,
+    "default_retry_delay": 180,
+    "autoretry_for": (),
+    "dont_autoretry_for": (),
+    "retry_kwargs": {},
+    "retry_backoff": False,
+    "retry_backoff_max": 600,
+    "retry_jitter": True,
+    "acks_late": True,
+    "reject_on_worker_lost": False,
+    "soft_time_limit": None,
+    "ignore_result": False,
+}
+
+
+class Retry(RetryAfterError):
+    """Raised by `retry`."""
+
+
+class MaxRetriesExceededError(Exception):
+    """Raised by `retry` if no retries are left and there is no other exception to raise."""
+
+
+class TaskRevokedError(NonRetryableError):
+    """The task expired before it started."""
+
+
+@dataclass
+class Request:
+    """`self.request`. The defaults describe a direct call."""
+
+    id: str | None = None
+    task: str | None = None
+    args: tuple[Any, ...] = ()
+    kwargs: dict[str, Any] = field(default_factory=dict)
+    retries: int = 0
+    called_directly: bool = True
+    is_eager: bool = False
+    expires: str | None = None
+    hostname: str | None = None
+    delivery_info: dict[str, Any] | None = None
+
+    def __getattr__(self, name: str) -> Any:
+        raise unsupported_attribute("request", name)
+
+    def get(self, name: str, default: Any = None) -> Any:
+        return getattr(self, name, default)
+
+
+_request: ContextVar[Request | None] = ContextVar("taskmesh_celery_request", default=None)
+
+
+class SharedTask(TaggedTask[..., R]):
+    """A task with the methods of a Celery task, in addition to the native ones."""
+
+    MaxRetriesExceededError = MaxRetriesExceededError
+
+    def __init__(self, function: Callable[..., R], name: str | None, given: dict[str, Any]) -> None:
+        if inspect.iscoroutinefunction(function):
+            raise unsupported("async def with shared_task", "use taskmesh.django.task")
+        own = {key: given.pop(key, default) for key, default in DEFAULTS.items()}
+        retry_on, soft_timeout = given.pop("retry_on", None), given.pop("soft_timeout", None)
+        #: With a native retry option, the mesh's rules apply.
+        has_native_retries = retry_on is not None or "max_attempts" in given
+        options = translate("shared_task", given, {"child": False})
+        super().__init__(
+            app,
+            type_of(function, name),
+            MethodType(function, self) if own["bind"] else function,
+            cast(Options, options),
+            retry_on if has_native_retries else (),
+            own["soft_time_limit"] or soft_timeout,
+        )
+        self.run = self.function
+        self.max_retries: int | None = own["max_retries"]
+        self.default_retry_delay: float = own["default_retry_delay"]
+        self.autoretry_for = error_types("autoretry_for", own["autoretry_for"])
+        self.dont_autoretry_for = error_types("dont_autoretry_for", own["dont_autoretry_for"])
+        self.retry_kwargs: dict[str, Any] = dict(own["retry_kwargs"])
+        self.retry_backoff: float = own["retry_backoff"]
+        self.retry_backoff_max: float = own["retry_backoff_max"]
+        self.retry_jitter: bool = own["retry_jitter"]
+        self.reject_on_worker_lost = bool(own["reject_on_worker_lost"])
+        self.ignore_result: bool = own["ignore_result"]
+        self.soft_time_limit, self.time_limit = self.soft_timeout, given.get("time_limit")
+        self.queue = options.get("queue")
+        if own["acks_late"] is False:
+            raise unsupported("acks_late=False", "a task always runs again if its worker dies")
+        for option in self.retry_kwargs.keys() - {"countdown", "max_retries"}:
+            raise unsupported(f"retry_kwargs[{option!r}]", "use countdown or max_retries")
+        if self.reject_on_worker_lost and self.retry_on is not None:
+            self.retry_on += (ChildProcessError,)
+        if not has_native_retries:
+            self.options["max_attempts"] = self._attempts_needed(own["bind"])
+
+    def _attempts_needed(self, is_bound: bool) -> int:
+        limit = self.retry_kwargs.get("max_retries", self.max_retries)
+        if limit is not None and not (isinstance(limit, int) and 0 <= limit < MAX_ATTEMPTS):
+            raise invalid("max_retries", f"must be 0 to {MAX_ATTEMPTS - 1}, or None")
+        if is_bound or (self.autoretry_for and limit is None):
+            return MAX_ATTEMPTS
+        retries = (limit or 0) if self.autoretry_for else 0
+        return min(MAX_ATTEMPTS, 1 + retries + REDELIVERIES * self.reject_on_worker_lost)
+
+    def __getattr__(self, name: str) -> Any:
+        raise unsupported_attribute("Task", name)
+
+    def __call__(self, *args: Any, **kwargs: Any) -> R:
+        token = _request.set(Request(task=self.name, args=args, kwargs=kwargs))
+        try:
+            return self.function(*args, **kwargs)
+        finally:
+            _request.reset(token)
+
+    @property
+    def request(self) -> Request:
+        request = _request.get()
+        return request if request is not None and request.task == self.name else Request()
+
+    def delay(self, /, *args: Any, **kwargs: Any) -> AsyncResult:
+        return self.apply_async(args, kwargs)
+
+    def apply_async(
+        self,
+        args: Iterable[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
+        **options: Any,
+    ) -> AsyncResult:
+        native = translate("apply_async", options, self.options)
+        return AsyncResult(app.submit(self.name, self._data(args, kwargs), **native))
+
+    def delay_on_commit(self, /, *args: Any, **kwargs: Any) -> None:
+        self.apply_async_on_commit(args, kwargs)
+
+    def apply_async_on_commit(
+        self,
+        args: Iterable[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
+        **options: Any,
+    ) -> None:
+        self.apply_async(args, kwargs, **{"on_commit": True, **options})
+
+    def apply(
+        self,
+        args: Iterable[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
+        throw: bool = False,
+        **options: Any,
+    ) -> AsyncResult:
+        """Runs the task and its retries in this process."""
+        native = translate("apply", options, self.options)
+        native.pop("on_commit", None)
+        request = submission_of(self.name, self._data(args, kwargs), cast(Options, native))
+        local = LocalMesh(app, is_eager=True, propagate=throw)
+        # The app's loop serves the handle, so that each call does not start a thread.
+        local._background = app.connection._background
+        local.run(local.submit(request))
+        local.run_all()
+        return AsyncResult(Handle(local, request.id, True, result_types=app._result_type))
+
+    def AsyncResult(self, id: str) -> Any:
+        return AsyncResult(id)
+
+    def update_state(
+        self, task_id: str | None = None, state: str | None = None, meta: Any = None
+    ) -> None:
+        if task_id not in (None, self.request.id):
+            raise unsupported("update_state() for another task")
+        if state in ("SUCCESS", "FAILURE", "REVOKED"):
+            raise unsupported(f"update_state(state={state!r})", "return, or raise an exception")
+        current_task().progress({"state": state, "meta": meta})
+
+    def retry(
+        self,
+        args: Any = None,
+        kwargs: Any = None,
+        exc: BaseException | None = None,
+        countdown: float | None = None,
+        eta: datetime | None = None,
+        max_retries: int | None = None,
+        **options: Any,
+    ) -> NoReturn:
+        """Raises `Retry`. If no retries are left, it raises `exc` or MaxRetriesExceededError."""
+        for option, value in {"args": args, "kwargs": kwargs, **options}.items():
+            if value is not None and not (option == "throw" and value):
+                raise unsupported_option("retry", option)
+        request, current = self.request, current_task()
+        if request.called_directly:
+            raise exc or Retry(0, "the task was called directly, so it cannot be retried")
+        limit = self.max_retries if max_retries is None else max_retries
+        if limit is not None and request.retries >= limit:
+            raise exc or MaxRetriesExceededError(f"{self.name} has used its {limit} retries")
+        if current.is_last_attempt:
+            raise exc or MaxRetriesExceededError(
+                f"{self.name} has used its {current.max_attempts} attempts; "
+                f"a task with bind=True has {MAX_ATTEMPTS}"
+            )
+        if countdown is None and eta is not None:
+            countdown = (aware("eta", eta) - datetime.now(UTC)).total_seconds()
+        seconds = max(0, self.default_retry_delay if countdown is None else countdown)
+        if seconds > LONGEST_RETRY:
+            raise unsupported("a retry delay of more than 24 hours", "submit a new task")
+        raise Retry(seconds, f"retry in {seconds:g} s" + (f": {exc!r}" if exc else "")) from exc
+
+    def _data(self, args: Iterable[Any] | None, kwargs: Mapping[str, Any] | None) -> dict[str, Any]:
+        if isinstance(args, str | Mapping):
+            raise TypeError("args must be a list or tuple")
+        return self._data_of(tuple(args or ()), dict(kwargs or {}))
+
+    def _call(self, current: CurrentTask) -> Any:
+        call = self.bind(current.data)
+        expiry = expiry_of(current)
+        if expiry is not None and expiry <= datetime.now(UTC):
+            raise TaskRevokedError(f"the task expired at {expiry.isoformat()}")
+        request = Request(
+            id=current.id,
+            task=self.name,
+            args=call.args,
+            kwargs=call.keywords,
+            retries=current.attempt - 1,
+            called_directly=False,
+            is_eager=current._link is None,
+            expires=None if expiry is None else expiry.isoformat(),
+            hostname=socket.gethostname(),
+            delivery_info={"routing_key": current.queue, "priority": current.priority},
+        )
+        seconds = float(current.metadata.get(SOFT_TIME_LIMIT, self.soft_timeout or 0))
+        token = _request.set(request)
+        try:
+            result = self._autoretrying(partial(limit_function, seconds, call) if seconds else call)
+        finally:
+            _request.reset(token)
+        ignores_result = current.metadata.get(IGNORE_RESULT, str(bool(self.ignore_result)))
+        return None if ignores_result == "True" else result
+
+    def _autoretrying(self, call: Callable[[], R]) -> R:
+        try:
+            return call()
+        except self.autoretry_for as error:
+            if isinstance(error, (RetryAfterError, NonRetryableError, *self.dont_autoretry_for)):
+                raise
+            options = self.retry_kwargs.copy()
+            if self.retry_backoff:
+                longest = max(1, self.retry_backoff) * 2**self.request.retries
+                longest = min(longest, self.retry_backoff_max)
+                options["countdown"] = random.uniform(0, longest) if self.retry_jitter else longest
+            self.retry(exc=error, **options)
+
+
+@overload
+def shared_task(function: Callable[..., R], /, **options: Any) -> SharedTask[R]: ...
+@overload
+def shared_task(**options: Any) -> Callable[[Callable[..., R]], SharedTask[R]]: ...
+def shared_task(function: Callable[..., Any] | None = None, /, **options: Any) -> Any:
+    """Declares a task as Celery's decorator does. It is retried only if it asks to be.
+
+    :raises UnsupportedFeatureError: for an option that taskmesh cannot honor
+    """
+    if isinstance(function, str):
+        raise TypeError(f"pass the name as a keyword: @shared_task(name={function!r})")
+    name = options.pop("name", None)
+
+    def declare(function: Callable[..., R]) -> SharedTask[R]:
+        return app._declare(SharedTask(function, name, options.copy()))
+
+    return declare if function is None else declare(function)

@@ -1,0 +1,119 @@
+"""`manage.py taskmesh_worker`: runs the project's tasks."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import logging
+import threading
+from collections.abc import Coroutine
+from typing import Any
+
+from django.conf import settings
+from django.core.management.base import BaseCommand, CommandError
+from django.db import connections
+from django.utils import autoreload
+
+from taskmesh import TaskmeshError, UnavailableError, Worker
+from taskmesh.cli import add_worker_arguments, exit_if_stuck, run_until_signal, worker_of
+from taskmesh.django.registry import app
+from taskmesh.django.schedules import declared_schedules, owner
+from taskmesh.pool_child import LOG_FORMAT
+
+logger = logging.getLogger("taskmesh")
+
+SYNC_RETRY_SECONDS = 1.0
+
+
+class Command(BaseCommand):
+    help = "Runs the tasks of the installed apps, and syncs the schedules in the settings."
+    # The checks run later, so that the reloader survives an error in the code that they import.
+    requires_system_checks = ()
+
+    def add_arguments(self, parser: argparse.ArgumentParser) -> None:
+        add_worker_arguments(parser)
+        parser.add_argument(
+            "--reload",
+            action=argparse.BooleanOptionalAction,
+            help="restart when the code changes (on if DEBUG is set)",
+        )
+
+    def handle(self, *_: Any, **given: Any) -> None:
+        options = argparse.Namespace(**given)
+        logging.basicConfig(level=options.loglevel.upper(), format=LOG_FORMAT)
+        try:
+            if settings.DEBUG if options.reload is None else options.reload:
+                self._run_with_reloader(options)
+            else:
+                worker = self._prepare(options)
+                asyncio.run(_serve(worker, run_until_signal(worker)))
+                exit_if_stuck(worker)
+        except TaskmeshError as error:
+            raise CommandError(str(error)) from error
+
+    def _prepare(self, options: argparse.Namespace) -> Worker:
+        self.check()
+        app.autodiscover()
+        worker = worker_of(app, options)
+        # Outside the event loop, hooks can use the ORM.
+        app._start_process()
+        connections.close_all()
+        return worker
+
+    def _run_with_reloader(self, options: argparse.Namespace) -> None:
+        """The reloader takes the main thread, and raises SystemExit in it to restart."""
+        workers: list[Worker] = []
+        stopped = threading.Event()
+
+        def run() -> None:
+            worker = self._prepare(options)
+            workers.append(worker)
+            try:
+                asyncio.run(_serve(worker, worker.run()))
+            finally:
+                stopped.set()
+
+        code = 0
+        try:
+            autoreload.run_with_reloader(run)
+        except SystemExit as exiting:
+            code = exiting.code if isinstance(exiting.code, int) else 1
+        for worker in workers:
+            worker.stop()
+            stopped.wait()
+            exit_if_stuck(worker, code)
+        raise SystemExit(code)
+
+
+async def _serve(worker: Worker, work: Coroutine[Any, Any, None]) -> None:
+    """Runs the worker, and stops it if the mesh rejects the schedules."""
+    syncing = asyncio.create_task(_sync_schedules(worker))
+    try:
+        await work
+    finally:
+        syncing.cancel()
+    if syncing.done() and not syncing.cancelled():
+        syncing.result()
+
+
+async def _sync_schedules(worker: Worker) -> None:
+    if app.config.schedules is None:
+        return
+    try:
+        specs, problems = declared_schedules()
+        if problems:
+            raise CommandError("; ".join(problems))
+        # The mesh rejects a schedule until a worker has declared its type.
+        await asyncio.shield(asyncio.wrap_future(worker._registered))
+        while True:
+            try:
+                result = await app.schedules.async_(owner(), specs)
+            except UnavailableError as error:
+                logger.warning("the schedules are not synced yet: %s", error)
+                await asyncio.sleep(SYNC_RETRY_SECONDS)
+            else:
+                logger.info("synced %d schedules: %s", len(specs), result)
+                return
+    except Exception:
+        worker.stop()
+        raise

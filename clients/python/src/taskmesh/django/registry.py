@@ -1,0 +1,251 @@
+"""The project's App, and the decorator that declares tasks in it."""
+
+from __future__ import annotations
+
+import asyncio
+import builtins
+import hashlib
+import importlib
+import threading
+from collections.abc import Callable, Coroutine, Iterable
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from functools import partial
+from typing import Any, ParamSpec, Self, TypeVar, Unpack, cast, overload
+
+import django
+from asgiref.sync import async_to_sync, sync_to_async
+from django.apps import apps
+from django.db import connections
+from django.utils.module_loading import autodiscover_modules
+
+from ..app import App, ErrorTypes, Task
+from ..connection import Connection
+from ..errors import TaskmeshError, invalid
+from ..forks import PerProcess
+from ..handle import Handle
+from ..local_mesh import LocalMesh
+from ..options import UNKNOWN_OPTION, Options, Submission
+from ..submitting import SubmissionOutcome
+from ..task_info import Duration
+from . import databases
+from .conf import Config, Mode, is_testing, read_config
+from .transactions import Deferred, open_transactions, write_to_outbox
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T")
+D = TypeVar("D", bound=Task[..., Any])
+
+MAX_TYPE_LENGTH = 128
+
+
+class DjangoOptions(Options, total=False):
+    #: Whether to wait for the open transactions, or the alias of the only one to wait for.
+    on_commit: bool | str
+
+
+def shortened(name: str, limit: int = MAX_TYPE_LENGTH) -> str:
+    """Replaces the start of a name that is too long with a digest of the whole name."""
+    if len(name) <= limit:
+        return name
+    digest = hashlib.sha256(name.encode()).hexdigest()[:12]
+    return f"{digest}-{name[len(digest) + 1 - limit :]}"
+
+
+def type_of(function: Callable[..., Any], name: str | None) -> str:
+    return shortened(name or f"{function.__module__}.{function.__name__}")
+
+
+class DjangoApp(App):
+    """An App that follows the TASKMESH setting and the caller's transactions."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._config: Config | None = None
+        #: Test helpers replace `_connection`, and take precedence over the settings.
+        self._unreplaced = self._connection
+        self._by_mode: dict[Mode, PerProcess[Connection]] = {}
+        self._lock = PerProcess(threading.Lock)
+        self.on_process_start(databases.prepare_process)
+
+    @property
+    def config(self) -> Config:
+        if self._config is None:
+            self._config = read_config()
+        return self._config
+
+    @property
+    def connection(self) -> Connection:
+        if self._connection is not self._unreplaced:
+            return self._connection.get()
+        config = self.config
+        mode = config.test_mode if is_testing() else config.mode
+        with self._lock.get():
+            if mode not in self._by_mode:
+                self._by_mode[mode] = PerProcess(partial(self._connect_in, mode, config))
+            return self._by_mode[mode].get()
+
+    def _connect_in(self, mode: Mode, config: Config) -> Connection:
+        if mode != "mesh":
+            return LocalMesh(self, is_eager=mode == "eager", propagate=config.eager_propagates)
+        self._configure(config.nodes, config.token, config.insecure, config.timeout, config.tls)
+        return self._connect()
+
+    def _reload_settings(self) -> None:
+        previous, self._by_mode, self._config = self._by_mode, {}, None
+        for one in previous.values():
+            if connection := one.pop():
+                connection.close()
+
+    def autodiscover(self) -> None:
+        """Imports the `tasks` module of every installed app, and the modules in IMPORTS."""
+        autodiscover_modules("tasks")
+        for module in self.config.imports:
+            importlib.import_module(module)
+
+    def task(self, function: Any = None, /, **options: Any) -> Any:
+        """The same as `taskmesh.django.task`."""
+        declare = task(**options)
+        return declare if function is None else declare(function)
+
+    def _declare(self, declared: D) -> D:
+        """A module that is reloaded replaces its own tasks."""
+        other = self.tasks.get(declared.name)
+        if other is not None and _origin(other) != _origin(declared):
+            raise ValueError(
+                f"task {declared.name!r} is already declared by {_origin(other)}; "
+                "pass another name="
+            )
+        self.tasks[declared.name] = declared
+        return declared
+
+    def submit(self, name: str, data: Any = None, **options: Unpack[DjangoOptions]) -> Handle[Any]:
+        submission, on_commit = self._prepared(Submission(name, data, options))
+        if waiting := open_transactions(on_commit):
+            return self._deferring(waiting)(submission)
+        return super().submit(submission.type, data, **submission.options)
+
+    async def asubmit(
+        self, name: str, data: Any = None, **options: Unpack[DjangoOptions]
+    ) -> Handle[Any]:
+        submission, on_commit = self._prepared(Submission(name, data, options))
+        # A transaction belongs to the thread on which the coroutine's queries run.
+        if await sync_to_async(open_transactions)(on_commit):
+            return await sync_to_async(self.submit)(name, data, **options)
+        return await super().asubmit(submission.type, data, **submission.options)
+
+    def submit_many(self, tasks: Iterable[Submission]) -> builtins.list[SubmissionOutcome]:
+        outcomes: dict[int, SubmissionOutcome] = {}
+        immediate: dict[int, Submission] = {}
+        submitters: dict[object, Callable[[Submission], Handle[Any]] | None] = {}
+        for at, (submission, on_commit) in enumerate(map(self._prepared, tasks)):
+            try:
+                if on_commit not in submitters:
+                    waiting = open_transactions(on_commit)
+                    submitters[on_commit] = self._deferring(waiting) if waiting else None
+                if defer := submitters[on_commit]:
+                    outcomes[at] = defer(submission)
+                else:
+                    immediate[at] = submission
+            except TaskmeshError as error:
+                outcomes[at] = error
+        if immediate:
+            outcomes.update(zip(immediate, super().submit_many(immediate.values()), strict=True))
+        return [outcomes[at] for at in range(len(outcomes))]
+
+    async def asubmit_many(self, tasks: Iterable[Submission]) -> builtins.list[SubmissionOutcome]:
+        if await sync_to_async(open_transactions)(True):
+            return await sync_to_async(self.submit_many)(tasks)
+        return await super().asubmit_many(self._prepared(one)[0] for one in tasks)
+
+    def _prepared(self, given: Submission) -> tuple[Submission, object]:
+        """Separates `on_commit` from the options that the mesh knows."""
+        if not isinstance(given, Submission):
+            raise invalid("tasks", "must hold Submissions, such as email.submission(to=...)")
+        options: dict[str, Any] = dict(given.options)
+        on_commit = options.pop("on_commit", None)
+        name = shortened(given.type) if isinstance(given.type, str) else given.type
+        submission = Submission(name, given.data, cast(Options, options))
+        return submission, self.config.on_commit if on_commit is None else on_commit
+
+    def _deferring(self, waiting: builtins.list[Any]) -> Callable[[Submission], Handle[Any]]:
+        # No relay reads the outbox for a test's mesh or for a local mode.
+        has_relay = self._connection is self._unreplaced and not self.connection.is_local
+        for database in waiting:
+            if has_relay and database.alias == self.config.outbox:
+                return partial(write_to_outbox, self, database)
+        return Deferred(self, waiting).add
+
+    def _pool_setup(self) -> Callable[[], object]:
+        names = {alias: one["NAME"] for alias, one in connections.settings.items()}
+        return partial(_set_up_pool_process, names)
+
+    def _function_scope(self) -> AbstractContextManager[None]:
+        return databases.function_scope()
+
+    def _coroutine_scope(self) -> AbstractAsyncContextManager[None]:
+        return databases.coroutine_scope()
+
+    def _run_blocking(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """The coroutine's queries run on the caller's thread, and so in its transaction."""
+        if asyncio._get_running_loop() is not None:
+            return super()._run_blocking(function)
+        return async_to_sync(function)()
+
+    async def _run_in_thread(self, function: Callable[[], T]) -> T:
+        return await sync_to_async(function)()
+
+
+def _origin(declared: Task[..., Any]) -> str:
+    return f"{declared.function.__module__}.{declared.function.__qualname__}"
+
+
+def _set_up_pool_process(database_names: dict[str, Any]) -> None:
+    """:param database_names: those of the worker, which in a test are the test databases"""
+    for alias, name in database_names.items():
+        connections.settings[alias]["NAME"] = name
+    if not apps.ready:
+        django.setup()
+    app.autodiscover()
+
+
+class DjangoTask(Task[P, R]):
+    """A task whose submissions wait for the caller's transactions."""
+
+    def with_options(self, **options: Unpack[DjangoOptions]) -> Self:
+        return cast(Self, super().with_options(**cast(Options, options)))
+
+
+app = DjangoApp()
+
+
+@overload
+def task(function: Callable[P, R], /) -> DjangoTask[P, R]: ...
+@overload
+def task(
+    *,
+    name: str = ...,
+    retry_on: ErrorTypes | None = ...,
+    soft_timeout: Duration | None = ...,
+    **options: Unpack[DjangoOptions],
+) -> Callable[[Callable[P, R]], DjangoTask[P, R]]: ...
+def task(
+    function: Callable[..., Any] | None = None,
+    /,
+    *,
+    name: str = "",
+    retry_on: ErrorTypes | None = None,
+    soft_timeout: Duration | None = None,
+    **options: Any,
+) -> Any:
+    """Like `App.task`, but the default name includes the module: `shop.tasks.cleanup`."""
+    if isinstance(function, str):
+        raise TypeError(f"pass the name as a keyword: @task(name={function!r})")
+    for option in options.keys() - DjangoOptions.__annotations__.keys():
+        raise invalid(option, f"{UNKNOWN_OPTION}. For Celery's options, use shared_task")
+
+    def declare(function: Callable[P, R]) -> DjangoTask[P, R]:
+        settings = cast(Options, options), retry_on, soft_timeout
+        return app._declare(DjangoTask(app, type_of(function, name), function, *settings))
+
+    return declare if function is None else declare(function)
