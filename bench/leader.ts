@@ -34,6 +34,7 @@ const failed = (what: unknown): never => {
 const EMPTY_REDIS: LeaderReader = {
   reflecting: (_index, read) => read(),
   holders: () => Promise.resolve(new Map()),
+  newestWithKey: () => Promise.resolve(new Map()),
   getTask: () => Promise.resolve(undefined),
   existing: () => Promise.resolve(new Set()),
   idempotent: () => Promise.resolve(new Map()),

@@ -125,6 +125,7 @@ export const RPCS = {
     runsOn: "any",
     requiresId: true,
   },
+  appendTaskLog: { right: "operate", scope: "task", runsOn: "any", requiresId: true },
   listTaskResults: {
     route: "GET /tasks/:id/results",
     right: "read",
@@ -258,6 +259,14 @@ export const RPCS = {
     scope: "queue",
     runsOn: "leader",
     changes: true,
+  },
+  readVariables: { right: "operate", scope: "queue", runsOn: "leader", tryMs: SLOW_TRY_MS },
+  writeVariables: {
+    right: "operate",
+    scope: "queue",
+    runsOn: "leader",
+    idempotentWrite: true,
+    tryMs: SLOW_TRY_MS,
   },
 
   listSchedules: { route: "GET /schedules", right: "read", scope: "custom", runsOn: "leader" },

@@ -188,6 +188,10 @@ export class SimulatedRedis implements Applier, LeaderReader {
     return this.#call(() => new Set(ids.filter((id) => this.#shown.tasks.has(id))));
   }
 
+  newestWithKey(): Promise<ReadonlyMap<string, string>> {
+    return this.#call(() => new Map<string, string>());
+  }
+
   idempotent(): Promise<ReadonlyMap<string, string>> {
     return this.#call(() => new Map<string, string>());
   }

@@ -62,6 +62,7 @@ export function submissionsLeader(eager: string): {
       getTask: (id) => Promise.resolve(taskOf(id)),
       existing: (ids) => Promise.resolve(new Set(ids.filter((id) => kept.has(id)))),
       holders: (keys) => Promise.resolve(entriesOf(keys, holderOf)),
+      newestWithKey: () => Promise.resolve(new Map()),
       idempotent: () => Promise.resolve(new Map()),
     },
     defaults: { maxAttempts: 3, backoff: BACKOFF, maxDataBytes: 1_000 },

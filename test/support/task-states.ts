@@ -209,6 +209,7 @@ export class TaskStates {
       case "drainNode":
       case "configureQueue":
       case "recordSteps":
+      case "writeVariables":
       case "keep":
       case "edit":
       case "declareTypes":

@@ -88,6 +88,12 @@ export function defineTask(
   const backoff = checkedBackoff(request.backoff, defaults.backoff);
   const deadlineMs = checkedDeadline(request.deadlineMs, runAtMs - nowMs);
   const uniqueKey = checkedKey("uniqueKey", request.uniqueKey);
+  const canMatch = request.matchesFinished !== true || (uniqueKey !== "" && request.parent === "");
+  requireThat(
+    canMatch,
+    "matchesFinished",
+    "requires uniqueKey, and is not supported for a child task",
+  );
   const after = checkedAfter(request.after, id);
   return {
     id,

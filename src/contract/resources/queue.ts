@@ -18,7 +18,7 @@ export const COUNT_ROWS = {
   cancelled: count,
 };
 
-export const TASK_COUNTS = table<QueueTaskCounts>()(COUNT_ROWS);
+export const TASK_COUNTS = table<QueueTaskCounts, "pendingByPriority">()(COUNT_ROWS);
 
 const RATE = table<RateLimit>()({
   count: count.example(10),

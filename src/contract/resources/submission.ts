@@ -156,6 +156,8 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
     parentFence: undefined,
     detached: undefined,
     within: undefined,
+    acceptsUnknownType: undefined,
+    matchesFinished: undefined,
     metadata: options.metadata ? { ...options.metadata } : {},
   } satisfies Complete<SubmitTaskRequest>;
 }

@@ -114,6 +114,7 @@ export interface TaskReads {
   deadLetterGroups(request: GroupDeadLettersRequest): Promise<GroupDeadLettersResponse>;
   /** Throws QueueError "not_found". */
   logs(request: ListTaskLogsRequest): Promise<ListTaskLogsResponse>;
+  appendLog(request: RequestOf<"appendTaskLog">): Promise<ResponseOf<"appendTaskLog">>;
   steps(request: RequestOf<"listTaskSteps">): Promise<ResponseOf<"listTaskSteps">>;
   /** Throws QueueError "not_found". */
   results(request: ListTaskResultsRequest): Promise<ListTaskResultsResponse>;
@@ -172,6 +173,7 @@ export function taskHandlers(
     getTask: async (request, { signal }) => ({ task: await reads.get(request, signal) }),
     listTasks: (request) => reads.list(request),
     listTaskLogs: (request) => reads.logs(request),
+    appendTaskLog: (request) => reads.appendLog(request),
     listTaskSteps: (request) => reads.steps(request),
     recordSteps: (request, context) => leader.recordSteps(request, timeLeftMs(context)),
     sendEvent: (request) => leader.sendEvent(request),

@@ -8,11 +8,12 @@ import { LinkControl } from "../../rpc/links/link-control.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import { type HealthServiceName, HealthService } from "../api/server/health-service.js";
 import type { CallGateOptions } from "../api/server/call-gate.js";
-import type { Leadership } from "../api/handlers.js";
+import type { Handlers, Leadership } from "../api/handlers.js";
 import { Audit } from "../leader/audit.js";
 import { LeaderOperations } from "../leader/leader-operations.js";
 import { queueHandlers } from "../leader/leader-queues.js";
 import { scheduleHandlers } from "../leader/leader-schedules.js";
+import { variableHandlers } from "../leader/leader-variables.js";
 import { LogAudit, type LogAuditParts } from "../leader/log-audit.js";
 import { TaskWhy } from "../leader/why/task-why.js";
 import type { MembershipKeeper } from "../membership/membership-keeper.js";
@@ -67,6 +68,7 @@ export function createReads(
     machine,
     reader: redis.reader,
     logs: redis.logReader,
+    logWriter: redis.logWriter,
     appliedWatch: redis.appliedWatch,
     redisConnected: () => redis.state.connected,
     feed,
@@ -167,7 +169,7 @@ export function serveCalls(
       if (!incarnations.isReplaced(peer)) logTime.exchange.received(peer.nodeId, reading);
     },
     schedules: scheduleHandlers(leadership, parts.seals),
-    queues: queueHandlers({ leadership, machine, reader: redis.queues }),
+    queues: createQueueHandlers(parts, consensus, served.reads),
     ...served,
     health: health.service,
     onCall: instruments && ((path, code) => instruments.called(path, code)),
@@ -186,6 +188,25 @@ export function serveCalls(
     logger,
     traced: parts.spans?.calls,
   });
+}
+
+function createQueueHandlers(
+  { redis }: NodeParts,
+  { leadership, machine, logTime }: Consensus,
+  reads: NodeTaskReads,
+): Handlers<"queues"> {
+  const acknowledged = (): Promise<number> => reads.acknowledged();
+  return {
+    ...queueHandlers({ leadership, machine, reader: redis.queues, acknowledged }),
+    ...variableHandlers({
+      leadership,
+      reader: redis.reader,
+      variables: redis.variables,
+      acknowledged,
+      version: () => machine.version.active,
+      now: () => logTime.clock.now(),
+    }),
+  };
 }
 
 /** Undefined where nobody is asked who he is, and nothing written down. */

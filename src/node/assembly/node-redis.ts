@@ -22,6 +22,7 @@ import { OperationReader } from "../../queue/redis/operation-reader.js";
 import { QueueReader } from "../../queue/redis/queue-reader.js";
 import { TaskReader } from "../../queue/redis/reader.js";
 import { RedisRestorer } from "../../queue/redis/restorer.js";
+import { VariableReader } from "../../queue/redis/variable-reader.js";
 import { deniedAccess, deniedChannel, describeDenial } from "../../platform/redis/access.js";
 import { warningOf } from "../../platform/redis/inspection.js";
 import {
@@ -50,6 +51,7 @@ export class NodeRedis {
   /** Of the same connection as `reader`. */
   readonly operations: OperationReader;
   readonly queues: QueueReader;
+  readonly variables: VariableReader;
   readonly applier: RedisApplier;
   readonly restorer: RedisRestorer;
   readonly progress: ProgressWriter;
@@ -91,6 +93,7 @@ export class NodeRedis {
     this.reader = new TaskReader(reading);
     this.operations = new OperationReader(reading);
     this.queues = new QueueReader(this.#reader.client, keys);
+    this.variables = new VariableReader(reading);
     this.applier = new RedisApplier({
       redis: this.#writer.client,
       keys,

@@ -15,6 +15,7 @@ import { isUnserved } from "../../queue/redis/errors.js";
 import type { QueueReader } from "../../queue/redis/queue-reader.js";
 import { unavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "./leadership-tracker.js";
+import type { VariableHandlers } from "./leader-variables.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 
 const MAX_LISTED = 1_000;
@@ -24,13 +25,20 @@ export interface MeshQueuesOptions {
   readonly leadership: LeadershipTracker;
   readonly machine: QueueMachine;
   readonly reader: QueueReader;
+  /** Resolves once Redis has applied everything that was acknowledged. */
+  readonly acknowledged: () => Promise<unknown>;
 }
 
-export function queueHandlers(options: MeshQueuesOptions): Handlers<"queues"> {
+export function queueHandlers(
+  options: MeshQueuesOptions,
+): Omit<Handlers<"queues">, keyof VariableHandlers> {
   const queues = new LeaderQueues(options);
   return {
     listQueues: (request) => queues.list(request),
-    getQueue: async ({ name }) => ({ queue: await queues.get(name) }),
+    getQueue: async ({ name, linearizable }) => {
+      if (linearizable === true) await options.acknowledged();
+      return { queue: await queues.get(name) };
+    },
     limitQueue: async (request) => ({ queue: await queues.limit(request) }),
     pauseQueue: async (request) => ({ queue: await queues.pause(request, true) }),
     resumeQueue: async (request) => ({ queue: await queues.pause(request, false) }),
@@ -98,12 +106,14 @@ class LeaderQueues {
   async #shown(all: readonly Controls[]): Promise<Queue[]> {
     const { reader, machine } = this.#options;
     const running = new Map<string, number>();
-    const prefetched = new Map<string, number>();
+    /** By queue, their priorities. */
+    const prefetched = new Map<string, number[]>();
     const waiting = machine.table.waiting();
     for (const task of machine.table.all()) {
-      const counts = waiting.has(task) ? prefetched : running;
-      const { queue } = task.assignment;
-      counts.set(queue, (counts.get(queue) ?? 0) + 1);
+      const { queue, priority } = task.assignment;
+      if (!waiting.has(task)) running.set(queue, (running.get(queue) ?? 0) + 1);
+      else if (prefetched.get(queue)?.push(priority) === undefined)
+        prefetched.set(queue, [priority]);
     }
     const stored = await reader.counts(all.map(({ name }) => name)).catch((error: unknown) => {
       if (!isUnserved(error)) throw error;
@@ -111,11 +121,15 @@ class LeaderQueues {
     });
     return all.map((controls, at) => {
       const counts = stored[at];
+      const ahead = prefetched.get(controls.name) ?? [];
       return {
         controls,
         counts: counts && {
           ...counts,
-          pending: counts.pending + (prefetched.get(controls.name) ?? 0),
+          pending: counts.pending + ahead.length,
+          pendingByPriority: counts.pendingByPriority.map(
+            (count, priority) => count + ahead.filter((one) => one === priority).length,
+          ),
           running: running.get(controls.name) ?? 0,
         },
       };

@@ -175,11 +175,17 @@ function gone(message: string, oldestIndex: number): QueueError {
   return new QueueError("events_gone", message, { field: "from_index", oldestIndex });
 }
 
-function filterOf({ ids, type, queue }: WatchTasksRequest): (change: TaskChange) => boolean {
+function filterOf({
+  ids,
+  type,
+  queue,
+  notices = false,
+}: WatchTasksRequest): (change: TaskChange) => boolean {
   const wanted = new Set(ids);
+  const isSelected = (change: TaskChange): boolean =>
+    (wanted.size === 0 || wanted.has(change.id)) && (type === "" || change.type === type);
   return (change) =>
-    (wanted.size === 0 || wanted.has(change.id)) &&
-    (type === "" || change.type === type) &&
+    (change.notice === undefined ? isSelected(change) : notices) &&
     (queue === "" || change.queue === queue);
 }
 

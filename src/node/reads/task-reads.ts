@@ -23,7 +23,13 @@ import {
   type ListTaskResultsResponse,
   TaskRelation,
 } from "../../gen/mesh/v1/task_family.js";
-import type { ListTaskLogsRequest, ListTaskLogsResponse } from "../../gen/mesh/v1/task_log.js";
+import type { LogWriter } from "../../queue/redis/apply/background-writes.js";
+import type {
+  AppendTaskLogRequest,
+  AppendTaskLogResponse,
+  ListTaskLogsRequest,
+  ListTaskLogsResponse,
+} from "../../gen/mesh/v1/task_log.js";
 import { attemptEnded, QueueError, requireThat } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
 import { InvalidCursor, isUnserved, RedisBehind, RedisRefused } from "../../queue/redis/errors.js";
@@ -54,6 +60,8 @@ const LIST_FRESHNESS_MS = 250;
  */
 const BEHIND_RETRY_MS = 50;
 const RETRY_AFTER_MS = 1_000;
+const MAX_APPENDED_LINES = 100;
+const MAX_APPENDED_LENGTH = 16_384;
 
 export interface TaskReadsOptions {
   readonly raft: Pick<RaftNode, "readIndex">;
@@ -63,6 +71,7 @@ export interface TaskReadsOptions {
     "reflecting" | "getTask" | "getSteps" | "list" | "count" | "deadLetterGroups"
   > & { readonly family: Pick<TaskReader["family"], "results"> };
   readonly logs: Pick<LogReader, "read">;
+  readonly logWriter: Pick<LogWriter, "append">;
   readonly appliedWatch: Pick<AppliedIndexWatch, "applied" | "furthest" | "waitFor">;
   readonly redisConnected: () => boolean;
   readonly feed: Pick<TaskFeed, "watch">;
@@ -115,7 +124,7 @@ export class NodeTaskReads implements TaskReads {
     const limit = pageLimit(request.limit, DEFAULT_PAGE);
     const query = { ...listFilterOf(request), limit, order: orderOf(request.order) };
     // A lookup by key stands in for a read by ID, which also finds a task that was just submitted.
-    if (namesKey(query)) await this.#awaitAcknowledged();
+    if (request.linearizable === true || namesKey(query)) await this.acknowledged();
     const { tasks, nextCursor, searched } = await this.#search((reader) =>
       reader.list({ ...query, cursor: cursorOf(request) }),
     );
@@ -128,7 +137,7 @@ export class NodeTaskReads implements TaskReads {
    */
   async count(request: CountTasksRequest): Promise<CountTasksResponse> {
     const filter = changeableBy(request.action, taskFilterOf(request.filter));
-    await this.#awaitAcknowledged();
+    await this.acknowledged();
     const { count, nextCursor, searched } = await this.#search((reader) =>
       reader.count({
         ...filter,
@@ -167,6 +176,23 @@ export class NodeTaskReads implements TaskReads {
       });
     } catch (error) {
       throw refusal(error);
+    }
+  }
+
+  /** @throws QueueError "not_found", "invalid_field", "redis_unavailable" */
+  async appendLog({ id, messages, keep }: AppendTaskLogRequest): Promise<AppendTaskLogResponse> {
+    const { logWriter, now } = this.#options;
+    const isFew = messages.length <= MAX_APPENDED_LINES;
+    requireThat(isFew, "messages", `must have at most ${MAX_APPENDED_LINES} items`);
+    const areShort = messages.every(({ length }) => length <= MAX_APPENDED_LENGTH);
+    requireThat(areShort, "messages", `must have at most ${MAX_APPENDED_LENGTH} characters each`);
+    const { attempts } = await this.#find(id, 0, performance.now() + FRESHNESS_MS);
+    const line = { atMs: Math.floor(now()), attempt: attempts, level: "info", fields: "" };
+    try {
+      const lines = messages.map((message) => ({ ...line, message }));
+      return { count: await logWriter.append(id, lines, keep) };
+    } catch (error) {
+      throw unavailable(error);
     }
   }
 
@@ -230,14 +256,18 @@ export class NodeTaskReads implements TaskReads {
     return this.#options.events.watch(request, signal);
   }
 
-  /** Waits until Redis has everything that was acknowledged. @throws QueueError "redis_unavailable" */
-  async #awaitAcknowledged(): Promise<void> {
+  /**
+   * Waits until Redis has everything that was acknowledged, and returns that log index.
+   * @throws QueueError "redis_unavailable"
+   */
+  async acknowledged(): Promise<number> {
     const { appliedWatch } = this.#options;
     // Without a leader nothing can change, so Redis is read as it is.
     const shows = await this.#readIndex().catch(() => 0);
     if (!(await appliedWatch.waitFor(shows, FRESHNESS_MS))) {
       throw unavailable(new RedisBehind(appliedWatch.applied, shows));
     }
+    return shows;
   }
 
   /**

@@ -13,6 +13,8 @@ export interface SubmissionReader {
   reflecting<T>(index: number, read: () => Promise<T>): Promise<T>;
   /** Tasks that have not ended, by the unique key that they hold. */
   holders(uniqueKeys: readonly string[]): Promise<ReadonlyMap<string, string>>;
+  /** By the ID of each submission, the newest task that has its unique key, finished or not. */
+  newestWithKey(tasks: readonly TaskDefinition[]): Promise<ReadonlyMap<string, string>>;
   getTask(id: string): Promise<Task | undefined>;
   existing(ids: readonly string[]): Promise<ReadonlySet<string>>;
   idempotent(keys: readonly string[], atMs: number): Promise<ReadonlyMap<string, string>>;
@@ -64,6 +66,8 @@ export interface LookedUp {
   /** Undefined where Redis is needed to know, and does not answer. */
   readonly keys: ReadonlyMap<string, string> | undefined;
   readonly holders: ReadonlyMap<string, string> | undefined;
+  /** For the submissions that also match finished tasks, by their ID. */
+  readonly retained: ReadonlyMap<string, string> | undefined;
   /** Whether each task in `after` exists; undefined if Redis was needed and did not respond. */
   readonly awaited: ReadonlyMap<string, boolean> | undefined;
 }
@@ -75,6 +79,7 @@ const NOTHING_LOOKED_UP: LookedUp = {
   stored: new Set(),
   keys: new Map(),
   holders: new Map(),
+  retained: new Map(),
   awaited: new Map(),
 };
 
@@ -111,15 +116,23 @@ export class KnownTasks {
     return resend || definitions.some(namesOthers) ? this.#parts.progress.caughtUp() : undefined;
   }
 
-  /** What Redis knows of submissions: asked only where the log's recent part may not suffice. */
-  async lookUp(definitions: readonly TaskDefinition[], resend: boolean): Promise<LookedUp> {
+  /**
+   * What Redis knows of submissions: asked only where the log's recent part may not suffice.
+   * @param matchingFinished those whose unique key also matches finished tasks. Applying the log cannot decide
+   *   that, because a restored Redis may hold other finished tasks.
+   */
+  async lookUp(
+    definitions: readonly TaskDefinition[],
+    resend: boolean,
+    matchingFinished: readonly TaskDefinition[] = [],
+  ): Promise<LookedUp> {
     if (!resend && !definitions.some(namesOthers)) return NOTHING_LOOKED_UP;
     const unknown = definitions.filter((definition) => this.recent(definition) === undefined);
     const texts = (of: (definition: TaskDefinition) => readonly string[]): readonly string[] => [
       ...new Set(unknown.flatMap(of).filter((text) => text !== "")),
     ];
     const { reader, now } = this.#parts;
-    const [stored, keys, holders, awaited] = await Promise.all([
+    const [stored, keys, holders, retained, awaited] = await Promise.all([
       resend && unknown.length > 0 ? this.#storedIds(unknown) : new Set<string>(),
       this.#asked(
         texts((task) => [idempotencyKeyOf(task)]),
@@ -131,9 +144,12 @@ export class KnownTasks {
         new Map<string, string>(),
         (keys) => reader.holders(keys),
       ),
+      this.#asked(matchingFinished, new Map<string, string>(), (tasks) =>
+        reader.newestWithKey(tasks),
+      ),
       this.#existing(texts(({ after }) => after)),
     ]);
-    return { stored, keys, holders, awaited };
+    return { stored, keys, holders, retained, awaited };
   }
 
   /** The recent log cannot tell whether retention has removed a task, so Redis is asked about it too. */
@@ -183,7 +199,10 @@ export class KnownTasks {
   }
 
   /** The task that a submission is, where it is not new. */
-  known(definition: TaskDefinition, { stored, keys, holders }: LookedUp): Known | undefined {
+  known(
+    definition: TaskDefinition,
+    { stored, keys, holders, retained }: LookedUp,
+  ): Known | undefined {
     const recent = this.recent(definition);
     if (recent !== undefined) return recent;
     const { id } = definition;
@@ -191,7 +210,7 @@ export class KnownTasks {
     if (known !== undefined) {
       return { id: known, definition: undefined, committed: COMMITTED, isStored: true };
     }
-    const holder = holders?.get(uniqueKeyOf(definition));
+    const holder = holders?.get(uniqueKeyOf(definition)) ?? retained?.get(id);
     // An adoption changes the parent, so the submission must enter the log.
     if (holder === undefined || (definition.adoptsDuplicate === true && holder !== id))
       return undefined;
@@ -206,7 +225,7 @@ export class KnownTasks {
    */
   refusalOf(
     { idempotencyKey, uniqueKey, debounce, after, parent, joinsParent }: TaskDefinition,
-    { stored, keys, holders, awaited }: LookedUp,
+    { stored, keys, holders, retained, awaited }: LookedUp,
     before: ReadonlySet<string>,
   ): QueueError | undefined {
     // A parent resubmits its children long afterwards. The cache has them only if it still has the parent.
@@ -218,7 +237,8 @@ export class KnownTasks {
       return redisNeeded("look up the children of the parent");
     }
     if (keys === undefined && idempotencyKey !== "") return redisNeeded("look up the key");
-    if (holders === undefined && uniqueKey !== "") return redisNeeded("look up the uniqueKey");
+    if ((holders === undefined || retained === undefined) && uniqueKey !== "")
+      return redisNeeded("look up the uniqueKey");
     if (debounce !== undefined && !this.#isReadable())
       return redisNeeded("look up the debounce key");
     const unknown = after.find(
@@ -266,10 +286,10 @@ export class KnownTasks {
   }
 
   /** Undefined where Redis is needed to know, and does not answer. */
-  async #asked<T>(
-    names: readonly string[],
+  async #asked<Name, T>(
+    names: readonly Name[],
     nothing: T,
-    ask: (names: readonly string[]) => Promise<T>,
+    ask: (names: readonly Name[]) => Promise<T>,
   ): Promise<T | undefined> {
     return names.length === 0 ? nothing : this.#read(() => ask(names));
   }

@@ -34,6 +34,12 @@ export interface KnownTypesParts {
   readonly monotonicMs: () => number;
 }
 
+interface TypedSubmission {
+  readonly type: string;
+  readonly queue?: string;
+  readonly acceptsUnknownType?: boolean | undefined;
+}
+
 /** What rejections are written from; rebuilt after a second, or when a worker attaches. */
 interface Catalog {
   readonly types: readonly string[];
@@ -100,11 +106,11 @@ export class KnownTypes {
    * Resolves once every one of these types is taken, or surely unknown.
    * @throws QueueError "not_leader"
    */
-  async settled(
-    items: readonly { readonly type: string; readonly queue?: string }[],
-  ): Promise<void> {
+  async settled(items: readonly TypedSubmission[]): Promise<void> {
     const { monotonicMs } = this.#parts;
-    while (!items.every(({ type, queue = "" }) => this.takes(type, queue || DEFAULT_QUEUE))) {
+    const isAccepted = ({ type, queue = "", acceptsUnknownType }: TypedSubmission): boolean =>
+      acceptsUnknownType === true || this.takes(type, queue || DEFAULT_QUEUE);
+    while (!items.every(isAccepted)) {
       if (this.#closed) throw noLongerLeading();
       const leftMs = this.#steadySinceMs + KNOWN_AFTER_MS - monotonicMs();
       if (leftMs <= 0) return;

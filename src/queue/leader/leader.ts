@@ -1,5 +1,6 @@
 // What a node does while it leads: the proposer, the backlog, the workers' leases and Redis, put
 // together for one term and taken apart at its end.
+import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
 import type { Command } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
@@ -42,6 +43,7 @@ import { type AttachedWorker, WorkerDirectory } from "./worker-directory.js";
 import { PrefetchCredit } from "./prefetch-credit.js";
 import { KeyHolds } from "./key-holds.js";
 import { TaskRecall } from "./task-recall.js";
+import { VariableWriter } from "./variable-writer.js";
 import { StepRecorder } from "./step-recorder.js";
 import { SuspensionRecoverer } from "./suspension-recoverer.js";
 import { ResumableSuspensions } from "../state/resumable-suspensions.js";
@@ -61,6 +63,7 @@ export class QueueLeader {
   readonly intake: Intake;
   readonly operations: Operations;
   readonly steps: StepRecorder;
+  readonly variables: VariableWriter;
   readonly placements = new Placements();
   readonly holdUps: HoldUps;
   readonly recall: TaskRecall;
@@ -132,7 +135,7 @@ export class QueueLeader {
       ...{ affinity, proposer },
       onApplied: () => this.intake.releaseHeld(),
       onAwaited: () => this.#sync.wake(),
-      onOutcome: (outcome) => this.steps.learn(outcome),
+      onOutcome: (outcome) => this.#learn(outcome),
     });
     this.#recorder = createRecorder(parts, proposer);
     const types = new KnownTypes({
@@ -154,6 +157,7 @@ export class QueueLeader {
       defaults: settings.defaults,
     });
     this.steps = new StepRecorder({ ...parts, proposer, progress, admission, intake });
+    this.variables = new VariableWriter({ proposer, progress, admission, intake });
     this.#recoverer = createRecoverer(parts, suspensions, workers, this.steps);
     this.#sync = new RedisSync(committedLog, parts.applier, progress, parts.snapshots);
     this.attempts = new RunningAttempts({ ...parts, workers, proposer, credit });
@@ -177,6 +181,11 @@ export class QueueLeader {
     this.#retention = retention;
     this.#memory = memory;
     this.#progress = progress;
+  }
+
+  #learn(outcome: ApplyOutcome): void {
+    this.steps.learn(outcome);
+    this.variables.learn(outcome);
   }
 
   start(): void {

@@ -141,6 +141,9 @@ export class Submissions {
       const items = this.#defineAll(call, slice);
       const definitions = items.map(({ definition }) => definition);
       await this.#knownTasks.ready(definitions, resend);
+      const matchingFinished = items
+        .filter(({ position }) => call.request.items[position]?.matchesFinished === true)
+        .map(({ definition }) => definition);
       const { proposer } = this.#parts;
       const hasDependencies = definitions.some(({ after }) => after.length > 0);
       let found: LookedUp;
@@ -148,7 +151,7 @@ export class Submissions {
       do {
         // Retention may remove a dependency after it was looked up.
         expiry = proposer.lastExpiry;
-        found = await this.#knownTasks.lookUp(definitions, resend);
+        found = await this.#knownTasks.lookUp(definitions, resend, matchingFinished);
         await previous;
       } while (hasDependencies && expiry !== proposer.lastExpiry);
       // From here to the proposal nothing waits, so that no other submission comes in between.
@@ -213,7 +216,7 @@ export class Submissions {
     // Such a child could be based on steps, or belong to a parent, that the recovery has discarded.
     const { parentFence = Infinity } = asked;
     if (parentFence <= recoveredIndex) throw attemptEnded(definition.parent, parentFence);
-    if (!types.takes(definition.type, definition.queue)) {
+    if (asked.acceptsUnknownType !== true && !types.takes(definition.type, definition.queue)) {
       throw new QueueError("unknown_type", types.whyNot(definition.type), { field: "type" });
     }
     return asSpoken(definition, this.#parts.version?.() ?? SPOKEN_VERSION);

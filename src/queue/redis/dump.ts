@@ -120,9 +120,8 @@ export class RedisDump {
       if (kind?.toString("latin1") === "end") break;
       const tookMs = performance.now() - startMs;
       if (values.length === 0) continue;
-      yield kind?.toString("latin1") === "keys"
-        ? { kind: "keys", keys: keysOf(values) }
-        : { kind: "tasks", tasks: tasksOf(values) };
+      if (kind?.toString("latin1") === "keys") yield* keyPieces(values);
+      else yield { kind: "tasks", tasks: tasksOf(values) };
       await sleep(Math.min(MAX_REST_MS, REST_FACTOR * tookMs));
     }
     await this.end();
@@ -157,12 +156,20 @@ function tasksOf(values: readonly Buffer[]): StoredTask[] {
   return tasks;
 }
 
-function keysOf(values: readonly Buffer[]): StoredKey[] {
-  const keys: StoredKey[] = [];
+/** The script cannot limit the size of a page of keys, which large variables could make too big for a frame. */
+function* keyPieces(values: readonly Buffer[]): Generator<DumpPiece> {
+  let keys: StoredKey[] = [];
+  let bytes = 0;
   for (let at = 0; at < values.length; at += 2) {
     const [key, value] = values.slice(at, at + 2);
     if (key === undefined || value === undefined) break;
+    if (bytes > MAX_BYTES_PER_PIECE) {
+      yield { kind: "keys", keys };
+      keys = [];
+      bytes = 0;
+    }
     keys.push({ key: key.toString("utf8"), value });
+    bytes += key.length + value.length;
   }
-  return keys;
+  yield { kind: "keys", keys };
 }

@@ -14,7 +14,7 @@ import {
 } from "./records/event-record.js";
 import type { RedisKeys } from "./keys.js";
 import type { TaskReading } from "./task-store.js";
-import { openedMessage } from "../../security/encryption/opened.js";
+import { openedMessage, openedNotice } from "../../security/encryption/opened.js";
 import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import { callRedis } from "./errors.js";
 
@@ -138,12 +138,14 @@ export function toRecord([id, fields]: [Buffer, Buffer[]], seals: Seals): EventR
   const [, value, , attempts] = fields;
   if (value === undefined) throw new Error("a record of the stream of events has no value");
   const record = decodeEventRecord(id.toString(), value, attempts);
-  if (attempts === undefined) return record;
+  if (attempts === undefined && record.changes.every(({ notice }) => notice === undefined))
+    return record;
   return { ...record, changes: record.changes.map((change) => opened(change, seals)) };
 }
 
 function opened(change: TaskChange, seals: Seals): TaskChange {
-  const { id, ended } = change;
+  const { id, queue, ended, notice } = change;
+  if (notice !== undefined) return { ...change, notice: openedNotice(queue, notice, seals) };
   if (ended === undefined) return change;
   return { ...change, ended: { ...ended, error: openedMessage(id, ended.error, seals) } };
 }

@@ -72,9 +72,10 @@ export function queueKeyKinds(mesh: string): readonly KeyKind[] {
     kind(
       keys.idempotent("<key>"),
       "string",
-      "expiry and task of an idempotency key, or the result of an operation",
+      "expiry and task of an idempotency key, the result of an operation, or a variable",
     ),
     kind(keys.idempotentUntil, "zset", "idempotency keys by expiry time"),
+    kind(own("variables"), "zset", "keys of the variables of queues and tasks"),
     kind(keys.unique("<key>"), "string", "the unfinished task that has a unique key"),
     kind(own("debouncing:<key>"), "zset", "unfinished tasks of a debounce key, by sequence"),
     kind(own("keyed:<kind>:<key>"), "zset", "all tasks with a unique or debounce key, by sequence"),

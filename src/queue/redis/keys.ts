@@ -150,6 +150,14 @@ export function operationKey(operationId: string): string {
   return `\u0001${operationId}`;
 }
 
+/** The expiry of a variable that has none. */
+export const NEVER_EXPIRES_MS = Number.MAX_SAFE_INTEGER;
+
+/** Variables share those keys too. @param taskId empty for a variable of the queue */
+export function variableKey(queue: string, taskId: string, key: string): string {
+  return `\u0005${queue}\u0005${taskId}\u0005${key}`;
+}
+
 /** Which of the retention sets of a status is meant: by default, that of the mesh's limits. */
 export interface RetentionSet {
   /** The tasks with their own age limit, by the time of their expiry. */

@@ -10,6 +10,7 @@ import { callRedis } from "./errors.js";
 export interface StoredQueueCounts {
   readonly scheduled: number;
   readonly pending: number;
+  readonly pendingByPriority: readonly number[];
   readonly completed: number;
   readonly dead: number;
   readonly cancelled: number;
@@ -65,6 +66,7 @@ export class QueueReader {
       return {
         scheduled: count(counted, TaskStatus.SCHEDULED),
         pending: lanes.reduce((sum, size) => sum + size, 0),
+        pendingByPriority: lanes,
         completed: count(counted, TaskStatus.COMPLETED),
         dead: count(counted, TaskStatus.DEAD),
         cancelled: count(counted, TaskStatus.CANCELLED),

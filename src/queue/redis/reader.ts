@@ -3,6 +3,7 @@ import type { Redis } from "ioredis";
 import type { TaskCounts } from "../../gen/mesh/v1/cluster_service.js";
 import { type Task, type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
+import { uniqueKeyOf } from "../state/definition-rules.js";
 import { isEnd } from "../task/attempt-ending.js";
 import { readAppliedEntry } from "./apply/applier.js";
 import type { KeyHead, LinePage, LineQuery, QueueKey } from "../task/backlog-query.js";
@@ -32,7 +33,7 @@ import {
 } from "./records/message-pack.js";
 import { FamilyReader } from "./family-reader.js";
 import { runPipeline } from "./pipeline.js";
-import { decodeRunState, type RunState } from "./records/run-state.js";
+import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
 import { RedisScript } from "./script.js";
 import {
   type IdPage,
@@ -51,6 +52,9 @@ import { type TaskReading, TaskStore } from "./task-store.js";
 import { pendingTask } from "./records/task-view.js";
 import { callRedis, RedisBehind } from "./errors.js";
 import { readSteps, type StoredSteps } from "./step-reader.js";
+
+/** How many of the newest tasks with a key are checked for one in the right scope. */
+const MAX_KEY_SCOPES = 100;
 
 /** Most tasks of one `pendingHead`. */
 export const MAX_HEAD_TASKS = 4_096;
@@ -294,6 +298,25 @@ export class TaskReader {
       if (status !== undefined && !isEnd(status)) holders.set(key, id);
     });
     return holders;
+  }
+
+  /** By the ID of each submission, the newest task that has its unique key, finished or not. */
+  async newestWithKey(tasks: readonly TaskDefinition[]): Promise<ReadonlyMap<string, string>> {
+    // The index is shared by all scopes.
+    const candidates = (await runPipeline(this.#redis, (pipeline) => {
+      for (const { uniqueKey } of tasks)
+        pipeline.zrevrange(this.#keys.keyed("unique", uniqueKey), 0, MAX_KEY_SCOPES - 1);
+    })) as readonly string[][];
+    const states = await this.getStates(candidates.flat());
+    const newest = new Map<string, string>();
+    for (const [at, task] of tasks.entries()) {
+      const holder = candidates[at]?.find((id) => {
+        const state = states.get(id);
+        return state !== undefined && uniqueKeyOf(definitionOf(state)) === uniqueKeyOf(task);
+      });
+      if (holder !== undefined) newest.set(task.id, holder);
+    }
+    return newest;
   }
 
   /**

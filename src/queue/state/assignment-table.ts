@@ -130,6 +130,7 @@ export class AssignmentTable {
           changes.push({ kind: "settled" });
           break;
         case "recordSteps":
+        case "writeVariables":
         case "edit":
         case "promote":
         case "keep":

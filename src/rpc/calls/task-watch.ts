@@ -41,6 +41,8 @@ export interface WatchRequest {
   readonly queue: string;
   /** First change wanted; undefined: what comes from now on. */
   readonly from: WatchPosition | undefined;
+  /** Also send the notices of the queue. */
+  readonly notices?: boolean;
 }
 
 export type WatchStep =
@@ -136,6 +138,7 @@ export class TaskWatch {
       fromIndex: request.from?.index,
       fromPosition: request.from?.position ?? 0,
       batched: true,
+      notices: request.notices,
     });
     const cancel = (): void => call.cancel();
     signal.addEventListener("abort", cancel, { once: true });

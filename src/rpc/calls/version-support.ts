@@ -30,11 +30,19 @@ interface VersionedRequest {
   readonly descendants?: boolean;
 }
 
+const TASK_CONTROL_CALLS: ReadonlySet<UnaryName> = new Set([
+  "editTask",
+  "deleteTask",
+  "appendTaskLog",
+  "readVariables",
+  "writeVariables",
+]);
+
 /** The field of a unary request that needs the highest mesh version, if any needs one. */
 export function requirementOf(name: UnaryName, request: object): Requirement | undefined {
   const { action, filter, task, limits, selection, dependents, descendants }: VersionedRequest =
     request;
-  if (name === "editTask" || name === "deleteTask") return [name, TASK_CONTROL_SINCE];
+  if (TASK_CONTROL_CALLS.has(name)) return [name, TASK_CONTROL_SINCE];
   if (name === "runSchedule" || name === "syncSchedules") return [name, INTERVALS_SINCE];
   const ofSchedule = name === "putSchedule" ? intervalFieldOf(request) : undefined;
   if (ofSchedule !== undefined) return [ofSchedule, INTERVALS_SINCE];

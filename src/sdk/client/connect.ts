@@ -4,7 +4,7 @@ import { TLS_HINT } from "../../rpc/transport/call-outcome.js";
 import { MeshClient } from "../../rpc/calls/mesh-client.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
-import { Client, type ClientMiddleware } from "./client.js";
+import { Client, type ClientMiddleware, type Connection } from "./client.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_TIMEOUT_MS } from "./fixed-bounds.js";
 import { FoundNodes } from "./found-nodes.js";
@@ -75,7 +75,14 @@ export function createClient<const Types extends TaskTypes = TaskTypes>(
 ): Client<Types> {
   holdTo(RULES, options);
   checkPlace(options);
-  const { tasks, middleware, timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+  return new Client(lazyConnection(options), options.tasks, options.middleware);
+}
+
+/** @internal */
+export function lazyConnection(
+  options: MeshPlace & Proofs & Pick<ConnectOptions, "timeoutMs">,
+): Connection {
+  const { timeoutMs = DEFAULT_TIMEOUT_MS } = options;
   const calls = new OpenCalls(timeoutMs);
   let prepared: Prepared | undefined;
   let isStopped = false;
@@ -102,16 +109,16 @@ export function createClient<const Types extends TaskTypes = TaskTypes>(
     mesh.stop();
     prepared?.secured.close();
   };
-  return new Client({ mesh, calls, stop }, tasks, middleware);
+  return { mesh, calls, stop };
 }
 
-interface Prepared {
+export interface Prepared {
   readonly secured: Secured;
   readonly directory: NodeDirectory;
 }
 
 /** Loads the credentials and the means of discovery, without using the network. */
-async function prepare(options: MeshPlace & Proofs): Promise<Prepared> {
+export async function prepare(options: MeshPlace & Proofs): Promise<Prepared> {
   const secured = await securedBy(options);
   try {
     return { secured, directory: await directoryOf(options, secured.fetch) };

@@ -10,6 +10,7 @@ import {
   FIELD,
   givenPlace,
   metadataField,
+  noticePlace,
   stepField,
   taskPlace,
   isSealed,
@@ -74,6 +75,10 @@ export function openedError(id: string, error: TaskError, seals: Seals): TaskErr
 /** Of an error, whole or its beginning. */
 export function openedMessage(id: string, message: string, seals: Seals): string {
   return new Look(seals).words(message, taskPlace(id, FIELD.message));
+}
+
+export function openedNotice(queue: string, notice: string, seals: Seals): string {
+  return new Look(seals).words(notice, noticePlace(queue));
 }
 
 /** What a task was submitted with, to be searched. */

@@ -7,11 +7,20 @@ import type {
   Finish,
   OperateCommand,
   PutScheduleCommand,
+  QueueVariableWrite,
   Release,
 } from "../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { mapErrorTexts } from "./error-texts.js";
-import { FIELD, givenPlace, metadataField, stepField, taskPlace } from "./sealed-text.js";
+import {
+  FIELD,
+  givenPlace,
+  metadataField,
+  noticePlace,
+  stepField,
+  taskPlace,
+  variablePlace,
+} from "./sealed-text.js";
 import type { Seals } from "./seals.js";
 import { payloadText } from "../../wire/payload.js";
 
@@ -41,6 +50,11 @@ function sealedKind(kind: Command["kind"], seals: Seals): Command["kind"] {
         value: seals.seal(step.value, taskPlace(step.taskId, stepField(step))),
       }));
       return { $case: "recordSteps", value: { steps } };
+    }
+    case "writeVariables": {
+      if (!seals.isOn) return kind;
+      const writes = kind.value.writes.map((write) => sealedWrite(write, seals));
+      return { $case: "writeVariables", value: { writes } };
     }
     case "edit": {
       const { data, dataOwner: owner } = kind.value;
@@ -100,6 +114,22 @@ function sealedDefinition(task: TaskDefinition, seals: Seals): TaskDefinition {
     ...task,
     data: seals.seal(payloadText(task.data), givenPlace(task, FIELD.data)),
     metadata: Object.fromEntries(metadata) as Record<string, string>,
+  };
+}
+
+function sealedWrite({ id, queue, write }: QueueVariableWrite, seals: Seals): QueueVariableWrite {
+  const { conditions = [], changes = [], notices = [] } = write ?? {};
+  return {
+    id,
+    queue,
+    write: {
+      conditions,
+      changes: changes.map((change) => {
+        const { taskId, key, value } = change;
+        return { ...change, value: value && seals.seal(value, variablePlace(queue, taskId, key)) };
+      }),
+      notices: notices.map((notice) => seals.seal(notice, noticePlace(queue))),
+    },
   };
 }
 

@@ -155,6 +155,15 @@ export function taskPlace(id: string, field: string): Place {
   return { owner: `task ${id}`, field };
 }
 
+/** @param taskId empty for a variable of the queue */
+export function variablePlace(queue: string, taskId: string, key: string): Place {
+  return { owner: `variable ${JSON.stringify([queue, taskId, key])}`, field: "value" };
+}
+
+export function noticePlace(queue: string): Place {
+  return { owner: `queue ${queue}`, field: "notice" };
+}
+
 /** Names of fields, each for the texts that are kept in one place or moved to another. */
 export const FIELD = {
   data: "data",

@@ -365,7 +365,8 @@ export class WorkerAgent {
   #report(report: TaskReport): void {
     const isReturn = report.outcome?.$case === "handedBack" && report.outcome.value === UNSTARTED;
     if (isReturn) this.#permit.returned(report);
-    this.#outbox.add(report, !isReturn && this.executor.hasBacklog);
+    const isUrgent = isReturn || this.#options.isReportAwaited?.() === true;
+    this.#outbox.add(report, !isUrgent && this.executor.hasBacklog);
   }
 
   #isAssigned({ taskId, fence }: Pick<TaskReport, "taskId" | "fence">): boolean {
@@ -407,6 +408,8 @@ export interface WorkerAgentOptions {
   readonly onLease?: (leftMs: number) => void;
   /** The lease was gained, or is lost with what runs at this moment. Default: nobody wants to know. */
   readonly onLeaseChange?: (isHeld: boolean, running: number) => void;
+  /** Whether a caller is waiting for a report to become durable, so that none may linger. Default: no. */
+  readonly isReportAwaited?: (() => boolean) | undefined;
   /** Calls `stalled()` at once where the event loop has just stood still. Default: nobody watches. */
   readonly lookForStall?: () => void;
   /** Definitions that are not in the log's recent part; throws while Redis is down. */

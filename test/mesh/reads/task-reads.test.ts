@@ -93,6 +93,7 @@ function readsOf({
     machine: { appliedIndex: committed, definitions, table },
     reader,
     logs: { read: unused },
+    logWriter: { append: unused },
     appliedWatch: watch,
     redisConnected: () => connected,
     feed,

@@ -143,6 +143,7 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
   results: TaskReads["results"] = () =>
     Promise.resolve({ results: [], nextCursor: "", children: undefined });
   logs: TaskReads["logs"] = () => Promise.resolve({ lines: [], nextCursor: "" });
+  appendLog: TaskReads["appendLog"] = () => Promise.resolve({ count: 0 });
   watch: TaskReads["watch"] = async function* () {
     /* nothing happens */
   };

@@ -66,6 +66,7 @@ function leader() {
     decisions: new UniqueDecisions(),
     reader: {
       holders: () => Promise.resolve(new Map()),
+      newestWithKey: () => Promise.resolve(new Map()),
       reflecting: (_index, read) => read(),
       getTask: () => Promise.resolve(redis.task),
       existing: async (ids) => {

@@ -71,6 +71,7 @@ export class TaskModel {
       case "configureQueue":
       case "drainNode":
       case "recordSteps":
+      case "writeVariables":
       case "keep":
       case "edit":
       case "declareTypes":

@@ -99,9 +99,11 @@ export const TASK_RULES = {
   dropDeadLetters: (request, caller, ask) =>
     changeDeadLetters(TaskAction.DROP, request, (page) => changeTasks(page, caller, ask)),
   watchTasks: (message, caller) => {
-    if (message.queue !== "") return caller.reaches(message.queue) ? message : undefined;
+    const isVisible = ({ queue, notice }: typeof message): boolean =>
+      caller.reaches(queue) && (notice === undefined || caller.opens(queue));
+    if (message.queue !== "") return isVisible(message) ? message : undefined;
     // Several changes together, or none: then it tells how far the watch has come.
-    const changes = message.changes.filter(({ queue }) => caller.reaches(queue));
+    const changes = message.changes.filter(isVisible);
     return { ...message, changes };
   },
 } satisfies Partial<ScopeRules>;

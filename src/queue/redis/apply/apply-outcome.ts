@@ -1,5 +1,6 @@
 // What applying an entry tells the leader beyond "done": the facts that only the state knows.
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
+import type { VariableOutcome } from "../../../gen/mesh/v1/variable.js";
 import type { QueueKey } from "../../task/backlog-query.js";
 import type { StoredPendingTask } from "../../task/pending-task.js";
 import {
@@ -60,6 +61,8 @@ export interface ApplyOutcome {
   readonly releasedKeys: readonly QueueKey[];
   /** One for each step or event of the entry, if it has any. */
   readonly stepVerdicts?: readonly (StepVerdict | undefined)[] | undefined;
+  /** The ID and the outcome of each write of variables, if the entry has any. */
+  readonly variableWrites?: readonly (readonly [string, VariableOutcome])[] | undefined;
   /** When the first of the tasks that the entry suspended is due. */
   readonly wakeAtMs?: number | undefined;
 }
@@ -73,6 +76,10 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
     const fields = asArray(packed);
     const verdicts = asArray(fields[9]).map((code) => STEP_VERDICTS[asNumber(code)]);
     const wakeTimes = asArray(fields[10]).map(asNumber);
+    const writes = asArray(fields[11]).map((item) => {
+      const [id, outcome] = asArray(item);
+      return [asText(id), asNumber(outcome)] as const;
+    });
     return {
       index: asNumber(fields[0]),
       duplicates: asArray(fields[1]).map((item) => {
@@ -88,6 +95,7 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
       contradictions: asArray(fields[6]).map(contradiction),
       settling: asArray(fields[7]).map(asText),
       stepVerdicts: verdicts.length > 0 ? verdicts : undefined,
+      variableWrites: writes.length > 0 ? writes : undefined,
       wakeAtMs: wakeTimes.length > 0 ? Math.min(...wakeTimes) : undefined,
       releasedKeys: asArray(fields[8]).map((item) => {
         const [queue = "", key = ""] = asText(item).split("\0");

@@ -5,6 +5,7 @@ import { sealedLine, sealedProgress } from "../../../security/encryption/opened.
 import { NO_SEALS, type Seals } from "../../../security/encryption/seals.js";
 import { callRedis } from "../errors.js";
 import type { RedisKeys } from "../keys.js";
+import { runPipeline } from "../pipeline.js";
 import { RedisScript } from "../script.js";
 
 /** What waits to be written; it bounds itself. */
@@ -87,15 +88,37 @@ export class LogWriter {
   keep(all: readonly AttemptLines[]): void {
     for (const { taskId, fence, lines } of all) {
       for (const each of lines) {
-        const line = Buffer.from(
-          TaskLogLine.encode(sealedLine(taskId, each, this.#seals)).finish(),
-        );
+        const line = this.#stored(taskId, each);
         if (this.#waitingBytes + line.length > MAX_WAITING_BYTES) return;
         this.#waitingBytes += line.length;
         this.#waiting.push({ taskId, fence, line });
       }
     }
     this.#writes.wake();
+  }
+
+  /**
+   * Writes lines immediately, and returns the length of the log.
+   * @param keep how many of the newest lines to keep
+   * @throws RedisUnavailable
+   */
+  async append(taskId: string, lines: readonly TaskLogLine[], keep?: number): Promise<number> {
+    const stored = lines.map((line) => this.#stored(taskId, line));
+    const key = this.#keys.log(taskId);
+    await callRedis(() =>
+      logScript.run(this.#redis, this.#keys.prefix, [taskId, 0, stored.length, ...stored]),
+    );
+    const replies = await runPipeline(this.#redis, (pipeline) => {
+      // An empty stream would keep its last ID, and reject the first line of the new log.
+      if (keep === 0) pipeline.del(key);
+      else if (keep !== undefined) pipeline.xtrim(key, "MAXLEN", keep);
+      pipeline.xlen(key);
+    });
+    return replies.at(-1) as number;
+  }
+
+  #stored(taskId: string, line: TaskLogLine): Buffer {
+    return Buffer.from(TaskLogLine.encode(sealedLine(taskId, line, this.#seals)).finish());
   }
 
   async #writeSome(): Promise<void> {

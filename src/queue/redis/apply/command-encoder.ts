@@ -6,11 +6,13 @@ import type {
   CommandBatch,
   Dead,
   EditCommand,
+  ExpireCommand,
   Finish,
   OperateCommand,
   Release,
   RetryCommand,
   KeepCommand,
+  WriteVariablesCommand,
 } from "../../../gen/mesh/v1/command.js";
 import {
   AttemptOutcome,
@@ -21,7 +23,7 @@ import {
 import { isSealed } from "../../../security/encryption/sealed-text.js";
 import { type CommittedEntry, MAX_TASKS_PER_ENTRY } from "../../state/committed-entry.js";
 import { IDEMPOTENCY_WINDOW_MS, idempotencyKeyOf } from "../../state/definition-rules.js";
-import { laneName, operationKey, retentionSuffix } from "../keys.js";
+import { laneName, NEVER_EXPIRES_MS, operationKey, retentionSuffix, variableKey } from "../keys.js";
 import {
   concernsTasks,
   MAX_EXPIRED,
@@ -67,6 +69,7 @@ const KIND = {
   recordSteps: 90,
   suspend: 91,
   keep: 95,
+  writeVariables: 96,
 };
 
 /** Added to the step kind of a reserved write, as in step-commands.lua. */
@@ -146,6 +149,9 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case "keep":
       writeKeep(w, kind.value);
       break;
+    case "writeVariables":
+      writeVariables(w, kind.value, sequence - (sequence % MAX_TASKS_PER_ENTRY), atMs);
+      break;
     case "drop":
       writeIds(w, KIND.drop, kind.value.taskIds);
       break;
@@ -157,23 +163,9 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case "settle":
       w.array(2).number(KIND.settle).number(Math.min(kind.value.limit, MAX_SETTLED));
       break;
-    case "expire": {
-      const { rules, limit, keyLimit = 0, maxEventRecords = 0 } = kind.value;
-      w.array(5)
-        .number(KIND.expire)
-        .number(Math.min(limit, MAX_EXPIRED))
-        .array(rules.length * 5);
-      for (const rule of rules) {
-        const { status, endedBeforeMs, maxCount, changedThrough = 0 } = rule;
-        w.number(status)
-          .number(endedBeforeMs)
-          .number(maxCount)
-          .text(retentionSuffix(rule))
-          .number(changedThrough);
-      }
-      w.number(Math.min(keyLimit, MAX_EXPIRED)).number(maxEventRecords);
+    case "expire":
+      writeExpire(w, kind.value);
       break;
-    }
     case "promote":
       w.array(2).number(KIND.promote).number(Math.min(kind.value.limit, MAX_PROMOTED));
       break;
@@ -195,6 +187,23 @@ function writeCommand(w: EntryWriter, { kind }: Command, sequence: number, atMs:
     case undefined:
       break;
   }
+}
+
+function writeExpire(w: EntryWriter, expire: ExpireCommand): void {
+  const { rules, limit, keyLimit = 0, maxEventRecords = 0 } = expire;
+  w.array(5)
+    .number(KIND.expire)
+    .number(Math.min(limit, MAX_EXPIRED))
+    .array(rules.length * 5);
+  for (const rule of rules) {
+    const { status, endedBeforeMs, maxCount, changedThrough = 0 } = rule;
+    w.number(status)
+      .number(endedBeforeMs)
+      .number(maxCount)
+      .text(retentionSuffix(rule))
+      .number(changedThrough);
+  }
+  w.number(Math.min(keyLimit, MAX_EXPIRED)).number(maxEventRecords);
 }
 
 function suspends({ kind }: Command): boolean {
@@ -277,6 +286,34 @@ function writeKeep(w: PackedWriter, { tasks }: KeepCommand): void {
   writeHead(w, KIND.keep, 2, tasks.length * 4);
   for (const { id, state, data, result } of tasks)
     w.text(id).string(state).string(data).string(result);
+}
+
+function writeVariables(
+  w: PackedWriter,
+  { writes }: WriteVariablesCommand,
+  firstRevision: number,
+  atMs: number,
+): void {
+  writeHead(w, KIND.writeVariables, 2, writes.length);
+  for (const [position, { id, queue, write }] of writes.entries()) {
+    const { conditions = [], changes = [], notices = [] } = write ?? {};
+    w.array(6)
+      .text(id)
+      .text(queue)
+      .number(firstRevision + position);
+    w.array(conditions.length * 2);
+    for (const { taskId, key, revision = -1 } of conditions)
+      w.text(variableKey(queue, taskId, key)).number(revision);
+    w.array(changes.length * 5);
+    for (const { taskId, key, value, ttlMs, keepsTtl } of changes) {
+      w.text(taskId).text(variableKey(queue, taskId, key));
+      if (value === undefined) w.boolean(false);
+      else w.text(value);
+      w.number(ttlMs === undefined ? NEVER_EXPIRES_MS : atMs + ttlMs).boolean(keepsTtl);
+    }
+    w.array(notices.length);
+    for (const notice of notices) w.text(notice);
+  }
 }
 
 /** Begins a command of `length` values: its kind and its items, then what else it has. */

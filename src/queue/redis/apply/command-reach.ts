@@ -39,6 +39,9 @@ export function taskCount(batch: CommandBatch | undefined): number {
       case "recordSteps":
         count += kind.value.steps.length;
         break;
+      case "writeVariables":
+        for (const { write } of kind.value.writes) count += 1 + (write?.changes.length ?? 0);
+        break;
       case "release":
         count += kind.value.releases.length;
         break;
@@ -110,6 +113,7 @@ export function concernsTasks({ kind }: Command): boolean {
     case "expire":
     case "overdue":
     case "keep":
+    case "writeVariables":
     case "settle":
       return true;
   }

@@ -1,5 +1,6 @@
 // The stream of events as the apply script writes it: one record for up to 128 changes of one log
 // entry. scripts/lib/events.lua has the same layout; only that script writes it.
+import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { EndedAttempt, WatchTasksResponse } from "../../../gen/mesh/v1/task_service.js";
 import { parseLaneName } from "../keys.js";
 import { asArray, asNumber, asText, readPacked } from "./message-pack.js";
@@ -53,7 +54,12 @@ export function decodeEventRecord(id: string, bytes: Buffer, attempts?: Buffer):
       const place = position + changes.length;
       const ended = ends.get(changes.length);
       const shared = { status, attempt, workerId, queue, type, atMs, ended, changes: NONE };
-      changes.push({ index, position: place, id: asText(packed), ...shared });
+      const text = asText(packed);
+      changes.push(
+        status === TaskStatus.UNSPECIFIED
+          ? { index, position: place, id: "", ...shared, notice: text }
+          : { index, position: place, id: text, ...shared },
+      );
     }
   }
   const next =

@@ -20,6 +20,8 @@ end
 local index, limit, max_bytes = tonumber(d.index), tonumber(ARGV[3]), tonumber(ARGV[4])
 local stage, read = tonumber(d.stage), tonumber(d.read)
 local reply, size, room = {}, 0, limit
+-- A scan cannot stop at a size, and a variable can be far larger than an idempotency key.
+local key_limit = redis.call("EXISTS", VARIABLES) == 1 and math.min(limit, 32) or limit
 
 local function put(value)
   reply[#reply + 1] = value
@@ -30,7 +32,7 @@ end
 -- of the others. The locals are those of dump-next.lua.
 -- Keys as they are now, unless they have changed since: then they are among the kept ones.
 local function read_keys()
-  local found = redis.call("ZSCAN", IDEMPOTENT_UNTIL, d.cursor, "COUNT", limit)
+  local found = redis.call("ZSCAN", IDEMPOTENT_UNTIL, d.cursor, "COUNT", key_limit)
   for i = 1, #found[2], 2 do
     local key = found[2][i]
     local value = redis.call("HEXISTS", DUMP_KEYS, key) == 0 and redis.call("GET", IDEMPOTENT .. key)
@@ -42,7 +44,7 @@ end
 
 local function read_kept_keys()
   if d.cursor == "0" and redis.call("HLEN", DUMP_KEYS) ~= tonumber(d.keys) then return false end
-  local found = redis.call("HSCAN", DUMP_KEYS, d.cursor, "COUNT", limit)
+  local found = redis.call("HSCAN", DUMP_KEYS, d.cursor, "COUNT", key_limit)
   for i = 1, #found[2], 2 do
     if found[2][i + 1] ~= "" then put(found[2][i]) put(found[2][i + 1]) end
   end

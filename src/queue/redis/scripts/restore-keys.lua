@@ -9,5 +9,6 @@ for i = 3, #ARGV, 2 do
   local until_ms = cmsgpack.unpack(ARGV[i + 1])
   redis.call("SET", IDEMPOTENT .. ARGV[i], ARGV[i + 1])
   redis.call("ZADD", IDEMPOTENT_UNTIL, until_ms, ARGV[i])
+  if string.sub(ARGV[i], 1, 1) == VARIABLE_MARK then redis.call("ZADD", VARIABLES, 0, ARGV[i]) end
 end
 return redis.status_reply("OK")

@@ -4,6 +4,7 @@ import { write } from "node:fs";
 import { hostname } from "node:os";
 import { isDeepStrictEqual } from "node:util";
 import type {
+  AttemptEnding,
   ExternalWorkerHello,
   WorkerWelcome,
 } from "../../../gen/mesh/v1/external_worker_service.js";
@@ -42,11 +43,15 @@ const STDERR_FD = 2;
 
 export interface MeshWorkerOptions {
   readonly mesh: ReachedMesh;
-  readonly setting: ThreadSetting;
+  readonly setting: Omit<ThreadSetting, "place" | "proofs" | "cell">;
   /** Names this process: see `session` of the protocol. */
   readonly session: string;
   readonly version: string;
   readonly application: ApplicationPlace;
+  /** Called when the log has ended attempts, which makes their reports durable. */
+  readonly onEnded?: (attempts: readonly AttemptEnding[]) => void;
+  /** See `WorkerAgentOptions`. */
+  readonly isReportAwaited?: () => boolean;
 }
 
 type Availability = Pick<ExternalWorkerHello, "stuck" | "draining" | "paused" | "slots">;
@@ -107,6 +112,7 @@ export class MeshWorker {
           case "endings": {
             const { index, attempts } = message.value;
             this.#agent?.entryApplied({ index, changes: this.#tasks.ended(index, attempts) });
+            options.onEnded?.(attempts);
             break;
           }
         }
@@ -285,6 +291,7 @@ export class MeshWorker {
       onLeaseChange: (isHeld) => {
         if (!isHeld) this.#lease.set(0);
       },
+      isReportAwaited: this.#options.isReportAwaited,
       lookForStall: () => stalls.look(),
       // Assignments bring their definitions along.
       fetchDefinitions: () => Promise.resolve(new Map()),

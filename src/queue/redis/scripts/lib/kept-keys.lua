@@ -9,13 +9,16 @@ local function task_of_key(key, at_ms)
   end
 end
 
+local function forget_key(key)
+  if dump then keep_key_image(key) end
+  redis.call("DEL", IDEMPOTENT .. key)
+  redis.call("ZREM", IDEMPOTENT_UNTIL, key)
+  if string.sub(key, 1, 1) == VARIABLE_MARK then redis.call("ZREM", VARIABLES, key) end
+end
+
 local function remove_expired_keys(at_ms, limit)
   local over = redis.call("ZRANGEBYSCORE", IDEMPOTENT_UNTIL, "-inf", at_ms, "LIMIT", 0, limit)
-  for _, old in ipairs(over) do
-    if dump then keep_key_image(old) end
-    redis.call("DEL", IDEMPOTENT .. old)
-    redis.call("ZREM", IDEMPOTENT_UNTIL, old)
-  end
+  for _, old in ipairs(over) do forget_key(old) end
 end
 
 -- Each key that is kept pays for the removal of two that are over: removal is bounded and falls

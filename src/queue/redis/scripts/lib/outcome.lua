@@ -2,7 +2,7 @@
 --- @include "working-set.lua"
 local OUTCOME = {
   DUPLICATES = 2, STALE = 3, CANCELLED = 4, RETRIED = 5, PROMOTED = 6, CONTRADICTIONS = 7, SETTLING = 8,
-  RELEASED_KEYS = 9, STEP_VERDICTS = 10, WAKE_TIMES = 11,
+  RELEASED_KEYS = 9, STEP_VERDICTS = 10, WAKE_TIMES = 11, VARIABLE_WRITES = 12,
 }
 local outcomes = {}
 
@@ -21,7 +21,7 @@ end
 -- An entry with nothing to tell has no outcome: the usual case costs nothing.
 local function report(entry, list, value)
   if not entry.outcome then
-    entry.outcome = { entry[1], {}, {}, {}, {}, {}, {}, {}, {}, {}, {} }
+    entry.outcome = { entry[1], {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {} }
     outcomes[#outcomes + 1] = entry.outcome
   end
   local values = entry.outcome[list]

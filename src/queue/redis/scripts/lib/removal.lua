@@ -1,11 +1,23 @@
 -- Removes ended tasks with everything that is theirs. Idempotency keys stay until their window ends:
 -- what was done once is not done again because its record went.
 --- @include "flush.lua"
+--- @include "kept-keys.lua"
 local OWN_KEYS = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS, ADOPTED }
 
--- The tasks must be loaded, and ended.
-local function remove_tasks(ids)
+local function remove_variables(ids)
+  if redis.call("EXISTS", VARIABLES) == 0 then return end
+  for _, id in ipairs(ids) do
+    local prefix = VARIABLE_MARK .. queue_of(tasks[id][LANE]) .. VARIABLE_MARK .. id .. VARIABLE_MARK
+    for _, key in ipairs(redis.call("ZRANGEBYLEX", VARIABLES, "[" .. prefix, "(" .. prefix .. "\255")) do
+      forget_key(key)
+    end
+  end
+end
+
+-- The tasks must be loaded, and ended. A restore that replaces a task has already loaded its variables.
+local function remove_tasks(ids, keeps_variables)
   flush() -- indexes then hold what the batch made of the tasks so far
+  if not keeps_variables then remove_variables(ids) end
   local owned, removes = { n = 0 }, argument_lists()
   for _, id in ipairs(ids) do
     local status = stored_status[id]

@@ -1,0 +1,99 @@
+// Commits writes of variables. Redis checks their conditions, so a write is acknowledged once Redis has
+// applied its entry and returned the outcome.
+import { randomBytes } from "node:crypto";
+import { QueueError } from "../../contract/errors.js";
+import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
+import { bytesOf, checkWrite } from "../../contract/input/variable-rules.js";
+import type { QueueVariableWrite } from "../../gen/mesh/v1/command.js";
+import type { VariableOutcome, VariableWrite } from "../../gen/mesh/v1/variable.js";
+import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
+import type { Admission } from "./admission.js";
+import type { EntryProposer } from "./entry-proposer.js";
+import type { Intake } from "./intake.js";
+import type { RedisProgress } from "./redis-progress.js";
+
+/** Limits of one command. The first write is always taken. */
+const MAX_WRITES = 1_000;
+const MAX_BYTES = 512 * 1_024;
+const RETRY = { retryAfterMs: 200 };
+
+export interface VariableWriterParts {
+  readonly intake: Pick<Intake, "enqueue">;
+  readonly proposer: Pick<EntryProposer, "command">;
+  readonly progress: Pick<RedisProgress, "state" | "reached">;
+  readonly admission: Pick<Admission, "admitSteps">;
+}
+
+interface Batch {
+  readonly writes: QueueVariableWrite[];
+  bytes: number;
+  readonly committed: Promise<number>;
+}
+
+export class VariableWriter {
+  readonly #parts: VariableWriterParts;
+  /** Tells this leader's writes from those of earlier ones, whose outcomes it may also receive. */
+  readonly #idPrefix = randomBytes(6).toString("base64url");
+  #count = 0;
+  /** By the ID of each write in flight. */
+  readonly #outcomes = new Map<string, VariableOutcome | undefined>();
+  /** The batch that has not been proposed yet, if it has room. */
+  #open: Batch | undefined;
+  #lastCommitted: Promise<unknown> = Promise.resolve();
+
+  constructor(parts: VariableWriterParts) {
+    this.#parts = parts;
+  }
+
+  /** Returns the outcome, and the log index of the write. @throws QueueError */
+  async write(queue: string, write: VariableWrite): Promise<[VariableOutcome, number]> {
+    const { intake, progress, admission } = this.#parts;
+    checkWrite(write);
+    if (progress.state.kind !== "in-step") {
+      const message = "variables cannot be written until Redis is available";
+      throw new QueueError("redis_unavailable", message, RETRY);
+    }
+    // As with steps, running tasks may need them to finish, so they are accepted while Redis is full.
+    admission.admitSteps();
+    const bytes = ITEM_CREDIT_BYTES + bytesOf(write);
+    const release = await intake.enqueue({}, [bytes])[0];
+    const id = `${this.#idPrefix}${(this.#count += 1).toString(36)}`;
+    this.#outcomes.set(id, undefined);
+    try {
+      const index = await this.#add({ id, queue, write }, bytes).finally(release);
+      await progress.reached(index);
+      const outcome = this.#outcomes.get(id);
+      if (outcome !== undefined) return [outcome, index];
+      throw new QueueError("outcome_unknown", "Redis did not confirm the write", RETRY);
+    } finally {
+      this.#outcomes.delete(id);
+    }
+  }
+
+  learn({ variableWrites = [] }: ApplyOutcome): void {
+    for (const [id, outcome] of variableWrites) {
+      if (this.#outcomes.has(id)) this.#outcomes.set(id, outcome);
+    }
+  }
+
+  #add(write: QueueVariableWrite, bytes: number): Promise<number> {
+    const open = this.#open;
+    const fits =
+      open !== undefined && open.writes.length < MAX_WRITES && open.bytes + bytes <= MAX_BYTES;
+    const batch = fits ? open : this.#begin();
+    batch.writes.push(write);
+    batch.bytes += bytes;
+    return batch.committed;
+  }
+
+  /** One command is in flight at a time. Writes that arrive meanwhile share the next. */
+  #begin(): Batch {
+    const writes: QueueVariableWrite[] = [];
+    const committed = this.#lastCommitted.then(() => {
+      if (this.#open?.writes === writes) this.#open = undefined;
+      return this.#parts.proposer.command({ $case: "writeVariables", value: { writes } });
+    });
+    this.#lastCommitted = committed.catch(() => undefined);
+    return (this.#open = { writes, bytes: 0, committed });
+  }
+}

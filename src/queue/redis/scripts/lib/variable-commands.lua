@@ -1,0 +1,51 @@
+-- WriteVariables: conditional changes of variables, and notices for watchers. A variable is a kept key whose
+-- value is {revision, text}, so it expires, and enters snapshots, as idempotency keys do.
+-- command: kind, writes {id, queue, revision, {key, revision or -1 for any, …},
+--          {task or "", key, value or false, expiry, whether it keeps an earlier expiry, …}, {notice, …}}
+local WRITTEN, CONDITION_FAILED, NO_OWNER = 1, 2, 3 -- mesh.v1.VariableOutcome
+
+-- Returns the revision and the expiry, or 0 if the variable does not exist.
+local function revision_of(key, at_ms)
+  local stored = redis.call("GET", IDEMPOTENT .. key)
+  if not stored then return 0 end
+  local until_ms, variable = cmsgpack.unpack(stored)
+  if until_ms <= at_ms then return 0 end
+  return variable[1], until_ms
+end
+
+local function write_variables(entry, _, queue, revision, conditions, changes, notices)
+  local at_ms = entry[2]
+  for i = 1, #changes, 5 do
+    local id = changes[i]
+    if id ~= "" then
+      if tasks[id] == nil then load({ id }) end
+      if not tasks[id] or queue_of(tasks[id][LANE]) ~= queue then return NO_OWNER end
+    end
+  end
+  for i = 1, #conditions, 2 do
+    local found, expected = revision_of(conditions[i], at_ms), conditions[i + 1]
+    if found ~= expected and (expected >= 0 or found == 0) then return CONDITION_FAILED end
+  end
+  for i = 1, #changes, 5 do
+    local id, key, value, until_ms, keeps_expiry = unpack(changes, i, i + 4)
+    -- A snapshot may omit a completed task that is unchanged, and a replay would then reject this write.
+    if id ~= "" and tasks[id][STATUS] == COMPLETED then touch(entry, id) end
+    if value then
+      if keeps_expiry then until_ms = select(2, revision_of(key, at_ms)) or until_ms end
+      redis.call("ZADD", VARIABLES, 0, key)
+      keep_key(key, { revision, value }, at_ms, until_ms)
+    else
+      forget_key(key)
+    end
+  end
+  -- In the event stream, a notice is a change without a status whose ID is the text.
+  local source = { [STATUS] = 0, [ATTEMPTS] = 0, [WORKER] = "", [LANE] = "0:" .. queue, [DEFINITION] = "" }
+  for _, notice in ipairs(notices) do note(notice, source) end
+  return WRITTEN
+end
+
+transitions[96] = function(entry, command)
+  for _, write in ipairs(command[2]) do
+    report(entry, OUTCOME.VARIABLE_WRITES, { write[1], write_variables(entry, unpack(write)) })
+  end
+end

@@ -1,0 +1,32 @@
+-- Reads variables; see variable-commands.lua.
+-- KEYS[1]  prefix of the mesh, see keys.lua
+-- ARGV[1]  approximate limit of the response, in bytes
+-- ARGV[2…] for each selector: stored key or prefix, the key to start after or "", limit or -1 for one key
+-- Returns  for each selector that fits: {count, the last key if there are more or "", key, stored value, …}
+--- @include "keys.lua"
+local left_bytes, pages = tonumber(ARGV[1]), {}
+for at = 2, #ARGV, 3 do
+  if left_bytes <= 0 then break end
+  local key, after, limit = ARGV[at], ARGV[at + 1], tonumber(ARGV[at + 2])
+  local keys, page = { key }, { 0, "" }
+  if limit >= 0 then
+    local from, to = "[" .. key, "(" .. key .. "\255"
+    page[1] = redis.call("ZLEXCOUNT", VARIABLES, from, to)
+    keys = limit == 0 and {}
+      or redis.call("ZRANGEBYLEX", VARIABLES, after == "" and from or "(" .. after, to, "LIMIT", 0, limit + 1)
+  end
+  for i, one in ipairs(keys) do
+    if i > 1 and (i > limit or left_bytes <= 0) then
+      page[2] = keys[i - 1]
+      break
+    end
+    local stored = redis.call("GET", IDEMPOTENT .. one)
+    if stored then
+      page[#page + 1] = one
+      page[#page + 1] = stored
+      left_bytes = left_bytes - #one - #stored
+    end
+  end
+  pages[#pages + 1] = page
+end
+return pages
