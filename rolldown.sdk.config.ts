@@ -9,7 +9,13 @@ import { defineConfig, type OutputBundle, type OutputChunk, type Plugin } from "
 const root = fileURLToPath(new URL(".", import.meta.url));
 const src = path.join(root, "src");
 
-const PUBLIC_ENTRIES = ["client/index", "worker/index", "outbox/index", "testing/index"];
+const PUBLIC_ENTRIES = [
+  "client/index",
+  "worker/index",
+  "outbox/index",
+  "bullmq/index",
+  "testing/index",
+];
 const THREAD_ENTRY = "worker/thread/thread";
 /** Valid from every entry point and chunk. */
 const THREAD_MODULES = "../worker/thread-modules.cjs";

@@ -6,7 +6,7 @@ import { runTool } from "./run-tool.mjs";
 import { packageRoot, printSetupError, setup, SetupError } from "./setup.mjs";
 
 const NAME = "taskmesh-sdk";
-const ENTRIES = ["client", "worker", "outbox", "testing"];
+const ENTRIES = ["client", "worker", "outbox", "bullmq", "testing"];
 const BUILD = join(packageRoot, "dist/sdk");
 
 const { version, license, engines } = JSON.parse(
@@ -21,8 +21,8 @@ const manifest = {
   type: "module",
   private: true,
   engines,
-  peerDependencies: { pg: "^8.11.0" },
-  peerDependenciesMeta: { pg: { optional: true } },
+  peerDependencies: { bullmq: "^6.2.0", pg: "^8.11.0" },
+  peerDependenciesMeta: { bullmq: { optional: true }, pg: { optional: true } },
   exports: {
     ...Object.fromEntries(
       ENTRIES.map((entry) => [

@@ -1,0 +1,207 @@
+// BullMQ's deduplication. A variable names the job that holds each ID. A producer claims it, and then submits
+// the job. A claim whose task never appears is taken over, so a crash in between loses no later job.
+import { setTimeout as sleep } from "node:timers/promises";
+import { OnDependencyFailure, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
+import { monotonicMs } from "../../worker/attempts/real-time.js";
+import { type AnyJob, isFinished, stateOf } from "./job-format.js";
+import type { MeshQueue } from "./mesh-queue.js";
+import { keyOf } from "./names.js";
+import type { Draft } from "./submission.js";
+import { removeTasks } from "./task-removal.js";
+import { memberKey, type Stored } from "./variables.js";
+
+export const DEDUPLICATION = "deduplication/";
+
+/** How long the task of another producer's claim may take to appear. */
+const CLAIM_MS = 5_000;
+const POLL_MS = 20;
+
+interface Claim {
+  readonly id: string;
+  readonly taskId: string;
+  /** Set for a claim with a TTL, which outlasts its task, once that task has been submitted. */
+  readonly isSubmitted?: true;
+  /** With `keepLastIfActive`: the active job that this one follows. */
+  readonly follows?: Pick<Claim, "id" | "taskId">;
+}
+
+type Send = (draft: Draft) => Promise<Task | undefined>;
+
+const claimKey = (id: string): string => memberKey(DEDUPLICATION, keyOf(id));
+
+/** Returns the job that stands for the draft. Calls with one ID take turns. */
+export function addDeduplicated(queue: MeshQueue, draft: Draft, send: Send): Promise<Claim> {
+  const key = claimKey(draft.envelope.opts.deduplication?.id ?? "");
+  const add = (): Promise<Claim> => new Addition(queue, draft, send, key).run();
+  const added = (queue.deduplicating.get(key) ?? Promise.resolve()).then(add, add);
+  const forget = (): boolean =>
+    queue.deduplicating.get(key) === added && queue.deduplicating.delete(key);
+  queue.deduplicating.set(key, added);
+  added.then(forget, forget);
+  return added;
+}
+
+class Addition {
+  readonly #options: NonNullable<Draft["envelope"]["opts"]["deduplication"]>;
+  readonly #own: Claim;
+  readonly #ttlMs: number | undefined;
+
+  constructor(
+    private readonly queue: MeshQueue,
+    private readonly draft: Draft,
+    private readonly send: Send,
+    private readonly key: string,
+  ) {
+    this.#options = draft.envelope.opts.deduplication ?? { id: "" };
+    this.#own = { id: draft.envelope.id, taskId: draft.request.id };
+    const { ttl = 0, keepLastIfActive = false } = this.#options;
+    this.#ttlMs = ttl > 0 && !keepLastIfActive ? ttl : undefined;
+  }
+
+  async run(): Promise<Claim> {
+    const { queue, key } = this;
+    let stored: Stored<Claim> | undefined;
+    let missing: { readonly taskId: string; readonly sinceMs: number } | undefined;
+    for (;;) {
+      // A claim of its own is from a write that was sent twice.
+      const other = stored?.value.taskId === this.#own.taskId ? undefined : stored;
+      const holder = other && (await queue.task(other.value.taskId));
+      if (other !== undefined && holder === undefined && other.value.isSubmitted !== true) {
+        if (missing?.taskId !== other.value.taskId)
+          missing = { taskId: other.value.taskId, sinceMs: monotonicMs() };
+        if (monotonicMs() - missing.sinceMs < CLAIM_MS) {
+          await sleep(POLL_MS);
+          stored = await queue.variables.get({ key });
+          continue;
+        }
+      }
+      const result =
+        other !== undefined && isLive(other, holder)
+          ? await this.#deduplicate(other, holder)
+          : await this.#claim(stored, this.#own, false);
+      if ("taskId" in result) return result;
+      stored = result.current;
+    }
+  }
+
+  async #deduplicate(stored: Stored<Claim>, holder: Task | undefined): Promise<Claim | Conflict> {
+    const { replace = false, extend = false, keepLastIfActive = false } = this.#options;
+    const isFollower = holder !== undefined && holder.waitsFor.length > 0;
+    if (
+      holder !== undefined &&
+      keepLastIfActive &&
+      (isFollower || holder.status === TaskStatus.RUNNING)
+    ) {
+      const { id, taskId } = (isFollower && stored.value.follows) || stored.value;
+      const result = await this.#claim(stored, { ...this.#own, follows: { id, taskId } }, false);
+      if (!("taskId" in result)) return result;
+      if (isFollower) await removeTasks(this.queue, [holder]);
+      return this.#announce({ id, taskId }, this.#own.id);
+    }
+    if (
+      holder !== undefined &&
+      replace &&
+      holder.status === TaskStatus.SCHEDULED &&
+      stateOf(holder) === "delayed"
+    ) {
+      const result = await this.#claim(stored, this.#own, !extend);
+      if (!("taskId" in result)) return result;
+      const { id } = stored.value;
+      if ((await removeTasks(this.queue, [holder])).size > 0)
+        await this.queue.variables.publish({ event: "removed", jobId: id, prev: "delayed" });
+      return this.#announce(result, id);
+    }
+    if (extend && !replace && this.#ttlMs !== undefined) {
+      const change = { value: { ...stored.value, isSubmitted: true }, ttlMs: this.#ttlMs };
+      const { isWritten, current } = await this.queue.variables.replace(this.key, stored, change);
+      if (!isWritten) return { current };
+    }
+    return this.#announce(stored.value, this.#own.id);
+  }
+
+  /** Submits the job if the variable is still as it was read. */
+  async #claim(
+    stored: Stored<Claim> | undefined,
+    claim: Claim,
+    keepsTtl: boolean,
+  ): Promise<Claim | Conflict> {
+    const { queue, key, draft } = this;
+    const ttl = { ttlMs: this.#ttlMs, keepsTtl: keepsTtl && stored?.ttlMs !== undefined };
+    const { isWritten, current } = await queue.variables.replace(key, stored, {
+      value: claim,
+      ...ttl,
+    });
+    if (!isWritten) return { current };
+    const replaceOwn = async (value: Claim | undefined): Promise<void> => {
+      if (current?.value.taskId !== claim.taskId) return;
+      await queue.variables.replace(key, current, { value, ...ttl, keepsTtl: true });
+    };
+    const after = claim.follows && {
+      after: [claim.follows.taskId],
+      onDependencyFailure: OnDependencyFailure.RUN,
+    };
+    const existing = await this.send({ ...draft, request: { ...draft.request, ...after } });
+    if (existing !== undefined) await replaceOwn(stored?.value);
+    else if (this.#ttlMs !== undefined) await replaceOwn({ ...claim, isSubmitted: true });
+    return { id: claim.id, taskId: existing?.id ?? claim.taskId };
+  }
+
+  async #announce(kept: Claim, droppedId: string): Promise<Claim> {
+    await this.queue.variables.publish({
+      event: "deduplicated",
+      jobId: kept.id,
+      deduplicationId: this.#options.id,
+      deduplicatedJobId: droppedId,
+    });
+    return kept;
+  }
+}
+
+interface Conflict {
+  readonly current: Stored<Claim> | undefined;
+}
+
+/** A claim lasts for its TTL, or without one until its job finishes. */
+function isLive({ value, ttlMs }: Stored<Claim>, holder: Task | undefined): boolean {
+  if (holder === undefined) return value.isSubmitted === true;
+  return ttlMs !== undefined || !(isFinished(holder) || holder.status === TaskStatus.CANCELLED);
+}
+
+export async function holderOf(queue: MeshQueue, id: string): Promise<string | null> {
+  await queue.settled();
+  const stored = await queue.variables.get<Claim>({ key: claimKey(id) });
+  const holder = stored && (await queue.task(stored.value.taskId));
+  if (stored === undefined || !isLive(stored, holder)) return null;
+  const isFollower = holder !== undefined && holder.waitsFor.length > 0;
+  return ((isFollower && stored.value.follows) || stored.value).id;
+}
+
+/**
+ * Frees a deduplication ID, and returns whether it was held.
+ * @param isHeldBy selects the claims to delete
+ */
+export async function releaseId(
+  queue: MeshQueue,
+  id: string,
+  isHeldBy: (jobId: string, hasTtl: boolean) => boolean = () => true,
+): Promise<boolean> {
+  const key = claimKey(id);
+  let stored = await queue.variables.get<Claim>({ key });
+  while (stored !== undefined && isHeldBy(stored.value.id, stored.ttlMs !== undefined)) {
+    const { isWritten, current } = await queue.variables.replace(key, stored, { value: undefined });
+    if (isWritten) return true;
+    stored = current;
+  }
+  return false;
+}
+
+/** @param isRemoval a removal also frees an ID that has a TTL */
+export async function releaseIdOf(
+  queue: MeshQueue,
+  { envelope }: AnyJob,
+  isRemoval: boolean,
+): Promise<void> {
+  const id = envelope.opts.deduplication?.id;
+  if (id === undefined) return;
+  await releaseId(queue, id, (holder, hasTtl) => holder === envelope.id && (isRemoval || !hasTtl));
+}

@@ -1,0 +1,343 @@
+// The children of a job. Each is a variable of its parent's task, under the prefix of its outcome. A parent that
+// waits is scheduled far ahead, and whoever resolves its last child moves it.
+import type { DependenciesOpts, IQueueBackend, ParentKeys } from "bullmq";
+import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
+import { missingParent, otherParent } from "./errors.js";
+import {
+  type AnyJob,
+  attemptsOf,
+  checkedDelay,
+  type Parent,
+  parentOf,
+  stateOf,
+  type StoredJob,
+} from "./job-format.js";
+import { changeJob, editTask, findJob, findTask, jobsOf, variableChanges } from "./jobs.js";
+import type { MeshQueue } from "./mesh-queue.js";
+import type { Draft } from "./submission.js";
+import { memberKey, memberOf, type Write } from "./variables.js";
+
+export const OUTCOMES = {
+  unprocessed: "unprocessed/",
+  processed: "processed/",
+  ignored: "ignored/",
+  failed: "failed/",
+} as const;
+export type Outcome = keyof typeof OUTCOMES;
+
+/** Variables of the queue: one for each parent that waits, so that they can be counted and checked. */
+export const WAITING = "waiting/";
+
+const CHILDREN_PER_WRITE = 500;
+const DEFAULT_PAGE = 20;
+/** How many parents one sweep checks, and how many children of each. */
+const SWEPT = 20;
+
+/** The value of an unprocessed child. */
+interface Child {
+  readonly queue: string;
+  readonly id: string;
+}
+
+const childKey = (outcome: Outcome, jobKey: string): string => memberKey(OUTCOMES[outcome], jobKey);
+const queueOf = (queue: MeshQueue, { queueKey }: ParentKeys): MeshQueue =>
+  queue.qualifiedSibling(queueKey);
+
+/** @param taskId its task, if it has just been added */
+export async function findParent(
+  queue: MeshQueue,
+  { id = "", queueKey }: ParentKeys,
+  taskId: string | undefined,
+): Promise<Parent | Error> {
+  const own = queueOf(queue, { queueKey });
+  const held = own.held.get(id);
+  if (held !== undefined) held.hasChildren = true;
+  const known = taskId ?? held?.job.task.id;
+  if (known !== undefined) return { id, queueKey, taskId: known };
+  const job = await findJob(own, id);
+  if (job === undefined) return missingParent(`${queueKey}:${id}`, "addJob");
+  // Its worker looks for children only if the job has variables.
+  await changeJob(own, job, "addJob", {});
+  return { id, queueKey, taskId: job.task.id };
+}
+
+/** Registers new jobs with their parents, before they are submitted. */
+export async function addDependencies(queue: MeshQueue, drafts: readonly Draft[]): Promise<void> {
+  const families = new Map<string, { readonly parent: Parent; readonly ids: string[] }>();
+  for (const { envelope } of drafts) {
+    const { parent, id } = envelope;
+    if (parent === undefined) continue;
+    const family = families.get(parent.taskId) ?? { parent, ids: [] };
+    family.ids.push(id);
+    families.set(parent.taskId, family);
+  }
+  const register = async ({ parent, ids }: { parent: Parent; ids: string[] }): Promise<void> => {
+    const own = queueOf(queue, parent);
+    const { taskId } = parent;
+    for (let from = 0; from < ids.length; from += CHILDREN_PER_WRITE) {
+      const changes = ids.slice(from, from + CHILDREN_PER_WRITE).map((id) => ({
+        taskId,
+        key: childKey("unprocessed", queue.jobKey(id)),
+        value: { queue: queue.qualifiedName, id } satisfies Child,
+      }));
+      const { isWritten } = await own.variables.write({ changes });
+      if (!isWritten) throw missingParent(own.jobKey(parent.id), "addJob");
+    }
+    if (own.held.has(parent.id)) return;
+    const task = await own.task(taskId);
+    if (task !== undefined && stateOf(task) === "waiting-children") await markWaiting(own, taskId);
+  };
+  await Promise.all([...families.values()].map(register));
+}
+
+export async function markWaiting(queue: MeshQueue, taskId: string): Promise<void> {
+  await queue.variables.write({ changes: [{ key: WAITING + taskId, value: true }] });
+}
+
+/** A job that was added with a parent already exists. It becomes that parent's child, unless it has another. */
+export async function adoptChild(queue: MeshQueue, task: Task, parent: Parent): Promise<void> {
+  const [job] = (await jobsOf(queue, [task])) as [StoredJob];
+  const current = parentOf(job);
+  if (current !== undefined && current.taskId !== parent.taskId) {
+    if ((await findTask(queueOf(queue, current), current.id))?.id === current.taskId) {
+      await (
+        await resolveChild(queue, job, parent, undefined)
+      )?.();
+      throw otherParent(`${parent.queueKey}:${parent.id}`);
+    }
+  }
+  await changeJob(queue, job, "addJob", { parent });
+  const held = queue.held.get(job.envelope.id);
+  if (held !== undefined) held.job.changes.parent = parent;
+  if (task.status === TaskStatus.COMPLETED)
+    await (
+      await childCompleted(queue, { ...job, changes: { parent } }, task.result ?? "null")
+    )?.();
+}
+
+/** Moves the parent. Call it once the child's own outcome is durable, so that the parent never sees it active. */
+export type Release = () => Promise<void>;
+
+export async function childCompleted(
+  queue: MeshQueue,
+  job: AnyJob,
+  result: string,
+): Promise<Release | undefined> {
+  const parent = parentOf(job);
+  return parent && resolveChild(queue, job, parent, ["processed", JSON.parse(result)]);
+}
+
+/** Without one of the options for a failure, the parent keeps waiting until the child is retried. */
+export async function childFailed(
+  queue: MeshQueue,
+  job: AnyJob,
+  reason: string,
+): Promise<Release | undefined> {
+  const parent = parentOf(job);
+  if (parent === undefined) return undefined;
+  const { taskId } = parent;
+  if (parent.fpof === true) {
+    const failure = `child ${queue.jobKey(job.envelope.id)} failed`;
+    return resolveChild(
+      queue,
+      job,
+      parent,
+      ["failed", reason],
+      variableChanges(taskId, { failure }),
+    );
+  }
+  if (parent.cpof === true) {
+    const continues = variableChanges(taskId, { continues: true });
+    return resolveChild(queue, job, parent, ["ignored", reason], continues);
+  }
+  if (parent.idof === true) return resolveChild(queue, job, parent, ["ignored", reason]);
+  return parent.rdof === true ? resolveChild(queue, job, parent, undefined) : undefined;
+}
+
+/** Ends the wait for one child. It is safe to repeat. Returns undefined if the parent must keep waiting. */
+async function resolveChild(
+  queue: MeshQueue,
+  job: AnyJob,
+  parent: Parent,
+  outcome: readonly [Outcome, unknown] | undefined,
+  more: NonNullable<Write["changes"]> = [],
+): Promise<Release | undefined> {
+  const own = queueOf(queue, parent);
+  const { left } = await removeUnprocessed(
+    own,
+    parent,
+    queue.jobKey(job.envelope.id),
+    outcome,
+    more,
+  );
+  return left === 0 || more.length > 0 ? () => releaseIfReady(own, parent.taskId) : undefined;
+}
+
+async function removeUnprocessed(
+  own: MeshQueue,
+  { taskId }: Parent,
+  jobKey: string,
+  outcome?: readonly [Outcome, unknown],
+  more: NonNullable<Write["changes"]> = [],
+): Promise<{ readonly wasUnprocessed: boolean; readonly left: number }> {
+  const unprocessed = { taskId, key: childKey("unprocessed", jobKey) };
+  const stored =
+    outcome === undefined ? [] : [{ taskId, key: childKey(outcome[0], jobKey), value: outcome[1] }];
+  const { isWritten, pages } = await own.variables.write(
+    {
+      conditions: [unprocessed],
+      changes: [{ ...unprocessed, value: undefined }, ...stored, ...more],
+    },
+    { taskId, key: OUTCOMES.unprocessed, limit: 0 },
+  );
+  return { wasUnprocessed: isWritten, left: pages[0]?.count ?? 0 };
+}
+
+/**
+ * Makes the parent stop waiting for a child that is removed or detached.
+ * @returns the parent, if that was its last unprocessed child; false if the child was not unprocessed
+ */
+export async function detachChild(
+  queue: MeshQueue,
+  job: AnyJob,
+): Promise<{ readonly queue: MeshQueue; readonly taskId: string } | boolean> {
+  const parent = parentOf(job);
+  if (parent === undefined) return false;
+  const own = queueOf(queue, parent);
+  const { wasUnprocessed, left } = await removeUnprocessed(
+    own,
+    parent,
+    queue.jobKey(job.envelope.id),
+  );
+  return wasUnprocessed && left === 0 ? { queue: own, taskId: parent.taskId } : wasUnprocessed;
+}
+
+/** A finished child is retried, so its parent waits for it again. */
+export async function reopenChild(queue: MeshQueue, job: AnyJob): Promise<void> {
+  const parent = parentOf(job);
+  if (parent === undefined) return;
+  const { id } = job.envelope;
+  const changes = (Object.keys(OUTCOMES) as Outcome[]).map((outcome) => ({
+    taskId: parent.taskId,
+    key: childKey(outcome, queue.jobKey(id)),
+    value:
+      outcome === "unprocessed" ? ({ queue: queue.qualifiedName, id } satisfies Child) : undefined,
+  }));
+  await queueOf(queue, parent).variables.write({ changes });
+}
+
+/** Moves a parent that has nothing left to wait for. A running one checks again when it begins to wait. */
+export async function releaseIfReady(queue: MeshQueue, taskId: string): Promise<void> {
+  const task = await queue.task(taskId);
+  if (task?.status === TaskStatus.RUNNING) return;
+  if (task?.status === TaskStatus.SCHEDULED) {
+    const [[{ changes, envelope }], [left]] = (await Promise.all([
+      jobsOf(queue, [task]),
+      queue.variables.count({ taskId, key: OUTCOMES.unprocessed }),
+    ])) as [[StoredJob], number[]];
+    const isWaiting = stateOf(task) === "waiting-children";
+    const isFailing = changes.failure !== undefined;
+    if (isWaiting && left !== 0 && !isFailing && changes.continues !== true) return;
+    const delayMs = isFailing || task.fence > 0 ? 0 : checkedDelay(envelope.opts.delay ?? 0);
+    if (isWaiting || isFailing) await editTask(queue, taskId, { delayMs });
+    if (isWaiting && delayMs > 0)
+      await queue.variables.publish({
+        event: "delayed",
+        jobId: envelope.id,
+        delay: Date.now() + delayMs,
+      });
+  }
+  await queue.variables.delete([{ key: WAITING + taskId }]);
+  // It may have run and begun to wait again before that deletion.
+  const now = await queue.task(taskId);
+  if (now !== undefined && stateOf(now) === "waiting-children") await markWaiting(queue, taskId);
+}
+
+/**
+ * Repairs what a crash can leave behind: a parent whose children have finished, and the variable of a parent
+ * that is gone. Returns where the next sweep starts.
+ */
+export async function sweepParents(
+  queue: MeshQueue,
+  after: string | undefined,
+): Promise<string | undefined> {
+  const [page] = await queue.variables.read([{ key: WAITING, limit: SWEPT, after }]);
+  for (const { key } of page?.variables ?? []) {
+    const taskId = key.slice(WAITING.length);
+    const children = await queue.variables.all<Child>({ taskId, key: OUTCOMES.unprocessed }, SWEPT);
+    await Promise.all(children.map(({ value }) => resolveFinished(queue, value)));
+    await releaseIfReady(queue, taskId);
+  }
+  return page?.nextAfter;
+}
+
+/** The mesh can also finish a task without BullMQ, such as one that crashes its workers. */
+async function resolveFinished(from: MeshQueue, child: Child): Promise<void> {
+  const queue = from.qualifiedSibling(child.queue);
+  const job = await findJob(queue, child.id);
+  if (job?.task.status === TaskStatus.COMPLETED)
+    await childCompleted(queue, job, job.task.result ?? "null");
+  if (job?.task.status === TaskStatus.DEAD)
+    await childFailed(queue, job, attemptsOf(job).failedReason ?? "");
+}
+
+export async function isUnprocessed(
+  queue: MeshQueue,
+  taskId: string,
+  jobKey: string,
+): Promise<boolean> {
+  return (
+    (await queue.variables.get({ taskId, key: childKey("unprocessed", jobKey) })) !== undefined
+  );
+}
+
+export async function countChildren(
+  queue: MeshQueue,
+  taskId: string | undefined,
+  outcomes: readonly Outcome[],
+): Promise<number[]> {
+  if (taskId === undefined) return outcomes.map(() => 0);
+  return queue.variables.count(...outcomes.map((outcome) => ({ taskId, key: OUTCOMES[outcome] })));
+}
+
+/** The job keys of the children with an outcome, each with its result or the reason for its failure. */
+export async function childrenOf(
+  queue: MeshQueue,
+  taskId: string | undefined,
+  outcome: Outcome,
+  most = Infinity,
+): Promise<[string, unknown][]> {
+  if (taskId === undefined) return [];
+  const prefix = OUTCOMES[outcome];
+  const children = await queue.variables.all({ taskId, key: prefix }, most);
+  return children.map(({ key, value }) => [memberOf(prefix, key), value]);
+}
+
+type Dependencies = Awaited<ReturnType<IQueueBackend["getDependencies"]>>;
+
+/** Without options, returns all children. A cursor is the number of children that precede the page. */
+export async function dependenciesOf(
+  queue: MeshQueue,
+  taskId: string | undefined,
+  options: DependenciesOpts,
+): Promise<Dependencies> {
+  const outcomes = Object.keys(OUTCOMES) as Outcome[];
+  const asked = outcomes.filter((outcome) => options[outcome] !== undefined);
+  const read = async (outcome: Outcome): Promise<[string, unknown][]> => {
+    const { cursor = 0, count = asked.length === 0 ? Infinity : DEFAULT_PAGE } =
+      options[outcome] ?? {};
+    const children = await childrenOf(queue, taskId, outcome, cursor + count + 1);
+    const page = children.slice(cursor, cursor + count);
+    const hasValues = outcome === "processed" || outcome === "ignored";
+    const value = hasValues ? Object.fromEntries(page) : page.map(([key]) => key);
+    if (asked.length === 0) return [[outcome, value]];
+    const cursorField = `next${outcome.charAt(0).toUpperCase()}${outcome.slice(1)}Cursor`;
+    return [
+      [outcome, value],
+      [cursorField, children.length > cursor + count ? cursor + count : 0],
+    ];
+  };
+  return Object.fromEntries(
+    (await Promise.all((asked.length === 0 ? outcomes : asked).map(read))).flat(),
+  );
+}

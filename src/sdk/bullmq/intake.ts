@@ -1,0 +1,294 @@
+// An external worker from which jobs are pulled. The mesh pushes tasks into free slots, and BullMQ asks for one
+// job at a time, so this opens and closes the slots to match.
+//
+// It runs in the application's thread. As with BullMQ's locks, a processor that blocks the event loop for longer
+// than the lease loses its job, and an application with forty workers needs no forty threads.
+import { randomBytes } from "node:crypto";
+import { MAX_WORKER_SLOTS, UNSTARTED } from "../../contract/worker-protocol.js";
+import {
+  type AttemptEnding,
+  AttemptEndingCause,
+} from "../../gen/mesh/v1/external_worker_service.js";
+import { VERSION } from "../../platform/config/version.js";
+import type { TaskAssignment } from "../../worker/attempts/attempt.js";
+import { type AttemptResult, givenBack } from "../../worker/attempts/outcome.js";
+import { startTimer } from "../../worker/attempts/real-time.js";
+import { isLate } from "../../worker/attempts/start-limit.js";
+import { AttemptRunner } from "../../worker/host/attempt-runner.js";
+import { BatchSender } from "../../worker/protocol/batch-sender.js";
+import type { Assign, AttemptEvent } from "../../worker/protocol/messages.js";
+import { SharedCell } from "../../worker/protocol/shared-cell.js";
+import { type Capacity, LeaseCell, type ToApplication } from "../worker/messages.js";
+import { ApplicationPlace } from "../worker/thread/application-place.js";
+import { MeshWorker } from "../worker/thread/mesh-worker.js";
+import type { MeshQueue } from "./mesh-queue.js";
+
+/** A task that nobody pulls for this long returns to its queue. */
+const UNCLAIMED_MS = 100;
+const SESSION_BYTES = 8;
+
+export interface IntakeOptions {
+  readonly name: string;
+  readonly leaseMs: number;
+  readonly onError: (error: Error) => void;
+}
+
+export interface Attempt {
+  readonly assignment: TaskAssignment;
+  readonly isHeld: () => boolean;
+  readonly finish: (result: AttemptResult, isAwaited: boolean) => Promise<boolean>;
+  readonly progress: (percent: number | undefined, data: string | undefined) => void;
+}
+
+interface Report {
+  readonly fence: number;
+  readonly isAwaited: boolean;
+  readonly expects: AttemptEndingCause;
+  readonly resolve: (isAccepted: boolean) => void;
+}
+
+export class Intake {
+  /** Resolves once the leader knows the worker, or it is closed. */
+  readonly attached: Promise<void>;
+  /** Whether short tasks may be assigned ahead of a free slot. */
+  prefetches = false;
+  readonly #options: IntakeOptions;
+  readonly #cell = new SharedCell();
+  readonly #lease = new LeaseCell();
+  readonly #application = new ApplicationPlace((batch) => this.#receive(batch), this.#cell);
+  readonly #outbox = new BatchSender<AttemptEvent>((events) => {
+    for (const event of events) this.#application.take(event);
+  });
+  readonly #runner = new AttemptRunner({
+    outbox: this.#outbox,
+    createMap: () => new Map(),
+    cell: this.#cell,
+    reportsTimes: true,
+  });
+  /** The reports that are not durable yet, by task ID. */
+  readonly #reports = new Map<string, Report>();
+  readonly #waiters = new Set<() => void>();
+  readonly #opened: Promise<void>;
+  #worker: MeshWorker | undefined;
+  #capacity: Capacity = { slots: 1, isPaused: true };
+  #awaitedReports = 0;
+  #isAttached = false;
+  #isClosed = false;
+  #pullers = 0;
+  #starts = 0;
+  #stopIdleTimer: (() => void) | undefined;
+  #onAttached: () => void = () => undefined;
+
+  constructor(queue: MeshQueue, options: IntakeOptions) {
+    this.#options = options;
+    this.attached = new Promise((resolve) => (this.#onAttached = resolve));
+    this.#opened = this.#open(queue).catch((error: unknown) => options.onError(error as Error));
+  }
+
+  get isAttached(): boolean {
+    return this.#isAttached;
+  }
+
+  get hasTask(): boolean {
+    return this.#next() !== undefined;
+  }
+
+  /** Takes tasks until `close`, with this many slots. */
+  open(slots: number): void {
+    this.#setCapacity({
+      slots: Math.min(Math.floor(slots), MAX_WORKER_SLOTS),
+      isPaused: this.#isClosed,
+    });
+  }
+
+  /** Takes no more tasks, and returns those that have not started. */
+  pause(): void {
+    this.#setCapacity({ ...this.#capacity, isPaused: true });
+    for (const [number] of [...this.#runner.waiting]) this.#runner.giveBack(number, UNSTARTED);
+  }
+
+  /** Keeps arriving tasks from being returned as unclaimed while `pull` runs. */
+  async pulling<T>(pull: () => Promise<T>): Promise<T> {
+    this.#pullers += 1;
+    try {
+      return await pull();
+    } finally {
+      this.#pullers -= 1;
+    }
+  }
+
+  /** Resolves when a task can start, after `timeoutMs`, when `until` settles, or on `interrupt`. */
+  arrival(timeoutMs: number, until?: Promise<unknown>): Promise<void> {
+    if (this.#isClosed || this.hasTask) return Promise.resolve();
+    return new Promise((resolve) => {
+      const done = (): void => {
+        stopTimer();
+        this.#waiters.delete(done);
+        resolve();
+      };
+      const stopTimer = startTimer(timeoutMs, done);
+      this.#waiters.add(done);
+      until?.then(done, done);
+    });
+  }
+
+  interrupt(): void {
+    for (const done of this.#waiters) done();
+  }
+
+  /** Starts the oldest task, if one may start. */
+  start(): Attempt | undefined {
+    for (let assign = this.#next(); assign !== undefined; assign = this.#next()) {
+      let settle: (result: AttemptResult) => void = () => undefined;
+      const result = new Promise<AttemptResult>((resolve) => (settle = resolve));
+      if (this.#runner.start(assign, () => result)) return this.#attemptOf(assign, settle);
+    }
+    return undefined;
+  }
+
+  /** Resolves once the reports are durable, or have had their time. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    this.pause();
+    this.interrupt();
+    this.#stopIdleTimer?.();
+    await this.#opened;
+    // The last reports are a few microtasks from the outbox.
+    await new Promise((resolve) => setImmediate(resolve));
+    this.#outbox.flush();
+    await this.#worker?.stop(0);
+    for (const { resolve } of this.#reports.values()) resolve(false);
+    this.#onAttached();
+  }
+
+  async #open(queue: MeshQueue): Promise<void> {
+    const { secured, directory } = await queue.session.reach();
+    if (this.#isClosed) return;
+    const prefetches = (): boolean => this.prefetches;
+    this.#worker = new MeshWorker({
+      mesh: { directory, channel: secured.channel },
+      setting: {
+        ...this.#capacity,
+        name: this.#options.name,
+        types: [queue.taskType],
+        queues: [queue.meshName],
+        labels: [],
+        leaseMs: this.#options.leaseMs,
+        fastTakeover: true,
+        get prefetch() {
+          return prefetches();
+        },
+        lease: this.#lease.buffer,
+      },
+      session: randomBytes(SESSION_BYTES).toString("hex"),
+      version: VERSION,
+      application: this.#application,
+      onEnded: (attempts) => this.#ended(attempts),
+      isReportAwaited: () => this.#awaitedReports > 0,
+    });
+    this.#worker.start();
+  }
+
+  #setCapacity(capacity: Capacity): void {
+    const { slots, isPaused } = this.#capacity;
+    if (capacity.slots === slots && capacity.isPaused === isPaused) return;
+    this.#capacity = capacity;
+    this.#worker?.setCapacity(capacity);
+  }
+
+  #receive(batch: readonly ToApplication[]): void {
+    for (const message of batch) {
+      switch (message.kind) {
+        case "ping":
+          this.#application.take({ kind: "pong" });
+          break;
+        case "attached":
+          this.#isAttached = true;
+          this.#onAttached();
+          break;
+        case "said":
+          // Later warnings are about failed jobs and reconnections, which BullMQ reports in its own way.
+          if (!this.#isAttached && !this.#isClosed && message.line.level === "warn")
+            this.#options.onError(new Error(message.line.message));
+          break;
+        case "refused":
+          this.#options.onError(new Error(`the mesh rejected the worker: ${message.message}`));
+          break;
+        case "stopped":
+          break;
+        default:
+          this.#runner.take(message);
+          if (message.kind === "assign" && this.#capacity.isPaused)
+            this.#runner.giveBack(message.number, UNSTARTED);
+      }
+    }
+    if (this.hasTask) this.interrupt();
+    this.#watchUnclaimed();
+  }
+
+  #next(): Assign | undefined {
+    for (const [number, assign] of this.#runner.waiting) {
+      const { assignment } = assign;
+      if (isLate(assignment) && number > this.#cell.prefetchedThrough)
+        this.#application.returnPrefetched();
+      const isReturned =
+        assignment.startByMs !== undefined && number <= this.#cell.prefetchedThrough;
+      if (!isReturned) return this.#runner.mayStart && this.#lease.isHeld ? assign : undefined;
+      this.#runner.waiting.delete(number);
+    }
+    return undefined;
+  }
+
+  /** BullMQ does not tell its backend when a worker is paused, or its concurrency is lowered. */
+  #watchUnclaimed(): void {
+    if (this.#stopIdleTimer !== undefined || this.#runner.waiting.size === 0) return;
+    const starts = this.#starts;
+    this.#stopIdleTimer = startTimer(UNCLAIMED_MS, () => {
+      this.#stopIdleTimer = undefined;
+      // Prefetched tasks have their own time limit.
+      const hasSlot = [...this.#runner.waiting].some(
+        ([, { assignment }]) => assignment.startByMs === undefined,
+      );
+      if (hasSlot && starts === this.#starts && this.#pullers === 0) this.pause();
+      else if (hasSlot) this.#watchUnclaimed();
+    });
+  }
+
+  #attemptOf({ number, assignment }: Assign, settle: (result: AttemptResult) => void): Attempt {
+    const { taskId, fence } = assignment;
+    let isHeld = true;
+    this.#starts += 1;
+    this.#runner.running.get(number)?.onGiven((reason) => {
+      isHeld = false;
+      settle(givenBack(reason));
+    });
+    const finish = (result: AttemptResult, isAwaited: boolean): Promise<boolean> => {
+      if (!isHeld) return Promise.resolve(false);
+      isHeld = false;
+      settle(result);
+      this.#awaitedReports += Number(isAwaited);
+      const isFinal = result.kind === "result" || result.kind === "failure";
+      const expects = isFinal ? AttemptEndingCause.REPORTED : AttemptEndingCause.RELEASED;
+      return new Promise((resolve) =>
+        this.#reports.set(taskId, { fence, isAwaited, expects, resolve }),
+      );
+    };
+    return {
+      assignment,
+      isHeld: () => isHeld,
+      finish,
+      progress: (percent, data) => this.#outbox.add({ kind: "progress", number, percent, data }),
+    };
+  }
+
+  #ended(attempts: readonly AttemptEnding[]): void {
+    for (const { taskId, fence, cause } of attempts) {
+      const report = this.#reports.get(taskId);
+      if (report?.fence !== fence) continue;
+      this.#reports.delete(taskId);
+      this.#awaitedReports -= Number(report.isAwaited);
+      // After a reconnection, a node may not know why an attempt ended.
+      report.resolve(cause === report.expects || cause === AttemptEndingCause.UNSPECIFIED);
+    }
+  }
+}

@@ -1,0 +1,272 @@
+// How a BullMQ job is stored. The task's data is an envelope with what the job was added with. Whatever
+// changes later is a variable of the task, because a running task cannot be edited.
+import type { JobJson, JobProgress, JobsOptions, JobState, ParentKeys } from "bullmq";
+import { MAX_PRIORITY } from "../../contract/input/define-task.js";
+import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
+import { AttemptOutcome, KeyScope, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
+import { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { unsupported } from "./errors.js";
+import { keyOf, taskTypeOf } from "./names.js";
+import { taskRetentionOf } from "./queue-settings.js";
+
+const DAY_MS = 86_400_000;
+/** A parent is scheduled this far ahead, until its last child moves it. */
+export const HOLD_MS = 3_650 * DAY_MS;
+/** A longer delay could not be told from a hold. */
+const MAX_DELAY_MS = HOLD_MS - 365 * DAY_MS;
+/** The name of the workers that have none of their own. */
+export const UNNAMED_WORKER = "bullmq";
+
+const NO_SUBMISSION = SubmitTaskRequest.decode(new Uint8Array());
+
+export interface Parent extends ParentKeys {
+  readonly id: string;
+  readonly taskId: string;
+}
+
+/** The counters of a job, as of the end of one attempt. */
+export interface Attempts {
+  readonly made: number;
+  readonly started: number;
+  readonly fence: number;
+  readonly failedReason?: string | undefined;
+  /** JSON text. */
+  readonly stacktrace?: string | undefined;
+  /** The telemetry context for the next attempt. */
+  readonly trace?: string | undefined;
+  /** Where that attempt put the job, for the events. */
+  readonly next?: "delayed" | "waiting-children" | undefined;
+  readonly dueAtMs?: number | undefined;
+}
+
+export interface Envelope {
+  readonly id: string;
+  readonly name: string;
+  readonly opts: JobsOptions;
+  readonly timestamp: number;
+  readonly parent?: Parent | undefined;
+  readonly scheduler?: string | undefined;
+  /** It was added as the parent of a flow. */
+  readonly hasChildren?: true | undefined;
+  /** The task has variables, which a worker must read before the first attempt too. */
+  readonly hasChanges?: true | undefined;
+  /** Of an earlier task of the same job. */
+  readonly attempts?: Attempts | undefined;
+}
+
+/** Each field is a variable with the prefix "job/". */
+export interface JobChanges {
+  data?: unknown;
+  progress?: JobProgress;
+  attempts?: Attempts;
+  delay?: number;
+  priority?: number;
+  /** Null once the job is detached. */
+  parent?: Parent | null;
+  /** Why its next attempt fails without being processed. */
+  failure?: string;
+  /** It does not wait for its remaining children. */
+  continues?: true;
+}
+
+type TaskState = Pick<
+  Task,
+  | "id"
+  | "status"
+  | "fence"
+  | "history"
+  | "workerId"
+  | "startedAtMs"
+  | "finishedAtMs"
+  | "result"
+  | "error"
+>;
+
+export interface StoredJob<State extends TaskState = Task> {
+  readonly task: State;
+  readonly envelope: Envelope;
+  /** JSON text. */
+  readonly data: string;
+  readonly changes: JobChanges;
+}
+
+export type AnyJob = StoredJob<TaskState>;
+
+/**
+ * @param asText stores the data as a string. The mesh rejects JSON that other languages would misread, such as
+ *   an integer above 2^53, and BullMQ does not.
+ */
+export function encodeEnvelope(envelope: Envelope, data: string, asText = false): string {
+  const head = JSON.stringify(envelope).slice(0, -1);
+  return asText ? `${head},"json":${JSON.stringify(data)}}` : `${head},"data":${data}}`;
+}
+
+/** Fields that a task from another client omits get their defaults. */
+export function decodeEnvelope(
+  taskId: string,
+  text: string,
+  createdAtMs: number,
+): Pick<StoredJob, "envelope" | "data"> {
+  const parsed = JSON.parse(text || "null") as Partial<
+    Envelope & { data: unknown; json: string }
+  > | null;
+  const { data = {}, json, ...fields } = typeof parsed === "object" ? (parsed ?? {}) : {};
+  return {
+    envelope: { id: taskId, name: "", opts: {}, timestamp: createdAtMs, ...fields },
+    data: json ?? JSON.stringify(data),
+  };
+}
+
+export function jobKeyOf(jobId: string): string {
+  return `bullmq:${keyOf(jobId)}`;
+}
+
+/** A job without a priority runs first. @param map see `BackendOptions.priority` */
+export function meshPriorityOf(priority = 0, map?: (priority: number) => number): number {
+  if (priority === 0) return MAX_PRIORITY;
+  const level = map === undefined ? priority : map(priority);
+  if (Number.isInteger(level) && level >= 1 && level <= MAX_PRIORITY) return MAX_PRIORITY - level;
+  throw map === undefined
+    ? unsupported(
+        `priority ${priority}`,
+        "use 1 to 9, or map your priorities to them with the backend's priority option",
+      )
+    : new TypeError(
+        `the priority option must return 1 to 9, but returned ${level} for ${priority}`,
+      );
+}
+
+export function checkedDelay(delayMs: number): number {
+  if (delayMs >= MAX_DELAY_MS)
+    throw unsupported("a delay of nine years or more", "use a shorter one");
+  return Math.max(0, Math.ceil(delayMs) || 0);
+}
+
+export interface Placement {
+  readonly taskId: string;
+  readonly meshQueue: string;
+  readonly priority: number;
+  readonly delayMs: number;
+  /** The job is found by a key, because its task ID does not follow from its ID. */
+  readonly isKeyed: boolean;
+  readonly queueRetention: QueueRetention;
+}
+
+/** BullMQ decides each retry, so the mesh's attempts and backoff only show in the dashboard. */
+export function submissionOf(
+  envelope: Envelope,
+  data: string,
+  place: Placement,
+): SubmitTaskRequest {
+  const { opts } = envelope;
+  return {
+    ...NO_SUBMISSION,
+    id: place.taskId,
+    type: taskTypeOf(place.meshQueue),
+    queue: place.meshQueue,
+    data: encodeEnvelope(envelope, data),
+    priority: place.priority,
+    delayMs: envelope.hasChildren === true ? HOLD_MS : place.delayMs || undefined,
+    maxAttempts: Math.min(
+      Math.max(1, Math.ceil(opts.attempts ?? 1) || 1),
+      SUBMISSION_LIMITS.attempts,
+    ),
+    retention: taskRetentionOf(opts, place.queueRetention),
+    acceptsUnknownType: true,
+    ...(place.isKeyed && {
+      uniqueKey: jobKeyOf(envelope.id),
+      keyScope: KeyScope.QUEUE,
+      matchesFinished: true,
+    }),
+  };
+}
+
+export function isFinished({ status }: Pick<Task, "status">): boolean {
+  return status === TaskStatus.COMPLETED || status === TaskStatus.DEAD;
+}
+
+/** The mesh keeps a task for a moment after BullMQ has removed its job, so that events can be read from it. */
+export function isRemoved({ status, retention }: Task): boolean {
+  if (status === TaskStatus.COMPLETED) return retention?.completedMs === 0;
+  return status === TaskStatus.CANCELLED || (status === TaskStatus.DEAD && retention?.deadMs === 0);
+}
+
+export function stateOf(task: Task): JobState {
+  switch (task.status) {
+    case TaskStatus.COMPLETED:
+      return "completed";
+    case TaskStatus.RUNNING:
+      return "active";
+    case TaskStatus.PENDING:
+      return task.priority === MAX_PRIORITY ? "waiting" : "prioritized";
+    case TaskStatus.SCHEDULED:
+    case TaskStatus.FAILED:
+      return task.runAtMs - task.createdAtMs > MAX_DELAY_MS ? "waiting-children" : "delayed";
+    default:
+      return "failed";
+  }
+}
+
+export function parentOf({ envelope, changes }: AnyJob): Parent | undefined {
+  return changes.parent === undefined ? envelope.parent : (changes.parent ?? undefined);
+}
+
+export function stallsOf({ history }: TaskState, afterFence = 0): number {
+  return history.filter(
+    ({ outcome, fence }) =>
+      fence > afterFence && (outcome === AttemptOutcome.LOST || outcome === AttemptOutcome.LAPSED),
+  ).length;
+}
+
+/** Adds what the mesh has recorded since the stored counters. */
+export function attemptsOf({ task, envelope, changes }: AnyJob): Attempts {
+  const stored = changes.attempts ?? envelope.attempts ?? { made: 0, started: 0, fence: 0 };
+  if (task.fence <= stored.fence) return stored;
+  const isStarted = task.status === TaskStatus.RUNNING || isFinished(task);
+  return {
+    ...stored,
+    made: stored.made + Number(isFinished(task)),
+    started: stored.started + stallsOf(task, stored.fence) + Number(isStarted),
+    failedReason: task.status === TaskStatus.DEAD ? task.error?.message : stored.failedReason,
+  };
+}
+
+export function jobJsonOf(job: AnyJob): JobJson {
+  const { task, envelope, changes } = job;
+  const { opts } = envelope;
+  const { made, started, failedReason, stacktrace, trace } = attemptsOf(job);
+  const [worker = ""] = task.workerId.split("~");
+  const parent = parentOf(job);
+  const { taskId: _, ...parentKeys } = parent ?? { taskId: "" };
+  // BullMQ's type does not allow the undefined values that its own backends return.
+  return {
+    id: envelope.id,
+    name: envelope.name,
+    data: "data" in changes ? JSON.stringify(changes.data) : job.data,
+    opts:
+      trace === undefined ? opts : { ...opts, telemetry: { ...opts.telemetry, metadata: trace } },
+    timestamp: envelope.timestamp,
+    // BullMQ resets the delay when a job becomes due.
+    delay: task.status === TaskStatus.SCHEDULED ? (changes.delay ?? opts.delay ?? 0) : 0,
+    priority: changes.priority ?? opts.priority ?? 0,
+    progress: changes.progress ?? 0,
+    attemptsMade: made,
+    attemptsStarted: started,
+    stalledCounter: stallsOf(task),
+    processedOn:
+      task.status === TaskStatus.RUNNING || isFinished(task) || failedReason !== undefined
+        ? task.startedAtMs
+        : undefined,
+    processedBy: worker === UNNAMED_WORKER ? undefined : worker,
+    finishedOn: isFinished(task) ? task.finishedAtMs : undefined,
+    returnvalue: task.result,
+    failedReason,
+    stacktrace,
+    parent: parent && parentKeys,
+    parentKey: parent && `${parent.queueKey}:${parent.id}`,
+    repeatJobKey: envelope.scheduler,
+    deduplicationId: opts.deduplication?.id,
+    deferredFailure: changes.failure,
+  } as JobJson;
+}

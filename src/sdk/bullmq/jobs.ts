@@ -1,0 +1,163 @@
+// Finds, reads and changes single jobs.
+import { isUlid } from "../../contract/input/identifiers.js";
+import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
+import { TaskOrder } from "../../gen/mesh/v1/task_selection.js";
+import type { EditTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { missingJob } from "./errors.js";
+import {
+  decodeEnvelope,
+  encodeEnvelope,
+  type Envelope,
+  isFinished,
+  isRemoved,
+  type JobChanges,
+  jobKeyOf,
+  type StoredJob,
+} from "./job-format.js";
+import type { MeshQueue } from "./mesh-queue.js";
+import { hasCode } from "./session.js";
+import type { Notice, Write } from "./variables.js";
+
+const CHANGES = "job/";
+
+/** @param includesRemoved also finds a job that was removed when it finished, while the mesh still has its task */
+export async function findTask(
+  queue: MeshQueue,
+  jobId: string,
+  includesRemoved = false,
+): Promise<Task | undefined> {
+  await queue.settled();
+  const taskId = queue.taskIds.taskIdOf(jobId);
+  const task =
+    (taskId === undefined ? undefined : await queue.task(taskId)) ??
+    (await newestWithKey(queue, jobId)) ??
+    // A task from another client has its own ID as its job ID.
+    (isUlid(jobId) ? await queue.task(jobId) : undefined);
+  if (includesRemoved && task !== undefined && isFinished(task)) return task;
+  return task && !isRemoved(task) && !queue.isRemoved(task.id) ? task : undefined;
+}
+
+async function newestWithKey(queue: MeshQueue, jobId: string): Promise<Task | undefined> {
+  for await (const [task] of queue.pages({ uniqueKey: jobKeyOf(jobId) }, 1, TaskOrder.NEWEST))
+    return task;
+  return undefined;
+}
+
+export async function findJob(
+  queue: MeshQueue,
+  jobId: string,
+  includesRemoved = false,
+): Promise<StoredJob | undefined> {
+  const task = await findTask(queue, jobId, includesRemoved);
+  return task && (await jobsOf(queue, [task]))[0];
+}
+
+/** @param command BullMQ's name for the call, which ends its error message */
+export async function requireJob(
+  queue: MeshQueue,
+  jobId: string,
+  command: string,
+): Promise<StoredJob> {
+  const job = await findJob(queue, jobId);
+  if (job === undefined) throw missingJob(jobId, command);
+  return job;
+}
+
+/** Reads the variables of those tasks that can have any. */
+export async function jobsOf(queue: MeshQueue, tasks: readonly Task[]): Promise<StoredJob[]> {
+  const jobs = tasks.map((task): StoredJob => {
+    if (task.unopened !== undefined)
+      throw new Error(`task ${task.id} cannot be read: ${task.unopened}`);
+    return { task, ...decodeEnvelope(task.id, task.data, task.createdAtMs), changes: {} };
+  });
+  const changed = jobs.filter(
+    ({ task, envelope }) =>
+      task.fence > 0 || envelope.hasChanges === true || envelope.hasChildren === true,
+  );
+  const pages = await queue.variables.read(
+    changed.map(({ task }) => ({ taskId: task.id, key: CHANGES })),
+  );
+  for (const [at, { changes }] of changed.entries()) {
+    for (const { key, value } of pages[at]?.variables ?? [])
+      Reflect.set(changes, key.slice(CHANGES.length), value);
+  }
+  return jobs;
+}
+
+export type NewChanges = { readonly [Field in keyof JobChanges]?: JobChanges[Field] | undefined };
+
+/** An undefined value deletes its variable. */
+export function variableChanges(
+  taskId: string,
+  changes: NewChanges,
+): NonNullable<Write["changes"]> {
+  return Object.entries(changes).map(([field, value]) => ({ taskId, key: CHANGES + field, value }));
+}
+
+type TaskEdit = Pick<EditTaskRequest, "priority" | "delayMs">;
+
+/**
+ * Stores changes of a job that this process does not run, and edits its task if that is waiting.
+ * @returns false if the task could not be edited because it is running or has finished
+ */
+export async function changeJob(
+  queue: MeshQueue,
+  job: StoredJob,
+  command: string,
+  changes: NewChanges,
+  { notices = [], ...edit }: TaskEdit & { readonly notices?: readonly Notice[] } = {},
+): Promise<boolean> {
+  const { task, envelope } = job;
+  const write = { changes: variableChanges(task.id, changes), notices };
+  if (!(await queue.variables.write(write)).isWritten) throw missingJob(envelope.id, command);
+  if (task.status === TaskStatus.RUNNING || isFinished(task)) return false;
+  const isFlagged = task.fence > 0 || envelope.hasChanges === true || envelope.hasChildren === true;
+  if (isFlagged && !("data" in changes))
+    return Object.keys(edit).length === 0 || editTask(queue, task.id, edit);
+  // The new data goes into the envelope too, so that the dashboard shows it.
+  const data = "data" in changes ? JSON.stringify(changes.data) : job.data;
+  return replaceJob(queue, task.id, { ...envelope, hasChanges: true }, data, edit);
+}
+
+/** Returns false if the task is running, has finished or is gone. */
+export async function editTask(
+  queue: MeshQueue,
+  id: string,
+  edit: TaskEdit & Pick<EditTaskRequest, "data">,
+): Promise<boolean> {
+  try {
+    await queue.session.change("editTask", { id, ...edit });
+    return true;
+  } catch (error) {
+    if (hasCode(error, "not_editable", "already_ended", "not_found")) return false;
+    throw error;
+  }
+}
+
+export function replaceJob(
+  queue: MeshQueue,
+  taskId: string,
+  envelope: Envelope,
+  data: string,
+  edit: TaskEdit,
+): Promise<boolean> {
+  return withEnvelope(envelope, data, encodeEnvelope(envelope, data), (text) =>
+    editTask(queue, taskId, { ...edit, data: text }),
+  );
+}
+
+/** Sends an encoded envelope, and if the mesh rejects the JSON of its data, that data as text. */
+export async function withEnvelope<T>(
+  envelope: Envelope,
+  data: string,
+  encoded: string,
+  send: (text: string) => Promise<T>,
+): Promise<T> {
+  try {
+    return await send(encoded);
+  } catch (error) {
+    if (!hasCode(error, "invalid_field") || error.field?.startsWith("data.data") !== true)
+      throw error;
+    return send(encodeEnvelope(envelope, data, true));
+  }
+}

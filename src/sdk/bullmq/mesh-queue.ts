@@ -1,0 +1,173 @@
+// One BullMQ queue, with what all its objects in this process share.
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Task } from "../../gen/mesh/v1/task.js";
+import type { Queue } from "../../gen/mesh/v1/queue_service.js";
+import { TaskFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
+import { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
+import { present } from "../../rpc/calls/answers.js";
+import { monotonicMs } from "../../worker/attempts/real-time.js";
+import type { HeldJob } from "./held-job.js";
+import { JobNumbers } from "./job-numbers.js";
+import { DEFAULT_PREFIX, meshQueueName, NumberedTaskIds, taskTypeOf } from "./names.js";
+import { QueueSettings } from "./queue-settings.js";
+import { hasCode, type Session } from "./session.js";
+import { Variables } from "./variables.js";
+
+const EVERY_TASK = TaskFilter.decode(new Uint8Array());
+const LISTING = ListTasksRequest.decode(new Uint8Array());
+/** A read stops waiting for this process's writes after this long. The mesh is then unavailable anyway. */
+const SETTLE_MS = 10_000;
+/** The mesh removes a task at least 2 s after it finishes, and normally within this time. */
+const REMOVAL_MS = 10_000;
+const MAX_REMOVED = 1_000;
+
+const QUEUES = new WeakMap<Session, Map<string, MeshQueue>>();
+
+export class MeshQueue {
+  readonly qualifiedName: string;
+  readonly meshName: string;
+  readonly taskType: string;
+  readonly taskIds: NumberedTaskIds;
+  readonly variables: Variables;
+  readonly numbers: JobNumbers;
+  readonly settings: QueueSettings;
+  /** The jobs that workers of this process are running, by job ID. */
+  readonly held = new Map<string, HeldJob>();
+  /** The connection names of this process's `QueueEvents`. */
+  readonly listeners = new Set<{ readonly name: string }>();
+  /** Resolves once the jobs that were added so far have been sent, which keeps them in order. */
+  lastSent: Promise<unknown> = Promise.resolve();
+  /** Resolves once the watches of this process are established. */
+  opened: Promise<void> = Promise.resolve();
+  /** By deduplication ID, the latest addition in flight. */
+  readonly deduplicating = new Map<string, Promise<unknown>>();
+  readonly #unsettled = new Set<Promise<unknown>>();
+  /** When each job finished that BullMQ considers removed and the mesh may still hold, by task ID. */
+  readonly #removed = new Map<string, number>();
+
+  static of(session: Session, name: string, prefix: string = DEFAULT_PREFIX): MeshQueue {
+    const key = `${prefix}:${name}`;
+    const queues = QUEUES.get(session) ?? new Map<string, MeshQueue>();
+    const queue = queues.get(key) ?? new MeshQueue(session, name, prefix);
+    QUEUES.set(session, queues.set(key, queue));
+    return queue;
+  }
+
+  private constructor(
+    readonly session: Session,
+    readonly name: string,
+    readonly prefix: string,
+  ) {
+    this.qualifiedName = `${prefix}:${name}`;
+    this.meshName = meshQueueName(name, prefix);
+    this.taskType = taskTypeOf(this.meshName);
+    this.taskIds = new NumberedTaskIds(this.meshName);
+    this.variables = new Variables(session, this.meshName);
+    this.numbers = new JobNumbers(this.variables);
+    this.settings = new QueueSettings(session, this.meshName);
+  }
+
+  /** Another queue on the same connection. */
+  sibling(name: string, prefix?: string): MeshQueue {
+    return MeshQueue.of(this.session, name, prefix);
+  }
+
+  /** @param qualifiedName the prefix and the name, which has no colon */
+  qualifiedSibling(qualifiedName: string): MeshQueue {
+    const colon = qualifiedName.lastIndexOf(":");
+    const prefix = colon < 0 ? undefined : qualifiedName.slice(0, colon);
+    return this.sibling(qualifiedName.slice(colon + 1), prefix);
+  }
+
+  jobKey(jobId: string): string {
+    return `${this.qualifiedName}:${jobId}`;
+  }
+
+  /** The inverse of `jobKey`, for a job of any queue. Prefixes and job IDs can contain colons. */
+  parseJobKey(key: string): { prefix: string; queueName: string; id: string } {
+    const end = key.startsWith(`${this.prefix}:`) ? this.prefix.length : key.indexOf(":");
+    const [queueName = "", ...id] = key.slice(end + 1).split(":");
+    return { prefix: key.slice(0, end), queueName, id: id.join(":") };
+  }
+
+  /** Makes later reads in this process wait for a write that its caller does not wait for. */
+  expect(write: Promise<unknown>): void {
+    const done = (): boolean => this.#unsettled.delete(write);
+    this.#unsettled.add(write);
+    write.then(done, done);
+  }
+
+  /** Makes later additions wait for a watch, so that a new `QueueEvents` misses none of their events. */
+  expectOpening(watch: Promise<void>): void {
+    this.opened = Promise.allSettled([this.opened, watch]).then(() => undefined);
+  }
+
+  async settled(): Promise<void> {
+    if (this.#unsettled.size === 0) return;
+    const stop = new AbortController();
+    const timeout = sleep(SETTLE_MS, undefined, { signal: stop.signal }).catch(() => undefined);
+    await Promise.race([Promise.allSettled(this.#unsettled), timeout]);
+    stop.abort();
+  }
+
+  markRemoved(taskId: string): void {
+    this.#removed.set(taskId, monotonicMs());
+    for (const [oldest] of this.#removed) {
+      if (this.#removed.size <= MAX_REMOVED) break;
+      this.#removed.delete(oldest);
+    }
+  }
+
+  isRemoved(taskId: string): boolean {
+    return this.#removed.has(taskId);
+  }
+
+  recentlyRemoved(): string[] {
+    const sinceMs = monotonicMs() - REMOVAL_MS;
+    return [...this.#removed].flatMap(([id, atMs]) => (atMs > sinceMs ? id : []));
+  }
+
+  /** The controls and the current counts. */
+  async status(): Promise<Queue> {
+    const request = { name: this.meshName, linearizable: true };
+    return present((await this.session.call("getQueue", request)).queue);
+  }
+
+  async task(id: string): Promise<Task | undefined> {
+    try {
+      const request = { id, waitMs: 0, linearizable: true, minIndex: 0 };
+      const { task } = await this.session.call("getTask", request);
+      return task?.queue === this.meshName ? task : undefined;
+    } catch (error) {
+      if (hasCode(error, "not_found")) return undefined;
+      throw error;
+    }
+  }
+
+  filter(fields: Partial<TaskFilter>): TaskFilter {
+    return { ...EVERY_TASK, queues: [this.meshName], types: [this.taskType], ...fields };
+  }
+
+  /** Pages of the queue's tasks, in the order of submission. */
+  async *pages(
+    fields: Partial<TaskFilter>,
+    limit: number,
+    order: TaskOrder = TaskOrder.OLDEST,
+  ): AsyncGenerator<readonly Task[]> {
+    const request = { ...LISTING, filter: this.filter(fields), limit, order, linearizable: true };
+    let cursor = "";
+    do {
+      const page = await this.session.call("listTasks", { ...request, cursor });
+      if (page.tasks.length > 0) yield page.tasks;
+      cursor = page.nextCursor;
+    } while (cursor !== "");
+  }
+
+  /** Those of up to 1,000 tasks that exist. */
+  async tasks(ids: readonly string[]): Promise<Task[]> {
+    const tasks: Task[] = [];
+    if (ids.length === 0) return tasks;
+    for await (const page of this.pages({ ids: [...ids] }, ids.length)) tasks.push(...page);
+    return tasks;
+  }
+}

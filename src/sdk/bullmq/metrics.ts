@@ -1,0 +1,82 @@
+// The `metrics` option of BullMQ's workers: finished jobs in total and per minute, in one variable per outcome.
+import type { MeshQueue } from "./mesh-queue.js";
+import type { Stored } from "./variables.js";
+
+type Outcome = "completed" | "failed";
+
+const MINUTE_MS = 60_000;
+
+interface Series {
+  readonly count: number;
+  /** The time and the count at which the current minute began to be counted. */
+  readonly sinceMs: number;
+  readonly countBefore: number;
+  /** The earlier minutes, newest first. */
+  readonly minutes: readonly number[];
+}
+
+const keyOf = (outcome: Outcome): string => `metrics/${outcome}`;
+
+function withJob(series: Series | undefined, atMs: number, maxMinutes: number): Series {
+  if (series === undefined) return { count: 1, sinceMs: atMs, countBefore: 0, minutes: [] };
+  const { count, sinceMs, countBefore, minutes } = series;
+  const passed = Math.min(
+    Math.floor(atMs / MINUTE_MS) - Math.floor(sinceMs / MINUTE_MS),
+    maxMinutes,
+  );
+  if (passed <= 0) return { ...series, count: count + 1 };
+  const idle = Array.from({ length: passed - 1 }, () => 0);
+  const all = [...idle, count - countBefore, ...minutes];
+  return { count: count + 1, sinceMs: atMs, countBefore: count, minutes: all.slice(0, maxMinutes) };
+}
+
+/** Jobs that finish while a write is in flight share the next one. */
+export class MetricsRecorder {
+  #timesMs: number[] = [];
+  #stored: Stored<Series> | undefined;
+  #lastWrite: Promise<unknown> = Promise.resolve();
+
+  constructor(
+    private readonly queue: MeshQueue,
+    private readonly outcome: Outcome,
+    private readonly maxMinutes: number,
+  ) {}
+
+  /** Resolves once the job is counted. */
+  record(atMs: number): Promise<unknown> {
+    if (this.#timesMs.push(atMs) === 1) {
+      const write = (): Promise<void> => this.#write();
+      this.#lastWrite = this.#lastWrite.then(write, write);
+    }
+    return this.#lastWrite;
+  }
+
+  async #write(): Promise<void> {
+    const timesMs = this.#timesMs;
+    this.#timesMs = [];
+    for (let isWritten = false; !isWritten;) {
+      const value = timesMs.reduce(
+        (series, atMs) => withJob(series, atMs, this.maxMinutes),
+        this.#stored?.value,
+      );
+      const written = await this.queue.variables.replace(keyOf(this.outcome), this.#stored, {
+        value,
+      });
+      ({ isWritten, current: this.#stored } = written);
+    }
+  }
+}
+
+export async function readMetrics(
+  queue: MeshQueue,
+  outcome: Outcome,
+  start: number,
+  end: number,
+): Promise<[string[], string[], number]> {
+  await queue.settled();
+  const series = (await queue.variables.get<Series>({ key: keyOf(outcome) }))?.value;
+  if (series === undefined) return [[], [], 0];
+  const { count, sinceMs, countBefore, minutes } = series;
+  const range = minutes.slice(start, end === -1 ? undefined : end + 1);
+  return [[count, sinceMs, countBefore].map(String), range.map(String), minutes.length];
+}

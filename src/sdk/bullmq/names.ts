@@ -1,0 +1,72 @@
+// How BullMQ's names map to those of the mesh.
+import { createHash } from "node:crypto";
+import { isName } from "../../contract/input/identifiers.js";
+import { isPlain } from "../../contract/input/text-rule.js";
+
+export const DEFAULT_PREFIX = "bull";
+
+const MAX_READABLE_LENGTH = 50;
+const MAX_KEY_LENGTH = 200;
+/** Crockford's base 32, as in a ULID. */
+const DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
+const NUMBER_LENGTH = 10;
+const STEM_LENGTH = 16;
+
+function digestOf(text: string): Buffer {
+  return createHash("sha256").update(JSON.stringify(text)).digest();
+}
+
+/**
+ * The mesh's name for a BullMQ queue, as tokens and the dashboard use it. A valid queue name with the default
+ * prefix is unchanged. Any other gets a digest: `{mail}` becomes `mail-` and eight hexadecimal digits.
+ */
+export function meshQueueName(name: string, prefix: string = DEFAULT_PREFIX): string {
+  if (prefix === DEFAULT_PREFIX && isName(name)) return name;
+  const readable = readableName(prefix === DEFAULT_PREFIX ? name : `${prefix}.${name}`);
+  return `${readable ?? "queue"}-${digestOf(`${prefix}:${name}`).toString("hex", 0, 4)}`;
+}
+
+/** The closest valid name of a queue or worker, if the text has any letter or digit. */
+export function readableName(text: string): string | undefined {
+  const name = text.replace(/[^\w.-]+/g, "-").replace(/^[_.-]+|-+$/g, "");
+  return name === "" ? undefined : name.slice(0, MAX_READABLE_LENGTH);
+}
+
+/** In BullMQ the queue selects the processor, so each queue has one task type. */
+export function taskTypeOf(meshQueue: string): string {
+  return `bullmq:${meshQueue}`;
+}
+
+/** An application's ID in a form that fits any key of the mesh. */
+export function keyOf(id: string): string {
+  const fits = id.length <= MAX_KEY_LENGTH && isPlain(id) && !id.startsWith("#");
+  return fits ? id : `#${digestOf(id).toString("base64url")}`;
+}
+
+/** The task IDs of numbered jobs: a stem for the queue, and then the number. No lookup is needed either way. */
+export class NumberedTaskIds {
+  readonly #stem: string;
+
+  constructor(meshQueue: string) {
+    const digits = [...digestOf(meshQueue).subarray(1, STEM_LENGTH)].map(
+      (byte) => DIGITS[byte % 32],
+    );
+    this.#stem = `0${digits.join("")}`;
+  }
+
+  /** Undefined if the job ID is not such a number. */
+  taskIdOf(jobId: string): string | undefined {
+    if (!/^[1-9]\d{0,14}$/.test(jobId)) return undefined;
+    const digits = Number(jobId).toString(32).padStart(NUMBER_LENGTH, "0");
+    return (
+      this.#stem + digits.replace(/[a-v]/g, (digit) => DIGITS[Number.parseInt(digit, 32)] ?? "")
+    );
+  }
+
+  jobIdOf(taskId: string): string | undefined {
+    if (!taskId.startsWith(this.#stem)) return undefined;
+    let number = 0;
+    for (const digit of taskId.slice(STEM_LENGTH)) number = number * 32 + DIGITS.indexOf(digit);
+    return String(number);
+  }
+}

@@ -1,0 +1,199 @@
+// BullMQ's job schedulers. As in BullMQ, a scheduler always has one delayed job, and the worker that takes it
+// adds the next. A variable holds the template and the time of that job.
+import type { JobsOptions, RepeatableOptions } from "bullmq";
+import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
+import { iterationExists } from "./errors.js";
+import { isFinished, type StoredJob } from "./job-format.js";
+import { findTask, replaceJob } from "./jobs.js";
+import type { MeshQueue } from "./mesh-queue.js";
+import { keyOf } from "./names.js";
+import { checkJob, type Draft, draftOf, submitDraft } from "./submission.js";
+import { removeTasks } from "./task-removal.js";
+import { memberKey, type Stored } from "./variables.js";
+
+const SCHEDULERS = "scheduler/";
+
+export interface Scheduler {
+  readonly id: string;
+  readonly repeat: RepeatableOptions;
+  /** JSON text. */
+  readonly data: string;
+  readonly template: JobsOptions;
+  readonly iteration: number;
+  readonly nextAtMs: number;
+  /** The job whose start added the next one. */
+  readonly producerId?: string | undefined;
+}
+
+export const schedulerKey = (id: string): string => memberKey(SCHEDULERS, keyOf(id));
+const iterationId = (id: string, atMs: number): string => `repeat:${id}:${atMs}`;
+
+function isWaiting(task: Task | undefined): task is Task {
+  return task?.status === TaskStatus.SCHEDULED || task?.status === TaskStatus.PENDING;
+}
+
+/** The first time after `nowMs` that is `offset` past a multiple of the interval. */
+function nextSlot(nowMs: number, every: number, offset: number): number {
+  const slot = Math.floor(nowMs / every) * every + offset;
+  return slot > nowMs ? slot : slot + every;
+}
+
+function firstInterval({ every = 0, offset, startDate }: RepeatableOptions, nowMs: number): number {
+  if (startDate) return Math.max(new Date(startDate).getTime(), nowMs);
+  return offset ? nextSlot(nowMs, every, offset) : nowMs;
+}
+
+/** Missed intervals are skipped. */
+function nextInterval(
+  { repeat: { every = 0, offset }, nextAtMs }: Scheduler,
+  nowMs: number,
+): number {
+  return nextAtMs + every >= nowMs ? nextAtMs + every : nextSlot(nowMs, every, offset ?? 0);
+}
+
+export function findScheduler(
+  queue: MeshQueue,
+  id: string,
+): Promise<Stored<Scheduler> | undefined> {
+  return queue.variables.get({ key: schedulerKey(id) });
+}
+
+/** By the time of their next jobs. */
+export async function listSchedulers(queue: MeshQueue): Promise<Scheduler[]> {
+  const all = await queue.variables.all<Scheduler>({ key: SCHEDULERS });
+  return all.map(({ value }) => value).sort((a, b) => a.nextAtMs - b.nextAtMs);
+}
+
+export async function countSchedulers(queue: MeshQueue): Promise<number> {
+  return (await queue.variables.count({ key: SCHEDULERS }))[0] ?? 0;
+}
+
+/** Removing such a job would stop its scheduler. */
+export async function isNextIteration(
+  queue: MeshQueue,
+  { task, envelope }: StoredJob,
+): Promise<boolean> {
+  if (envelope.scheduler === undefined || isFinished(task)) return false;
+  const scheduler = (await findScheduler(queue, envelope.scheduler))?.value;
+  return scheduler !== undefined && envelope.id === iterationId(scheduler.id, scheduler.nextAtMs);
+}
+
+/**
+ * Creates or replaces a scheduler, and returns the ID and the delay of its next job.
+ * @param patternAtMs the next time of a pattern, which BullMQ computes
+ */
+export async function upsertScheduler(
+  queue: MeshQueue,
+  given: Pick<Scheduler, "id" | "repeat" | "data" | "template">,
+  patternAtMs: number,
+  jobOptions: JobsOptions,
+): Promise<[string, number]> {
+  checkJob(queue, { opts: jobOptions });
+  const { id, repeat } = given;
+  const { every } = repeat;
+  for (let stored = await findScheduler(queue, id); ;) {
+    const old = stored?.value;
+    const previous = old && (await findTask(queue, iterationId(id, old.nextAtMs)));
+    let nextAtMs = patternAtMs;
+    if (every) {
+      if (old?.repeat.every !== every) nextAtMs = firstInterval(repeat, Date.now());
+      else nextAtMs = isWaiting(previous) ? old.nextAtMs : nextInterval(old, Date.now());
+      nextAtMs = Math.floor(nextAtMs);
+    }
+    const isSameJob = (): boolean => nextAtMs === old?.nextAtMs && isWaiting(previous);
+    while (!isSameJob() && (await findTask(queue, iterationId(id, nextAtMs))) !== undefined) {
+      if (!every) throw iterationExists();
+      nextAtMs += every;
+    }
+    const offset = every ? repeat.offset || nextAtMs % every : undefined;
+    const iteration = old?.iteration ?? 1;
+    const scheduler = {
+      ...given,
+      repeat: { ...repeat, ...(offset !== undefined && { offset }) },
+      iteration,
+      nextAtMs,
+    };
+    const { isWritten, current } = await queue.variables.replace(schedulerKey(id), stored, {
+      value: scheduler,
+    });
+    stored = current;
+    if (!isWritten) continue;
+    const draft = await iterationOf(queue, scheduler, jobOptions);
+    const { envelope, data, request } = draft;
+    const edit = { priority: request.priority, delayMs: request.delayMs ?? 0 };
+    // If the job has started meanwhile, its worker adds the next one from the new template.
+    if (isSameJob() && previous) await replaceJob(queue, previous.id, envelope, data, edit);
+    else await submitDraft(queue, draft);
+    if (!isSameJob() && isWaiting(previous)) await removeTasks(queue, [previous]);
+    return [envelope.id, envelope.opts.delay ?? 0];
+  }
+}
+
+/** Adds the job after `producerId`, which has just started. Returns its ID, or null if none is due. */
+export async function advanceScheduler(
+  queue: MeshQueue,
+  id: string,
+  patternAtMs: number,
+  jobOptions: JobsOptions,
+  producerId: string | undefined,
+): Promise<string | null> {
+  let stored = await findScheduler(queue, id);
+  while (stored !== undefined && producerId === iterationId(id, stored.value.nextAtMs)) {
+    const old = stored.value;
+    const nextAtMs = old.repeat.every ? nextInterval(old, Date.now()) : patternAtMs;
+    if (nextAtMs === old.nextAtMs) return null;
+    const value = { ...old, nextAtMs, iteration: old.iteration + 1, producerId };
+    stored = (await queue.variables.replace(schedulerKey(id), stored, { value })).current;
+  }
+  // This also holds when the producer runs again, in case its first worker failed before it added the job.
+  if (stored === undefined || stored.value.producerId !== producerId) return null;
+  const draft = await iterationOf(queue, stored.value, jobOptions);
+  return (await submitDraft(queue, draft)) === undefined ? draft.envelope.id : null;
+}
+
+async function iterationOf(
+  queue: MeshQueue,
+  scheduler: Scheduler,
+  options: JobsOptions,
+): Promise<Draft> {
+  const retention = await queue.settings.retentionFor([options]);
+  const id = iterationId(scheduler.id, scheduler.nextAtMs);
+  const timestamp = Date.now();
+  const opts = { ...options, jobId: id, delay: Math.max(0, scheduler.nextAtMs - timestamp) };
+  const envelope = { id, name: scheduler.repeat.name, opts, timestamp, scheduler: scheduler.id };
+  return draftOf(queue, envelope, scheduler.data, retention);
+}
+
+/** Returns whether the scheduler existed. */
+export async function removeScheduler(queue: MeshQueue, id: string): Promise<boolean> {
+  for (let stored = await findScheduler(queue, id); stored !== undefined;) {
+    const { isWritten, current } = await queue.variables.replace(schedulerKey(id), stored, {
+      value: undefined,
+    });
+    if (isWritten) {
+      const jobId = iterationId(id, stored.value.nextAtMs);
+      const task = await findTask(queue, jobId);
+      if (task?.status === TaskStatus.SCHEDULED && (await removeTasks(queue, [task])).size > 0)
+        await queue.variables.publish({ event: "removed", jobId, prev: "delayed" });
+      return true;
+    }
+    stored = current;
+  }
+  return false;
+}
+
+/** The fields from which BullMQ builds its description of a scheduler. */
+export function fieldsOf({ repeat, data, template, iteration }: Scheduler): Record<string, string> {
+  const opts = JSON.stringify(template);
+  const fields = Object.entries<unknown>({
+    ...repeat,
+    ic: iteration,
+    data: data === "{}" ? undefined : data,
+    opts: opts === "{}" ? undefined : opts,
+  });
+  return Object.fromEntries(
+    fields.flatMap(([name, value]) =>
+      typeof value === "string" || typeof value === "number" ? [[name, String(value)]] : [],
+    ),
+  );
+}

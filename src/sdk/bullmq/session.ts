@@ -1,0 +1,150 @@
+// The connection to the mesh that the BullMQ objects of one factory share.
+import type { RequestOf, ResponseOf, UnaryName } from "../../contract/operations.js";
+import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
+import { errorFrom, TaskmeshError } from "../../rpc/calls/client-errors.js";
+import { holdTo, type Rule } from "../../rpc/calls/option-rules.js";
+import type { WatchRequest, WatchStep } from "../../rpc/calls/task-watch.js";
+import { newOperation } from "../../rpc/transport/operation-id.js";
+import type { Connection } from "../client/client.js";
+import { lazyConnection, prepare, type Prepared } from "../client/connect.js";
+import { checkPlace, type MeshPlace } from "../client/mesh-place.js";
+import { CALL_RULES } from "../client/open-calls.js";
+import { PROOF_RULES, type Proofs } from "../client/secured.js";
+import { connectionClosed } from "./errors.js";
+
+/** Connection options, as for a client, and the mapping of priorities. */
+export type BackendOptions = MeshPlace &
+  Proofs & {
+    /**
+     * Maps a job's priority to one of the nine levels, from 1 (first) to 9. Jobs on one level run in the order
+     * in which they were added. Default: 1 to 9 are unchanged, and any other priority is rejected.
+     */
+    readonly priority?: ((priority: number) => number) | undefined;
+    /** How long a call is retried while the mesh is unavailable, in milliseconds. Default: 10,000. */
+    readonly timeoutMs?: number | undefined;
+  };
+
+const ANY: Rule = [() => true, ""];
+const RULES = {
+  nodes: ANY,
+  gateway: ANY,
+  registry: ANY,
+  priority: [(value) => typeof value === "function", "must be a function that returns 1 to 9"],
+  timeoutMs: CALL_RULES.timeoutMs,
+  ...PROOF_RULES,
+} satisfies Record<string, Rule>;
+
+/** @throws RefusedError "invalid_field" */
+export function checkOptions(options: BackendOptions): void {
+  holdTo(RULES, options);
+  checkPlace(options);
+}
+
+export function hasCode(error: unknown, ...codes: readonly string[]): error is TaskmeshError {
+  return error instanceof TaskmeshError && codes.includes(error.code);
+}
+
+/** Applications start thousands of calls at once, which Redis queues and a node would reject. */
+const MAX_CALLS = 256;
+
+type CallName = Exclude<UnaryName, "submitTask" | "submitTasks">;
+
+export class Session {
+  readonly options: BackendOptions;
+  readonly #connection: Connection;
+  /** Calls beyond `MAX_CALLS`, oldest first. */
+  readonly #waiting = new Set<() => void>();
+  #calls = 0;
+  readonly #inFlight = new Set<Promise<unknown>>();
+  #users = 0;
+  #isClosed = false;
+  #ready: Promise<void> | undefined;
+  #prepared: Promise<Prepared> | undefined;
+
+  constructor(options: BackendOptions) {
+    this.options = options;
+    this.#connection = lazyConnection(options);
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
+  /** Returns the function that ends this use. The last one closes the connection. */
+  use(): () => Promise<void> {
+    this.#users += 1;
+    return async () => {
+      this.#users -= 1;
+      while (this.#users === 0 && this.#inFlight.size > 0) await Promise.allSettled(this.#inFlight);
+      if (this.#users > 0 || this.#isClosed) return;
+      this.#isClosed = true;
+      this.#connection.stop();
+      (await this.#prepared?.catch(() => undefined))?.secured.close();
+    };
+  }
+
+  /** Keeps the connection open until the work has finished. */
+  track<T>(work: Promise<T>): Promise<T> {
+    const done = (): boolean => this.#inFlight.delete(work);
+    this.#inFlight.add(work);
+    work.then(done, done);
+    return work;
+  }
+
+  /** Resolves once a node has responded. After a failure, the next call tries again. */
+  ready(): Promise<void> {
+    return (this.#ready ??= this.#run(() => this.#connection.mesh.meet()).catch(
+      (error: unknown) => {
+        this.#ready = undefined;
+        throw error;
+      },
+    ));
+  }
+
+  /** The nodes and credentials for the streams of workers. */
+  reach(): Promise<Prepared> {
+    return (this.#prepared ??= prepare(this.options));
+  }
+
+  async call<Name extends CallName>(
+    name: Name,
+    request: RequestOf<Name>,
+  ): Promise<ResponseOf<Name>> {
+    if (this.#calls < MAX_CALLS) this.#calls += 1;
+    else await new Promise<void>((resolve) => this.#waiting.add(resolve));
+    try {
+      return await this.#run(() => this.#connection.mesh.call(name, request));
+    } finally {
+      const [next] = this.#waiting;
+      if (next === undefined) this.#calls -= 1;
+      else if (this.#waiting.delete(next)) next();
+    }
+  }
+
+  /** Makes a call that takes effect once, however often it is sent. */
+  change<Name extends CallName>(
+    name: Name,
+    request: Omit<RequestOf<Name>, "operation">,
+  ): Promise<ResponseOf<Name>> {
+    return this.call(name, { ...request, operation: newOperation(Date.now()) } as RequestOf<Name>);
+  }
+
+  submit(request: SubmitTaskRequest): Promise<SubmitTaskResponse> {
+    return this.#run(() => this.#connection.mesh.submit(request));
+  }
+
+  watch(request: WatchRequest, signal: AbortSignal): AsyncIterable<WatchStep> {
+    return this.#connection.mesh.watch(request, signal);
+  }
+
+  async #run<T>(call: () => Promise<T>): Promise<T> {
+    if (this.#isClosed) throw connectionClosed();
+    try {
+      return await call();
+    } catch (error) {
+      // Invalid credentials are found on the first call, and are the reason for every failure after it.
+      this.#connection.calls.closing.throwIfAborted();
+      throw errorFrom(error);
+    }
+  }
+}

@@ -1,0 +1,79 @@
+// Turns a new job into a task, and submits it.
+import type { JobJson } from "bullmq";
+import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
+import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
+import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
+import { payloadText } from "../../wire/payload.js";
+import { taskIds } from "../../rpc/transport/task-ids.js";
+import { unsupported } from "./errors.js";
+import {
+  checkedDelay,
+  type Envelope,
+  isFinished,
+  isRemoved,
+  meshPriorityOf,
+  submissionOf,
+} from "./job-format.js";
+import { withEnvelope } from "./jobs.js";
+import type { MeshQueue } from "./mesh-queue.js";
+import { hasCode } from "./session.js";
+
+const newTaskId = taskIds();
+
+export interface Draft {
+  readonly envelope: Envelope;
+  /** JSON text. */
+  readonly data: string;
+  readonly request: SubmitTaskRequest;
+  readonly queueRetention: QueueRetention;
+}
+
+/** Throws for options that the mesh cannot honour, before anything is stored. */
+export function checkJob(queue: MeshQueue, { opts }: Pick<JobJson, "opts">): void {
+  if (opts.lifo === true) throw unsupported("the lifo option", "use priorities instead");
+  meshPriorityOf(opts.priority, queue.session.options.priority);
+  checkedDelay(opts.delay ?? 0);
+}
+
+/** @param isNumbered the job's ID is a new number of the queue's counter */
+export function draftOf(
+  queue: MeshQueue,
+  envelope: Envelope,
+  data: string,
+  queueRetention: QueueRetention,
+  isNumbered = false,
+): Draft {
+  const { id, opts, timestamp } = envelope;
+  const { delay = 0, priority } = opts;
+  const request = submissionOf(envelope, data, {
+    taskId: (isNumbered ? queue.taskIds.taskIdOf(id) : undefined) ?? newTaskId(),
+    meshQueue: queue.meshName,
+    priority: meshPriorityOf(priority, queue.session.options.priority),
+    // A delay instead of a time, so that this machine's clock need not agree with the mesh's.
+    delayMs: delay > 0 ? checkedDelay(timestamp + delay - Date.now()) : 0,
+    isKeyed: !isNumbered,
+    queueRetention,
+  });
+  return { envelope, data, request, queueRetention };
+}
+
+/** Sends the task before it returns. Resolves with the task that already has the job's ID, if there is one. */
+export async function submitDraft(queue: MeshQueue, draft: Draft): Promise<Task | undefined> {
+  const { envelope, data, request, queueRetention } = draft;
+  const submit = (matchesFinished: boolean | undefined): Promise<SubmitTaskResponse> =>
+    withEnvelope(envelope, data, payloadText(request.data), (text) =>
+      queue.session.submit({ ...request, data: text, matchesFinished }),
+    );
+  try {
+    const { task, created } = await submit(request.matchesFinished);
+    if (created || task === undefined) return undefined;
+    const { completedCount, deadCount } = queueRetention;
+    const keptCount = task.status === TaskStatus.COMPLETED ? completedCount : deadCount;
+    if (!isRemoved(task) && !(isFinished(task) && keptCount === 0)) return task;
+  } catch (error) {
+    if (!hasCode(error, "gone")) throw error;
+  }
+  // The job with that ID has been removed, so only an unfinished successor counts.
+  const { task, created } = await submit(undefined);
+  return created ? undefined : task;
+}
