@@ -56,6 +56,34 @@ const embedFiles: Plugin = {
   },
 };
 
+const TIMERS = ["Timeout", "Interval", "Immediate"].flatMap((kind) => [
+  `set${kind}`,
+  `clear${kind}`,
+]);
+const REAL_TIMERS = "\0real-timers";
+const REAL_TIMER_PROMISES = "\0real-timer-promises";
+
+/**
+ * Captures the timers when the SDK loads, for its dependencies too. An application's tests may install fake
+ * timers later, which would stop every connection.
+ */
+const captureTimers: Plugin = {
+  name: "capture-timers",
+  resolveId(source, importer) {
+    if (source === REAL_TIMERS) return source;
+    const isPromises = source === "node:timers/promises" && importer !== REAL_TIMER_PROMISES;
+    return isPromises ? REAL_TIMER_PROMISES : undefined;
+  },
+  load(id) {
+    const capture = (module: string, names: readonly string[]): string =>
+      `import timers from "${module}"; export const { ${names.join(", ")} } = timers;`;
+    if (id === REAL_TIMERS) return capture("node:timers", TIMERS);
+    return id === REAL_TIMER_PROMISES
+      ? capture("node:timers/promises", ["setTimeout", "setImmediate"])
+      : undefined;
+  },
+};
+
 /** An ES module bundle has no `require`. The fallback is for Node.js 22 before 22.3. */
 const loadBuiltins: Plugin = {
   name: "load-builtins",
@@ -125,7 +153,8 @@ export default defineConfig({
   // The outbox relay loads the application's own `pg`.
   external: [THREAD_MODULES, "pg"],
   makeAbsoluteExternalsRelative: false,
-  plugins: [embedFiles, loadBuiltins, embedThread, wrapAsModules, collectLicenses],
+  transform: { inject: Object.fromEntries(TIMERS.map((name) => [name, [REAL_TIMERS, name]])) },
+  plugins: [embedFiles, captureTimers, loadBuiltins, embedThread, wrapAsModules, collectLicenses],
   optimization: { inlineConst: false },
   output: {
     dir: path.join(root, "dist/sdk"),
