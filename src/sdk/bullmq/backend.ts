@@ -29,7 +29,7 @@ import { EventReader } from "./event-reader.js";
 import { attemptsOf, jobJsonOf, stateOf, type StoredJob, UNNAMED_WORKER } from "./job-format.js";
 import { obliterate, removeInState, removeJob, removeUnprocessedChildren } from "./job-removal.js";
 import * as updates from "./job-updates.js";
-import { findJob, findTask, jobsOf } from "./jobs.js";
+import { findJob, findOutcome, findTask, jobsOf } from "./jobs.js";
 import { fillWindow, removeWindow, windowTtlMs } from "./limiter.js";
 import { countByPriority, countDueBefore, countJobs, rangeOf } from "./listing.js";
 import type { MeshQueue } from "./mesh-queue.js";
@@ -209,11 +209,11 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     delay: number,
     token?: string,
     options: MoveToDelayedOpts = {},
-  ): Promise<Fetched | undefined> {
+  ): Promise<Fetched | []> {
     const fields = options.skipAttempt === true ? undefined : (options.fieldsToUpdate ?? {});
     const attempt = await this.#attempt(jobId, token, "moveToDelayed");
     await this.#run(() => attempt.requeue(timestamp + delay - Date.now(), fields));
-    return this.#nextAfter(attempt, token ?? "", options.fetchNext === true);
+    return (await this.#nextAfter(attempt, token ?? "", options.fetchNext === true)) ?? [];
   }
 
   async retryJob(
@@ -458,7 +458,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   /** 1 if completed, 2 if failed, -1 if it does not exist, and otherwise 0. */
   async isFinished(jobId: string, withValue = false): Result<"isFinished"> {
-    const job = await this.#run((queue) => findJob(queue, jobId, true));
+    const job = await this.#run((queue) => findOutcome(queue, jobId));
     const state = job && stateOf(job.task);
     let outcome: [number, string] = [0, ""];
     if (job === undefined) outcome = [-1, `Missing key for job ${this.toKey(jobId)}. isFinished`];

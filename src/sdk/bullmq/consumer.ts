@@ -1,4 +1,5 @@
 // The side of a BullMQ worker that fetches jobs and keeps their locks.
+import { setImmediate as nextTurn } from "node:timers/promises";
 import type { JobJson, WorkerOptions } from "bullmq";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -109,6 +110,9 @@ export class Consumer {
     if (attempt === undefined) return NOTHING;
     const held = this.#hold(attempt, token);
     const { envelope } = held.job;
+    const submission = this.queue.submitting.get(attempt.assignment.taskId);
+    // Applications rely on `add` returning before a worker of the same process starts the job.
+    if (submission !== undefined) await Promise.allSettled([submission]).then(() => nextTurn());
     if (
       attempt.assignment.resumed === true ||
       envelope.hasChanges === true ||
@@ -195,7 +199,8 @@ export class Consumer {
       if (this.#hasBacklog) await intake.arrival(RECHECK_MS);
       if (isOver()) return;
       let running = 0;
-      const check = this.queue.status().then(({ counts, controls }) => {
+      const status = this.queue.lastAdded.then(() => this.queue.status());
+      const check = status.then(({ counts, controls }) => {
         const { concurrency = 0, rate } = controls?.limits ?? {};
         running = counts?.running ?? 0;
         const isOpen =

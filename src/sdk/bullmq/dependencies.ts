@@ -127,11 +127,12 @@ export async function childCompleted(
   return parent && resolveChild(queue, job, parent, ["processed", JSON.parse(result)]);
 }
 
-/** Without one of the options for a failure, the parent keeps waiting until the child is retried. */
+/** Without one of the options for a failure, the parent keeps waiting until the child is retried or removed. */
 export async function childFailed(
   queue: MeshQueue,
   job: AnyJob,
   reason: string,
+  isRemoved = false,
 ): Promise<Release | undefined> {
   const parent = parentOf(job);
   if (parent === undefined) return undefined;
@@ -151,7 +152,9 @@ export async function childFailed(
     return resolveChild(queue, job, parent, ["ignored", reason], continues);
   }
   if (parent.idof === true) return resolveChild(queue, job, parent, ["ignored", reason]);
-  return parent.rdof === true ? resolveChild(queue, job, parent, undefined) : undefined;
+  return parent.rdof === true || isRemoved
+    ? resolveChild(queue, job, parent, undefined)
+    : undefined;
 }
 
 /** Ends the wait for one child. It is safe to repeat. Returns undefined if the parent must keep waiting. */

@@ -147,7 +147,8 @@ export interface Placement {
   readonly taskId: string;
   readonly meshQueue: string;
   readonly priority: number;
-  readonly delayMs: number;
+  /** When it is due, if it is delayed. A time keeps the order of jobs that are due together. */
+  readonly runAtMs: number | undefined;
   /** The job is found by a key, because its task ID does not follow from its ID. */
   readonly isKeyed: boolean;
   readonly queueRetention: QueueRetention;
@@ -167,7 +168,7 @@ export function submissionOf(
     queue: place.meshQueue,
     data: encodeEnvelope(envelope, data),
     priority: place.priority,
-    delayMs: envelope.hasChildren === true ? HOLD_MS : place.delayMs || undefined,
+    ...(envelope.hasChildren === true ? { delayMs: HOLD_MS } : { runAtMs: place.runAtMs }),
     maxAttempts: Math.min(
       Math.max(1, Math.ceil(opts.attempts ?? 1) || 1),
       SUBMISSION_LIMITS.attempts,

@@ -3,6 +3,7 @@ import { isUlid } from "../../contract/input/identifiers.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { TaskOrder } from "../../gen/mesh/v1/task_selection.js";
 import type { EditTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { missingJob } from "./errors.js";
 import {
   decodeEnvelope,
@@ -20,21 +21,20 @@ import type { Notice, Write } from "./variables.js";
 
 const CHANGES = "job/";
 
-/** @param includesRemoved also finds a job that was removed when it finished, while the mesh still has its task */
-export async function findTask(
-  queue: MeshQueue,
-  jobId: string,
-  includesRemoved = false,
-): Promise<Task | undefined> {
+export async function findTask(queue: MeshQueue, jobId: string): Promise<Task | undefined> {
+  const task = await newestTask(queue, jobId);
+  return task && !isRemoved(task) && !queue.isRemoved(task.id) ? task : undefined;
+}
+
+async function newestTask(queue: MeshQueue, jobId: string): Promise<Task | undefined> {
   await queue.settled();
   const taskId = queue.taskIds.taskIdOf(jobId);
-  const task =
+  return (
     (taskId === undefined ? undefined : await queue.task(taskId)) ??
     (await newestWithKey(queue, jobId)) ??
     // A task from another client has its own ID as its job ID.
-    (isUlid(jobId) ? await queue.task(jobId) : undefined);
-  if (includesRemoved && task !== undefined && isFinished(task)) return task;
-  return task && !isRemoved(task) && !queue.isRemoved(task.id) ? task : undefined;
+    (isUlid(jobId) ? await queue.task(jobId) : undefined)
+  );
 }
 
 async function newestWithKey(queue: MeshQueue, jobId: string): Promise<Task | undefined> {
@@ -43,13 +43,20 @@ async function newestWithKey(queue: MeshQueue, jobId: string): Promise<Task | un
   return undefined;
 }
 
-export async function findJob(
-  queue: MeshQueue,
-  jobId: string,
-  includesRemoved = false,
-): Promise<StoredJob | undefined> {
-  const task = await findTask(queue, jobId, includesRemoved);
+export async function findJob(queue: MeshQueue, jobId: string): Promise<StoredJob | undefined> {
+  const task = await findTask(queue, jobId);
   return task && (await jobsOf(queue, [task]))[0];
+}
+
+/**
+ * Also finds a job that was removed when it finished, unless this process knew that already. Otherwise
+ * `waitUntilFinished` would lose the race against a fast worker.
+ */
+export async function findOutcome(queue: MeshQueue, jobId: string): Promise<StoredJob | undefined> {
+  const startedAtMs = monotonicMs();
+  const task = await newestTask(queue, jobId);
+  if (task === undefined || task.status === TaskStatus.CANCELLED) return undefined;
+  return queue.isRemoved(task.id, startedAtMs) ? undefined : (await jobsOf(queue, [task]))[0];
 }
 
 /** @param command BullMQ's name for the call, which ends its error message */
@@ -94,7 +101,7 @@ export function variableChanges(
   return Object.entries(changes).map(([field, value]) => ({ taskId, key: CHANGES + field, value }));
 }
 
-type TaskEdit = Pick<EditTaskRequest, "priority" | "delayMs">;
+type TaskEdit = Pick<EditTaskRequest, "priority" | "delayMs" | "runAtMs">;
 
 /**
  * Stores changes of a job that this process does not run, and edits its task if that is waiting.

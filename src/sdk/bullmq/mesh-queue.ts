@@ -37,6 +37,10 @@ export class MeshQueue {
   readonly listeners = new Set<{ readonly name: string }>();
   /** Resolves once the jobs that were added so far have been sent, which keeps them in order. */
   lastSent: Promise<unknown> = Promise.resolve();
+  /** Resolves once the latest call that adds jobs has finished. */
+  lastAdded: Promise<unknown> = Promise.resolve();
+  /** The submissions in flight, by task ID. */
+  readonly submitting = new Map<string, Promise<unknown>>();
   /** Resolves once the watches of this process are established. */
   opened: Promise<void> = Promise.resolve();
   /** By deduplication ID, the latest addition in flight. */
@@ -118,8 +122,9 @@ export class MeshQueue {
     }
   }
 
-  isRemoved(taskId: string): boolean {
-    return this.#removed.has(taskId);
+  /** @param beforeMs on the monotonic clock */
+  isRemoved(taskId: string, beforeMs = Infinity): boolean {
+    return (this.#removed.get(taskId) ?? Infinity) < beforeMs;
   }
 
   recentlyRemoved(): string[] {

@@ -23,8 +23,9 @@ export type Send = (draft: Draft) => Promise<Task | undefined>;
 
 /** Returns the IDs of the jobs, which for a duplicate is that of the existing job. */
 export async function addJobs(queue: MeshQueue, jobs: readonly NewJob[]): Promise<string[]> {
-  const added = await Promise.all(start(queue, jobs, new Map()));
-  return added.map(({ id }) => id);
+  const added = Promise.all(start(queue, jobs, new Map()));
+  queue.lastAdded = added.catch(() => undefined);
+  return (await added).map(({ id }) => id);
 }
 
 /**

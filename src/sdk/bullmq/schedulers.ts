@@ -120,7 +120,7 @@ export async function upsertScheduler(
     if (!isWritten) continue;
     const draft = await iterationOf(queue, scheduler, jobOptions);
     const { envelope, data, request } = draft;
-    const edit = { priority: request.priority, delayMs: request.delayMs ?? 0 };
+    const edit = { priority: request.priority, runAtMs: nextAtMs };
     // If the job has started meanwhile, its worker adds the next one from the new template.
     if (isSameJob() && previous) await replaceJob(queue, previous.id, envelope, data, edit);
     else await submitDraft(queue, draft);

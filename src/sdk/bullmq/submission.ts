@@ -49,8 +49,7 @@ export function draftOf(
     taskId: (isNumbered ? queue.taskIds.taskIdOf(id) : undefined) ?? newTaskId(),
     meshQueue: queue.meshName,
     priority: meshPriorityOf(priority, queue.session.options.priority),
-    // A delay instead of a time, so that this machine's clock need not agree with the mesh's.
-    delayMs: delay > 0 ? checkedDelay(timestamp + delay - Date.now()) : 0,
+    runAtMs: delay > 0 ? Math.ceil(timestamp) + checkedDelay(delay) : undefined,
     isKeyed: !isNumbered,
     queueRetention,
   });
@@ -58,14 +57,21 @@ export function draftOf(
 }
 
 /** Sends the task before it returns. Resolves with the task that already has the job's ID, if there is one. */
-export async function submitDraft(queue: MeshQueue, draft: Draft): Promise<Task | undefined> {
+export function submitDraft(queue: MeshQueue, draft: Draft): Promise<Task | undefined> {
+  const { id } = draft.request;
+  const existing = submit(queue, draft).finally(() => queue.submitting.delete(id));
+  queue.submitting.set(id, existing);
+  return existing;
+}
+
+async function submit(queue: MeshQueue, draft: Draft): Promise<Task | undefined> {
   const { envelope, data, request, queueRetention } = draft;
-  const submit = (matchesFinished: boolean | undefined): Promise<SubmitTaskResponse> =>
+  const send = (matchesFinished: boolean | undefined): Promise<SubmitTaskResponse> =>
     withEnvelope(envelope, data, payloadText(request.data), (text) =>
       queue.session.submit({ ...request, data: text, matchesFinished }),
     );
   try {
-    const { task, created } = await submit(request.matchesFinished);
+    const { task, created } = await send(request.matchesFinished);
     if (created || task === undefined) return undefined;
     const { completedCount, deadCount } = queueRetention;
     const keptCount = task.status === TaskStatus.COMPLETED ? completedCount : deadCount;
@@ -74,6 +80,6 @@ export async function submitDraft(queue: MeshQueue, draft: Draft): Promise<Task 
     if (!hasCode(error, "gone")) throw error;
   }
   // The job with that ID has been removed, so only an unfinished successor counts.
-  const { task, created } = await submit(undefined);
+  const { task, created } = await send(undefined);
   return created ? undefined : task;
 }

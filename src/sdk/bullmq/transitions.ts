@@ -131,10 +131,10 @@ export class Transitions {
   ): Promise<void> {
     const { job } = this.#held;
     await this.#store(fields, { failure: undefined });
-    const release = await this.#persistently(() =>
-      childFailed(this.#queue, job, fields.failedReason ?? ""),
-    );
     const isRemoved = removesImmediately(keep ?? consumer?.options.removeOnFail);
+    const release = await this.#persistently(() =>
+      childFailed(this.#queue, job, fields.failedReason ?? "", isRemoved),
+    );
     await this.#finish(failureOf(fields, undefined), true, isRemoved, release);
     this.#count(consumer, "failed");
   }
