@@ -45,7 +45,7 @@ For an introduction, see [the guide](../../guide/python.md).
   "testing.md": `# taskmesh.testing
 
 ::: taskmesh.testing
-    options: { members: [FakeContext, Snoozed, TemporaryMesh, taskmesh_mesh] }
+    options: { members: [FakeContext, LocalMesh, Snoozed, TemporaryMesh, capture, eager, taskmesh_mesh] }
 `,
 };
 
