@@ -1,0 +1,129 @@
+// Creates BullMQ objects as an application does, on the default backend, and closes them afterwards.
+import {
+  FlowProducer,
+  type Job,
+  type Processor,
+  Queue,
+  QueueEvents,
+  type QueueOptions,
+  Worker,
+  type WorkerOptions,
+} from "bullmq";
+import { waitFor } from "../../support/wait-for.js";
+
+export const HOUR_MS = 3_600_000;
+
+export type TestJob = Job<unknown, unknown>;
+export type TestQueue = Queue<unknown, unknown>;
+export type TestWorker = Worker<unknown, unknown>;
+
+export class Application {
+  /** The `error` events of its objects. */
+  readonly errors: string[] = [];
+  readonly #open: { close(): Promise<void> }[] = [];
+
+  /** @param name of the queue that is used unless another is given */
+  constructor(
+    readonly name: string,
+    readonly connection: { readonly host: string; readonly port: number },
+  ) {}
+
+  queue(options: Partial<QueueOptions> = {}, name = this.name): TestQueue {
+    return this.#own(new Queue<unknown, unknown>(name, this.#with(options)));
+  }
+
+  worker(
+    processor: Processor<unknown, unknown> | URL | null,
+    options: Partial<WorkerOptions> = {},
+    name = this.name,
+  ): TestWorker {
+    return this.#own(new Worker<unknown, unknown>(name, processor, this.#with(options)));
+  }
+
+  /** Resolves once no event can be missed. */
+  async events(): Promise<QueueEvents> {
+    const events = this.#own(new QueueEvents(this.name, this.#with({})));
+    await events.waitUntilReady();
+    // Redis reads from the moment of its first read, which `waitUntilReady` does not wait for.
+    const queue = this.queue();
+    let isListening = false;
+    events.once("cleaned", () => (isListening = true));
+    await waitFor("QueueEvents is listening", async () => {
+      await queue.clean(HOUR_MS, 1, "failed");
+      return isListening;
+    });
+    return events;
+  }
+
+  flows(): FlowProducer {
+    return this.#own(new FlowProducer(this.#with({})));
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(
+      this.#open.map((one) => (one instanceof Worker ? one.close(true) : one.close())),
+    );
+  }
+
+  #with<Options>(options: Options): Options & Pick<Application, "connection"> {
+    return { ...options, connection: this.connection };
+  }
+
+  #own<T extends NodeJS.EventEmitter & { close(): Promise<void> }>(object: T): T {
+    object.on("error", (error: Error) => this.errors.push(error.message));
+    this.#open.push(object);
+    return object;
+  }
+}
+
+/** A promise that the test resolves. */
+export function gate(): { readonly opened: Promise<void>; readonly open: () => void } {
+  let open = (): void => undefined;
+  const opened = new Promise<void>((resolve) => (open = resolve));
+  return { opened, open };
+}
+
+/** The message of a rejection, or the value. */
+export function outcomeOf(call: Promise<unknown>): Promise<unknown> {
+  return call.catch((error: unknown) => (error as Error).message);
+}
+
+export function namesOf(jobs: readonly { readonly name: string }[]): string[] {
+  return jobs.map(({ name }) => name);
+}
+
+export async function untilCounts(
+  queue: Pick<TestQueue, "getJobCounts">,
+  expected: Readonly<Record<string, number>>,
+): Promise<void> {
+  await waitFor(`the counts are ${JSON.stringify(expected)}`, async () => {
+    const counts = await queue.getJobCounts();
+    if (Object.entries(expected).every(([state, count]) => counts[state] === count)) return true;
+    throw new Error(JSON.stringify(counts));
+  });
+}
+
+/** What an application can read from a stored job, without the values of clocks and stacks. */
+export async function viewOf(queue: TestQueue, id: string | undefined): Promise<unknown> {
+  const job = await queue.getJob(id ?? "");
+  if (job === undefined) return undefined;
+  const { name, data, opts, progress, returnvalue, failedReason, priority, parentKey } = job;
+  return {
+    ...{ id, name, data, opts, progress, returnvalue, failedReason, priority, parentKey },
+    state: await job.getState(),
+    attemptsMade: job.attemptsMade,
+    attemptsStarted: job.attemptsStarted,
+    stacks: job.stacktrace?.map((stack) => stack.split("\n")[0]),
+    isProcessed: job.processedOn !== undefined,
+    isFinished: job.finishedOn !== undefined,
+  };
+}
+
+/** Runs the waiting jobs one at a time until `count` have started, and returns their names. */
+export async function runOrder(app: Application, count: number): Promise<string[]> {
+  const names: string[] = [];
+  const worker = app.worker(({ name }) => Promise.resolve(names.push(name)));
+  await waitFor(`${count} jobs have started`, () => names.length >= count);
+  await worker.close();
+  return names;
+}

@@ -1,0 +1,190 @@
+// Runs BullMQ programs on Redis and on a mesh and compares what they observe, then tests what only a mesh does.
+import { spawn } from "node:child_process";
+import { fileURLToPath } from "node:url";
+import { setDefaultBackendFactory } from "bullmq";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import {
+  type BackendOptions,
+  meshQueueName,
+  taskmeshBackend,
+} from "../../../src/sdk/bullmq/index.js";
+import { buildCli, plainEnvironment } from "../../cli/built-cli.js";
+import { RedisServer } from "../../support/redis-server.js";
+import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+import { TestTokens } from "../../support/tokens.js";
+import { waitFor } from "../../support/wait-for.js";
+import { Application, gate, runOrder, type TestQueue, untilCounts } from "./application.js";
+import { BULL_BOARD_PROGRAM } from "./bull-board-program.js";
+import { FLOW_PROGRAMS } from "./flow-programs.js";
+import { NESTJS_PROGRAM } from "./nestjs-program.js";
+import { PRODUCER_PROGRAMS } from "./producer-programs.js";
+import type { Program } from "./program.js";
+import { WORKER_PROGRAMS } from "./worker-programs.js";
+
+const PROGRAMS = [
+  ...PRODUCER_PROGRAMS,
+  ...WORKER_PROGRAMS,
+  ...FLOW_PROGRAMS,
+  NESTJS_PROGRAM,
+  BULL_BOARD_PROGRAM,
+];
+
+const tokens = new TestTokens();
+const scopedToken = tokens.add("scoped", `operate:${meshQueueName("{scoped}")}`);
+let mesh: TestMesh;
+let redis: RedisServer;
+
+beforeAll(async () => {
+  buildCli();
+  [mesh, redis] = await Promise.all([startMesh({ tokens }), RedisServer.start()]);
+}, 300_000);
+
+afterAll(async () => {
+  setDefaultBackendFactory(undefined);
+  await Promise.all([mesh.close(), redis.stop()]);
+  tokens.remove();
+});
+
+type MoreOptions = Pick<BackendOptions, "token" | "priority">;
+
+function backendOptions(more: MoreOptions = {}): BackendOptions {
+  const nodes = ["n1", "n2", "n3"].map((id) => mesh.addressOf(id));
+  return { nodes, token: tokens.admin, timeoutMs: 60_000, ...more };
+}
+
+function newApplication(queue: string): Application {
+  const app = new Application(queue, { host: "127.0.0.1", port: redis.port });
+  onTestFinished(() => app.close());
+  return app;
+}
+
+function onMesh(queue: string, more?: MoreOptions): Application {
+  setDefaultBackendFactory(taskmeshBackend(backendOptions(more)));
+  return newApplication(queue);
+}
+
+async function observe(program: Program, app: Application): Promise<object> {
+  const observed = await program.run(app);
+  expect(app.errors).toEqual([]);
+  await app.close();
+  return observed;
+}
+
+describe("on a mesh as on Redis", () => {
+  for (const [at, program] of PROGRAMS.entries()) {
+    test(program.title, async () => {
+      setDefaultBackendFactory(undefined);
+      const onRedis = await observe(program, newApplication(`program-${at}`));
+      expect(onRedis).toMatchObject(program.expected);
+      await redis.ask((client) => client.flushall());
+
+      expect(await observe(program, onMesh(`program-${at}`))).toEqual(onRedis);
+      expect(await redis.ask((client) => client.dbsize())).toBe(0);
+    });
+  }
+});
+
+describe("only on a mesh", () => {
+  test.for<[string, (queue: TestQueue) => Promise<unknown>]>([
+    ["the lifo option", (queue) => queue.add("a", {}, { lifo: true })],
+    [
+      "priority 10",
+      (queue) =>
+        queue.addBulk([1, 10].map((priority) => ({ name: "a", data: {}, opts: { priority } }))),
+    ],
+    ["a delay of nine years", (queue) => queue.add("a", {}, { delay: 1e12 })],
+    ["trimEvents", (queue) => queue.trimEvents(10)],
+  ])("%s is rejected by name, and nothing is stored", async ([feature, use]) => {
+    const queue = onMesh("unsupported").queue();
+
+    await expect(use(queue)).rejects.toThrow(`does not support ${feature}`);
+    expect(await queue.count()).toBe(0);
+  });
+
+  test("the priority option maps an application's priorities to levels", async () => {
+    const app = onMesh("mapped", { priority: (priority) => priority / 100 });
+    const queue = app.queue();
+    await queue.add("low", {}, { priority: 900 });
+    await queue.add("high", {}, { priority: 100 });
+
+    expect((await queue.getJob("1"))?.priority).toBe(900);
+    expect(await runOrder(app, 2)).toEqual(["high", "low"]);
+  });
+
+  test("a scoped token runs jobs in its queue, and cannot use another", async () => {
+    const app = onMesh("{scoped}", { token: scopedToken });
+    const [queue, events] = [app.queue(), await app.events()];
+    app.worker(async (job) => {
+      await job.log("started");
+      await job.updateProgress(1);
+      return "done";
+    });
+    const job = await queue.add("a", {}, { jobId: "own", deduplication: { id: "a" } });
+
+    expect(await job.waitUntilFinished(events)).toBe("done");
+    expect(await queue.getJobLogs("own")).toEqual({ count: 1, logs: ["started"] });
+    expect(
+      await mesh.http.expectOk("GET", `/tasks?queue=${meshQueueName("{scoped}")}`),
+    ).toMatchObject({
+      tasks: [{ status: "completed", result: "done" }],
+    });
+    expect(app.errors).toEqual([]);
+    await expect(app.queue({}, "foreign").add("a", {})).rejects.toMatchObject({
+      code: "forbidden",
+    });
+  });
+
+  test("the jobs of a killed worker process resume before their locks would expire", async () => {
+    const app = onMesh("killed");
+    const queue = app.queue();
+    await queue.addBulk(["a", "b", "c"].map((name) => ({ name, data: {} })));
+    const script = fileURLToPath(new URL("stuck-worker.mjs", import.meta.url));
+    const child = spawn(process.execPath, [script, app.name, JSON.stringify(backendOptions())], {
+      env: plainEnvironment(),
+      stdio: ["ignore", "pipe", "inherit"],
+    });
+    onTestFinished(() => void child.kill("SIGKILL"));
+    let output = "";
+    child.stdout.on("data", (chunk: Buffer) => (output += chunk.toString()));
+    await waitFor("the process runs all three jobs", () => output.split("\n").length > 3);
+    const resumed: unknown[] = [];
+    const successor = app.worker(({ name, attemptsMade, stalledCounter }) =>
+      Promise.resolve(resumed.push([name, attemptsMade, stalledCounter])),
+    );
+    await successor.waitUntilReady();
+
+    child.kill("SIGKILL");
+
+    // On Redis, the locks alone last for 30 seconds.
+    await waitFor("the jobs have resumed", () => resumed.length === 3, 15_000);
+    await untilCounts(queue, { completed: 3 });
+    expect(resumed.toSorted()).toEqual(["a", "b", "c"].map((name) => [name, 0, 1]));
+  });
+
+  // Last, because it leaves the mesh with two nodes.
+  test("the loss of the leader loses and duplicates no job", async () => {
+    const app = onMesh("failover");
+    const [queue, events] = [app.queue(), await app.events()];
+    const announced = new Set<string>();
+    events.on("completed", ({ jobId }) => announced.add(jobId));
+    const killed = gate();
+    app.worker(({ data }) => killed.opened.then(() => data), { concurrency: 5 });
+    const add = (from: number) =>
+      Promise.all(Array.from({ length: 20 }, (_, n) => queue.add("a", from + n)));
+    const before = await add(0);
+    await untilCounts(queue, { active: 5 });
+    const leader = await mesh.leader();
+
+    const during = add(20);
+    mesh.kill(leader);
+    killed.open();
+    const jobs = [...before, ...(await during), ...(await add(40))];
+
+    await untilCounts(queue, { completed: 60, waiting: 0, active: 0, failed: 0 });
+    const results = (await queue.getCompleted()).map(
+      ({ id, returnvalue }) => [id, returnvalue] as const,
+    );
+    expect(new Map(results)).toEqual(new Map(jobs.map(({ id, data }) => [id, data])));
+    await expect.poll(() => announced.size).toBe(60);
+  });
+});
