@@ -156,6 +156,10 @@ describe("an unprivileged user behind a proxy", { timeout: TIMEOUT_MS }, () => {
   test("installs a tarball, and moves data out of the package with the printed command", async () => {
     const project = await Project.create("user's project");
     await project.run(`echo {} > package.json && npm install ${tarball}`);
+    // An optional peer, which npm must not install.
+    expect(existsSync(path.join(project.directory, "node_modules/bullmq"))).toBe(false);
+    for (const load of ["require", "import"])
+      await project.run(`node -e '${load}("taskmesh/bullmq")'`);
     project.useHandlers();
     let stop = await project.up("--nodes 1 --data node_modules/taskmesh/.taskmesh");
     const tasks = await project.submitTasks();

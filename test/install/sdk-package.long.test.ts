@@ -22,6 +22,7 @@ import { waitFor } from "../support/wait-for.js";
 
 const SETUP_MS = 600_000;
 const PACKAGES = ["taskmesh-sdk", "taskmesh"];
+const ENTRIES = ["client", "worker", "outbox", "bullmq", "testing"];
 const TRACE_ID = "0af7651916cd43dd8448eb211c80319c";
 
 // The handler host throws its own copy of the class.
@@ -59,16 +60,37 @@ async function scenario() {
 }
 `;
 
+const BULLMQ_SCENARIO = `
+async function scenario() {
+  const { places, credentials } = JSON.parse(process.env.MESH);
+  setDefaultBackendFactory(taskmeshBackend({ ...places[0], ...credentials, timeoutMs: 60000 }));
+  const [name, options] = [process.argv[2], { connection: {} }];
+  const queue = new Queue(name, options);
+  const worker = new Worker(name, async ({ data }) => "Hello, " + data, options);
+  const completed = new Promise((resolve) => worker.on("completed", resolve));
+  await queue.add("greet", "Ada");
+  await completed;
+  await Promise.all([queue.close(), worker.close()]);
+}
+scenario();
+`;
+
+/** @param imports what to import, by module */
+function importsOf(format: string, imports: Readonly<Record<string, string>>): string {
+  const lines = Object.entries(imports).map(([from, names]) =>
+    format === "esm" ? `import ${names} from "${from}";` : `const ${names} = require("${from}");`,
+  );
+  return lines.join("\n");
+}
+
 function program(name: string, format: string): string {
-  const imports = Object.entries({
+  const imports = importsOf(format, {
     "node:assert/strict": "assert",
     "@opentelemetry/api": "{ context, trace, ROOT_CONTEXT }",
     [`${name}/client`]: "{ connect, TaskFailedError }",
     [`${name}/worker`]: "{ createWorker, NonRetryableError }",
-  }).map(([from, names]) =>
-    format === "esm" ? `import ${names} from "${from}";` : `const ${names} = require("${from}");`,
-  );
-  return imports.join("\n") + SCENARIO;
+  });
+  return imports + SCENARIO;
 }
 
 const home = mkdtempSync(path.join(tmpdir(), "taskmesh-sdk-test-"));
@@ -206,6 +228,68 @@ describe.each(PACKAGES)("%s", (name) => {
     const args = [write(`${name}-timers.test.js`, source), "--config", JSON.stringify(config)];
 
     expect(await run(path.join(tools, "node_modules/.bin/jest"), args)).toContain("child-1");
+  });
+});
+
+test.each(PACKAGES)("every entry of %s loads without bullmq", async (name) => {
+  const source = `
+    import assert from "node:assert/strict";
+    import { createRequire } from "node:module";
+    const require = createRequire(import.meta.url);
+    assert.throws(() => require.resolve("bullmq"), { code: "MODULE_NOT_FOUND" });
+    for (const entry of ${JSON.stringify(ENTRIES)}) {
+      const names = Object.keys(await import("${name}/" + entry));
+      assert.deepEqual(Object.keys(require("${name}/" + entry)).sort(), names);
+      if (names.length > 0) console.log(entry);
+    }`;
+
+  expect(await run(process.execPath, [write("entries.mjs", source)])).toBe(ENTRIES.join("\n"));
+});
+
+describe("with bullmq installed", () => {
+  const bullmq = path.join(modules, "bullmq");
+  beforeAll(() => symlinkSync(path.join(packageRoot, "node_modules/bullmq"), bullmq));
+  afterAll(() => rmSync(bullmq));
+
+  test.each(
+    PACKAGES.flatMap(
+      (name) =>
+        [
+          [name, "esm", "mjs"],
+          [name, "cjs", "cjs"],
+        ] as const,
+    ),
+  )("%s/bullmq runs a job from %s", async (name, format, extension) => {
+    const imports = importsOf(format, {
+      bullmq: "{ Queue, setDefaultBackendFactory, Worker }",
+      [`${name}/bullmq`]: "{ taskmeshBackend }",
+    });
+    const queue = `${name}-${format}`;
+
+    await run(process.execPath, [write(`jobs.${extension}`, imports + BULLMQ_SCENARIO), queue]);
+
+    expect(await mesh.http.expectOk("GET", `/tasks?queue=${queue}`)).toMatchObject({
+      tasks: [{ status: "completed", result: "Hello, Ada" }],
+    });
+  });
+
+  // NestJS projects compile to CommonJS, which before TypeScript 6 resolves without `exports`.
+  test.each([
+    ["node16", "mts"],
+    ["commonjs --moduleResolution node10 --ignoreDeprecations 6.0", "ts"],
+  ])("BullMQ accepts the type of the backend with --module %s", async (module, extension) => {
+    const files = PACKAGES.map((name) =>
+      write(
+        `${name}-backend.${extension}`,
+        `import { setDefaultBackendFactory } from "bullmq";
+        import { taskmeshBackend } from "${name}/bullmq";
+        setDefaultBackendFactory(taskmeshBackend({ nodes: "a:1", priority: (n) => n / 10 }));`,
+      ),
+    );
+    const tsc = path.join(packageRoot, "node_modules/typescript/lib/tsc.js");
+    const flags = `--strict --noEmit --skipLibCheck --types node --module ${module}`.split(" ");
+
+    expect(await run(process.execPath, [tsc, ...flags, ...files])).toBe("");
   });
 });
 
