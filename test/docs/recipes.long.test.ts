@@ -1,5 +1,14 @@
 // Each recipe runs with its printed command against a real mesh, and prints what its page shows.
-import { readdirSync, readFileSync } from "node:fs";
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { startTestMesh, type TestMesh } from "taskmesh/testing";
@@ -24,16 +33,16 @@ afterAll(() => mesh.stop());
 const block = (recipe: string, language: string) =>
   codeBlocks(`recipes/${recipe}.md`, language).join("");
 
-function run(recipe: string, more: NodeJS.ProcessEnv = {}): Promise<string> {
+function run(recipe: string, more: NodeJS.ProcessEnv = {}, cwd = programs): Promise<string> {
   const env = { TASKMESH_NODES: mesh.nodes[0], ...more };
-  return new ShellCommand(block(recipe, "sh"), programs, env).exits();
+  return new ShellCommand(`set -e\n${block(recipe, "sh")}`, cwd, env).exits();
 }
 
 test.for(recipes)("%s: the page shows the program's file", (recipe) => {
   expect(block(recipe, "ts")).toBe(readFileSync(path.join(programs, `${recipe}.ts`), "utf8"));
 });
 
-test.for(recipes.filter((recipe) => !["webhooks", "mail-after-commit"].includes(recipe)))(
+test.for(recipes.filter((recipe) => !["webhooks", "mail-after-commit", "nestjs"].includes(recipe)))(
   "%s: the program prints the page's output",
   async (recipe) => {
     expect(await run(recipe)).toBe(block(recipe, "text"));
@@ -48,6 +57,26 @@ test("mail-after-commit: only the sign-up that commits gets a mail", async (cont
   const output = await run("mail-after-commit", { DATABASE_URL: `${postgres.url}/postgres` });
 
   expect(output).toBe(block("mail-after-commit", "text"));
+});
+
+test("nestjs: the program compiles, and its job runs on the mesh", async () => {
+  // A project of its own, because the compiler writes next to the source.
+  const project = mkdtempSync(path.join(tmpdir(), "taskmesh-nestjs-"));
+  onTestFinished(() => rmSync(project, { recursive: true }));
+  const modules = path.join(project, "node_modules");
+  mkdirSync(modules);
+  symlinkSync(packageRoot, path.join(modules, "taskmesh"));
+  for (const name of [".bin", "@nestjs", "@types", "bullmq"]) {
+    symlinkSync(path.join(packageRoot, "node_modules", name), path.join(modules, name));
+  }
+  writeFileSync(path.join(project, "package.json"), '{ "type": "module" }');
+  writeFileSync(path.join(project, "nestjs.ts"), block("nestjs", "ts"));
+
+  expect(await run("nestjs", {}, project)).toBe(block("nestjs", "text"));
+  const client = await mesh.connect();
+  const types = [];
+  for await (const { type } of client.list({ queue: "mail" })) types.push(type);
+  expect(types).toContain("bullmq:mail");
 });
 
 test("webhooks: every event is delivered, within the customer's rate limit", async () => {
