@@ -125,7 +125,13 @@ export const RPCS = {
     runsOn: "any",
     requiresId: true,
   },
-  appendTaskLog: { right: "operate", scope: "task", runsOn: "any", requiresId: true },
+  appendTaskLog: {
+    right: "operate",
+    scope: "task",
+    runsOn: "any",
+    requiresId: true,
+    idempotentWrite: true,
+  },
   listTaskResults: {
     route: "GET /tasks/:id/results",
     right: "read",

@@ -7,11 +7,18 @@ import { Submissions } from "../../src/queue/leader/submissions.js";
 import { UniqueDecisions } from "../../src/queue/leader/unique-decisions.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
 import { DefinitionCache } from "../../src/queue/state/definition-cache.js";
+import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
 import { taskFromLog } from "../../src/queue/task/task-from-log.js";
 import { BACKOFF, NOW_MS, runningTask } from "./queue-fixtures.js";
 
-/** @param eager type of the tasks that run before their submission is answered; the type "refused" is unknown */
-export function submissionsLeader(eager: string): {
+/**
+ * @param eager type of the tasks that run before their submission is answered; the type "refused" is unknown
+ * @param version the active mesh version
+ */
+export function submissionsLeader(
+  eager: string,
+  version = SPOKEN_VERSION,
+): {
   submit(request: SubmitTasksRequest): Promise<SubmitTaskResult[]>;
 } {
   const kept = new Map<string, TaskDefinition>();
@@ -47,7 +54,7 @@ export function submissionsLeader(eager: string): {
     new Map(keys.flatMap((key) => [[key, idOf(key)]] as const).filter(isFound));
 
   return new Submissions({
-    ...{ table, definitions, decisions, now: () => NOW_MS },
+    ...{ table, definitions, decisions, now: () => NOW_MS, version: () => version },
     proposer: {
       isClosed: false,
       lastExpiry: undefined,

@@ -24,7 +24,8 @@ export function checkSelectors(queue: string, selectors: readonly VariableSelect
   for (const selector of selectors) {
     checkKey("selectors", selector, selector.isPrefix ? 0 : 1);
     requireThat(selector.limit <= items, "selectors.limit", `must be at most ${items}`);
-    const isAfterValid = selector.after === "" || selector.after.startsWith(selector.key);
+    const { key, after } = selector;
+    const isAfterValid = after === "" || (after.startsWith(key) && after.length <= keyLength);
     requireThat(isAfterValid, "selectors.after", "must be the next_after of the previous page");
   }
 }
@@ -32,8 +33,7 @@ export function checkSelectors(queue: string, selectors: readonly VariableSelect
 /** @throws QueueError "invalid_field" */
 export function checkWrite(write: VariableWrite): void {
   const { conditions, changes, notices } = write;
-  const count = conditions.length + changes.length + notices.length;
-  requireThat(count <= items, "write", `must have at most ${items} items: split it`);
+  requireThat(itemsOf(write) <= items, "write", `must have at most ${items} items: split it`);
   for (const condition of conditions) checkKey("write.conditions", condition, 1);
   for (const { taskId, key, value = "", ttlMs = 1 } of changes) {
     checkKey("write.changes", { taskId, key }, 1);
@@ -43,6 +43,10 @@ export function checkWrite(write: VariableWrite): void {
   }
   for (const notice of notices) checkText("write.notices", notice, noticeBytes);
   requireThat(bytesOf(write) <= writeBytes, "write", `must have at most ${writeBytes} bytes`);
+}
+
+export function itemsOf({ conditions, changes, notices }: VariableWrite): number {
+  return conditions.length + changes.length + notices.length;
 }
 
 export function bytesOf({ conditions, changes, notices }: VariableWrite): number {

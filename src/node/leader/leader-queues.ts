@@ -106,14 +106,18 @@ class LeaderQueues {
   async #shown(all: readonly Controls[]): Promise<Queue[]> {
     const { reader, machine } = this.#options;
     const running = new Map<string, number>();
-    /** By queue, their priorities. */
+    /** The priorities of each queue's prefetched tasks. */
     const prefetched = new Map<string, number[]>();
     const waiting = machine.table.waiting();
     for (const task of machine.table.all()) {
       const { queue, priority } = task.assignment;
-      if (!waiting.has(task)) running.set(queue, (running.get(queue) ?? 0) + 1);
-      else if (prefetched.get(queue)?.push(priority) === undefined)
-        prefetched.set(queue, [priority]);
+      if (waiting.has(task)) {
+        const priorities = prefetched.get(queue) ?? [];
+        priorities.push(priority);
+        prefetched.set(queue, priorities);
+      } else {
+        running.set(queue, (running.get(queue) ?? 0) + 1);
+      }
     }
     const stored = await reader.counts(all.map(({ name }) => name)).catch((error: unknown) => {
       if (!isUnserved(error)) throw error;

@@ -1,24 +1,26 @@
 // Serves the calls that read and write the variables of a queue.
+import { QueueError } from "../../contract/errors.js";
 import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
 import { checkSelectors } from "../../contract/input/variable-rules.js";
 import {
   type ReadVariablesRequest,
+  VariableOutcome,
   type VariablePage,
   VariableWrite,
 } from "../../gen/mesh/v1/variable.js";
+import type { VariableWriter } from "../../queue/leader/variable-writer.js";
+import { isUnserved } from "../../queue/redis/errors.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import type { VariableReader } from "../../queue/redis/variable-reader.js";
-import { CannotOpen } from "../../security/encryption/seals.js";
 import type { Handlers } from "../api/handlers.js";
 import { unavailable } from "../reads/task-reads.js";
-import type { LeadershipTracker } from "./leadership-tracker.js";
 
 const NO_WRITE = VariableWrite.decode(new Uint8Array());
 
 export interface VariableHandlersOptions {
-  readonly leadership: LeadershipTracker;
+  readonly leadership: { requireLeader(): { readonly variables: VariableWriter } };
   readonly reader: Pick<TaskReader, "reflecting">;
-  readonly variables: VariableReader;
+  readonly variables: Pick<VariableReader, "read">;
   /** Resolves with a log index that includes every acknowledged write, once Redis has applied it. */
   readonly acknowledged: () => Promise<number>;
   /** The active mesh version. */
@@ -40,23 +42,30 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
   async function read(request: ReadVariablesRequest, index: number): Promise<VariablePage[]> {
     const { name, selectors } = request;
     if (selectors.length === 0) return [];
-    try {
-      return await reader.reflecting(index, () => variables.read(name, selectors, now()));
-    } catch (error) {
-      throw error instanceof CannotOpen ? error : unavailable(error);
-    }
+    return reader.reflecting(index, () => variables.read(name, selectors, now()));
   }
 
   return {
     readVariables: async (request) => {
       check("readVariables", request);
-      return { pages: await read(request, await acknowledged()) };
+      try {
+        return { pages: await read(request, await acknowledged()) };
+      } catch (error) {
+        throw unavailable(error);
+      }
     },
     writeVariables: async (request) => {
       check("writeVariables", request);
       const { name, write = NO_WRITE } = request;
       const [outcome, index] = await leadership.requireLeader().variables.write(name, write);
-      return { outcome, pages: await read(request, index) };
+      try {
+        return { outcome, pages: await read(request, index) };
+      } catch (error) {
+        if (outcome !== VariableOutcome.WRITTEN || !isUnserved(error)) throw unavailable(error);
+        // "redis_unavailable" would tell the caller that nothing was written.
+        const message = "the write took effect, but Redis failed during the read after it";
+        throw new QueueError("outcome_unknown", message, { retryAfterMs: 200, cause: error });
+      }
     },
   };
 }

@@ -123,8 +123,9 @@ export class NodeTaskReads implements TaskReads {
   async list(request: ListTasksRequest): Promise<ListTasksResponse> {
     const limit = pageLimit(request.limit, DEFAULT_PAGE);
     const query = { ...listFilterOf(request), limit, order: orderOf(request.order) };
+    if (request.linearizable === true) await this.acknowledged();
     // A lookup by key stands in for a read by ID, which also finds a task that was just submitted.
-    if (request.linearizable === true || namesKey(query)) await this.acknowledged();
+    else if (namesKey(query)) await this.#catchUp();
     const { tasks, nextCursor, searched } = await this.#search((reader) =>
       reader.list({ ...query, cursor: cursorOf(request) }),
     );
@@ -137,7 +138,7 @@ export class NodeTaskReads implements TaskReads {
    */
   async count(request: CountTasksRequest): Promise<CountTasksResponse> {
     const filter = changeableBy(request.action, taskFilterOf(request.filter));
-    await this.acknowledged();
+    await this.#catchUp();
     const { count, nextCursor, searched } = await this.#search((reader) =>
       reader.count({
         ...filter,
@@ -258,16 +259,24 @@ export class NodeTaskReads implements TaskReads {
 
   /**
    * Waits until Redis has everything that was acknowledged, and returns that log index.
-   * @throws QueueError "redis_unavailable"
+   * @throws QueueError "no_leader", "redis_unavailable"
    */
   async acknowledged(): Promise<number> {
+    const index = await this.#readIndex();
+    await this.#awaitApplied(index);
+    return index;
+  }
+
+  /** Like `acknowledged`, but does not wait if no leader can be reached. @throws QueueError "redis_unavailable" */
+  async #catchUp(): Promise<void> {
+    await this.#awaitApplied(await this.#readIndex().catch(() => 0));
+  }
+
+  async #awaitApplied(index: number): Promise<void> {
     const { appliedWatch } = this.#options;
-    // Without a leader nothing can change, so Redis is read as it is.
-    const shows = await this.#readIndex().catch(() => 0);
-    if (!(await appliedWatch.waitFor(shows, FRESHNESS_MS))) {
-      throw unavailable(new RedisBehind(appliedWatch.applied, shows));
+    if (!(await appliedWatch.waitFor(index, FRESHNESS_MS))) {
+      throw unavailable(new RedisBehind(appliedWatch.applied, index));
     }
-    return shows;
   }
 
   /**

@@ -1,5 +1,6 @@
 // Takes submissions: refuses what is wrong, recognises what was sent before, and answers once the
 // rest is on disk on a majority.
+import { notUpgraded, TASK_CONTROL_SINCE } from "../../contract/input/mesh-versions.js";
 import { ulid } from "ulid";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type {
@@ -219,7 +220,12 @@ export class Submissions {
     if (asked.acceptsUnknownType !== true && !types.takes(definition.type, definition.queue)) {
       throw new QueueError("unknown_type", types.whyNot(definition.type), { field: "type" });
     }
-    return asSpoken(definition, this.#parts.version?.() ?? SPOKEN_VERSION);
+    const version = this.#parts.version?.() ?? SPOKEN_VERSION;
+    // An older leader does not index finished tasks by key.
+    if (asked.matchesFinished === true && version < TASK_CONTROL_SINCE) {
+      throw notUpgraded("matchesFinished", TASK_CONTROL_SINCE);
+    }
+    return asSpoken(definition, version);
   }
 
   /**

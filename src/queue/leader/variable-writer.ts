@@ -3,7 +3,7 @@
 import { randomBytes } from "node:crypto";
 import { QueueError } from "../../contract/errors.js";
 import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
-import { bytesOf, checkWrite } from "../../contract/input/variable-rules.js";
+import { bytesOf, checkWrite, itemsOf } from "../../contract/input/variable-rules.js";
 import type { QueueVariableWrite } from "../../gen/mesh/v1/command.js";
 import type { VariableOutcome, VariableWrite } from "../../gen/mesh/v1/variable.js";
 import type { ApplyOutcome } from "../redis/apply/apply-outcome.js";
@@ -14,6 +14,7 @@ import type { RedisProgress } from "./redis-progress.js";
 
 /** Limits of one command. The first write is always taken. */
 const MAX_WRITES = 1_000;
+const MAX_ITEMS = 2_000;
 const MAX_BYTES = 512 * 1_024;
 const RETRY = { retryAfterMs: 200 };
 
@@ -26,6 +27,7 @@ export interface VariableWriterParts {
 
 interface Batch {
   readonly writes: QueueVariableWrite[];
+  items: number;
   bytes: number;
   readonly committed: Promise<number>;
 }
@@ -60,7 +62,7 @@ export class VariableWriter {
     const id = `${this.#idPrefix}${(this.#count += 1).toString(36)}`;
     this.#outcomes.set(id, undefined);
     try {
-      const index = await this.#add({ id, queue, write }, bytes).finally(release);
+      const index = await this.#add({ id, queue, write }, itemsOf(write), bytes).finally(release);
       await progress.reached(index);
       const outcome = this.#outcomes.get(id);
       if (outcome !== undefined) return [outcome, index];
@@ -76,12 +78,16 @@ export class VariableWriter {
     }
   }
 
-  #add(write: QueueVariableWrite, bytes: number): Promise<number> {
+  #add(write: QueueVariableWrite, items: number, bytes: number): Promise<number> {
     const open = this.#open;
     const fits =
-      open !== undefined && open.writes.length < MAX_WRITES && open.bytes + bytes <= MAX_BYTES;
+      open !== undefined &&
+      open.writes.length < MAX_WRITES &&
+      open.items + items <= MAX_ITEMS &&
+      open.bytes + bytes <= MAX_BYTES;
     const batch = fits ? open : this.#begin();
     batch.writes.push(write);
+    batch.items += items;
     batch.bytes += bytes;
     return batch.committed;
   }
@@ -94,6 +100,6 @@ export class VariableWriter {
       return this.#parts.proposer.command({ $case: "writeVariables", value: { writes } });
     });
     this.#lastCommitted = committed.catch(() => undefined);
-    return (this.#open = { writes, bytes: 0, committed });
+    return (this.#open = { writes, items: 0, bytes: 0, committed });
   }
 }

@@ -17,6 +17,8 @@ const MAX_BLOCK_MS = 1_000;
 const RECORDS_PER_READ = 256;
 /** Changes that are kept for readers; who is further behind reads from Redis. */
 const MAX_KEPT_CHANGES = 16_384;
+/** A notice counts as one more change for each so many characters. */
+const NOTICE_LENGTH_PER_CHANGE = 256;
 /** Wait before a Redis that failed while it was connected is read again. */
 const RETRY_AFTER_MS = 200;
 /** How long the connection is kept when the last reader has left. */
@@ -146,16 +148,24 @@ export class EventTail {
       this.#keptChanges = 0;
     }
     this.#kept.push(record);
-    this.#keptChanges += record.changes.length;
+    this.#keptChanges += weightOf(record);
     this.#next = record.next;
     while (this.#keptChanges > MAX_KEPT_CHANGES && this.#kept.length > 1) {
-      this.#keptChanges -= this.#kept.shift()?.changes.length ?? 0;
+      this.#keptChanges -= weightOf(this.#kept.shift());
     }
   }
 
   #tell(): void {
     for (const listener of [...this.#listeners]) listener();
   }
+}
+
+function weightOf(record: EventRecord | undefined): number {
+  let weight = 0;
+  for (const { notice = "" } of record?.changes ?? []) {
+    weight += 1 + Math.floor(notice.length / NOTICE_LENGTH_PER_CHANGE);
+  }
+  return weight;
 }
 
 /** Position in `records` of the first that reaches past `from`. */

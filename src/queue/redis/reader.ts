@@ -53,8 +53,8 @@ import { pendingTask } from "./records/task-view.js";
 import { callRedis, RedisBehind } from "./errors.js";
 import { readSteps, type StoredSteps } from "./step-reader.js";
 
-/** How many of the newest tasks with a key are checked for one in the right scope. */
-const MAX_KEY_SCOPES = 100;
+/** How many of the newest tasks with a key are searched for one in the right scope, in each round. */
+const KEY_SEARCH_DEPTHS = [16, 128, 1_000];
 
 /** Most tasks of one `pendingHead`. */
 export const MAX_HEAD_TASKS = 4_096;
@@ -302,19 +302,27 @@ export class TaskReader {
 
   /** By the ID of each submission, the newest task that has its unique key, finished or not. */
   async newestWithKey(tasks: readonly TaskDefinition[]): Promise<ReadonlyMap<string, string>> {
-    // The index is shared by all scopes.
-    const candidates = (await runPipeline(this.#redis, (pipeline) => {
-      for (const { uniqueKey } of tasks)
-        pipeline.zrevrange(this.#keys.keyed("unique", uniqueKey), 0, MAX_KEY_SCOPES - 1);
-    })) as readonly string[][];
-    const states = await this.getStates(candidates.flat());
     const newest = new Map<string, string>();
-    for (const [at, task] of tasks.entries()) {
-      const holder = candidates[at]?.find((id) => {
-        const state = states.get(id);
-        return state !== undefined && uniqueKeyOf(definitionOf(state)) === uniqueKeyOf(task);
+    let missing = tasks;
+    // The index is shared by all scopes. Each round starts at the top, because tasks come and go meanwhile.
+    for (const depth of KEY_SEARCH_DEPTHS) {
+      if (missing.length === 0) break;
+      const candidates = (await runPipeline(this.#redis, (pipeline) => {
+        for (const { uniqueKey } of missing) {
+          const index = this.#keys.keyed("unique", uniqueKey);
+          pipeline.zrevrangebyscore(index, "+inf", "-inf", "LIMIT", 0, depth);
+        }
+      })) as readonly string[][];
+      const states = await this.getStates([...new Set(candidates.flat())]);
+      const keyOf = new Map(
+        [...states].map(([id, state]) => [id, uniqueKeyOf(definitionOf(state))]),
+      );
+      missing = missing.filter((task, at) => {
+        const key = uniqueKeyOf(task);
+        const holder = candidates[at]?.find((id) => keyOf.get(id) === key);
+        if (holder !== undefined) newest.set(task.id, holder);
+        return holder === undefined && candidates[at]?.length === depth;
       });
-      if (holder !== undefined) newest.set(task.id, holder);
     }
     return newest;
   }

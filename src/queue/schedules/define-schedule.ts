@@ -124,6 +124,7 @@ export async function defineTemplate(
   const { id, delayMs, runAtMs, idempotencyKey, after, data, debounce } = request;
   const unsupported = "is not supported in a schedule";
   requireThat(debounce === undefined, "task.debounce", `${unsupported}: use uniqueKey`);
+  requireThat(request.matchesFinished !== true, "task.matchesFinished", `${unsupported}: omit it`);
   const own = { id: id !== "", delayMs: delayMs !== undefined, runAt: runAtMs !== undefined };
   for (const [field, isSet] of Object.entries({ ...own, idempotencyKey: idempotencyKey !== "" })) {
     requireThat(!isSet, `task.${field}`, "cannot be set: each occurrence has its own");

@@ -65,6 +65,7 @@ export function requirementOf(name: UnaryName, request: object): Requirement | u
 function submissionRequirement(item: SubmitTaskRequest): Requirement | undefined {
   if (item.debounce !== undefined) return ["debounce", TASK_CONTROL_SINCE];
   if (item.retention !== undefined) return ["retention", TASK_CONTROL_SINCE];
+  if (item.matchesFinished === true) return ["matchesFinished", TASK_CONTROL_SINCE];
   if ((item.keyScope ?? KeyScope.MESH) > KeyScope.MESH) return ["keyScope", TASK_CONTROL_SINCE];
   return item.concurrencyKey === undefined ? undefined : ["concurrencyKey", KEYS_SINCE];
 }

@@ -1,5 +1,6 @@
 // Applies committed log entries to Redis, in log order, together with the applied index.
 import type { Redis } from "ioredis";
+import { bytesOf } from "../../../contract/input/variable-rules.js";
 import { deniedAccess } from "../../../platform/redis/access.js";
 import { errorCode, isErrorReply } from "../../../platform/redis/error-reply.js";
 import {
@@ -225,6 +226,8 @@ function textLength(entry: CommittedEntry): number {
       for (const task of kind.value.tasks) length += task.data.length;
     } else if (kind?.$case === "recordSteps") {
       for (const { value } of kind.value.steps) length += value.length;
+    } else if (kind?.$case === "writeVariables") {
+      for (const { write } of kind.value.writes) length += write ? bytesOf(write) : 0;
     } else if (kind?.$case === "finish") {
       for (const { outcome } of kind.value.outcomes) {
         if (outcome?.$case === "completed") length += outcome.value.length;

@@ -1,4 +1,5 @@
 // What a command is to Redis: whether it changes anything there, and how many tasks it names.
+import { itemsOf } from "../../../contract/input/variable-rules.js";
 import type { Command, CommandBatch, OperateCommand } from "../../../gen/mesh/v1/command.js";
 
 /** Most tasks that one Promote makes pending, whatever it asks for. */
@@ -40,7 +41,7 @@ export function taskCount(batch: CommandBatch | undefined): number {
         count += kind.value.steps.length;
         break;
       case "writeVariables":
-        for (const { write } of kind.value.writes) count += 1 + (write?.changes.length ?? 0);
+        for (const { write } of kind.value.writes) count += 1 + (write ? itemsOf(write) : 0);
         break;
       case "release":
         count += kind.value.releases.length;

@@ -28,20 +28,23 @@ local transitions, strides = {}, {}
 --- @enclose "run-commands.lua"
 -- Redis makes all functions anew for each call, and most calls have no other commands than these.
 local FIRST_STEP_KIND, LAST_STEP_KIND, VARIABLES_KIND = 90, 91, 96
-local has_steps, has_variables, has_others = false, false, false
-for _, entry in ipairs(entries) do
-  for _, command in ipairs(entry[3]) do
-    local kind = command[1]
-    if kind >= FIRST_STEP_KIND and kind <= LAST_STEP_KIND then has_steps = true
-    elseif kind == VARIABLES_KIND then has_variables = true
-    elseif not transitions[kind] then has_others = true end
+local has_others = false
+do
+  local has_steps, has_variables = false, false
+  for _, entry in ipairs(entries) do
+    for _, command in ipairs(entry[3]) do
+      local kind = command[1]
+      if kind >= FIRST_STEP_KIND and kind <= LAST_STEP_KIND then has_steps = true
+      elseif kind == VARIABLES_KIND then has_variables = true
+      elseif not transitions[kind] then has_others = true end
+    end
   end
-end
-if has_steps then
+  if has_steps then
 --- @enclose "step-commands.lua"
-end
-if has_variables then
+  end
+  if has_variables then
 --- @enclose "variable-commands.lua"
+  end
 end
 if has_others then
 --- @include "removal.lua"

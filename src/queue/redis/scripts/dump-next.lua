@@ -20,8 +20,9 @@ end
 local index, limit, max_bytes = tonumber(d.index), tonumber(ARGV[3]), tonumber(ARGV[4])
 local stage, read = tonumber(d.stage), tonumber(d.read)
 local reply, size, room = {}, 0, limit
--- A scan cannot stop at a size, and a variable can be far larger than an idempotency key.
-local key_limit = redis.call("EXISTS", VARIABLES) == 1 and math.min(limit, 32) or limit
+-- A scan cannot stop at a size, and a variable can be far larger than an idempotency key. So keys are scanned
+-- a few at a time, until the piece is full.
+local scan_count = redis.call("EXISTS", VARIABLES) == 1 and math.min(limit, 32) or limit
 
 local function put(value)
   reply[#reply + 1] = value
@@ -32,7 +33,7 @@ end
 -- of the others. The locals are those of dump-next.lua.
 -- Keys as they are now, unless they have changed since: then they are among the kept ones.
 local function read_keys()
-  local found = redis.call("ZSCAN", IDEMPOTENT_UNTIL, d.cursor, "COUNT", key_limit)
+  local found = redis.call("ZSCAN", IDEMPOTENT_UNTIL, d.cursor, "COUNT", scan_count)
   for i = 1, #found[2], 2 do
     local key = found[2][i]
     local value = redis.call("HEXISTS", DUMP_KEYS, key) == 0 and redis.call("GET", IDEMPOTENT .. key)
@@ -44,7 +45,7 @@ end
 
 local function read_kept_keys()
   if d.cursor == "0" and redis.call("HLEN", DUMP_KEYS) ~= tonumber(d.keys) then return false end
-  local found = redis.call("HSCAN", DUMP_KEYS, d.cursor, "COUNT", key_limit)
+  local found = redis.call("HSCAN", DUMP_KEYS, d.cursor, "COUNT", scan_count)
   for i = 1, #found[2], 2 do
     if found[2][i + 1] ~= "" then put(found[2][i]) put(found[2][i + 1]) end
   end
@@ -124,9 +125,13 @@ end
 
 local kind = stage <= STAGE.KEPT_KEYS and "keys" or "tasks"
 reply[1] = kind
-if stage == STAGE.KEYS then read_keys()
-elseif stage == STAGE.KEPT_KEYS then
-  if not read_kept_keys() then return redis.error_reply("DUMPLOST keys that were kept") end
+if stage <= STAGE.KEPT_KEYS then
+  local first_stage = stage
+  repeat
+    if stage == STAGE.KEYS then read_keys()
+    elseif not read_kept_keys() then return redis.error_reply("DUMPLOST keys that were kept") end
+    room = room - scan_count
+  until stage ~= first_stage or room <= 0 or size >= max_bytes
 elseif stage == STAGE.PENDING then read_lanes()
 elseif SET_OF_STAGE[stage] then
   if read_set(SET_OF_STAGE[stage]) then

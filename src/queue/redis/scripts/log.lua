@@ -12,16 +12,17 @@ while at < #ARGV do
   if is_ahead(ARGV[at + 1]) or redis.call("EXISTS", STATE .. id) == 1 then
     local key = LOG .. id
     local last = redis.call("XREVRANGE", key, "+", "-", "COUNT", 1)[1]
-    local place = 1
+    local place, newest = 1, 1
     if last then
       local start, length = string.match(last[1], "^(%d+)-(%d+)$")
-      place = start + length
+      place, newest = start + length, tonumber(start)
     end
     for n = at + 3, at + 2 + count do
       redis.call("XADD", key, string.format("%.0f-%d", place, #ARGV[n]), "line", ARGV[n])
-      place = place + #ARGV[n]
+      place, newest = place + #ARGV[n], place
     end
-    redis.call("XTRIM", key, "MINID", string.format("%.0f", math.max(1, place - MAX_BYTES)))
+    -- The newest line stays even if it is too large: an empty stream would reject the ID of the next one.
+    redis.call("XTRIM", key, "MINID", string.format("%.0f", math.max(1, math.min(newest, place - MAX_BYTES))))
     redis.call("XTRIM", key, "MAXLEN", MAX_LINES)
     added = added + count
   end

@@ -55,9 +55,10 @@ if dump then
 
   -- The data and steps of a task that is being removed: an image of it may be without.
   -- An unchanged completed task is omitted instead: the log does nothing with it but remove it, and
-  -- retention can remove more during one dump than there is room for.
-  function keep_data(id, state)
-    if state[STATUS] == COMPLETED and state[CHANGED] <= dump.index then held[id] = nil end
+  -- retention can remove more during one dump than there is room for. One with variables is kept, because the
+  -- dump has those, and a replay removes them only with their task.
+  function keep_data(id, state, has_variables)
+    if state[STATUS] == COMPLETED and state[CHANGED] <= dump.index and not has_variables then held[id] = nil end
     if tonumber(state[SEQUENCE]) > dump.max_sequence then return end
     if dump.stage > STAGE.IMAGES or (state[CHANGED] <= dump.index and not held[id]) then return end
     -- "" for none: a new task with the id might have some.

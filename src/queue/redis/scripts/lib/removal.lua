@@ -2,27 +2,23 @@
 -- what was done once is not done again because its record went.
 --- @include "flush.lua"
 --- @include "kept-keys.lua"
-local OWN_KEYS = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS, ADOPTED }
-
-local function remove_variables(ids)
-  if redis.call("EXISTS", VARIABLES) == 0 then return end
-  for _, id in ipairs(ids) do
-    local prefix = VARIABLE_MARK .. queue_of(tasks[id][LANE]) .. VARIABLE_MARK .. id .. VARIABLE_MARK
-    for _, key in ipairs(redis.call("ZRANGEBYLEX", VARIABLES, "[" .. prefix, "(" .. prefix .. "\255")) do
-      forget_key(key)
-    end
-  end
-end
 
 -- The tasks must be loaded, and ended. A restore that replaces a task has already loaded its variables.
 local function remove_tasks(ids, keeps_variables)
   flush() -- indexes then hold what the batch made of the tasks so far
-  if not keeps_variables then remove_variables(ids) end
+  local own_keys = { STATE, DATA, RESULT_OF, PROGRESS, LOG, STEPS, ADOPTED }
+  local removes_variables = not keeps_variables and redis.call("EXISTS", VARIABLES) == 1
   local owned, removes = { n = 0 }, argument_lists()
   for _, id in ipairs(ids) do
     local status = stored_status[id]
-    if dump then keep_data(id, tasks[id]) end
-    for _, prefix in ipairs(OWN_KEYS) do add(owned, prefix .. id) end
+    local variables = {}
+    if removes_variables then
+      local prefix = VARIABLE_MARK .. queue_of(tasks[id][LANE]) .. VARIABLE_MARK .. id .. VARIABLE_MARK
+      variables = redis.call("ZRANGEBYLEX", VARIABLES, "[" .. prefix, "(" .. prefix .. "\255")
+      for _, key in ipairs(variables) do forget_key(key) end
+    end
+    if dump then keep_data(id, tasks[id], #variables > 0) end
+    for _, prefix in ipairs(own_keys) do add(owned, prefix .. id) end
     tally(tasks[id], status)
     add(removes.of(ALL), id)
     add(removes.of(STATUS_INDEX[status]), id)
