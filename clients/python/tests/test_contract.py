@@ -87,6 +87,7 @@ def test_every_submission_field_has_an_option() -> None:
     sent = {field for field, _, _ in ON_THE_WIRE.values()}
     on_the_wire = set(SubmitTaskRequest.DESCRIPTOR.fields_by_name)
     without_option = {"id", "type", "data", "parent", "parent_fence", "detached", "within"}
+    without_option |= {"accepts_unknown_type", "matches_finished"}
     assert sent == on_the_wire - without_option
 
 
