@@ -196,15 +196,16 @@ function createQueueHandlers(
   reads: NodeTaskReads,
 ): Handlers<"queues"> {
   const acknowledged = (): Promise<number> => reads.acknowledged();
+  const now = (): number => logTime.clock.now();
   return {
-    ...queueHandlers({ leadership, machine, reader: redis.queues, acknowledged }),
+    ...queueHandlers({ leadership, machine, reader: redis.queues, acknowledged, now }),
     ...variableHandlers({
       leadership,
       reader: redis.reader,
       variables: redis.variables,
       acknowledged,
       version: () => machine.version.active,
-      now: () => logTime.clock.now(),
+      now,
     }),
   };
 }

@@ -27,6 +27,7 @@ export interface MeshQueuesOptions {
   readonly reader: QueueReader;
   /** Resolves once Redis has applied everything that was acknowledged. */
   readonly acknowledged: () => Promise<unknown>;
+  readonly now: () => number;
 }
 
 export function queueHandlers(
@@ -37,7 +38,7 @@ export function queueHandlers(
     listQueues: (request) => queues.list(request),
     getQueue: async ({ name, linearizable }) => {
       if (linearizable === true) await options.acknowledged();
-      return { queue: await queues.get(name) };
+      return { queue: await queues.get(name), nowMs: Math.floor(options.now()) };
     },
     limitQueue: async (request) => ({ queue: await queues.limit(request) }),
     pauseQueue: async (request) => ({ queue: await queues.pause(request, true) }),

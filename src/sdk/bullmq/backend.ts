@@ -391,7 +391,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     jobOptions: JobsOptions,
   ): Promise<[string, number]> {
     return this.#run((queue) =>
-      schedulers.upsertScheduler(queue, { id, data, template, repeat }, nextMillis, jobOptions),
+      queue.inTurn(schedulers.schedulerKey(id), () =>
+        schedulers.upsertScheduler(queue, { id, data, template, repeat }, nextMillis, jobOptions),
+      ),
     );
   }
 
@@ -409,7 +411,10 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   /** Returns 0 if the scheduler existed. */
   async removeJobScheduler(id: string): Promise<number> {
-    return Number(!(await this.#run((queue) => schedulers.removeScheduler(queue, id))));
+    const existed = await this.#run((queue) =>
+      queue.inTurn(schedulers.schedulerKey(id), () => schedulers.removeScheduler(queue, id)),
+    );
+    return Number(!existed);
   }
 
   async getJobScheduler(id: string): Promise<[string[] | null, string | null]> {

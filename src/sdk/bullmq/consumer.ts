@@ -43,6 +43,7 @@ export class Consumer {
   concurrency: number;
   readonly metrics: Readonly<Record<"completed" | "failed", MetricsRecorder>> | undefined;
   readonly ready: Promise<void>;
+  readonly #queue: MeshQueue;
   readonly #intake: Intake;
   readonly #limiter: Limiter | undefined;
   readonly #held = new Set<HeldJob>();
@@ -57,10 +58,11 @@ export class Consumer {
   #sweepAfter: string | undefined;
 
   constructor(
-    private readonly queue: MeshQueue,
+    queue: MeshQueue,
     readonly options: WorkerOptions,
     readonly onError: (error: Error) => void,
   ) {
+    this.#queue = queue;
     const {
       name = "",
       concurrency = 1,
@@ -110,7 +112,7 @@ export class Consumer {
     if (attempt === undefined) return NOTHING;
     const held = this.#hold(attempt, token);
     const { envelope } = held.job;
-    const submission = this.queue.submitting.get(attempt.assignment.taskId);
+    const submission = this.#queue.submitting.get(attempt.assignment.taskId);
     // Applications rely on `add` returning before a worker of the same process starts the job.
     if (submission !== undefined) await Promise.allSettled([submission]).then(() => nextTurn());
     if (
@@ -150,7 +152,7 @@ export class Consumer {
   /** Returns the jobs that this worker has found stalled since the last call. BullMQ calls it periodically. */
   async maintain(): Promise<string[]> {
     try {
-      this.#sweepAfter = await sweepParents(this.queue, this.#sweepAfter);
+      this.#sweepAfter = await sweepParents(this.#queue, this.#sweepAfter);
     } catch (error) {
       if (!(error instanceof UnavailableError)) throw error;
     }
@@ -199,7 +201,7 @@ export class Consumer {
       if (this.#hasBacklog) await intake.arrival(RECHECK_MS);
       if (isOver()) return;
       let running = 0;
-      const status = this.queue.lastAdded.then(() => this.queue.status());
+      const status = this.#queue.lastAdded.then(() => this.#queue.status());
       const check = status.then(({ counts, controls }) => {
         const { concurrency = 0, rate } = controls?.limits ?? {};
         running = counts?.running ?? 0;
@@ -252,22 +254,22 @@ export class Consumer {
     };
     for (const other of this.#held) if (!other.isHeld()) this.#forget(other);
     this.#held.add(held);
-    this.queue.held.set(job.envelope.id, held);
+    this.#queue.held.set(job.envelope.id, held);
     return held;
   }
 
   #forget(held: HeldJob): void {
     const { id } = held.job.envelope;
     this.#held.delete(held);
-    if (this.queue.held.get(id) === held) this.queue.held.delete(id);
+    if (this.#queue.held.get(id) === held) this.#queue.held.delete(id);
   }
 
   /** Reads what earlier attempts and other clients have stored with the job. */
   async #read(held: HeldJob): Promise<void> {
     const { taskId, fence } = held.assignment;
     try {
-      const task = await this.queue.task(taskId);
-      const [stored] = task?.fence === fence ? await jobsOf(this.queue, [task]) : [];
+      const task = await this.#queue.task(taskId);
+      const [stored] = task?.fence === fence ? await jobsOf(this.#queue, [task]) : [];
       if (stored === undefined)
         throw new Error(`task ${taskId} is no longer assigned to this worker`);
       held.job = { ...stored, task: { ...stored.task, startedAtMs: Date.now() } };
@@ -293,6 +295,6 @@ export class Consumer {
   }
 
   #stall(held: HeldJob, reason: string): void {
-    this.queue.expect(held.finish({ kind: "given-back", reason, lost: true }, true));
+    this.#queue.expect(held.finish({ kind: "given-back", reason, lost: true }, true));
   }
 }

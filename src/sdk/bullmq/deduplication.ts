@@ -32,26 +32,23 @@ const claimKey = (id: string): string => memberKey(DEDUPLICATION, keyOf(id));
 /** Returns the job that stands for the draft. Calls with one ID take turns. */
 export function addDeduplicated(queue: MeshQueue, draft: Draft, send: Send): Promise<Claim> {
   const key = claimKey(draft.envelope.opts.deduplication?.id ?? "");
-  const add = (): Promise<Claim> => new Addition(queue, draft, send, key).run();
-  const added = (queue.deduplicating.get(key) ?? Promise.resolve()).then(add, add);
-  const forget = (): boolean =>
-    queue.deduplicating.get(key) === added && queue.deduplicating.delete(key);
-  queue.deduplicating.set(key, added);
-  added.then(forget, forget);
-  return added;
+  return queue.inTurn(key, () => new Addition(queue, draft, send, key).run());
 }
 
 class Addition {
+  readonly #queue: MeshQueue;
+  readonly #draft: Draft;
+  readonly #send: Send;
+  readonly #key: string;
   readonly #options: NonNullable<Draft["envelope"]["opts"]["deduplication"]>;
   readonly #own: Claim;
   readonly #ttlMs: number | undefined;
 
-  constructor(
-    private readonly queue: MeshQueue,
-    private readonly draft: Draft,
-    private readonly send: Send,
-    private readonly key: string,
-  ) {
+  constructor(queue: MeshQueue, draft: Draft, send: Send, key: string) {
+    this.#queue = queue;
+    this.#draft = draft;
+    this.#send = send;
+    this.#key = key;
     this.#options = draft.envelope.opts.deduplication ?? { id: "" };
     this.#own = { id: draft.envelope.id, taskId: draft.request.id };
     const { ttl = 0, keepLastIfActive = false } = this.#options;
@@ -59,7 +56,8 @@ class Addition {
   }
 
   async run(): Promise<Claim> {
-    const { queue, key } = this;
+    const queue = this.#queue;
+    const key = this.#key;
     let stored: Stored<Claim> | undefined;
     let missing: { readonly taskId: string; readonly sinceMs: number } | undefined;
     for (;;) {
@@ -95,7 +93,7 @@ class Addition {
       const { id, taskId } = (isFollower && stored.value.follows) || stored.value;
       const result = await this.#claim(stored, { ...this.#own, follows: { id, taskId } }, false);
       if (!("taskId" in result)) return result;
-      if (isFollower) await removeTasks(this.queue, [holder]);
+      if (isFollower) await removeTasks(this.#queue, [holder]);
       return this.#announce({ id, taskId }, this.#own.id);
     }
     if (
@@ -107,13 +105,13 @@ class Addition {
       const result = await this.#claim(stored, this.#own, !extend);
       if (!("taskId" in result)) return result;
       const { id } = stored.value;
-      if ((await removeTasks(this.queue, [holder])).size > 0)
-        await this.queue.variables.publish({ event: "removed", jobId: id, prev: "delayed" });
+      if ((await removeTasks(this.#queue, [holder])).size > 0)
+        await this.#queue.variables.publish({ event: "removed", jobId: id, prev: "delayed" });
       return this.#announce(result, id);
     }
     if (extend && !replace && this.#ttlMs !== undefined) {
       const change = { value: { ...stored.value, isSubmitted: true }, ttlMs: this.#ttlMs };
-      const { isWritten, current } = await this.queue.variables.replace(this.key, stored, change);
+      const { isWritten, current } = await this.#queue.variables.replace(this.#key, stored, change);
       if (!isWritten) return { current };
     }
     return this.#announce(stored.value, this.#own.id);
@@ -125,7 +123,9 @@ class Addition {
     claim: Claim,
     keepsTtl: boolean,
   ): Promise<Claim | Conflict> {
-    const { queue, key, draft } = this;
+    const queue = this.#queue;
+    const key = this.#key;
+    const draft = this.#draft;
     const ttl = { ttlMs: this.#ttlMs, keepsTtl: keepsTtl && stored?.ttlMs !== undefined };
     const { isWritten, current } = await queue.variables.replace(key, stored, {
       value: claim,
@@ -140,14 +140,14 @@ class Addition {
       after: [claim.follows.taskId],
       onDependencyFailure: OnDependencyFailure.RUN,
     };
-    const existing = await this.send({ ...draft, request: { ...draft.request, ...after } });
+    const existing = await this.#send({ ...draft, request: { ...draft.request, ...after } });
     if (existing !== undefined) await replaceOwn(stored?.value);
     else if (this.#ttlMs !== undefined) await replaceOwn({ ...claim, isSubmitted: true });
     return { id: claim.id, taskId: existing?.id ?? claim.taskId };
   }
 
   async #announce(kept: Claim, droppedId: string): Promise<Claim> {
-    await this.queue.variables.publish({
+    await this.#queue.variables.publish({
       event: "deduplicated",
       jobId: kept.id,
       deduplicationId: this.#options.id,

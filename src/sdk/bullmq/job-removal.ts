@@ -156,11 +156,12 @@ export async function removeInState(
   const ids: string[] = [];
   // An active job always has a lock here, and BullMQ does not remove those.
   if (state === "active") return ids;
+  const meshUntilMs = await queue.meshTimeOf(untilMs);
   for await (const tasks of pagesInState(queue, state)) {
-    const old = (await jobsOf(queue, tasks)).filter(
-      ({ task, envelope }) =>
-        (task.finishedAtMs ?? task.startedAtMs ?? envelope.timestamp) <= untilMs,
-    );
+    const old = (await jobsOf(queue, tasks)).filter(({ task, envelope }) => {
+      const changedAtMs = task.finishedAtMs ?? task.startedAtMs;
+      return changedAtMs === undefined ? envelope.timestamp <= untilMs : changedAtMs <= meshUntilMs;
+    });
     const areScheduled = await Promise.all(old.map((job) => isNextIteration(queue, job)));
     const jobs = old.filter((_, at) => areScheduled[at] === false).slice(0, limit - ids.length);
     for (const { envelope } of await remove(queue, jobs, true)) ids.push(envelope.id);

@@ -178,10 +178,11 @@ export async function retryJob(
 
 /** Retries the jobs that finished by `untilMs`. */
 export async function retryAll(queue: MeshQueue, state: string, untilMs: number): Promise<void> {
+  const meshUntilMs = await queue.meshTimeOf(untilMs);
   for await (const tasks of pagesInState(queue, state, undefined, BULK_SIZE)) {
     const jobs = await jobsOf(
       queue,
-      tasks.filter(({ finishedAtMs = 0 }) => finishedAtMs <= untilMs),
+      tasks.filter(({ finishedAtMs = 0 }) => finishedAtMs <= meshUntilMs),
     );
     await Promise.all(jobs.map((job) => retry(queue, job, {})));
   }

@@ -4,20 +4,19 @@ import type { Stored, Variables } from "./variables.js";
 const KEY = "limiter";
 
 export class Limiter {
+  readonly #limit: { readonly max: number; readonly duration: number };
   readonly #variables: Variables;
   /** The window as it was last seen, which saves a read while no other worker changes it. */
   #window: Stored<number> | undefined;
 
-  constructor(
-    variables: Variables,
-    private readonly limit: { readonly max: number; readonly duration: number },
-  ) {
+  constructor(variables: Variables, limit: { readonly max: number; readonly duration: number }) {
+    this.#limit = limit;
     this.#variables = variables;
   }
 
   /** False if the window had room when it was last seen. */
   get mayBeFull(): boolean {
-    return (this.#window?.value ?? 0) >= this.limit.max;
+    return (this.#window?.value ?? 0) >= this.#limit.max;
   }
 
   /** Returns how long the window stays full, in milliseconds. */
@@ -33,7 +32,7 @@ export class Limiter {
       if (waitMs > 0) return waitMs;
       const change = {
         value: (this.#window?.value ?? 0) + 1,
-        ttlMs: this.limit.duration,
+        ttlMs: this.#limit.duration,
         keepsTtl: true,
       };
       const { isWritten, current } = await this.#variables.replace(KEY, this.#window, change);

@@ -78,9 +78,10 @@ export async function countByPriority(
 }
 
 export async function countDueBefore(queue: MeshQueue, timeMs: number): Promise<number> {
+  const beforeMs = queue.session.clock.meshTimeOf(timeMs);
   let count = 0;
   for await (const tasks of pagesInState(queue, "delayed"))
-    count += tasks.filter(({ runAtMs }) => runAtMs < timeMs).length;
+    count += tasks.filter(({ runAtMs }) => runAtMs < beforeMs).length;
   return count;
 }
 

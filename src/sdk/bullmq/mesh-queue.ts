@@ -4,7 +4,6 @@ import type { Task } from "../../gen/mesh/v1/task.js";
 import type { Queue } from "../../gen/mesh/v1/queue_service.js";
 import { TaskFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
 import { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
-import { present } from "../../rpc/calls/answers.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import type { HeldJob } from "./held-job.js";
 import { JobNumbers } from "./job-numbers.js";
@@ -43,8 +42,8 @@ export class MeshQueue {
   readonly submitting = new Map<string, Promise<unknown>>();
   /** Resolves once the watches of this process are established. */
   opened: Promise<void> = Promise.resolve();
-  /** By deduplication ID, the latest addition in flight. */
-  readonly deduplicating = new Map<string, Promise<unknown>>();
+  /** The latest call of `inTurn` that is in flight, by its key. */
+  readonly #turns = new Map<string, Promise<unknown>>();
   readonly #unsettled = new Set<Promise<unknown>>();
   /** When each job finished that BullMQ considers removed and the mesh may still hold, by task ID. */
   readonly #removed = new Map<string, number>();
@@ -94,6 +93,15 @@ export class MeshQueue {
     return { prefix: key.slice(0, end), queueName, id: id.join(":") };
   }
 
+  /** Runs the changes of one variable in the order of the calls, as one connection to Redis would. */
+  inTurn<T>(key: string, change: () => Promise<T>): Promise<T> {
+    const result = (this.#turns.get(key) ?? Promise.resolve()).then(change, change);
+    const forget = (): boolean => this.#turns.get(key) === result && this.#turns.delete(key);
+    this.#turns.set(key, result);
+    result.then(forget, forget);
+    return result;
+  }
+
   /** Makes later reads in this process wait for a write that its caller does not wait for. */
   expect(write: Promise<unknown>): void {
     const done = (): boolean => this.#unsettled.delete(write);
@@ -133,9 +141,14 @@ export class MeshQueue {
   }
 
   /** The controls and the current counts. */
-  async status(): Promise<Queue> {
-    const request = { name: this.meshName, linearizable: true };
-    return present((await this.session.call("getQueue", request)).queue);
+  status(): Promise<Queue> {
+    return this.session.getQueue(this.meshName, true);
+  }
+
+  /** Converts a time of this machine, after comparing the clocks. */
+  async meshTimeOf(localMs: number): Promise<number> {
+    await this.status();
+    return this.session.clock.meshTimeOf(localMs);
   }
 
   async task(id: string): Promise<Task | undefined> {

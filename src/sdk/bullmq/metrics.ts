@@ -32,15 +32,18 @@ function withJob(series: Series | undefined, atMs: number, maxMinutes: number): 
 
 /** Jobs that finish while a write is in flight share the next one. */
 export class MetricsRecorder {
+  readonly #queue: MeshQueue;
+  readonly #outcome: Outcome;
+  readonly #maxMinutes: number;
   #timesMs: number[] = [];
   #stored: Stored<Series> | undefined;
   #lastWrite: Promise<unknown> = Promise.resolve();
 
-  constructor(
-    private readonly queue: MeshQueue,
-    private readonly outcome: Outcome,
-    private readonly maxMinutes: number,
-  ) {}
+  constructor(queue: MeshQueue, outcome: Outcome, maxMinutes: number) {
+    this.#queue = queue;
+    this.#outcome = outcome;
+    this.#maxMinutes = maxMinutes;
+  }
 
   /** Resolves once the job is counted. */
   record(atMs: number): Promise<unknown> {
@@ -56,10 +59,10 @@ export class MetricsRecorder {
     this.#timesMs = [];
     for (let isWritten = false; !isWritten;) {
       const value = timesMs.reduce(
-        (series, atMs) => withJob(series, atMs, this.maxMinutes),
+        (series, atMs) => withJob(series, atMs, this.#maxMinutes),
         this.#stored?.value,
       );
-      const written = await this.queue.variables.replace(keyOf(this.outcome), this.#stored, {
+      const written = await this.#queue.variables.replace(keyOf(this.#outcome), this.#stored, {
         value,
       });
       ({ isWritten, current: this.#stored } = written);

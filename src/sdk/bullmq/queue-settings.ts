@@ -136,8 +136,7 @@ export class QueueSettings {
   }
 
   async #controls(): Promise<QueueControls> {
-    const { queue } = await this.#session.call("getQueue", { name: this.#name });
-    return present(queue?.controls);
+    return present((await this.#session.getQueue(this.#name, false)).controls);
   }
 
   async #limit(limits: QueueLimits): Promise<void> {

@@ -105,11 +105,11 @@ export async function upsertScheduler(
       if (!every) throw iterationExists();
       nextAtMs += every;
     }
-    const offset = every ? repeat.offset || nextAtMs % every : undefined;
+    const offset = every ? repeat.offset || nextAtMs % every : 0;
     const iteration = old?.iteration ?? 1;
     const scheduler = {
       ...given,
-      repeat: { ...repeat, ...(offset !== undefined && { offset }) },
+      repeat: { ...repeat, offset },
       iteration,
       nextAtMs,
     };
@@ -120,7 +120,7 @@ export async function upsertScheduler(
     if (!isWritten) continue;
     const draft = await iterationOf(queue, scheduler, jobOptions);
     const { envelope, data, request } = draft;
-    const edit = { priority: request.priority, runAtMs: nextAtMs };
+    const edit = { priority: request.priority, runAtMs: queue.session.clock.meshTimeOf(nextAtMs) };
     // If the job has started meanwhile, its worker adds the next one from the new template.
     if (isSameJob() && previous) await replaceJob(queue, previous.id, envelope, data, edit);
     else await submitDraft(queue, draft);

@@ -1,16 +1,20 @@
 // The connection to the mesh that the BullMQ objects of one factory share.
 import type { RequestOf, ResponseOf, UnaryName } from "../../contract/operations.js";
+import type { Queue } from "../../gen/mesh/v1/queue_service.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
+import { present } from "../../rpc/calls/answers.js";
 import { errorFrom, TaskmeshError } from "../../rpc/calls/client-errors.js";
 import { holdTo, type Rule } from "../../rpc/calls/option-rules.js";
 import type { WatchRequest, WatchStep } from "../../rpc/calls/task-watch.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
+import { monotonicMs } from "../../worker/attempts/real-time.js";
 import type { Connection } from "../client/client.js";
 import { lazyConnection, prepare, type Prepared } from "../client/connect.js";
 import { checkPlace, type MeshPlace } from "../client/mesh-place.js";
 import { CALL_RULES } from "../client/open-calls.js";
 import { PROOF_RULES, type Proofs } from "../client/secured.js";
 import { connectionClosed } from "./errors.js";
+import { MeshClock } from "./mesh-clock.js";
 
 /** Connection options, as for a client, and the mapping of priorities. */
 export type BackendOptions = MeshPlace &
@@ -51,6 +55,7 @@ type CallName = Exclude<UnaryName, "submitTask" | "submitTasks">;
 
 export class Session {
   readonly options: BackendOptions;
+  readonly clock = new MeshClock();
   readonly #connection: Connection;
   /** Calls beyond `MAX_CALLS`, oldest first. */
   readonly #waiting = new Set<() => void>();
@@ -119,6 +124,14 @@ export class Session {
       if (next === undefined) this.#calls -= 1;
       else if (this.#waiting.delete(next)) next();
     }
+  }
+
+  /** Also sets the clock. */
+  async getQueue(name: string, linearizable: boolean): Promise<Queue> {
+    const sentAtMs = monotonicMs();
+    const { queue, nowMs } = await this.call("getQueue", { name, linearizable });
+    if (nowMs !== undefined) this.clock.observe(nowMs, sentAtMs);
+    return present(queue);
   }
 
   /** Makes a call that takes effect once, however often it is sent. */

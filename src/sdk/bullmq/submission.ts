@@ -49,7 +49,8 @@ export function draftOf(
     taskId: (isNumbered ? queue.taskIds.taskIdOf(id) : undefined) ?? newTaskId(),
     meshQueue: queue.meshName,
     priority: meshPriorityOf(priority, queue.session.options.priority),
-    runAtMs: delay > 0 ? Math.ceil(timestamp) + checkedDelay(delay) : undefined,
+    runAtMs:
+      delay > 0 ? queue.session.clock.meshTimeOf(timestamp + checkedDelay(delay)) : undefined,
     isKeyed: !isNumbered,
     queueRetention,
   });

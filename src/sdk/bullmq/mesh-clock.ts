@@ -1,0 +1,27 @@
+// Converts times of this machine to those of the mesh, so that a delay is right although the clocks differ.
+import { monotonicMs } from "../../worker/attempts/real-time.js";
+
+/** A smaller change is ignored, because a changing correction would reorder jobs that are due together. */
+const TOLERANCE_MS = 500;
+
+export class MeshClock {
+  /** The mesh's time minus the monotonic time, and how uncertain that is. */
+  #sample: { readonly originMs: number; readonly errorMs: number } | undefined;
+  #correctionMs = 0;
+
+  /** @param sentAtMs when the request was sent, on the monotonic clock */
+  observe(meshNowMs: number, sentAtMs: number): void {
+    const errorMs = (monotonicMs() - sentAtMs) / 2;
+    this.#sample = { originMs: meshNowMs - (sentAtMs + errorMs), errorMs };
+  }
+
+  meshTimeOf(localMs: number): number {
+    if (this.#sample !== undefined) {
+      const { originMs, errorMs } = this.#sample;
+      const aheadMs = Math.round(originMs + monotonicMs() - Date.now());
+      if (Math.abs(aheadMs - this.#correctionMs) > TOLERANCE_MS + errorMs)
+        this.#correctionMs = aheadMs;
+    }
+    return Math.ceil(localMs) + this.#correctionMs;
+  }
+}
