@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import type { Config } from "../../platform/config/schema.js";
+import type { Proofs } from "../../sdk/client/secured.js";
 import { withTokenHeader } from "../../security/access/token-header.js";
 import { certificateFiles, type Holder } from "../../security/tls/certificate-files.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
@@ -35,6 +36,15 @@ export function fetchOf(config: TlsConfig, token?: string): Fetch {
   let looked: Promise<string | undefined> | undefined;
   const shown = (): Promise<string | undefined> => (looked ??= tokenOf(config, token));
   return withTokenHeader(securedFetch(config), shown, config.tls.insecure);
+}
+
+/**
+ * For a connection that the SDK opens. With TLS, it needs the certificate of a client.
+ * @param token given on the command line
+ */
+export async function proofsOf(config: TlsConfig, token?: string): Promise<Proofs> {
+  const tls = certificateFiles(config, { role: "client" });
+  return { tls, token: await tokenOf(config, token), insecure: config.tls.insecure };
 }
 
 function securedFetch(config: TlsConfig): Fetch {

@@ -45,34 +45,49 @@ interface Template {
 
 export function taskOfJob(job: BullJob, translation: Translation): TaskDraft | Left {
   const { name = "", data, opts, timestamp = "", priority, progress = "0" } = job.fields;
-  const { attemptsMade, atm, parentKey, defa, deid, rjk } = job.fields;
   const options = parseOptions(opts);
-  const isFailed = job.state === "failed";
   if (options === undefined) return left("opts is not valid JSON");
-  if (parentKey !== undefined || job.hasChildren) return left(FLOW_REASON);
-  if (job.hasSuccessor) return left("a deduplicated job is waiting for it; let BullMQ finish it");
-  if (defa !== undefined && !isFailed) return left("marked to fail; let BullMQ finish it");
-  if (options["repeat"] !== undefined && rjk === undefined && !isFailed) {
-    return left("repeats without a scheduler; recreate it with upsertJobScheduler");
-  }
+  const obstacle = obstacleOf(job, options);
+  if (obstacle !== undefined) return obstacle;
   const template: Template = {
     name,
     data,
     // changePriority() updates the hash field and leaves the options as they were.
     options: { ...options, priority: priority ?? options["priority"] },
-    // Releases before 5 wrote `attemptsMade`. A failed job gets all of its attempts back.
-    attemptsMade: isFailed ? 0 : Number(attemptsMade ?? atm ?? 0),
-    metadata: { "bullmq-id": job.id, "bullmq-deduplication": deid },
+    attemptsMade: attemptsMadeOf(job),
+    metadata: { "bullmq-id": job.id, "bullmq-deduplication": job.fields["deid"] },
     losses: [...(progress === "0" ? [] : ["progress"]), ...(job.logLines === 0 ? [] : ["logs"])],
   };
   const task = taskOfTemplate(template, translation);
   if (task.kind === "left") return task;
   // The idempotency key lasts for 24 hours, and the unique key until the task finishes.
-  const key = keyOf(translation.source, job.id, timestamp);
+  const key = importKeyOf(translation.source, job.id, timestamp);
   return {
     ...task,
     body: { ...task.body, runAt: job.runAtMs, idempotencyKey: key, uniqueKey: key },
   };
+}
+
+/** Why a job cannot leave BullMQ in any form. */
+export function obstacleOf(job: BullJob, options: JsonObject): Left | undefined {
+  const { parentKey, defa, rjk } = job.fields;
+  if (parentKey !== undefined || job.hasChildren) return left(FLOW_REASON);
+  if (job.hasSuccessor) return left("a deduplicated job is waiting for it; let BullMQ finish it");
+  if (job.state === "failed") return undefined;
+  if (defa !== undefined) return left("marked to fail; let BullMQ finish it");
+  if (options["repeat"] !== undefined && rjk === undefined) {
+    return left("repeats without a scheduler; recreate it with upsertJobScheduler");
+  }
+  return undefined;
+}
+
+/** Releases before 5 wrote `attemptsMade`. A failed job gets all of its attempts back. */
+export function attemptsMadeOf({ state, fields: { attemptsMade, atm } }: BullJob): number {
+  return state === "failed" ? 0 : Number(attemptsMade ?? atm ?? 0);
+}
+
+export function lossy(losses: readonly string[]): Left {
+  return left(`would lose its ${losses.join(" and ")}; pass --allow-lossy to accept that`);
 }
 
 export function taskOfTemplate(template: Template, translation: Translation): TaskDraft | Left {
@@ -92,9 +107,7 @@ export function taskOfTemplate(template: Template, translation: Translation): Ta
     if (text.length > MAX.metadataLength || !isPlain(text)) losses.push(`${label} metadata`);
     else if (text !== "") metadata[label] = text;
   }
-  if (losses.length > 0 && !translation.allowLosses) {
-    return left(`would lose its ${losses.join(" and ")}; pass --allow-lossy to accept that`);
-  }
+  if (losses.length > 0 && !translation.allowLosses) return lossy(losses);
 
   const body = {
     type: translation.type ?? name,
@@ -109,7 +122,7 @@ export function taskOfTemplate(template: Template, translation: Translation): Ta
 }
 
 /** BullMQ reuses IDs after a queue is obliterated; the timestamp distinguishes those jobs. */
-function keyOf(source: string, id: string, timestamp: string): string {
+export function importKeyOf(source: string, id: string, timestamp: string): string {
   const key = `bullmq:${source}:${id}:${timestamp}`;
   if (key.length <= MAX_KEY_LENGTH && isPlain(key)) return key;
   return `bullmq:${createHash("sha256").update(key).digest("hex")}`;

@@ -14,6 +14,7 @@ const STATE_KEYS = {
 const CHILD_KEYS = ["dependencies", "processed", "failed", "unsuccessful"];
 /** A delayed job's score is its due time multiplied by this, plus a sequence number. */
 const SCORES_PER_MS = 4_096;
+const NO_TTL = -1;
 const PAGE_IDS = 10_000;
 const BATCH_JOBS = 200;
 /** Leaves room for the other task fields under 1 MiB, a common request limit of proxies. */
@@ -46,6 +47,12 @@ export interface BullScheduler {
   readonly nextMs: number;
   /** Starting this job creates the following one, so the scheduler stops without it. */
   readonly nextJob: BullJob | undefined;
+}
+
+/** The job that holds a deduplication ID. With a TTL, that job may have finished. */
+export interface Deduplication {
+  readonly jobId: string;
+  readonly expiresAtMs: number | undefined;
 }
 
 /** What to delete in one atomic step. */
@@ -138,9 +145,42 @@ export class BullQueue {
   }
 
   /** Counts the jobs in the states that are never imported. */
-  async others(): Promise<{ readonly running: number; readonly parents: number }> {
-    const running = await this.#redis.llen(this.#key("active"));
-    return { running, parents: await this.#redis.zcard(this.#key("waiting-children")) };
+  async others(): Promise<Readonly<Record<"running" | "parents" | "completed", number>>> {
+    return {
+      running: await this.#redis.llen(this.#key("active")),
+      parents: await this.#redis.zcard(this.#key("waiting-children")),
+      completed: await this.#redis.zcard(this.#key("completed")),
+    };
+  }
+
+  /** The highest number that the queue has given to a job. */
+  async lastNumber(): Promise<number> {
+    return Number(await this.#redis.get(this.#key("id")));
+  }
+
+  /** The queue's settings, such as its global concurrency. */
+  meta(): Promise<Hash> {
+    return this.#redis.hgetall(this.#key("meta"));
+  }
+
+  /** The deduplication IDs in use. BullMQ has no index of them, so this scans the database. */
+  async deduplications(): Promise<ReadonlyMap<string, Deduplication>> {
+    const start = this.#key("de:");
+    const match = `${start.replace(/[\\*?[\]]/g, "\\$&")}*`;
+    const found = new Map<string, Deduplication>();
+    const pages = this.#redis.scanStream({ match, count: PAGE_IDS }) as AsyncIterable<string[]>;
+    for await (const keys of pages) {
+      const pipeline = this.#redis.pipeline();
+      // Unlike GET, MGET does not fail on the hash of a job whose ID starts with "de:".
+      for (const key of keys) pipeline.mget(key).pttl(key);
+      const replies = await repliesOf(pipeline);
+      for (const [at, key] of keys.entries()) {
+        const [[jobId], ttlMs] = replies.slice(at * 2, at * 2 + 2) as [[string | null], number];
+        const expiresAtMs = ttlMs === NO_TTL ? undefined : Date.now() + ttlMs;
+        if (jobId !== null) found.set(key.slice(start.length), { jobId, expiresAtMs });
+      }
+    }
+    return found;
   }
 
   /** Lists the jobs of a state in the order in which BullMQ would run them. */

@@ -1,6 +1,8 @@
 // The `taskmesh import` command and its options.
-import { Command } from "commander";
+import { Command, Option } from "commander";
+import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { clientCommand } from "../context.js";
+import { ExitError, exitCode } from "../exit.js";
 import type { ImportOptions } from "./import-bullmq.js";
 
 /** The `import` command, with one subcommand per source system. */
@@ -10,6 +12,17 @@ export function importCommand(): Command {
       .argument("<redis>", "URL of BullMQ's Redis: redis://host:port")
       .requiredOption("--queue <name>", "BullMQ queue to import")
       .option("--prefix <prefix>", "BullMQ key prefix", "bull")
+      .addOption(
+        new Option(
+          "--backend",
+          "import as jobs for BullMQ workers that use taskmesh/bullmq",
+        ).conflicts(["into", "type", "timezone"]),
+      )
+      .option(
+        "--priority-levels <limits>",
+        "with --backend: the highest BullMQ priority of each level, such as 1,10,100",
+        priorityLevels,
+      )
       .option("--into <queue>", "destination queue (default: the same name)")
       .option("--type <type>", "task type for all jobs (default: each job's name)")
       .option("--timezone <zone>", "time zone of cron patterns without one (default: UTC)")
@@ -21,5 +34,17 @@ export function importCommand(): Command {
         const { importBullmq } = await import("./import-bullmq.js");
         await importBullmq(redis, options);
       }),
+  );
+}
+
+function priorityLevels(text: string): readonly number[] {
+  const limits = text.split(",").map(Number);
+  const ascends = limits.every(
+    (limit, at) => Number.isInteger(limit) && limit > (limits[at - 1] ?? 0),
+  );
+  if (ascends && limits.length <= MAX_PRIORITY) return limits;
+  throw new ExitError(
+    `--priority-levels ${text}: expected up to ${MAX_PRIORITY} ascending positive integers, such as 1,10,100`,
+    exitCode.usage,
   );
 }

@@ -25,7 +25,8 @@ const BATCH_TIMEOUT_MS = 75_000;
 const CLOSED_CODES: readonly unknown[] = ["EPIPE", "ECONNRESET", "UND_ERR_SOCKET"];
 /** A shorter body fits in the socket buffers, so its size cannot explain a closed connection. */
 const LARGE_BODY_LENGTH = 65_536;
-const HIDDEN = "already in the mesh, but this token cannot read payloads to verify the copy";
+export const GONE = "imported earlier, but the task has been removed and cannot be verified";
+export const HIDDEN = "already in the mesh, but this token cannot read payloads to verify the copy";
 
 /** "stored" means that the mesh holds an equal copy, so the original can be deleted. */
 export type Receipt =
@@ -186,7 +187,6 @@ function storedSchedule({ createdAt, startAt }: ScheduleJson): Receipt {
 }
 
 function rejected({ code, detail }: ProblemJson): Left {
-  if (code === "gone")
-    return left("imported earlier, but the task has been removed and cannot be verified");
+  if (code === "gone") return left(GONE);
   return left(`rejected: ${textOf(detail)}`);
 }

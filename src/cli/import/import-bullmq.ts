@@ -1,15 +1,14 @@
 // Runs `taskmesh import bullmq` and reports what was imported and what stays in BullMQ.
-import { BUILTIN_TYPE_NAMES, isName, NAME_RULE } from "../../contract/input/identifiers.js";
+import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { describeEndpoint } from "../../platform/redis/endpoint.js";
 import { inspectRedis } from "../../platform/redis/inspection.js";
-import { type ClientOptions, configOf, gatewayOf, warn } from "../context.js";
+import { type ClientOptions, configOf, gatewayOf } from "../context.js";
 import { ExitError, exitCode, exitLineOf } from "../exit.js";
-import { type JsonObject, textOf } from "../connect/gateway-client.js";
+import { textOf } from "../connect/gateway-client.js";
 import { pairs, print, printJson } from "../terminal/output.js";
 import { type Standing, withProgress } from "../terminal/progress.js";
-import { FLOW_REASON, type Left, left, taskOfJob, type Translation } from "./bullmq-job.js";
+import { FLOW_REASON, type Left, left } from "./bullmq-job.js";
 import { BullRedis, clusterRemedy, REDIS_TIMEOUT_MS } from "./bullmq-redis.js";
-import { scheduleOfScheduler } from "./bullmq-scheduler.js";
 import {
   type BullJob,
   BullQueue,
@@ -18,13 +17,17 @@ import {
   type JobState,
   type Removal,
 } from "./bullmq-source.js";
-import { type Destination, dryRunDestination, meshDestination } from "./destination.js";
+import { dryRunDestination, meshDestination } from "./destination.js";
+import type { Target } from "./target.js";
+import { TaskTarget } from "./task-target.js";
 
 const CHANGED = "changed in BullMQ during the import; the mesh has the earlier version";
 
 export interface ImportOptions extends ClientOptions {
   readonly queue: string;
   readonly prefix: string;
+  readonly backend?: boolean;
+  readonly priorityLevels?: readonly number[];
   readonly into?: string;
   readonly type?: string;
   readonly timezone?: string;
@@ -52,7 +55,9 @@ export async function importBullmq(url: string, options: ImportOptions): Promise
   }
   const { queue, prefix } = options;
   const into = destinationOf(options);
-  if (!isName(into)) {
+  if (options.priorityLevels !== undefined && options.backend !== true)
+    throw new ExitError("--priority-levels requires --backend", exitCode.usage);
+  if (options.backend !== true && !isName(into)) {
     throw new ExitError(
       `the destination queue "${into}" ${NAME_RULE}; set it with --into`,
       exitCode.usage,
@@ -64,6 +69,7 @@ export async function importBullmq(url: string, options: ImportOptions): Promise
   );
   if (finding.kind === "away") throw new ExitError(`cannot reach ${endpoint} (${finding.reason})`);
   const redis = new BullRedis(url);
+  let target: Target | undefined;
   let importer: Importer | undefined;
   try {
     const report = await withProgress(
@@ -72,12 +78,8 @@ export async function importBullmq(url: string, options: ImportOptions): Promise
         const source = new BullQueue(redis.client, prefix, queue);
         await redis.connect(`${source.source}:`);
         await requireIdleQueue(redis, source, options);
-        const gateway = gatewayOf(options);
-        const destination =
-          options.dryRun === true
-            ? await dryRunDestination(gateway, configOf(options).config)
-            : meshDestination(gateway);
-        importer = new Importer(source, destination, options);
+        target = await targetOf(source, options);
+        importer = new Importer(source, target, options);
         return importer.run();
       },
     );
@@ -95,7 +97,27 @@ export async function importBullmq(url: string, options: ImportOptions): Promise
     );
   } finally {
     redis.client.disconnect();
+    await target?.close?.();
   }
+}
+
+async function targetOf(source: BullQueue, options: ImportOptions): Promise<Target> {
+  const { type, timezone, drain, allowLossy, priorityLevels } = options;
+  const allowLosses = drain !== true || allowLossy === true;
+  const isDryRun = options.dryRun === true;
+  const gateway = gatewayOf(options);
+  const { config } = configOf(options);
+  if (options.backend === true) {
+    const { BackendTarget, backendQueue } = await import("./backend-target.js");
+    const queue = await backendQueue(gateway, config, options);
+    const dryRun = isDryRun ? { maxDataBytes: config.limits.bodyBytes } : undefined;
+    return new BackendTarget(source, queue, { allowLosses, priorityLevels, dryRun });
+  }
+  const destination = isDryRun
+    ? await dryRunDestination(gateway, config)
+    : meshDestination(gateway);
+  const translation = { source: source.source, queue: destinationOf(options), type, allowLosses };
+  return new TaskTarget(destination, translation, timezone);
 }
 
 /** A queue name in a Redis Cluster often has a hash tag, as in `{mail}`. */
@@ -124,10 +146,8 @@ async function requireIdleQueue(
 
 class Importer {
   readonly #source: BullQueue;
-  readonly #destination: Destination;
+  readonly #target: Target;
   readonly #options: ImportOptions;
-  readonly #translation: Translation;
-  readonly #unwarnedTypes: Set<string> = new Set(BUILTIN_TYPE_NAMES);
   readonly report: ImportReport = {
     found: { waiting: 0, paused: 0, prioritized: 0, delayed: 0, failed: 0, schedulers: 0 },
     tasks: 0,
@@ -137,17 +157,15 @@ class Importer {
   };
   progress: Standing | undefined;
 
-  constructor(source: BullQueue, destination: Destination, options: ImportOptions) {
-    const { type, drain, allowLossy } = options;
+  constructor(source: BullQueue, target: Target, options: ImportOptions) {
     this.#source = source;
-    this.#destination = destination;
+    this.#target = target;
     this.#options = options;
-    const allowLosses = drain !== true || allowLossy === true;
-    this.#translation = { source: source.source, queue: destinationOf(options), type, allowLosses };
   }
 
   async run(): Promise<ImportReport> {
     const refs = await this.#listJobs();
+    await this.#target.prepare?.(new Set(refs.keys()));
     for await (const scheduler of this.#source.schedulers([...refs.values()])) {
       this.report.found.schedulers += 1;
       // A scheduler and its next job move together or stay together.
@@ -173,57 +191,38 @@ class Importer {
         tally(this.report.left, "failed; pass --failed to run them again", found.length);
       } else for (const ref of found) refs.set(ref.id, ref);
     }
-    const { running, parents } = await this.#source.others();
+    const { running, parents, completed } = await this.#source.others();
     tally(this.report.left, "active; import again after BullMQ has finished them", running);
     tally(this.report.left, FLOW_REASON, parents);
+    // An application on the backend could look for them.
+    if (this.#options.backend === true)
+      tally(this.report.left, "completed; finished jobs are not imported", completed);
     return refs;
   }
 
   async #importScheduler(scheduler: BullScheduler): Promise<Left | undefined> {
-    const draft = scheduleOfScheduler(scheduler, this.#translation, this.#options.timezone);
-    if (draft.kind === "left") return draft;
-    this.#warnIfBuiltin(draft.body.task);
-    const receipt = await this.#destination.schedule(draft);
-    if (receipt.kind === "left") return receipt;
+    const outcome = await this.#target.scheduler(scheduler);
+    if (outcome.kind === "left") return outcome;
     this.report.schedules += 1;
-    for (const loss of draft.losses) tally(this.report.omitted, loss);
-    // A schedule fires from its start on, or else for times after its creation.
-    const startAt = receipt.startAt ?? draft.body.startAt;
-    const firesFromMs = startAt === undefined ? receipt.createdAtMs + 1 : Date.parse(startAt);
-    if (draft.nextTask !== undefined && draft.nextAtMs < firesFromMs) {
-      const [next] = await this.#destination.submit([draft.nextTask.body]);
-      if (next?.kind === "left") return left(`imported without its next job: ${next.why}`);
-      this.report.tasks += 1;
-    }
+    for (const loss of outcome.losses) tally(this.report.omitted, loss);
+    const { nextJob } = outcome;
+    if (nextJob?.kind === "left") return left(`imported without its next job: ${nextJob.why}`);
+    if (nextJob !== undefined) this.report.tasks += 1;
     const changed = await this.#drain([{ scheduler, job: scheduler.nextJob }]);
     return changed > 0 ? left(CHANGED) : undefined;
   }
 
   async #importJobs(jobs: readonly BullJob[]): Promise<void> {
-    const drafts = jobs.flatMap((job) => {
-      const draft = taskOfJob(job, this.#translation);
-      if (draft.kind === "task") return [{ job, ...draft }];
-      tally(this.report.left, draft.why);
-      return [];
-    });
-    for (const { body } of drafts) this.#warnIfBuiltin(body);
-    const receipts = await this.#destination.submit(drafts.map(({ body }) => body));
-    for (const receipt of receipts) {
-      if (receipt.kind === "left") tally(this.report.left, receipt.why);
+    const imported: Removal[] = [];
+    for (const [job, outcome] of await this.#target.jobs(jobs)) {
+      if (outcome.kind === "left") tally(this.report.left, outcome.why);
+      else {
+        imported.push({ job });
+        for (const loss of outcome.losses) tally(this.report.omitted, loss);
+      }
     }
-    const imported = drafts.filter((_, at) => receipts[at]?.kind === "stored");
     this.report.tasks += imported.length;
-    for (const loss of imported.flatMap(({ losses }) => losses)) tally(this.report.omitted, loss);
     tally(this.report.left, CHANGED, await this.#drain(imported));
-  }
-
-  /** The gateway lists the types of a node, but not whose handlers they are. */
-  #warnIfBuiltin(task: JsonObject): void {
-    const type = textOf(task["type"]);
-    if (!this.#unwarnedTypes.delete(type)) return;
-    warn(
-      `"${type}" is a built-in type: an example handler will run these jobs unless your own handler for it has connected before; --type chooses another type`,
-    );
   }
 
   /** @returns how many had changed and were kept */
@@ -241,7 +240,7 @@ function counted(count: number, noun: string): string {
   return `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
 }
 
-function printReport(report: ImportReport, { dryRun }: ImportOptions): void {
+function printReport(report: ImportReport, { dryRun, backend }: ImportOptions): void {
   const found = Object.entries(report.found)
     .filter(([, count]) => count > 0)
     .map(([state, count]) =>
@@ -253,7 +252,9 @@ function printReport(report: ImportReport, { dryRun }: ImportOptions): void {
     ["found", found.join(", ") || "nothing"],
     [
       dryRun === true ? "would import" : "imported",
-      `${counted(report.tasks, "task")}, ${counted(report.schedules, "schedule")}`,
+      backend === true
+        ? `${counted(report.tasks, "job")}, ${counted(report.schedules, "scheduler")}`
+        : `${counted(report.tasks, "task")}, ${counted(report.schedules, "schedule")}`,
     ],
   ];
   for (const [part, count] of Object.entries(report.omitted)) {

@@ -1,0 +1,255 @@
+// Imports jobs, job schedulers and deduplication IDs for the BullMQ backend, through that backend's modules.
+import { isDeepStrictEqual } from "node:util";
+import { MAX_PRIORITY } from "../../contract/input/define-task.js";
+import type { ClusterJson } from "../../contract/resources/cluster.js";
+import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
+import type { Config } from "../../platform/config/schema.js";
+import { taskIds } from "../../rpc/transport/task-ids.js";
+import { addDeduplicated, holderOf } from "../../sdk/bullmq/deduplication.js";
+import { checkedDelay, decodeEnvelope, isFinished } from "../../sdk/bullmq/job-format.js";
+import { findTask, variableChanges, withEnvelope } from "../../sdk/bullmq/jobs.js";
+import { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
+import { findScheduler, schedulerKey } from "../../sdk/bullmq/schedulers.js";
+import { hasCode, Session } from "../../sdk/bullmq/session.js";
+import { checkJob, type Draft, draftOf } from "../../sdk/bullmq/submission.js";
+import { payloadText } from "../../wire/payload.js";
+import { proofsOf } from "../connect/credentials.js";
+import { type GatewayClient, objectsOf, textOf } from "../connect/gateway-client.js";
+import { type BackendJob, backendJobOf, backendSchedulerOf } from "./backend-format.js";
+import { type NumberRange, reserveNumbers } from "./backend-numbers.js";
+import { importKeyOf, type Left, left, lossy } from "./bullmq-job.js";
+import type { BullJob, BullQueue, BullScheduler, Deduplication } from "./bullmq-source.js";
+import { GONE, HIDDEN } from "./destination.js";
+import type { ImportedScheduler, Outcome, Target } from "./target.js";
+
+/** The fields of BullMQ's global concurrency and of its global rate limit. */
+const LIMITS = [["concurrency"], ["max", "duration"]] as const;
+const ID_TAKEN = "its ID belongs to another job in the mesh; let BullMQ finish it";
+const NUMBER_TAKEN =
+  "the backend has already reserved its ID for new jobs in the mesh; let BullMQ finish it";
+
+const newTaskId = taskIds();
+
+interface Settings {
+  readonly allowLosses: boolean;
+  /** The highest BullMQ priority of each level. */
+  readonly priorityLevels: readonly number[] | undefined;
+  readonly dryRun: { readonly maxDataBytes: number } | undefined;
+}
+
+interface Checked extends BackendJob {
+  readonly runAtMs: number | undefined;
+  readonly isNumbered: boolean;
+}
+
+interface Place {
+  readonly queue: string;
+  readonly prefix: string;
+  readonly token?: string;
+  readonly priorityLevels?: readonly number[];
+}
+
+/** The backend talks to the nodes, so the gateway only supplies their addresses. */
+export async function backendQueue(
+  gateway: GatewayClient,
+  config: Config,
+  { queue, prefix, token, priorityLevels: levels }: Place,
+): Promise<MeshQueue> {
+  const members = objectsOf((await gateway.call<ClusterJson>("/cluster")).members);
+  const session = new Session({
+    nodes: members.map(({ address }) => textOf(address)),
+    ...(await proofsOf(config, token)),
+    priority: levels && ((priority) => levels.findIndex((limit) => priority <= limit) + 1),
+  });
+  return MeshQueue.of(session, queue, prefix);
+}
+
+export class BackendTarget implements Target {
+  readonly #source: BullQueue;
+  readonly #queue: MeshQueue;
+  readonly #settings: Settings;
+  readonly close: () => Promise<void>;
+  #numbers: readonly NumberRange[] = [];
+  #deduplications: ReadonlyMap<string, Deduplication> = new Map();
+
+  constructor(source: BullQueue, queue: MeshQueue, settings: Settings) {
+    this.#source = source;
+    this.#queue = queue;
+    this.#settings = settings;
+    this.close = queue.session.use();
+  }
+
+  async prepare(jobIds: ReadonlySet<string>): Promise<void> {
+    const source = this.#source;
+    const queue = this.#queue;
+    const isDryRun = this.#settings.dryRun !== undefined;
+    // The numbers of finished jobs are reserved too, because the application may have stored them.
+    let last = await source.lastNumber();
+    for (const id of jobIds) if (this.#isNumber(id)) last = Math.max(last, Number(id));
+    this.#numbers = await reserveNumbers(queue.variables, last, isDryRun);
+    if (isDryRun) return;
+
+    const [old, current] = await Promise.all([source.meta(), queue.settings.meta()]);
+    const limits = LIMITS.filter(([field]) => field in old && !(field in current)).flat();
+    await queue.settings.setMeta(Object.fromEntries(limits.map((field) => [field, old[field]])));
+
+    this.#deduplications = await source.deduplications();
+    // An ID with a TTL outlasts its job.
+    const orphans = [...this.#deduplications].filter(
+      ([, { jobId, expiresAtMs }]) => expiresAtMs !== undefined && !jobIds.has(jobId),
+    );
+    await Promise.all(orphans.map(([id, held]) => this.#claim(id, held, newTaskId())));
+  }
+
+  async jobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>> {
+    const checked = jobs.map((job) => [job, this.#check(job)] as const);
+    const retention = await this.#retentionFor(checked.map(([, job]) => job));
+    const outcomes = checked.map(
+      async ([original, job]) =>
+        [original, job.kind === "left" ? job : await this.#import(job, retention)] as const,
+    );
+    return new Map(await Promise.all(outcomes));
+  }
+
+  async scheduler(original: BullScheduler): Promise<ImportedScheduler | Left> {
+    const queue = this.#queue;
+    const scheduler = backendSchedulerOf(original);
+    if (scheduler.kind === "left") return scheduler;
+    const job = this.#check(scheduler.nextJob);
+    if (job.kind === "left") return left(`next job: ${job.why}`);
+    const { value } = scheduler;
+    const key = schedulerKey(value.id);
+    // The scheduler comes first: a job that started without it would not add its successor.
+    const { isWritten, current } =
+      this.#settings.dryRun === undefined
+        ? await queue.variables.replace(key, undefined, { value })
+        : { isWritten: false, current: await findScheduler(queue, value.id) };
+    if (current !== undefined && !isDeepStrictEqual(current.value, value))
+      return left("the mesh already has a scheduler with this ID; remove the one you do not need");
+    const nextJob = await this.#import(job, await this.#retentionFor([job]));
+    if (nextJob.kind === "imported") return { ...nextJob, nextJob };
+    if (isWritten) await queue.variables.replace(key, current, { value: undefined });
+    return left(`next job: ${nextJob.why}`);
+  }
+
+  #isNumber(jobId: string): boolean {
+    return this.#queue.taskIds.taskIdOf(jobId) !== undefined;
+  }
+
+  /** Applies the checks that need no call to the mesh. */
+  #check(original: BullJob): Checked | Left {
+    const job = backendJobOf(original);
+    if (job.kind === "left") return job;
+    const { id, opts } = job.envelope;
+    const { allowLosses, priorityLevels } = this.#settings;
+    if (job.losses.length > 0 && !allowLosses) return lossy(job.losses);
+    const highest = priorityLevels?.at(-1) ?? MAX_PRIORITY;
+    if ((opts.priority ?? 0) > highest)
+      return left(`its priority is above ${highest}; give it a level with --priority-levels`);
+    const isNumbered = this.#isNumber(id);
+    if (
+      isNumbered &&
+      !this.#numbers.some(({ first, last }) => Number(id) >= first && Number(id) <= last)
+    )
+      return left(NUMBER_TAKEN);
+    const { runAtMs } = original;
+    try {
+      checkJob(this.#queue, { opts });
+      checkedDelay((runAtMs ?? 0) - Date.now());
+    } catch (error) {
+      return left(error instanceof Error ? error.message : String(error));
+    }
+    return { ...job, runAtMs, isNumbered };
+  }
+
+  /** Sets the queue's retention counts, as adding these jobs would. */
+  async #retentionFor(jobs: readonly (Checked | Left)[]): Promise<Draft["queueRetention"]> {
+    if (this.#settings.dryRun !== undefined) return {};
+    return this.#queue.settings.retentionFor(
+      jobs.flatMap((job) => (job.kind === "left" ? [] : job.envelope.opts)),
+    );
+  }
+
+  /** Sends the task before it first waits, which keeps the jobs in order. Every step is safe to repeat. */
+  async #import(job: Checked, retention: Draft["queueRetention"]): Promise<Outcome> {
+    const queue = this.#queue;
+    const { envelope, data, runAtMs, losses } = job;
+    const { request } = draftOf(queue, envelope, data, retention, job.isNumbered);
+    const encoded = payloadText(request.data);
+    const { dryRun } = this.#settings;
+    if (dryRun !== undefined) {
+      if (Buffer.byteLength(encoded) > dryRun.maxDataBytes)
+        return left(`data exceeds limits.bodyBytes (${dryRun.maxDataBytes})`);
+      const existing = await findTask(queue, envelope.id);
+      return (existing && differenceOf(job, existing)) ?? { kind: "imported", losses };
+    }
+    // The ID alone would not recognize a job that was removed when it finished.
+    const idempotencyKey = importKeyOf(
+      `backend:${this.#source.source}`,
+      envelope.id,
+      String(envelope.timestamp),
+    );
+    const submission = { ...request, delayMs: undefined, runAtMs, idempotencyKey };
+    let task: Task | undefined;
+    try {
+      const response = await withEnvelope(envelope, data, encoded, (text) =>
+        queue.session.submit({ ...submission, data: text }),
+      );
+      task = response.created ? response.task : await queue.task(response.task?.id ?? request.id);
+      if (task === undefined) return left(GONE);
+      const difference = response.created ? undefined : differenceOf(job, task);
+      if (difference !== undefined) return difference;
+    } catch (error) {
+      if (hasCode(error, "gone")) return left(GONE);
+      if (hasCode(error, "invalid_field", "too_large")) return left(`rejected: ${error.message}`);
+      throw error;
+    }
+    await this.#complete(job, task);
+    return { kind: "imported", losses };
+  }
+
+  /** Stores the parts of a job that are outside its task, unless the mesh has newer ones. */
+  async #complete({ envelope, changes }: Checked, task: Task): Promise<void> {
+    for (const change of variableChanges(task.id, changes)) {
+      const conditions = [{ taskId: task.id, key: change.key, revision: 0 }];
+      await this.#queue.variables.write({ conditions, changes: [change] });
+    }
+    const id = envelope.opts.deduplication?.id ?? "";
+    const held = this.#deduplications.get(id);
+    if (held?.jobId === envelope.id && (held.expiresAtMs !== undefined || !isFinished(task)))
+      await this.#claim(id, held, task.id);
+  }
+
+  /** Takes a deduplication ID for the rest of its TTL, unless a job in the mesh holds it. */
+  async #claim(id: string, { jobId, expiresAtMs }: Deduplication, taskId: string): Promise<void> {
+    const queue = this.#queue;
+    if ((await holderOf(queue, id)) !== null) return;
+    const ttl = expiresAtMs === undefined ? undefined : expiresAtMs - Date.now();
+    if (ttl !== undefined && ttl <= 0) return;
+    const opts = { deduplication: { id, ...(ttl !== undefined && { ttl }) } };
+    const draft = draftOf(queue, { id: jobId, name: "", opts, timestamp: 0 }, "{}", {});
+    const claimant = { ...draft, request: { ...draft.request, id: taskId } };
+    await addDeduplicated(queue, claimant, () => Promise.resolve(undefined));
+  }
+}
+
+/** Why the task that has the job's ID is not a copy of the job. */
+function differenceOf(job: Checked, task: Task): Left | undefined {
+  if (task.payloadHidden === true || task.unopened !== undefined) return left(HIDDEN);
+  const { envelope, data } = decodeEnvelope(task.id, task.data, task.createdAtMs);
+  const { name, timestamp, opts, attempts } = job.envelope;
+  if (envelope.timestamp !== timestamp || envelope.name !== name) return left(ID_TAKEN);
+  const earlyMs = (job.runAtMs ?? 0) - task.runAtMs;
+  const isEqual = {
+    data: JSON.stringify(JSON.parse(data)) === JSON.stringify(JSON.parse(job.data)),
+    options: JSON.stringify(envelope.opts) === JSON.stringify(opts),
+    attempts: envelope.attempts?.started === attempts?.started,
+    // Retries change the time once the task has started.
+    delay: task.fence > 0 || earlyMs === 0 || (earlyMs < 0 && task.status !== TaskStatus.SCHEDULED),
+  };
+  const fields = Object.entries(isEqual).flatMap(([field, equal]) => (equal ? [] : field));
+  if (fields.length === 0) return undefined;
+  return left(
+    `imported earlier with different ${fields.join(", ")}; reconcile the two copies manually`,
+  );
+}

@@ -1,0 +1,27 @@
+// What an import turns jobs into: tasks for taskmesh handlers, or jobs for the BullMQ backend.
+import type { Left } from "./bullmq-job.js";
+import type { BullJob, BullScheduler } from "./bullmq-source.js";
+
+/** The mesh holds a copy, so the original can be deleted. */
+export interface Imported {
+  readonly kind: "imported";
+  /** The parts of the original that the copy lacks. */
+  readonly losses: readonly string[];
+}
+
+export type Outcome = Imported | Left;
+
+export interface ImportedScheduler extends Imported {
+  /** Undefined if the next job needs no task of its own. */
+  readonly nextJob: Outcome | undefined;
+}
+
+export interface Target {
+  /** Runs before anything else. @param jobIds the jobs that will be offered */
+  prepare?(jobIds: ReadonlySet<string>): Promise<void>;
+  /** Stores the jobs in their order. */
+  jobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>>;
+  /** Never overwrites anything in the mesh. */
+  scheduler(scheduler: BullScheduler): Promise<ImportedScheduler | Left>;
+  close?(): Promise<void>;
+}

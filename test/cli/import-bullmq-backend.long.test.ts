@@ -1,0 +1,223 @@
+// Imports queues that BullMQ wrote to Redis, and reads and runs them with BullMQ on the mesh.
+import { type Job, type Processor, Queue, Worker } from "bullmq";
+import * as bullmq6 from "bullmq";
+import * as bullmq5 from "bullmq5";
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
+import type { ImportReport } from "../../src/cli/import/import-bullmq.js";
+import { taskmeshBackend } from "../../src/sdk/bullmq/index.js";
+import { startMesh, type TestMesh } from "../support/start-mesh.js";
+import { buildCli, cli } from "./built-cli.js";
+
+const HOUR_MS = 3_600_000;
+const SLOW = { timeout: 120_000 };
+const POLL = { timeout: 30_000 };
+/** Half a day from now, so that it never fires during a test. */
+const DAILY = { pattern: `0 ${(new Date().getUTCHours() + 12) % 24} * * *`, tz: "UTC" };
+
+let mesh: TestMesh;
+let queues = 0;
+let name = "";
+
+beforeAll(async () => {
+  buildCli();
+  mesh = await startMesh({ nodes: 1 });
+}, 120_000);
+afterAll(() => mesh.close(), 60_000);
+beforeEach(() => {
+  queues += 1;
+  name = `{mail ${queues}}`;
+});
+
+function closing<T extends { close(): Promise<void> }>(resource: T): T {
+  onTestFinished(() => resource.close());
+  return resource;
+}
+
+const redis = () => ({ connection: { url: mesh.redis.url } });
+const backend = () => taskmeshBackend({ gateway: mesh.http.url });
+const onMesh = () => closing(new Queue(name, redis(), backend()));
+const workOnMesh = (processor: Processor) =>
+  closing(new Worker(name, processor, redis(), backend()));
+const command = (...more: string[]) =>
+  cli(["import", "bullmq", mesh.redis.url, "--queue", name, "--url", mesh.http.url, ...more]);
+const reasons = ({ left }: ImportReport): string => Object.keys(left).sort().join("\n");
+
+async function runImport(...more: string[]): Promise<ImportReport> {
+  const { code, stdout, stderr } = await command("--backend", "--json", ...more);
+  expect([code, stderr]).toEqual([0, ""]);
+  return JSON.parse(stdout) as ImportReport;
+}
+
+/** What an application can observe of a job that has not finished. */
+async function observed(job: Job | undefined): Promise<unknown> {
+  if (job === undefined) return undefined;
+  const { id, opts, timestamp, delay, priority, progress, repeatJobKey } = job;
+  const { attemptsMade, attemptsStarted, failedReason, stacktrace } = job;
+  return {
+    ...{
+      id,
+      name: job.name,
+      data: job.data as unknown,
+      opts,
+      timestamp,
+      delay,
+      priority,
+      progress,
+    },
+    ...{ attemptsMade, attemptsStarted, failedReason, stacktrace, repeatJobKey },
+    state: await job.getState(),
+  };
+}
+
+/** Runs the next job on Redis. Pauses the queue, since disconnecting is asynchronous. */
+async function runNext(queue: Queue, error?: Error): Promise<void> {
+  await queue.resume();
+  const worker = new Worker(name, null, { ...redis(), lockDuration: HOUR_MS });
+  const job = await worker.getNextJob("token");
+  await job.updateProgress({ row: 7 });
+  await (error ? job.moveToFailed(error, "token") : job.moveToCompleted("done", "token", false));
+  await worker.close();
+  await queue.pause();
+}
+
+describe.each([
+  // The calls below have the same signatures in both versions.
+  ["5", bullmq5 as unknown as typeof bullmq6],
+  ["6", bullmq6],
+])("BullMQ %s", SLOW, (_version, source) => {
+  test("jobs and schedulers look the same on the mesh, and then run there", async () => {
+    const old = closing(new source.Queue(name, redis()));
+    await old.add("done", {}, { deduplication: { id: "throttled", ttl: HOUR_MS } });
+    await runNext(old);
+    await old.add("retried", {}, { jobId: "retried", attempts: 3, backoff: HOUR_MS });
+    await runNext(old, new Error("once"));
+    await old.add("urgent", [], { priority: 2, keepLogs: 3, telemetry: { metadata: "trace" } });
+    await old.add("https://example.com/a", { text: "é😀\n" }, { removeOnComplete: 100 });
+    await old.add("unique", null, { deduplication: { id: "unique" } });
+    await (await old.add("edited", 1)).updateData(2);
+    await old.add("large number", 2 ** 60, { priority: 3 });
+    const later = await old.add("later", {}, { delay: HOUR_MS });
+    await old.upsertJobScheduler("daily", DAILY, { data: { a: 1 }, opts: { keepLogs: 2 } });
+    const offset = (Date.now() + HOUR_MS / 2) % HOUR_MS || 1;
+    await old.upsertJobScheduler("hourly", { every: HOUR_MS, offset, limit: 5 }, { name: "tick" });
+    await old.setGlobalConcurrency(4);
+    const jobs = await old.getJobs(["waiting", "prioritized", "delayed"]);
+    const before = await Promise.all(jobs.map(observed));
+    const schedulers = await old.getJobSchedulers();
+
+    const report = await runImport();
+    expect([report.tasks, report.schedules, report.left]).toEqual([
+      9,
+      2,
+      { "completed; finished jobs are not imported": 1 },
+    ]);
+    expect(await runImport("--drain")).toEqual(report);
+
+    expect([await old.count(), await old.getJobSchedulersCount()]).toEqual([0, 0]);
+    const queue = onMesh();
+    const found = await Promise.all(jobs.map(({ id = "" }) => queue.getJob(id)));
+    expect(await Promise.all(found.map(observed))).toEqual(before);
+    expect(await queue.getJobSchedulers()).toEqual(schedulers);
+    expect([await queue.count(), await queue.getGlobalConcurrency()]).toEqual([9, 4]);
+    const { tasks } = await mesh.http.expectOk<{ tasks: { runAt: string }[] }>(
+      "GET",
+      "/tasks?status=scheduled&limit=100",
+    );
+    expect(tasks.map(({ runAt }) => Date.parse(runAt))).toEqual(
+      expect.arrayContaining([later.timestamp + HOUR_MS, ...schedulers.map(({ next }) => next)]),
+    );
+    const duplicate = async (id: string) =>
+      (await queue.add("x", {}, { deduplication: { id } })).id;
+    expect([await duplicate("throttled"), await duplicate("unique")]).toEqual(["1", "5"]);
+    expect(Number((await queue.add("new", {})).id)).toBeGreaterThan(Number(later.id));
+
+    const ran: string[] = [];
+    workOnMesh((job) => Promise.resolve(ran.push(`${job.name} ${job.attemptsMade}`)));
+    const names = ["https://example.com/a", "unique", "edited", "new", "urgent", "large number"];
+    await expect.poll(() => ran, POLL).toEqual(names.map((one) => `${one} 0`));
+    await queue.promoteJobs();
+    await expect
+      .poll(() => ran, POLL)
+      .toEqual(expect.arrayContaining(["retried 1", "later 0", "daily 0", "tick 0"]));
+    for (const { key, next = 0 } of schedulers) {
+      expect(await queue.getJobScheduler(key)).toMatchObject({
+        next: expect.toSatisfy((atMs: number) => atMs >= next + HOUR_MS) as unknown,
+      });
+    }
+  });
+});
+
+test("a rerun does not repeat jobs that have run or been removed", SLOW, async () => {
+  const old = closing(new Queue(name, redis()));
+  for (const removeOnComplete of [true, false]) {
+    await old.add("numbered", {}, { removeOnComplete });
+    await old.add("named", {}, { removeOnComplete, jobId: `named-${removeOnComplete}` });
+  }
+  await old.add("removed", {}, { jobId: "removed", delay: HOUR_MS });
+  await runImport();
+  const queue = onMesh();
+  await queue.remove("removed");
+  let runs = 0;
+  const worker = workOnMesh(() => Promise.resolve((runs += 1)));
+  await expect.poll(() => runs, POLL).toBe(4);
+  await worker.close();
+
+  expect(reasons(await runImport())).toContain("has been removed");
+
+  expect(await queue.count()).toBe(0);
+});
+
+test("what the backend cannot take is reported and stays in Redis", SLOW, async () => {
+  const old = closing(new Queue(name, redis()));
+  const queue = onMesh();
+  await queue.add("new", {});
+  await queue.add("new", {}, { jobId: "taken" });
+  await queue.upsertJobScheduler("taken", DAILY, { data: { new: true } });
+  await old.add("old", {});
+  // The mesh has no job 2 yet, but its producer has reserved the number.
+  await old.add("old", {});
+  await old.add("old", {}, { jobId: "taken" });
+  await old.add("old", {}, { jobId: "low", priority: 500 });
+  await old.add("old", "x".repeat(1_100_000), { jobId: "large" });
+  await (await old.add("old", {}, { jobId: "logged", lifo: true })).log("line");
+  await old.upsertJobScheduler("taken", DAILY);
+  await closing(new bullmq5.Queue(name, redis())).add("old", {}, { repeat: DAILY });
+  const node = { name: "flow", queueName: name };
+  await closing(new bullmq6.FlowProducer(redis())).add({ ...node, children: [node] });
+  const count = await old.count();
+
+  for (const flags of [["--dry-run"], []]) {
+    const report = await runImport("--drain", ...flags);
+    expect([report.tasks, report.schedules]).toEqual([0, 0]);
+    for (const reason of [
+      "already reserved its ID",
+      "belongs to another job",
+      "--priority-levels",
+      "bytes",
+      "would lose its logs and lifo option",
+      "already has a scheduler",
+      "does not run repeatable jobs",
+      "part of a flow",
+    ])
+      expect(reasons(report).toLowerCase()).toContain(reason.toLowerCase());
+  }
+  expect([await old.count(), await queue.count()]).toEqual([count, 3]);
+
+  const report = await runImport("--drain", "--allow-lossy", "--priority-levels", "10,1000");
+  expect([report.tasks, report.omitted]).toEqual([2, { logs: 1, "lifo option": 1 }]);
+  expect((await queue.getJob("low"))?.priority).toBe(500);
+  expect(await queue.getCountsPerPriority([2])).toEqual({ 2: 1 });
+});
+
+test("options that do not apply are rejected", SLOW, async () => {
+  const results = await Promise.all([
+    command("--backend", "--into", "other"),
+    command("--priority-levels", "1,2"),
+    command("--backend", "--priority-levels", "2,1"),
+  ]);
+  expect(results.map(({ stderr }) => stderr)).toEqual([
+    expect.stringContaining("cannot be used with"),
+    expect.stringContaining("requires --backend"),
+    expect.stringContaining("ascending positive integers"),
+  ]);
+});
