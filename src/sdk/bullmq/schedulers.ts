@@ -93,40 +93,75 @@ export async function upsertScheduler(
   const { every } = repeat;
   for (let stored = await findScheduler(queue, id); ;) {
     const old = stored?.value;
-    const previous = old && (await findTask(queue, iterationId(id, old.nextAtMs)));
-    let nextAtMs = patternAtMs;
-    if (every) {
-      if (old?.repeat.every !== every) nextAtMs = firstInterval(repeat, Date.now());
-      else nextAtMs = isWaiting(previous) ? old.nextAtMs : nextInterval(old, Date.now());
-      nextAtMs = Math.floor(nextAtMs);
-    }
-    const isSameJob = (): boolean => nextAtMs === old?.nextAtMs && isWaiting(previous);
-    while (!isSameJob() && (await findTask(queue, iterationId(id, nextAtMs))) !== undefined) {
-      if (!every) throw iterationExists();
-      nextAtMs += every;
-    }
+    const nextAtMs = await nextTimeOf(queue, given, old, patternAtMs);
     const offset = every ? repeat.offset || nextAtMs % every : 0;
     const iteration = old?.iteration ?? 1;
-    const scheduler = {
-      ...given,
-      repeat: { ...repeat, offset },
-      iteration,
-      nextAtMs,
-    };
+    const scheduler = { ...given, repeat: { ...repeat, offset }, iteration, nextAtMs };
     const { isWritten, current } = await queue.variables.replace(schedulerKey(id), stored, {
       value: scheduler,
     });
     stored = current;
     if (!isWritten) continue;
     const draft = await iterationOf(queue, scheduler, jobOptions);
-    const { envelope, data, request } = draft;
-    const edit = { priority: request.priority, runAtMs: queue.session.clock.meshTimeOf(nextAtMs) };
-    // If the job has started meanwhile, its worker adds the next one from the new template.
-    if (isSameJob() && previous) await replaceJob(queue, previous.id, envelope, data, edit);
-    else await submitDraft(queue, draft);
-    if (!isSameJob() && isWaiting(previous)) await removeTasks(queue, [previous]);
-    return [envelope.id, envelope.opts.delay ?? 0];
+    await addIteration(queue, scheduler, draft);
+    if (old !== undefined && old.nextAtMs !== nextAtMs) await removeIteration(queue, old);
+    return [draft.envelope.id, draft.envelope.opts.delay ?? 0];
   }
+}
+
+async function nextTimeOf(
+  queue: MeshQueue,
+  { id, repeat }: Pick<Scheduler, "id" | "repeat">,
+  old: Scheduler | undefined,
+  patternAtMs: number,
+): Promise<number> {
+  const { every } = repeat;
+  const previous = old && (await findTask(queue, iterationId(id, old.nextAtMs)));
+  // A missing job is about to be submitted by the replica that wrote the variable.
+  const unstartedAtMs = previous === undefined || isWaiting(previous) ? old?.nextAtMs : undefined;
+  let atMs = patternAtMs;
+  if (every) {
+    const isUnchanged = old?.repeat.every === every;
+    atMs = Math.floor(
+      isUnchanged
+        ? (unstartedAtMs ?? nextInterval(old, Date.now()))
+        : firstInterval(repeat, Date.now()),
+    );
+  }
+  while (atMs !== unstartedAtMs) {
+    const task = await findTask(queue, iterationId(id, atMs));
+    if (task === undefined) break;
+    // Another replica has just created the scheduler, and the write will fail.
+    if ((await findScheduler(queue, id))?.value.nextAtMs !== old?.nextAtMs) break;
+    if (every) atMs += every;
+    // That occurrence was promoted and has started, so the one after it stays.
+    else if (unstartedAtMs !== undefined) atMs = unstartedAtMs;
+    else throw iterationExists();
+  }
+  return atMs;
+}
+
+/**
+ * Submits or updates the next job. An upsert looks for the old job after it has written the variable, and
+ * reads the variable after it has submitted the new job. Of two concurrent upserts, one therefore sees the other.
+ */
+async function addIteration(queue: MeshQueue, scheduler: Scheduler, draft: Draft): Promise<void> {
+  const { envelope, data, request } = draft;
+  const existing = await submitDraft(queue, draft);
+  const current = (await findScheduler(queue, scheduler.id))?.value;
+  if (current?.nextAtMs !== scheduler.nextAtMs) {
+    if (current?.producerId !== envelope.id) await removeIteration(queue, scheduler);
+    return;
+  }
+  // If the job has started meanwhile, its worker adds the next one from the new template.
+  if (!isWaiting(existing) || JSON.stringify(current) !== JSON.stringify(scheduler)) return;
+  const runAtMs = queue.session.clock.meshTimeOf(scheduler.nextAtMs);
+  await replaceJob(queue, existing.id, envelope, data, { priority: request.priority, runAtMs });
+}
+
+async function removeIteration(queue: MeshQueue, { id, nextAtMs }: Scheduler): Promise<void> {
+  const task = await findTask(queue, iterationId(id, nextAtMs));
+  if (isWaiting(task)) await removeTasks(queue, [task]);
 }
 
 /** Adds the job after `producerId`, which has just started. Returns its ID, or null if none is due. */
@@ -148,7 +183,10 @@ export async function advanceScheduler(
   // This also holds when the producer runs again, in case its first worker failed before it added the job.
   if (stored === undefined || stored.value.producerId !== producerId) return null;
   const draft = await iterationOf(queue, stored.value, jobOptions);
-  return (await submitDraft(queue, draft)) === undefined ? draft.envelope.id : null;
+  const { id: jobId } = draft.envelope;
+  if ((await submitDraft(queue, draft)) === undefined) return jobId;
+  await queue.variables.publish({ event: "duplicated", jobId });
+  return null;
 }
 
 async function iterationOf(

@@ -10,6 +10,7 @@ import {
 } from "../../../src/sdk/bullmq/index.js";
 import { buildCli, plainEnvironment } from "../../cli/built-cli.js";
 import { RedisServer } from "../../support/redis-server.js";
+import { runProgram } from "../../support/run-program.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { TestTokens } from "../../support/tokens.js";
 import { waitFor } from "../../support/wait-for.js";
@@ -17,6 +18,7 @@ import { Application, gate, runOrder, type TestQueue, untilCounts } from "./appl
 import { BULL_BOARD_PROGRAM } from "./bull-board-program.js";
 import { FLOW_PROGRAMS } from "./flow-programs.js";
 import { NESTJS_PROGRAM } from "./nestjs-program.js";
+import { ORDERING_PROGRAMS } from "./ordering-programs.js";
 import { PRODUCER_PROGRAMS } from "./producer-programs.js";
 import type { Program } from "./program.js";
 import { WORKER_PROGRAMS } from "./worker-programs.js";
@@ -25,6 +27,7 @@ const PROGRAMS = [
   ...PRODUCER_PROGRAMS,
   ...WORKER_PROGRAMS,
   ...FLOW_PROGRAMS,
+  ...ORDERING_PROGRAMS,
   NESTJS_PROGRAM,
   BULL_BOARD_PROGRAM,
 ];
@@ -160,6 +163,32 @@ describe("only on a mesh", () => {
     await untilCounts(queue, { completed: 3 });
     expect(resumed.toSorted()).toEqual(["a", "b", "c"].map((name) => [name, 0, 1]));
   });
+
+  test("delays are right under fake timers and a clock that is an hour behind", async () => {
+    const script = fileURLToPath(new URL("faked-clock.mjs", import.meta.url));
+    const options = JSON.stringify(backendOptions());
+
+    const { output } = await runProgram(process.execPath, [script, "faked", options]);
+
+    expect(output).toBe("soon delayed\n");
+  });
+
+  test.for([[[1, 1, 1]], [[1, 2, 3]]])(
+    "replicas that upsert a scheduler together leave one job: %j",
+    async ([hours]) => {
+      // Each has its own connection.
+      const queues = hours.map(() => onMesh(`replicas-${hours.join("")}`).queue());
+      await Promise.all(queues.map((queue) => queue.count()));
+
+      await Promise.all(
+        queues.map((queue, at) => queue.upsertJobScheduler("s", { every: hours[at]! * 3_600_000 })),
+      );
+
+      const [queue] = queues as [TestQueue];
+      const { next } = (await queue.getJobScheduler("s"))!;
+      expect((await queue.getJobs()).map(({ id }) => id)).toEqual([`repeat:s:${next}`]);
+    },
+  );
 
   // Last, because it leaves the mesh with two nodes.
   test("the loss of the leader loses and duplicates no job", async () => {

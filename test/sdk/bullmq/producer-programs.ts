@@ -286,8 +286,7 @@ export const PRODUCER_PROGRAMS: readonly Program[] = [
       await queue.upsertJobScheduler("daily", { pattern: "0 3 * * *", startDate }, template);
       const repeat = { pattern: "0 9 * * *", tz: "Europe/Paris", startDate };
       const next = await queue.upsertJobScheduler("daily", repeat, template);
-      // An absent offset means 0.
-      const schedulers = (await queue.getJobSchedulers()).map((one) => ({ offset: 0, ...one }));
+      const schedulers = await queue.getJobSchedulers();
       const delayed = (await queue.getDelayed()).map(({ id }) => id);
       const direct = await outcomeOf(next.remove());
       const removals = [

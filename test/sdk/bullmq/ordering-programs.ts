@@ -1,0 +1,89 @@
+// Programs that rely on the order that one connection to Redis gives to its calls.
+import { waitFor } from "../../support/wait-for.js";
+import { HOUR_MS, runOrder, untilCounts } from "./application.js";
+import type { Program } from "./program.js";
+
+const NAMES = Array.from({ length: 30 }, (_, n) => `job-${n}`);
+
+export const ORDERING_PROGRAMS: readonly Program[] = [
+  {
+    title: "add returns before a worker of the same process starts the job",
+    async run(app) {
+      const queue = app.queue();
+      const returned = new Set<string>();
+      const wasReturned: boolean[] = [];
+      const worker = app.worker(({ name }) =>
+        Promise.resolve(wasReturned.push(returned.has(name))),
+      );
+      await worker.waitUntilReady();
+      for (const name of NAMES) {
+        await queue.add(name, {});
+        returned.add(name);
+        await waitFor("the job has started", () => wasReturned.length === returned.size);
+      }
+      return { early: wasReturned.filter((was) => !was).length };
+    },
+    expected: { early: 0 },
+  },
+  {
+    title: "jobs with one due time start in the order in which they were added",
+    async run(app) {
+      const queue = app.queue();
+      const opts = { delay: 300, timestamp: Date.now() };
+      await queue.addBulk(NAMES.map((name) => ({ name, data: {}, opts })));
+      return { order: await runOrder(app, NAMES.length) };
+    },
+    expected: { order: NAMES },
+  },
+  {
+    title: "the last of several concurrent upserts of a scheduler wins",
+    async run(app) {
+      const queue = app.queue();
+      await Promise.all(
+        [1, 2, 3, 4].map((n) =>
+          queue.upsertJobScheduler("s", { pattern: `0 ${n} 1 1 *` }, { data: n }),
+        ),
+      );
+      return { data: (await queue.getDelayed()).map(({ data }) => data) };
+    },
+    expected: { data: [4] },
+  },
+  {
+    title: "a scheduler can be upserted after its next job has been promoted and run",
+    async run(app) {
+      const queue = app.queue();
+      const upsert = (data: string) =>
+        queue.upsertJobScheduler("s", { pattern: "0 0 1 1 *" }, { data });
+      await (await upsert("old")).promote();
+      await runOrder(app, 1);
+      await upsert("new");
+      return { data: (await queue.getDelayed()).map(({ data }) => data) };
+    },
+    expected: { data: ["new"] },
+  },
+  {
+    title: "a parent runs once its failed child has been removed",
+    async run(app) {
+      const queueName = app.name;
+      const children = [{ name: "child", queueName, opts: { removeOnFail: true } }];
+      await app.flows().add({ name: "parent", queueName, children });
+      app.worker(({ name }) =>
+        name === "child" ? Promise.reject(new Error("no")) : Promise.resolve(),
+      );
+      const queue = app.queue();
+      await untilCounts(queue, { completed: 1 });
+      return { completed: (await queue.getCompleted()).map(({ name }) => name) };
+    },
+    expected: { completed: ["parent"] },
+  },
+  {
+    title: "thousands of calls can be started at once",
+    async run(app) {
+      const queue = app.queue();
+      const { id = "" } = await queue.add("a", {}, { delay: HOUR_MS });
+      const states = await Promise.all(Array.from({ length: 3_000 }, () => queue.getJobState(id)));
+      return { states: [...new Set(states)] };
+    },
+    expected: { states: ["delayed"] },
+  },
+];
