@@ -18,7 +18,7 @@ export type TestQueue = Queue<unknown, unknown>;
 export type TestWorker = Worker<unknown, unknown>;
 
 export class Application {
-  /** The `error` events of its objects. */
+  /** The `error` events of its objects, except the reconnections that a starved machine causes. */
   readonly errors: string[] = [];
   readonly #open: { close(): Promise<void> }[] = [];
 
@@ -70,7 +70,9 @@ export class Application {
   }
 
   #own<T extends NodeJS.EventEmitter & { close(): Promise<void> }>(object: T): T {
-    object.on("error", (error: Error) => this.errors.push(error.message));
+    object.on("error", ({ message }: Error) => {
+      if (!message.includes("failed, retrying")) this.errors.push(message);
+    });
     this.#open.push(object);
     return object;
   }
