@@ -143,6 +143,11 @@ export class WorkerAgent {
     this.#outbox.resend();
   }
 
+  /** After a new hello, the leader assigns nothing until it has granted a lease again. */
+  helloSent(): void {
+    this.#keepalive();
+  }
+
   /** The worker has joined a mesh with a different log, so the indexes that it remembers are void. */
   meshChanged(): void {
     this.#permit = new StartPermit();

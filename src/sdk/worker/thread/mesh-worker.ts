@@ -172,7 +172,9 @@ export class MeshWorker {
   }
 
   #announce(): void {
-    if (!isDeepStrictEqual(this.#availability, this.#announced)) this.#stream.helloChanged();
+    if (isDeepStrictEqual(this.#availability, this.#announced)) return;
+    this.#stream.helloChanged();
+    this.#agent?.helloSent();
   }
 
   /** Both the application's logger and `process.stderr` depend on the blocked thread. */
