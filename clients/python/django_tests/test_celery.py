@@ -95,6 +95,13 @@ def test_retry_delays(options: dict[str, Any], delays: list[int]) -> None:
         divide()
 
 
+def test_retry_takes_the_arguments_of_celery() -> None:
+    error = KeyError()
+    assert Retry().seconds == 0
+    retry = Retry("later", exc=error, when=5)
+    assert (str(retry), retry.exc, retry.seconds) == ("later", error, 5)
+
+
 def test_a_decorator_receives_the_arguments_as_they_were_passed() -> None:
     def with_prefix(function: Any) -> Any:
         return functools.wraps(function)(lambda *args: function("dear", *args))

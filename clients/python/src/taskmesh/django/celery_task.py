@@ -52,7 +52,17 @@ DEFAULTS: dict[str, Any] = {
 
 
 class Retry(RetryAfterError):
-    """Raised by `retry`."""
+    """Raised by `retry`. It takes the arguments of Celery's class, so tests can construct it."""
+
+    def __init__(
+        self,
+        message: str | None = None,
+        exc: BaseException | None = None,
+        when: float | None = None,
+    ) -> None:
+        super().__init__(when or 0, message or "")
+        self.exc = exc
+        self.when = when
 
 
 class MaxRetriesExceededError(Exception):
@@ -224,7 +234,7 @@ class SharedTask(TaggedTask[..., R]):
                 raise unsupported_option("retry", option)
         request, current = self.request, current_task()
         if request.called_directly:
-            raise exc or Retry(0, "the task was called directly, so it cannot be retried")
+            raise exc or Retry("the task was called directly, so it cannot be retried")
         limit = self.max_retries if max_retries is None else max_retries
         if limit is not None and request.retries >= limit:
             raise exc or MaxRetriesExceededError(f"{self.name} has used its {limit} retries")
@@ -238,7 +248,8 @@ class SharedTask(TaggedTask[..., R]):
         seconds = max(0, self.default_retry_delay if countdown is None else countdown)
         if seconds > LONGEST_RETRY:
             raise unsupported("a retry delay of more than 24 hours", "submit a new task")
-        raise Retry(seconds, f"retry in {seconds:g} s" + (f": {exc!r}" if exc else "")) from exc
+        message = f"retry in {seconds:g} s" + (f": {exc!r}" if exc else "")
+        raise Retry(message, exc, seconds) from exc
 
     def _data(self, args: Iterable[Any] | None, kwargs: Mapping[str, Any] | None) -> dict[str, Any]:
         if isinstance(args, str | Mapping):
