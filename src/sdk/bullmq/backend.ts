@@ -26,7 +26,14 @@ import { holderOf, releaseId } from "./deduplication.js";
 import { childrenOf, countChildren, dependenciesOf, type Outcome } from "./dependencies.js";
 import { connectionClosed, unsupported } from "./errors.js";
 import { EventReader } from "./event-reader.js";
-import { attemptsOf, jobJsonOf, stateOf, type StoredJob, UNNAMED_WORKER } from "./job-format.js";
+import {
+  attemptsOf,
+  jobJsonOf,
+  resultOf,
+  stateOf,
+  type StoredJob,
+  UNNAMED_WORKER,
+} from "./job-format.js";
 import { obliterate, removeInState, removeJob, removeUnprocessedChildren } from "./job-removal.js";
 import * as updates from "./job-updates.js";
 import { findJob, findOutcome, findTask, jobsOf } from "./jobs.js";
@@ -467,7 +474,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     const state = job && stateOf(job.task);
     let outcome: [number, string] = [0, ""];
     if (job === undefined) outcome = [-1, `Missing key for job ${this.toKey(jobId)}. isFinished`];
-    else if (state === "completed") outcome = [1, job.task.result ?? "null"];
+    else if (state === "completed") outcome = [1, resultOf(job.task)];
     else if (state === "failed") outcome = [2, attemptsOf(job).failedReason ?? ""];
     return withValue ? outcome : outcome[0];
   }

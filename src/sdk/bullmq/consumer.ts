@@ -1,6 +1,7 @@
 // The side of a BullMQ worker that fetches jobs and keeps their locks.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { JobJson, WorkerOptions } from "bullmq";
+import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
@@ -170,8 +171,7 @@ export class Consumer {
 
   #openSlots(): void {
     const needed = this.#held.size + 1;
-    const staysOpen = this.#isAutomatic && this.#limiter === undefined;
-    this.#intake.open(staysOpen ? Math.max(this.concurrency, needed) : needed);
+    this.#intake.open(this.#isAutomatic ? Math.max(this.concurrency, needed) : needed);
   }
 
   /** Returns a number if the limiter blocks for that many milliseconds. */
@@ -249,7 +249,8 @@ export class Consumer {
         const text = JSON.stringify(value);
         if (typeof value === "number" && value >= 0 && value <= 100)
           attempt.progress(value, undefined);
-        else if (text.length <= MAX_DASHBOARD_PROGRESS) attempt.progress(undefined, text);
+        else if (text.length <= MAX_DASHBOARD_PROGRESS && jsonFaultOf(text) === undefined)
+          attempt.progress(undefined, text);
       },
     };
     for (const other of this.#held) if (!other.isHeld()) this.#forget(other);

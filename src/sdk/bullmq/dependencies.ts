@@ -9,6 +9,7 @@ import {
   checkedDelay,
   type Parent,
   parentOf,
+  resultOf,
   stateOf,
   type StoredJob,
 } from "./job-format.js";
@@ -111,7 +112,7 @@ export async function adoptChild(queue: MeshQueue, task: Task, parent: Parent): 
   if (held !== undefined) held.job.changes.parent = parent;
   if (task.status === TaskStatus.COMPLETED)
     await (
-      await childCompleted(queue, { ...job, changes: { parent } }, task.result ?? "null")
+      await childCompleted(queue, { ...job, changes: { parent } }, resultOf(task))
     )?.();
 }
 
@@ -279,7 +280,7 @@ async function resolveFinished(from: MeshQueue, child: Child): Promise<void> {
   const queue = from.qualifiedSibling(child.queue);
   const job = await findJob(queue, child.id);
   if (job?.task.status === TaskStatus.COMPLETED)
-    await childCompleted(queue, job, job.task.result ?? "null");
+    await childCompleted(queue, job, resultOf(job.task));
   if (job?.task.status === TaskStatus.DEAD)
     await childFailed(queue, job, attemptsOf(job).failedReason ?? "");
 }

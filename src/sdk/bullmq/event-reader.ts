@@ -5,7 +5,7 @@ import { AttemptOutcome, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { WatchTasksResponse as Change } from "../../gen/mesh/v1/task_service.js";
 import { errorFrom } from "../../rpc/calls/client-errors.js";
 import { unsupported } from "./errors.js";
-import { attemptsOf, type StoredJob } from "./job-format.js";
+import { attemptsOf, resultOf, type StoredJob } from "./job-format.js";
 import { jobsOf } from "./jobs.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import type { Notice } from "./variables.js";
@@ -187,7 +187,7 @@ function noticeOf(text: string): Notice[] {
 function finalEvents({ status, ended }: Change, job: StoredJob): Notice[] {
   const { id: jobId, opts } = job.envelope;
   if (status === TaskStatus.COMPLETED)
-    return [{ event: "completed", jobId, returnvalue: job.task.result ?? "null", prev: "active" }];
+    return [{ event: "completed", jobId, returnvalue: resultOf(job.task), prev: "active" }];
   const { made, failedReason = ended?.error ?? "" } = attemptsOf(job);
   const failed = { event: "failed", jobId, failedReason, prev: "active" };
   return made >= (opts.attempts ?? 0)

@@ -2,6 +2,7 @@
 // changes later is a variable of the task, because a running task cannot be edited.
 import type { JobJson, JobProgress, JobsOptions, JobState, ParentKeys } from "bullmq";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
+import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
 import { AttemptOutcome, KeyScope, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -18,6 +19,7 @@ const MAX_DELAY_MS = HOLD_MS - 365 * DAY_MS;
 /** The name of the workers that have none of their own. */
 export const UNNAMED_WORKER = "bullmq";
 
+const RESULT_AS_TEXT = '{"bullmq:json":';
 const NO_SUBMISSION = SubmitTaskRequest.decode(new Uint8Array());
 
 export interface Parent extends ParentKeys {
@@ -116,6 +118,18 @@ export function decodeEnvelope(
     envelope: { id: taskId, name: "", opts: {}, timestamp: createdAtMs, ...fields },
     data: json ?? JSON.stringify(data),
   };
+}
+
+/** Stores a result as a string if the mesh would reject its JSON, for the same reason as the data. */
+export function encodeResult(json: string): string {
+  const isPlain = !json.startsWith(RESULT_AS_TEXT) && jsonFaultOf(json) === undefined;
+  return isPlain ? json : `${RESULT_AS_TEXT}${JSON.stringify(json)}}`;
+}
+
+/** JSON text. */
+export function resultOf({ result = "null" }: Pick<Task, "result">): string {
+  if (!result.startsWith(RESULT_AS_TEXT)) return result;
+  return JSON.parse(result.slice(RESULT_AS_TEXT.length, -1)) as string;
 }
 
 export function jobKeyOf(jobId: string): string {
@@ -261,7 +275,7 @@ export function jobJsonOf(job: AnyJob): JobJson {
         : undefined,
     processedBy: worker === UNNAMED_WORKER ? undefined : worker,
     finishedOn: isFinished(task) ? task.finishedAtMs : undefined,
-    returnvalue: task.result,
+    returnvalue: task.result && resultOf(task),
     failedReason,
     stacktrace,
     parent: parent && parentKeys,

@@ -78,6 +78,9 @@ async function submit(queue: MeshQueue, draft: Draft): Promise<Task | undefined>
     const keptCount = task.status === TaskStatus.COMPLETED ? completedCount : deadCount;
     if (!isRemoved(task) && !(isFinished(task) && keptCount === 0)) return task;
   } catch (error) {
+    if (hasCode(error, "outcome_unknown"))
+      error.message =
+        "the job may or may not have been added; give it a jobId to add it again safely";
     if (!hasCode(error, "gone")) throw error;
   }
   // The job with that ID has been removed, so only an unfinished successor counts.

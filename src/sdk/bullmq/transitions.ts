@@ -25,7 +25,14 @@ import {
   pendingChildren,
 } from "./errors.js";
 import type { HeldJob } from "./held-job.js";
-import { type Attempts, attemptsOf, checkedDelay, HOLD_MS, parentOf } from "./job-format.js";
+import {
+  type Attempts,
+  attemptsOf,
+  checkedDelay,
+  encodeResult,
+  HOLD_MS,
+  parentOf,
+} from "./job-format.js";
 import { findTask, type NewChanges, variableChanges } from "./jobs.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { type KeepOptions, removesImmediately } from "./queue-settings.js";
@@ -98,7 +105,8 @@ export class Transitions {
     const { job } = held;
     const { id, opts } = job.envelope;
     const json = (JSON.stringify(value) as string | undefined) ?? "null";
-    if (Buffer.byteLength(json) > DEFAULT_MAX_RESULT_BYTES)
+    const stored = encodeResult(json);
+    if (Buffer.byteLength(stored) > DEFAULT_MAX_RESULT_BYTES)
       throw new Error(
         `the result of job ${id} exceeds ${DEFAULT_MAX_RESULT_BYTES} bytes: store it elsewhere and return a reference`,
       );
@@ -118,7 +126,7 @@ export class Transitions {
     // Its ID is free once it is removed, and a listener may rely on that.
     const freesId = opts.deduplication !== undefined || (isRemoved && opts.jobId !== undefined);
     const isAwaited = !held.isAutomatic || freesId || release !== undefined;
-    const finished = this.#finish({ kind: "result", json }, isAwaited, isRemoved, release);
+    const finished = this.#finish({ kind: "result", json: stored }, isAwaited, isRemoved, release);
     this.#count(consumer, "completed");
     if (isAwaited || consumer === undefined) await finished;
     else queue.expect(finished.catch(consumer.onError));

@@ -18,7 +18,7 @@ import { Application, gate, runOrder, type TestQueue, untilCounts } from "./appl
 import { BULL_BOARD_PROGRAM } from "./bull-board-program.js";
 import { FLOW_PROGRAMS } from "./flow-programs.js";
 import { NESTJS_PROGRAM } from "./nestjs-program.js";
-import { ORDERING_PROGRAMS } from "./ordering-programs.js";
+import { IMPLICIT_PROGRAMS } from "./implicit-programs.js";
 import { PRODUCER_PROGRAMS } from "./producer-programs.js";
 import type { Program } from "./program.js";
 import { WORKER_PROGRAMS } from "./worker-programs.js";
@@ -27,7 +27,7 @@ const PROGRAMS = [
   ...PRODUCER_PROGRAMS,
   ...WORKER_PROGRAMS,
   ...FLOW_PROGRAMS,
-  ...ORDERING_PROGRAMS,
+  ...IMPLICIT_PROGRAMS,
   NESTJS_PROGRAM,
   BULL_BOARD_PROGRAM,
 ];
@@ -173,19 +173,21 @@ describe("only on a mesh", () => {
     expect(output).toBe("soon delayed\n");
   });
 
-  test.for([[[1, 1, 1]], [[1, 2, 3]]])(
-    "replicas that upsert a scheduler together leave one job: %j",
-    async ([hours]) => {
+  test.for([{ hours: [1, 1, 1] }, { hours: [1, 2, 3] }])(
+    "replicas that upsert a scheduler together leave one job: $hours",
+    async ({ hours }) => {
       // Each has its own connection.
       const queues = hours.map(() => onMesh(`replicas-${hours.join("")}`).queue());
       await Promise.all(queues.map((queue) => queue.count()));
 
       await Promise.all(
-        queues.map((queue, at) => queue.upsertJobScheduler("s", { every: hours[at]! * 3_600_000 })),
+        queues.map((queue, at) =>
+          queue.upsertJobScheduler("s", { every: (hours[at] ?? 0) * 3_600_000 }),
+        ),
       );
 
       const [queue] = queues as [TestQueue];
-      const { next } = (await queue.getJobScheduler("s"))!;
+      const next = (await queue.getJobScheduler("s"))?.next;
       expect((await queue.getJobs()).map(({ id }) => id)).toEqual([`repeat:s:${next}`]);
     },
   );

@@ -3,9 +3,9 @@ import timers from "node:timers";
 import { Queue, setDefaultBackendFactory, Worker } from "bullmq";
 import { taskmeshBackend } from "taskmesh/bullmq";
 
-const [name, options] = process.argv.slice(2);
+const [name = "", options = ""] = process.argv.slice(2);
 const stopped = () => timers.setTimeout(() => undefined, 2 ** 30).unref();
-globalThis.setTimeout = stopped;
+Object.assign(globalThis, { setTimeout: stopped });
 const now = Date.now;
 Date.now = () => now() - 3_600_000;
 

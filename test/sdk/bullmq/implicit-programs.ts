@@ -1,11 +1,12 @@
-// Programs that rely on the order that one connection to Redis gives to its calls.
+// Programs that rely on what Redis provides implicitly: ordered calls, any JSON and any number of calls.
+import { isDeepStrictEqual } from "node:util";
 import { waitFor } from "../../support/wait-for.js";
 import { HOUR_MS, runOrder, untilCounts } from "./application.js";
 import type { Program } from "./program.js";
 
 const NAMES = Array.from({ length: 30 }, (_, n) => `job-${n}`);
 
-export const ORDERING_PROGRAMS: readonly Program[] = [
+export const IMPLICIT_PROGRAMS: readonly Program[] = [
   {
     title: "add returns before a worker of the same process starts the job",
     async run(app) {
@@ -75,6 +76,22 @@ export const ORDERING_PROGRAMS: readonly Program[] = [
       return { completed: (await queue.getCompleted()).map(({ name }) => name) };
     },
     expected: { completed: ["parent"] },
+  },
+  {
+    title: "a result may have half a character, deep nesting or a large number",
+    async run(app) {
+      const [queue, events] = [app.queue(), await app.events()];
+      const deep: unknown = JSON.parse(`${"[".repeat(150)}${"]".repeat(150)}`);
+      const values = ["\ud83d", deep, 2 ** 60, { "bullmq:json": "1" }];
+      app.worker(({ name }) => Promise.resolve(values[Number(name)]));
+      const jobs = await queue.addBulk(values.map((_, at) => ({ name: String(at), data: {} })));
+      const awaited = await Promise.all(jobs.map((job) => job.waitUntilFinished(events)));
+      const stored = await Promise.all(
+        jobs.map(async ({ id = "" }) => (await queue.getJob(id))?.returnvalue),
+      );
+      return { isEqual: [awaited, stored].map((results) => isDeepStrictEqual(results, values)) };
+    },
+    expected: { isEqual: [true, true] },
   },
   {
     title: "thousands of calls can be started at once",
