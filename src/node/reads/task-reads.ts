@@ -39,7 +39,7 @@ import type { TaskReader } from "../../queue/redis/reader.js";
 import { openedTask } from "../../security/encryption/opened.js";
 import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import { taskFromLog } from "../../queue/task/task-from-log.js";
-import { NoLeader, type RaftNode } from "../../raft/index.js";
+import { NodeStopped, NoLeader, type RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import { AwaitedEnd } from "./awaited-end.js";
 import type { TaskEvents } from "./task-events.js";
@@ -358,7 +358,7 @@ export class NodeTaskReads implements TaskReads {
     try {
       return await this.#options.raft.readIndex();
     } catch (error) {
-      if (!(error instanceof NoLeader)) throw error;
+      if (!(error instanceof NoLeader || error instanceof NodeStopped)) throw error;
       throw new QueueError("no_leader", error.message, {
         retryAfterMs: RETRY_AFTER_MS,
         cause: error,

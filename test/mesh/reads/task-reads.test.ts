@@ -6,7 +6,7 @@ import { CountTasksRequest, TaskAction } from "../../../src/gen/mesh/v1/task_sel
 import { GetTaskRequest, ListTasksRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { TaskFeed } from "../../../src/node/reads/task-feed.js";
 import { NodeTaskReads, type TaskReadsOptions } from "../../../src/node/reads/task-reads.js";
-import { logIndex } from "../../../src/raft/index.js";
+import { logIndex, NodeStopped } from "../../../src/raft/index.js";
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
 import { DefinitionCache } from "../../../src/queue/state/definition-cache.js";
 import {
@@ -55,6 +55,7 @@ interface Node {
   /** What runs by its log. */
   readonly table?: AssignmentTable;
   readonly feed?: TaskFeed;
+  readonly raft?: TaskReadsOptions["raft"];
 }
 
 /** A Redis that is behind the log, and says how far it has come. */
@@ -87,9 +88,10 @@ function readsOf({
   reader = connected ? log.reader : NO_READER,
   table = new AssignmentTable(),
   feed = new TaskFeed(),
+  raft = { readIndex: () => Promise.resolve(logIndex(committed)) },
 }: Node): NodeTaskReads {
   return new NodeTaskReads({
-    raft: { readIndex: () => Promise.resolve(logIndex(committed)) },
+    raft,
     machine: { appliedIndex: committed, definitions, table },
     reader,
     logs: { read: unused },
@@ -126,6 +128,14 @@ test("a task that the server does not show yet is not said to be none", async ()
   await log.append(submit("a"));
 
   expect((await told).status).toBe(TaskStatus.PENDING);
+});
+
+test("a linearizable read at a node that is stopping can be retried elsewhere", async () => {
+  const raft = { readIndex: () => Promise.reject(new NodeStopped()) };
+
+  await expect(read({ linearizable: true }, { committed: 0, raft })).rejects.toMatchObject({
+    code: "no_leader",
+  });
 });
 
 const EVERY_TASK = ListTasksRequest.decode(new Uint8Array());
