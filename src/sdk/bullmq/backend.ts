@@ -29,6 +29,7 @@ import { EventReader } from "./event-reader.js";
 import {
   attemptsOf,
   jobJsonOf,
+  mustWaitForChildren,
   resultOf,
   stateOf,
   type StoredJob,
@@ -165,9 +166,16 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   // Working
 
-  moveToActive(token: string): Promise<Fetched> {
-    if (this.closing !== undefined) return Promise.resolve([null, "", 0, 0]);
-    return this.#worker.fetch(token);
+  async moveToActive(token: string): Promise<Fetched> {
+    while (this.closing === undefined) {
+      const fetched = await this.#worker.fetch(token);
+      const job = this.#queue.held.get(fetched[1])?.job;
+      // An operator can make the task of a waiting parent due.
+      if (job === undefined || !mustWaitForChildren(job)) return fetched;
+      const attempt = await this.#attempt(fetched[1], token, "moveToActive");
+      if (!(await attempt.waitForChildren({}))) return fetched;
+    }
+    return [null, "", 0, 0];
   }
 
   async waitForJob(blockTimeout: number): Result<"waitForJob"> {

@@ -13,7 +13,15 @@ import {
   stateOf,
   type StoredJob,
 } from "./job-format.js";
-import { changeJob, editTask, findJob, findTask, jobsOf, variableChanges } from "./jobs.js";
+import {
+  changeJob,
+  editTask,
+  findJob,
+  findTask,
+  jobsOf,
+  newestTask,
+  variableChanges,
+} from "./jobs.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import type { Draft } from "./submission.js";
 import { memberKey, memberOf, type Write } from "./variables.js";
@@ -30,6 +38,7 @@ export type Outcome = keyof typeof OUTCOMES;
 export const WAITING = "waiting/";
 
 const CHILDREN_PER_WRITE = 500;
+const REMOVAL_MS = 2_000;
 const DEFAULT_PAGE = 20;
 /** How many parents one sweep checks, and how many children of each. */
 const SWEPT = 20;
@@ -275,10 +284,15 @@ export async function sweepParents(
   return page?.nextAfter;
 }
 
-/** The mesh can also finish a task without BullMQ, such as one that crashes its workers. */
+/** The mesh can also finish a task without BullMQ, such as one that crashes its workers or is cancelled. */
 async function resolveFinished(from: MeshQueue, child: Child): Promise<void> {
   const queue = from.qualifiedSibling(child.queue);
-  const job = await findJob(queue, child.id);
+  const task = await newestTask(queue, child.id);
+  const [job] = task === undefined ? [] : await jobsOf(queue, [task]);
+  // A removal also cancels the task, but deletes it right afterwards.
+  const cancelledBeforeMs = queue.session.clock.meshTimeOf(Date.now() - REMOVAL_MS);
+  if (job?.task.status === TaskStatus.CANCELLED && (job.task.finishedAtMs ?? 0) < cancelledBeforeMs)
+    await childFailed(queue, job, "the job was cancelled", true);
   if (job?.task.status === TaskStatus.COMPLETED)
     await childCompleted(queue, job, resultOf(job.task));
   if (job?.task.status === TaskStatus.DEAD)

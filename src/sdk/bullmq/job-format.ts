@@ -104,7 +104,7 @@ export function encodeEnvelope(envelope: Envelope, data: string, asText = false)
   return asText ? `${head},"json":${JSON.stringify(data)}}` : `${head},"data":${data}}`;
 }
 
-/** Fields that a task from another client omits get their defaults. */
+/** Another client may omit fields, which get their defaults, or send the data without an envelope. */
 export function decodeEnvelope(
   taskId: string,
   text: string,
@@ -113,7 +113,9 @@ export function decodeEnvelope(
   const parsed = JSON.parse(text || "null") as Partial<
     Envelope & { data: unknown; json: string }
   > | null;
-  const { data = {}, json, ...fields } = typeof parsed === "object" ? (parsed ?? {}) : {};
+  const isEnvelope =
+    typeof parsed === "object" && parsed !== null && ("data" in parsed || "json" in parsed);
+  const { data, json, ...fields } = isEnvelope ? parsed : { data: parsed ?? {}, json: undefined };
   return {
     envelope: { id: taskId, name: "", opts: {}, timestamp: createdAtMs, ...fields },
     data: json ?? JSON.stringify(data),
@@ -225,6 +227,13 @@ export function stateOf(task: Task): JobState {
 
 export function parentOf({ envelope, changes }: AnyJob): Parent | undefined {
   return changes.parent === undefined ? envelope.parent : (changes.parent ?? undefined);
+}
+
+/** Whether it is the parent of a flow, and no failed child has ended its wait. */
+export function mustWaitForChildren({ envelope, changes }: AnyJob): boolean {
+  return (
+    envelope.hasChildren === true && changes.failure === undefined && changes.continues !== true
+  );
 }
 
 export function stallsOf({ history }: TaskState, afterFence = 0): number {

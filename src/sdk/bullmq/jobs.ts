@@ -26,7 +26,8 @@ export async function findTask(queue: MeshQueue, jobId: string): Promise<Task | 
   return task && !isRemoved(task) && !queue.isRemoved(task.id) ? task : undefined;
 }
 
-async function newestTask(queue: MeshQueue, jobId: string): Promise<Task | undefined> {
+/** Includes a task whose job has been removed. */
+export async function newestTask(queue: MeshQueue, jobId: string): Promise<Task | undefined> {
   await queue.settled();
   const taskId = queue.taskIds.taskIdOf(jobId);
   return (

@@ -192,6 +192,33 @@ describe("only on a mesh", () => {
     },
   );
 
+  test("a parent that an operator starts keeps waiting, and fails when its child is cancelled", async () => {
+    const app = onMesh("operated");
+    const child = {
+      name: "child",
+      queueName: "operated-child",
+      opts: { failParentOnFailure: true },
+    };
+    const { job } = await app
+      .flows()
+      .add({ name: "parent", queueName: app.name, children: [child] });
+    const processed: string[] = [];
+    app.worker(({ name }) => Promise.resolve(processed.push(name)), { stalledInterval: 100 });
+    const taskOf = async (queue: string) =>
+      ((await mesh.http.expectOk("GET", `/tasks?queue=${queue}`)) as { tasks: [{ id: string }] })
+        .tasks[0];
+
+    await mesh.http.expectOk("PATCH", `/tasks/${(await taskOf(app.name)).id}`, { delayMs: 0 });
+    await expect
+      .poll(async () => (await app.queue().getJob(job.id ?? ""))?.attemptsStarted)
+      .toBe(1);
+    await expect.poll(() => job.getState()).toBe("waiting-children");
+    await mesh.http.expectOk("DELETE", `/tasks/${(await taskOf(child.queueName)).id}`);
+
+    await expect.poll(() => job.getState()).toBe("failed");
+    expect(processed).toEqual([]);
+  });
+
   // Last, because it leaves the mesh with two nodes.
   test("the loss of the leader loses and duplicates no job", async () => {
     const app = onMesh("failover");
