@@ -146,9 +146,9 @@ async function takeoverS(
 async function withoutLeader(system: Taskmesh): Promise<number> {
   await system.mesh.whole();
   const killed = pause(KILLED_AFTER_MS).then(() => system.killLeader());
-  const answersMs = await openLoop(SUBMISSIONS_PER_SECOND, WATCHED_MS, () => system.submit(1));
+  const responsesMs = await openLoop(SUBMISSIONS_PER_SECOND, WATCHED_MS, () => system.submit(1));
   await killed;
   await system.idle();
   await system.mesh.whole();
-  return Math.max(...answersMs) / 1_000;
+  return Math.max(...responsesMs) / 1_000;
 }

@@ -63,18 +63,18 @@ async function atRate(
   const work = `${perSecond.toLocaleString("en")} tasks/s`;
   const startedAtMs = Date.now();
   // A task carries the moment at which it was due; its record has that of its end.
-  const answersMs = await openLoop(perSecond, forMs, (dueMs) =>
+  const responsesMs = await openLoop(perSecond, forMs, (dueMs) =>
     system.submit(1, { type: "process", data: String(performance.timeOrigin + dueMs) }),
   );
   await system.idle();
-  const ended = (await system.completions(answersMs.length))
+  const ended = (await system.completions(responsesMs.length))
     .map(({ data, atMs }) => ({ dueAtMs: Number(data), atMs }))
     .filter(({ dueAtMs }) => dueAtMs >= startedAtMs);
   const endsMs = ended.map(({ dueAtMs, atMs }) => atMs - dueAtMs);
   // Less than what came: the system did not keep up, and its times grow with the length of the run.
   const allMs = ended.reduce((last, { atMs }) => Math.max(last, atMs), 0) - startedAtMs;
   results.add(system.name, work, "completed/s", (1_000 * ended.length) / allMs);
-  for (const [what, tookMs] of Object.entries({ acknowledged: answersMs, completed: endsMs })) {
+  for (const [what, tookMs] of Object.entries({ acknowledged: responsesMs, completed: endsMs })) {
     for (const [name, share] of Object.entries(SHARES)) {
       // Of fewer tasks it would be the slowest one, by another name.
       if (tookMs.length * (1 - share) < 1) continue;

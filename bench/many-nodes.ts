@@ -20,7 +20,7 @@ const IDLE_MS = 20_000;
 const IDLE_LIMIT_MB = 120;
 const TASKS_PER_NODE = 200;
 const TASK_MS = 50;
-const PATIENCE_MS = 120_000;
+const WAIT_LIMIT_MS = 120_000;
 
 function say(text: string): void {
   process.stdout.write(`${text}\n`);
@@ -84,7 +84,7 @@ async function activeNodes(count: number): Promise<void> {
       const { members } = await mesh.http.cluster();
       return active.length === count && members.length === count;
     },
-    PATIENCE_MS,
+    WAIT_LIMIT_MS,
   );
 }
 
@@ -120,7 +120,7 @@ async function run(tasks: number): Promise<number> {
   await waitFor(
     "all have completed",
     async () => (await mesh.http.counts()).completed === before + tasks,
-    PATIENCE_MS,
+    WAIT_LIMIT_MS,
   );
   return performance.now() - startedMs;
 }

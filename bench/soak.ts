@@ -44,11 +44,11 @@ async function measure(options: Options): Promise<void> {
   try {
     const sliceMs = (minutes * 60_000) / LOOKS;
     for (let look = 1; look <= LOOKS; look += 1) {
-      const answersMs = await openLoop(rate / BATCH, sliceMs, () => system.submit(BATCH));
+      const responsesMs = await openLoop(rate / BATCH, sliceMs, () => system.submit(BATCH));
       const acknowledgedMs = performance.now();
       await system.idle();
       const seen = [
-        ["acknowledged, p99 ms", percentile(answersMs, 0.99)],
+        ["acknowledged, p99 ms", percentile(responsesMs, 0.99)],
         ["time to drain, ms", performance.now() - acknowledgedMs],
         ...memoryOf(await system.parts()).map(
           ({ name, megabytes }) => [`${name}, MB`, megabytes] as const,

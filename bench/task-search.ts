@@ -38,10 +38,10 @@ await redis.config("SET", "slowlog-log-slower-than", "1000");
 await redis.config("SET", "slowlog-max-len", "1000");
 
 const page = { limit: 50 };
-const patienceMs = 500;
+const waitLimitMs = 500;
 const middle = startMs + TASKS / 2;
 const { PENDING, DEAD, RUNNING, SCHEDULED } = TaskStatus;
-const { groups } = await reader.deadLetterGroups({ patienceMs });
+const { groups } = await reader.deadLetterGroups({ waitLimitMs });
 await measure("a page", () => reader.list(page));
 await measure("1,000 tasks", () => reader.list({ limit: 1_000 }));
 await measure("pending in a queue", () =>
@@ -59,12 +59,12 @@ await measure("by idempotency key", () => reader.list({ ...page, text: "key-17" 
 await measure("text in data, rare", () => reader.list({ ...page, text: "needle" }));
 await measure("text in data, no match", () => reader.list({ ...page, text: "in no task" }));
 await measure("count to cancel", () =>
-  reader.count({ statuses: [SCHEDULED, PENDING, RUNNING], patienceMs }),
+  reader.count({ statuses: [SCHEDULED, PENDING, RUNNING], waitLimitMs }),
 );
 await measure("count by type", () =>
-  reader.count({ statuses: [PENDING], types: ["email"], patienceMs }),
+  reader.count({ statuses: [PENDING], types: ["email"], waitLimitMs }),
 );
-await measure("dead-letter groups", () => reader.deadLetterGroups({ patienceMs }));
+await measure("dead-letter groups", () => reader.deadLetterGroups({ waitLimitMs }));
 process.stdout.write(`text search of all tasks: ${await searchAll()}\n`);
 redis.disconnect();
 

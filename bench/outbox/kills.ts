@@ -9,7 +9,7 @@ import type { Rig } from "./rig.js";
 
 const QUEUE = "kills";
 const VICTIMS = ["relay", "leader", "PostgreSQL"] as const;
-const PATIENCE_MS = 300_000;
+const WAIT_LIMIT_MS = 300_000;
 
 const WRITE = `INSERT INTO taskmesh_outbox (type, data, options)
 SELECT 'process', to_json(n), '{"queue": "${QUEUE}"}' FROM generate_series($1::integer, $2::integer) n`;
@@ -47,14 +47,14 @@ export async function relayUnderKills(rig: Rig, rows: number, rounds: number): P
     await database.withConnection((client) => client.query(WRITE, range));
     // Kill once a relay is at work on this share, at a random point of a batch.
     const size = boundary(share + 1) - boundary(share);
-    await waitFor("a relay is at work", async () => (await backlog()) < size, PATIENCE_MS);
+    await waitFor("a relay is at work", async () => (await backlog()) < size, WAIT_LIMIT_MS);
     await sleep(Math.random() * 50);
     await kill[victim]();
     print(`killed: ${victim}`);
-    await waitFor("the outbox is empty", async () => (await backlog()) === 0, PATIENCE_MS);
+    await waitFor("the outbox is empty", async () => (await backlog()) === 0, WAIT_LIMIT_MS);
     await mesh.whole();
   }
-  const client = await connect({ nodes, timeoutMs: PATIENCE_MS });
+  const client = await connect({ nodes, timeoutMs: WAIT_LIMIT_MS });
   try {
     // Listings can trail the log. This task completes after all the others have been stored.
     await (await client.submit("process", "last")).result();

@@ -22,7 +22,7 @@ import { startRedis } from "./redis.js";
 
 const WORKER = fileURLToPath(new URL("./bullmq-worker.mjs", import.meta.url));
 const UNFINISHED = ["waiting", "active", "delayed", "prioritized"] as const;
-const PATIENCE_MS = 60_000;
+const WAIT_LIMIT_MS = 60_000;
 
 export class BullMq implements QueueSystem {
   readonly name = "BullMQ";
@@ -69,7 +69,7 @@ export class BullMq implements QueueSystem {
     this.#events ??= this.#listen();
     const events = await this.#events;
     const job: Job = await this.#queue.add(type, data);
-    await job.waitUntilFinished(events, PATIENCE_MS);
+    await job.waitUntilFinished(events, WAIT_LIMIT_MS);
   }
 
   async idle(): Promise<void> {

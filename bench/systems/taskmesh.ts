@@ -32,7 +32,7 @@ interface Submitted {
   readonly durability: { readonly index: number };
 }
 
-interface BatchAnswer {
+interface BatchResponse {
   readonly results: readonly { readonly task?: Submitted; readonly error?: ProblemView }[];
 }
 
@@ -41,7 +41,7 @@ interface TaskPage {
   readonly nextCursor: string | null;
 }
 
-interface ClusterAnswer {
+interface ClusterResponse {
   readonly redisAppliedIndex: number;
   readonly counts: Counts | null;
 }
@@ -98,7 +98,7 @@ export class Taskmesh implements QueueSystem {
       return;
     }
     const items = Array.from({ length: tasks }, () => ({ ...task, queue: QUEUE }));
-    const { results } = await this.#call<BatchAnswer>("POST", "/tasks/batch", items);
+    const { results } = await this.#call<BatchResponse>("POST", "/tasks/batch", items);
     let again = 0;
     for (const { task: kept, error } of results) {
       if (kept !== undefined) this.#index = Math.max(this.#index, kept.durability.index);
@@ -121,14 +121,14 @@ export class Taskmesh implements QueueSystem {
 
   /** Tasks that have not ended; infinite while Redis does not reflect the last submission. */
   async unfinished(): Promise<number> {
-    const { redisAppliedIndex, counts } = await this.#call<ClusterAnswer>("GET", "/cluster");
+    const { redisAppliedIndex, counts } = await this.#call<ClusterResponse>("GET", "/cluster");
     if (counts === null || redisAppliedIndex < this.#index) return Infinity;
     if (counts.dead > 0) throw new Error(`${counts.dead} tasks are dead`);
     return counts.scheduled + counts.pending + counts.running;
   }
 
   async running(): Promise<number> {
-    const { counts } = await this.#call<ClusterAnswer>("GET", "/cluster");
+    const { counts } = await this.#call<ClusterResponse>("GET", "/cluster");
     return counts?.running ?? 0;
   }
 

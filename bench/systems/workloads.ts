@@ -100,15 +100,15 @@ class Workloads {
     const work = `single submissions, ${SINGLE_UNDER_WAY} in flight`;
     const tasks = this.#tasks / 5;
     let acknowledgedMs = 0;
-    let answersMs: readonly number[] = [];
+    let responsesMs: readonly number[] = [];
     const cpu = await cpuTimeOf(await system.parts(), async () => {
       const startedMs = performance.now();
-      answersMs = await closedLoop(tasks, SINGLE_UNDER_WAY, () => system.submit(1));
+      responsesMs = await closedLoop(tasks, SINGLE_UNDER_WAY, () => system.submit(1));
       acknowledgedMs = performance.now() - startedMs;
       await system.idle();
     });
     this.#rate(system, work, "acknowledged/s", tasks, acknowledgedMs);
-    this.#times(system, work, "acknowledged", answersMs);
+    this.#times(system, work, "acknowledged", responsesMs);
     this.#results.addCpu(system.name, work, cpu, tasks);
   }
 

@@ -22,7 +22,7 @@ export interface ProcessControl {
   releaseAll(): Promise<readonly string[]>;
 }
 
-export type ProcessRefusalReason =
+export type ProcessRejectionReason =
   /** No such node was started together with this gateway. */
   | "unknown"
   /** It has not become ready since the mesh was started. */
@@ -36,7 +36,7 @@ export type ProcessRefusalReason =
 export class ProcessRefusal extends Error {
   override readonly name = "ProcessRefusal";
 
-  constructor(readonly reason: ProcessRefusalReason) {
+  constructor(readonly reason: ProcessRejectionReason) {
     super(`the process was not changed: ${reason}`);
   }
 }

@@ -2,17 +2,17 @@
 // its interface alone.
 import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from "fastify";
 import { logField, type Logger } from "../platform/telemetry/logger.js";
-import { type AnswerBudget, boundAnswers } from "./http/answer-budget.js";
-import { boundBodies } from "./http/body-budget.js";
+import { type ResponseBudget, limitResponses } from "./http/answer-budget.js";
+import { limitBodies } from "./http/body-budget.js";
 import { gateCalls } from "./http/call-gate.js";
 import { meshesOf } from "./mesh.js";
-import { answerClientError, toProblem } from "./http/to-problem.js";
+import { respondToClientError, toProblem } from "./http/to-problem.js";
 import type { GatewayCertificates } from "./gateway-certificates.js";
 import { measureRequests } from "./http/http-metrics.js";
 import { parseJson, takeBodies } from "./http/request-body.js";
 import {
-  ANSWER_PATIENCE_MS,
-  ANSWER_STALL_MS,
+  RESPONSE_WAIT_LIMIT_MS,
+  RESPONSE_STALL_MS,
   BODY_LOOK_MS,
   BODY_WAIT_MS,
   LEAST_BODY_BYTES,
@@ -50,22 +50,22 @@ const REQUEST_LOOK_MS = 1_000;
 
 export interface ServerOptions extends Omit<RouteContext, "meshOf"> {
   readonly logger: Logger;
-  readonly bounds?: Partial<ServerBounds>;
+  readonly bounds?: Partial<ServerLimits>;
 }
 
 /** What a client has time and room for; defaults in fixed-bounds.ts. */
-export interface ServerBounds extends BodyPace, Omit<AnswerBudget, "maxBytes"> {
+export interface ServerLimits extends BodyPace, Omit<ResponseBudget, "maxBytes"> {
   readonly requestMs: number;
 }
 
-const BOUNDS: ServerBounds = {
+const BOUNDS: ServerLimits = {
   requestMs: REQUEST_TIMEOUT_MS,
   waitMs: BODY_WAIT_MS,
   patientBytes: SLOW_BODY_BYTES,
   leastBytes: LEAST_BODY_BYTES,
   lookMs: BODY_LOOK_MS,
-  stallMs: ANSWER_STALL_MS,
-  patienceMs: ANSWER_PATIENCE_MS,
+  stallMs: RESPONSE_STALL_MS,
+  waitLimitMs: RESPONSE_WAIT_LIMIT_MS,
 };
 
 /** The server, not listening yet. */
@@ -89,9 +89,9 @@ export function buildServer(options: ServerOptions): FastifyInstance {
     // What came in before the connection was closed is answered as ever.
     return503OnClosing: false,
     logger: false,
-    clientErrorHandler: answerClientError,
+    clientErrorHandler: respondToClientError,
     frameworkErrors: (error, request, reply) => {
-      answerError(error, request, reply, options.logger);
+      respondWithError(error, request, reply, options.logger);
     },
   });
   // Node.js drops what comes behind the 1,000th without a word; their bytes have a bound of their own.
@@ -103,10 +103,10 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   gateCalls(app, { ...access, mesh: config.mesh, certified, cookie });
   app.addHook("onRequest", requireQueryText);
   app.addHook("onRequest", forgetTypeOfNothing);
-  if (options.config.gateway.readOnly) app.addHook("onRequest", refuseChange);
+  if (options.config.gateway.readOnly) app.addHook("onRequest", rejectChange);
   readBodies(app);
-  boundBodies(app, { maxBytes, ...bounds });
-  boundAnswers(app, { maxBytes, ...bounds });
+  limitBodies(app, { maxBytes, ...bounds });
+  limitResponses(app, { maxBytes, ...bounds });
   app.addHook("onSend", (_request, reply, payload, done) => {
     // Kept open for another request, the connection would hold up the gateway's stop.
     if (options.stopping.aborted) reply.header("connection", "close");
@@ -118,10 +118,10 @@ export function buildServer(options: ServerOptions): FastifyInstance {
     if (!url.endsWith("*")) methods.add(url, [method].flat());
   });
   app.setErrorHandler((error, request, reply) => {
-    answerError(error, request, reply, options.logger);
+    respondWithError(error, request, reply, options.logger);
   });
   app.setNotFoundHandler((request, reply) => {
-    answerError(notFound(request, methods), request, reply, options.logger);
+    respondWithError(notFound(request, methods), request, reply, options.logger);
   });
   const metricsText = measureRequests(app, () => certificates?.expiresAtMs);
   const context = { ...options, meshOf: meshesOf(mesh) };
@@ -152,7 +152,7 @@ function forgetTypeOfNothing({ raw }: FastifyRequest, _reply: FastifyReply, done
   done();
 }
 
-function refuseChange(
+function rejectChange(
   request: FastifyRequest,
   _reply: FastifyReply,
   done: (error?: Error) => void,
@@ -178,7 +178,7 @@ function notFound(request: FastifyRequest, methods: MethodTable): HttpProblem {
   return new HttpProblem(405, "method_not_allowed", detail, { allow });
 }
 
-function answerError(
+function respondWithError(
   error: unknown,
   request: FastifyRequest,
   reply: FastifyReply,

@@ -2,7 +2,7 @@
 // shares an append message and a sync. Messages go to the transport, writes to the disk, and the rest of
 // what the core has ready to whoever holds the driver.
 import { setImmediate as nextTurn } from "node:timers/promises";
-import type { Happening, LogIndex, RaftCore, Ready, Write } from "./core/index.js";
+import type { RaftEvent, LogIndex, RaftCore, Ready, Write } from "./core/index.js";
 import { NodeStopped } from "./errors.js";
 import type { RaftTransport } from "./node-options.js";
 import type { DurableLog } from "./storage/durable-log.js";
@@ -14,7 +14,7 @@ export interface CoreDriverOptions {
   /** Told after each write that appended entries: the disk has the log up to there. */
   readonly onPersisted: (index: LogIndex) => void;
   /** Told before anything of the batch is sent: so it is noted before others can act on it. */
-  readonly onHappenings: (happenings: readonly Happening[]) => void;
+  readonly onRaftEvents: (happenings: readonly RaftEvent[]) => void;
   /** Told of each batch, its messages sent and its write under way. */
   readonly onReady: (ready: Ready) => void;
   /** The core found a broken promise, or the disk failed: called once, and `halt` is to follow. */
@@ -127,7 +127,7 @@ export class CoreDriver {
   }
 
   #handle(ready: Ready): void {
-    if (ready.happenings.length > 0) this.#options.onHappenings(ready.happenings);
+    if (ready.happenings.length > 0) this.#options.onRaftEvents(ready.happenings);
     if (ready.messages.length > 0) {
       this.#options.transport.send(ready.messages);
       this.#isSending = true;

@@ -11,7 +11,7 @@ export * from "./errors.js";
 export {
   foundFromState,
   type FoundState,
-  isHalfRefounded,
+  isRecoveryIncomplete,
   refound,
   type Remains,
   remainsOf,

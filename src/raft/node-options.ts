@@ -1,6 +1,6 @@
 // What a Raft node is given, with its defaults.
 import {
-  type Happening,
+  type RaftEvent,
   type LogIndex,
   logIndex,
   type Message,
@@ -66,7 +66,7 @@ export interface RaftNodeOptions {
    */
   readonly onQuorumOverdue?: () => void;
   /** Told what this server did in elections, and why, in order. */
-  readonly onHappenings?: (happenings: readonly Happening[]) => void;
+  readonly onRaftEvents?: (happenings: readonly RaftEvent[]) => void;
 }
 
 const KIB = 1024;
@@ -89,23 +89,23 @@ const DEFAULTS = {
   onSnapshotFailed: () => undefined,
   onPersisted: () => undefined,
   onQuorumOverdue: () => undefined,
-  onHappenings: () => undefined,
+  onRaftEvents: () => undefined,
 } as const;
 
 /** The options with every default resolved. */
 export interface RaftNodeConfig extends Required<RaftNodeOptions> {
   readonly snapshots: Required<SnapshotPolicy>;
   /** That a read, or a transfer, is given. */
-  readonly patienceMs: number;
+  readonly waitLimitMs: number;
 }
 
 /** Election timeouts that a read, or a transfer, is given. */
-const PATIENCE_TIMEOUTS = 4;
+const WAIT_LIMIT_TIMEOUTS = 4;
 
 export function resolveNodeOptions(options: RaftNodeOptions): RaftNodeConfig {
   const snapshots = { ...SNAPSHOT_DEFAULTS, ...options.snapshots };
   const config = { ...DEFAULTS, ...options, snapshots };
-  return { ...config, patienceMs: PATIENCE_TIMEOUTS * config.electionTicks * config.tickMs };
+  return { ...config, waitLimitMs: WAIT_LIMIT_TIMEOUTS * config.electionTicks * config.tickMs };
 }
 
 /** The core begins behind the snapshot on disk: until that is restored, what it hands out waits. */

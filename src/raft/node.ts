@@ -46,7 +46,7 @@ export class RaftNode {
 
   constructor(options: RaftNodeOptions) {
     const config = resolveNodeOptions(options);
-    const { log, stateMachine, transport, onPersisted, onHappenings } = config;
+    const { log, stateMachine, transport, onPersisted, onRaftEvents } = config;
     this.#config = config;
     this.#slack = new TimeoutSlack(config.tickMs, config.electionTicks);
     const core = new RaftCore(coreOptionsOf(config));
@@ -56,7 +56,7 @@ export class RaftNode {
       this.#halt();
       config.onFatal(error);
     };
-    const told = { onPersisted, onHappenings, onFatal, onReady: this.#handle.bind(this) };
+    const told = { onPersisted, onRaftEvents, onFatal, onReady: this.#handle.bind(this) };
     this.#driver = new CoreDriver({ core, log, transport, ...told });
     this.#applier = new Applier({
       log,
@@ -72,7 +72,7 @@ export class RaftNode {
       policy: config.snapshots,
       applier: this.#applier,
       core,
-      onHappenings,
+      onRaftEvents,
       onFailed: config.onSnapshotFailed,
       onFatal,
     });
@@ -173,7 +173,7 @@ export class RaftNode {
     if (this.#driver.isStopped) throw new NodeStopped();
     const read = this.#reads.add(
       (requestId) => this.#driver.guard(() => this.#core.readIndex(requestId)),
-      performance.now() + this.#config.patienceMs + this.#slack.slackMs,
+      performance.now() + this.#config.waitLimitMs + this.#slack.slackMs,
     );
     this.#driver.schedule();
     return read;
@@ -187,10 +187,10 @@ export class RaftNode {
     const result = this.#driver.guard(() => this.#core.transferLeadership(to));
     if (result.kind === "refused") throw new ProposalRefused(result.reason, result.leader);
     this.#driver.schedule();
-    const { id, patienceMs } = this.#config;
+    const { id, waitLimitMs } = this.#config;
     return this.#softStates.next(({ leader }) => (leader === id ? undefined : leader), {
-      atMs: performance.now() + patienceMs,
-      error: new TransferFailed(`${result.to} did not take over in ${patienceMs} ms`),
+      atMs: performance.now() + waitLimitMs,
+      error: new TransferFailed(`${result.to} did not take over in ${waitLimitMs} ms`),
     });
   }
 

@@ -1,5 +1,5 @@
 // Proposals and reads that wait for the log.
-import type { Entry, LogIndex, NodeId, ProposalRefusal, Term, ReadReady } from "./core/index.js";
+import type { Entry, LogIndex, NodeId, ProposalRejection, Term, ReadReady } from "./core/index.js";
 import { ProposalLost, NoLeader } from "./errors.js";
 
 // Proposals of this leader that wait for their commit, by index.
@@ -14,7 +14,7 @@ export type Proposal =
     }
   | {
       readonly kind: "refused";
-      readonly reason: ProposalRefusal | "stopped";
+      readonly reason: ProposalRejection | "stopped";
       readonly leader: NodeId | undefined;
     };
 

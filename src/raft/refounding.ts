@@ -81,7 +81,7 @@ export async function refound(
  * Whether a folder was left half way when it was refounded: it is of the new cluster, which it has not begun.
  * Its server must not start: what it knows of is the old one's members.
  */
-export function isHalfRefounded({ identity, hardState }: RaftStorage): boolean {
+export function isRecoveryIncomplete({ identity, hardState }: RaftStorage): boolean {
   return hardState.term < (identity?.beginsAtTerm ?? 0);
 }
 

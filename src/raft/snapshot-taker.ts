@@ -3,7 +3,7 @@
 import { entryBytes } from "./core/log-tail.js";
 import {
   type Entry,
-  type Happening,
+  type RaftEvent,
   invariant,
   type LogIndex,
   logIndex,
@@ -31,7 +31,7 @@ export interface SnapshotTakerParts {
     status(): { readonly peers: readonly { readonly snapshotOffset: number | undefined }[] };
   };
   /** Told of each that is taken. */
-  readonly onHappenings: (happenings: readonly Happening[]) => void;
+  readonly onRaftEvents: (happenings: readonly RaftEvent[]) => void;
   /** The state machine could not give one. */
   readonly onFailed: (error: unknown) => void;
   /** The disk failed, or a promise was broken. */
@@ -164,7 +164,7 @@ export class SnapshotTaker {
     const content = watched(snapshot.content, signal, (error) => failures.push(error));
     try {
       const meta = await log.saveSnapshot({ index, term, membership }, content);
-      this.#parts.onHappenings([{ kind: "snapshot", term, index, received: false }]);
+      this.#parts.onRaftEvents([{ kind: "snapshot", term, index, received: false }]);
       return { kind: "taken", meta };
     } catch (error) {
       if (failures.length === 0) throw error;

@@ -17,7 +17,7 @@ export const chromiumPath = (process.env["PATH"] ?? "")
 const RULES = ["wcag2a", "wcag2aa", "wcag21aa", "wcag22aa", "best-practice"];
 
 /** Within which anything that is to be seen has to show, also on a machine that is busy. */
-export const PATIENCE_MS = 30_000;
+export const WAIT_LIMIT_MS = 30_000;
 
 export class DashboardBrowser {
   readonly #browser: Browser;
@@ -34,7 +34,7 @@ export class DashboardBrowser {
       executablePath: chromiumPath ?? "chromium",
       // Chromium has no sandbox for root, and containers little shared memory.
       args: ["--no-sandbox", "--disable-dev-shm-usage"],
-      timeout: PATIENCE_MS,
+      timeout: WAIT_LIMIT_MS,
     });
     return new DashboardBrowser(browser, address);
   }
@@ -53,7 +53,7 @@ export class DashboardBrowser {
       acceptDownloads: true,
       ...options,
     });
-    context.setDefaultTimeout(PATIENCE_MS);
+    context.setDefaultTimeout(WAIT_LIMIT_MS);
     return new DashboardWindow(await context.newPage(), this.#address);
   }
 

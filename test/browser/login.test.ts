@@ -1,7 +1,7 @@
 // Logging in to the dashboard of a mesh with tokens: what somebody may not do is not offered.
 import { afterAll, describe, expect, test } from "vitest";
 import { TestTokens } from "../support/tokens.js";
-import { chromiumPath, PATIENCE_MS, showMesh } from "./dashboard-page.js";
+import { chromiumPath, WAIT_LIMIT_MS, showMesh } from "./dashboard-page.js";
 
 const tokens = new TestTokens();
 const reader = tokens.add("reader", "read");
@@ -47,7 +47,7 @@ describe.skipIf(chromiumPath === undefined)(
         await page.getByRole("link", { name: "Submit a task" }).waitFor();
         await window.close();
       },
-      PATIENCE_MS * 4,
+      WAIT_LIMIT_MS * 4,
     );
 
     test(
@@ -68,7 +68,7 @@ describe.skipIf(chromiumPath === undefined)(
           await window.close();
         }
       },
-      PATIENCE_MS * 4,
+      WAIT_LIMIT_MS * 4,
     );
 
     test("a session changes nothing for the page of somebody else", async () => {

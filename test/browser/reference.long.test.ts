@@ -2,7 +2,7 @@
 import type { Locator } from "playwright-core";
 import { expect, onTestFinished, test } from "vitest";
 import { FakeMesh } from "../gateway/fake-mesh.js";
-import { chromiumPath, DashboardBrowser, PATIENCE_MS } from "./dashboard-page.js";
+import { chromiumPath, DashboardBrowser, WAIT_LIMIT_MS } from "./dashboard-page.js";
 
 test.skipIf(chromiumPath === undefined)(
   "/docs shows every call and contacts only its gateway (needs chromium)",
@@ -43,5 +43,5 @@ test.skipIf(chromiumPath === undefined)(
     expect([...origins]).toEqual([url]);
     await window.close();
   },
-  4 * PATIENCE_MS,
+  4 * WAIT_LIMIT_MS,
 );

@@ -73,7 +73,7 @@ export class FakeOverview {
     this.#tell("frame", this.#frame);
   }
 
-  tellHappening(text: string): void {
+  emitEvent(text: string): void {
     const happening: MeshHappening = { id: "", atMs: Date.UTC(2030, 0, 1), text };
     this.#tell("happening", happening);
   }

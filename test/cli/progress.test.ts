@@ -26,7 +26,7 @@ const url = (): string => {
   const address = server.address();
   return `http://127.0.0.1:${typeof address === "object" ? address?.port : ""}`;
 };
-const answerWith = async (body: unknown): Promise<void> => {
+const respondWith = async (body: unknown): Promise<void> => {
   const response = await waitFor("it is asked", () => asked.shift());
   response.writeHead(200, { "content-type": "application/json" });
   response.end(JSON.stringify(body));
@@ -57,11 +57,11 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
 
   test("the count of changed tasks moves, and only the answer stays", async () => {
     run(dropAll());
-    await answerWith({ count: 1_000, nextCursor: "a" });
+    await respondWith({ count: 1_000, nextCursor: "a" });
     await terminal.shows(/^1,000 tasks dropped {2}\d+ s/m);
-    await answerWith({ count: 500, nextCursor: "b" });
+    await respondWith({ count: 500, nextCursor: "b" });
     await terminal.shows(/^1,500 tasks dropped {2}\d+ s/m);
-    await answerWith({ count: 1, nextCursor: null });
+    await respondWith({ count: 1, nextCursor: null });
 
     expect(await terminal.ended).toBe(0);
     expect(terminal.text).toMatch(/^1501 dropped$/m);
@@ -70,7 +70,7 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
 
   test("nothing of it is left where the command is interrupted, which it tells the shell", async () => {
     run(dropAll());
-    await answerWith({ count: 1_000, nextCursor: "a" });
+    await respondWith({ count: 1_000, nextCursor: "a" });
     await terminal.shows("1,000 tasks dropped");
 
     terminal.type("\u0003");
@@ -101,7 +101,7 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
 
   test("TERM=dumb has none of it", async () => {
     run(dropAll(), { TERM: "dumb" });
-    await answerWith({ count: 1_000, nextCursor: null });
+    await respondWith({ count: 1_000, nextCursor: null });
 
     expect(await terminal.ended).toBe(0);
     expect(terminal.bytes).not.toContain("\u001b");
@@ -110,8 +110,8 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
 
 test("a pipe has the answer alone", async () => {
   const end = ended(startCli(dropAll()));
-  await answerWith({ count: 1_000, nextCursor: "a" });
-  await answerWith({ count: 1, nextCursor: null });
+  await respondWith({ count: 1_000, nextCursor: "a" });
+  await respondWith({ count: 1, nextCursor: null });
 
   expect(await end).toEqual({ code: 0, stdout: "1001 dropped\n", stderr: "" });
 });

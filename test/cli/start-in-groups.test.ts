@@ -110,7 +110,7 @@ describe("children that start in groups", () => {
   });
 
   test("are not held up for ever by a group that does not run: it may wait for a later one", async () => {
-    const { children, outcome, names, progress } = begin(4, { patienceMs: 1 });
+    const { children, outcome, names, progress } = begin(4, { waitLimitMs: 1 });
 
     await vi.waitFor(() => expect(names()).toHaveLength(4));
     for (const child of children) child.becomeReady();

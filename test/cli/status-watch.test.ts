@@ -32,7 +32,7 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
     expect(first).toMatch(/^mail +paused +7 +1 /m);
 
     await followed();
-    gateway.tellHappening("n2 won term 4 with 2 of 3 votes and leads");
+    gateway.emitEvent("n2 won term 4 with 2 of 3 votes and leads");
     const nodes = [meshNode("n1", { role: "unknown", state: "silent", silentForMs: 2_000 })];
     gateway.tellFrame({ term: 4, leaderId: "n2", nodes });
 
@@ -148,7 +148,7 @@ describe("status --watch in a pipe", () => {
         entriesPerSecond: 0,
       },
     });
-    gateway.tellHappening("n2 won term 4 with 2 of 3 votes and leads");
+    gateway.emitEvent("n2 won term 4 with 2 of 3 votes and leads");
     gateway.tellFrame({ term: 4, leaderId: "n2" });
 
     await waitFor("the change is shown", () => text.includes("term 4, n2 leads"));

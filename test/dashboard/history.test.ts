@@ -25,7 +25,7 @@ describe("what is kept", () => {
 
     for (let minute = 0; minute <= 60; minute += 1) {
       history.addFrame(frame(T + minute * 60_000), 100);
-      history.addHappening(happening(T + minute * 60_000 + 1));
+      history.addEvent(happening(T + minute * 60_000 + 1));
     }
 
     expect(history.frames()).toHaveLength(10);
@@ -35,9 +35,9 @@ describe("what is kept", () => {
   test("is not told twice by another gateway", () => {
     const history = new History();
     history.addFrame(frame(T), 100);
-    history.addHappening(happening(T));
+    history.addEvent(happening(T));
 
-    history.addHappening(happening(T - 5, {}, "other"));
+    history.addEvent(happening(T - 5, {}, "other"));
     history.addFrame(frame(T, {}, "other"), 100);
     history.addFrame(frame(T + 1, {}, "other"), 100);
 
@@ -58,7 +58,7 @@ describe("what is kept", () => {
   test("has a time of its own for each happening", () => {
     const history = new History();
 
-    for (let time = 0; time < 3; time += 1) history.addHappening(happening(T + 0.123));
+    for (let time = 0; time < 3; time += 1) history.addEvent(happening(T + 0.123));
 
     const times = history.happenings.map(({ atMs }) => atMs);
     expect(new Set(times).size).toBe(3);
@@ -69,9 +69,9 @@ describe("what is kept", () => {
 test("each step of an election has its own picture, though all of it is over within one frame", () => {
   const history = new History();
   history.addFrame(frame(T), 100);
-  history.addHappening(happening(T + 1_000, { kind: "pre-vote" }));
-  history.addHappening(happening(T + 1_010, { kind: "campaign" }));
-  history.addHappening(happening(T + 1_020, { kind: "leader" }));
+  history.addEvent(happening(T + 1_000, { kind: "pre-vote" }));
+  history.addEvent(happening(T + 1_010, { kind: "campaign" }));
+  history.addEvent(happening(T + 1_020, { kind: "leader" }));
   // By the gateway's clock it was built before the node says that it won.
   const leads = { leaderId: "n1", term: 2, nodes: [{ id: "n1", role: "leader", term: 2 }] };
   history.addFrame(frame(T + 1_005, leads as unknown as Partial<Frame>), 100);
@@ -85,10 +85,10 @@ test("each step of an election has its own picture, though all of it is over wit
 
 test("what happens while a mesh starts is drawn onto the oldest frame", () => {
   const history = new History();
-  for (const atMs of [T, T + 700]) history.addHappening(happening(atMs, { kind: "lease-gained" }));
+  for (const atMs of [T, T + 700]) history.addEvent(happening(atMs, { kind: "lease-gained" }));
   history.addFrame(frame(T + 300), 100);
 
-  history.addHappening(happening(T + 1_400, { kind: "process", facts: { kind: "killed" } }));
+  history.addEvent(happening(T + 1_400, { kind: "process", facts: { kind: "killed" } }));
 
   expect(history.frameAt(T + 1_400)?.nodes[0]?.state).toBe("stopped");
   expect(history.frameAt(T + 1_300)?.nodes[0]?.state).toBe("active");

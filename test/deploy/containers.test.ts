@@ -7,10 +7,10 @@ import { waitFor } from "../support/wait-for.js";
 import { composeServices, SERVICES, startService } from "./compose-services.js";
 import { Network } from "./network.js";
 
-const PATIENCE_MS = 60_000;
+const WAIT_LIMIT_MS = 60_000;
 const services = composeServices("compose.yaml");
 
-describe("the services of compose.yaml", { timeout: 2 * PATIENCE_MS }, () => {
+describe("the services of compose.yaml", { timeout: 2 * WAIT_LIMIT_MS }, () => {
   const network = new Network(SERVICES);
   let missing: string;
   beforeAll(async () => {
@@ -33,7 +33,7 @@ describe("the services of compose.yaml", { timeout: 2 * PATIENCE_MS }, () => {
         const active = workers.filter(({ state }) => state === "active");
         return active.length === 3 && active;
       },
-      PATIENCE_MS,
+      WAIT_LIMIT_MS,
     );
   const runTask = () =>
     waitFor("a task completes", async () => {

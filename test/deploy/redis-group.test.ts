@@ -17,7 +17,7 @@ const PODS = ["redis-0", "redis-1", "redis-2"];
 const UNSECURED = { tls: { insecure: true }, access: {} };
 const PASSWORD = "secret";
 /** A sentinel that had to stand still for 2 s judges nothing for 30 s. */
-const PATIENCE_MS = 100_000;
+const WAIT_LIMIT_MS = 100_000;
 
 test("a server starts on a new volume before any sentinel", () => {
   const cwd = mkdtempSync(path.join(tmpdir(), "taskmesh-volume-"));
@@ -31,7 +31,7 @@ test("a server starts on a new volume before any sentinel", () => {
   expect(String(output)).toContain("--replicaof redis-0.redis 6379");
 });
 
-describe("the Redis of production", { timeout: 3 * PATIENCE_MS }, () => {
+describe("the Redis of production", { timeout: 3 * WAIT_LIMIT_MS }, () => {
   const network = new Network([...PODS.map((pod) => `${pod}.redis`), "node-0", "gateway"]);
   let missing: string;
   beforeAll(async () => {
@@ -101,7 +101,7 @@ describe("the Redis of production", { timeout: 3 * PATIENCE_MS }, () => {
         );
         return answers.every((answer) => /status=ok,.*slaves=2,sentinels=3/.test(answer));
       },
-      PATIENCE_MS,
+      WAIT_LIMIT_MS,
     );
 
   /** Lists of tasks are read from Redis alone. */
@@ -112,7 +112,7 @@ describe("the Redis of production", { timeout: 3 * PATIENCE_MS }, () => {
         const { tasks } = await network.cli<{ tasks: TaskView[] }>("tasks");
         return tasks.some((task) => task.id === id && task.status === "completed");
       },
-      PATIENCE_MS,
+      WAIT_LIMIT_MS,
     );
 
   test("is followed by the mesh when its primary dies", async () => {

@@ -7,7 +7,7 @@ import { waitFor } from "../support/wait-for.js";
 import { composeServices, SERVICES, startService } from "./compose-services.js";
 import { Network } from "./network.js";
 
-const PATIENCE_MS = 120_000;
+const WAIT_LIMIT_MS = 120_000;
 const MOUNT = "/certificates";
 
 const services = composeServices("compose.yaml", "deploy/compose/tls.yaml");
@@ -16,7 +16,7 @@ let missing: string;
 beforeAll(async () => {
   buildCli();
   missing = await network.prepare();
-}, PATIENCE_MS);
+}, WAIT_LIMIT_MS);
 afterAll(() => network.remove());
 
 test(
@@ -52,10 +52,10 @@ test(
         );
         return ok && (JSON.parse(output) as TaskView);
       },
-      PATIENCE_MS,
+      WAIT_LIMIT_MS,
     );
     expect(task.status).toBe("completed");
     expect((await submit("http://gateway:5000")).ok).toBe(false);
   },
-  2 * PATIENCE_MS,
+  2 * WAIT_LIMIT_MS,
 );

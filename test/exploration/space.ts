@@ -190,8 +190,8 @@ export class Space {
       this.trail.push({ at, step });
       const before = state.length;
       const transition = this.#transition(state, at, step);
-      const isAnswer = transition.next === state[at] && transition.sent.length > 0;
-      if (isAnswer && this.#judge(state, at, transition) === state[this.size]) {
+      const isResponse = transition.next === state[at] && transition.sent.length > 0;
+      if (isResponse && this.#judge(state, at, transition) === state[this.size]) {
         for (const sent of transition.sent) {
           if (!state.includes(sent, this.size + 2) && !this.#isSpent(sent, state)) state.push(sent);
         }

@@ -18,7 +18,7 @@ export function listenerOf({ core, disk }: Server): Listener {
 }
 
 /**
- * - An answer of a former term is ignored (`answerStale` in step.ts), but for the refusal of a pre-vote,
+ * - An answer of a former term is ignored (`respondToStale` in step.ts), but for the refusal of a pre-vote,
  *   and terms on disk do not go back.
  * - An answer to a candidate (a leader) of a term is ignored by who is none in it (`handleVoteResponse`,
  *   `progressOf`), and only who begins a term campaigns in it, or leads it after that.

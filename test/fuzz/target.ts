@@ -26,7 +26,7 @@ export class Nonsense extends Error {
 type ErrorClass = abstract new (...args: never[]) => Error;
 
 /** Runs `call`, which may throw errors of these classes and no others. */
-export function mayRefuse<T>(call: () => T, ...classes: readonly ErrorClass[]): T | undefined {
+export function mayReject<T>(call: () => T, ...classes: readonly ErrorClass[]): T | undefined {
   try {
     return call();
   } catch (error) {

@@ -11,7 +11,7 @@ afterAll(() => mesh.close());
 beforeEach(() => mesh.tasks.clear());
 
 describe("POST /tasks/batch", () => {
-  afterEach(() => mesh.node("n1").refusalOfType.clear());
+  afterEach(() => mesh.node("n1").rejectionOfType.clear());
   const batch = (payload: string, contentType = "application/json") =>
     mesh.app.inject({
       method: "POST",
@@ -21,7 +21,7 @@ describe("POST /tasks/batch", () => {
     });
 
   it("keeps the good items and refuses each bad one alone, in order", async () => {
-    mesh.node("n1").refusalOfType.set("alien", problem("unknown_type", 422, { field: "type" }));
+    mesh.node("n1").rejectionOfType.set("alien", problem("unknown_type", 422, { field: "type" }));
 
     const response = await batch(
       JSON.stringify([

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import fastify, { type FastifyInstance } from "fastify";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { boundBodies } from "../../src/gateway/http/body-budget.js";
+import { limitBodies } from "../../src/gateway/http/body-budget.js";
 import { HttpProblem } from "../../src/gateway/http/problem.js";
 
 const KIB = 1024;
@@ -23,7 +23,7 @@ async function serve(maxBytes: number, waitMs = 60_000, pace = PATIENT): Promise
   app.setErrorHandler((error, _request, reply) => {
     void reply.code(error instanceof HttpProblem ? error.status : 500).send();
   });
-  boundBodies(app, { maxBytes, waitMs, ...pace });
+  limitBodies(app, { maxBytes, waitMs, ...pace });
   app.get("/ping", () => "pong");
   app.post<{ Params: { name: string } }>("/:name", async ({ params }) => {
     read.push(params.name);

@@ -294,14 +294,14 @@ describe("a node's refusal", () => {
   ])("%s is passed on as %i", async (code, status, retryAfterMs, retryAfter) => {
     mesh
       .node("n1")
-      .refusalOfType.set("process", problem(code, status, { field: "type", retryAfterMs }));
+      .rejectionOfType.set("process", problem(code, status, { field: "type", retryAfterMs }));
 
     const { is, headers, body } = await submit({ type: "process" });
 
     expect(is).toEqual([status, code]);
     expect(body["field"]).toBe("type");
     expect(headers["retry-after"]).toBe(retryAfter);
-    mesh.node("n1").refusalOfType.clear();
+    mesh.node("n1").rejectionOfType.clear();
   });
 
   it("of a whole call is passed on", async () => {

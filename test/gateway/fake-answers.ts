@@ -5,7 +5,7 @@ import { Problem } from "../../src/gen/mesh/v1/task_service.js";
 
 export type Callback = (error: Partial<ServiceError> | null, response?: unknown) => void;
 
-export class Refusal extends Error {
+export class Rejection extends Error {
   constructor(readonly problem: Problem) {
     super(problem.message);
   }
@@ -24,7 +24,7 @@ export function problem(code: string, httpStatus: number, more: Partial<Problem>
 }
 
 export function refuse(code: string, httpStatus: number): never {
-  throw new Refusal(problem(code, httpStatus));
+  throw new Rejection(problem(code, httpStatus));
 }
 
 /** A handler whose function answers, throws, or returns undefined to answer never. */
@@ -38,7 +38,7 @@ export function answer(callback: Callback, handle: () => unknown): void {
     const response = handle();
     if (response !== undefined) callback(null, response);
   } catch (error) {
-    if (!(error instanceof Refusal)) {
+    if (!(error instanceof Rejection)) {
       callback({ code: status.INVALID_ARGUMENT, details: String(error) });
       return;
     }

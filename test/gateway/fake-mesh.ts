@@ -5,7 +5,7 @@ import { configSchema } from "../../src/platform/config/schema.js";
 import type { NodeRecord } from "../../src/platform/discovery/records.js";
 import { MeshClient } from "../../src/rpc/calls/mesh-client.js";
 import { Overview } from "../../src/gateway/overview/overview.js";
-import { buildServer, type ServerBounds, type ServerOptions } from "../../src/gateway/server.js";
+import { buildServer, type ServerLimits, type ServerOptions } from "../../src/gateway/server.js";
 import type { Task } from "../../src/gen/mesh/v1/task.js";
 import type { OwnLinks } from "../../src/rpc/links/own-links.js";
 import { FakeNode } from "./fake-node.js";
@@ -22,7 +22,7 @@ export interface FakeMeshOptions {
     readonly bodiesBytes?: number;
     readonly batchBodyBytes?: number;
   };
-  readonly bounds?: Partial<ServerBounds>;
+  readonly bounds?: Partial<ServerLimits>;
   readonly readOnly?: boolean;
   /** Who may call it. Default: everybody. */
   readonly access?: ServerOptions["access"];

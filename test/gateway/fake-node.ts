@@ -39,7 +39,7 @@ import {
 } from "../../src/gen/mesh/v1/task_service.js";
 import type { ListTaskLogsRequest } from "../../src/gen/mesh/v1/task_log.js";
 import { WhyTaskResponse } from "../../src/gen/mesh/v1/task_why.js";
-import { answer, type Callback, Refusal, refuse, unary } from "./fake-answers.js";
+import { answer, type Callback, Rejection, refuse, unary } from "./fake-answers.js";
 import { payloadText } from "../../src/wire/payload.js";
 
 /** A message of a watch with nothing in it. */
@@ -77,7 +77,7 @@ export class FakeNode {
   workerState = WorkerState.ACTIVE;
   /** Refuses the next change of a task (cancel, retry, drain, transfer, list). */
   refusal: Problem | undefined;
-  refusalOfType = new Map<string, Problem>();
+  rejectionOfType = new Map<string, Problem>();
   readonly #server = new Server();
   port = 0;
 
@@ -135,7 +135,7 @@ export class FakeNode {
       },
       listTasks: unary((request: ListTasksRequest) => {
         this.lists.push(request);
-        this.#refuseOnce();
+        this.#rejectOnce();
         return { tasks: [...this.tasks.values()], nextCursor: "next", searched: 1 };
       }),
       listTaskLogs: unary((request: ListTaskLogsRequest) => {
@@ -185,18 +185,18 @@ export class FakeNode {
         return { workers, logTime: this.logTime };
       }),
       transferLeadership: unary(({ to }: { to: string }) => {
-        this.#refuseOnce();
+        this.#rejectOnce();
         return { leaderId: to === "" ? "n2" : to, term: this.term + 1 };
       }),
       drainWorker: unary(({ id }: { id: string }) => {
-        this.#refuseOnce();
+        this.#rejectOnce();
         return { worker: { ...this.#worker(id, this.address), state: WorkerState.DRAINING } };
       }),
     };
   }
 
   #keep(item: SubmitTaskRequest, resend: boolean): SubmitTaskResult {
-    const refused = this.refusalOfType.get(item.type);
+    const refused = this.rejectionOfType.get(item.type);
     if (refused !== undefined) return { outcome: { $case: "refused", value: refused } };
     const known = [...(item.idempotencyKey === "" ? [] : this.tasks.values())].find(
       (task) => task.idempotencyKey === item.idempotencyKey,
@@ -214,7 +214,7 @@ export class FakeNode {
     to: TaskStatus,
   ): { task: Task } | undefined {
     this.#checkLeads();
-    this.#refuseOnce();
+    this.#rejectOnce();
     const known = this.operations.get(operation?.id ?? "");
     if (known !== undefined) return { task: known };
     const task = this.#find(id);
@@ -230,10 +230,10 @@ export class FakeNode {
     return this.tasks.get(id) ?? refuse("not_found", 404);
   }
 
-  #refuseOnce(): void {
+  #rejectOnce(): void {
     const { refusal } = this;
     this.refusal = undefined;
-    if (refusal !== undefined) throw new Refusal(refusal);
+    if (refusal !== undefined) throw new Rejection(refusal);
   }
 
   #checkLeads(): void {

@@ -1,6 +1,6 @@
 // The overview's parts: happenings of several nodes in one order, what is remembered, and what a frame shows.
 import { describe, expect, test } from "vitest";
-import type { FrameContent, HappeningContent } from "../../src/contract/resources/overview.js";
+import type { FrameContent, EventContent } from "../../src/contract/resources/overview.js";
 import { leadershipOf } from "../../src/gateway/overview/build-frame.js";
 import { differences } from "../../src/gateway/overview/differences.js";
 import { TaskRates } from "../../src/gateway/overview/overview.js";
@@ -12,7 +12,7 @@ import { FakeMesh } from "./fake-mesh.js";
 const NOBODY = NodeStanding.decode(new Uint8Array());
 const LATER = Number.POSITIVE_INFINITY;
 
-function happened(atMs: number, text = String(atMs)): HappeningContent {
+function happened(atMs: number, text = String(atMs)): EventContent {
   const telling = { kind: "process", text, concept: null, section: null, facts: {} } as const;
   return { atMs, nodeId: null, term: null, ...telling };
 }
@@ -77,7 +77,7 @@ describe("what is remembered", () => {
 
   test("goes on behind an id of this gateway, and begins anew behind one of another", async () => {
     const timeline = new Timeline();
-    for (const atMs of [1, 2, 3]) timeline.addHappening(happened(Date.now() + atMs));
+    for (const atMs of [1, 2, 3]) timeline.addEvent(happened(Date.now() + atMs));
     const [first, ...others] = await read(timeline);
 
     expect(await read(timeline, first)).toEqual(others);
@@ -97,7 +97,7 @@ describe("what is remembered", () => {
   test("is handed over in pieces: who reads slowly has little kept for it", async () => {
     const timeline = new Timeline();
     const text = "x".repeat(40_000);
-    for (let at = 0; at < 3; at += 1) timeline.addHappening({ ...happened(Date.now()), text });
+    for (let at = 0; at < 3; at += 1) timeline.addEvent({ ...happened(Date.now()), text });
     const pieces: string[] = [];
     for await (const piece of timeline.follow(undefined, new AbortController().signal)) {
       if (pieces.push(piece) === 2) break;
@@ -108,8 +108,8 @@ describe("what is remembered", () => {
 
   test("is what happened within ten minutes", async () => {
     const timeline = new Timeline();
-    timeline.addHappening(happened(Date.now() - 700_000));
-    timeline.addHappening(happened(Date.now()));
+    timeline.addEvent(happened(Date.now() - 700_000));
+    timeline.addEvent(happened(Date.now()));
 
     expect(await read(timeline)).toHaveLength(1);
   });

@@ -94,7 +94,7 @@ test("a large answer of which nothing is taken is cut off", async () => {
 });
 
 test("answers that are too much together give way to new ones, the eldest first", async () => {
-  const url = await listening({ limits: { bodiesBytes: 20 * MIB }, bounds: { patienceMs: 0 } });
+  const url = await listening({ limits: { bodiesBytes: 20 * MIB }, bounds: { waitLimitMs: 0 } });
   const eldest = await batchUnread(url);
   await vi.waitFor(() => expect(mesh?.tasks.size).toBe(24), 10_000);
   const next = await batchUnread(url);

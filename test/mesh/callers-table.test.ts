@@ -7,7 +7,7 @@ import { httpRight } from "../../src/contract/operations.js";
 import { grpcMethods } from "../../src/cli/connect/grpc-call.js";
 import { type Holder, readCertificates } from "../../src/security/tls/certificate-files.js";
 import { type Fetch, gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
-import { answerTo, channelWith } from "../support/answered-calls.js";
+import { responseTo, channelWith } from "../support/answered-calls.js";
 import { TestCertificates } from "../support/certificates.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { TestTokens } from "../support/tokens.js";
@@ -74,7 +74,7 @@ describe("a mesh with certificates and tokens", () => {
         const channel = channelWith(holder && certificates, holder);
         const metadata = new Metadata();
         if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
-        const answer = await answerTo(mesh.addressOf("n1"), path, channel, metadata);
+        const answer = await responseTo(mesh.addressOf("n1"), path, channel, metadata);
         return [who, answer === "RESOURCE_EXHAUSTED" ? "UNAUTHENTICATED" : answer] as const;
       });
       seen[path] = Object.fromEntries(await Promise.all(answers));
@@ -145,7 +145,7 @@ describe("a mesh with certificates and tokens", () => {
       if (token !== undefined) metadata.set("authorization", `Bearer ${token}`);
       for (const [key, value] of Object.entries(said)) metadata.set(key, value);
       const channel = channelWith(holder && certificates, holder);
-      return answerTo(mesh.addressOf("n1"), path, channel, metadata);
+      return responseTo(mesh.addressOf("n1"), path, channel, metadata);
     };
     const named = (role: string) => ({
       "taskmesh-caller": encodeURIComponent(JSON.stringify({ name: "eve", grants: [{ role }] })),
@@ -171,7 +171,7 @@ describe("a mesh with certificates and tokens", () => {
       const metadata = new Metadata();
       metadata.set("authorization", `Bearer ${token}`);
       const path = "mesh.v1.TaskService/GetTask";
-      return answerTo(mesh.addressOf("n1"), path, channelWith(undefined), metadata);
+      return responseTo(mesh.addressOf("n1"), path, channelWith(undefined), metadata);
     };
     const wrong = `taskmesh_000000000000_${"A".repeat(43)}`;
 

@@ -2,7 +2,7 @@
 import { randomUUID } from "node:crypto";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { OpenApi } from "../gateway/openapi/open-api.js";
-import { differenceFrom, type SeenAnswer } from "../gateway/openapi/description-check.js";
+import { differenceFrom, type SeenResponse } from "../gateway/openapi/description-check.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
@@ -18,7 +18,7 @@ const LEFT_OUT = ["GET /events", "POST /chaos/nodes/{id}"];
 const LAST = "POST /workers/{id}/drain";
 
 /** An answer that is none of "try again": on a busy machine leaders change. */
-async function ask(call: string, path: string, body?: unknown): Promise<SeenAnswer> {
+async function ask(call: string, path: string, body?: unknown): Promise<SeenResponse> {
   const [method = ""] = call.split(" ");
   const headers: Record<string, string> = { accept: "application/json" };
   if (body !== undefined) headers["content-type"] = "application/json";

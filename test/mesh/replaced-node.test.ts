@@ -29,7 +29,7 @@ async function replace(id: string): Promise<string> {
 }
 
 /** What the leader says to a call of the node that it was at first. */
-async function answerToOld(id: string, leader: string): Promise<unknown> {
+async function responseToOld(id: string, leader: string): Promise<unknown> {
   const node = { nodeId: id, incarnation: 0 };
   const pool = new ClientPool({ caller: { mesh: "test", meshId: () => undefined, node } });
   const { cluster } = pool.at(mesh.addressOf(leader));
@@ -57,7 +57,7 @@ test("the disk of a node that was replaced makes no majority, and is told why", 
   await mesh.stopNode(replaced);
   await startOld(replaced);
   const leader = await mesh.leader();
-  expect(await answerToOld(replaced, leader)).toMatchObject({
+  expect(await responseToOld(replaced, leader)).toMatchObject({
     code: "wrong_node",
     message: expect.stringContaining(
       `another ${replaced} has replaced the caller in the mesh`,

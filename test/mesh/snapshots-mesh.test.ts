@@ -11,7 +11,7 @@ import { stateOf } from "../support/queue-fixtures.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
-const PATIENCE_MS = 60_000;
+const WAIT_LIMIT_MS = 60_000;
 
 let mesh: TestMesh;
 afterEach(() => mesh.close(), 60_000);
@@ -31,7 +31,7 @@ async function compacted(...ids: readonly string[]): Promise<void> {
           !files.includes("log-000000000001") && files.some((name) => name.startsWith("snapshot-"))
         );
       },
-      PATIENCE_MS,
+      WAIT_LIMIT_MS,
     );
   }
 }
@@ -73,7 +73,7 @@ async function allEndedOnce(ids: ReadonlySet<string>): Promise<void> {
       if (done < ids.size) throw new Error(`${done} of ${ids.size}`);
       return true;
     },
-    PATIENCE_MS,
+    WAIT_LIMIT_MS,
   );
   await waitFor("Redis shows nothing unfinished", async () => {
     const { pending, running, scheduled } = await mesh.http.counts();
@@ -103,7 +103,7 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     await mesh.redis.loseAll();
 
     const half = ends(ids).size + (ids.size - ends(ids).size) / 3;
-    await waitFor("work goes on", () => ends(ids).size > half, PATIENCE_MS);
+    await waitFor("work goes on", () => ends(ids).size > half, WAIT_LIMIT_MS);
     await mesh.redis.loseAll();
     await allEndedOnce(ids);
   });

@@ -10,7 +10,7 @@ import { connect as connectApplication } from "../../src/sdk/client/index.js";
 import { grpcMethods } from "../../src/cli/connect/grpc-call.js";
 import { type Holder, readCertificates } from "../../src/security/tls/certificate-files.js";
 import { gatewayFetch } from "../../src/security/tls/gateway-fetch.js";
-import { answerTo, channelWith } from "../support/answered-calls.js";
+import { responseTo, channelWith } from "../support/answered-calls.js";
 import { BackgroundLoad } from "../support/background-load.js";
 import { TestCertificates } from "../support/certificates.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -62,7 +62,7 @@ describe("a mesh with TLS", () => {
     const seen: Record<string, Record<string, string>> = {};
     for (const path of paths) {
       const answers = Object.entries(callers).map(async ([who, channel]) => {
-        return [who, await answerTo(address, path, channel)] as const;
+        return [who, await responseTo(address, path, channel)] as const;
       });
       seen[path] = Object.fromEntries(await Promise.all(answers));
     }
@@ -148,7 +148,7 @@ describe("a mesh with TLS", () => {
     const allTrust = async (): Promise<boolean> => {
       const channel = channelWith(certificates, first);
       const calls = NODES.map(({ id }) =>
-        answerTo(mesh.addressOf(id), "mesh.v1.QueueService/ListQueues", channel),
+        responseTo(mesh.addressOf(id), "mesh.v1.QueueService/ListQueues", channel),
       );
       const { status: code } = await send(`${mesh.http.url}/queues`);
       return code === 200 && (await Promise.all(calls)).every((answer) => answer === "let in");

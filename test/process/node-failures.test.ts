@@ -32,13 +32,13 @@ afterAll(async () => {
 }, 60_000);
 
 /** Submits a load, calls `hurt` when half of it is acknowledged, and waits for all of it. */
-async function loadWhile(queue: string, count: number, hurt: () => Promise<void>) {
-  let hurting: Promise<void> | undefined;
+async function loadWhile(queue: string, count: number, injectFault: () => Promise<void>) {
+  let faultInjection: Promise<void> | undefined;
   const onProgress = (acknowledged: number): void => {
-    if (acknowledged >= count / 2) hurting ??= hurt();
+    if (acknowledged >= count / 2) faultInjection ??= injectFault();
   };
   const acknowledged = await submitLoad(mesh.http, { count, queue, type: "note", onProgress });
-  await hurting;
+  await faultInjection;
   return acknowledged;
 }
 

@@ -9,8 +9,8 @@ import { MeshProcess } from "../support/mesh-process.js";
 import { waitFor } from "../support/wait-for.js";
 import { deferred } from "../worker/support.js";
 
-const PATIENCE_MS = 90_000;
-vi.setConfig({ testTimeout: 2 * PATIENCE_MS });
+const WAIT_LIMIT_MS = 90_000;
+vi.setConfig({ testTimeout: 2 * WAIT_LIMIT_MS });
 
 let mesh: MeshProcess;
 let nodes: string[];
@@ -76,7 +76,7 @@ const reaches = (queue: string, status: string, tasks: number): Promise<unknown>
   waitFor(
     `${tasks} tasks are ${status}`,
     async () => (await count(queue, status)) === tasks,
-    PATIENCE_MS,
+    WAIT_LIMIT_MS,
   );
 
 test("tasks behind a handler that blocks are returned without a trace, and run in order elsewhere", async () => {
@@ -117,7 +117,7 @@ test("a frozen worker starts no prefetched task after a pause, and shows one run
       worker.signal("SIGSTOP");
       return true;
     },
-    PATIENCE_MS,
+    WAIT_LIMIT_MS,
   );
 
   await mesh.http.expectOk("POST", "/queues/hold/pause");
@@ -154,7 +154,7 @@ test.each(["pause", "cancel"])(
     const queue = `blocked-${call}`;
     await attach("block", 10);
     const ids = await submit("block", 10, () => ({ ms: 180 }), queue);
-    await waitFor("one has started", () => ids.some((id) => journal.starts().has(id)), PATIENCE_MS);
+    await waitFor("one has started", () => ids.some((id) => journal.starts().has(id)), WAIT_LIMIT_MS);
 
     const lateStarts = await stop(call, queue, ids);
     await runOneMore("block", queue);
@@ -178,7 +178,7 @@ test("a frozen worker starts no assigned task after a pause, and returns them wi
       await reaches("note", "completed", ids.length);
       return false;
     },
-    PATIENCE_MS,
+    WAIT_LIMIT_MS,
   );
 
   const lateStarts = await stop("pause", "note", ids);
@@ -232,7 +232,7 @@ test.each(["timeout", "cancel"])(
     if (cause === "cancel") await mesh.http.expectOk("DELETE", `/tasks/${id}`);
     await aborted.promise;
     await post("other key", "b");
-    await waitFor("another key has run", () => writes.includes("other key"), PATIENCE_MS);
+    await waitFor("another key has run", () => writes.includes("other key"), WAIT_LIMIT_MS);
     mayReturn.resolve(undefined);
     await reaches(queue, "completed", 2);
 

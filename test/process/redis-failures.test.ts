@@ -17,7 +17,7 @@ class SteadySubmitter {
   readonly #mesh: MeshProcess;
   readonly #queue: string;
   readonly acknowledged: string[] = [];
-  readonly refusals: string[] = [];
+  readonly rejections: string[] = [];
   readonly #running: Promise<void>;
   #stopped = false;
 
@@ -31,7 +31,7 @@ class SteadySubmitter {
   async acknowledges(count: number): Promise<void> {
     const enough = this.acknowledged.length + count;
     await waitFor(
-      `${count} more submissions are accepted (refused: ${this.refusals.join(" ")})`,
+      `${count} more submissions are accepted (refused: ${this.rejections.join(" ")})`,
       () => this.acknowledged.length >= enough,
     );
   }
@@ -47,7 +47,7 @@ class SteadySubmitter {
     while (!this.#stopped) {
       const { status, body } = await this.#mesh.http.call<{ id: string }>("POST", "/tasks", task);
       if (status === 201) this.acknowledged.push(body.id);
-      else this.refusals.push(JSON.stringify(body));
+      else this.rejections.push(JSON.stringify(body));
     }
   }
 }
@@ -87,7 +87,7 @@ describe("the Redis that up has started", { timeout: 90_000 }, () => {
     await submitter.acknowledges(50);
 
     const acknowledged = await submitter.stop();
-    expect(submitter.refusals).toEqual([]);
+    expect(submitter.rejections).toEqual([]);
     await expectCompletedOnce(mesh.http, "redis-killed", acknowledged);
   });
 
@@ -175,7 +175,7 @@ describe("a Redis that REDIS_URL names", { timeout: 90_000 }, () => {
     await submitter.acknowledges(50);
 
     const acknowledged = await submitter.stop();
-    expect(submitter.refusals).toEqual([]);
+    expect(submitter.rejections).toEqual([]);
     await expectCompletedOnce(mesh.http, "redis-away", acknowledged);
     expect(await contradictions(mesh)).toEqual([]);
   });

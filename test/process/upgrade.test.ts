@@ -20,7 +20,7 @@ import { RedisServer } from "../support/redis-server.js";
 import { MeshHttp } from "../support/mesh-http.js";
 import { waitFor } from "../support/wait-for.js";
 
-const PATIENCE_MS = 60_000;
+const WAIT_LIMIT_MS = 60_000;
 const IDS = ["n1", "n2", "n3"];
 const NEXT = SPOKEN_VERSION + 1;
 
@@ -49,7 +49,7 @@ afterEach(async () => {
   await Promise.all([...children.keys()].map((name) => end(name)));
   await redis.stop();
   rmSync(folder, { recursive: true, force: true });
-}, PATIENCE_MS);
+}, WAIT_LIMIT_MS);
 
 /** This release's build, in a folder of its own, with the one number counted up. */
 function buildLaterRelease(): string {
@@ -104,7 +104,7 @@ const whole = (): Promise<unknown> =>
       const workers = await http.workers();
       return workers.filter(({ state }) => state === "active").length === IDS.length;
     },
-    PATIENCE_MS,
+    WAIT_LIMIT_MS,
   );
 
 const versionNow = async (): Promise<number> =>
@@ -112,7 +112,7 @@ const versionNow = async (): Promise<number> =>
 
 test(
   "nodes are upgraded one by one under a mesh that goes on, and then none of before may come back",
-  { timeout: 4 * PATIENCE_MS },
+  { timeout: 4 * WAIT_LIMIT_MS },
   async () => {
     for (const id of IDS) startNode(id, packageRoot);
     start("gateway", packageRoot, ["gateway"]);
@@ -135,7 +135,7 @@ test(
       "the old release ends with a line",
       () =>
         children.get("n1")?.said.includes(`this release supports up to version ${SPOKEN_VERSION}`),
-      PATIENCE_MS,
+      WAIT_LIMIT_MS,
     );
     await waitFor("its process has ended", () => children.get("n1")?.child.exitCode === 1);
     expect(await versionNow()).toBe(NEXT);

@@ -5,7 +5,7 @@ import { type LogIndex, logIndex, nodeId } from "../../src/raft/index.js";
 import { InMemoryCluster, type Server } from "./in-memory-cluster.js";
 import { broken, gate, Journal } from "./journal-machine.js";
 
-const PATIENCE = { timeout: 20_000, interval: 10 };
+const WAIT_LIMIT = { timeout: 20_000, interval: 10 };
 const KEEP_ENTRIES = 50;
 const EVERY_ENTRIES = 200;
 
@@ -46,7 +46,7 @@ function servers(): readonly Server[] {
 }
 
 function untilLed(): Promise<Server> {
-  return vi.waitFor(() => cluster.leader(), PATIENCE);
+  return vi.waitFor(() => cluster.leader(), WAIT_LIMIT);
 }
 
 /** What was acknowledged, in order. */
@@ -68,13 +68,13 @@ async function loadUntilCompactedPast(index: LogIndex): Promise<void> {
   await vi.waitFor(async () => {
     await load(leader, 20);
     expect(leader.storage.firstIndex()).toBeGreaterThan(index + 1);
-  }, PATIENCE);
+  }, WAIT_LIMIT);
 }
 
 async function untilAllApplied(): Promise<void> {
   await vi.waitFor(() => {
     for (const { applied } of servers()) expect(applied).toEqual(acknowledged);
-  }, PATIENCE);
+  }, WAIT_LIMIT);
 }
 
 describe("under load", () => {
@@ -88,12 +88,12 @@ describe("under load", () => {
         expect(storage.firstIndex()).toBeGreaterThan(2_000 - 4 * EVERY_ENTRIES);
         expect(storage.firstIndex()).toBeLessThanOrEqual(node.lastIndex - KEEP_ENTRIES + 1);
       }
-    }, PATIENCE);
+    }, WAIT_LIMIT);
   });
 
   test("all start again from snapshot and log, and nothing that was acknowledged is missing", async () => {
     await load(await untilLed(), 1_000);
-    await vi.waitUntil(() => servers().every(({ node }) => node.snapshotIndex > 0), PATIENCE);
+    await vi.waitUntil(() => servers().every(({ node }) => node.snapshotIndex > 0), WAIT_LIMIT);
     const ids = servers().map(({ id }) => id);
     for (const id of ids) await cluster.stopServer(id);
 
@@ -146,12 +146,12 @@ describe("while a state machine restores its snapshot", () => {
   async function restartHeldUp(): Promise<{ readonly server: Server; readonly letGo: () => void }> {
     await load(await untilLed(), 500);
     const { id, node } = cluster.follower();
-    await vi.waitUntil(() => node.snapshotIndex > 0, PATIENCE);
+    await vi.waitUntil(() => node.snapshotIndex > 0, WAIT_LIMIT);
     const machine = new Journal();
     const letGo = hold((closed) => void (machine.restoreGate = closed));
     await cluster.stopServer(id);
     const server = await cluster.startServer(id, machine);
-    await vi.waitUntil(() => machine.restoresBegun > 0, PATIENCE);
+    await vi.waitUntil(() => machine.restoresBegun > 0, WAIT_LIMIT);
     return { server, letGo };
   }
 
@@ -166,7 +166,7 @@ describe("while a state machine restores its snapshot", () => {
       // It may be elected itself, and hands over then.
       expect(leader.id).not.toBe(server.id);
       return leader;
-    }, PATIENCE);
+    }, WAIT_LIMIT);
     await load(after, 200);
 
     // then all of that was done while nothing could be applied there
@@ -217,7 +217,7 @@ describe("while a snapshot is taken", () => {
     await load(leader, EVERY_ENTRIES - 40);
     const letGo = hold((closed) => void (machine.snapshotGate = closed));
     const taken = leader.node.takeSnapshot();
-    await vi.waitUntil(() => machine.chunksGiven > 0, PATIENCE);
+    await vi.waitUntil(() => machine.chunksGiven > 0, WAIT_LIMIT);
 
     const stopped = leader.node.stop();
     letGo();
@@ -235,12 +235,12 @@ describe("a state machine", () => {
     leader.machine.snapshotFailure = failure;
 
     await load(leader, EVERY_ENTRIES + 100);
-    await vi.waitUntil(() => snapshotFailures.length > 0, PATIENCE);
+    await vi.waitUntil(() => snapshotFailures.length > 0, WAIT_LIMIT);
     await expect(leader.node.takeSnapshot()).rejects.toThrow(failure);
     leader.machine.snapshotFailure = undefined;
     await load(leader, EVERY_ENTRIES + 100);
 
-    await vi.waitUntil(() => leader.node.snapshotIndex > 0, PATIENCE);
+    await vi.waitUntil(() => leader.node.snapshotIndex > 0, WAIT_LIMIT);
     expect(snapshotFailures).toContain(failure);
   });
 
@@ -279,12 +279,12 @@ describe("a state machine", () => {
     leader.machine.compactThrough = logIndex(100);
 
     await load(leader, 1_000);
-    await vi.waitUntil(() => leader.node.snapshotIndex > 500, PATIENCE);
+    await vi.waitUntil(() => leader.node.snapshotIndex > 500, WAIT_LIMIT);
     const others = servers().filter(({ id }) => id !== leader.id);
-    await vi.waitUntil(() => others.every(({ storage }) => storage.firstIndex() > 500), PATIENCE);
+    await vi.waitUntil(() => others.every(({ storage }) => storage.firstIndex() > 500), WAIT_LIMIT);
     expect(leader.storage.firstIndex()).toBeLessThanOrEqual(101);
     leader.machine.compactThrough = undefined;
 
-    await vi.waitUntil(() => leader.storage.firstIndex() > 500, PATIENCE);
+    await vi.waitUntil(() => leader.storage.firstIndex() > 500, WAIT_LIMIT);
   });
 });

@@ -14,10 +14,10 @@ afterEach(async () => {
   expect(fatal).toEqual([]);
 });
 
-const PATIENCE = { timeout: 20_000, interval: 10 };
+const WAIT_LIMIT = { timeout: 20_000, interval: 10 };
 
 function untilLed(): Promise<Server> {
-  return vi.waitFor(() => cluster.leader(), PATIENCE);
+  return vi.waitFor(() => cluster.leader(), WAIT_LIMIT);
 }
 
 async function propose(server: Server, ...commands: readonly string[]): Promise<void> {
@@ -27,7 +27,7 @@ async function propose(server: Server, ...commands: readonly string[]): Promise<
 async function untilAllApplied(commands: readonly string[]): Promise<void> {
   await vi.waitFor(() => {
     for (const { applied } of cluster.servers.values()) expect(applied).toEqual(commands);
-  }, PATIENCE);
+  }, WAIT_LIMIT);
 }
 
 test("three nodes elect a leader and apply what it is given, in one order", async () => {
@@ -82,7 +82,7 @@ test("every node comes back from its disk, one after the other, the leader too",
     commands.push(text);
     const restarted = await cluster.startServer(id);
 
-    await vi.waitFor(() => expect(restarted.applied).toEqual(commands), PATIENCE);
+    await vi.waitFor(() => expect(restarted.applied).toEqual(commands), WAIT_LIMIT);
   }
   await untilAllApplied(commands);
 });

@@ -3,7 +3,7 @@ import { rm } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import {
   type FoundState,
-  isHalfRefounded,
+  isRecoveryIncomplete,
   nodeId,
   openRaftStorage,
   type RaftStorage,
@@ -21,7 +21,7 @@ beforeEach(async () => {
 
 afterEach(() => cluster.stop());
 
-const PATIENCE = { timeout: 20_000, interval: 10 };
+const WAIT_LIMIT = { timeout: 20_000, interval: 10 };
 
 async function committed(server: Server, text: string): Promise<void> {
   const proposal = server.node.propose(Buffer.from(text));
@@ -31,7 +31,7 @@ async function committed(server: Server, text: string): Promise<void> {
 
 /** Three servers that have decided three commands; all but one are lost. */
 async function survivorFolder(): Promise<string> {
-  const leader = await vi.waitFor(() => cluster.leader(), PATIENCE);
+  const leader = await vi.waitFor(() => cluster.leader(), WAIT_LIMIT);
   for (const text of ["one", "two", "three"]) await committed(leader, text);
   const folder = cluster.folderOf(leader.id);
   for (const id of [...cluster.servers.keys()]) await cluster.stopServer(id);
@@ -83,7 +83,7 @@ describe("a server whose cluster is lost", () => {
     });
 
     const server = await cluster.startServer(id);
-    await vi.waitFor(() => expect(server.node.softState.role).toBe("leader"), PATIENCE);
+    await vi.waitFor(() => expect(server.node.softState.role).toBe("leader"), WAIT_LIMIT);
     await committed(server, "four");
     expect(server.applied).toEqual(["recovered", "four"]);
     expect(server.storage.lastIndex()).toBeGreaterThan(2 ** 38);
@@ -103,9 +103,9 @@ describe("a server whose cluster is lost", () => {
 
     const { identity, remains } = await withStorage(folder, async (storage) => {
       const half = storage.identity;
-      expect(isHalfRefounded(storage)).toBe(true);
+      expect(isRecoveryIncomplete(storage)).toBe(true);
       await refound(storage, NEW_MESH, stateAt(1));
-      expect(isHalfRefounded(storage)).toBe(false);
+      expect(isRecoveryIncomplete(storage)).toBe(false);
       return { identity: half, remains: remainsOf(storage) };
     });
 

@@ -29,7 +29,7 @@ beforeEach(() => {
       membershipAt: () => MEMBERSHIP,
       status: () => ({ peers: [{ snapshotOffset: isSending ? 0 : undefined }] }),
     },
-    onHappenings: () => undefined,
+    onRaftEvents: () => undefined,
     onFailed: fail,
     onFatal: fail,
   });

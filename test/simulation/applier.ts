@@ -138,7 +138,7 @@ export class Applier {
       this.#input((core) => {
         if (life !== this.#life) return;
         this.#queue.shift()?.(core);
-        this.#open.answerReads(this.#machine.appliedIndex);
+        this.#open.respondToReads(this.#machine.appliedIndex);
         if (this.#queue.length > 0) this.#runLater();
       });
     });

@@ -9,7 +9,7 @@ import { isApart, SHAPES } from "./topology.js";
 import type { Trace } from "./trace.js";
 
 const FLAP_MEAN_US = 40 * US_PER_MS;
-const REFUSAL_MEAN_US = 20 * US_PER_MS;
+const REJECTION_MEAN_US = 20 * US_PER_MS;
 
 export class Faults {
   readonly #events: EventQueue;
@@ -27,7 +27,7 @@ export class Faults {
   }
 
   begin(swarm: Swarm): void {
-    this.#recur(swarm.crashes, (forUs) => this.#crash(forUs, swarm.refusesAfterCrash));
+    this.#recur(swarm.crashes, (forUs) => this.#crash(forUs, swarm.rejectsAfterCrash));
     this.#recur(swarm.blackouts, (forUs) => this.#blackout(forUs));
     this.#recur(swarm.pauses, (forUs) => this.#pause(forUs));
     this.#recur(swarm.partitions, (forUs) => this.#partition(forUs));
@@ -87,7 +87,7 @@ export class Faults {
   #tellOthersGone(gone: SimNode): void {
     for (const node of this.#cluster.nodes) {
       if (node === gone) continue;
-      this.#events.after(this.#prng.exponential(REFUSAL_MEAN_US), () => {
+      this.#events.after(this.#prng.exponential(REJECTION_MEAN_US), () => {
         node.call((core) => core.reportGone(gone.id));
       });
     }

@@ -294,7 +294,7 @@ export class SimNode {
       const commitWhenAsked = this.#open.noteReadIndex(requestId, readIndex);
       if (readIndex !== undefined) invariants.readAnswered(this.id, readIndex, commitWhenAsked);
     }
-    this.#open.answerReads(this.machine.appliedIndex);
+    this.#open.respondToReads(this.machine.appliedIndex);
   }
 
   #sendAll(messages: readonly Message[]): void {

@@ -68,7 +68,7 @@ export class OpenRequests {
     return read.commitWhenAsked;
   }
 
-  answerReads(applied: number): void {
+  respondToReads(applied: number): void {
     if (this.#waitingReads.length === 0) return;
     const ready = this.#waitingReads.filter(({ index }) => index <= applied);
     if (ready.length === 0) return;

@@ -115,8 +115,8 @@ export const REPLICATION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "read-index.ts",
     "answers a read with the commit index of another round",
-    "answerRead(state, request, oldest.readIndex);",
-    "answerRead(state, request, (oldest.readIndex - 1) as typeof oldest.readIndex);",
+    "respondToRead(state, request, oldest.readIndex);",
+    "respondToRead(state, request, (oldest.readIndex - 1) as typeof oldest.readIndex);",
   ),
   // Snapshots.
   mutation(

@@ -6,7 +6,7 @@ import type { TestCertificates } from "./certificates.js";
 
 const CLIENT = { role: "client" } as const;
 /** The last one after too many wrong tokens. */
-const REFUSED = new Set([
+const REJECTED = new Set([
   status.UNAUTHENTICATED,
   status.PERMISSION_DENIED,
   status.RESOURCE_EXHAUSTED,
@@ -24,7 +24,7 @@ export function channelWith(certificates: TestCertificates | undefined, holder: 
  * How a node answers a call: the name of the status that refuses it, or "let in". What is sent cannot be read,
  * so that nothing is done by it.
  */
-export async function answerTo(
+export async function responseTo(
   address: string,
   path: string,
   channel: ChannelCredentials,
@@ -49,5 +49,5 @@ export async function answerTo(
   call.cancel();
   client.close();
   if (code === status.DEADLINE_EXCEEDED || code === status.UNAVAILABLE) return status[code];
-  return REFUSED.has(code) ? status[code] : "let in";
+  return REJECTED.has(code) ? status[code] : "let in";
 }

@@ -48,7 +48,7 @@ export interface Happened {
 export function faultsOf({ submissions, roles, lines, tasks }: Happened): string[] {
   return [
     ...lost(submissions, tasks),
-    ...refusedButKept(submissions, tasks),
+    ...rejectedButKept(submissions, tasks),
     ...tasks.flatMap(notOnce),
     ...wrongOwners(lines, tasks),
     ...twoLeaders(roles),
@@ -81,7 +81,7 @@ function lost(submissions: readonly Submission[], tasks: readonly TaskView[]): s
   });
 }
 
-function refusedButKept(submissions: readonly Submission[], tasks: readonly TaskView[]): string[] {
+function rejectedButKept(submissions: readonly Submission[], tasks: readonly TaskView[]): string[] {
   const kept = new Set(tasks.map(markOf));
   return submissions
     .filter(({ kind, mark }) => kind === "refused" && kept.has(mark))

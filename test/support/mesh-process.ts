@@ -145,8 +145,8 @@ export class MeshProcess {
     const failure = end.then(({ code, stdout, stderr }) => {
       throw new Error(`up ended with ${String(code)}: ${stderr}${stdout}`);
     });
-    const patienceMs = READY_MS + READY_PER_NODE_MS * this.nodeIds.length;
-    const ready = waitFor("up is ready", () => output.includes('{"gateway":'), patienceMs);
+    const waitLimitMs = READY_MS + READY_PER_NODE_MS * this.nodeIds.length;
+    const ready = waitFor("up is ready", () => output.includes('{"gateway":'), waitLimitMs);
     await Promise.race([ready, failure]);
     failure.catch(() => undefined);
   }

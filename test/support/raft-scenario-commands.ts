@@ -7,7 +7,7 @@ import type {
   Message,
   NodeId,
   ProposeResult,
-  Refused,
+  Rejected,
 } from "../../src/raft/core/index.js";
 import type { ScenarioCluster, ScenarioOptions } from "./raft-scenario-cluster.js";
 
@@ -200,7 +200,7 @@ function sayResult<Reason extends string>(
   );
 }
 
-function refusal({ reason, leader }: Refused<string>): string {
+function refusal({ reason, leader }: Rejected<string>): string {
   return `refused: ${reason}, leader ${leader ?? "unknown"}`;
 }
 

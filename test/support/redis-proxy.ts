@@ -35,7 +35,7 @@ export class RedisProxy {
   }
 
   /** The next scripts are done, and the connection breaks in place of their answer. */
-  loseAnswers(count: number): void {
+  loseResponses(count: number): void {
     this.#toLose += count;
   }
 

@@ -16,7 +16,7 @@ import {
 } from "../../src/contract/worker-protocol.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
 import type { Operated } from "../../src/queue/leader/operations.js";
-import { pendingAnswer, stepsOf } from "../../src/queue/state/operation-steps.js";
+import { pendingResponse, stepsOf } from "../../src/queue/state/operation-steps.js";
 import { OperationTable } from "../../src/queue/state/operation-table.js";
 import { QueueTable } from "../../src/queue/state/queue-table.js";
 import { DefinitionCache } from "../../src/queue/state/definition-cache.js";
@@ -324,7 +324,7 @@ export class SimulatedLeader {
 
   #healRedis(): void {
     this.redis.down = false;
-    this.redis.answersToLose = 0;
+    this.redis.responsesToLose = 0;
     this.redis.readsAt = undefined;
   }
 
@@ -346,7 +346,7 @@ export class SimulatedLeader {
     const { atMs, commands } = entry.batch ?? { atMs: 0, commands: [] };
     const begin = (one: OperateCommand): boolean => this.operations.begin(one, entry.index, atMs);
     const changes = [...stepsOf({ atMs, commands }, begin)].flatMap(({ batch, operationId }) => {
-      const answer = pendingAnswer({ queues: this.queues, schedules: this.#schedules }, batch);
+      const answer = pendingResponse({ queues: this.queues, schedules: this.#schedules }, batch);
       this.queues.apply(batch);
       if (operationId !== undefined && answer !== undefined) {
         this.operations.answered(operationId, answer());

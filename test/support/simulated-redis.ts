@@ -34,7 +34,7 @@ export class SimulatedRedis implements Applier, LeaderReader {
   down = false;
   calls = 0;
   /** The next calls are done, and their answers lost. */
-  answersToLose = 0;
+  responsesToLose = 0;
   /** Reads are answered by another server, which stands still at that entry; undefined: by this one. */
   readsAt: number | undefined;
   readonly #states = new TaskStates();
@@ -202,8 +202,8 @@ export class SimulatedRedis implements Applier, LeaderReader {
     if (this.down) throw new RedisUnavailable(new Error("down"));
     const answer = work();
     await turns(1);
-    if (this.answersToLose > 0) {
-      this.answersToLose -= 1;
+    if (this.responsesToLose > 0) {
+      this.responsesToLose -= 1;
       throw new RedisUnavailable(new Error("timeout"));
     }
     return answer;

@@ -78,7 +78,7 @@ export function submissionsLeader(
       takes: (type) => type !== "refused",
       whyNot: (type) => `no active worker handles type "${type}"`,
     },
-    foresight: { isAtHand: () => false },
+    speculativeState: { isInMemory: () => false },
     progress: {
       caughtUp: () => Promise.resolve(),
       reached: () => Promise.resolve(true),

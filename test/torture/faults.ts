@@ -59,7 +59,7 @@ export class FaultRefused extends Error {
   override readonly name = "FaultRefused";
 }
 
-export class Hurting {
+export class FaultInjection {
   readonly #mesh: MeshProcess;
   readonly #workers: ApplicationWorkers;
   readonly #redis: TorturedRedis;
@@ -85,7 +85,7 @@ export class Hurting {
   }
 
   /** Does it, and resolves when it has healed as far as it does by itself. */
-  async hurt(fault: Fault): Promise<void> {
+  async injectFault(fault: Fault): Promise<void> {
     this.done[fault] = (this.done[fault] ?? 0) + 1;
     switch (fault) {
       case "kill-node":
@@ -125,10 +125,10 @@ export class Hurting {
         return this.#lockOutWorker(this.#someWorker());
       case "set-clock":
       case "second-process":
-        return this.#machine.hurt(fault, this.#mesh, this.#someNode(), this.#random);
+        return this.#machine.injectFault(fault, this.#mesh, this.#someNode(), this.#random);
       default:
         this.redisLost ||= this.#redis.mayLose(fault);
-        return this.#redis.hurt(fault);
+        return this.#redis.injectFault(fault);
     }
   }
 

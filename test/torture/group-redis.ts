@@ -38,7 +38,7 @@ export class GroupRedis implements TorturedRedis {
     this.#random = random;
   }
 
-  async hurt(fault: RedisFault): Promise<void> {
+  async injectFault(fault: RedisFault): Promise<void> {
     // Who is nobody's replica cannot take over, and who does not follow must not.
     await this.#group.whole();
     const primary = await this.#group.primary();

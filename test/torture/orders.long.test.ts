@@ -118,7 +118,7 @@ async function inject(fault: (typeof FAULTS)[number]): Promise<true> {
     workers.shift()?.kill("SIGKILL");
     startWorker();
   } else if (fault === "kill-leader") process.kill(mesh.nodePid(await mesh.leaderId()), "SIGKILL");
-  else await new OwnRedis(mesh, new Prng(1)).hurt(fault);
+  else await new OwnRedis(mesh, new Prng(1)).injectFault(fault);
   return true;
 }
 

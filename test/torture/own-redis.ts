@@ -20,7 +20,7 @@ export class OwnRedis implements TorturedRedis {
     this.#random = random;
   }
 
-  async hurt(fault: RedisFault): Promise<void> {
+  async injectFault(fault: RedisFault): Promise<void> {
     if (isGroupFault(fault)) throw new Error(`${fault}: there is one Redis alone`);
     const { pid, url } = this.#mesh.redis();
     switch (fault) {

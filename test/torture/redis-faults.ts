@@ -27,7 +27,7 @@ export interface Failovers {
 /** A Redis that is hurt. */
 export interface TorturedRedis {
   /** Does it, and resolves when it has healed as far as it does by itself. */
-  hurt(fault: RedisFault): Promise<void>;
+  injectFault(fault: RedisFault): Promise<void>;
   /** Whether Redis may lack what it had: the ends of tasks that it alone knew. */
   mayLose(fault: RedisFault): boolean;
   /** Resolves when nothing is left of what was done to it. */

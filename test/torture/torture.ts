@@ -10,7 +10,7 @@ import { MeshProcess } from "../support/mesh-process.js";
 import { RedisGroup } from "../support/redis-group.js";
 import { waitFor } from "../support/wait-for.js";
 import { ApplicationWorkers } from "./application-workers.js";
-import { type Fault, FaultRefused, Hurting, leaseSettingOf } from "./faults.js";
+import { type Fault, FaultRefused, FaultInjection, leaseSettingOf } from "./faults.js";
 import { GroupRedis } from "./group-redis.js";
 import { Journaled, type Violation } from "./journal-check.js";
 import { MachineFaults } from "./machine-faults.js";
@@ -110,7 +110,7 @@ async function tortureWith(
       perSecond,
     );
     const redis = group === undefined ? new OwnRedis(mesh, chance) : new GroupRedis(group, chance);
-    const hurting = new Hurting(mesh, workers, redis, machine, chance);
+    const faultInjection = new FaultInjection(mesh, workers, redis, machine, chance);
     load.start();
     const endsAtMs = performance.now() + durationMs;
     for (let round = 0; performance.now() < endsAtMs; round += 1) {
@@ -123,7 +123,7 @@ async function tortureWith(
       const fault = chance.pick(faults) ?? "kill-node";
       say(`${load.acknowledged.size} acknowledged, ${client.told.length} changes told: ${fault}`);
       // One that finds what it would hurt gone already has been outrun by another.
-      await hurting.hurt(fault).catch((error: unknown) => {
+      await faultInjection.injectFault(fault).catch((error: unknown) => {
         if (error instanceof FaultRefused) throw error;
         say(`${fault}: ${String(error)}`);
       });
@@ -146,15 +146,15 @@ async function tortureWith(
       refused: load.refused,
       byWorkers: [...records.values()].filter(isByWorker).length,
       attempts: countOutcomes(records),
-      faults: hurting.done,
+      faults: faultInjection.done,
       failovers: await redis.failovers(),
       healedMs,
       violations: [
-        ...lost(load.acknowledged, records, journaled, client, hurting.redisLost),
+        ...lost(load.acknowledged, records, journaled, client, faultInjection.redisLost),
         ...twice(records, client),
         ...untold,
         ...workers.violations,
-        ...journaled.overlaps(hurting.frozen),
+        ...journaled.overlaps(faultInjection.frozen),
         ...journaled.afterTheEnd(records),
         ...contradictions.map(({ taskId, text }) => ({ id: taskId ?? "log", what: text })),
       ],

@@ -22,7 +22,7 @@ type Gateway = () => GatewayClient;
 type Source = (gateway: Gateway) => Promise<readonly Candidate[]>;
 
 /** Who presses a key waits no longer; what would have come later is left out. */
-const PATIENCE_MS = 700;
+const WAIT_LIMIT_MS = 700;
 const MAX_TASKS = 20;
 const MAX_DESCRIPTION = 80;
 /** Of a gateway's names those that a shell can be told in a line: neither an option nor a sign for the shell. */
@@ -117,7 +117,7 @@ export async function valuesOf(
   const source = kind === undefined ? undefined : SOURCES[kind];
   if (source === undefined) return [];
   const late = new Promise<readonly Candidate[]>((resolve) => {
-    setTimeout(() => resolve([]), PATIENCE_MS).unref();
+    setTimeout(() => resolve([]), WAIT_LIMIT_MS).unref();
   });
   return Promise.race([source(() => gatewayOf(asked)).catch(nothing), late]);
 }

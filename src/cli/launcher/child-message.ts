@@ -3,7 +3,7 @@ import { fileURLToPath } from "node:url";
 import type {
   HeldState,
   ProcessAction,
-  ProcessRefusalReason,
+  ProcessRejectionReason,
 } from "../../gateway/process-control.js";
 
 // What `up` and its children tell each other over their IPC channel.
@@ -32,7 +32,7 @@ export type ProcessOrder =
   | { readonly action: "release-all" };
 
 /** Names of the nodes that it was done to, or why it was done to none. */
-export type ProcessOutcome = readonly string[] | ProcessRefusalReason;
+export type ProcessOutcome = readonly string[] | ProcessRejectionReason;
 
 export interface HeldNode {
   readonly id: string;

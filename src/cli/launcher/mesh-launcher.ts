@@ -23,7 +23,7 @@ import { gatewayNotReady, nodeNotReady, progressLine, startInGroups } from "./re
 import { pingRedis, requireRedis } from "./redis/redis-ping.js";
 import { redisPort } from "./redis/redis-port.js";
 import { ensureRedisServer } from "./redis/redis-server.js";
-import { stopBounds } from "./shutdown.js";
+import { stopLimits } from "./shutdown.js";
 import { type ChildSpec, SupervisedChild } from "./supervised-child.js";
 
 const REDIS_PING_MS = 3_000;
@@ -77,7 +77,7 @@ export class MeshLauncher {
     const { config, logger } = this.#options;
     const env = this.#childEnvironment();
     this.#gateway = new SupervisedChild(this.#gatewaySpec(env), logger);
-    const nodes = this.#startNodes(nodePlaces(config), this.#founders);
+    const nodes = this.#startNodes(nodePlaces(config), this.#initialMembers);
     await Promise.all([nodes, this.#gateway.start()]);
     return endpoint;
   }
@@ -151,7 +151,7 @@ export class MeshLauncher {
   }
 
   /** Nodes that found a mesh: at least its voters, as it takes a quorum to elect a leader. The others join. */
-  get #founders(): number {
+  get #initialMembers(): number {
     const { count, voters } = this.#options.config.nodes;
     return Math.min(count, Math.max(voters, NODES_AT_A_TIME));
   }
@@ -217,7 +217,7 @@ export class MeshLauncher {
   }
 
   #specOfRedis(program: string, folder: string, port: number, url: string): ChildSpec {
-    const bounds = stopBounds(this.#options.config);
+    const bounds = stopLimits(this.#options.config);
     return {
       name: "redis",
       args: [
@@ -237,7 +237,7 @@ export class MeshLauncher {
 
   #nodeSpec(place: NodePlace, env: NodeJS.ProcessEnv): ChildSpec {
     const { config, file, restart } = this.#options;
-    const bounds = stopBounds(config);
+    const bounds = stopLimits(config);
     return {
       name: place.id,
       args: childArguments(
@@ -257,7 +257,7 @@ export class MeshLauncher {
   #gatewaySpec(env: NodeJS.ProcessEnv): ChildSpec {
     const { config, file, restart } = this.#options;
     const send = fetchOf(config);
-    const bounds = stopBounds(config);
+    const bounds = stopLimits(config);
     return {
       name: "gateway",
       args: childArguments(["gateway"], config.gateway.heapMb, file),
@@ -289,7 +289,7 @@ export class MeshLauncher {
         ? { REDIS_URL: this.#endpoint.url }
         : {}),
       // To a node it says how many found a mesh together.
-      [hasAddresses ? "TASKMESH_NODES_COUNT" : "TASKMESH_NODES"]: String(this.#founders),
+      [hasAddresses ? "TASKMESH_NODES_COUNT" : "TASKMESH_NODES"]: String(this.#initialMembers),
       TASKMESH_DATA: config.nodes.dataDir,
       TASKMESH_GRPC_PORT: String(config.nodes.grpcPort),
       TASKMESH_GATEWAY_PORT: String(config.gateway.port),

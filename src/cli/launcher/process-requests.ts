@@ -14,7 +14,7 @@ import type {
 } from "./child-message.js";
 
 /** A process that was killed is gone long before. */
-const PATIENCE_MS = 10_000;
+const WAIT_LIMIT_MS = 10_000;
 
 /** Of a gateway that `up` started; undefined for any other. */
 export function processControl(): ProcessControl | undefined {
@@ -59,7 +59,7 @@ class ProcessRequests implements ProcessControl {
     const request = this.#request;
     const message: ProcessRequest = { kind: "process", request, order };
     const outcome = await new Promise<ProcessOutcome>((resolve) => {
-      const timer = setTimeout(() => resolve("no-answer"), PATIENCE_MS);
+      const timer = setTimeout(() => resolve("no-answer"), WAIT_LIMIT_MS);
       this.#open.set(request, (answer) => {
         clearTimeout(timer);
         resolve(answer);

@@ -47,7 +47,7 @@ export async function gatewayNotReady(
 // there are would all be late.
 
 /** How long a group may hold up the next: one that waits for a later one must not wait for ever. */
-const PATIENCE_MS = 20_000;
+const WAIT_LIMIT_MS = 20_000;
 
 /** A child, as its start is seen from here. */
 export interface Startable {
@@ -68,7 +68,7 @@ export interface GroupStart {
   /** A group runs, or was waited for in vain, and more are to be started. */
   readonly onGroup: (progress: GroupProgress) => void;
   /** Default 20 s. */
-  readonly patienceMs?: number;
+  readonly waitLimitMs?: number;
 }
 
 export interface GroupProgress {
@@ -83,7 +83,7 @@ export interface GroupProgress {
 /** Resolves when all are ready; rejects as soon as one fails. */
 export async function startInGroups(
   children: readonly Startable[],
-  { groupSize, firstGroup, check, onGroup, patienceMs = PATIENCE_MS }: GroupStart,
+  { groupSize, firstGroup, check, onGroup, waitLimitMs = WAIT_LIMIT_MS }: GroupStart,
 ): Promise<void> {
   const ready: Promise<void>[] = [];
   while (ready.length < children.length) {
@@ -93,7 +93,7 @@ export async function startInGroups(
     ready.push(...group.map((child) => child.start()));
     if (ready.length === children.length) break;
     const allReady = Promise.all(ready).then(() => true);
-    const runs = await Promise.race([allRun(group, allReady), allReady, late(patienceMs)]);
+    const runs = await Promise.race([allRun(group, allReady), allReady, late(waitLimitMs)]);
     check();
     onGroup({ group: group.map(({ name }) => name), runs, started: ready.length });
   }
@@ -106,8 +106,8 @@ async function allRun(group: readonly Startable[], allReady: Promise<boolean>): 
   return running.every(Boolean) || allReady;
 }
 
-async function late(patienceMs: number): Promise<boolean> {
-  await sleep(patienceMs, undefined, { ref: false });
+async function late(waitLimitMs: number): Promise<boolean> {
+  await sleep(waitLimitMs, undefined, { ref: false });
   return false;
 }
 

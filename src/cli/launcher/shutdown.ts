@@ -13,7 +13,7 @@ const REDIS_STOP_MS = 12_000;
 /** What `up` waits longer than the child gives itself. */
 const MARGIN_MS = 2_000;
 
-export interface StopBounds {
+export interface StopLimits {
   readonly nodeMs: number;
   readonly gatewayMs: number;
   readonly redisMs: number;
@@ -21,7 +21,7 @@ export interface StopBounds {
 }
 
 /** Bounds of a stop under this configuration. */
-export function stopBounds(config: Config): StopBounds {
+export function stopLimits(config: Config): StopLimits {
   return {
     nodeMs: config.worker.stopGraceMs + config.worker.threads.abortGraceMs + AFTER_GRACE_MS,
     gatewayMs: GATEWAY_STOP_MS,

@@ -87,7 +87,7 @@ export const partition: Scenario = {
           label: "tasks acknowledged during the partition",
           value: during.length,
         },
-        { key: "refused", label: "submissions rejected", value: submitter.refusals.length },
+        { key: "refused", label: "submissions rejected", value: submitter.rejections.length },
         { key: "movedTasks", label: "tasks that ran elsewhere instead", value: moved.length },
         { key: "agreedMs", label: "time to converge after healing", value: agreedMs, unit: "ms" },
         { key: "acknowledged", label: "total tasks acknowledged", value: ids.length },
@@ -105,7 +105,7 @@ export const partition: Scenario = {
         },
         {
           promise: "submissions are still acknowledged",
-          found: `${during.length} acknowledged, ${submitter.refusals[0] ?? "none rejected"}`,
+          found: `${during.length} acknowledged, ${submitter.rejections[0] ?? "none rejected"}`,
           held: during.some(({ sentAtMs }) => sentAtMs > cut.atMs + cut.newLeaderMs),
         },
         completedOnceCheck(ids, tasks),
@@ -145,7 +145,7 @@ async function cutLeaderOff({ mesh, narration, steps, sizes, signal }: Stage): P
   narration.say(
     `${leader.leaderId} leads the majority in term ${leader.term}, after ${newLeaderMs} ms`,
   );
-  const refusal = await refusalOf(mesh.nodeAt(old));
+  const refusal = await rejectionOf(mesh.nodeAt(old));
   narration.say(`a task is submitted to ${old}: ${refusal ?? "unexpectedly accepted"}`);
   return { old, oldTerm, atMs, leader, newLeaderMs, refusal };
 }
@@ -210,7 +210,7 @@ async function clusterSeenBy({
 }
 
 /** Why the node refuses a task; undefined where it acknowledges it. */
-async function refusalOf({
+async function rejectionOf({
   address,
   channel = credentials.createInsecure(),
 }: CalledNode): Promise<string | undefined> {

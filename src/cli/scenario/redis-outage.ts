@@ -81,15 +81,15 @@ export const redisOutage: Scenario = {
           label: "tasks completed during the outage",
           value: completedDuring,
         },
-        ...answerFigures(during),
-        { key: "refused", label: "submissions rejected", value: submitter.refusals.length },
+        ...responseFigures(during),
+        { key: "refused", label: "submissions rejected", value: submitter.rejections.length },
         { key: "caughtUpMs", label: "Redis caught up after", value: inStepMs, unit: "ms" },
       ],
       promises: [
         {
           promise: "no submission is rejected during the outage",
-          found: submitter.refusals[0] ?? "none was",
-          held: submitter.refusals.length === 0,
+          found: submitter.rejections[0] ?? "none was",
+          held: submitter.rejections.length === 0,
         },
         {
           promise: "tasks still complete during the outage",
@@ -103,7 +103,7 @@ export const redisOutage: Scenario = {
   },
 };
 
-function answerFigures(during: readonly Acknowledgement[]): readonly Figure[] {
+function responseFigures(during: readonly Acknowledgement[]): readonly Figure[] {
   const took = during.map(({ tookMs }) => tookMs);
   const label = "response during the outage";
   return [

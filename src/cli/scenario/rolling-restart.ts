@@ -64,7 +64,7 @@ export const rollingRestart: Scenario = {
           value: perSecond(ids.length, submittedForMs),
           unit: "1/s",
         },
-        { key: "refused", label: "submissions rejected", value: submitter.refusals.length },
+        { key: "refused", label: "submissions rejected", value: submitter.rejections.length },
         {
           key: "handoverWaitMedianMs",
           label: "longest wait while a leader was restarted (median)",
@@ -87,8 +87,8 @@ export const rollingRestart: Scenario = {
       promises: [
         {
           promise: "no submission is rejected",
-          found: submitter.refusals[0] ?? "none was",
-          held: submitter.refusals.length === 0,
+          found: submitter.rejections[0] ?? "none was",
+          held: submitter.rejections.length === 0,
         },
         {
           promise:

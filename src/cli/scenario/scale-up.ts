@@ -7,7 +7,7 @@ import { perSecond } from "./statistics.js";
 import { auditCheck, completedOnceCheck, tasksEnded, tasksUntil } from "./task-watch.js";
 import { until } from "./until.js";
 
-const FOUNDERS = 2;
+const INITIAL_MEMBERS = 2;
 const JOINERS = 3;
 /** The default of `nodes.voters`. */
 const VOTERS = 3;
@@ -18,13 +18,13 @@ const ENDED_BEFORE = 6;
 const LEAST_RISE = 1.2;
 
 export const scaleUp: Scenario = {
-  shape: () => ({ nodes: FOUNDERS, spareNodes: JOINERS, concurrency: CONCURRENCY }),
+  shape: () => ({ nodes: INITIAL_MEMBERS, spareNodes: JOINERS, concurrency: CONCURRENCY }),
 
   async play(stage: Stage): Promise<Outcome> {
     const { mesh, narration, steps, sizes, signal } = stage;
     await steps.next(
       `${sizes.tasks} tasks of ${sizes.taskMs} ms are submitted; a node runs ${CONCURRENCY} at a time`,
-      `a backlog builds on ${FOUNDERS} nodes; once some tasks finish, ${JOINERS} more nodes join`,
+      `a backlog builds on ${INITIAL_MEMBERS} nodes; once some tasks finish, ${JOINERS} more nodes join`,
     );
     const task = { type: "sleep", data: { ms: sizes.taskMs } } as const;
     const ids = await mesh.client.submitAll(Array.from({ length: sizes.tasks }, () => task));
@@ -44,11 +44,11 @@ export const scaleUp: Scenario = {
     const { before, after, joinedAtMs } = throughput(tasks, joiners);
     narration.say(`throughput before ${before} tasks/s, after ${after} tasks/s`);
     const voters = await until(
-      `${VOTERS} of ${FOUNDERS + JOINERS} members vote`,
+      `${VOTERS} of ${INITIAL_MEMBERS + JOINERS} members vote`,
       async () => {
         const { members } = await mesh.client.cluster();
         const found = members.filter(({ voter }) => voter).length;
-        return members.length === FOUNDERS + JOINERS && found === VOTERS ? found : undefined;
+        return members.length === INITIAL_MEMBERS + JOINERS && found === VOTERS ? found : undefined;
       },
       { signal },
     ).catch((error: unknown) => {
@@ -66,13 +66,13 @@ export const scaleUp: Scenario = {
         },
         {
           key: "throughputBefore",
-          label: `throughput of ${FOUNDERS} nodes`,
+          label: `throughput of ${INITIAL_MEMBERS} nodes`,
           value: before,
           unit: "tasks/s",
         },
         {
           key: "throughputAfter",
-          label: `throughput of ${FOUNDERS + JOINERS} nodes`,
+          label: `throughput of ${INITIAL_MEMBERS + JOINERS} nodes`,
           value: after,
           unit: "tasks/s",
         },
@@ -97,10 +97,10 @@ export const scaleUp: Scenario = {
 };
 
 function membersCheck(voters: number): PromiseCheck {
-  const learners = FOUNDERS + JOINERS - VOTERS;
+  const learners = INITIAL_MEMBERS + JOINERS - VOTERS;
   const held = voters === VOTERS;
   return {
-    promise: `of ${FOUNDERS + JOINERS} nodes ${VOTERS} vote, ${learners} are learners`,
+    promise: `of ${INITIAL_MEMBERS + JOINERS} nodes ${VOTERS} vote, ${learners} are learners`,
     found: held ? "confirmed" : "not reached",
     held,
   };

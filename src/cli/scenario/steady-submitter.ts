@@ -19,7 +19,7 @@ export class SteadySubmitter {
   readonly #everyMs: number;
   readonly acknowledged: Acknowledgement[] = [];
   /** Why submissions were refused, one line each. */
-  readonly refusals: string[] = [];
+  readonly rejections: string[] = [];
   #underWay = 0;
   #stopped = false;
   #running: Promise<void> | undefined;
@@ -54,7 +54,7 @@ export class SteadySubmitter {
         answers.add(answer);
         void answer.then(() => answers.delete(answer));
       } else {
-        this.refusals.push(`not sent: ${MAX_UNDER_WAY} submissions are already in flight`);
+        this.rejections.push(`not sent: ${MAX_UNDER_WAY} submissions are already in flight`);
       }
       dueMs += this.#everyMs;
       await sleep(Math.max(0, dueMs - Date.now()));
@@ -69,7 +69,7 @@ export class SteadySubmitter {
       const id = await this.#client.submit(this.#task);
       this.acknowledged.push({ id, sentAtMs, tookMs: Date.now() - sentAtMs });
     } catch (error) {
-      this.refusals.push(exitLineOf(error) ?? String(error));
+      this.rejections.push(exitLineOf(error) ?? String(error));
     } finally {
       this.#underWay -= 1;
     }

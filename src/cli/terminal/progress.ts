@@ -3,7 +3,7 @@ import { LiveLines } from "./live-lines.js";
 import { paint } from "./output.js";
 
 /** What is over sooner shows nothing. */
-const PATIENCE_MS = 700;
+const WAIT_LIMIT_MS = 700;
 const REDRAW_MS = 200;
 const BAR_CELLS = 24;
 
@@ -43,7 +43,7 @@ export class Progress {
 
   #draw(): void {
     const passedMs = performance.now() - this.#startedMs;
-    if (passedMs < PATIENCE_MS) return;
+    if (passedMs < WAIT_LIMIT_MS) return;
     const seconds = paint("dim", `${Math.floor(passedMs / 1_000)} s`, this.#out);
     this.#lines.draw([`${standingLine(this.#look(), this.#out)}  ${seconds}`]);
   }

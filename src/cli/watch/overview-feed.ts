@@ -14,7 +14,7 @@ const RETRY_MS = 1_000;
 /** A frame comes every 5 s at least. */
 const SILENCE_MS = 8_000;
 /** More are not shown anywhere. */
-const MAX_HAPPENINGS = 200;
+const MAX_NODE_EVENTS = 200;
 
 /** What is known is not how it is now. */
 export interface Outage {
@@ -73,13 +73,13 @@ export class OverviewFeed {
     const headers = { accept: "application/json" };
     const answer = parseOverview(await this.#gateway.call("/overview", { headers }));
     // Another gateway, or the same one started anew, tells all that it knows.
-    this.#happenings = answer.happenings.slice(-MAX_HAPPENINGS);
+    this.#happenings = answer.happenings.slice(-MAX_NODE_EVENTS);
     this.#hear(answer.frame);
     for await (const { event, data } of eventsOf(this.#gateway, "/overview", answer.frame.id)) {
       if (signal.aborted) return;
       if (event === "frame") this.#hear(parseFrame(data));
       if (event === "happening") {
-        this.#happenings = [...this.#happenings, parseHappening(data)].slice(-MAX_HAPPENINGS);
+        this.#happenings = [...this.#happenings, parseHappening(data)].slice(-MAX_NODE_EVENTS);
         this.#hear(this.#frame);
       }
     }

@@ -125,7 +125,7 @@ export interface Rates {
   readonly entriesPerSecond: number;
 }
 
-export type HappeningKind =
+export type EventKind =
   | "pre-vote"
   | "campaign"
   | "vote"
@@ -146,7 +146,7 @@ export type HappeningKind =
 
 /** What is said of a happening. */
 export interface Telling {
-  readonly kind: HappeningKind;
+  readonly kind: EventKind;
   /** One plain sentence. */
   readonly text: string;
   /** Page of docs/concepts that explains it. */
@@ -166,4 +166,4 @@ export interface Happening extends Telling {
 }
 
 /** A happening, before it has its place. */
-export type HappeningContent = Omit<Happening, "id">;
+export type EventContent = Omit<Happening, "id">;

@@ -10,7 +10,7 @@ const PAUSE_MS = 1_000;
 /** Of JSON, all kept answers together. */
 const MAX_CHARS = 16_000_000;
 
-interface KeptAnswer {
+interface KeptResponse {
   readonly path: string;
   readonly atMs: number;
   readonly data: unknown;
@@ -21,7 +21,7 @@ interface KeptAnswer {
 const GONE: readonly (string | null)[] = ["not_found", "gone"];
 
 const changes = signal(0);
-const kept: KeptAnswer[] = [];
+const kept: KeptResponse[] = [];
 let keptChars = 0;
 
 export interface Answer<T> {
@@ -31,7 +31,7 @@ export interface Answer<T> {
   readonly problem: string | null;
 }
 
-export interface AnswerOptions {
+export interface ResponseOptions {
   /** Between two calls, in ms: longer for an answer that is costly, or changes seldom. */
   readonly pauseMs?: number;
   /** The newest answer tells of earlier moments, too: it is given for them all, and the view picks out theirs. */
@@ -43,8 +43,8 @@ export interface AnswerOptions {
  * @param path without a leading slash; null asks nothing
  * @param options read once
  */
-export function useAnswer<T>(path: string | null, options: AnswerOptions = {}): Answer<T> {
-  const answer = useSignal<KeptAnswer | undefined>(undefined);
+export function useResponse<T>(path: string | null, options: ResponseOptions = {}): Answer<T> {
+  const answer = useSignal<KeptResponse | undefined>(undefined);
   const problem = useSignal<string | null>(null);
   const wanted = useSignal(path);
   useEffect(() => {
@@ -53,10 +53,10 @@ export function useAnswer<T>(path: string | null, options: AnswerOptions = {}): 
   useSignalEffect(() => {
     const asked = (changes.value, wanted.value);
     const momentMs = options.coversPast === true ? null : pastMs.value;
-    answer.value = asked === null ? undefined : newestAnswer(asked, momentMs);
+    answer.value = asked === null ? undefined : newestResponse(asked, momentMs);
     if (asked === null || momentMs !== null) return undefined;
     return keepFresh(asked, options, {
-      onAnswer: (one) => {
+      onResponse: (one) => {
         answer.value = one;
         problem.value = null;
       },
@@ -75,16 +75,16 @@ export function askAgain(): void {
   changes.value += 1;
 }
 
-interface AnswerListener {
-  readonly onAnswer: (answer: KeptAnswer) => void;
+interface ResponseListener {
+  readonly onResponse: (answer: KeptResponse) => void;
   readonly onProblem: (error: unknown) => void;
 }
 
 /** Asks now and whenever a new frame has come since; returns what ends it. */
 function keepFresh(
   path: string,
-  { pauseMs = PAUSE_MS, coversPast = false }: AnswerOptions,
-  { onAnswer, onProblem }: AnswerListener,
+  { pauseMs = PAUSE_MS, coversPast = false }: ResponseOptions,
+  { onResponse, onProblem }: ResponseListener,
 ): () => void {
   const ended = new AbortController();
   const isEnded = (): boolean => ended.signal.aborted;
@@ -97,8 +97,8 @@ function keepFresh(
     askedFor = frame?.id ?? "";
     try {
       const data = await call("GET", path, undefined, ended.signal);
-      if (coversPast) forgetAnswer(path);
-      onAnswer(keepAnswer(path, data, frame?.atMs));
+      if (coversPast) forgetResponse(path);
+      onResponse(keepResponse(path, data, frame?.atMs));
     } catch (error) {
       if (!isEnded()) onProblem(error);
     }
@@ -115,12 +115,12 @@ function keepFresh(
   };
 }
 
-/** Keeps an answer that was had in another way, so that `useAnswer` has it for a moment in the past. */
-export function keepAnswer(
+/** Keeps an answer that was had in another way, so that `useResponse` has it for a moment in the past. */
+export function keepResponse(
   path: string,
   data: unknown,
   atMs = newestFrame.peek()?.atMs ?? Date.now(),
-): KeptAnswer {
+): KeptResponse {
   const answer = { path, atMs, data, chars: JSON.stringify(data).length };
   kept.push(answer);
   keptChars += answer.chars;
@@ -128,11 +128,11 @@ export function keepAnswer(
   return answer;
 }
 
-function forgetAnswer(path: string): void {
+function forgetResponse(path: string): void {
   const at = kept.findIndex((one) => one.path === path);
   if (at >= 0) keptChars -= kept.splice(at, 1)[0]?.chars ?? 0;
 }
 
-function newestAnswer(path: string, momentMs: number | null): KeptAnswer | undefined {
+function newestResponse(path: string, momentMs: number | null): KeptResponse | undefined {
   return kept.findLast((one) => one.path === path && (momentMs === null || one.atMs <= momentMs));
 }

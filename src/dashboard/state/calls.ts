@@ -2,7 +2,7 @@
 import type { ProblemJson } from "../../contract/resources/responses.js";
 
 /** Told to the window where the gateway does not know, or not any more, who calls. */
-export const REFUSED = "taskmesh-refused";
+export const REJECTED = "taskmesh-refused";
 
 /** The gateway refused, or was not reached; `message` is for people. */
 export class CallFailed extends Error {
@@ -41,7 +41,7 @@ export async function call<T>(
   });
   const text = await answer.text();
   if (answer.ok) return (text === "" ? undefined : JSON.parse(text)) as T;
-  if (answer.status === 401) dispatchEvent(new Event(REFUSED));
+  if (answer.status === 401) dispatchEvent(new Event(REJECTED));
   const problem = problemOf(text);
   const message = problem.detail ?? problem.title ?? `The gateway returned ${answer.status}.`;
   throw new CallFailed(message, problem.code ?? null);

@@ -13,7 +13,7 @@ export interface Moment {
 }
 
 export const KEPT_MS = 600_000;
-const MAX_HAPPENINGS = 5_000;
+const MAX_NODE_EVENTS = 5_000;
 /** Of JSON, all frames together; a mesh of 60 nodes has frames of some 100 KB. */
 const MAX_FRAME_CHARS = 24_000_000;
 /** Between two happenings of the same time, so that a time names one of them. */
@@ -82,7 +82,7 @@ export class History {
   }
 
   /** Adds a happening, unless it was told before. */
-  addHappening(happening: Happening): void {
+  addEvent(happening: Happening): void {
     if (!this.#isNew(happening)) return;
     let atMs = addressable(happening.atMs);
     while (this.#happenings[firstAfter(this.#happenings, atMs) - 1]?.atMs === atMs) {
@@ -90,7 +90,7 @@ export class History {
     }
     this.#happenings.splice(firstAfter(this.#happenings, atMs), 0, { ...happening, atMs });
     const recent = firstAfter(this.#happenings, atMs - KEPT_MS);
-    this.#happenings.splice(0, Math.max(recent, this.#happenings.length - MAX_HAPPENINGS));
+    this.#happenings.splice(0, Math.max(recent, this.#happenings.length - MAX_NODE_EVENTS));
   }
 
   /** The mesh as it was then, with what had happened until then; the oldest frame for a time before it. */

@@ -1,7 +1,7 @@
 // Who is logged in, and what he may do: the page offers nothing else. What counts is what the gateway lets through.
 import { signal } from "@preact/signals";
 import type { Moment } from "./history.js";
-import { call, REFUSED } from "./calls.js";
+import { call, REJECTED } from "./calls.js";
 
 export type Right = "read" | "submit" | "operate" | "admin";
 
@@ -19,7 +19,7 @@ const session = signal<Session | undefined>(undefined);
 export async function lookWhoIsThere(): Promise<void> {
   session.value = await call<Session>("GET", "session").catch(() => undefined);
   // A session ends while the page is open: by its time, or because its token was removed.
-  addEventListener(REFUSED, () => void leaveWhereEnded());
+  addEventListener(REJECTED, () => void leaveWhereEnded());
 }
 
 /** Whether the page has nothing to show before somebody has logged in. */

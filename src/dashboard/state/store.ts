@@ -2,7 +2,7 @@
 // frame of the screen, however much came; views are functions of the moment that `shownMoment` gives them.
 import { computed, signal } from "@preact/signals";
 import type { Frame, Happening } from "../../contract/resources/overview.js";
-import { REFUSED } from "./calls.js";
+import { REJECTED } from "./calls.js";
 import { History, type Recording, type Moment } from "./history.js";
 import { lookAt, lookedAtMs } from "./playback.js";
 
@@ -32,7 +32,7 @@ export function startStore(): void {
       drawSoon();
     },
     onHappening: (happening) => {
-      live.addHappening(happening);
+      live.addEvent(happening);
       drawSoon();
     },
     onConnected: (connected) => {
@@ -141,7 +141,7 @@ function openFeed(url: string, listener: FeedListener): void {
       listener.onConnected(false);
       if (source.readyState !== EventSource.CLOSED) return;
       // It may be that the session has ended, of which no stream tells.
-      dispatchEvent(new Event(REFUSED));
+      dispatchEvent(new Event(REJECTED));
       setTimeout(open, REOPEN_MS);
     });
   };

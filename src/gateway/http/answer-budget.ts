@@ -5,14 +5,14 @@ import type { ServerResponse } from "node:http";
 import type { FastifyInstance } from "fastify";
 
 /** A smaller one is in the system's hands at once, or holds no more than a connection does anyway. */
-const LARGE_ANSWER_BYTES = 65_536;
+const LARGE_RESPONSE_BYTES = 65_536;
 const PIECE_BYTES = 65_536;
 
-export interface AnswerBudget {
+export interface ResponseBudget {
   /** Of all large answers that are being read together; past it the one in hand the longest is cut off. */
   readonly maxBytes: number;
   /** An answer in hand for less is not cut off for others, in milliseconds. */
-  readonly patienceMs: number;
+  readonly waitLimitMs: number;
   /** An answer of which nothing is taken for so long is cut off, in milliseconds. */
   readonly stallMs: number;
 }
@@ -24,11 +24,11 @@ interface Answer {
 }
 
 /** Cuts off clients that do not read what they asked for: their connections are closed. */
-export function boundAnswers(app: FastifyInstance, budget: AnswerBudget): void {
+export function limitResponses(app: FastifyInstance, budget: ResponseBudget): void {
   const answers = new Set<Answer>();
   let heldBytes = 0;
   const makeRoom = (): void => {
-    const oldEnoughMs = performance.now() - budget.patienceMs;
+    const oldEnoughMs = performance.now() - budget.waitLimitMs;
     for (const { sinceMs, cutOff } of answers) {
       if (heldBytes <= budget.maxBytes || sinceMs > oldEnoughMs) return;
       cutOff();
@@ -36,7 +36,7 @@ export function boundAnswers(app: FastifyInstance, budget: AnswerBudget): void {
   };
   app.addHook("onSend", (_request, reply, payload, done) => {
     const length = typeof payload === "string" || Buffer.isBuffer(payload) ? payload.length : 0;
-    if (length <= LARGE_ANSWER_BYTES) {
+    if (length <= LARGE_RESPONSE_BYTES) {
       done(null, payload);
       return;
     }

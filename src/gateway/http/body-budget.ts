@@ -19,7 +19,7 @@ export interface BodyBudget extends BodyPace {
  * Holds every request with a body to the budget: 503 where it has waited too long for room, 408 where
  * it holds some and does not come on. What it holds it gives back when its answer is made.
  */
-export function boundBodies(app: FastifyInstance, { maxBytes, ...pace }: BodyBudget): void {
+export function limitBodies(app: FastifyInstance, { maxBytes, ...pace }: BodyBudget): void {
   const small = new WeightedSemaphore(Math.max(SMALL_BODY_BYTES, maxBytes * SMALL_SHARE));
   const pool = new BodyPool(maxBytes * (1 - SMALL_SHARE));
   const releases = new WeakMap<FastifyRequest, () => void>();

@@ -7,7 +7,7 @@ import { bearerIn, callerBy } from "../../security/access/callers.js";
 import { callerAt } from "../../security/access/connection.js";
 import { httpRight } from "../../contract/operations.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
-import { ANYBODY, nameOf, type Principal, refusalOf } from "../../security/access/principal.js";
+import { ANYBODY, nameOf, type Principal, rejectionOf } from "../../security/access/principal.js";
 import { StandingCalls } from "../../security/access/standing-calls.js";
 import { HttpProblem } from "./problem.js";
 import { pageOf, type SessionCookie } from "./session-cookie.js";
@@ -64,7 +64,7 @@ export function gateCalls(app: FastifyInstance, options: GateOptions): void {
     const right = httpRight(request.method, url);
     const decide = (): void => {
       const principal = identify(request, () => request.ip);
-      const refusal = refusalOf(principal, right);
+      const refusal = rejectionOf(principal, right);
       callers.set(request, principal);
       if (refusal !== undefined) {
         if (tokens !== undefined) reply.header("www-authenticate", 'Bearer realm="taskmesh"');
@@ -81,7 +81,7 @@ export function gateCalls(app: FastifyInstance, options: GateOptions): void {
         return;
       }
       if (standing !== undefined && principal.kind === "granted") {
-        const isLetIn = (): boolean => refusalOf(identify(request), right) === undefined;
+        const isLetIn = (): boolean => rejectionOf(identify(request), right) === undefined;
         const leave = standing.add(isLetIn, () => reply.raw.destroy());
         reply.raw.once("close", leave);
       }

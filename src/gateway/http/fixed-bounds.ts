@@ -17,9 +17,9 @@ export const SLOW_BODY_BYTES = 65_536;
 export const LEAST_BODY_BYTES = 81_920;
 export const BODY_LOOK_MS = 5_000;
 /** A large answer of which its client takes nothing for so long is cut off. */
-export const ANSWER_STALL_MS = 30_000;
+export const RESPONSE_STALL_MS = 30_000;
 /** So long a client may read before it has to give way to others. */
-export const ANSWER_PATIENCE_MS = 5_000;
+export const RESPONSE_WAIT_LIMIT_MS = 5_000;
 
 /** How long a stopping gateway lets requests finish. */
 export const STOP_GRACE_MS = 4_000;

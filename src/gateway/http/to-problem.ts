@@ -90,7 +90,7 @@ function tooLarge(bodyLimit: number | undefined): string {
 // closed after the answer.
 
 /** For Fastify's `clientErrorHandler`. */
-export function answerClientError(error: { readonly code?: string }, socket: Socket): void {
+export function respondToClientError(error: { readonly code?: string }, socket: Socket): void {
   // A client that hung up, or one that is in the middle of an answer, hears nothing more.
   if (error.code === "ECONNRESET" || socket.destroyed || !socket.writable) {
     socket.destroy();

@@ -19,7 +19,7 @@ const SAME_CLOCK_MS = 20;
 /** A difference that has changed by more: one of the clocks was set, or a process stood still. */
 const CLOCK_SET_MS = 5_000;
 
-export interface HeardHappening {
+export interface ReceivedEvent {
   readonly nodeId: string;
   readonly happening: NodeHappening;
   /** By this process's clock. */
@@ -31,7 +31,7 @@ export interface NodeFollowerOptions {
   readonly address: string;
   readonly pool: ClientPool;
   /** Told of each answer with news, and what happened since the one before. */
-  readonly onHeard: (happenings: readonly HeardHappening[]) => void;
+  readonly onHeard: (happenings: readonly ReceivedEvent[]) => void;
 }
 
 export class NodeFollower {

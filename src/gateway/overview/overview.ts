@@ -9,8 +9,8 @@ import type { Mesh, Registry } from "../mesh.js";
 import type { ProcessControl } from "../process-control.js";
 import { buildFrame, type FollowedNode, leadershipOf } from "./build-frame.js";
 import { differences, type Finding } from "./differences.js";
-import type { FrameContent, HappeningContent, Rates } from "../../contract/resources/overview.js";
-import { type HeardHappening, NodeFollower } from "./node-follower.js";
+import type { FrameContent, EventContent, Rates } from "../../contract/resources/overview.js";
+import { type ReceivedEvent, NodeFollower } from "./node-follower.js";
 import { findingTelling } from "./sentences.js";
 import { Survey, type Surveyed } from "./survey.js";
 import { Timeline, Unsettled } from "./timeline.js";
@@ -112,7 +112,7 @@ export class Overview {
       const rates = this.#rates.after(leader?.standing, leader?.process ?? 0, performance.now());
       this.#tell(this.#frameOf(nodes, this.#survey.latest, rates));
     }
-    for (const happening of this.#unsettled.take()) this.timeline.addHappening(happening);
+    for (const happening of this.#unsettled.take()) this.timeline.addEvent(happening);
     if (!this.#unsettled.isEmpty) this.#lookSoon();
   }
 
@@ -156,7 +156,7 @@ export class Overview {
     }
     for (const [id, address] of known) {
       if (this.#followers.has(id)) continue;
-      const onHeard = (heard: readonly HeardHappening[]): void => {
+      const onHeard = (heard: readonly ReceivedEvent[]): void => {
         for (const one of heard) this.#unsettled.hear(one);
         this.#lookSoon();
       };
@@ -169,7 +169,7 @@ function happeningOf(
   finding: Finding,
   { term, atMs: frameAtMs }: FrameContent,
   heldChangesAtMs: ReadonlyMap<string, number>,
-): HappeningContent {
+): EventContent {
   const nodeId = "id" in finding ? finding.id : null;
   const isHeld =
     finding.kind === "frozen" || finding.kind === "killed" || finding.kind === "thawed";

@@ -157,7 +157,7 @@ function voteTelling(nodeId: string, term: number, vote: Vote): Telling {
   const vow = onTrial
     ? `would ${isGiven ? "" : "not "}vote for ${candidate}`
     : `${isGiven ? "votes" : "does not vote"} for ${candidate} in term ${term}`;
-  const { why, section } = REFUSALS[refusal] ?? { why: "", section: "§3.4" };
+  const { why, section } = REJECTIONS[refusal] ?? { why: "", section: "§3.4" };
   const text = `${nodeId} ${vow}${why}`;
   const concept = onTrial ? "pre-vote" : "consensus";
   return { kind: "vote", text, concept, section: isGiven && onTrial ? "§9.6" : section, facts };
@@ -169,7 +169,7 @@ const PROCESS_FAULTS = {
   killed: "was killed; its tasks are reassigned once the leader detects the crash",
 } as const;
 
-const REFUSALS: Readonly<Partial<Record<VoteRefusal, { why: string; section: string }>>> = {
+const REJECTIONS: Readonly<Partial<Record<VoteRefusal, { why: string; section: string }>>> = {
   [VoteRefusal.HEARS_LEADER]: { why: ": it has an active leader", section: "§4.2.3" },
   [VoteRefusal.LOG_BEHIND]: { why: ", whose log is behind", section: "§3.6.1" },
   [VoteRefusal.VOTED]: { why: ": it has already voted", section: "§3.4" },

@@ -5,13 +5,13 @@ import type {
   Frame,
   FrameContent,
   Happening,
-  HappeningContent,
+  EventContent,
 } from "../../contract/resources/overview.js";
-import type { HeardHappening } from "./node-follower.js";
+import type { ReceivedEvent } from "./node-follower.js";
 import { linkTelling, nodeTelling } from "./sentences.js";
 
 const KEPT_MS = 600_000;
-const MAX_HAPPENINGS = 2_000;
+const MAX_NODE_EVENTS = 2_000;
 /** Frames that differ in figures alone are remembered this far apart; live, each is told. */
 const FRAMES_APART_MS = 2_000;
 const MAX_FRAMES = 1_000;
@@ -63,7 +63,7 @@ export class Timeline {
   }
 
   /** Adds a happening, its id left to this. */
-  addHappening(content: HappeningContent): void {
+  addEvent(content: EventContent): void {
     const { number, id } = this.#next();
     const happening = { id, ...content };
     const text = eventText("happening", happening);
@@ -119,7 +119,7 @@ export class Timeline {
     for (;;) {
       const [first] = this.#entries;
       const isOver =
-        this.#happenings > MAX_HAPPENINGS || this.#entries.length > MAX_HAPPENINGS + MAX_FRAMES;
+        this.#happenings > MAX_NODE_EVENTS || this.#entries.length > MAX_NODE_EVENTS + MAX_FRAMES;
       if (first === undefined || this.#entries.length === 1) return;
       if (!isOver && first.atMs >= oldestMs) return;
       if (first.kind === "happening") this.#happenings -= 1;
@@ -167,7 +167,7 @@ const SETTLE_MS = 600;
 
 interface Waiting {
   readonly heardAtMs: number;
-  readonly content: HappeningContent;
+  readonly content: EventContent;
   /** Of a link that was impaired or healed. */
   readonly rule: LinkRule | undefined;
 }
@@ -180,7 +180,7 @@ export class Unsettled {
   }
 
   /** Takes in what a node told of itself. */
-  hear({ nodeId, happening, atMs }: HeardHappening): void {
+  hear({ nodeId, happening, atMs }: ReceivedEvent): void {
     const { term, kind } = happening;
     const telling = nodeTelling(nodeId, happening);
     if (telling === undefined) return;
@@ -189,12 +189,12 @@ export class Unsettled {
   }
 
   /** Takes in what is known here. */
-  add(content: HappeningContent): void {
+  add(content: EventContent): void {
     this.#add(content, undefined);
   }
 
   /** What can be told now, in order: nothing that happened before it is still to come. */
-  take(nowMs = performance.now()): readonly HappeningContent[] {
+  take(nowMs = performance.now()): readonly EventContent[] {
     const settled = this.#waiting.filter(({ heardAtMs }) => heardAtMs <= nowMs - SETTLE_MS);
     if (settled.length === 0) return [];
     const untilMs = Math.max(...settled.map(({ content }) => content.atMs));
@@ -204,7 +204,7 @@ export class Unsettled {
     return joinedLinks(taken).map(({ content }) => content);
   }
 
-  #add(content: HappeningContent, rule: LinkRule | undefined): void {
+  #add(content: EventContent, rule: LinkRule | undefined): void {
     this.#waiting.push({ heardAtMs: performance.now(), content, rule });
   }
 }

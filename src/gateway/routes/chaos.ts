@@ -30,7 +30,7 @@ import {
   type ProcessAction,
   NOT_SUPERVISED,
   ProcessRefusal,
-  type ProcessRefusalReason,
+  type ProcessRejectionReason,
 } from "../process-control.js";
 import type { RouteContext } from "./context.js";
 import { routeOf, type Section } from "./endpoint.js";
@@ -107,7 +107,7 @@ function linkPairFrom(query: unknown): LinkPair | undefined {
 }
 
 /** How long nodes are waited for that were frozen or killed. */
-const RELEASED_ANSWER_MS = 5_000;
+const RELEASED_RESPONSE_MS = 5_000;
 const RELEASED_RETRY_MS = 250;
 
 export const chaosSection = {
@@ -199,7 +199,7 @@ export const chaosSection = {
       handle: async ({ context }) => {
         const links = requireChaos(context);
         const { processes } = context;
-        const releasing = processes && refusedAsProblem(processes.releaseAll(), "any node");
+        const releasing = processes && rejectedAsProblem(processes.releaseAll(), "any node");
         // First: a node that stands still could not be told of its links. They heal in any case.
         const released = (await releasing?.catch(() => undefined)) ?? [];
         const healed = reached(await healedWith(released, links));
@@ -224,7 +224,7 @@ export function controlNodeRoute(app: FastifyInstance, context: RouteContext): v
       const { action, forMs } = processActionFrom(request.body);
       const { id } = request.params;
       return calls.once(request, async () => {
-        await refusedAsProblem(processes.act(id, action, forMs), id);
+        await rejectedAsProblem(processes.act(id, action, forMs), id);
         return { id, action };
       });
     },
@@ -238,7 +238,7 @@ function requireChaos({ chaos }: RouteContext): LinkControl {
 
 /** Heals every link; nodes that went on a moment ago are waited for, as they still have their rules. */
 async function healedWith(released: readonly string[], links: LinkControl): Promise<LinkReach> {
-  const untilMs = performance.now() + RELEASED_ANSWER_MS;
+  const untilMs = performance.now() + RELEASED_RESPONSE_MS;
   for (;;) {
     const reach = await links.heal();
     const isAwaited = reach.unreachable.some(({ id }) => released.includes(id));
@@ -259,15 +259,15 @@ function asProblem(error: InvalidLinkRule): HttpProblem {
   return invalidFields([{ field: outerFieldOf(error), message: error.reason }]);
 }
 
-async function refusedAsProblem<T>(done: Promise<T>, id: string): Promise<T> {
+async function rejectedAsProblem<T>(done: Promise<T>, id: string): Promise<T> {
   try {
     return await done;
   } catch (error) {
-    throw error instanceof ProcessRefusal ? REFUSALS[error.reason](id) : error;
+    throw error instanceof ProcessRefusal ? REJECTIONS[error.reason](id) : error;
   }
 }
 
-const REFUSALS: Readonly<Record<ProcessRefusalReason, (id: string) => Error>> = {
+const REJECTIONS: Readonly<Record<ProcessRejectionReason, (id: string) => Error>> = {
   unknown: (id) => new HttpProblem(404, "not_found", `no node ${id} was started by this \`up\``),
   starting: (id) => unavailable("not_ready", `${id} has not become ready since it was started`),
   "not-running": (id) => {

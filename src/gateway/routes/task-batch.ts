@@ -20,7 +20,7 @@ const SMALL_BATCH_LENGTH = 4_096;
 /** Items that are parsed or formatted before other requests get the event loop. */
 const ITEMS_PER_TURN = 250;
 
-interface Refused {
+interface Rejected {
   readonly kind: "error";
   readonly error: unknown;
 }
@@ -32,7 +32,7 @@ interface Invalid {
 }
 
 type ReadItem = { readonly kind: "asked"; readonly submission: SubmitTaskRequest } | Invalid;
-type ItemResult = { readonly kind: "task"; readonly json: string } | Refused | Invalid;
+type ItemResult = { readonly kind: "task"; readonly json: string } | Rejected | Invalid;
 
 /** Adds `POST /tasks/batch`: a JSON array or NDJSON, each item taken or refused by itself. */
 export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): void {
@@ -68,7 +68,7 @@ export function taskBatchRoutes(app: FastifyInstance, context: RouteContext): vo
         const mesh = context.meshOf(request);
         const isSmall = request.body.text.length <= SMALL_BATCH_LENGTH;
         const results = await submitItems(items, shared, mesh, isSmall);
-        refuseWhereNothingWasTaken(results);
+        rejectIfNothingAccepted(results);
         return sendJson(reply, resultsJson(results));
       },
     );
@@ -116,7 +116,7 @@ function readItem(item: BatchItem, shared: SubmissionContext): ReadItem {
 }
 
 /** What is wrong with one item is said of it alone. */
-function readable<T>(read: () => T): T | Refused {
+function readable<T>(read: () => T): T | Rejected {
   try {
     return read();
   } catch (error) {
@@ -125,7 +125,7 @@ function readable<T>(read: () => T): T | Refused {
 }
 
 /** Where the mesh took no item for want of a leader, the call is to be tried again as a whole. */
-function refuseWhereNothingWasTaken(results: readonly ItemResult[]): void {
+function rejectIfNothingAccepted(results: readonly ItemResult[]): void {
   if (results.some(({ kind }) => kind === "task")) return;
   const missed = results.find((result) => result.kind === "error" && isUnavailable(result.error));
   if (missed?.kind === "error") throw missed.error;

@@ -19,7 +19,7 @@ export function chaosHandlers(control: LinkControl | undefined, self: string): H
   return {
     setLink: ({ rule = wireRule(noImpairment("", "")), both, hereOnly }) =>
       allowed(async (links) => {
-        if (!hereOnly) return answerOf(await links.set(ownRule(rule), both));
+        if (!hereOnly) return responseOf(await links.set(ownRule(rule), both));
         links.setHere(ownRule(rule), both);
         return { at: [self], unreachable: [] };
       }),
@@ -27,7 +27,7 @@ export function chaosHandlers(control: LinkControl | undefined, self: string): H
     healLinks: ({ hereOnly, ...pair }) =>
       allowed(async (links) => {
         const selected = selectedBy(pair);
-        if (!hereOnly) return answerOf(await links.heal(selected));
+        if (!hereOnly) return responseOf(await links.heal(selected));
         links.healHere(selected);
         return { at: [self], unreachable: [] };
       }),
@@ -41,6 +41,6 @@ function selectedBy({ from, to, both }: LinkPair): LinkPair | undefined {
   return { from, to, both };
 }
 
-function answerOf({ at, unreachable }: LinkReach) {
+function responseOf({ at, unreachable }: LinkReach) {
   return { at, unreachable };
 }

@@ -3,7 +3,7 @@ import { statfs } from "node:fs/promises";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Socket } from "node:net";
 import { callerAt } from "../../security/access/connection.js";
-import { refusalOf } from "../../security/access/principal.js";
+import { rejectionOf } from "../../security/access/principal.js";
 import { BindFailed, PortTaken } from "../../rpc/transport/errors.js";
 import { joinHostPort } from "../../contract/input/host-port.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
@@ -52,7 +52,7 @@ export async function exportMetrics(
   const secured = certificates && {
     context: () => secureContextOptions(certificates.current),
     onChange: (listener: () => void) => certificates.onChange(listener),
-    refusal: (socket: Socket) => refusalOf(callerAt(socket, config.mesh), "read")?.message,
+    refusal: (socket: Socket) => rejectionOf(callerAt(socket, config.mesh), "read")?.message,
   };
   const asked = { host, port, text, onError, certificates: secured };
   const server = await serveMetrics(asked).catch((error: unknown) => {

@@ -101,7 +101,7 @@ export function viewOf(
     isImpaired: (peer) => parts.links?.isImpaired(peer) ?? false,
     workers: new WorkerView({ raft, leadership, machine, addressOf, clockAheadMs }),
     redis,
-    registryRefusal: () => writer.refusal,
+    registryRejection: () => writer.refusal,
     reader: redis.reader,
     statistics,
     appliedWatch: redis.appliedWatch,
@@ -175,7 +175,7 @@ export function serveCalls(
     onCall: instruments && ((path, code) => instruments.called(path, code)),
     sessions,
     presence: createPresenceService(parts, consensus, agent),
-    answerProbe: (request) => answerProbe(parts, consensus, agent, request),
+    respondToProbe: (request) => respondToProbe(parts, consensus, agent, request),
     addressOf: consensus.addressOf,
     certificates,
     gate: gateOf(parts),
@@ -252,7 +252,7 @@ function createTaskWhy(
   });
 }
 
-function answerProbe(
+function respondToProbe(
   { description: { startedAtMs } }: NodeParts,
   { raft }: Consensus,
   agent: WorkerAgent,

@@ -2,7 +2,7 @@
 // it is known.
 import { REDIS_PEER } from "../../rpc/links/link-rule.js";
 import { wireRule } from "../../rpc/links/link-rule-codec.js";
-import { type Chronicle, memberChanges } from "../reads/self/chronicle.js";
+import { type NodeEventLog, memberChanges } from "../reads/self/chronicle.js";
 import { ownStanding, SelfWatch, TotalsOfTasks } from "../reads/self/self-watch.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { Consensus } from "./node-consensus.js";
@@ -20,8 +20,8 @@ export function createSelfWatch(
   const { raft, machine, links, logTime } = consensus;
   const totals = new TotalsOfTasks();
   machine.onApplied(({ changes }) => totals.count(changes));
-  noteMembers(account.chronicle, consensus);
-  noteLinks(account.chronicle, parts, consensus);
+  noteMembers(account.nodeEventLog, consensus);
+  noteLinks(account.nodeEventLog, parts, consensus);
   const { address, concurrency, pid, labels } = description;
   const standing = {
     self: { id, address, concurrency, pid, labels },
@@ -35,7 +35,7 @@ export function createSelfWatch(
       (parts.links?.table.rules() ?? []).filter(({ from, to }) => from === id || to === id),
     totals: () => totals.now(),
   };
-  return new SelfWatch(account.chronicle, () => ownStanding(standing));
+  return new SelfWatch(account.nodeEventLog, () => ownStanding(standing));
 }
 
 interface WatchedParts {
@@ -45,23 +45,23 @@ interface WatchedParts {
 }
 
 /** The leader alone tells: the others learn of it by its log. */
-function noteMembers(chronicle: Chronicle, { raft }: Consensus): void {
+function noteMembers(nodeEventLog: NodeEventLog, { raft }: Consensus): void {
   let known = raft.status().membership;
   raft.onMembership((membership) => {
     const changes = memberChanges(known, membership);
     known = membership;
     const { role, term } = raft.softState;
     if (role !== "leader") return;
-    for (const value of changes) chronicle.note(term, { $case: "memberChanged", value });
+    for (const value of changes) nodeEventLog.note(term, { $case: "memberChanged", value });
   });
 }
 
 /** Each rule is told once, by the node that it begins at; for Redis, which cannot, by the other end. */
-function noteLinks(chronicle: Chronicle, { id, links }: NodeParts, { raft }: Consensus): void {
+function noteLinks(nodeEventLog: NodeEventLog, { id, links }: NodeParts, { raft }: Consensus): void {
   links?.table.onRule((rule) => {
     const isOurs = rule.from === id || (rule.from === REDIS_PEER && rule.to === id);
     if (!isOurs) return;
     const value = { rule: wireRule(rule) };
-    chronicle.note(raft.softState.term, { $case: "linkChanged", value });
+    nodeEventLog.note(raft.softState.term, { $case: "linkChanged", value });
   });
 }

@@ -106,7 +106,7 @@ export function createConsensus(parts: NodeParts, { stalls, account }: Watchers)
   const notices = new CommitNotices(links);
   const raft: RaftNode = createRaft(parts, machine, {
     transport: notices,
-    onHappenings: account.raftDid,
+    onRaftEvents: account.raftDid,
     onQuorumOverdue: () => sessions.quorumOverdue(),
   });
   takeRequestedSnapshots(machine, raft);
@@ -337,7 +337,7 @@ function electionMs({ config }: NodeParts): number {
 function createRaft(
   parts: NodeParts,
   machine: QueueMachine,
-  wiring: Pick<RaftNodeOptions, "transport" | "onHappenings" | "onQuorumOverdue">,
+  wiring: Pick<RaftNodeOptions, "transport" | "onRaftEvents" | "onQuorumOverdue">,
 ): RaftNode {
   const { config, id, storage, logger, spans } = parts;
   const { raft } = config;

@@ -91,7 +91,7 @@ export interface NodeServerOptions {
   /** Told how each call ended. */
   readonly onCall: CallListener | undefined;
   /** What this node answers where the leader asks after it. */
-  readonly answerProbe: (request: ProbeRequest) => ProbeResponse;
+  readonly respondToProbe: (request: ProbeRequest) => ProbeResponse;
   readonly addressOf: (nodeId: string) => string | undefined;
   /** Undefined where links may not be impaired. */
   readonly chaos: LinkControl | undefined;
@@ -145,7 +145,7 @@ export async function serveNode(options: NodeServerOptions): Promise<NodeServer>
       implementation: createLivenessService({
         meshId: options.meshId,
         nodeId: options.id,
-        answer: options.answerProbe,
+        answer: options.respondToProbe,
         addressOf: options.addressOf,
         clients,
         log,

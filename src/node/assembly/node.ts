@@ -14,7 +14,7 @@ import { Registry } from "../../platform/discovery/registry.js";
 import { linkTable, type LinkTable } from "../../rpc/links/link-table.js";
 import { OwnLinks } from "../../rpc/links/own-links.js";
 import { type Clocks, PROCESS_CLOCKS } from "../../queue/log-time/clocks.js";
-import { isHalfRefounded, openRaftStorage, type RaftStorage, remainsOf } from "../../raft/index.js";
+import { isRecoveryIncomplete, openRaftStorage, type RaftStorage, remainsOf } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import { openTracing } from "../../platform/tracing/open-tracing.js";
 import type { Tracing } from "../../platform/tracing/tracing.js";
@@ -31,7 +31,7 @@ import { watchCertificates } from "../../security/tls/certificate-watch.js";
 import { advertisedAddress } from "./node-parts.js";
 import { asNodeFailure, NodeFailure } from "./errors.js";
 import { Instruments } from "../metrics/instruments.js";
-import { belongToMesh, type FoundingOptions } from "../membership/founding.js";
+import { belongToMesh, type BootstrapOptions } from "../membership/founding.js";
 import { registryOf, startHost } from "./node-handlers.js";
 import { NodeRedis } from "./node-redis.js";
 import { type OwnName, requireOwnName } from "./own-name.js";
@@ -183,13 +183,13 @@ async function takeName(
   const registered = registry.watch.get(id);
   const { formation } = registry.watch;
   const { voters, learners } = storage.membership;
-  const founders = [...voters, ...learners, ...(formation?.members ?? [])];
+  const initialMembers = [...voters, ...learners, ...(formation?.members ?? [])];
   const knownMesh = storage.identity?.meshId ?? registered?.meshId ?? formation?.meshId;
   const hasMoved = registered !== undefined && registered.host !== hostname();
   const ownName = { id, address, meshId: knownMesh, hasMoved, channel };
   await requireOwnName(ownName, [
     registered?.address,
-    ...founders.filter((member) => member.id === id).map((member) => member.address),
+    ...initialMembers.filter((member) => member.id === id).map((member) => member.address),
   ]);
   return endTurn;
 }
@@ -210,7 +210,7 @@ function requireOwnFolder(dir: string, storage: RaftStorage, id: string, mesh: s
       `${dir} is the data directory of node ${serverId}, not of ${id}: start it as ${serverId}, or give ${id} its own directory`,
     );
   }
-  if (isHalfRefounded(storage)) {
+  if (isRecoveryIncomplete(storage)) {
     throw new NodeFailure(
       `${dir} is incomplete because "taskmesh recover" was interrupted: run it again with --id ${id}`,
     );
@@ -238,7 +238,7 @@ async function requireUsable(endpoint: RedisEndpoint, config: Config): Promise<v
 /** Founds or joins the mesh where the node has no log yet; the id of its mesh. */
 async function found(
   { config, id, logger, signal = new AbortController().signal }: StartNodeOptions,
-  parts: Pick<FoundingOptions, "address" | "registry" | "writer" | "storage"> & {
+  parts: Pick<BootstrapOptions, "address" | "registry" | "writer" | "storage"> & {
     readonly links: OwnLinks | undefined;
     readonly access: ProcessAccess;
   },

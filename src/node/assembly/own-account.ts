@@ -1,12 +1,12 @@
 // Notes from the first moment on what a node's Raft and its lease do: before there is anything else of the node.
-import type { Happening, RaftNode } from "../../raft/index.js";
-import { Chronicle, noteRaft } from "../reads/self/chronicle.js";
+import type { RaftEvent, RaftNode } from "../../raft/index.js";
+import { NodeEventLog, noteRaft } from "../reads/self/chronicle.js";
 import type { NodeParts } from "./node-parts.js";
 import { voters } from "./raft-members.js";
 
 export interface OwnAccount {
-  readonly chronicle: Chronicle;
-  readonly raftDid: (happenings: readonly Happening[]) => void;
+  readonly nodeEventLog: NodeEventLog;
+  readonly raftDid: (happenings: readonly RaftEvent[]) => void;
   readonly leaseChanged: (isHeld: boolean, running: number) => void;
   /** Since a leader was heard from, or this node led itself; undefined where neither was. */
   readonly silentMs: (ticks: number | undefined) => number | undefined;
@@ -14,7 +14,7 @@ export interface OwnAccount {
 
 /** @param raft there once anything happens */
 export function openAccount({ clocks, config }: NodeParts, raft: () => RaftNode): OwnAccount {
-  const chronicle = new Chronicle(clocks);
+  const nodeEventLog = new NodeEventLog(clocks);
   let ledUntilMs = Number.NEGATIVE_INFINITY;
   const silentMs = (ticks: number | undefined): number | undefined => {
     const sinceLedMs = performance.now() - ledUntilMs;
@@ -23,19 +23,19 @@ export function openAccount({ clocks, config }: NodeParts, raft: () => RaftNode)
     return Number.isFinite(shorter) ? Math.round(shorter) : undefined;
   };
   return {
-    chronicle,
+    nodeEventLog,
     silentMs,
     raftDid: (happenings) => {
       const around = { silentMs, voters: () => voters(raft()).length };
       for (const happening of happenings) {
         if (happening.kind === "stepped-down") ledUntilMs = performance.now();
-        noteRaft(chronicle, happening, around);
+        noteRaft(nodeEventLog, happening, around);
       }
     },
     leaseChanged: (isHeld, running) => {
       const { term } = raft().softState;
-      if (isHeld) chronicle.note(term, { $case: "leaseGained", value: {} });
-      else chronicle.note(term, { $case: "leaseLost", value: { running } });
+      if (isHeld) nodeEventLog.note(term, { $case: "leaseGained", value: {} });
+      else nodeEventLog.note(term, { $case: "leaseLost", value: { running } });
     },
   };
 }

@@ -2,7 +2,7 @@
 // was given its name, would vote beside it and be called in its place: it ends before anybody hears of it.
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
-import { whoAnswers } from "../api/peers/sighting.js";
+import { responders } from "../api/peers/sighting.js";
 import type { NodeRecord } from "../../platform/discovery/records.js";
 import { NodeFailure } from "./errors.js";
 
@@ -34,7 +34,7 @@ export async function requireOwnName(
   try {
     for (const place of new Set(places)) {
       if (place === undefined || (place === address && !hasMoved)) continue;
-      const seen = await whoAnswers(clients, place);
+      const seen = await responders(clients, place);
       if (seen.kind !== "node" || seen.nodeId !== id || seen.meshId !== meshId) continue;
       throw new NodeFailure(
         `another process is running as ${id} at ${place}: stop it, or use a different ID; ` +
@@ -65,7 +65,7 @@ export async function heirOf(
   if (!isLater || rival.address === own.address) return undefined;
   const clients = new ClientPool({ credentials: channel });
   try {
-    const seen = await whoAnswers(clients, rival.address);
+    const seen = await responders(clients, rival.address);
     if (seen.kind !== "node" || seen.nodeId !== own.id || seen.meshId !== own.meshId) {
       return undefined;
     }

@@ -75,7 +75,7 @@ export class BulkChanges {
       request.within?.queues,
       () => operations.run(operation, commandOf(request, ids, wanted, changes), note),
     );
-    const { changed } = await changes.answerTo(known);
+    const { changed } = await changes.responseTo(known);
     if (action === TaskAction.CANCEL) await recall.ofCancelled(changed, known.index);
     if (descendants) await family.cancelDescendants(changed, request);
     const [next = "", selected] = Buffer.from(known.note).toString().split(" ");
@@ -92,7 +92,7 @@ export class BulkChanges {
     const nowMs = Math.floor(operations.nowMs());
     await changes.reflected(raft.status().commit, "Redis does not have all tasks yet");
     try {
-      const page = { limit, patienceMs: SEARCH_MS };
+      const page = { limit, waitLimitMs: SEARCH_MS };
       // The next page may reach an older leader, which reads only the cursor of a listing.
       if (version() < BULK_SINCE) {
         return await reader.listIds({ ...filter, ...page, cursor: cursor || undefined });

@@ -189,7 +189,7 @@ export class LeaderOperations
       );
       return { leaderId, term: this.#options.raft.softState.term };
     } catch (error) {
-      if (error instanceof ProposalRefused) throw transferRefusal(error.reason, to);
+      if (error instanceof ProposalRefused) throw transferRejection(error.reason, to);
       if (!(error instanceof TransferFailed || error instanceof NodeStopped)) throw error;
       throw new QueueError("no_leader", error.message, { retryAfterMs: RETRY_AFTER_MS });
     } finally {
@@ -207,7 +207,7 @@ export class LeaderOperations
     const find = (): Worker | undefined =>
       [...workers.list(), ...workers.external()].find((known) => known.id === id);
     const worker = find();
-    const refusal = this.#drainRefusal(id, worker, workers.list());
+    const refusal = this.#drainRejection(id, worker, workers.list());
     if (refusal !== undefined) await leader.operations.refuse(operation, refusal);
     else await leader.drain(operation, id, workers.processOf(id));
     const drained = find() ?? worker;
@@ -215,7 +215,7 @@ export class LeaderOperations
     return drained;
   }
 
-  #drainRefusal(
+  #drainRejection(
     id: string,
     worker: Worker | undefined,
     nodes: readonly Worker[],
@@ -266,7 +266,7 @@ function logTimeMessage(state: LogTimeState | undefined): LogTime | undefined {
  * @param reason that of the Raft core
  * @param to who was to lead; empty: any other voter
  */
-function transferRefusal(reason: string, to: string): QueueError {
+function transferRejection(reason: string, to: string): QueueError {
   switch (reason) {
     case "not-leader":
       return new QueueError("not_leader", "this node is not the leader");

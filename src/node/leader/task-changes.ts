@@ -12,7 +12,7 @@ import type {
 } from "../../gen/mesh/v1/task_service.js";
 import { QueueError } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-watch.js";
-import type { OperationAnswer, OperationReader } from "../../queue/redis/operation-reader.js";
+import type { OperationResponse, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 import { notUpgraded } from "../../contract/input/mesh-versions.js";
 import { isEnd } from "../../contract/resources/task.js";
@@ -57,7 +57,7 @@ export class TaskChanges {
     const value = { taskIds: [id], root: descendants === true ? id : undefined };
     const { known } = await operations.run(operation, { $case: "cancel", value });
     await recall.ofCancelled([id], known.index);
-    const { task, before } = await this.answerTo(known);
+    const { task, before } = await this.responseTo(known);
     if (task !== undefined) return task;
     if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
     const status = statusText(before);
@@ -71,7 +71,7 @@ export class TaskChanges {
     const { known } = await (successor === undefined
       ? operations.run(operation, this.retryCommand([id], false, { descendantsReadAt }))
       : operations.refuse(operation, superseded(id, successor)));
-    const { task, before, holder } = await this.answerTo(known);
+    const { task, before, holder } = await this.responseTo(known);
     if (task !== undefined) return task;
     if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
     if (before !== TaskStatus.DEAD && before !== TaskStatus.CANCELLED) {
@@ -102,7 +102,7 @@ export class TaskChanges {
           $case: "edit",
           value: { taskIds: [id], ...values, dataOwner },
         }));
-    const { task, before } = await this.answerTo(known);
+    const { task, before } = await this.responseTo(known);
     if (task !== undefined) return task;
     if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
     if (isEnd(before)) {
@@ -125,7 +125,7 @@ export class TaskChanges {
     await this.settled();
     const value = { taskIds: [id], anyFinished: true };
     const { known } = await operations.run(operation, { $case: "drop", value });
-    const { changed, before } = await this.answerTo(known);
+    const { changed, before } = await this.responseTo(known);
     if (changed.length > 0) return;
     if (before === TaskStatus.UNSPECIFIED) throw notFound(id);
     const message = isEnd(before)
@@ -152,7 +152,7 @@ export class TaskChanges {
           types: [type],
           statuses: [TaskStatus.COMPLETED],
           limit: 1,
-          patienceMs: Infinity,
+          waitLimitMs: Infinity,
         });
         for (const [other, { sequence }] of await reader.getStates(newest)) {
           if (sequence > state.sequence) successors.set(id, other);
@@ -213,11 +213,11 @@ export class TaskChanges {
    * What the operation did when it took effect.
    * @throws QueueError "redis_unavailable", "outcome_unknown"
    */
-  async answerTo({ id, index }: KnownOperation): Promise<OperationAnswer> {
+  async responseTo({ id, index }: KnownOperation): Promise<OperationResponse> {
     const { reader, operationReader } = this.#options;
     await this.reflected(index, "the change will be applied when Redis is available again");
     try {
-      const answer = await reader.reflecting(index, () => operationReader.answerOf(id));
+      const answer = await reader.reflecting(index, () => operationReader.responseOf(id));
       if (answer !== undefined) return answer;
     } catch (error) {
       throw unavailable(error);

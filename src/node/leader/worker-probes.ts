@@ -17,8 +17,8 @@ import type { Logger } from "../../platform/telemetry/logger.js";
 const SUSPECT_AFTER = 0.7;
 const REVOKE_AFTER = 0.85;
 /** Shares of the lease that an answer may take: of the node itself, and through another one. */
-const DIRECT_PATIENCE = 0.15;
-const RELAYED_PATIENCE = 0.4;
+const DIRECT_WAIT_LIMIT = 0.15;
+const RELAYED_WAIT_LIMIT = 0.4;
 /** Shares of the lease between two looks at a node that is silent for too long. */
 const LOOK_EVERY = 0.05;
 /** Nodes that are asked whether they reach a node which the leader does not. */
@@ -95,7 +95,7 @@ export class WorkerProbes {
         this.#busy.delete(worker.id);
         const { leaseMs, monotonicMs } = this.#options;
         const isLost = leader.workers.isLost(worker.id, monotonicMs());
-        const waitMs = isLost ? LOST_EVERY_MS : DIRECT_PATIENCE * leaseMs;
+        const waitMs = isLost ? LOST_EVERY_MS : DIRECT_WAIT_LIMIT * leaseMs;
         this.#notBeforeMs.set(worker.id, monotonicMs() + waitMs);
       });
     }
@@ -148,8 +148,8 @@ export class WorkerProbes {
     const { leaseMs, probe } = this.#options;
     const { lastGrantMs } = worker;
     const direct = this.#request(worker, true);
-    const patienceMs = DIRECT_PATIENCE * leaseMs;
-    const answer = await probe(worker.hello.address, direct, patienceMs);
+    const waitLimitMs = DIRECT_WAIT_LIMIT * leaseMs;
+    const answer = await probe(worker.hello.address, direct, waitLimitMs);
     if (worker.lastGrantMs !== lastGrantMs) return;
     if (answer.reached) {
       this.#conclude(leader, worker, direct, answer, "direct");
@@ -157,7 +157,7 @@ export class WorkerProbes {
     }
     const relayed = this.#request(worker, false);
     const answers = this.#relays(leader, worker).map(({ hello }) =>
-      probe(hello.address, relayed, RELAYED_PATIENCE * leaseMs),
+      probe(hello.address, relayed, RELAYED_WAIT_LIMIT * leaseMs),
     );
     const reached = await firstReached(answers);
     // What it has given up stays given up, should it be heard of again meanwhile.

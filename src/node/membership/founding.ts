@@ -18,7 +18,7 @@ interface MemberAddress {
   readonly address: string;
 }
 
-export interface FoundingOptions {
+export interface BootstrapOptions {
   readonly id: string;
   readonly address: string;
   /** Name of the mesh. */
@@ -39,7 +39,7 @@ export interface FoundingOptions {
 const RETRY_MS = 250;
 
 /** Returns the id of the mesh; the storage then has an identity. */
-export async function belongToMesh(options: FoundingOptions): Promise<string> {
+export async function belongToMesh(options: BootstrapOptions): Promise<string> {
   const { storage, registry, writer, id, mesh, expect, voters, signal } = options;
   if (storage.identity !== undefined) {
     if (isFresh(storage)) await becomeKnown(options, storage.identity.meshId);
@@ -50,7 +50,7 @@ export async function belongToMesh(options: FoundingOptions): Promise<string> {
   let membership = emptyMembership;
   let incarnation: number | undefined;
   if (outcome.kind === "founder") {
-    membership = foundingMembership(members, outcome.voters);
+    membership = bootstrapMembership(members, outcome.voters);
   } else {
     if (outcome.stateLost) {
       options.logger.warn(
@@ -79,7 +79,7 @@ function isFresh(storage: RaftStorage): boolean {
  * Before a founder votes the registry must know of it. Else, with an empty data folder one day, it
  * would be told again that it founds the mesh, and vote as the member that it was.
  */
-async function becomeKnown(options: FoundingOptions, meshId: string): Promise<void> {
+async function becomeKnown(options: BootstrapOptions, meshId: string): Promise<void> {
   const { storage, writer, logger, signal } = options;
   const members = [...storage.membership.voters, ...storage.membership.learners];
   if (await writer.adopt({ meshId, members })) return;
@@ -90,7 +90,7 @@ async function becomeKnown(options: FoundingOptions, meshId: string): Promise<vo
 }
 
 /** Founders past so many are learners from the start. */
-function foundingMembership(members: readonly MemberAddress[], voters: number): Membership {
+function bootstrapMembership(members: readonly MemberAddress[], voters: number): Membership {
   const sorted = members
     .map(({ id, address }) => ({ id: nodeId(id), address }))
     .sort((a, b) => (a.id < b.id ? -1 : 1));
@@ -161,8 +161,8 @@ function whyNobody({ meshId, registry }: JoinMeshOptions): string {
 
 function membersOf({ id, address, meshId, registry }: JoinMeshOptions): readonly string[] {
   const living = registry.records().filter((record) => record.meshId === meshId);
-  const founders = registry.formation?.meshId === meshId ? registry.formation.members : [];
-  const others = [...living, ...founders].filter((member) => member.id !== id);
+  const initialMembers = registry.formation?.meshId === meshId ? registry.formation.members : [];
+  const others = [...living, ...initialMembers].filter((member) => member.id !== id);
   return [...new Set(others.map((member) => member.address))].filter((each) => each !== address);
 }
 

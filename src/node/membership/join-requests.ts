@@ -3,7 +3,7 @@
 import { QueueError } from "../../contract/errors.js";
 
 /** How long a request waits for its admission before it is answered with what is missing. */
-const PATIENCE_MS = 2_000;
+const WAIT_LIMIT_MS = 2_000;
 /** For so long no other process is admitted under the same name: the first is just starting. */
 const ADMITTED_HOLDS_MS = 10_000;
 /** Requests that wait; more are refused. */
@@ -33,13 +33,13 @@ export class JoinRequests {
     if (rival) return Promise.resolve(`another process is joining as ${request.id}`);
     if (this.#waiting.size >= MAX_JOINS && !this.#waiting.has(request.id)) {
       throw new QueueError("overloaded", "too many pending join requests", {
-        retryAfterMs: PATIENCE_MS,
+        retryAfterMs: WAIT_LIMIT_MS,
       });
     }
     // The same process asks again: it did not get the first answer.
     this.#waiting.get(request.id)?.answer("superseded by a newer request from the same process");
     return new Promise((resolve) => {
-      const timer = setTimeout(() => waiting.answer(obstacle()), PATIENCE_MS);
+      const timer = setTimeout(() => waiting.answer(obstacle()), WAIT_LIMIT_MS);
       const waiting: Waiting = {
         ...request,
         answer: (reason) => {

@@ -21,7 +21,7 @@ interface Track {
   /** Has answered at all. */
   answered: boolean;
   /** Since its last answer, or since the watch began. */
-  sinceAnswerMs: number;
+  sinceResponseMs: number;
   aliveForMs: number;
   /** Entries up to here, the leader's last when the round began, end it. */
   roundEnd: number;
@@ -48,7 +48,7 @@ export class MemberWatch {
       const track = this.#tracks.get(id) ?? newTrack(lastIndex);
       this.#tracks.set(id, track);
       track.answered ||= recentActive;
-      track.sinceAnswerMs = recentActive ? 0 : track.sinceAnswerMs + elapsedMs;
+      track.sinceResponseMs = recentActive ? 0 : track.sinceResponseMs + elapsedMs;
       track.aliveForMs = this.#isAlive(track) ? track.aliveForMs + elapsedMs : 0;
       track.roundTookMs += elapsedMs;
       if (match >= track.roundEnd) {
@@ -65,20 +65,20 @@ export class MemberWatch {
   stateOf(id: string): MemberState {
     const track = this.#tracks.get(id);
     if (track === undefined) return UNKNOWN;
-    const { sinceAnswerMs, aliveForMs, caughtUp } = track;
+    const { sinceResponseMs, aliveForMs, caughtUp } = track;
     const alive = this.#isAlive(track);
-    return { alive, aliveForMs, silentForMs: alive ? 0 : sinceAnswerMs, caughtUp };
+    return { alive, aliveForMs, silentForMs: alive ? 0 : sinceResponseMs, caughtUp };
   }
 
-  #isAlive({ answered, sinceAnswerMs }: Track): boolean {
-    return answered && sinceAnswerMs <= this.#options.aliveWithinMs;
+  #isAlive({ answered, sinceResponseMs }: Track): boolean {
+    return answered && sinceResponseMs <= this.#options.aliveWithinMs;
   }
 }
 
 function newTrack(lastIndex: number): Track {
   return {
     answered: false,
-    sinceAnswerMs: 0,
+    sinceResponseMs: 0,
     aliveForMs: 0,
     roundEnd: lastIndex,
     roundTookMs: 0,

@@ -35,7 +35,7 @@ export interface ClusterViewOptions {
   readonly workers: WorkerView;
   readonly redis: { readonly state: RedisConnectionState };
   /** Why Redis did not take this node's last heartbeat, where it answered. */
-  readonly registryRefusal: () => string | undefined;
+  readonly registryRejection: () => string | undefined;
   readonly reader: TaskReader;
   readonly statistics: { read(request: GetStatisticsRequest): Promise<GetStatisticsResponse> };
   readonly appliedWatch: AppliedIndexWatch;
@@ -121,7 +121,7 @@ export class ClusterView implements ClusterReads {
     if (!connected) return error ?? "not connected";
     const sync = this.#options.leadership.leader?.redisState;
     if (sync !== undefined && sync.kind !== "in-step") return sync.reason;
-    return this.#options.registryRefusal() ?? "";
+    return this.#options.registryRejection() ?? "";
   }
 
   /** Undefined while Redis is away. */

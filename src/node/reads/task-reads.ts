@@ -143,7 +143,7 @@ export class NodeTaskReads implements TaskReads {
       reader.count({
         ...filter,
         cursor: listCursorOf(request.cursor) || undefined,
-        patienceMs: COUNT_MS,
+        waitLimitMs: COUNT_MS,
       }),
     );
     return { count, nextCursor: nextCursor ?? "", searched };
@@ -156,7 +156,7 @@ export class NodeTaskReads implements TaskReads {
   async deadLetterGroups(request: GroupDeadLettersRequest): Promise<GroupDeadLettersResponse> {
     const filter = taskFilterOf(request.filter);
     const { groups, nextCursor, searched } = await this.#search((reader) =>
-      reader.deadLetterGroups({ ...filter, cursor: cursorOf(request), patienceMs: COUNT_MS }),
+      reader.deadLetterGroups({ ...filter, cursor: cursorOf(request), waitLimitMs: COUNT_MS }),
     );
     return { groups: [...groups], nextCursor: nextCursor ?? "", searched };
   }

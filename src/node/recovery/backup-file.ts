@@ -4,7 +4,7 @@ import { open, readdir, rename, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
 import * as tar from "tar";
 import { z } from "zod";
-import { RecoveryRefused, refusalFrom } from "./errors.js";
+import { RecoveryRefused, rejectionFrom } from "./errors.js";
 
 /** Counted up when a program of before could not restore what is written now. */
 export const BACKUP_FORMAT = 1;
@@ -88,7 +88,7 @@ export async function unpackBackup(file: string, folder: string): Promise<void> 
     });
     await rename(path.join(folder, PACKED_IDENTITY), path.join(folder, IDENTITY));
   } catch (error) {
-    throw refusalFrom(error, `${file} could not be unpacked`);
+    throw rejectionFrom(error, `${file} could not be unpacked`);
   }
 }
 

@@ -5,7 +5,7 @@ import { copyFile, link, mkdir, mkdtemp, readdir, rm } from "node:fs/promises";
 import path from "node:path";
 import { LogCorrupt, openRaftStorage, remainsOf, StateLost } from "../../raft/index.js";
 import { BACKUP_FORMAT, type BackupManifest, packBackup } from "./backup-file.js";
-import { RecoveryRefused, refusalFrom } from "./errors.js";
+import { RecoveryRefused, rejectionFrom } from "./errors.js";
 
 /** A copy that was made while files came and went may not fit together: another one is made. */
 const MAX_TRIES = 5;
@@ -33,7 +33,7 @@ export async function backUp(options: BackupOptions): Promise<BackupManifest> {
   const { folder, file } = options;
   const where = path.dirname(path.resolve(file));
   const staging = await mkdtemp(path.join(where, ".backup-")).catch((error: unknown) => {
-    throw refusalFrom(error, `cannot write to ${where}`);
+    throw rejectionFrom(error, `cannot write to ${where}`);
   });
   try {
     let failure: unknown;
@@ -45,7 +45,7 @@ export async function backUp(options: BackupOptions): Promise<BackupManifest> {
         await packBackup(copy, file, manifest);
         return manifest;
       } catch (error) {
-        if (!mayBeCuredByAnother(error)) throw refusalFrom(error, `${file} was not written`);
+        if (!mayBeCuredByAnother(error)) throw rejectionFrom(error, `${file} was not written`);
         failure = error;
       }
       await rm(copy, { recursive: true, force: true });

@@ -2,7 +2,7 @@
 import { readdir, mkdir, mkdtemp, open, rename, rm } from "node:fs/promises";
 import path from "node:path";
 import { identityIn, type Membership, type StorageIdentity } from "../../raft/index.js";
-import { RecoveryRefused, refusalFrom } from "./errors.js";
+import { RecoveryRefused, rejectionFrom } from "./errors.js";
 
 // The data folders of nodes that lie beside one another, as those of `taskmesh up` do: what is there need not
 // be given up.
@@ -76,7 +76,7 @@ export class NewFolder {
       // Of its own, as another recovery may be under way.
       return new NewFolder(folder, await mkdtemp(asideOf(folder)));
     } catch (error) {
-      throw refusalFrom(error, `cannot write to ${path.dirname(folder)}`);
+      throw rejectionFrom(error, `cannot write to ${path.dirname(folder)}`);
     }
   }
 

@@ -12,7 +12,7 @@ export class RecoveryRefused extends Error {
 }
 
 /** What the file system refused, with what was to be done; any other error as it is. */
-export function refusalFrom(error: unknown, what: string): unknown {
+export function rejectionFrom(error: unknown, what: string): unknown {
   if (!(error instanceof Error) || !("syscall" in error)) return error;
   const isFull = "code" in error && (error.code === "ENOSPC" || error.code === "EDQUOT");
   const remedy = isFull ? "; free some space, or choose another location" : "";

@@ -15,10 +15,10 @@ import {
   remainsOf,
 } from "../../raft/index.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
-import { whoAnswers } from "../api/peers/sighting.js";
+import { responders } from "../api/peers/sighting.js";
 import { type BackupManifest, readManifest, unpackBackup } from "./backup-file.js";
 import { disksIn, objectionOf, NewFolder } from "./disks.js";
-import { RecoveryRefused, refusalFrom } from "./errors.js";
+import { RecoveryRefused, rejectionFrom } from "./errors.js";
 import { recoveredState, salvageOf } from "./recovered-state.js";
 import {
   connectRedis,
@@ -127,7 +127,7 @@ export async function recoverFromSurvivor(
     await refound(storage, { meshId, meshName, supersedes }, state);
     return { meshId, recoveredIndex: state.index };
   } catch (error) {
-    throw refusalFrom(error, `recovery of ${folder} failed and must be run again`);
+    throw rejectionFrom(error, `recovery of ${folder} failed and must be run again`);
   } finally {
     await storage.close();
   }
@@ -214,7 +214,7 @@ export async function recoverFromRedis(options: RedisRecoveryOptions): Promise<R
       settingsIndex,
     };
   } catch (error) {
-    throw refusalFrom(error, `${folder} could not be created`);
+    throw rejectionFrom(error, `${folder} could not be created`);
   } finally {
     redis.disconnect();
     await rm(content, { force: true });
@@ -320,7 +320,7 @@ async function look(
   { id, address }: MemberAddress,
   meshId: string,
 ): Promise<MemberSighting> {
-  const seen = await whoAnswers(clients, address);
+  const seen = await responders(clients, address);
   switch (seen.kind) {
     case "nobody":
       return { id, address, told: "does not respond", isAlive: false };

@@ -186,7 +186,7 @@ export class RegistryWriter {
         this.#written = { record, formation: reply.found };
         this.#looks = 0;
       }
-      this.#note(this.#refusalOf(reply, mesh));
+      this.#note(this.#rejectionOf(reply, mesh));
       const before = decodeNodeRecord(reply.before ?? "");
       if (before !== undefined && !isOfOneProcess(before, current)) this.#onRival(before);
     } catch (error) {
@@ -216,7 +216,7 @@ export class RegistryWriter {
     }
   }
 
-  #refusalOf(
+  #rejectionOf(
     { kind, found }: HeartbeatReply,
     mesh: OwnMesh | undefined,
   ): MeshMismatch | NodeReplaced | undefined {

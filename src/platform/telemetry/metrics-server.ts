@@ -16,7 +16,7 @@ import { Metrics } from "./metrics.js";
 /** Prometheus keeps one, and people look now and then. */
 const MAX_CONNECTIONS = 32;
 /** Within which a request comes, and an answer is taken. */
-const PATIENCE_MS = 10_000;
+const WAIT_LIMIT_MS = 10_000;
 
 export interface MetricsServerOptions {
   readonly host: string;
@@ -60,7 +60,7 @@ export async function serveMetrics(options: MetricsServerOptions): Promise<Metri
     });
   });
   server.maxConnections = MAX_CONNECTIONS;
-  server.timeout = PATIENCE_MS;
+  server.timeout = WAIT_LIMIT_MS;
   server.listen(port, host);
   await once(server, "listening");
   return { port: (server.address() as AddressInfo).port, close: () => closed(server) };
@@ -70,7 +70,7 @@ function listening(
   certificates: MetricsCertificates | undefined,
   serve: RequestListener,
 ): Server | SecureServer {
-  const patience = { requestTimeout: PATIENCE_MS, headersTimeout: PATIENCE_MS };
+  const patience = { requestTimeout: WAIT_LIMIT_MS, headersTimeout: WAIT_LIMIT_MS };
   if (certificates === undefined) return createServer(patience, serve);
   const { context, onChange, refusal } = certificates;
   const asking = { requestCert: true, rejectUnauthorized: false };

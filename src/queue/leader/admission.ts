@@ -2,7 +2,7 @@
 import { QueueError } from "../../contract/errors.js";
 import type { CountedLog } from "./counted-log.js";
 import type { EntryProposer } from "./entry-proposer.js";
-import type { Foresight } from "./foresight.js";
+import type { SpeculativeState } from "./foresight.js";
 import type { MemoryMonitor } from "./memory-monitor.js";
 import {
   MAX_OPERATION_BYTES,
@@ -18,7 +18,7 @@ export interface AdmissionParts {
   readonly log: Pick<CountedLog, "unappliedBytes">;
   readonly memory: Pick<MemoryMonitor, "fullReason">;
   readonly proposer: Pick<EntryProposer, "waitingOperations">;
-  readonly foresight: Pick<Foresight, "operationsUnderWay">;
+  readonly speculativeState: Pick<SpeculativeState, "operationsUnderWay">;
   /** The calls that are remembered until their expiry. */
   readonly operations: Pick<OperationTable, "size" | "sizeBytes">;
   /** Committed work that may wait for Redis. */
@@ -36,18 +36,18 @@ export class Admission {
   admitSubmission(): void {
     const { fullReason } = this.#parts.memory;
     if (fullReason !== undefined) throw overloaded(fullReason);
-    this.#refuseUnapplied();
+    this.#rejectUnapplied();
   }
 
   /** Like results, steps are accepted while Redis is full, so that tasks can finish. @throws QueueError "overloaded" */
   admitSteps(): void {
-    this.#refuseUnapplied();
+    this.#rejectUnapplied();
   }
 
   /** An operation of a client. @throws QueueError "overloaded" */
   admitOperation(): void {
-    const { proposer, foresight, operations } = this.#parts;
-    const underWay = proposer.waitingOperations + foresight.operationsUnderWay;
+    const { proposer, speculativeState, operations } = this.#parts;
+    const underWay = proposer.waitingOperations + speculativeState.operationsUnderWay;
     if (underWay >= MAX_OPERATIONS_UNDER_WAY) {
       throw overloaded(`${underWay} client changes are in flight`);
     }
@@ -62,10 +62,10 @@ export class Admission {
         `the idempotency table is full: ${operations.sizeBytes} bytes of changes have not expired yet`,
       );
     }
-    this.#refuseUnapplied();
+    this.#rejectUnapplied();
   }
 
-  #refuseUnapplied(): void {
+  #rejectUnapplied(): void {
     const { log, maxUnappliedBytes } = this.#parts;
     if (log.unappliedBytes < maxUnappliedBytes) return;
     throw overloaded(`${log.unappliedBytes} bytes of committed work are waiting for Redis`);

@@ -9,7 +9,7 @@ import {
   type ResumableSuspensions,
 } from "../state/resumable-suspensions.js";
 import type { PendingTask } from "../task/pending-task.js";
-import type { Foresight } from "./foresight.js";
+import type { SpeculativeState } from "./foresight.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import type { AttachedWorker, WorkerDirectory } from "./worker-directory.js";
 
@@ -22,7 +22,7 @@ export interface AffinityParts {
   readonly suspensions: Pick<ResumableSuspensions, "get">;
   readonly workers: WorkerDirectory;
   readonly pending: Pick<PendingSet, "add">;
-  readonly foresight: Pick<Foresight, "isTaken">;
+  readonly speculativeState: Pick<SpeculativeState, "isTaken">;
   readonly promotions: Pick<PromotionClock, "expect">;
   readonly now: () => number;
 }
@@ -69,7 +69,7 @@ export class Affinity {
   forgetTaken(): void {
     for (const all of this.#waiting.values()) {
       for (const waiting of all) {
-        if (this.#parts.foresight.isTaken(waiting.task.id) && all.delete(waiting))
+        if (this.#parts.speculativeState.isTaken(waiting.task.id) && all.delete(waiting))
           this.#waitingCount -= 1;
       }
     }
@@ -77,13 +77,13 @@ export class Affinity {
 
   /** Moves the tasks whose wait is over to the pending set, before the entry at `index` assigns tasks. */
   release(index: number, atMs: number): void {
-    const { suspensions, foresight, pending, promotions } = this.#parts;
+    const { suspensions, speculativeState, pending, promotions } = this.#parts;
     for (const [workerId, all] of this.#waiting) {
       let released = 0;
       for (const waiting of all) {
         const { task, suspension, untilMs } = waiting;
         // It may have been cancelled, or a read of the backlog may have found it.
-        if (suspensions.get(task.id) === suspension && !foresight.isTaken(task.id)) {
+        if (suspensions.get(task.id) === suspension && !speculativeState.isTaken(task.id)) {
           const worker = this.workerOf(task);
           const isBusy =
             worker !== undefined && worker.running + released >= worker.hello.concurrency;

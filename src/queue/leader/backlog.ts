@@ -10,7 +10,7 @@ import {
 } from "../task/backlog-query.js";
 import { pendingFromRedis } from "../task/pending-task.js";
 import type { EndOfTurn } from "./end-of-turn.js";
-import type { Foresight } from "./foresight.js";
+import type { SpeculativeState } from "./foresight.js";
 
 /** Tasks, keys or line names per read. */
 const READ_LIMIT = 2_000;
@@ -34,7 +34,7 @@ export interface BacklogReader {
 export interface BacklogParts {
   readonly pending: PendingSet;
   readonly reader: BacklogReader;
-  readonly foresight: Pick<Foresight, "isTaken">;
+  readonly speculativeState: Pick<SpeculativeState, "isTaken">;
   readonly turn: Pick<EndOfTurn, "request">;
   readonly now: () => number;
   readonly readLimit?: number | undefined;
@@ -153,24 +153,24 @@ export class Backlog {
 
   /** Refills one line, and returns the cost. */
   async #read(line: Line, redisIndex: number): Promise<number> {
-    const { reader, foresight, now } = this.#parts;
+    const { reader, speculativeState, now } = this.#parts;
     if (!line.needsRead(now())) return 0;
     const query = line.planRead(this.#readLimit, now());
     const page = await reader.reflecting(redisIndex, () => reader.readLine(query));
-    line.load(query, page, (id) => foresight.isTaken(id), now());
+    line.load(query, page, (id) => speculativeState.isTaken(id), now());
     const refilled = page.flows.reduce((sum, { tasks }) => sum + tasks.length, 0);
     return ROUND_TRIP_COST + refilled + page.scanned.length;
   }
 
   async #readHeads(redisIndex: number): Promise<void> {
-    const { pending, reader, foresight } = this.#parts;
+    const { pending, reader, speculativeState } = this.#parts;
     const keys = [...this.#headsToCheck.values()];
     this.#headsToCheck.clear();
     while (keys.length > 0) {
       const some = keys.splice(0, this.#readLimit);
       const heads = await reader.reflecting(redisIndex, () => reader.keyHeads(some));
       for (const { task, isPending } of heads) {
-        if (isPending && !foresight.isTaken(task.id)) pending.addHead(pendingFromRedis(task));
+        if (isPending && !speculativeState.isTaken(task.id)) pending.addHead(pendingFromRedis(task));
       }
     }
   }

@@ -19,7 +19,7 @@ import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import type { Placements } from "../why/placements.js";
 import type { Affinity } from "./affinity.js";
 import type { EndOfTurn } from "./end-of-turn.js";
-import type { Foresight } from "./foresight.js";
+import type { SpeculativeState } from "./foresight.js";
 import { matchTasks } from "./matching.js";
 import { commandsOf, type Outgoing, OutgoingCommands } from "./outgoing-commands.js";
 import type { PromotionClock } from "./promotion-clock.js";
@@ -62,7 +62,7 @@ export interface CommandLog {
 
 export interface EntryProposerParts {
   readonly log: CommandLog;
-  readonly foresight: Foresight;
+  readonly speculativeState: SpeculativeState;
   readonly pending: PendingSet;
   readonly workers: WorkerDirectory;
   readonly policy: BalancerPolicy;
@@ -185,7 +185,7 @@ export class EntryProposer {
 
   /** Ends an attempt, unless its fence is old or its end is proposed already. */
   finish(finish: Finish): boolean {
-    if (this.#closed || !this.#parts.foresight.finishing(finish)) return false;
+    if (this.#closed || !this.#parts.speculativeState.finishing(finish)) return false;
     this.#outgoing.finish(finish);
     this.#entriesSinceEnd = 0;
     this.#parts.turn.request();
@@ -194,7 +194,7 @@ export class EntryProposer {
 
   /** Takes a task away from its node, unless its fence is old or its end is proposed already. */
   release(release: Release): boolean {
-    if (this.#closed || !this.#parts.foresight.releasing(release)) return false;
+    if (this.#closed || !this.#parts.speculativeState.releasing(release)) return false;
     this.#outgoing.release(release);
     this.#parts.turn.request();
     return true;
@@ -206,7 +206,7 @@ export class EntryProposer {
    * @returns the tasks that it submits
    */
   propose(): ProposedEntry | undefined {
-    const { log, foresight, turn } = this.#parts;
+    const { log, speculativeState, turn } = this.#parts;
     if (this.#closed || this.#inFlight >= MAX_ENTRIES_IN_FLIGHT || !log.writable()) {
       return undefined;
     }
@@ -215,9 +215,9 @@ export class EntryProposer {
     const index = log.nextIndex();
     const atMs = this.#parts.now();
     const taken = this.#outgoing.take(this.#roomForSubmits());
-    const outgoing = { ...taken, submits: taken.submits.map((task) => foresight.placed(task)) };
+    const outgoing = { ...taken, submits: taken.submits.map((task) => speculativeState.placed(task)) };
     const commands = commandsOf(outgoing);
-    foresight.entryMade(outgoing, index, atMs);
+    speculativeState.entryMade(outgoing, index, atMs);
     if (outgoing.operations.length > 0) this.#parts.affinity?.forgetTaken();
     this.#parts.affinity?.release(index, atMs);
     commands.push(...this.#promote(index, atMs), ...this.#assign(index, atMs));
@@ -268,7 +268,7 @@ export class EntryProposer {
   /** Submitted tasks that the next entry may have, as far as it does not hold up others. */
   #roomForSubmits(): number {
     if (this.#entriesSinceEnd >= ENTRIES_BESIDE_ENDS) return Infinity;
-    const most = SUBMITS_PER_RUNNING * this.#parts.foresight.running;
+    const most = SUBMITS_PER_RUNNING * this.#parts.speculativeState.running;
     return Math.max(0, Math.max(LEAST_SUBMITS_IN_FLIGHT, most) - this.#submitsInFlight);
   }
 
@@ -280,23 +280,23 @@ export class EntryProposer {
   }
 
   #promote(index: number, atMs: number): Command[] {
-    const { promotions, foresight } = this.#parts;
+    const { promotions, speculativeState } = this.#parts;
     if (!promotions.take(atMs)) return [];
-    foresight.promotionMade(index);
+    speculativeState.promotionMade(index);
     return [{ kind: { $case: "promote", value: { limit: MAX_PROMOTIONS_PER_ENTRY } } }];
   }
 
   #assign(index: number, atMs: number): Command[] {
     // A report frees its slot before it is logged. Refilling the slot now would pile up results in memory.
     if (this.#outgoing.hasResultBacklog) return [];
-    const { pending, workers, policy, placements, foresight, turn, now } = this.#parts;
+    const { pending, workers, policy, placements, speculativeState, turn, now } = this.#parts;
     const limit = MAX_ASSIGNMENTS_PER_ENTRY;
     const { credit, affinity } = this.#parts;
     const decision = matchTasks(pending, workers, policy, limit, atMs, credit, affinity);
     const { assigns, overdue } = decision;
     this.#alarm.set(decision.opensAtMs, now());
     if (assigns.length > 0) placements.record(index, atMs, policy.name, decision);
-    foresight.assignmentsMade(assigns, overdue, index);
+    speculativeState.assignmentsMade(assigns, overdue, index);
     const commands: Command[] = assigns.map((value) => ({ kind: { $case: "assign", value } }));
     if (overdue.length > 0) {
       commands.push({ kind: { $case: "overdue", value: { taskIds: [...overdue] } } });

@@ -19,7 +19,7 @@ import type { Outgoing } from "./outgoing-commands.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 
-export interface ForesightParts {
+export interface SpeculativeStateParts {
   readonly table: AssignmentTable;
   readonly workers: WorkerDirectory;
   /** The same that `pending` asks. */
@@ -32,8 +32,8 @@ export interface ForesightParts {
   readonly holds?: Pick<KeyHolds, "begin">;
 }
 
-export class Foresight {
-  readonly #parts: ForesightParts;
+export class SpeculativeState {
+  readonly #parts: SpeculativeStateParts;
   /** Running tasks whose end is proposed: their slots count as free. Bounded by the slots. */
   readonly #ending = new Set<string>();
   /**
@@ -50,7 +50,7 @@ export class Foresight {
   /** Entry of the promotion that Redis has not applied yet. */
   #promotionIndex: number | undefined;
 
-  constructor(parts: ForesightParts) {
+  constructor(parts: SpeculativeStateParts) {
     this.#parts = parts;
   }
 
@@ -74,7 +74,7 @@ export class Foresight {
   }
 
   /** True for a task that waits at hand, is being given to a node, or runs. */
-  isAtHand(id: string): boolean {
+  isInMemory(id: string): boolean {
     const { table, pending } = this.#parts;
     return pending.get(id) !== undefined || this.#claimed.has(id) || table.get(id) !== undefined;
   }

@@ -6,7 +6,7 @@ import { isUnserved } from "../redis/errors.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
 import { idempotencyKeyOf, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
 import type { EntryProposer } from "./entry-proposer.js";
-import type { Foresight } from "./foresight.js";
+import type { SpeculativeState } from "./foresight.js";
 
 export interface SubmissionReader {
   /** What `read` reads; throws RedisUnavailable where what answers does not reflect the log up to `index`. */
@@ -36,7 +36,7 @@ export interface ReadableRedis {
 export interface KnownTasksParts {
   readonly definitions: DefinitionCache;
   readonly reader: SubmissionReader;
-  readonly foresight: Pick<Foresight, "isAtHand">;
+  readonly speculativeState: Pick<SpeculativeState, "isInMemory">;
   readonly progress: ReadableRedis;
   readonly proposer: Pick<EntryProposer, "lastExpiry" | "lastIndex">;
   readonly now: () => number;
@@ -154,9 +154,9 @@ export class KnownTasks {
 
   /** The recent log cannot tell whether retention has removed a task, so Redis is asked about it too. */
   async #existing(ids: readonly string[]): Promise<ReadonlyMap<string, boolean> | undefined> {
-    const { reader, foresight, progress, proposer } = this.#parts;
+    const { reader, speculativeState, progress, proposer } = this.#parts;
     const exists = new Map(ids.map((id) => [id, true]));
-    const asked = ids.filter((id) => !this.#underWayById.has(id) && !foresight.isAtHand(id));
+    const asked = ids.filter((id) => !this.#underWayById.has(id) && !speculativeState.isInMemory(id));
     if (asked.length === 0) return exists;
     const wasKnown = new Set(asked.filter((id) => this.#isKnown(id)));
     await proposer.lastExpiry;
@@ -186,7 +186,7 @@ export class KnownTasks {
     if (underWay !== undefined) return underWay;
     const { id } = asked;
     const idempotencyKey = idempotencyKeyOf(asked);
-    const { definitions, foresight, now } = this.#parts;
+    const { definitions, speculativeState, now } = this.#parts;
     const ofKey = idempotencyKey === "" ? undefined : definitions.ofKey(idempotencyKey, now());
     const definition = definitions.get(id) ?? ofKey;
     // The log does not tell whether one with a unique or debounce key became a task: Redis does.
@@ -194,7 +194,7 @@ export class KnownTasks {
       return { id: definition.id, definition, committed: COMMITTED };
     }
     // Its definition may be forgotten long since: a second one must not be made all the same.
-    if (!foresight.isAtHand(id)) return undefined;
+    if (!speculativeState.isInMemory(id)) return undefined;
     return { id, definition: undefined, committed: COMMITTED };
   }
 
@@ -223,7 +223,7 @@ export class KnownTasks {
    *
    * @param before items of the same request that come first
    */
-  refusalOf(
+  rejectionOf(
     { idempotencyKey, uniqueKey, debounce, after, parent, joinsParent }: TaskDefinition,
     { stored, keys, holders, retained, awaited }: LookedUp,
     before: ReadonlySet<string>,
@@ -264,14 +264,14 @@ export class KnownTasks {
   }
 
   #surelyExists(id: string): boolean {
-    const { foresight, definitions } = this.#parts;
-    return this.#isKnown(id) && (foresight.isAtHand(id) || !definitions.mayBeRemoved(id));
+    const { speculativeState, definitions } = this.#parts;
+    return this.#isKnown(id) && (speculativeState.isInMemory(id) || !definitions.mayBeRemoved(id));
   }
 
   /** Whether there is a task with this id, as far as is known without Redis. */
   #isKnown(id: string): boolean {
-    const { foresight, definitions } = this.#parts;
-    if (this.#underWayById.has(id) || foresight.isAtHand(id)) return true;
+    const { speculativeState, definitions } = this.#parts;
+    if (this.#underWayById.has(id) || speculativeState.isInMemory(id)) return true;
     const definition = definitions.get(id);
     return definition !== undefined && !mayMatchExisting(definition);
   }

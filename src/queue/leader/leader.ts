@@ -22,7 +22,7 @@ import { noLongerLeading } from "../../contract/errors.js";
 import { Dependents } from "./dependents.js";
 import { CountedLog } from "./counted-log.js";
 import { EndOfTurn } from "./end-of-turn.js";
-import { Foresight } from "./foresight.js";
+import { SpeculativeState } from "./foresight.js";
 import { Intake } from "./intake.js";
 import { KnownTypes, TypeRecorder } from "./known-types.js";
 import type { LeaderParts } from "./leader-parts.js";
@@ -37,7 +37,7 @@ import { Retention } from "./retention.js";
 import { RunningAttempts } from "./running-attempts.js";
 import { Schedules } from "../schedules/schedules.js";
 import { Submissions } from "./submissions.js";
-import { HoldUps } from "../why/hold-ups.js";
+import { WaitReasons } from "../why/hold-ups.js";
 import { Placements } from "../why/placements.js";
 import { type AttachedWorker, WorkerDirectory } from "./worker-directory.js";
 import { PrefetchCredit } from "./prefetch-credit.js";
@@ -65,7 +65,7 @@ export class QueueLeader {
   readonly steps: StepRecorder;
   readonly variables: VariableWriter;
   readonly placements = new Placements();
-  readonly holdUps: HoldUps;
+  readonly waitReasons: WaitReasons;
   readonly recall: TaskRecall;
   readonly holds: KeyHolds;
   readonly #credit: PrefetchCredit;
@@ -79,7 +79,7 @@ export class QueueLeader {
   /** Indexes of the uncommitted entries whose write to Redis may wait. */
   readonly #deferrable = new Set<number>();
   readonly #promotions: PromotionClock;
-  readonly #foresight: Foresight;
+  readonly #speculativeState: SpeculativeState;
   readonly #proposer: EntryProposer;
   readonly #dependents: Dependents;
   readonly #retention: Retention;
@@ -105,22 +105,22 @@ export class QueueLeader {
     const turn = this.#turn;
     const promotions = new PromotionClock(now, () => turn.request());
     const holds = (this.holds = createHolds(gates, workers, pending, turn, this.#monotonicMs));
-    const foresight = new Foresight({
+    const speculativeState = new SpeculativeState({
       ...{ table, workers, gates, pending, promotions, holds },
       operations: parts.operations,
     });
     const credit = (this.#credit = createCredit(parts, gates));
     const { suspensions = new ResumableSuspensions(table) } = parts;
-    const affinity = new Affinity({ suspensions, workers, pending, foresight, promotions, now });
+    const affinity = new Affinity({ suspensions, workers, pending, speculativeState, promotions, now });
     const placing = { workers, policy, credit, affinity, placements: this.placements };
     const proposer = new EntryProposer({
-      ...{ log, foresight, pending, promotions, turn, now, ...placing },
+      ...{ log, speculativeState, pending, promotions, turn, now, ...placing },
       onLost: parts.onLost,
       seals: parts.seals,
       version: parts.version,
     });
     const readLimit = parts.backlogReadLimit;
-    const backlog = new Backlog({ pending, reader, foresight, turn, now, readLimit });
+    const backlog = new Backlog({ pending, reader, speculativeState, turn, now, readLimit });
     const dependents = new Dependents({ now, reader, table, proposer, promotions, slackMs });
     const memory = new MemoryMonitor(reader, log);
     const retention = new Retention({
@@ -131,7 +131,7 @@ export class QueueLeader {
     });
     const progress = new RedisProgress({
       ...parts,
-      ...{ log, pending, backlog, foresight, promotions, dependents, retention, memory, turn },
+      ...{ log, pending, backlog, speculativeState, promotions, dependents, retention, memory, turn },
       ...{ affinity, proposer },
       onApplied: () => this.intake.releaseHeld(),
       onAwaited: () => this.#sync.wake(),
@@ -145,14 +145,14 @@ export class QueueLeader {
       monotonicMs: this.#monotonicMs,
     });
     const admission = new Admission({
-      ...{ log, proposer, foresight, memory, maxUnappliedBytes },
+      ...{ log, proposer, speculativeState, memory, maxUnappliedBytes },
       operations: parts.operations,
     });
     const operations = new Operations({ table: parts.operations, proposer, admission, now });
     const intake = (this.intake = createIntake(parts, log, progress, this.#monotonicMs));
     this.submissions = new Submissions({
       ...parts,
-      ...{ admission, intake, proposer, types, foresight, progress },
+      ...{ admission, intake, proposer, types, speculativeState, progress },
       decisions: dependents.decisions,
       defaults: settings.defaults,
     });
@@ -162,10 +162,10 @@ export class QueueLeader {
     this.#sync = new RedisSync(committedLog, parts.applier, progress, parts.snapshots);
     this.attempts = new RunningAttempts({ ...parts, workers, proposer, credit });
     this.recall = createRecall(parts, gates, workers, this.#monotonicMs);
-    this.holdUps = new HoldUps({
+    this.waitReasons = new WaitReasons({
       ...{ gates, policy, workers, now },
-      isAtHand: (id) => pending.get(id) !== undefined,
-      claimedAt: (id) => foresight.claimedAt(id),
+      isInMemory: (id) => pending.get(id) !== undefined,
+      claimedAt: (id) => speculativeState.claimedAt(id),
       redis: () => ({ state: progress.state, isRead: backlog.open }),
     });
     this.queues = new QueueControls(parts.queues, operations, parts.version);
@@ -175,7 +175,7 @@ export class QueueLeader {
     this.#types = types;
     this.#backlog = backlog;
     this.#promotions = promotions;
-    this.#foresight = foresight;
+    this.#speculativeState = speculativeState;
     this.#proposer = proposer;
     this.#dependents = dependents;
     this.#retention = retention;
@@ -242,7 +242,7 @@ export class QueueLeader {
     const isNew = this.workers.get(hello.nodeId)?.connected !== true;
     const worker = this.workers.attach(
       hello,
-      this.#foresight.runningOn(hello.nodeId),
+      this.#speculativeState.runningOn(hello.nodeId),
       this.#monotonicMs(),
     );
     if (isNew)
@@ -287,7 +287,7 @@ export class QueueLeader {
 
   /** A committed entry was applied to the table. */
   committed(changes: readonly QueueChange[]): void {
-    this.#foresight.committed(changes);
+    this.#speculativeState.committed(changes);
     this.#credit.committed(changes);
     this.recall.committed(changes);
     this.holds.committed(changes, this.#parts.committedLog.appliedIndex());

@@ -52,7 +52,7 @@ export class Operations {
     note: Uint8Array = Buffer.alloc(0),
   ): Promise<Operated> {
     const operated = await this.#propose(operation, { kind }, note);
-    if (operated.known.refused) throw refusalOf(operated.known);
+    if (operated.known.refused) throw rejectionOf(operated.known);
     return operated;
   }
 
@@ -65,7 +65,7 @@ export class Operations {
     const problem = { code, message, field, httpStatus: 0, retryAfterMs: 0, logTimeMs: 0 };
     const note = Problem.encode(problem).finish();
     const operated = await this.#propose(operation, undefined, note);
-    if (operated.known.refused) throw refusalOf(operated.known);
+    if (operated.known.refused) throw rejectionOf(operated.known);
     return operated;
   }
 
@@ -136,7 +136,7 @@ function checked(operation: Operation | undefined, nowMs: number): Operation {
   return { id, expiresAtMs, fingerprint };
 }
 
-function refusalOf({ note }: KnownOperation): QueueError {
+function rejectionOf({ note }: KnownOperation): QueueError {
   const { code, message, field } = Problem.decode(note);
   // Written by a leader of this mesh.
   return new QueueError(code as QueueErrorCode, message, field === "" ? {} : { field });

@@ -14,7 +14,7 @@ import type { CountedLog } from "./counted-log.js";
 import type { Dependents } from "./dependents.js";
 import type { EndOfTurn } from "./end-of-turn.js";
 import type { EntryProposer } from "./entry-proposer.js";
-import type { Foresight } from "./foresight.js";
+import type { SpeculativeState } from "./foresight.js";
 import type { LeaderLogger, LeaderReader } from "./leader-parts.js";
 import type { MemoryMonitor } from "./memory-monitor.js";
 import type { PromotionClock } from "./promotion-clock.js";
@@ -39,7 +39,7 @@ export interface RedisProgressParts {
   readonly pending: PendingSet;
   readonly backlog: Backlog;
   readonly affinity?: Pick<Affinity, "holds">;
-  readonly foresight: Foresight;
+  readonly speculativeState: SpeculativeState;
   readonly promotions: PromotionClock;
   readonly dependents: Dependents;
   readonly retention: Retention;
@@ -151,7 +151,7 @@ export class RedisProgress implements RedisSyncEvents {
   }
 
   async onProgress(redisIndex: number, outcomes: readonly ApplyOutcome[]): Promise<boolean> {
-    const { log, foresight, retention, dependents, pending, turn } = this.#parts;
+    const { log, speculativeState, retention, dependents, pending, turn } = this.#parts;
     this.#redisIndex = redisIndex;
     for (const { index, settle } of this.#waiting) if (index <= redisIndex) settle(true);
     log.redisReached(redisIndex);
@@ -159,7 +159,7 @@ export class RedisProgress implements RedisSyncEvents {
     this.#parts.memory.entriesApplied();
     this.#learnAll(redisIndex, outcomes);
     // Only now: what an outcome tells may be overtaken by a later entry of the same batch.
-    const hasPromoted = foresight.redisReached(redisIndex);
+    const hasPromoted = speculativeState.redisReached(redisIndex);
     retention.redisReached(redisIndex);
     dependents.redisReached(redisIndex);
     if (this.#closed || redisIndex < this.#trustedFrom) return true;
@@ -202,7 +202,7 @@ export class RedisProgress implements RedisSyncEvents {
 
   /** What only Redis knew: tasks that became pending by name only, and contradictions. */
   #learn(outcome: ApplyOutcome): void {
-    const { foresight, pending, dependents, definitions, logger } = this.#parts;
+    const { speculativeState, pending, dependents, definitions, logger } = this.#parts;
     const retried = outcome.retried.flatMap((one) => (one.result === "pending" ? one.task : []));
     dependents.learn(outcome);
     this.#parts.onOutcome?.(outcome);
@@ -210,9 +210,9 @@ export class RedisProgress implements RedisSyncEvents {
     for (const key of outcome.releasedKeys) this.#parts.backlog.checkHead(key);
     // Calls of one entry are applied in turn: what one of them runs again the next may cancel.
     const isCancelled = ({ id }: { readonly id: string }): boolean =>
-      foresight.isCancelledBy(id, outcome.index);
+      speculativeState.isCancelledBy(id, outcome.index);
     for (const task of [...outcome.promoted, ...retried.filter((one) => !isCancelled(one))]) {
-      if (foresight.isTakenSince(task.id, outcome.index)) continue;
+      if (speculativeState.isTakenSince(task.id, outcome.index)) continue;
       const promoted = pendingFromRedis(task);
       if (this.#parts.affinity?.holds(promoted) === true) this.#parts.turn.request();
       else pending.add(promoted, outcome.index);

@@ -36,7 +36,7 @@ const MIN_EVENT_RECORDS = 100;
 
 const FINISHED = [TaskStatus.COMPLETED, TaskStatus.DEAD, TaskStatus.CANCELLED] as const;
 
-export interface RetentionBounds {
+export interface RetentionLimits {
   readonly maxAgeMs: number;
   readonly maxCount: number;
   /** For the default, see `byteLimit`. */
@@ -44,9 +44,9 @@ export interface RetentionBounds {
 }
 
 export interface RetentionSettings {
-  readonly completed: RetentionBounds;
-  readonly dead: RetentionBounds;
-  readonly cancelled: RetentionBounds;
+  readonly completed: RetentionLimits;
+  readonly dead: RetentionLimits;
+  readonly cancelled: RetentionLimits;
 }
 
 export interface RetentionReader {
@@ -272,7 +272,7 @@ function nextEndMs(ended: readonly EndedTasks[], settings: RetentionSettings): n
   );
 }
 
-function boundsOf(status: TaskStatus, settings: RetentionSettings): RetentionBounds | undefined {
+function boundsOf(status: TaskStatus, settings: RetentionSettings): RetentionLimits | undefined {
   switch (status) {
     case TaskStatus.COMPLETED:
       return settings.completed;

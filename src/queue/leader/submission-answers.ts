@@ -13,7 +13,7 @@ import type { Known, Proposed, ReadableRedis, SubmissionReader } from "./known-t
 
 const RETRY_AFTER_MS = 1_000;
 
-export interface SubmissionAnswersParts {
+export interface SubmissionResponsesParts {
   /** What it has applied is committed. */
   readonly committedLog: { appliedIndex(): number };
   readonly table: AssignmentTable;
@@ -24,10 +24,10 @@ export interface SubmissionAnswersParts {
   readonly seals?: Seals | undefined;
 }
 
-export class SubmissionAnswers {
-  readonly #parts: SubmissionAnswersParts;
+export class SubmissionResponses {
+  readonly #parts: SubmissionResponsesParts;
 
-  constructor(parts: SubmissionAnswersParts) {
+  constructor(parts: SubmissionResponsesParts) {
     this.#parts = parts;
   }
 
@@ -44,7 +44,7 @@ export class SubmissionAnswers {
     if ((decided.get(id) ?? id) !== id) return undefined;
     const { table, now } = this.#parts;
     const running = table.get(id);
-    const like = brief?.answerFor(definition, running, position);
+    const like = brief?.responseFor(definition, running, position);
     if (like !== undefined) return like;
     const task = taskFromLog(definition, running, now());
     if (brief?.withoutData === true) task.data = "";
@@ -170,7 +170,7 @@ export class LikeTasks {
    * The answer for a new task; undefined for the first of its kind, which is to be told whole.
    * @param position that its result will have
    */
-  answerFor(
+  responseFor(
     task: TaskDefinition,
     running: RunningTask | undefined,
     position: number,

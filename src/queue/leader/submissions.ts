@@ -30,10 +30,10 @@ import {
   type Proposed,
 } from "./known-tasks.js";
 import type { KnownTypes } from "./known-types.js";
-import { LikeTasks, SubmissionAnswers, type SubmissionAnswersParts } from "./submission-answers.js";
+import { LikeTasks, SubmissionResponses, type SubmissionResponsesParts } from "./submission-answers.js";
 import { undecided, type UniqueDecisions } from "./unique-decisions.js";
 
-export interface SubmissionParts extends KnownTasksParts, SubmissionAnswersParts {
+export interface SubmissionParts extends KnownTasksParts, SubmissionResponsesParts {
   readonly reader: KnownTasksParts["reader"];
   readonly admission: Pick<Admission, "admitSubmission">;
   readonly intake: Pick<Intake, "enqueue" | "sliceBytes">;
@@ -85,12 +85,12 @@ const INTERRUPTIONS: ReadonlySet<string> = new Set([
 export class Submissions {
   readonly #parts: SubmissionParts;
   readonly #knownTasks: KnownTasks;
-  readonly #answers: SubmissionAnswers;
+  readonly #answers: SubmissionResponses;
 
   constructor(parts: SubmissionParts) {
     this.#parts = parts;
     this.#knownTasks = new KnownTasks(parts);
-    this.#answers = new SubmissionAnswers(parts);
+    this.#answers = new SubmissionResponses(parts);
   }
 
   /**
@@ -101,7 +101,7 @@ export class Submissions {
   async submit(request: SubmitTasksRequest, timeoutMs?: number): Promise<SubmitTaskResult[]> {
     const { admission, intake, types, proposer } = this.#parts;
     admission.admitSubmission();
-    this.#refuseExpired(request);
+    this.#rejectExpired(request);
     await types.settled(request.items);
     const results: SubmitTaskResult[] = request.items.map(() => NO_RESULT);
     const call: Call = { request, results, acceptedIds: new Set(), proposed: undefined };
@@ -127,8 +127,8 @@ export class Submissions {
     const call: Call = { request, results: [], acceptedIds: new Set(), proposed: undefined };
     await this.#knownTasks.ready([definition], false);
     const found = await this.#knownTasks.lookUp([definition], false);
-    const taken = this.#refuseUnseen([{ position: 0, definition, known: undefined }], found, call);
-    await this.#answerAll(taken, await this.#reserveFresh(taken).proposed, call);
+    const taken = this.#rejectUnseen([{ position: 0, definition, known: undefined }], found, call);
+    await this.#respondToAll(taken, await this.#reserveFresh(taken).proposed, call);
     return call.results[0] ?? NO_RESULT;
   }
 
@@ -156,11 +156,11 @@ export class Submissions {
         await previous;
       } while (hasDependencies && expiry !== proposer.lastExpiry);
       // From here to the proposal nothing waits, so that no other submission comes in between.
-      const taken = this.#refuseUnseen(items, found, call);
+      const taken = this.#rejectUnseen(items, found, call);
       const fresh = this.#reserveFresh(taken);
       markProposed();
       const proposed = await fresh.proposed;
-      await this.#answerAll(taken, proposed, call);
+      await this.#respondToAll(taken, proposed, call);
     } finally {
       markProposed();
       release?.();
@@ -181,19 +181,19 @@ export class Submissions {
     return items;
   }
 
-  async #answerAll(items: readonly Item[], proposed: Proposed, call: Call): Promise<void> {
+  async #respondToAll(items: readonly Item[], proposed: Proposed, call: Call): Promise<void> {
     const others: Promise<void>[] = [];
     const brief = call.request.brief === true ? new LikeTasks(call.request.withoutData) : undefined;
     for (const item of items) {
       const own = item.known === undefined ? this.#answers.ofOwn(item, proposed, brief) : undefined;
-      if (own === undefined) others.push(this.#answerOther(item, proposed, call));
+      if (own === undefined) others.push(this.#respondToOther(item, proposed, call));
       else call.results[item.position] = own;
     }
     if (others.length > 0) await Promise.all(others);
   }
 
   /** A copy that comes late: what it was told apart by may be forgotten. */
-  #refuseExpired({ expiresAtMs }: SubmitTasksRequest): void {
+  #rejectExpired({ expiresAtMs }: SubmitTasksRequest): void {
     if (expiresAtMs !== undefined && expiresAtMs <= this.#parts.now()) {
       throw expired(expiresAtMs, this.#parts.now());
     }
@@ -233,14 +233,14 @@ export class Submissions {
    *
    * @returns the others
    */
-  #refuseUnseen(items: readonly Item[], found: LookedUp, call: Call): Item[] {
+  #rejectUnseen(items: readonly Item[], found: LookedUp, call: Call): Item[] {
     const known = this.#knownTasks;
     const { results, acceptedIds: before } = call;
     return items.filter((item) => {
       const { definition } = item;
       item.known = known.known(definition, found);
       const refusal =
-        item.known === undefined ? known.refusalOf(definition, found, before) : undefined;
+        item.known === undefined ? known.rejectionOf(definition, found, before) : undefined;
       if (refusal === undefined) before.add(definition.id);
       else results[item.position] = this.#parts.refusal(refusal);
       return refusal === undefined;
@@ -300,7 +300,7 @@ export class Submissions {
   }
 
   /** Of an item for which another task stands, or may stand. */
-  async #answerOther(
+  async #respondToOther(
     { position, definition, known }: Item,
     proposed: Proposed,
     { request, results }: Call,

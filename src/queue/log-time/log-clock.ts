@@ -11,7 +11,7 @@ import {
   PeerClocks,
   MAX_STEP_MS,
   RealTime,
-  type RefusedJump,
+  type RejectedJump,
 } from "./real-time.js";
 
 /** Log time that passes in a millisecond, at least and at most, while it is drawn to real time. */
@@ -31,7 +31,7 @@ export interface LogClockParts {
 
 export type ClockEvent =
   /** What the clocks say has jumped, and is not believed as yet. */
-  | ({ readonly kind: "refused" } & RefusedJump)
+  | ({ readonly kind: "refused" } & RejectedJump)
   /** Real time is this far from the course of the log, as after a mesh was off: ahead of it, or behind. */
   | { readonly kind: "confirmed"; readonly byMs: number }
   /** A jump is believed in from now on. */
@@ -47,7 +47,7 @@ export interface LogTimeState {
   readonly aheadMs: number;
   /** Jumps that were not followed at once, since the process began. */
   readonly refusedJumps: number;
-  readonly refusedJump: RefusedJump | undefined;
+  readonly rejectedJump: RejectedJump | undefined;
   /** By how much clocks are ahead that are far from real time, by node. */
   readonly astray: ReadonlyMap<string, number>;
 }
@@ -106,7 +106,7 @@ export class LogClock {
     this.#term = term;
     this.#look(term, atMs);
     // Nothing is stamped yet: what is undisputed need not be drawn nearer.
-    if (this.#realTime.refusedJump === undefined) this.#catchUp(term);
+    if (this.#realTime.rejectedJump === undefined) this.#catchUp(term);
   }
 
   /** This node leads no more. */
@@ -129,7 +129,7 @@ export class LogClock {
       nowMs,
       aheadMs: Math.round(term.logMs - term.atMs - this.#realOffsetMs()),
       refusedJumps: this.#refusedJumps,
-      refusedJump: this.#realTime?.refusedJump,
+      rejectedJump: this.#realTime?.rejectedJump,
       astray: this.#astray,
     };
   }
@@ -232,10 +232,10 @@ const UNITS: readonly (readonly [name: string, ms: number])[] = [
 ];
 
 /** Empty where all is well. */
-export function logTimeReasons({ aheadMs, refusedJump, astray }: LogTimeState): string[] {
+export function logTimeReasons({ aheadMs, rejectedJump, astray }: LogTimeState): string[] {
   const reasons: string[] = [];
-  if (refusedJump !== undefined) {
-    const { byMs, heldMs } = refusedJump;
+  if (rejectedJump !== undefined) {
+    const { byMs, heldMs } = rejectedJump;
     reasons.push(
       `the clocks were set ${direction(byMs)} by ${duration(byMs)}; log time ignores the change unless it lasts for ${duration(heldMs)}`,
     );

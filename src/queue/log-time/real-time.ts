@@ -19,7 +19,7 @@ export interface ClockView {
 }
 
 /** A jump that is not followed, as yet. */
-export interface RefusedJump {
+export interface RejectedJump {
   readonly byMs: number;
   /** How long it must hold until it is. */
   readonly heldMs: number;
@@ -29,7 +29,7 @@ export type RealTimeChange =
   | { readonly kind: "none" }
   /** A majority is heard for the first time. Log time goes there at once, if that is forward. */
   | { readonly kind: "confirmed"; readonly byMs: number }
-  | { readonly kind: "refused"; readonly jump: RefusedJump }
+  | { readonly kind: "refused"; readonly jump: RejectedJump }
   /** Log time goes there at once, if that is forward. */
   | { readonly kind: "followed"; readonly byMs: number };
 
@@ -38,7 +38,7 @@ export class RealTime {
   /** Whether a majority was heard, or there is nobody else to hear: until then there is no jump to refuse. */
   #isConfirmed = false;
   #pending: { readonly offsetMs: number; readonly sinceMs: number } | undefined;
-  #jump: RefusedJump | undefined;
+  #jump: RejectedJump | undefined;
 
   /** @param courseMs offset by which log time goes on without any clock's word */
   constructor(courseMs: number) {
@@ -49,7 +49,7 @@ export class RealTime {
     return this.#offsetMs;
   }
 
-  get refusedJump(): RefusedJump | undefined {
+  get rejectedJump(): RejectedJump | undefined {
     return this.#jump;
   }
 

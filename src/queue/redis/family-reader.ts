@@ -126,7 +126,7 @@ export class FamilyReader {
   ): Promise<CancelledDependents> {
     const byCause = new Map<string, Cancelled[]>();
     const query = { statuses: [TaskStatus.CANCELLED], error: "DependencyFailed", after: above };
-    await this.#search.run({ ...query, order: "oldest", patienceMs: Infinity }, (id, stored) => {
+    await this.#search.run({ ...query, order: "oldest", waitLimitMs: Infinity }, (id, stored) => {
       const { error, options, changedIndex, queue, sequence } = decodeRunState(stored);
       if (queues?.includes(queue) === false) return true;
       const cause = FAILED_DEPENDENCY.exec(error?.message ?? "")?.[1] ?? "";

@@ -17,7 +17,7 @@ import { storedStatus } from "./records/stored-enums.js";
 import { type TaskReading, TaskStore } from "./task-store.js";
 
 /** What a call did to the tasks that it names. */
-export interface OperationAnswer {
+export interface OperationResponse {
   /** Those that it changed. */
   readonly changed: readonly string[];
   /** Status that the first one had before; UNSPECIFIED where there was no such task. */
@@ -43,7 +43,7 @@ export class OperationReader {
    * What the operation did; undefined where it took no effect by what Redis has applied, or has expired.
    * @throws RedisUnavailable
    */
-  async answerOf(operationId: string): Promise<OperationAnswer | undefined> {
+  async responseOf(operationId: string): Promise<OperationResponse | undefined> {
     const key = this.#keys.idempotent(operationKey(operationId));
     const value = await callRedis(() => this.#redis.getBuffer(key));
     if (value === null) return undefined;

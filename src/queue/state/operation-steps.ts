@@ -61,7 +61,7 @@ interface Tables {
  *
  * @returns undefined where the tables have nothing to say
  */
-export function pendingAnswer(
+export function pendingResponse(
   { queues, schedules }: Tables,
   { commands: [command] }: CommandBatch,
 ): (() => Uint8Array) | undefined {

@@ -23,7 +23,7 @@ import {
   type ProposedEntry,
   ProposedEntries,
 } from "./entry-cache.js";
-import { type Step, stepsOf, pendingAnswer } from "./operation-steps.js";
+import { type Step, stepsOf, pendingResponse } from "./operation-steps.js";
 import { OperationTable } from "./operation-table.js";
 import { replicatedTables } from "./replicated-tables.js";
 import { ResumableSuspensions } from "./resumable-suspensions.js";
@@ -233,7 +233,7 @@ export class QueueMachine implements StateMachine {
   }
 
   #applyStep(index: number, { batch, operationId }: Step): readonly QueueChange[] {
-    const answer = operationId === undefined ? undefined : pendingAnswer(this, batch);
+    const answer = operationId === undefined ? undefined : pendingResponse(this, batch);
     this.schedules.apply(index, batch);
     this.drains.apply(batch);
     this.queues.apply(batch);

@@ -18,12 +18,12 @@ export interface RedisStanding {
   readonly isRead: boolean;
 }
 
-export interface HoldUpsParts {
+export interface WaitReasonsParts {
   readonly gates: Pick<QueueGates, "standingOf" | "keyStandingOf" | "isOrdered">;
   readonly workers: { standings(policy: StandingsPolicy): readonly NodeStanding[] };
   readonly policy: StandingsPolicy;
   /** Whether the task waits in the leader's memory: it can then be given to a node without Redis. */
-  readonly isAtHand: (id: string) => boolean;
+  readonly isInMemory: (id: string) => boolean;
   /** Entry that is proposed to give the task to a node. */
   readonly claimedAt: (id: string) => number | undefined;
   readonly redis: () => RedisStanding;
@@ -58,9 +58,9 @@ type Waiting = Pick<
   | "children"
 >;
 
-export class HoldUps {
-  readonly #parts: HoldUpsParts;
-  constructor(parts: HoldUpsParts) {
+export class WaitReasons {
+  readonly #parts: WaitReasonsParts;
+  constructor(parts: WaitReasonsParts) {
     this.#parts = parts;
   }
 
@@ -142,7 +142,7 @@ export class HoldUps {
 
   /** What is at hand runs without Redis: only what has to be read there waits for it. */
   #redisReasons(id: string, { redisIndex, appliedIndex }: Standing): Reason[] {
-    if (this.#parts.isAtHand(id)) return [];
+    if (this.#parts.isInMemory(id)) return [];
     const { state, isRead } = this.#parts.redis();
     const isBehind = state.kind !== "in-step" || !isRead || redisIndex < appliedIndex;
     if (!isBehind) return [];

@@ -12,7 +12,7 @@ export type VoteRefusal =
   | "known-term";
 
 /** `term` is the one that it is about: in a trial the one that would be begun. */
-export type Happening =
+export type RaftEvent =
   /** Asks whether it would be elected (§9.6). */
   | {
       readonly kind: "pre-vote";

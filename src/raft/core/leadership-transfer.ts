@@ -3,14 +3,14 @@
 import { isJoint } from "./membership.js";
 import { willingness } from "./willingness.js";
 import type { Progress } from "./progress.js";
-import type { Refused, TransferRefusal, TransferResult } from "./results.js";
+import type { Rejected, TransferRejection, TransferResult } from "./results.js";
 import type { Leadership, RaftState } from "./state.js";
 import type { NodeId } from "./types.js";
 
 /** Begins a transfer, to the voter whose log is furthest where none is named. */
 export function transferLeadership(state: RaftState, named: NodeId | undefined): TransferResult {
   const { leadership } = state;
-  const refuse = (reason: TransferRefusal): Refused<TransferRefusal> => ({
+  const refuse = (reason: TransferRejection): Rejected<TransferRejection> => ({
     kind: "refused",
     reason,
     leader: state.leader,

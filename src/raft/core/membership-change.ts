@@ -7,9 +7,9 @@ import { maybeConfirmReads } from "./read-index.js";
 import { becomeFollower } from "./roles.js";
 import type {
   MemberChange,
-  MembershipRefusal,
+  MembershipRejection,
   ProposeMembershipResult,
-  Refused,
+  Rejected,
 } from "./results.js";
 import type { RaftState } from "./state.js";
 import type { Entry, Member, Membership, NodeId } from "./types.js";
@@ -20,7 +20,7 @@ export function proposeMembership(
   changes: readonly MemberChange[],
 ): ProposeMembershipResult {
   const { leadership, log, memberships } = state;
-  const refuse = (reason: MembershipRefusal): Refused<MembershipRefusal> => ({
+  const refuse = (reason: MembershipRejection): Rejected<MembershipRejection> => ({
     kind: "refused",
     reason,
     leader: state.leader,

@@ -1,5 +1,5 @@
 // What the next `Ready` will hold: messages, answered reads, a received snapshot chunk.
-import type { Happening } from "./happening.js";
+import type { RaftEvent } from "./happening.js";
 import type { AppendResponse, Message } from "./message.js";
 import type { ReadReady, Write } from "./ready.js";
 import type { SnapshotMeta } from "./types.js";
@@ -15,7 +15,7 @@ export class Outbox {
   restore: SnapshotMeta | undefined;
   membershipChanged = false;
   /** They wait for the next batch, and cause none. */
-  happenings: Happening[] = [];
+  happenings: RaftEvent[] = [];
 
   send(message: Message): void {
     this.messages.push(message);

@@ -2,14 +2,14 @@
 // many wait already.
 import { invariant } from "./errors.js";
 import { appendAsLeader } from "./leader-log.js";
-import type { ProposalRefusal, ProposeResult, Refused } from "./results.js";
+import type { ProposalRejection, ProposeResult, Rejected } from "./results.js";
 import type { RaftState } from "./state.js";
 
 /** Appends one entry for each. */
 export function propose(state: RaftState, data: readonly Uint8Array[]): ProposeResult {
   const { leadership, config } = state;
   invariant(data.length > 0, "nothing was proposed");
-  const refuse = (reason: ProposalRefusal): Refused<ProposalRefusal> => ({
+  const refuse = (reason: ProposalRejection): Rejected<ProposalRejection> => ({
     kind: "refused",
     reason,
     leader: state.leader,

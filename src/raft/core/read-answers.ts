@@ -3,7 +3,7 @@ import type { ReadRequest, RaftState } from "./state.js";
 import type { LogIndex } from "./types.js";
 
 /** `readIndex` is undefined where the read was given up. */
-export function answerRead(
+export function respondToRead(
   state: RaftState,
   request: ReadRequest,
   readIndex: LogIndex | undefined,
@@ -28,9 +28,9 @@ export function giveUpReads(state: RaftState): void {
   const reads = state.leadership?.reads;
   if (reads === undefined) return;
   for (const round of reads.rounds) {
-    for (const request of round.requests) answerRead(state, request, undefined);
+    for (const request of round.requests) respondToRead(state, request, undefined);
   }
-  for (const request of reads.waiting) answerRead(state, request, undefined);
+  for (const request of reads.waiting) respondToRead(state, request, undefined);
 }
 
 /** The leader that was asked is no longer followed. */

@@ -2,7 +2,7 @@
 // confirm that it still leads, and answers. Reads that arrive meanwhile share the next round.
 import { broadcastHeartbeat } from "./heartbeat.js";
 import { quorumIndex } from "./quorum/joint.js";
-import { answerRead } from "./read-answers.js";
+import { respondToRead } from "./read-answers.js";
 import type { ReadIndexRequest, ReadIndexResponse } from "./message.js";
 import type { Quorum } from "./quorum/joint.js";
 import type { RaftState, ReadRequest } from "./state.js";
@@ -63,7 +63,7 @@ export function handleReadIndexRequest(state: RaftState, message: ReadIndexReque
 function admitRead(state: RaftState, request: ReadRequest): void {
   const reads = state.leadership?.reads;
   if (reads === undefined || reads.pending >= state.config.maxPendingReads) {
-    answerRead(state, request, undefined);
+    respondToRead(state, request, undefined);
     return;
   }
   reads.waiting.push(request);
@@ -129,7 +129,7 @@ export function maybeConfirmReads(state: RaftState): void {
   const acked = (id: NodeId): number =>
     id === state.id ? reads.lastRound : (peers.get(id)?.ackedRound ?? 0);
   while (oldest !== undefined && isRoundConfirmed(oldest.round, quorum, acked)) {
-    for (const request of oldest.requests) answerRead(state, request, oldest.readIndex);
+    for (const request of oldest.requests) respondToRead(state, request, oldest.readIndex);
     reads.pending -= oldest.requests.length;
     reads.rounds.shift();
     oldest = reads.rounds[0];

@@ -1,6 +1,6 @@
 // What the core wants done: it does no I/O, it hands out batches of work and is told when the disk
 // has caught up.
-import type { Happening } from "./happening.js";
+import type { RaftEvent } from "./happening.js";
 import type { Message } from "./message.js";
 import type {
   Entry,
@@ -53,7 +53,7 @@ export interface Ready {
    */
   readonly restore: SnapshotMeta | undefined;
   /** For those who look on. */
-  readonly happenings: readonly Happening[];
+  readonly happenings: readonly RaftEvent[];
 }
 
 export interface Write {

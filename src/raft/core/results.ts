@@ -3,14 +3,14 @@ import type { ProgressState } from "./progress.js";
 import type { Role } from "./ready.js";
 import type { LogIndex, Member, Membership, NodeId, Term } from "./types.js";
 
-export type ProposalRefusal =
+export type ProposalRejection =
   | "not-leader"
   /** Leadership is being handed over (§3.10). */
   | "transferring"
   /** maxUncommittedBytes wait for their commit already. */
   | "too-many-uncommitted";
 
-export type MembershipRefusal =
+export type MembershipRejection =
   | "not-leader"
   | "transferring"
   /** A configuration is joint or not yet committed (§4.1). */
@@ -24,17 +24,17 @@ export type MembershipRefusal =
   | "duplicate-member"
   | "no-change";
 
-export type Refused<Reason> = {
+export type Rejected<Reason> = {
   readonly kind: "refused";
   readonly reason: Reason;
   readonly leader: NodeId | undefined;
 };
 
-export type ProposeResult<Reason = ProposalRefusal> =
+export type ProposeResult<Reason = ProposalRejection> =
   /** `index` is that of the first; committed only if an entry of this term stands there then. */
-  { readonly kind: "accepted"; readonly index: LogIndex; readonly term: Term } | Refused<Reason>;
+  { readonly kind: "accepted"; readonly index: LogIndex; readonly term: Term } | Rejected<Reason>;
 
-export type ProposeMembershipResult = ProposeResult<MembershipRefusal>;
+export type ProposeMembershipResult = ProposeResult<MembershipRejection>;
 
 /** A change of one server; several make one change of the configuration. */
 export type MemberChange =
@@ -44,11 +44,11 @@ export type MemberChange =
   | { readonly kind: "add-learner"; readonly member: Member }
   | { readonly kind: "remove"; readonly id: NodeId };
 
-export type TransferRefusal =
+export type TransferRejection =
   "not-leader" | "already-transferring" | "already-leader" | "not-a-voter" | "no-other-voter";
 
 export type TransferResult =
-  { readonly kind: "started"; readonly to: NodeId } | Refused<TransferRefusal>;
+  { readonly kind: "started"; readonly to: NodeId } | Rejected<TransferRejection>;
 
 /** One follower or learner as the leader sees it. */
 export interface PeerStatus {

@@ -24,7 +24,7 @@ export function stepMessage(state: RaftState, message: Message): void {
   if (message.to !== state.id || message.from === state.id) return;
   if (message.term > state.term && !admitsTerm(state, message)) return;
   if (message.term < state.term) {
-    answerStale(state, message);
+    respondToStale(state, message);
     return;
   }
   dispatch(state, message);
@@ -65,7 +65,7 @@ function admitsTerm(state: RaftState, message: Message): boolean {
  * From a former term. A deposed leader must hear of the new term, else it could hold on to followers
  * of its own while this server, whose term it cannot reach, stays cut off.
  */
-function answerStale(state: RaftState, message: Message): void {
+function respondToStale(state: RaftState, message: Message): void {
   const envelope = { from: state.id, to: message.from, term: state.term };
   switch (message.kind) {
     case "append-request":

@@ -34,7 +34,7 @@ const DOUBT_MS = STALE_MS / 2;
 const WATCH_MS = 100;
 const MAX_BACKOFF_MS = 50;
 
-interface Refusal {
+interface Rejection {
   readonly kind: "refused";
   readonly pid: number;
   readonly holder: Holder | undefined;
@@ -54,7 +54,7 @@ export async function lockFolder(files: FileSystem, dir: string): Promise<Folder
   }
 }
 
-async function contend(files: FileSystem, dir: string): Promise<FolderLock | Refusal> {
+async function contend(files: FileSystem, dir: string): Promise<FolderLock | Rejection> {
   const kernel = await files.open(path.join(dir, KERNEL_FILE), "keep");
   let lock: FolderLock | undefined;
   try {
@@ -80,7 +80,7 @@ async function findOther(
   files: FileSystem,
   dir: string,
   own: FolderLock | undefined,
-): Promise<Refusal | undefined> {
+): Promise<Rejection | undefined> {
   for (const name of await files.list(dir)) {
     if (!NAME.test(name) || name === own?.name) continue;
     const file = path.join(dir, name);
@@ -100,7 +100,7 @@ async function findOther(
   return undefined;
 }
 
-function refusal(name: string | undefined, holder: Holder | undefined): Refusal {
+function refusal(name: string | undefined, holder: Holder | undefined): Rejection {
   const pid = Number(name?.split("-")[1] ?? 0);
   return { kind: "refused", pid, holder, maxBackoffMs: MAX_BACKOFF_MS };
 }

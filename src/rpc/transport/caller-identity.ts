@@ -114,7 +114,7 @@ export function forReceiver(
   log: EdgeLog,
 ): ServedService {
   const logged = new Set<string>();
-  const refusalOf = (call: Call): StatusObject | undefined => {
+  const rejectionOf = (call: Call): StatusObject | undefined => {
     const reason = misdirected(call.metadata, receiver);
     if (reason === undefined) return undefined;
     if (logged.size >= MAX_LOGGED) logged.clear();
@@ -131,7 +131,7 @@ export function forReceiver(
     Object.entries(service.implementation).map(([name, handler]) => {
       const inner = handler as unknown as Handler;
       const guarded: Handler = (call, answer) => {
-        const refusal = refusalOf(call);
+        const refusal = rejectionOf(call);
         if (refusal === undefined) inner(call, answer);
         // A stream has no callback.
         else if (answer === undefined) call.emit("error", refusal);

@@ -84,7 +84,7 @@ export class ClientPool implements PeerPool {
     this.#maxPeers = options.maxPeers ?? MAX_POOLED_PEERS;
     this.#given = options.credentials;
     const introductions = caller === undefined ? [] : [introducing(caller)];
-    this.#interceptors = [takingAnswersAtOnce, ...introductions];
+    this.#interceptors = [takingResponsesAtOnce, ...introductions];
   }
 
   /**
@@ -207,7 +207,7 @@ export async function isConnected(
 // its own, some turns of the node's event loop later, and says nothing new: a node answers only what it has done.
 
 /** For the channels of who waits for answers. */
-const takingAnswersAtOnce: Interceptor = (options, nextCall) => {
+const takingResponsesAtOnce: Interceptor = (options, nextCall) => {
   const call = nextCall(options);
   if (options.method_definition.responseStream) return new InterceptingCall(call);
   return new InterceptingCall(call, {

@@ -104,9 +104,9 @@ export class Consumer {
     }
     this.#isAutomatic = AUTOMATIC_TOKEN.test(token);
     this.#intake.prefetches = this.#isAutomatic && this.#limiter === undefined;
-    const isAtHand = this.#isAutomatic && this.#limiter === undefined && this.#intake.hasTask;
-    if (isAtHand) this.#openSlots();
-    const attempt = isAtHand
+    const hasArrived = this.#isAutomatic && this.#limiter === undefined && this.#intake.hasTask;
+    if (hasArrived) this.#openSlots();
+    const attempt = hasArrived
       ? this.#intake.start()
       : await this.#intake.pulling(() => this.#pull());
     if (typeof attempt === "number") return [null, "", attempt, 0];

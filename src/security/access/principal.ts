@@ -27,7 +27,7 @@ export type Principal =
 
 type Stranger = Extract<Principal, { readonly kind: "stranger" }>;
 
-export interface AccessRefusal {
+export interface AccessRejection {
   readonly code: "unauthenticated" | "forbidden" | "rate_limited";
   readonly message: string;
   readonly retryAfterMs?: number | undefined;
@@ -92,11 +92,11 @@ export function reachBy(principal: Principal, right: Right): Reach | undefined {
 }
 
 /** Why somebody may not do what takes `right`; undefined where he may. */
-export function refusalOf(principal: Principal, right: Right): AccessRefusal | undefined {
+export function rejectionOf(principal: Principal, right: Right): AccessRejection | undefined {
   if (reachBy(principal, right) !== undefined) return undefined;
   switch (principal.kind) {
     case "stranger":
-      return strangerRefusal(principal);
+      return strangerRejection(principal);
     case "granted":
       return { code: "forbidden", message: lacking(principal, right) };
     default:
@@ -107,7 +107,7 @@ export function refusalOf(principal: Principal, right: Right): AccessRefusal | u
   }
 }
 
-function strangerRefusal({ reason, retryAfterMs }: Stranger): AccessRefusal {
+function strangerRejection({ reason, retryAfterMs }: Stranger): AccessRejection {
   if (retryAfterMs === undefined) return { code: "unauthenticated", message: reason };
   return { code: "rate_limited", message: reason, retryAfterMs };
 }

@@ -31,7 +31,7 @@ const CLOCK_TOLERANCE_S = 30;
 /** Past it those that were judged first are judged again when they come. */
 const MAX_JUDGED = 10_000;
 /** A refusal may be one of the moment: keys are fetched, and change. */
-const REFUSED_FOR_MS = 5_000;
+const REJECTED_FOR_MS = 5_000;
 const MAX_NAME_LENGTH = 200;
 /** After this the keys of a provider's address are fetched again, and tokens judged by them. */
 const FETCHED_KEYS_LAST_MS = 600_000;
@@ -202,7 +202,7 @@ function claimAt(value: unknown, path: string): unknown {
 }
 
 function refused(why: string): Judged {
-  const againAtMs = performance.now() + REFUSED_FOR_MS;
+  const againAtMs = performance.now() + REJECTED_FOR_MS;
   return { principal: stranger(why), untilMs: Infinity, againAtMs };
 }
 

@@ -243,7 +243,7 @@ export class Executor {
 
   #refusal(assignment: TaskAssignment): string | undefined {
     if (this.#stopping !== undefined) return "the node is stopping";
-    const refusal = this.#refusalOfType(assignment.type);
+    const refusal = this.#rejectionOfType(assignment.type);
     if (refusal !== undefined) return refusal;
     const credit = assignment.startByMs === undefined ? 0 : MAX_PREFETCH;
     if (this.#waiting.size >= this.#slots * MAX_WAITING_PER_SLOT + credit) {
@@ -252,7 +252,7 @@ export class Executor {
     return undefined;
   }
 
-  #refusalOfType(type: string): string | undefined {
+  #rejectionOfType(type: string): string | undefined {
     const taskType = this.#options.handlers.get(type);
     if (taskType === undefined) return `the node has no handler for type ${JSON.stringify(type)}`;
     return this.#placeOf(taskType)?.refusal;
@@ -302,7 +302,7 @@ export class Executor {
   /** What waits for a place that starts nothing for a while, or has lost its handler, another node may run. */
   #placeChanged(): void {
     for (const [taskId, assignment] of this.#waiting) {
-      const refusal = this.#refusalOfType(assignment.type);
+      const refusal = this.#rejectionOfType(assignment.type);
       if (refusal === undefined) continue;
       this.#waiting.delete(taskId);
       this.#handBack(assignment, refusal);

@@ -38,7 +38,7 @@ export async function runHost(
     for (const [name, type] of await loadUserTypes(userModule)) types.set(name, type);
     spans = tracing && (await loadHandlerSpans(tracing));
   } catch (error) {
-    host.say(refusalOf(error));
+    host.say(rejectionOf(error));
     host.flush();
     return undefined;
   }
@@ -48,7 +48,7 @@ export async function runHost(
   return host;
 }
 
-function refusalOf(error: unknown) {
+function rejectionOf(error: unknown) {
   if (error instanceof UserModuleError) {
     const { code, reason, type } = error;
     return { kind: "refused", code, message: reason, type } as const;

@@ -7,7 +7,7 @@ import { ConfigError } from "../../../src/platform/config/errors.js";
 import { loadConfig } from "../../../src/platform/config/load.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
 import { spoiled, spoiledText } from "../odd-values.js";
-import { type FuzzTarget, mayRefuse, type OpenTarget } from "../target.js";
+import { type FuzzTarget, mayReject, type OpenTarget } from "../target.js";
 
 const OWN_FILE = fileURLToPath(new URL("../../../cluster.config.json", import.meta.url));
 
@@ -26,7 +26,7 @@ export const configFiles: FuzzTarget = {
       },
       attempt: (text) => {
         writeFileSync(file, text);
-        mayRefuse(() => loadConfig({ file, cwd: folder, env: {} }), ConfigError);
+        mayReject(() => loadConfig({ file, cwd: folder, env: {} }), ConfigError);
       },
       close: () => {
         rmSync(folder, { recursive: true, force: true });

@@ -2,7 +2,7 @@
 import { QueueError } from "../../../src/contract/errors.js";
 import { nextOccurrence } from "../../../src/queue/schedules/cron.js";
 import { oddText, spoiledText } from "../odd-values.js";
-import { type FuzzTarget, mayRefuse, Nonsense, type OpenTarget } from "../target.js";
+import { type FuzzTarget, mayReject, Nonsense, type OpenTarget } from "../target.js";
 
 const EXPRESSIONS = [
   ...["* * * * *", "*/5 * * * *", "0 9 * * 1-5", "30 2 29 2 *", "0 0 L * *", "0 0 * * 5#2"],
@@ -31,7 +31,7 @@ export const cronExpressions: FuzzTarget = {
       };
     },
     attempt: ({ cron, zone, afterMs }) => {
-      const next = mayRefuse(() => nextOccurrence(cron, zone, afterMs), QueueError);
+      const next = mayReject(() => nextOccurrence(cron, zone, afterMs), QueueError);
       if (next !== undefined && !(next > afterMs)) {
         throw new Nonsense(`${next} does not follow ${afterMs}`);
       }

@@ -18,7 +18,7 @@ import { base64, spoiledBytes } from "../odd-values.js";
 import { type FuzzTarget, Nonsense, type OpenTarget } from "../target.js";
 
 const ENTRIES = 40;
-const REFUSALS = [LogCorrupt, StateLost, StorageFailure];
+const REJECTIONS = [LogCorrupt, StateLost, StorageFailure];
 
 interface Input {
   readonly file: string;
@@ -77,7 +77,7 @@ async function read(dir: string): Promise<readonly string[] | undefined> {
   try {
     storage = await openRaftStorage({ dir });
   } catch (error) {
-    if (REFUSALS.some((known) => error instanceof known)) return undefined;
+    if (REJECTIONS.some((known) => error instanceof known)) return undefined;
     throw error;
   }
   try {

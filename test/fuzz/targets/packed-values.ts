@@ -6,7 +6,7 @@ import {
   PackedWriter,
 } from "../../../src/queue/redis/records/message-pack.js";
 import { base64, oddNumber, oddText, spoiledBytes } from "../odd-values.js";
-import { type FuzzTarget, mayRefuse, Nonsense, type OpenTarget } from "../target.js";
+import { type FuzzTarget, mayReject, Nonsense, type OpenTarget } from "../target.js";
 
 interface Input {
   readonly bytes: string;
@@ -27,7 +27,7 @@ export const packedValues: FuzzTarget = {
       return { bytes: base64(spoiledBytes(prng, bytes)) };
     },
     attempt: ({ bytes, text }) => {
-      const read = mayRefuse(
+      const read = mayReject(
         () => readPackedSequence(Buffer.from(bytes, "base64")),
         MalformedPacked,
       );

@@ -33,7 +33,7 @@ const META = {
   ...{ index: logIndex(9), term: term(2), membership: emptyMembership },
   ...{ sizeBytes: 0, checksum: 0 },
 };
-const REFUSALS = [SnapshotUnreadable, VersionTooNew];
+const REJECTIONS = [SnapshotUnreadable, VersionTooNew];
 
 interface Input {
   readonly bytes: string;
@@ -120,7 +120,7 @@ async function taken(reading: Promise<void>): Promise<boolean> {
     await reading;
     return true;
   } catch (error) {
-    if (REFUSALS.some((known) => error instanceof known)) return false;
+    if (REJECTIONS.some((known) => error instanceof known)) return false;
     throw error;
   }
 }

@@ -10,7 +10,7 @@ export const describedCalls: ReadonlyMap<string, DescribedCall> = new Map(
   CALLS.map((call) => [`${call.method} ${call.path}`, call]),
 );
 
-export interface SeenAnswer {
+export interface SeenResponse {
   /** As `GET /` lists it. */
   readonly call: string;
   readonly status: number;
@@ -19,7 +19,7 @@ export interface SeenAnswer {
 }
 
 /** What is not as it is described; undefined where all is. */
-export function differenceFrom({ call, status, mediaType, text }: SeenAnswer): string | undefined {
+export function differenceFrom({ call, status, mediaType, text }: SeenResponse): string | undefined {
   const described = describedCalls.get(call);
   if (described === undefined) return `${call} is not described: see src/gateway/routes`;
   if (mediaType === "application/problem+json") {

@@ -8,7 +8,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
 import type { FormOptions } from "../../../src/platform/discovery/registry.js";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
-import { belongToMesh, type FoundingOptions } from "../../../src/node/membership/founding.js";
+import { belongToMesh, type BootstrapOptions } from "../../../src/node/membership/founding.js";
 import {
   logIndex,
   nodeId,
@@ -75,7 +75,7 @@ async function belong(
   const { identity } = storage;
   const own = identity && { meshId: identity.meshId, members: [SELF] };
   const { registry, writer } = await bench.node("n1", own);
-  const options: FoundingOptions = {
+  const options: BootstrapOptions = {
     mesh: "test",
     ...SELF,
     expect: 1,

@@ -7,7 +7,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest
 import type { Config } from "../../../src/platform/config/schema.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 
-const REFUSED = [expect.stringContaining("another process is running as n1 at")];
+const REJECTED = [expect.stringContaining("another process is running as n1 at")];
 
 let mesh: TestMesh;
 let folder: string;
@@ -47,11 +47,11 @@ test("of a data folder and its copy one goes on with the log", async () => {
     filter: isState,
   });
 
-  expect(await startBoth([dataDir, folder])).toEqual(REFUSED);
+  expect(await startBoth([dataDir, folder])).toEqual(REJECTED);
 }, 30_000);
 
 test("of two with empty folders one founds the mesh", async () => {
   const folders = [path.join(folder, "a"), path.join(folder, "b")] as const;
 
-  expect(await startBoth(folders, { mesh: "twins" })).toEqual(REFUSED);
+  expect(await startBoth(folders, { mesh: "twins" })).toEqual(REJECTED);
 }, 30_000);

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
-import { whoAnswers } from "../../../src/node/api/peers/sighting.js";
+import { responders } from "../../../src/node/api/peers/sighting.js";
 import { Registry } from "../../../src/platform/discovery/registry.js";
 import { asNodeFailure, NodeFailure } from "../../../src/node/assembly/errors.js";
 import { heirOf, requireOwnName } from "../../../src/node/assembly/own-name.js";
@@ -82,7 +82,7 @@ test("of two that live under one name the later one stays, which came while the 
   const [id = ""] = await mesh.followers();
   const address = mesh.addressOf(id);
   const clients = new ClientPool();
-  const seen = await whoAnswers(clients, address);
+  const seen = await responders(clients, address);
   clients.close();
   if (seen.kind !== "node") throw new Error(`${id} does not answer`);
   const first = { id, meshId: seen.meshId, address: "127.0.0.1:1", startedAtMs: 1 };
@@ -106,7 +106,7 @@ test("a node whose disk went back ends with a line that says what to do", () => 
 test("a container that shares the address of another one finds it there, a restarted process is not kept out", async () => {
   const address = mesh.addressOf("n2");
   const clients = new ClientPool();
-  const seen = await whoAnswers(clients, address);
+  const seen = await responders(clients, address);
   clients.close();
   const own = { id: "n2", meshId: seen.kind === "node" ? seen.meshId : undefined, address };
 

@@ -6,7 +6,7 @@ import { meshStories } from "../../support/mesh-stories.js";
 import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
-const PATIENCE_MS = 60_000;
+const WAIT_LIMIT_MS = 60_000;
 
 /** The leader's log is in two configurations at once: a change of members is under way. */
 function inTransition(mesh: TestMesh, leader: string): boolean {
@@ -85,7 +85,7 @@ describe("the leader is cut off while it sends a snapshot", () => {
         const heads = [leader, other].map((id) => mesh.nodes.get(id)?.raft.snapshotIndex ?? 0);
         return heads.every((index) => index > 200);
       },
-      PATIENCE_MS,
+      WAIT_LIMIT_MS,
     );
     // A narrow link, so that the snapshot is on its way for a while.
     mesh.faults.impair(leader, away, { bytesPerSecond: 20_000 });

@@ -70,7 +70,7 @@ export class SimulatedNode {
   readonly dial: DialWitness = (_, listener) => {
     if (this.isFirewalled) return { ping: () => undefined, close: () => undefined };
     const { isProxied } = this;
-    const isRefused = this.witness === undefined && !this.hasSidecar;
+    const isRejected = this.witness === undefined && !this.hasSidecar;
     let lastPing: HoldRequest | undefined;
     let silence: NodeJS.Timeout | undefined;
     const end = (isOk: boolean) => {
@@ -78,7 +78,7 @@ export class SimulatedNode {
       clearTimeout(silence);
       const ping = isOk ? undefined : lastPing;
       if (ping !== undefined) setTimeout(() => this.witness?.closed(ping, end), this.closeLagMs);
-      this.#send(() => listener.ended(isOk ? "ok" : isRefused ? "refused" : "broken"));
+      this.#send(() => listener.ended(isOk ? "ok" : isRejected ? "refused" : "broken"));
     };
     this.#streams.add(end);
     if (this.rejects || this.witness === undefined) end(false);

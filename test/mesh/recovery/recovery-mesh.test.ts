@@ -19,8 +19,8 @@ import { killAllNodes, recoverFolder, redisPlaceOf } from "../../support/recover
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
-const PATIENCE_MS = 60_000;
-vi.setConfig({ testTimeout: 2 * PATIENCE_MS });
+const WAIT_LIMIT_MS = 60_000;
+vi.setConfig({ testTimeout: 2 * WAIT_LIMIT_MS });
 
 let mesh: TestMesh;
 afterEach(() => mesh.close(), 60_000);

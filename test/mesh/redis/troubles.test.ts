@@ -116,7 +116,7 @@ story("connections break when a script is done and its answer on its way", async
   const load = mesh.load();
   for (let time = 1; time <= 10; time += 1) {
     await mesh.workGoesOn(5);
-    proxy.loseAnswers(2);
+    proxy.loseResponses(2);
     await waitFor("the answers are lost", () => proxy.lost >= 2 * time);
   }
   await mesh.healthy();

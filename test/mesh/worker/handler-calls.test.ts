@@ -28,11 +28,11 @@ const NO_ACCESS: MeshAccess = {
 };
 
 /** A mesh that takes what comes, after refusing it with these. */
-function taking(...refusals: QueueError[]) {
+function taking(...rejections: QueueError[]) {
   const taken: SubmitTaskRequest[] = [];
   const submit: MeshAccess["submit"] = (request) => {
     taken.push(request);
-    const refusal = refusals.shift();
+    const refusal = rejections.shift();
     if (refusal !== undefined) return Promise.reject(refusal);
     return Promise.resolve({ task: { ...NO_TASK, id: request.id }, created: true, index: 1 });
   };

@@ -27,7 +27,7 @@ const forwarded = (hops: number): Metadata => {
   return metadata;
 };
 
-function refuseExpired(expiresAtMs = 0): void {
+function rejectExpired(expiresAtMs = 0): void {
   if (expiresAtMs <= Date.now()) throw expired(expiresAtMs, Date.now());
 }
 
@@ -87,13 +87,13 @@ describe("a follower", () => {
     follow(follower, leader);
     const take = leader.queue.submit.bind(leader.queue);
     leader.queue.submit = (request) => {
-      refuseExpired(request.expiresAtMs);
+      rejectExpired(request.expiresAtMs);
       return take(request);
     };
     const cancelled: (string | undefined)[] = [];
     leader.queue.cancel = ({ id, operation }) => {
       cancelled.push(operation?.id);
-      refuseExpired(operation?.expiresAtMs);
+      rejectExpired(operation?.expiresAtMs);
       return Promise.resolve(taskOf({ id }));
     };
 
@@ -306,15 +306,15 @@ describe("a leader that changes under a call", () => {
 
   test("is asked again where it only leads a moment later, without news of a change", async () => {
     const { leader, follower } = await startPair();
-    let refusals = 0;
+    let rejections = 0;
     const take = leader.queue.submit.bind(leader.queue);
     leader.queue.submit = () => {
       leader.queue.submit = take;
-      refusals += 1;
+      rejections += 1;
       return Promise.reject(new QueueError("not_leader", "not yet"));
     };
     expect((await submit(follower)).created).toBe(true);
-    expect(refusals).toBe(1);
+    expect(rejections).toBe(1);
     // Surely not done the first time: nothing to look up.
     expect(leader.queue.submitCalls.map(({ resend }) => resend)).toEqual([false]);
   });

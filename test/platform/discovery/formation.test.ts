@@ -23,10 +23,10 @@ describe("formation", () => {
 
     const outcomes = await Promise.all(nodes.map((id) => form(id, 3)));
 
-    const founders = outcomes.filter(({ kind }) => kind === "founder");
+    const initialMembers = outcomes.filter(({ kind }) => kind === "founder");
     expect(new Set(outcomes.map(({ meshId }) => meshId)).size).toBe(1);
     expect(new Set(outcomes.map(({ members }) => JSON.stringify(members))).size).toBe(1);
-    expect(founders).toHaveLength(3);
+    expect(initialMembers).toHaveLength(3);
     const members = outcomes[0]?.members.map(({ id }) => id) ?? [];
     expect(nodes.filter((_id, at) => outcomes[at]?.kind === "founder")).toEqual(members);
   });

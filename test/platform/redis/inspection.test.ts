@@ -22,7 +22,7 @@ afterEach(async () => {
 
 const bulk = (text: string): string => `$${text.length}\r\n${text}\r\n`;
 /** To all but INFO. */
-const ANSWERS: ReadonlyMap<string, string> = new Map([
+const RESPONSES: ReadonlyMap<string, string> = new Map([
   ["CLIENT", "+OK\r\n"],
   ["EVAL", "*0\r\n"],
   ["EVALSHA", "*0\r\n"],
@@ -37,7 +37,7 @@ async function redisThatIs(version: string): Promise<number> {
       .on("error", () => undefined)
       .on("data", (bytes) => {
         for (const [, command] of bytes.toString().matchAll(/\*\d+\r\n\$\d+\r\n(\w+)/g)) {
-          socket.write(ANSWERS.get(command?.toUpperCase() ?? "") ?? bulk(info));
+          socket.write(RESPONSES.get(command?.toUpperCase() ?? "") ?? bulk(info));
         }
       });
   });

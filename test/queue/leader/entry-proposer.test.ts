@@ -8,7 +8,7 @@ import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import { EndOfTurn } from "../../../src/queue/leader/end-of-turn.js";
 import { EntryProposer } from "../../../src/queue/leader/entry-proposer.js";
-import { Foresight } from "../../../src/queue/leader/foresight.js";
+import { SpeculativeState } from "../../../src/queue/leader/foresight.js";
 import { OperationTable } from "../../../src/queue/state/operation-table.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
 import { PromotionClock } from "../../../src/queue/leader/promotion-clock.js";
@@ -40,13 +40,13 @@ function openProposer() {
     () => undefined,
   );
   const pending = new PendingSet({ gate: gates });
-  const foresight = new Foresight({
+  const speculativeState = new SpeculativeState({
     ...{ table, workers, gates, pending, promotions },
     operations: new OperationTable(),
   });
   const turn = new EndOfTurn(() => void proposer.propose());
   const proposer: EntryProposer = new EntryProposer({
-    ...{ log, foresight, pending, workers, promotions, turn },
+    ...{ log, speculativeState, pending, workers, promotions, turn },
     policy: new LeastLoadedPolicy(),
     placements: new Placements(),
     now: () => NOW_MS,
@@ -55,7 +55,7 @@ function openProposer() {
   const attach = (nodeId: string, concurrency = 4) => {
     const worker = workers.attach(
       workerHello(nodeId, { concurrency }),
-      foresight.runningOn(nodeId),
+      speculativeState.runningOn(nodeId),
       0,
     );
     workers.granted(nodeId, 0);
@@ -66,7 +66,7 @@ function openProposer() {
     const entry = log.take();
     if (entry === undefined) throw new Error("nothing was proposed");
     for (const { batch } of stepsOf(entry.batch, () => true)) {
-      foresight.committed(table.apply(entry.index, batch));
+      speculativeState.committed(table.apply(entry.index, batch));
     }
     entry.resolve();
     await turns(1);

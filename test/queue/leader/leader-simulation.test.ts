@@ -189,7 +189,7 @@ const step = fc.oneof(
   ),
   steps(
     1,
-    always((leader) => void (leader.redis.answersToLose = 1)),
+    always((leader) => void (leader.redis.responsesToLose = 1)),
   ),
   steps(
     1,

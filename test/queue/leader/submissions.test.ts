@@ -30,7 +30,7 @@ function leader() {
     /** What happens while it is waited for. */
     onReached: (): boolean => true,
   };
-  const atHand = new Set<string>();
+  const inMemory = new Set<string>();
   const definitions = new DefinitionCache(1_000_000);
   const open: (() => void)[] = [];
   const applied = { index: 0 };
@@ -85,7 +85,7 @@ function leader() {
       takes: (type) => type === "process",
       whyNot: (type) => `no active worker handles type "${type}"`,
     },
-    foresight: { isAtHand: (id) => atHand.has(id) },
+    speculativeState: { isInMemory: (id) => inMemory.has(id) },
     progress: {
       caughtUp: () => redis.caughtUp,
       reached: () => Promise.resolve(redis.onReached()),
@@ -118,7 +118,7 @@ function leader() {
     commit,
     proposed,
     redis,
-    atHand,
+    inMemory,
     failures,
     definitions,
   };
@@ -206,9 +206,9 @@ describe("a submission that is sent twice", () => {
   });
 
   test("while it runs is never proposed, even with Redis down and its definition forgotten", async () => {
-    const { submit, proposed, redis, atHand } = leader();
+    const { submit, proposed, redis, inMemory } = leader();
     redis.down = true;
-    atHand.add(A);
+    inMemory.add(A);
 
     await submit([submission({ id: A })], true);
 

@@ -62,7 +62,7 @@ function query(action: "cancel" | "retry", more: Partial<BulkQuery> = {}): BulkQ
     limit: 1,
     cursor: "",
     nowMs: AT_MS,
-    patienceMs: Infinity,
+    waitLimitMs: Infinity,
     isOrdered: (queue) => queue === "ordered",
     ...more,
   };

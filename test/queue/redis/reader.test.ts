@@ -97,7 +97,7 @@ describe("list", () => {
 
   it("looks for a bounded time, says how far it came, and still reaches a rare task", async () => {
     await submitMany(150, (i) => ({ type: i === 3 ? "rare" : "common" }));
-    const rare = { types: ["rare"], limit: 10, patienceMs: 0 };
+    const rare = { types: ["rare"], limit: 10, waitLimitMs: 0 };
     expect(await pages(rare)).toEqual([[], [], ["t3"]]);
     expect(await log.reader.list(rare)).toMatchObject({ tasks: [], searched: 64 });
   });

@@ -106,7 +106,7 @@ describe("a count", () => {
     await log.append([assign(["a"]), cancel("e")]);
   });
   const count = async (filter: TaskFilter, statuses: readonly TaskStatus[]) =>
-    log.reader.count({ ...filter, statuses, patienceMs: 1_000 });
+    log.reader.count({ ...filter, statuses, waitLimitMs: 1_000 });
 
   it("is told by the sizes of sets, where nothing need be looked through", async () => {
     expect(await count({}, [PENDING, SCHEDULED, CANCELLED])).toMatchObject({
@@ -126,7 +126,7 @@ describe("a count", () => {
     await log.append(submit(...Array.from({ length: 150 }, (_, i) => definition(`t${i}`))));
     let [total, calls, cursor] = [0, 0, ""];
     do {
-      const query = { types: ["process"], statuses: [PENDING], patienceMs: 0 };
+      const query = { types: ["process"], statuses: [PENDING], waitLimitMs: 0 };
       const part = await log.reader.count({ ...query, cursor: cursor || undefined });
       total += part.count;
       calls += 1;
@@ -153,7 +153,7 @@ describe("dead letters", () => {
   });
 
   it("are grouped by type and error, whatever numbers and ids it names", async () => {
-    const { groups, nextCursor } = await log.reader.deadLetterGroups({ patienceMs: 1_000 });
+    const { groups, nextCursor } = await log.reader.deadLetterGroups({ waitLimitMs: 1_000 });
     expect(nextCursor).toBeUndefined();
     expect(groups.map(({ type, error, count }) => [type, error.message, count])).toEqual([
       ["process", "order # is gone", 3],
@@ -164,7 +164,7 @@ describe("dead letters", () => {
   });
 
   it("are found by their group", async () => {
-    const { groups } = await log.reader.deadLetterGroups({ patienceMs: 1_000 });
+    const { groups } = await log.reader.deadLetterGroups({ waitLimitMs: 1_000 });
     expect(await found({ errorGroup: groups[0]?.id })).toEqual(["e", "b", "a"]);
     expect(await found({ errorGroup: "none" })).toEqual([]);
   });
@@ -183,7 +183,7 @@ it.each([63, 64, 65, 320])("a page with a limit of %i has that many tasks", asyn
   const tasks = Array.from({ length: 400 }, (_, at) => definition(`task${at}`));
   await log.append(submit(...tasks));
 
-  const first = await log.reader.listIds({ limit, order: "oldest", patienceMs: 60_000 });
+  const first = await log.reader.listIds({ limit, order: "oldest", waitLimitMs: 60_000 });
   const second = await log.reader.listIds({ limit: 1, order: "oldest", cursor: first.nextCursor });
 
   expect(first.ids).toHaveLength(limit);

@@ -4,7 +4,7 @@ import { AttemptOutcome, Task, TaskStatus } from "../../../src/gen/mesh/v1/task.
 import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import type { SyncState } from "../../../src/queue/leader/redis-sync.js";
-import { HoldUps, type Standing } from "../../../src/queue/why/hold-ups.js";
+import { WaitReasons, type Standing } from "../../../src/queue/why/hold-ups.js";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
 import { NOW_MS, workerHello } from "../../support/queue-fixtures.js";
 
@@ -15,16 +15,16 @@ function leader() {
   const gates = new QueueGates();
   const workers = new WorkerDirectory(1_000, 0, 500);
   const seen = {
-    atHand: true,
+    inMemory: true,
     claimedAt: undefined as number | undefined,
     state: { kind: "in-step" } as SyncState,
     isRead: true,
   };
-  const holdUps = new HoldUps({
+  const waitReasons = new WaitReasons({
     gates,
     workers,
     policy: new LeastLoadedPolicy(),
-    isAtHand: () => seen.atHand,
+    isInMemory: () => seen.inMemory,
     claimedAt: () => seen.claimedAt,
     redis: () => seen,
     now: () => NOW_MS,
@@ -34,7 +34,7 @@ function leader() {
     workers.granted(id, 0);
   };
   const told = (task: Partial<Task> = {}, standing = IN_STEP) =>
-    holdUps.of(waiting(task), standing);
+    waitReasons.of(waiting(task), standing);
   const codes = (...about: Parameters<typeof told>) => told(...about).map(({ code }) => code);
   const only = (task: Partial<Task> = {}, standing = IN_STEP) => {
     const [first, ...others] = told(task, standing);
@@ -149,7 +149,7 @@ describe("a pending task", () => {
     const behind = { ...IN_STEP, redisIndex: 4 };
     expect(codes({}, behind)).toEqual(["next"]);
 
-    seen.atHand = false;
+    seen.inMemory = false;
     expect(only({}, behind)).toMatchObject({
       code: "redis_behind",
       message:
@@ -226,7 +226,7 @@ describe("a scheduled task", () => {
 
   test("whose time has come waits for the entry that says so, or for Redis", () => {
     const { codes, seen } = leader();
-    seen.atHand = false;
+    seen.inMemory = false;
     expect(codes(scheduled)).toEqual(["due"]);
 
     seen.state = AWAY;

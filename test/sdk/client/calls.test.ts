@@ -231,7 +231,7 @@ describe("submissions at the same time", () => {
   });
 
   test("are refused each by itself", async () => {
-    nodeAt(0).refusalOfType.set("emial", {
+    nodeAt(0).rejectionOfType.set("emial", {
       ...problem,
       ...{ code: "unknown_type", message: "no active worker handles emial", field: "type" },
     });

@@ -97,7 +97,7 @@ function attach(
     },
     onBroken: () => undefined,
     onReset: () => undefined,
-    onRefused: () => undefined,
+    onRejected: () => undefined,
     onNone: () => undefined,
     onLeft: (node, why) => {
       left.push(node);

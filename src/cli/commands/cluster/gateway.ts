@@ -2,7 +2,7 @@
 import type { Command } from "commander";
 import { baseCommand, type CommonOptions, serverConfigOf, integer } from "../../context.js";
 import { processControl } from "../../launcher/process-requests.js";
-import { stopBounds } from "../../launcher/shutdown.js";
+import { stopLimits } from "../../launcher/shutdown.js";
 
 interface GatewayOptions extends CommonOptions {
   readonly port?: number;
@@ -30,7 +30,7 @@ export function gatewayCommand(): Command {
       await host({
         start: () => startGateway({ config, logger, processes: processControl() }),
         logger,
-        stopTimeoutMs: stopBounds(config).gatewayMs,
+        stopTimeoutMs: stopLimits(config).gatewayMs,
       });
     });
 }

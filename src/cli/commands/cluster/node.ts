@@ -5,7 +5,7 @@ import type { RunningNode } from "../../../node/assembly/node.js";
 import { baseCommand, type CommonOptions, serverConfigOf, integer } from "../../context.js";
 import type { ChildMessage, ParentMessage } from "../../launcher/child-message.js";
 import { ExitError, exitCode, reasonLineOf } from "../../exit.js";
-import { stopBounds } from "../../launcher/shutdown.js";
+import { stopLimits } from "../../launcher/shutdown.js";
 
 interface NodeOptions extends CommonOptions {
   readonly id?: string;
@@ -42,7 +42,7 @@ export function nodeCommand(): Command {
           return running;
         },
         logger,
-        stopTimeoutMs: stopBounds(config).nodeMs,
+        stopTimeoutMs: stopLimits(config).nodeMs,
       });
     });
 }

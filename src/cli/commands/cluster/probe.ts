@@ -10,7 +10,7 @@ import { gatewayUrl, nodeAddress } from "../../connect/places.js";
 import { withProgress } from "../../terminal/progress.js";
 
 /** Docker gives a health check 30 s, the kubelet one second unless told otherwise. */
-const PATIENCE_MS = 5_000;
+const WAIT_LIMIT_MS = 5_000;
 /** A node that waits for a leader lives; what it does for clients it does not do then. */
 const SERVICE_OF = { alive: "raft.v1.RaftService", ready: "" } as const;
 
@@ -61,7 +61,7 @@ async function partHere(config: Config): Promise<Part> {
       resolve(part);
     };
     socket.once("connect", settle("gateway")).once("error", settle("node"));
-    socket.setTimeout(PATIENCE_MS, settle("node"));
+    socket.setTimeout(WAIT_LIMIT_MS, settle("node"));
   });
 }
 
@@ -72,7 +72,7 @@ async function probeNode(config: Config, service: string): Promise<void> {
   const address = nodeAddress(config, config.nodes.grpcPort);
   const method = methodNamed("grpc.health.v1.Health/Check");
   const node = { address, channel: await channelOf(config) };
-  const answer = await callOnce(node, method, { service }, PATIENCE_MS);
+  const answer = await callOnce(node, method, { service }, WAIT_LIMIT_MS);
   const status = "status" in answer ? String(answer.status) : "";
   if (status !== "SERVING") throw new ExitError(`the node at ${address} reports ${status}`);
 }

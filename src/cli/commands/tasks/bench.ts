@@ -36,11 +36,11 @@ interface BenchOptions extends ClientOptions {
 interface Tally {
   acknowledged: number;
   refused: number;
-  firstRefusal: string | undefined;
+  firstRejection: string | undefined;
   /** Entry of the log that has the last of them. */
   index: number;
   /** Of each call, in milliseconds. */
-  readonly answersMs: number[];
+  readonly responsesMs: number[];
 }
 
 /** The command `bench`. */
@@ -75,7 +75,7 @@ async function bench(options: BenchOptions): Promise<void> {
   const after = await untilEnded(gateway, options.queue, tally);
   const endedMs = performance.now() - startMs;
   const failed = sumOf(after, FAILED) - sumOf(before, FAILED);
-  const { acknowledged, refused, answersMs } = tally;
+  const { acknowledged, refused, responsesMs } = tally;
   const figures = {
     tasks: options.tasks,
     clients: options.clients,
@@ -85,8 +85,8 @@ async function bench(options: BenchOptions): Promise<void> {
     completed: acknowledged - failed,
     acknowledgedPerSecond: perSecond(acknowledged, acknowledgedMs),
     completedPerSecond: perSecond(acknowledged - failed, endedMs),
-    answerMedianMs: rounded(quantile(answersMs, 0.5)),
-    answer99Ms: rounded(quantile(answersMs, 0.99)),
+    responseMedianMs: rounded(quantile(responsesMs, 0.5)),
+    answer99Ms: rounded(quantile(responsesMs, 0.99)),
   };
   if (options.json === true) printJson(figures);
   else {
@@ -94,12 +94,12 @@ async function bench(options: BenchOptions): Promise<void> {
     for (const line of pairs(rows)) print(line);
   }
   if (refused > 0)
-    throw new ExitError(`${refused} tasks were rejected: ${tally.firstRefusal ?? ""}`);
+    throw new ExitError(`${refused} tasks were rejected: ${tally.firstRejection ?? ""}`);
   if (failed > 0) throw new ExitError(`${failed} tasks did not complete`);
 }
 
 function newTally(): Tally {
-  return { acknowledged: 0, refused: 0, firstRefusal: undefined, index: 0, answersMs: [] };
+  return { acknowledged: 0, refused: 0, firstRejection: undefined, index: 0, responsesMs: [] };
 }
 
 async function submitAll(
@@ -121,10 +121,10 @@ async function submitAll(
       const sentMs = performance.now();
       const results = await submit(gateway, task, size).catch((error: unknown) => {
         tally.refused += size;
-        tally.firstRefusal ??= reasonLineOf(error);
+        tally.firstRejection ??= reasonLineOf(error);
         return [];
       });
-      tally.answersMs.push(performance.now() - sentMs);
+      tally.responsesMs.push(performance.now() - sentMs);
       for (const result of results) count(result, tally);
     }
   };
@@ -151,7 +151,7 @@ async function submit(
 function count(result: BatchResult, tally: Tally): void {
   if ("error" in result) {
     tally.refused += 1;
-    tally.firstRefusal ??= textOf(result.error.detail);
+    tally.firstRejection ??= textOf(result.error.detail);
     return;
   }
   tally.acknowledged += 1;

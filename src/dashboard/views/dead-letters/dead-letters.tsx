@@ -12,7 +12,7 @@ import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
 import { useInSight } from "../../pieces/in-sight.js";
 import { type Column, Table } from "../../pieces/table.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import "./dead-letters.css";
@@ -21,7 +21,7 @@ import "./dead-letters.css";
 const SELDOM = { pauseMs: 5_000 };
 
 export function DeadLetters({ moment }: { readonly moment: Moment }) {
-  const { data, problem } = useAnswer<GroupPage>("dead-letters/groups", SELDOM);
+  const { data, problem } = useResponse<GroupPage>("dead-letters/groups", SELDOM);
   const { id } = currentRoute();
   const canAct = canDo(moment, "operate");
   if (data === undefined) {
@@ -133,7 +133,7 @@ export interface GroupProps {
 
 function Group({ group, children }: GroupProps) {
   const { id, type, count, lastTaskId } = group;
-  const { data: task } = useAnswer<TaskJson>(`tasks/${lastTaskId}`);
+  const { data: task } = useResponse<TaskJson>(`tasks/${lastTaskId}`);
   const inSight = useInSight(id);
   const last = task?.history.at(-1);
   const workerId = last?.workerId ?? null;

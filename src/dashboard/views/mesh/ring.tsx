@@ -47,12 +47,12 @@ export function Ring({ moment, chosen }: RingProps) {
             isChosen={nameOf(link) === chosen}
           />
         ))}
-        {arrowsOf(moment).map(({ from, to, isRefused }) => (
+        {arrowsOf(moment).map(({ from, to, isRejected }) => (
           <ArrowLine
             key={`${from} ${to}`}
             from={places.get(from)}
             to={places.get(to)}
-            isRefused={isRefused}
+            isRejected={isRejected}
           />
         ))}
       </svg>
@@ -112,15 +112,15 @@ function stateOf(way: Link["there"]): string {
 function ArrowLine(props: {
   readonly from: Place | undefined;
   readonly to: Place | undefined;
-  readonly isRefused: boolean;
+  readonly isRejected: boolean;
 }) {
-  const { from, to, isRefused } = props;
+  const { from, to, isRejected } = props;
   if (from === undefined || to === undefined) return null;
   return (
     <Line
       from={between(from, to, 0.2)}
       to={between(from, to, 0.8)}
-      class={isRefused ? "arrow refused" : "arrow"}
+      class={isRejected ? "arrow refused" : "arrow"}
     />
   );
 }
@@ -224,7 +224,7 @@ export interface Arrow {
   readonly from: string;
   readonly to: string;
   /** A vote that was not given. */
-  readonly isRefused: boolean;
+  readonly isRejected: boolean;
 }
 
 /** How long a happening stays drawn while time is played. */
@@ -243,7 +243,7 @@ function arrowsOf({ frame, happenings, nowMs, isPast }: Moment): readonly Arrow[
 function spoken({ kind, nodeId, facts }: Happening, voters: readonly string[]): readonly Arrow[] {
   if (nodeId === null) return [];
   const toAll = (): readonly Arrow[] =>
-    voters.filter((id) => id !== nodeId).map((to) => ({ from: nodeId, to, isRefused: false }));
+    voters.filter((id) => id !== nodeId).map((to) => ({ from: nodeId, to, isRejected: false }));
   switch (kind) {
     case "pre-vote":
     case "campaign":
@@ -251,10 +251,10 @@ function spoken({ kind, nodeId, facts }: Happening, voters: readonly string[]): 
       return toAll();
     case "vote":
       return [
-        { from: nodeId, to: String(facts["candidate"]), isRefused: facts["isGiven"] !== true },
+        { from: nodeId, to: String(facts["candidate"]), isRejected: facts["isGiven"] !== true },
       ];
     case "transfer":
-      return [{ from: nodeId, to: String(facts["to"]), isRefused: false }];
+      return [{ from: nodeId, to: String(facts["to"]), isRejected: false }];
     default:
       return [];
   }

@@ -3,7 +3,7 @@ import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
 import { confirmed, doAndTell } from "../../pieces/confirm.js";
 import { formatNumber } from "../../pieces/figure.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 import { call } from "../../state/calls.js";
 
 /** As many as one answer of the gateway has. */
@@ -15,7 +15,7 @@ export function useQueues(): {
   readonly hasMore: boolean;
   readonly problem: string | null;
 } {
-  const { data, problem } = useAnswer<QueuePage>(`queues?limit=${MOST}`);
+  const { data, problem } = useResponse<QueuePage>(`queues?limit=${MOST}`);
   return { queues: data?.queues, hasMore: (data?.nextCursor ?? null) !== null, problem };
 }
 

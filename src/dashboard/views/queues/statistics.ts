@@ -1,7 +1,7 @@
 // How tasks fared over the last hour, as `GET /statistics` tells it (docs/reference/http-api.md).
 import type { SeriesJson, StatisticsJson } from "../../../contract/resources/statistics.js";
 import type { Moment } from "../../state/history.js";
-import { type AnswerOptions, useAnswer } from "../../state/answers.js";
+import { type ResponseOptions, useResponse } from "../../state/answers.js";
 
 /** One value for each step, the oldest first; null where nothing is known. */
 export type Values = readonly (number | null)[];
@@ -12,8 +12,8 @@ export type Scope =
   | { readonly kind: "queue"; readonly name: string }
   | { readonly kind: "type"; readonly name: string };
 
-const RECENT: AnswerOptions = { pauseMs: 2_000 };
-const HOUR: AnswerOptions = { ...RECENT, coversPast: true };
+const RECENT: ResponseOptions = { pauseMs: 2_000 };
+const HOUR: ResponseOptions = { ...RECENT, coversPast: true };
 
 export interface ScopeHistory {
   /** Null where nothing was counted under this name within the hour. */
@@ -35,7 +35,7 @@ export function useHistory(
   // `all` is in each answer. Naming any one queue leaves out all others.
   const query = scope.kind === "all" ? { queue: "default" } : { [scope.kind]: scope.name };
   const path = `statistics?current=true&step=${step}&${new URLSearchParams(query).toString()}`;
-  const { data, problem } = useAnswer<StatisticsJson>(path, HOUR);
+  const { data, problem } = useResponse<StatisticsJson>(path, HOUR);
   if (data === undefined) return { history: undefined, problem };
   const { fromMs, stepMs, currentMs = stepMs, all, queues, types } = data;
   const named = scope.kind === "queue" ? queues : types;
@@ -49,7 +49,7 @@ export function useHistory(
 
 /** The last half minute of each queue and type, at the moment that is looked at. */
 export function useRecent(): Pick<StatisticsJson, "queues" | "types"> {
-  const { data } = useAnswer<StatisticsJson>("statistics?window=30s&current=true", RECENT);
+  const { data } = useResponse<StatisticsJson>("statistics?window=30s&current=true", RECENT);
   return data ?? { queues: {}, types: {} };
 }
 

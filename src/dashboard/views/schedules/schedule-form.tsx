@@ -36,7 +36,7 @@ export function ScheduleForm({ schedule, nowMs, onEnd }: ScheduleFormProps) {
     const fields = new FormData(event.currentTarget as HTMLFormElement);
     const name = schedule?.name ?? textOf(fields, "name");
     try {
-      if (schedule === undefined) await refuseTaken(name);
+      if (schedule === undefined) await rejectTaken(name);
       await putSchedule(name, {
         ...timing(),
         task: templateFrom(textOf(fields, "task")),
@@ -165,7 +165,7 @@ function textOf(fields: FormData, name: string): string {
 }
 
 /** @throws Error where a new schedule would put another one away */
-async function refuseTaken(name: string): Promise<void> {
+async function rejectTaken(name: string): Promise<void> {
   const path = `schedules/${encodeURIComponent(name)}`;
   const isTaken = await call("GET", path).then(
     () => true,

@@ -8,7 +8,7 @@ import { curl, Empty } from "../../pieces/empty.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { type Column, Table } from "../../pieces/table.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { OneSchedule } from "./one-schedule.js";
@@ -19,7 +19,7 @@ import "./schedules.css";
 const MOST = 1_000;
 
 export function Schedules({ moment }: { readonly moment: Moment }) {
-  const { data, problem } = useAnswer<SchedulePage>(`schedules?limit=${MOST}`);
+  const { data, problem } = useResponse<SchedulePage>(`schedules?limit=${MOST}`);
   const { id, params } = currentRoute();
   const canAct = canDo(moment, "operate");
   const isNew = canAct && params["new"] === "yes";

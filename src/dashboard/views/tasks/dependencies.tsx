@@ -3,7 +3,7 @@ import { useSignal } from "@preact/signals";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 import { hrefOf } from "../../state/route.js";
 import { Part } from "./part.js";
 
@@ -62,7 +62,7 @@ function Branch({ ids, level }: BranchProps) {
 }
 
 function Dependency({ id, level }: { readonly id: string; readonly level: number }) {
-  const { data: task, problem } = useAnswer<TaskJson>(`tasks/${id}`, SELDOM);
+  const { data: task, problem } = useResponse<TaskJson>(`tasks/${id}`, SELDOM);
   if (task === undefined) {
     return (
       <li>

@@ -7,7 +7,7 @@ import type { TaskFilter } from "../../state/calls.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useTypedText } from "../../pieces/typed-text.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 import { setParams, currentRoute } from "../../state/route.js";
 import { endMs } from "../../state/store.js";
 import { externalWorkersOf, processOf } from "../workers/external.js";
@@ -31,7 +31,7 @@ export function Filters({ frame }: { readonly frame: Frame }) {
   const types = useTypes();
   const errorField = useTypedText(filter.error ?? "");
   const external = externalWorkersOf(frame);
-  const queues = useAnswer<QueuePage>(QUEUES, {
+  const queues = useResponse<QueuePage>(QUEUES, {
     pauseMs: 10_000,
   }).data;
   // On a phone the list would be below the end of the screen.

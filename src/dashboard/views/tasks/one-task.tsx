@@ -9,7 +9,7 @@ import { Copyable } from "../../pieces/copyable.js";
 import { Empty } from "../../pieces/empty.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 import { hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { Attempts } from "./attempts.js";
@@ -26,8 +26,8 @@ export interface OneTaskProps {
 
 export function OneTask({ id, moment }: OneTaskProps) {
   const path = `tasks/${encodeURIComponent(id)}`;
-  const { data: task, problem } = useAnswer<TaskJson>(path);
-  const why = useAnswer<WhyJson>(`${path}/why`);
+  const { data: task, problem } = useResponse<TaskJson>(path);
+  const why = useResponse<WhyJson>(`${path}/why`);
   if (task === undefined) return <NoTask id={id} problem={problem} isPast={moment.isPast} />;
   const canAct = canDo(moment, "operate", task.queue);
   return (
@@ -108,7 +108,7 @@ function NoTask({ id, problem, isPast }: NoTaskProps) {
 
 /** @param path of the call; its answer holds all lines that are kept */
 function TaskLog({ path }: { readonly path: string }) {
-  const lines = useAnswer<TaskLogJson>(path).data?.lines ?? [];
+  const lines = useResponse<TaskLogJson>(path).data?.lines ?? [];
   if (lines.length === 0) return null;
   return (
     <Part title="Log">

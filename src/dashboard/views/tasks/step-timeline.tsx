@@ -7,7 +7,7 @@ import type { TaskJson } from "../../../contract/resources/task.js";
 import { formatClock, formatSpan } from "../../pieces/age.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { StateMark, toneOf } from "../../pieces/state-mark.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 import { hrefOf } from "../../state/route.js";
 import { JsonText, Part } from "./part.js";
 
@@ -40,8 +40,8 @@ export function StepTimeline({ task, nowMs }: StepTimelineProps) {
   const cursors = useSignal<readonly string[]>([]);
   const cursor = cursors.value.at(-1);
   const query = cursor === undefined ? "" : `?cursor=${encodeURIComponent(cursor)}`;
-  const page = useAnswer<StepPageJson>(`tasks/${task.id}/steps${query}`).data;
-  const childPage = useAnswer<TaskPage>(
+  const page = useResponse<StepPageJson>(`tasks/${task.id}/steps${query}`).data;
+  const childPage = useResponse<TaskPage>(
     task.children ? `tasks?parent=${task.id}&order=oldest&limit=${MAX_CHILDREN}` : null,
   ).data;
   const rows = [

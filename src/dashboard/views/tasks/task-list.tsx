@@ -10,7 +10,7 @@ import { curl, Empty } from "../../pieces/empty.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { Table, type Column } from "../../pieces/table.js";
-import { keepAnswer, useAnswer } from "../../state/answers.js";
+import { keepResponse, useResponse } from "../../state/answers.js";
 import { call, type TaskFilter } from "../../state/calls.js";
 import { useKeys } from "../../state/keys.js";
 import { goTo, hrefOf, setParams } from "../../state/route.js";
@@ -209,9 +209,9 @@ function useSearch(filter: TaskFilter, order: Order, isPast: boolean): Search {
   }, [search]);
   const { rows } = search.state.value;
   useEffect(() => {
-    if (!isPast) keepAnswer(key, rows.slice(0, KEPT_ROWS));
+    if (!isPast) keepResponse(key, rows.slice(0, KEPT_ROWS));
   }, [rows]);
-  const before = useAnswer<readonly TaskJson[]>(isPast ? key : null).data;
+  const before = useResponse<readonly TaskJson[]>(isPast ? key : null).data;
   return { key, search, found: isPast ? foundBefore(before) : search.state.value };
 }
 

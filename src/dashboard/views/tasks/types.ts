@@ -1,13 +1,13 @@
 // The types of task that some living node handles.
 import type { WorkersJson } from "../../../contract/resources/cluster.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 
 /** They change when a node joins or leaves. */
 const SELDOM = { pauseMs: 5_000 };
 
 /** In alphabetical order; none before they are known. */
 export function useTypes(): readonly string[] {
-  const workers = useAnswer<WorkersJson>("workers", SELDOM).data?.workers ?? [];
+  const workers = useResponse<WorkersJson>("workers", SELDOM).data?.workers ?? [];
   const living = workers.filter(({ state }) => state !== "lost");
   // "*" stands for a fallback handler and is not a type.
   return [...new Set(living.flatMap(({ types }) => types))].filter((type) => type !== "*").sort();

@@ -4,7 +4,7 @@ import type { Frame, FrameWorker } from "../../../contract/resources/overview.js
 import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 import { hrefOf } from "../../state/route.js";
 
 const BY_NAME = new Intl.Collator("en", { numeric: true });
@@ -28,7 +28,7 @@ export function stateOf({ state, paused, heldTypes }: FrameWorker): string {
 
 export function ExternalWorkerFacts({ worker }: { readonly worker: FrameWorker }) {
   const { id, attachedBy, running, concurrency, completed, failed } = worker;
-  const details = useAnswer<WorkersJson>("workers").data?.workers.find((one) => one.id === id);
+  const details = useResponse<WorkersJson>("workers").data?.workers.find((one) => one.id === id);
   return (
     <Facts>
       <Fact name="State">

@@ -2,11 +2,11 @@
 import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
 import { formatSpan } from "../../pieces/age.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 
 /** Shows all affected workers, or `only` one. Renders nothing if they are healthy. */
 export function Troubles({ only }: { readonly only?: string }) {
-  const { data } = useAnswer<WorkersJson>("workers");
+  const { data } = useResponse<WorkersJson>("workers");
   const workers = (data?.workers ?? []).filter(({ id }) => only === undefined || id === only);
   return (
     <>

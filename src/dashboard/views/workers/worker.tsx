@@ -5,11 +5,11 @@ import { Copyable } from "../../pieces/copyable.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 import { hrefOf } from "../../state/route.js";
 
 export function Worker({ node }: { readonly node: FrameNode }) {
-  const { data, problem } = useAnswer<WorkersJson>("workers");
+  const { data, problem } = useResponse<WorkersJson>("workers");
   const worker = data?.workers.find(({ id }) => id === node.id);
   return (
     <section aria-labelledby="worker">

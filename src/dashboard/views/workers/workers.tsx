@@ -10,7 +10,7 @@ import { Empty } from "../../pieces/empty.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { type Column, Table } from "../../pieces/table.js";
-import { useAnswer } from "../../state/answers.js";
+import { useResponse } from "../../state/answers.js";
 import { call } from "../../state/calls.js";
 import { currentRoute, goTo } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
@@ -158,7 +158,7 @@ const EXTERNAL_COLUMNS: readonly Column<WorkerJson>[] = [
 
 /** Nothing where there are none. */
 function ExternalWorkers({ chosen }: { readonly chosen: string | null }) {
-  const { data } = useAnswer<WorkersJson>("workers");
+  const { data } = useResponse<WorkersJson>("workers");
   const workers = (data?.workers ?? []).filter(({ role }) => role === "external");
   const worker = workers.find(({ id }) => id === chosen);
   if (workers.length === 0) return null;

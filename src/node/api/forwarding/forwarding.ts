@@ -116,7 +116,7 @@ export class Forwarder {
       case "refused":
         throw refusal(outcome);
       case "unknown":
-        throw lostAnswer(repeat, outcome.error);
+        throw lostResponse(repeat, outcome.error);
       case "gave-up":
         throw noLeader(outcome.last.error);
     }
@@ -143,7 +143,7 @@ export class Forwarder {
       case "refused":
         throw refusal(tried);
       case "lost":
-        throw lostAnswer(operation.repeat, tried.error);
+        throw lostResponse(operation.repeat, tried.error);
       case "not-done":
         throw tried.problem?.code === "no_leader" ? refusal(tried) : notLeader(tried.error);
     }
@@ -165,7 +165,7 @@ function refusal({ problem, error }: Extract<CallFailure, { readonly problem: un
   return queueErrorFrom(problem) ?? error;
 }
 
-function lostAnswer(repeat: RepeatEffect, cause: unknown): QueueError {
+function lostResponse(repeat: RepeatEffect, cause: unknown): QueueError {
   if (repeat === "none") return noLeader(cause);
   return new QueueError("outcome_unknown", "the leader's response was lost", {
     retryAfterMs: OUTCOME_UNKNOWN_RETRY_AFTER_MS,

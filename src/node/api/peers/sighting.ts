@@ -5,7 +5,7 @@ import { parseHostPort } from "../../../contract/input/host-port.js";
 import { type ClientPool, isConnected } from "../../../rpc/transport/client-pool.js";
 
 const CONNECT_MS = 1_500;
-const ANSWER_MS = 2_000;
+const RESPONSE_MS = 2_000;
 
 export type Sighting =
   /** Nothing takes a connection there. */
@@ -15,7 +15,7 @@ export type Sighting =
   | { readonly kind: "node"; readonly nodeId: string; readonly meshId: string };
 
 /** Asks once; takes up to 5 s where an address swallows what is sent to it. Never rejects. */
-export async function whoAnswers(clients: ClientPool, address: string): Promise<Sighting> {
+export async function responders(clients: ClientPool, address: string): Promise<Sighting> {
   const peer = clients.at(address);
   if (!(await isConnected(peer, Date.now() + CONNECT_MS))) {
     // The kernel takes connections for a process that is frozen, which may go on at any moment.
@@ -24,7 +24,7 @@ export async function whoAnswers(clients: ClientPool, address: string): Promise<
       : { kind: "nobody" };
   }
   return new Promise((resolve) => {
-    const bounds = { deadline: Date.now() + ANSWER_MS };
+    const bounds = { deadline: Date.now() + RESPONSE_MS };
     peer.cluster.getCluster({ withoutCounts: true }, new Metadata(), bounds, (error, answer) => {
       if (error !== null) resolve({ kind: "silent", reason: error.details });
       else resolve({ kind: "node", nodeId: answer.nodeId, meshId: answer.meshId });

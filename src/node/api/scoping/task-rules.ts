@@ -27,7 +27,7 @@ export const TASK_RULES = {
   submitTask: async (request, caller, ask) => {
     const { item, inHisWords } = await requireSubmission(request, caller);
     try {
-      return ownAnswer(await ask("submitTask", item), request, caller);
+      return ownResponse(await ask("submitTask", item), request, caller);
     } catch (error) {
       if (!(error instanceof QueueError) || caller.queues === undefined) throw error;
       if (error.code === "gone") throw notThere(request);
@@ -36,7 +36,7 @@ export const TASK_RULES = {
     }
   },
   submitTasks: async (request, caller, ask) => {
-    const held = await Promise.all(request.items.map((item) => heldOrRefused(item, caller)));
+    const held = await Promise.all(request.items.map((item) => heldOrRejected(item, caller)));
     const asked = held.filter((one) => "item" in one);
     const items = asked.map(({ item }) => item);
     // What he may know of a task is told by the whole of it.
@@ -137,7 +137,7 @@ async function requireSubmission(
   return withoutHidden(mayAdopt ? scoped(item, caller) : item, caller);
 }
 
-async function heldOrRefused(
+async function heldOrRejected(
   item: SubmitTaskRequest,
   caller: NarrowCaller,
 ): Promise<AskedWithout | SubmitTaskResult> {
@@ -160,7 +160,7 @@ function refused(error: unknown): SubmitTaskResult {
  * By its key, or its id, a submission may be a task that is there already: how that went is for those who may read.
  * @throws QueueError "gone" where that is of another queue
  */
-function ownAnswer(
+function ownResponse(
   answer: SubmitTaskResponse,
   asked: SubmitTaskRequest,
   caller: NarrowCaller,
@@ -207,7 +207,7 @@ function shownResult(
   }
   if (result.outcome.$case === "like") return result;
   try {
-    const value = ownAnswer(result.outcome.value, item, caller);
+    const value = ownResponse(result.outcome.value, item, caller);
     return { outcome: { $case: "submitted", value } };
   } catch (error) {
     return refused(error);

@@ -25,13 +25,13 @@ import type { Reach } from "../../../security/access/grants.js";
 import { GRPC_RIGHTS } from "../../../security/access/grpc-calls.js";
 import type { KnownTokens } from "../../../security/access/known-tokens.js";
 import {
-  type AccessRefusal,
+  type AccessRejection,
   ANYBODY,
   type GrantedPrincipal,
   nameOf,
   type Principal,
   reachBy,
-  refusalOf,
+  rejectionOf,
   principalOf,
 } from "../../../security/access/principal.js";
 import type { CallRates } from "../../../security/access/rate-limits.js";
@@ -89,7 +89,7 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
       const named = callerNamedIn(metadata, sender);
       if (named !== undefined && "code" in named) return new QueueError(named.code, named.message);
       const caller = named ?? sender;
-      const refusal = refusalOf(caller, right) ?? impostureIn(metadata, sender);
+      const refusal = rejectionOf(caller, right) ?? impostureIn(metadata, sender);
       if (refusal !== undefined) {
         // His CA may be trusted a moment later, which only another connection finds out.
         if (sender.kind === "stranger" && tokens === undefined) sessionOf(call)?.close();
@@ -108,7 +108,7 @@ export function gateOfCalls(options: CallGateOptions): ServerInterceptor {
       const payloads = opening === undefined ? "all" : (reachBy(caller, opening) ?? NONE);
       markReach(metadata, { queues, payloads });
       if (standing !== undefined && sender.kind === "granted") {
-        const isLetIn = (): boolean => refusalOf(identify(), right) === undefined;
+        const isLetIn = (): boolean => rejectionOf(identify(), right) === undefined;
         leave = standing.add(isLetIn, () => refuse(gate, ended()));
       }
       return undefined;
@@ -189,7 +189,7 @@ export function requireCertifiedName(metadata: Metadata, ...nodeIds: readonly st
 function callerNamedIn(
   metadata: Metadata,
   sender: Principal,
-): GrantedPrincipal | AccessRefusal | undefined {
+): GrantedPrincipal | AccessRejection | undefined {
   const named = textIn(metadata, CALLER_KEY);
   if (named === undefined) return undefined;
   // Who has proven nothing is told that first.
@@ -221,7 +221,7 @@ function markCertified(metadata: Metadata, principal: Principal): void {
 }
 
 /** Whoever introduces himself as a member must be that member. */
-function impostureIn(metadata: Metadata, principal: Principal): AccessRefusal | undefined {
+function impostureIn(metadata: Metadata, principal: Principal): AccessRejection | undefined {
   const claimed = claimedSender(metadata);
   if (claimed === undefined || principal.kind !== "certified") return undefined;
   const { role, name } = principal.identity;

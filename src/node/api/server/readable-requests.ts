@@ -94,13 +94,13 @@ function guardedStream(handler: UntypedHandleCall): UntypedHandleCall {
   const inner = handler as unknown as (call: StreamCall, answer?: unknown) => void;
   const serve = (call: StreamCall, answer?: unknown): void => {
     const emit = call.emit.bind(call);
-    let isRefused = false;
+    let isRejected = false;
     call.emit = (event, ...values) => {
       if (event !== "data") return emit(event, ...values);
-      if (isRefused) return false;
+      if (isRejected) return false;
       const [message] = values;
       if (!(message instanceof Unreadable)) return emit(event, ...values);
-      isRefused = true;
+      isRejected = true;
       return emit("error", message.status());
     };
     inner(call, answer);

@@ -22,15 +22,15 @@ const registry = loadProtoFiles();
 const symbols = indexSymbols(registry.files);
 
 /** The answer to one question; one that has none is answered with an error within the answer. */
-export function reflectionAnswer(request: ServerReflectionRequest): ServerReflectionResponse {
+export function reflectionResponse(request: ServerReflectionRequest): ServerReflectionResponse {
   return {
     validHost: request.host,
     originalRequest: request,
-    messageResponse: answerTo(request.messageRequest),
+    messageResponse: responseTo(request.messageRequest),
   };
 }
 
-function answerTo(question: ServerReflectionRequest["messageRequest"]): Answer {
+function responseTo(question: ServerReflectionRequest["messageRequest"]): Answer {
   switch (question?.$case) {
     case "listServices":
       return listServices();

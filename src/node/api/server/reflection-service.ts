@@ -22,6 +22,6 @@ export function createReflectionServices(log: EdgeLog): readonly ServedService[]
 
 async function answer(request: ServerReflectionRequest): Promise<ServerReflectionResponse> {
   // Loaded by the first question: most nodes are never asked, and the descriptors take megabytes.
-  const { reflectionAnswer } = await import("./reflection-answers.js");
-  return reflectionAnswer(request);
+  const { reflectionResponse } = await import("./reflection-answers.js");
+  return reflectionResponse(request);
 }

@@ -34,7 +34,7 @@ export interface TaskWhyParts {
   readonly nodeId: string;
   readonly leadership: {
     /** @throws QueueError "not_leader" */
-    requireLeader(): Pick<QueueLeader, "placements" | "attempts" | "holdUps" | "workers">;
+    requireLeader(): Pick<QueueLeader, "placements" | "attempts" | "waitReasons" | "workers">;
   };
   readonly raft: Pick<RaftNode, "status">;
   readonly machine: Pick<QueueMachine, "table" | "drains" | "appliedIndex">;
@@ -98,7 +98,7 @@ export class TaskWhy {
     return {
       ...{ id, status, queue, attempts },
       reasons: isWaiting
-        ? leader.holdUps.of(task, standing)
+        ? leader.waitReasons.of(task, standing)
         : [...stateReasons(task, attempts, end), ...trouble],
       leaderId: nodeId,
       term,

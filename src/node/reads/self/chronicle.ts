@@ -2,9 +2,9 @@
 // told again and again, as by a node that is cut off, is kept now and then.
 import { type NodeHappening, VoteRefusal, MemberChange } from "../../../gen/mesh/v1/node_watch.js";
 import type { Clocks } from "../../../queue/log-time/clocks.js";
-import type { Happening, Membership } from "../../../raft/index.js";
+import type { RaftEvent, Membership } from "../../../raft/index.js";
 
-export type HappeningKind = NonNullable<NodeHappening["kind"]>;
+export type EventKind = NonNullable<NodeHappening["kind"]>;
 
 /** More than the last ten minutes of a node that is cut off all the time. */
 const MAX_KEPT = 500;
@@ -15,7 +15,7 @@ const MAX_TOLD = 64;
 /** The clock shows whole milliseconds: past this difference it was set. */
 const CLOCK_SET_MS = 2;
 
-export class Chronicle {
+export class NodeEventLog {
   /** Tells this process from those before and after it. */
   readonly process: number;
   readonly #clocks: Clocks;
@@ -34,7 +34,7 @@ export class Chronicle {
    * Notes that something happened now.
    * @param repeats the same text for what may come again and again; empty for what is told each time
    */
-  note(term: number, kind: HappeningKind, repeats = ""): void {
+  note(term: number, kind: EventKind, repeats = ""): void {
     const atMs = this.nowMs();
     if (repeats !== "" && this.#isToldAlready(repeats)) return;
     this.#sequence += 1;
@@ -71,7 +71,7 @@ export class Chronicle {
 
 // What Raft did, as the chronicle keeps it.
 
-const REFUSALS = {
+const REJECTIONS = {
   "hears-leader": VoteRefusal.HEARS_LEADER,
   "log-behind": VoteRefusal.LOG_BEHIND,
   voted: VoteRefusal.VOTED,
@@ -87,8 +87,8 @@ export interface RaftSurroundings {
 
 /** Notes one happening of this node's Raft. */
 export function noteRaft(
-  chronicle: Chronicle,
-  happening: Happening,
+  nodeEventLog: NodeEventLog,
+  happening: RaftEvent,
   around: RaftSurroundings,
 ): void {
   const { term } = happening;
@@ -96,38 +96,38 @@ export function noteRaft(
     case "pre-vote": {
       const { leaderGone, silentTicks } = happening;
       const value = { silentMs: around.silentMs(silentTicks), leaderGone };
-      chronicle.note(term, { $case: "preVote", value }, `pre-vote ${term}`);
+      nodeEventLog.note(term, { $case: "preVote", value }, `pre-vote ${term}`);
       return;
     }
     case "campaign": {
       const { isTakeover: takeover, supporters } = happening;
-      chronicle.note(term, { $case: "campaign", value: { takeover, supporters: [...supporters] } });
+      nodeEventLog.note(term, { $case: "campaign", value: { takeover, supporters: [...supporters] } });
       return;
     }
     case "vote": {
       const { candidate, onTrial, refusal } = happening;
-      const told = refusal === undefined ? VoteRefusal.UNSPECIFIED : REFUSALS[refusal];
+      const told = refusal === undefined ? VoteRefusal.UNSPECIFIED : REJECTIONS[refusal];
       const value = { candidate, onTrial, refusal: told };
       const repeats = `vote ${term} ${candidate} ${String(onTrial)} ${refusal ?? ""}`;
-      chronicle.note(term, { $case: "vote", value }, repeats);
+      nodeEventLog.note(term, { $case: "vote", value }, repeats);
       return;
     }
     case "elected": {
       const value = { votes: [...happening.votes], voters: around.voters() };
-      chronicle.note(term, { $case: "elected", value });
+      nodeEventLog.note(term, { $case: "elected", value });
       return;
     }
     case "stepped-down": {
       const value = { newerTerm: happening.newerTerm ?? 0 };
-      chronicle.note(term, { $case: "steppedDown", value });
+      nodeEventLog.note(term, { $case: "steppedDown", value });
       return;
     }
     case "transfer":
-      chronicle.note(term, { $case: "transfer", value: { to: happening.to } });
+      nodeEventLog.note(term, { $case: "transfer", value: { to: happening.to } });
       return;
     case "snapshot": {
       const { index, received } = happening;
-      chronicle.note(term, { $case: "snapshotHeld", value: { index, received } });
+      nodeEventLog.note(term, { $case: "snapshotHeld", value: { index, received } });
     }
   }
 }

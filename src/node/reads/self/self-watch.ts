@@ -14,7 +14,7 @@ import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import type { RaftNode, RaftStatus, Role } from "../../../raft/index.js";
 import { wireActiveRule } from "../../../rpc/links/link-rule-codec.js";
 import type { PeerLinks } from "../../transport/peer-links.js";
-import type { Chronicle } from "./chronicle.js";
+import type { NodeEventLog } from "./chronicle.js";
 
 /** How often is looked for news. */
 const LOOK_MS = 250;
@@ -24,26 +24,26 @@ const LIFE_SIGN_MS = 1_000;
 const STANDING_MS = 5_000;
 
 export class SelfWatch {
-  readonly #chronicle: Chronicle;
+  readonly #nodeEventLog: NodeEventLog;
   readonly #standing: () => NodeStanding;
   readonly #closing = new AbortController();
 
-  constructor(chronicle: Chronicle, standing: () => NodeStanding) {
-    this.#chronicle = chronicle;
+  constructor(nodeEventLog: NodeEventLog, standing: () => NodeStanding) {
+    this.#nodeEventLog = nodeEventLog;
     this.#standing = standing;
   }
 
   /** What is new to whoever knows `known`, until `signal` is aborted or the node stops. */
   async *watch(known: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse> {
     const ended = AbortSignal.any([signal, this.#closing.signal]);
-    const { process } = this.#chronicle;
+    const { process } = this.#nodeEventLog;
     let after = known.process === process ? known.after : 0;
     let told: Uint8Array = new Uint8Array();
     let [toldAtMs, standingAtMs] = [Number.NEGATIVE_INFINITY, Number.NEGATIVE_INFINITY];
     while (!ended.aborted) {
       const standing = this.#standing();
       const content = NodeStanding.encode(withoutTimes(standing)).finish();
-      const happenings = [...this.#chronicle.after(after)];
+      const happenings = [...this.#nodeEventLog.after(after)];
       const nowMs = performance.now();
       const isNews =
         happenings.length > 0 ||
@@ -54,7 +54,7 @@ export class SelfWatch {
         told = content;
         toldAtMs = nowMs;
         if (isNews) standingAtMs = nowMs;
-        const sentAtMs = this.#chronicle.nowMs();
+        const sentAtMs = this.#nodeEventLog.nowMs();
         yield { process, standing: isNews ? standing : undefined, happenings, nowMs: sentAtMs };
       }
       await pause(LOOK_MS, undefined, { signal: ended }).catch(() => undefined);

@@ -25,7 +25,7 @@ export interface BulkQuery {
   /** Log time. */
   readonly nowMs: number;
   /** How long to scan for independent tasks. */
-  readonly patienceMs: number;
+  readonly waitLimitMs: number;
   readonly isOrdered: (queue: string) => boolean;
 }
 
@@ -37,7 +37,7 @@ interface Plan {
 
 interface ScanLimits {
   readonly order: Order;
-  readonly patienceMs: number;
+  readonly waitLimitMs: number;
   readonly maxSearched?: number;
 }
 
@@ -59,7 +59,7 @@ export class BulkSelector {
     if (known !== undefined) return this.#pageOf(known, query, cursor);
 
     const found: { id: string; sequence: number; mayWait: boolean }[] = [];
-    const limits = { order: "newest", patienceMs: query.patienceMs } as const;
+    const limits = { order: "newest", waitLimitMs: query.waitLimitMs } as const;
     const rest = await this.#scan(query, cursor, limits, (id, stored) => {
       const head = new StateHead(stored);
       const mayWait = mayHaveToWait(head, query);
@@ -82,7 +82,7 @@ export class BulkSelector {
     const relatives = new RelativesReader(this.#parts, isOrdered);
     // Failed tasks have no index by key, so consecutive plans of a retry must start at the old end.
     const order = action === "retry" ? "oldest" : "newest";
-    const limits = { order, patienceMs: Infinity, maxSearched: PLAN_LIMITS.searched } as const;
+    const limits = { order, waitLimitMs: Infinity, maxSearched: PLAN_LIMITS.searched } as const;
     let count = 0;
     const rest = await this.#scan(query, cursor, limits, (id, stored) => {
       relatives.add(id, stored, true);
@@ -129,7 +129,7 @@ export class BulkSelector {
     const ids = candidates.filter((id) => named.size === 0 || named.has(id));
     if (cursor === undefined || ids.length === 0) return selected;
     const narrowed = { ...query, filter: { ...query.filter, ids } };
-    const limits = { order: "newest", patienceMs: Infinity } as const;
+    const limits = { order: "newest", waitLimitMs: Infinity } as const;
     await this.#scan(narrowed, cursor, limits, (id) => selected.add(id).size > 0);
     return selected;
   }

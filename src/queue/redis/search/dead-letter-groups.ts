@@ -28,7 +28,7 @@ export interface GroupQuery extends TaskFilter {
   /** `nextCursor` of the answer before, of the same query. */
   readonly cursor?: string | undefined;
   /** No further tasks are looked through after so long. */
-  readonly patienceMs: number;
+  readonly waitLimitMs: number;
 }
 
 export interface GroupPage {

@@ -18,7 +18,7 @@ const MAX_PAGE_TEXT = 8 * 1024 * 1024;
 /** Tasks whose data is read in one step. */
 const READ_STEP = 50;
 /** How long a page is looked for whose tasks are few among many. */
-const PATIENCE_MS = 50;
+const WAIT_LIMIT_MS = 50;
 
 export interface ListQuery extends TaskFilter {
   /** From 1 to MAX_PAGE_TASKS. */
@@ -28,7 +28,7 @@ export interface ListQuery extends TaskFilter {
   /** `nextCursor` of the page before, of the same query. */
   readonly cursor?: string | undefined;
   /** No further tasks are looked through after so long; default 50. */
-  readonly patienceMs?: number | undefined;
+  readonly waitLimitMs?: number | undefined;
 }
 
 export interface TaskPage {
@@ -69,12 +69,12 @@ export async function listIds(search: TaskSearch, query: ListQuery): Promise<IdP
 /** @param take is given each task of the page, and says how many it has */
 function page(
   search: TaskSearch,
-  { cursor, limit, patienceMs = PATIENCE_MS, ...query }: ListQuery,
+  { cursor, limit, waitLimitMs = WAIT_LIMIT_MS, ...query }: ListQuery,
   take: (id: string, state: Buffer) => number,
 ): Promise<SearchEnd> {
   const most = Math.max(1, Math.min(limit, MAX_PAGE_TASKS));
   const after = cursor === undefined ? undefined : decodeCursor(cursor);
-  return search.run({ ...query, after, patienceMs }, (id, state) => take(id, state) < most);
+  return search.run({ ...query, after, waitLimitMs }, (id, state) => take(id, state) < most);
 }
 
 async function readPage(
@@ -132,7 +132,7 @@ export interface CountQuery extends TaskFilter {
   /** `nextCursor` of the count before, of the same query, which this one adds to. */
   readonly cursor?: string | undefined;
   /** No further tasks are looked through after so long. */
-  readonly patienceMs: number;
+  readonly waitLimitMs: number;
 }
 
 export interface TaskCount {

@@ -34,7 +34,7 @@ export interface SearchQuery extends TaskFilter {
   /** Only tasks with these sequences. */
   readonly within?: SequenceRange | undefined;
   /** No further step begins after so long. */
-  readonly patienceMs: number;
+  readonly waitLimitMs: number;
   /** No further step begins after this many tasks. */
   readonly maxSearched?: number | undefined;
 }
@@ -111,7 +111,7 @@ export class TaskSearch {
   ): Promise<SearchEnd> {
     const { order = "newest", after, maxSearched = Infinity } = query;
     const matcher = new TaskMatcher(query, this.#seals);
-    const endsAtMs = performance.now() + query.patienceMs;
+    const endsAtMs = performance.now() + query.waitLimitMs;
     let range = after === undefined ? within : behind(within, after, order);
     let searched = 0;
     // Where most match, the first step is enough; where few do, steps grow.

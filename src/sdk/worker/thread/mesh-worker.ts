@@ -122,7 +122,7 @@ export class MeshWorker {
         this.#agent?.detached(channel);
       },
       onReset: (node) => this.#agent?.streamReset(node),
-      onRefused: (message) => this.#tell({ kind: "refused", message }),
+      onRejected: (message) => this.#tell({ kind: "refused", message }),
       onNone: () => this.#say("warn", `no node was found: ${reasonOf(mesh.directory)}`),
       onLeft: (node, why) =>
         this.#say("warn", `connection to node ${node} failed, retrying: ${why}`),

@@ -26,26 +26,26 @@ import type { LeaderChannel } from "../../../worker/agent/worker-agent.js";
 import { NodeRotation } from "./node-rotation.js";
 
 /** How long a node may take to answer before any has said how long a lease is. */
-const FIRST_PATIENCE_MS = 1_000;
+const FIRST_WAIT_LIMIT_MS = 1_000;
 /** Share of the lease without a new one after which another node is tried. */
-const PATIENCE_SHARE = 0.5;
+const WAIT_LIMIT_SHARE = 0.5;
 const LONG_LEASE_SHARE = 0.1;
 /**
  * At least so many times what an answer has taken of late: until another node brings the first lease as many pass,
  * and on a busy machine a worker that left sooner would lose by it the lease that it was to save.
  */
-const ANSWERS_TO_MOVE = 4;
+const RESPONSES_TO_MOVE = 4;
 /** What is left of a slow answer with each quicker one. */
 const FORGETTING = 0.9;
 /** Steps in which that time is counted. */
-const PATIENCE_STEPS = 2;
+const WAIT_LIMIT_STEPS = 2;
 /** A step that took so many times its length was this thread's own delay, and counts for nothing. */
 const DELAYED = 1.5;
 /**
  * It doubles with each node that is left for its silence: where there is no leader, or the machines are too busy, all of them
  * are as silent, and each new stream is more work for them.
  */
-const MAX_PATIENCE_MS = 5_000;
+const MAX_WAIT_LIMIT_MS = 5_000;
 /** Once a stream has lasted for so long the patience is the first again. */
 const CALM_MS = 30_000;
 /** Leases wait behind large messages, which are expected to travel at least this fast: 512 kbit/s. */
@@ -78,7 +78,7 @@ export interface NodeStreamOptions extends ReachedMesh {
   /** A stream that had been welcomed was reset without a word from the node. */
   readonly onReset: (node: string) => void;
   /** The mesh takes no such worker, on whichever node. */
-  readonly onRefused: (message: string) => void;
+  readonly onRejected: (message: string) => void;
   /** No node is known yet. */
   readonly onNone: () => void;
   /** A stream failed. A reset of a working stream is not reported: proxies do that routinely. */
@@ -114,9 +114,9 @@ export class NodeStream {
   #failures = 0;
   /** Nodes left for their silence, and no calm time since. */
   #silences = 0;
-  #patienceMs: number | undefined;
+  #waitLimitMs: number | undefined;
   /** The slowest answer of late. */
-  #answerMs = 0;
+  #responseMs = 0;
   /** Of the last grant. */
   #leaseMs = 0;
   #timer: NodeJS.Timeout | undefined;
@@ -197,14 +197,14 @@ export class NodeStream {
     if (message.$case === "welcome") {
       const { leaseMs, longLeaseMs = leaseMs, nodes } = message.value;
       // Under a long lease there is time to wait out a busy leader, which delays every node alike.
-      const spareMs = Math.min(FIRST_PATIENCE_MS, longLeaseMs * LONG_LEASE_SHARE);
-      this.#patienceMs = Math.max(Math.min(leaseMs, longLeaseMs) * PATIENCE_SHARE, spareMs);
+      const spareMs = Math.min(FIRST_WAIT_LIMIT_MS, longLeaseMs * LONG_LEASE_SHARE);
+      this.#waitLimitMs = Math.max(Math.min(leaseMs, longLeaseMs) * WAIT_LIMIT_SHARE, spareMs);
       // The node names itself first, perhaps otherwise than here: it is not to be its own successor.
       const [itself = tie.node, ...others] = nodes;
       this.#named = [...new Set([tie.node, ...others, itself])];
       this.#rotation.reached(tie.node);
       if (tie.channel === undefined) {
-        this.#noteAnswer(tie.sinceMs);
+        this.#noteResponse(tie.sinceMs);
         tie.channel = channelOf(tie);
       }
       this.#leaseMs ||= longLeaseMs;
@@ -236,29 +236,29 @@ export class NodeStream {
   #answered(tie: Tie, sequence: number): void {
     const asked = tie.asked.get(sequence);
     if (asked !== undefined) {
-      this.#noteAnswer(asked.atMs);
+      this.#noteResponse(asked.atMs);
       tie.deliveredBytes = asked.sentBytes;
     }
     // Those before it are answered by it, too.
     for (const known of tie.asked.keys()) if (known <= sequence) tie.asked.delete(known);
   }
 
-  #noteAnswer(sentMs: number): void {
-    this.#answerMs = Math.max(performance.now() - sentMs, this.#answerMs * FORGETTING);
+  #noteResponse(sentMs: number): void {
+    this.#responseMs = Math.max(performance.now() - sentMs, this.#responseMs * FORGETTING);
   }
 
   /** For the next lease. */
   #beginToWait(tie: Tie): void {
     const ms =
-      this.#patienceMs === undefined
-        ? FIRST_PATIENCE_MS
-        : Math.max(this.#patienceMs, this.#answerMs * ANSWERS_TO_MOVE);
+      this.#waitLimitMs === undefined
+        ? FIRST_WAIT_LIMIT_MS
+        : Math.max(this.#waitLimitMs, this.#responseMs * RESPONSES_TO_MOVE);
     // An address that has never worked may be firewalled, and must not delay the return to one that has.
     const factor = this.#rotation.isDoubtful(tie.node)
       ? 1 + this.#failures / 8
       : 2 ** this.#silences;
-    const patienceMs = Math.min(MAX_PATIENCE_MS, ms * factor);
-    this.#waitOn(tie, patienceMs / PATIENCE_STEPS, 0);
+    const waitLimitMs = Math.min(MAX_WAIT_LIMIT_MS, ms * factor);
+    this.#waitOn(tie, waitLimitMs / WAIT_LIMIT_STEPS, 0);
   }
 
   /**
@@ -271,7 +271,7 @@ export class NodeStream {
     this.#timer = setTimeout(() => {
       const isDelayed = performance.now() - sinceMs > stepMs * DELAYED;
       const counted = isDelayed ? steps : steps + 1;
-      if (counted < PATIENCE_STEPS + Math.round(this.#transferMs(tie) / stepMs)) {
+      if (counted < WAIT_LIMIT_STEPS + Math.round(this.#transferMs(tie) / stepMs)) {
         this.#waitOn(tie, stepMs, counted);
         return;
       }
@@ -295,7 +295,7 @@ export class NodeStream {
       error.code === status.INVALID_ARGUMENT || error.code === status.PERMISSION_DENIED;
     if (isFinal && problemOf(error) !== undefined) {
       this.stop();
-      this.#options.onRefused(error.details);
+      this.#options.onRejected(error.details);
       return;
     }
     const isReset = tie.channel !== undefined && problemOf(error) === undefined;
