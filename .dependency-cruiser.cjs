@@ -21,7 +21,7 @@ const LAYERS = {
   ],
   "src/node": [
     ["assembly"],
-    ["leader", "recovery", "metrics", "tracing", "relay", "presence", "snapshots"],
+    ["leadership", "recovery", "metrics", "tracing", "relay", "presence", "snapshots"],
     ["reads", "membership"],
     ["transport"],
     ["api"],

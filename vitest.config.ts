@@ -11,7 +11,7 @@ const LONG = [
   "test/deploy/{containers,machines,pods,redis-group,secured-containers,secured-pods}.test.ts",
   "test/mesh/{draining,growing,snapshots}-mesh.test.ts",
   "test/mesh/partitions/changes.test.ts",
-  "test/mesh/recovery/recovery-mesh.test.ts",
+  "test/node/recovery/recovery-mesh.test.ts",
   "test/mesh/redis/{failover,troubles}.test.ts",
   "test/process/{chaos-nodes,events,external-workers,scenarios,tracing,up,upgrade}.test.ts",
   "test/process/{node-failures,redis-failures}.test.ts",
@@ -40,7 +40,7 @@ function filesWithFakeClock(): string[] {
  */
 const APART = [
   "test/model/*.test.ts",
-  "test/mesh/presence/*.test.ts",
+  "test/node/presence/*.test.ts",
   "test/worker/generated/*.test.ts",
   "test/queue/leader/**/*.test.ts",
   "test/security/access/early-exit.test.ts",

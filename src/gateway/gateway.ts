@@ -15,7 +15,7 @@ import { endpointOf } from "../platform/redis/endpoint.js";
 import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { openTracing } from "../platform/tracing/open-tracing.js";
 import type { Tracing } from "../platform/tracing/tracing.js";
-import { STOP_GRACE_MS } from "./http/fixed-bounds.js";
+import { STOP_GRACE_MS } from "./http/fixed-limits.js";
 import { GatewayCertificates } from "./gateway-certificates.js";
 import { MeshClient } from "../rpc/calls/mesh-client.js";
 import { Overview } from "./overview/overview.js";

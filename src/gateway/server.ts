@@ -2,7 +2,7 @@
 // its interface alone.
 import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from "fastify";
 import { logField, type Logger } from "../platform/telemetry/logger.js";
-import { type ResponseBudget, limitResponses } from "./http/answer-budget.js";
+import { type ResponseBudget, limitResponses } from "./http/response-budget.js";
 import { limitBodies } from "./http/body-budget.js";
 import { gateCalls } from "./http/call-gate.js";
 import { meshesOf } from "./mesh.js";
@@ -18,7 +18,7 @@ import {
   LEAST_BODY_BYTES,
   REQUEST_TIMEOUT_MS,
   SLOW_BODY_BYTES,
-} from "./http/fixed-bounds.js";
+} from "./http/fixed-limits.js";
 import type { BodyPace } from "./http/body-pool.js";
 import { MethodTable } from "./http/method-table.js";
 import {
@@ -53,7 +53,7 @@ export interface ServerOptions extends Omit<RouteContext, "meshOf"> {
   readonly bounds?: Partial<ServerLimits>;
 }
 
-/** What a client has time and room for; defaults in fixed-bounds.ts. */
+/** What a client has time and room for; defaults in fixed-limits.ts. */
 export interface ServerLimits extends BodyPace, Omit<ResponseBudget, "maxBytes"> {
   readonly requestMs: number;
 }

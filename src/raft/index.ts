@@ -1,6 +1,6 @@
 // The public surface of the Raft module: a node, what it needs, and the words of the protocol.
 export { LogWentBack } from "./core/errors.js";
-export type * from "./core/happening.js";
+export type * from "./core/raft-event.js";
 export type * from "./core/message.js";
 export type { MemberChange, RaftStatus } from "./core/results.js";
 export type { Role, SoftState } from "./core/ready.js";
@@ -15,7 +15,7 @@ export {
   refound,
   type Remains,
   remainsOf,
-} from "./refounding.js";
+} from "./force-new-cluster.js";
 export { RaftNode } from "./node.js";
 export type { RaftNodeOptions, RaftTransport, SnapshotPolicy } from "./node-options.js";
 export type { Proposal } from "./pending-requests.js";

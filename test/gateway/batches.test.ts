@@ -1,6 +1,6 @@
 // A batch as a client sends it: each item is kept or refused for itself.
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { problem } from "./fake-answers.js";
+import { problem } from "./fake-responses.js";
 import { FakeMesh } from "./fake-mesh.js";
 
 let mesh: FakeMesh;

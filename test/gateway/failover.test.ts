@@ -5,7 +5,7 @@ import { GATEWAY_PEER, noImpairment } from "../../src/rpc/links/link-rule.js";
 import { LinkTable } from "../../src/rpc/links/link-table.js";
 import { OwnLinks } from "../../src/rpc/links/own-links.js";
 import { until } from "../platform/discovery/until.js";
-import { problem } from "./fake-answers.js";
+import { problem } from "./fake-responses.js";
 import { FakeMesh, type FakeMeshOptions } from "./fake-mesh.js";
 
 let mesh: FakeMesh | undefined;

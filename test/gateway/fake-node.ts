@@ -39,7 +39,7 @@ import {
 } from "../../src/gen/mesh/v1/task_service.js";
 import type { ListTaskLogsRequest } from "../../src/gen/mesh/v1/task_log.js";
 import { WhyTaskResponse } from "../../src/gen/mesh/v1/task_why.js";
-import { answer, type Callback, Rejection, refuse, unary } from "./fake-answers.js";
+import { answer, type Callback, Rejection, refuse, unary } from "./fake-responses.js";
 import { payloadText } from "../../src/wire/payload.js";
 
 /** A message of a watch with nothing in it. */

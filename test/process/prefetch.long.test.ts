@@ -154,7 +154,11 @@ test.each(["pause", "cancel"])(
     const queue = `blocked-${call}`;
     await attach("block", 10);
     const ids = await submit("block", 10, () => ({ ms: 180 }), queue);
-    await waitFor("one has started", () => ids.some((id) => journal.starts().has(id)), WAIT_LIMIT_MS);
+    await waitFor(
+      "one has started",
+      () => ids.some((id) => journal.starts().has(id)),
+      WAIT_LIMIT_MS,
+    );
 
     const lateStarts = await stop(call, queue, ids);
     await runOneMore("block", queue);

@@ -7,7 +7,13 @@ import { COMPACTING } from "../support/compacting.js";
 import { MeshProcess } from "../support/mesh-process.js";
 import { Journal, journalHandlers } from "../support/journal.js";
 import { ApplicationWorkers } from "./application-workers.js";
-import { type Fault, FaultRefused, FaultInjection, leaseSettingOf, WORKER_FAULTS } from "./faults.js";
+import {
+  type Fault,
+  FaultRefused,
+  FaultInjection,
+  leaseSettingOf,
+  WORKER_FAULTS,
+} from "./faults.js";
 import { type Life, LifeClients } from "./life-clients.js";
 import { MACHINE_FAULTS, MachineFaults } from "./machine-faults.js";
 import { OwnRedis } from "./own-redis.js";
@@ -77,7 +83,13 @@ export async function histories(options: HistoriesOptions): Promise<HistoriesRep
     workers = await ApplicationWorkers.start(WORKERS, mesh, journal);
     const chance = random.fork("faults");
     const played = new LifeClients(mesh.http, random.fork("clients"));
-    const faultInjection = new FaultInjection(mesh, workers, new OwnRedis(mesh, chance), machine, chance);
+    const faultInjection = new FaultInjection(
+      mesh,
+      workers,
+      new OwnRedis(mesh, chance),
+      machine,
+      chance,
+    );
     played.start(clients);
     const endsAtMs = performance.now() + durationMs;
     while (performance.now() < endsAtMs) {
@@ -98,7 +110,12 @@ export async function histories(options: HistoriesOptions): Promise<HistoriesRep
     const told = contradictions.map(({ taskId, text }) => `verify: ${taskId ?? "log"} ${text}`);
     const ended = workers.violations.map(({ id, what }) => `worker ${id} ${what}`);
     const violations = [...played.lives.flatMap(violationOf), ...told, ...ended];
-    return { tasks: played.lives.length, calls: played.calls, faults: faultInjection.done, violations };
+    return {
+      tasks: played.lives.length,
+      calls: played.calls,
+      faults: faultInjection.done,
+      violations,
+    };
   } finally {
     await workers?.close();
     await mesh.close();

@@ -36,7 +36,12 @@ export class MachineFaults {
   }
 
   /** Does it to a node, and resolves when it is over. */
-  async injectFault(fault: MachineFault, mesh: MeshProcess, id: string, random: Prng): Promise<void> {
+  async injectFault(
+    fault: MachineFault,
+    mesh: MeshProcess,
+    id: string,
+    random: Prng,
+  ): Promise<void> {
     if (fault === "second-process") return this.#startSecond(mesh, id, random.chance(0.5));
     const clock = path.join(this.#clocks, id);
     writeFileSync(clock, String(random.pick(JUMPS_MS)));

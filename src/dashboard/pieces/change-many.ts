@@ -2,7 +2,7 @@
 // and reports the progress.
 import { signal } from "@preact/signals";
 import type { ActionPage } from "../../contract/resources/responses.js";
-import { askAgain } from "../state/answers.js";
+import { askAgain } from "../state/responses.js";
 import { call, reasonOf, type TaskFilter } from "../state/calls.js";
 import { confirmed, type Question, tell, tellProblem } from "./confirm.js";
 import { formatNumber } from "./figure.js";

@@ -2,7 +2,7 @@
 // went.
 import { signal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
-import { askAgain } from "../state/answers.js";
+import { askAgain } from "../state/responses.js";
 import { reasonOf } from "../state/calls.js";
 
 export interface Question {

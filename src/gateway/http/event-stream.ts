@@ -7,7 +7,7 @@ import type { EndedAttempt, WatchTasksResponse } from "../../gen/mesh/v1/task_se
 import type { WatchPosition, WatchStep } from "../../rpc/calls/task-watch.js";
 import { outcomeName, statusName } from "../../contract/resources/task.js";
 import { CLUSTER_EVENT } from "../../contract/resources/cluster.js";
-import { EVENT_HEARTBEAT_MS } from "./fixed-bounds.js";
+import { EVENT_HEARTBEAT_MS } from "./fixed-limits.js";
 import { SAFE_HEADERS } from "./safe-headers.js";
 
 /** Wait before a client connects again, in milliseconds. */

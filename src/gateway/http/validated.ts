@@ -2,7 +2,7 @@
 import type { FastifyRequest } from "fastify";
 import { z } from "zod";
 import { illFormedIn, WELL_FORMED_RULE } from "../../contract/input/text-rule.js";
-import { MAX_LISTED_ERRORS, MAX_VALIDATED_ENTRIES } from "./fixed-bounds.js";
+import { MAX_LISTED_ERRORS, MAX_VALIDATED_ENTRIES } from "./fixed-limits.js";
 import { type FieldError, invalidFields, HttpProblem } from "./problem.js";
 
 /** A response field that a request may repeat, so that a GET response can be sent back with PUT. */

@@ -7,8 +7,8 @@ import type {
   NodeStanding,
   WatchNodeResponse,
 } from "../../gen/mesh/v1/node_watch.js";
-import { messagesOf } from "../../rpc/calls/answers.js";
-import { CONNECT_MS } from "../../rpc/calls/fixed-bounds.js";
+import { messagesOf } from "../../rpc/calls/responses.js";
+import { CONNECT_MS } from "../../rpc/calls/fixed-limits.js";
 
 /** Wait before a node is tried again. */
 const RETRY_MS = 500;

@@ -1,7 +1,7 @@
 // The mesh summed up: follows every node, asks the leader, and tells frames and happenings in one order. Goes on
 // all the time, so that the last ten minutes are there when somebody looks.
 import type { NodeStanding } from "../../gen/mesh/v1/node_watch.js";
-import { MAX_PEERS } from "../../rpc/calls/fixed-bounds.js";
+import { MAX_PEERS } from "../../rpc/calls/fixed-limits.js";
 import { wireActiveRule } from "../../rpc/links/link-rule-codec.js";
 import type { LinkTable } from "../../rpc/links/link-table.js";
 import { ClientPool, type ClientPoolOptions } from "../../rpc/transport/client-pool.js";

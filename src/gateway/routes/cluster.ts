@@ -7,7 +7,7 @@ import { operationOf } from "../http/idempotency.js";
 import { healthReport } from "../overview/health.js";
 import { orUndefined } from "../../rpc/calls/mesh-refusal.js";
 import { HttpProblem } from "../http/problem.js";
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../../rpc/calls/responses.js";
 import type { Section } from "./endpoint.js";
 
 const RETRY_AFTER_MS = 1_000;

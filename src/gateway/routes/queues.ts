@@ -6,7 +6,7 @@ import { requireBody } from "../http/request-body.js";
 import { invalidFields } from "../http/problem.js";
 import { z } from "zod";
 import type { QueuePage, SchemaKeys } from "../../contract/resources/responses.js";
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../../rpc/calls/responses.js";
 import type { Section } from "./endpoint.js";
 
 export const queueSection = {

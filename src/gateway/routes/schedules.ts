@@ -1,5 +1,5 @@
 // /schedules: tasks that are submitted by a cron expression or an interval.
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../../rpc/calls/responses.js";
 import { validated } from "../http/validated.js";
 import { taskJson } from "../../contract/resources/task.js";
 import { requireBody } from "../http/request-body.js";

@@ -32,7 +32,7 @@ import { TaskRelation } from "../../gen/mesh/v1/task_family.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import { DESCENDANTS_RULE } from "../../contract/input/bulk-actions.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../../rpc/calls/responses.js";
 import type { Call, Section } from "./endpoint.js";
 import { STEP_PAGE } from "../../contract/resources/step.js";
 

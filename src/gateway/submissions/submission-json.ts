@@ -1,6 +1,6 @@
 // What a submission is answered with: the task, and the receipt that says how safe it is.
 import { differences, keyConflict } from "../../contract/resources/duplicates.js";
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../../rpc/calls/responses.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { openTaskJson } from "../../contract/resources/task.js";
 

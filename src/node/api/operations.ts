@@ -15,7 +15,7 @@ import {
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { TaskFilter } from "../../gen/mesh/v1/task_selection.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
-import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-bounds.js";
+import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-limits.js";
 import type { ServedService } from "../../rpc/transport/caller-identity.js";
 import type { EdgeLog } from "../../rpc/transport/status.js";
 import { identified, newOperation } from "../../rpc/transport/operation-id.js";

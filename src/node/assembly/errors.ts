@@ -9,7 +9,7 @@ import {
   StateLost,
   StorageFailure,
 } from "../../raft/index.js";
-import { LogRolledBack } from "../leader/rolled-back-log.js";
+import { LogRolledBack } from "../leadership/rolled-back-log.js";
 import { CertificateError } from "../../security/tls/certificate-files.js";
 import { UserModuleError } from "../../worker/attempts/errors.js";
 

@@ -7,7 +7,7 @@ import type { ExternalWorkers } from "../relay/external-workers.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import { createHealth, createReads, type NodeStage, serveCalls, viewOf } from "./node-calls.js";
 import { isSealed } from "../../security/encryption/sealed-text.js";
-import { createSelfWatch } from "./node-chronicle.js";
+import { createSelfWatch } from "./event-log-wiring.js";
 import { type Consensus, createConsensus, createKeeper, createProbes } from "./node-consensus.js";
 import { endProcess } from "./errors.js";
 import { exportMetrics } from "./metrics-export.js";

@@ -48,14 +48,14 @@ import {
 import { nodeId, type RaftNode } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
-import type { LeaderOperations } from "../leader/leader-operations.js";
-import type { LeaderSessions } from "../leader/leader-sessions.js";
-import type { LeadershipTracker } from "../leader/leadership-tracker.js";
+import type { LeaderOperations } from "../leadership/leader-operations.js";
+import type { LeaderSessions } from "../leadership/leader-sessions.js";
+import type { LeadershipTracker } from "../leadership/leadership-tracker.js";
 import type { Incarnations } from "../membership/incarnations.js";
 import { receivedExchange } from "../transport/raft-codec.js";
 import { serveOperations } from "../api/operations.js";
 import type { RecordStepsRequest, RecordStepsResponse } from "../../gen/mesh/v1/task_service.js";
-import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-bounds.js";
+import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-limits.js";
 import { stubOf } from "../../rpc/transport/unary-client.js";
 
 export interface NodeServerOptions {

@@ -14,7 +14,12 @@ import { Registry } from "../../platform/discovery/registry.js";
 import { linkTable, type LinkTable } from "../../rpc/links/link-table.js";
 import { OwnLinks } from "../../rpc/links/own-links.js";
 import { type Clocks, PROCESS_CLOCKS } from "../../queue/log-time/clocks.js";
-import { isRecoveryIncomplete, openRaftStorage, type RaftStorage, remainsOf } from "../../raft/index.js";
+import {
+  isRecoveryIncomplete,
+  openRaftStorage,
+  type RaftStorage,
+  remainsOf,
+} from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import { openTracing } from "../../platform/tracing/open-tracing.js";
 import type { Tracing } from "../../platform/tracing/tracing.js";
@@ -31,7 +36,7 @@ import { watchCertificates } from "../../security/tls/certificate-watch.js";
 import { advertisedAddress } from "./node-parts.js";
 import { asNodeFailure, NodeFailure } from "./errors.js";
 import { Instruments } from "../metrics/instruments.js";
-import { belongToMesh, type BootstrapOptions } from "../membership/founding.js";
+import { belongToMesh, type BootstrapOptions } from "../membership/cluster-bootstrap.js";
 import { registryOf, startHost } from "./node-handlers.js";
 import { NodeRedis } from "./node-redis.js";
 import { type OwnName, requireOwnName } from "./own-name.js";

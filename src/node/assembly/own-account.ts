@@ -1,6 +1,6 @@
 // Notes from the first moment on what a node's Raft and its lease do: before there is anything else of the node.
 import type { RaftEvent, RaftNode } from "../../raft/index.js";
-import { NodeEventLog, noteRaft } from "../reads/self/chronicle.js";
+import { NodeEventLog, noteRaft } from "../reads/self/node-event-log.js";
 import type { NodeParts } from "./node-parts.js";
 import { voters } from "./raft-members.js";
 

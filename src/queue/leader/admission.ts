@@ -2,7 +2,7 @@
 import { QueueError } from "../../contract/errors.js";
 import type { CountedLog } from "./counted-log.js";
 import type { EntryProposer } from "./entry-proposer.js";
-import type { SpeculativeState } from "./foresight.js";
+import type { SpeculativeState } from "./speculative-state.js";
 import type { MemoryMonitor } from "./memory-monitor.js";
 import {
   MAX_OPERATION_BYTES,

@@ -9,7 +9,7 @@ import {
   type ResumableSuspensions,
 } from "../state/resumable-suspensions.js";
 import type { PendingTask } from "../task/pending-task.js";
-import type { SpeculativeState } from "./foresight.js";
+import type { SpeculativeState } from "./speculative-state.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import type { AttachedWorker, WorkerDirectory } from "./worker-directory.js";
 

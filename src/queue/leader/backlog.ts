@@ -10,7 +10,7 @@ import {
 } from "../task/backlog-query.js";
 import { pendingFromRedis } from "../task/pending-task.js";
 import type { EndOfTurn } from "./end-of-turn.js";
-import type { SpeculativeState } from "./foresight.js";
+import type { SpeculativeState } from "./speculative-state.js";
 
 /** Tasks, keys or line names per read. */
 const READ_LIMIT = 2_000;
@@ -170,7 +170,8 @@ export class Backlog {
       const some = keys.splice(0, this.#readLimit);
       const heads = await reader.reflecting(redisIndex, () => reader.keyHeads(some));
       for (const { task, isPending } of heads) {
-        if (isPending && !speculativeState.isTaken(task.id)) pending.addHead(pendingFromRedis(task));
+        if (isPending && !speculativeState.isTaken(task.id))
+          pending.addHead(pendingFromRedis(task));
       }
     }
   }

@@ -19,7 +19,7 @@ import { NO_SEALS, type Seals } from "../../security/encryption/seals.js";
 import type { Placements } from "../why/placements.js";
 import type { Affinity } from "./affinity.js";
 import type { EndOfTurn } from "./end-of-turn.js";
-import type { SpeculativeState } from "./foresight.js";
+import type { SpeculativeState } from "./speculative-state.js";
 import { matchTasks } from "./matching.js";
 import { commandsOf, type Outgoing, OutgoingCommands } from "./outgoing-commands.js";
 import type { PromotionClock } from "./promotion-clock.js";
@@ -215,7 +215,10 @@ export class EntryProposer {
     const index = log.nextIndex();
     const atMs = this.#parts.now();
     const taken = this.#outgoing.take(this.#roomForSubmits());
-    const outgoing = { ...taken, submits: taken.submits.map((task) => speculativeState.placed(task)) };
+    const outgoing = {
+      ...taken,
+      submits: taken.submits.map((task) => speculativeState.placed(task)),
+    };
     const commands = commandsOf(outgoing);
     speculativeState.entryMade(outgoing, index, atMs);
     if (outgoing.operations.length > 0) this.#parts.affinity?.forgetTaken();

@@ -6,7 +6,7 @@ import { isUnserved } from "../redis/errors.js";
 import type { DefinitionCache } from "../state/definition-cache.js";
 import { idempotencyKeyOf, mayMatchExisting, uniqueKeyOf } from "../state/definition-rules.js";
 import type { EntryProposer } from "./entry-proposer.js";
-import type { SpeculativeState } from "./foresight.js";
+import type { SpeculativeState } from "./speculative-state.js";
 
 export interface SubmissionReader {
   /** What `read` reads; throws RedisUnavailable where what answers does not reflect the log up to `index`. */
@@ -156,7 +156,9 @@ export class KnownTasks {
   async #existing(ids: readonly string[]): Promise<ReadonlyMap<string, boolean> | undefined> {
     const { reader, speculativeState, progress, proposer } = this.#parts;
     const exists = new Map(ids.map((id) => [id, true]));
-    const asked = ids.filter((id) => !this.#underWayById.has(id) && !speculativeState.isInMemory(id));
+    const asked = ids.filter(
+      (id) => !this.#underWayById.has(id) && !speculativeState.isInMemory(id),
+    );
     if (asked.length === 0) return exists;
     const wasKnown = new Set(asked.filter((id) => this.#isKnown(id)));
     await proposer.lastExpiry;

@@ -22,7 +22,7 @@ import { noLongerLeading } from "../../contract/errors.js";
 import { Dependents } from "./dependents.js";
 import { CountedLog } from "./counted-log.js";
 import { EndOfTurn } from "./end-of-turn.js";
-import { SpeculativeState } from "./foresight.js";
+import { SpeculativeState } from "./speculative-state.js";
 import { Intake } from "./intake.js";
 import { KnownTypes, TypeRecorder } from "./known-types.js";
 import type { LeaderParts } from "./leader-parts.js";
@@ -37,7 +37,7 @@ import { Retention } from "./retention.js";
 import { RunningAttempts } from "./running-attempts.js";
 import { Schedules } from "../schedules/schedules.js";
 import { Submissions } from "./submissions.js";
-import { WaitReasons } from "../why/hold-ups.js";
+import { WaitReasons } from "../why/wait-reasons.js";
 import { Placements } from "../why/placements.js";
 import { type AttachedWorker, WorkerDirectory } from "./worker-directory.js";
 import { PrefetchCredit } from "./prefetch-credit.js";
@@ -111,7 +111,14 @@ export class QueueLeader {
     });
     const credit = (this.#credit = createCredit(parts, gates));
     const { suspensions = new ResumableSuspensions(table) } = parts;
-    const affinity = new Affinity({ suspensions, workers, pending, speculativeState, promotions, now });
+    const affinity = new Affinity({
+      suspensions,
+      workers,
+      pending,
+      speculativeState,
+      promotions,
+      now,
+    });
     const placing = { workers, policy, credit, affinity, placements: this.placements };
     const proposer = new EntryProposer({
       ...{ log, speculativeState, pending, promotions, turn, now, ...placing },
@@ -131,7 +138,17 @@ export class QueueLeader {
     });
     const progress = new RedisProgress({
       ...parts,
-      ...{ log, pending, backlog, speculativeState, promotions, dependents, retention, memory, turn },
+      ...{
+        log,
+        pending,
+        backlog,
+        speculativeState,
+        promotions,
+        dependents,
+        retention,
+        memory,
+        turn,
+      },
       ...{ affinity, proposer },
       onApplied: () => this.intake.releaseHeld(),
       onAwaited: () => this.#sync.wake(),

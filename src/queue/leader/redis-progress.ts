@@ -14,7 +14,7 @@ import type { CountedLog } from "./counted-log.js";
 import type { Dependents } from "./dependents.js";
 import type { EndOfTurn } from "./end-of-turn.js";
 import type { EntryProposer } from "./entry-proposer.js";
-import type { SpeculativeState } from "./foresight.js";
+import type { SpeculativeState } from "./speculative-state.js";
 import type { LeaderLogger, LeaderReader } from "./leader-parts.js";
 import type { MemoryMonitor } from "./memory-monitor.js";
 import type { PromotionClock } from "./promotion-clock.js";

@@ -30,7 +30,11 @@ import {
   type Proposed,
 } from "./known-tasks.js";
 import type { KnownTypes } from "./known-types.js";
-import { LikeTasks, SubmissionResponses, type SubmissionResponsesParts } from "./submission-answers.js";
+import {
+  LikeTasks,
+  SubmissionResponses,
+  type SubmissionResponsesParts,
+} from "./submission-responses.js";
 import { undecided, type UniqueDecisions } from "./unique-decisions.js";
 
 export interface SubmissionParts extends KnownTasksParts, SubmissionResponsesParts {

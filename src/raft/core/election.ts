@@ -11,7 +11,7 @@ import {
   grantVote,
 } from "./roles.js";
 import { isPromotable } from "./state.js";
-import type { VoteRefusal } from "./happening.js";
+import type { VoteRefusal } from "./raft-event.js";
 import type { VoteRequest, VoteResponse } from "./message.js";
 import type { RaftState } from "./state.js";
 import type { LogIndex, NodeId, Term } from "./types.js";

@@ -1,6 +1,6 @@
 // The surface of the core.
 export * from "./errors.js";
-export type * from "./happening.js";
+export type * from "./raft-event.js";
 export { decodeMembership, emptyMembership, encodeMembership, memberOf } from "./membership.js";
 export { flawOf } from "./message-form.js";
 export type * from "./message.js";

@@ -1,5 +1,5 @@
 // What the next `Ready` will hold: messages, answered reads, a received snapshot chunk.
-import type { RaftEvent } from "./happening.js";
+import type { RaftEvent } from "./raft-event.js";
 import type { AppendResponse, Message } from "./message.js";
 import type { ReadReady, Write } from "./ready.js";
 import type { SnapshotMeta } from "./types.js";

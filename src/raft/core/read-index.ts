@@ -2,7 +2,7 @@
 // confirm that it still leads, and answers. Reads that arrive meanwhile share the next round.
 import { broadcastHeartbeat } from "./heartbeat.js";
 import { quorumIndex } from "./quorum/joint.js";
-import { respondToRead } from "./read-answers.js";
+import { respondToRead } from "./read-responses.js";
 import type { ReadIndexRequest, ReadIndexResponse } from "./message.js";
 import type { Quorum } from "./quorum/joint.js";
 import type { RaftState, ReadRequest } from "./state.js";

@@ -1,6 +1,6 @@
 // What the core wants done: it does no I/O, it hands out batches of work and is told when the disk
 // has caught up.
-import type { RaftEvent } from "./happening.js";
+import type { RaftEvent } from "./raft-event.js";
 import type { Message } from "./message.js";
 import type {
   Entry,

@@ -3,7 +3,7 @@
 import { invariant } from "./errors.js";
 import { appendAsLeader, trackMembers } from "./leader-log.js";
 import { MAX_LEADERSHIP_PRIORITY } from "./options.js";
-import { giveUpForwardedReads, giveUpReads } from "./read-answers.js";
+import { giveUpForwardedReads, giveUpReads } from "./read-responses.js";
 import { logIndex, term as asTerm } from "./types.js";
 import { noteCampaignFailed, noteElected } from "./willingness.js";
 import { type Campaign, type RaftState, silentTicks } from "./state.js";

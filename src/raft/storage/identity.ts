@@ -19,7 +19,7 @@ export interface StorageIdentity {
   /** Of the member whose log this is; see `Member`. */
   readonly incarnation?: number | undefined;
   readonly createdAtMs: number;
-  /** Meshes that this one has taken the place of after a disaster, the latest last; see refounding.ts. */
+  /** Meshes that this one has taken the place of after a disaster, the latest last; see force-new-cluster.ts. */
   readonly supersedes: readonly string[];
   /** First term of a mesh that took the place of the folder's own; short of it, that was left half way. */
   readonly beginsAtTerm?: number | undefined;

@@ -98,7 +98,7 @@ export class RaftStorage implements DurableLog {
   }
 
   /**
-   * From now on the folder is of another mesh, which has taken the place of its own: see refounding.ts.
+   * From now on the folder is of another mesh, which has taken the place of its own: see force-new-cluster.ts.
    * @param mesh without a name, the old one stays; `supersedes` adds to the meshes that it replaces
    * @param beginsAtTerm first term of that mesh
    * @throws StorageFailure

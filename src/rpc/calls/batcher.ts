@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import type { GivenUp } from "../../platform/tracing/send-spans.js";
 import { BODY_TOO_LARGE, isOfTheMoment } from "../transport/call-outcome.js";
-import { CREDIT_WAIT_MS } from "./fixed-bounds.js";
+import { CREDIT_WAIT_MS } from "./fixed-limits.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 
 const KIB = 1_024;

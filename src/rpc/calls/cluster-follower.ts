@@ -4,9 +4,9 @@ import { setTimeout as pause } from "node:timers/promises";
 import { type ClientPool, isConnected } from "../transport/client-pool.js";
 import { isAborted } from "../transport/is-aborted.js";
 import type { WatchClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
-import { messagesOf } from "./answers.js";
+import { messagesOf } from "./responses.js";
 import type { LeaderTracker } from "./leader-tracker.js";
-import { CONNECT_MS, WATCH_RETRY_MS } from "./fixed-bounds.js";
+import { CONNECT_MS, WATCH_RETRY_MS } from "./fixed-limits.js";
 import type { Peers } from "./peers.js";
 
 export type ClusterListener = (state: WatchClusterResponse) => void;

@@ -10,7 +10,7 @@ import {
   LEADER_LOOK_PEERS,
   LEADER_REFRESH_MS,
   SLOW_CALL_MS,
-} from "./fixed-bounds.js";
+} from "./fixed-limits.js";
 import type { Peers } from "./peers.js";
 
 const getCluster: PeerStub<GetClusterRequest, GetClusterResponse> = (peer) =>

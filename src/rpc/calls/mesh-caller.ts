@@ -9,11 +9,11 @@ import {
   type RepeatEffect,
 } from "../transport/call-outcome.js";
 import { type CallStream, RESPONSE_GRACE_MS, SILENT_STREAM } from "../transport/call-stream.js";
-import { SLOWEST_BYTES_PER_MS } from "../transport/fixed-bounds.js";
+import { SLOWEST_BYTES_PER_MS } from "../transport/fixed-limits.js";
 import { type PeerStub, stubOf, tryPeer } from "../transport/unary-client.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { LeaderTracker } from "./leader-tracker.js";
-import { CALL_TRY_MS, CONNECT_MS, MAX_TRY_MS } from "./fixed-bounds.js";
+import { CALL_TRY_MS, CONNECT_MS, MAX_TRY_MS } from "./fixed-limits.js";
 import { MeshRefusal, notAccepted, unavailable } from "./mesh-refusal.js";
 import type { Peers } from "./peers.js";
 import { type Attempts, retryCall } from "./retry.js";

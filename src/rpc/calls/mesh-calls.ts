@@ -28,13 +28,13 @@ import {
   MAX_READS_IN_FLIGHT,
   MAX_SCANS_IN_FLIGHT,
   WAIT_SLACK_MS,
-} from "./fixed-bounds.js";
+} from "./fixed-limits.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
 import { checkingVersions, requirementOf } from "./version-support.js";
 import { MeshRefusal, notAccepted, unavailable } from "./mesh-refusal.js";
 import { problemFrom } from "../transport/status.js";
 import type { Peers } from "./peers.js";
-import { present } from "./answers.js";
+import { present } from "./responses.js";
 import { batchSender, SubmissionBatcher, type SubmissionTracing } from "./submission-batcher.js";
 import type { RecentSubmissions } from "./recent-submissions.js";
 import { eachBy, type SubmitAll, type SubmitOutcome } from "./submission-outcome.js";

@@ -4,7 +4,7 @@ import type { Caller } from "../transport/caller-identity.js";
 import { ClientPool, type ClientPoolOptions } from "../transport/client-pool.js";
 import type { OwnLinks } from "../links/own-links.js";
 import { type ClusterListener, ClusterFollower } from "./cluster-follower.js";
-import { NODE_PING_MS } from "./fixed-bounds.js";
+import { NODE_PING_MS } from "./fixed-limits.js";
 import { LeaderTracker } from "./leader-tracker.js";
 import { MeshCalls, type MeshParts } from "./mesh-calls.js";
 import { type NodeDirectory, Peers } from "./peers.js";

@@ -1,7 +1,7 @@
 // What a call to the mesh ends with when it does not end with an answer: the Problem of the node, or
 // one of the gateway's own where no node gave any.
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
-import { DEFAULT_RETRY_AFTER_MS } from "./fixed-bounds.js";
+import { DEFAULT_RETRY_AFTER_MS } from "./fixed-limits.js";
 
 /** Thrown by every call to the mesh that was refused or found nobody to answer it. */
 export class MeshRefusal extends Error {

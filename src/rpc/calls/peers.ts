@@ -1,6 +1,6 @@
 // The addresses of the nodes that a caller knows: those that its directory has, and those that nodes have
 // named, kept while the directory cannot be read.
-import { AVOID_MS, MAX_PEERS } from "./fixed-bounds.js";
+import { AVOID_MS, MAX_PEERS } from "./fixed-limits.js";
 
 interface NodeAddress {
   readonly id: string;

@@ -3,7 +3,7 @@
 // log: of a mesh that was refounded after a disaster it says nothing, and would be waited for in vain.
 import type { SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import type { Submit } from "../../platform/tracing/send-spans.js";
-import { MAX_RECENT_SUBMISSIONS } from "./fixed-bounds.js";
+import { MAX_RECENT_SUBMISSIONS } from "./fixed-limits.js";
 import type { SubmitAll } from "./submission-outcome.js";
 
 export class RecentSubmissions {

@@ -7,7 +7,7 @@ import {
   isOfTheMoment,
   type RepeatEffect,
 } from "../transport/call-outcome.js";
-import { BACKOFF_MAX_MS, BACKOFF_MIN_MS } from "./fixed-bounds.js";
+import { BACKOFF_MAX_MS, BACKOFF_MIN_MS } from "./fixed-limits.js";
 
 /** What the earlier attempts of a call have found. */
 export interface Attempts {

@@ -10,7 +10,7 @@ import type { GivenUp, Submit } from "../../platform/tracing/send-spans.js";
 import { OPERATION_LIFETIME_MS } from "../transport/operation-id.js";
 import { stubOf } from "../transport/unary-client.js";
 import { Batcher, type BatcherOptions } from "./batcher.js";
-import { SUBMIT_TRY_MS } from "./fixed-bounds.js";
+import { SUBMIT_TRY_MS } from "./fixed-limits.js";
 import type { MeshCaller } from "./mesh-caller.js";
 import { unavailable } from "./mesh-refusal.js";
 import { mergeResults } from "./partial-batch.js";

@@ -5,9 +5,9 @@ import { isConnected, type PeerPool } from "../transport/client-pool.js";
 import { oldestIndexOf, problemOf } from "../transport/status.js";
 import { isAborted } from "../transport/is-aborted.js";
 import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
-import { messagesOf } from "./answers.js";
+import { messagesOf } from "./responses.js";
 import type { LeaderTracker } from "./leader-tracker.js";
-import { CONNECT_MS, WATCH_RETRY_MS } from "./fixed-bounds.js";
+import { CONNECT_MS, WATCH_RETRY_MS } from "./fixed-limits.js";
 import { MeshRefusal, unavailable } from "./mesh-refusal.js";
 import type { Peers } from "./peers.js";
 

@@ -13,7 +13,7 @@ import {
 import type { LinkTable } from "../links/link-table.js";
 import { reasonOf } from "../transport/call-outcome.js";
 import { ClientPool } from "../transport/client-pool.js";
-import { LINK_CALL_MS, LINK_CONNECT_MS, MAX_LINK_PEERS } from "../transport/fixed-bounds.js";
+import { LINK_CALL_MS, LINK_CONNECT_MS, MAX_LINK_PEERS } from "../transport/fixed-limits.js";
 import { mergedRules, type SpreadRule, wireActiveRule, wireRule } from "./link-rule-codec.js";
 import { type PeerStub, tryPeer } from "../transport/unary-client.js";
 

@@ -12,7 +12,7 @@ import {
   type StatusObject,
 } from "@grpc/grpc-js";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
-import { SLOWEST_BYTES_PER_MS } from "./fixed-bounds.js";
+import { SLOWEST_BYTES_PER_MS } from "./fixed-limits.js";
 import { statusOf } from "./status.js";
 
 const MAX_STREAM_BYTES = 1_000_000;

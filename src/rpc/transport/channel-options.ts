@@ -1,7 +1,7 @@
 // How whoever calls a node connects to it: other nodes, the gateway and the CLI.
 import type { ClientOptions } from "@grpc/grpc-js";
 
-import { MAX_MESSAGE_BYTES } from "./fixed-bounds.js";
+import { MAX_MESSAGE_BYTES } from "./fixed-limits.js";
 import { PING_TIMEOUT_MS, watchClientSessions } from "./keepalive.js";
 
 watchClientSessions();

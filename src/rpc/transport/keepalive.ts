@@ -3,7 +3,7 @@
 import type { Http2Session } from "node:http2";
 import type { Socket } from "node:net";
 import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
-import { FLOW_WINDOW_BYTES, SLOWEST_BYTES_PER_MS } from "./fixed-bounds.js";
+import { FLOW_WINDOW_BYTES, SLOWEST_BYTES_PER_MS } from "./fixed-limits.js";
 
 /** A client closes the connection if a ping is unanswered and nothing else arrives for this long. */
 const SILENCE_MS = 2_000;

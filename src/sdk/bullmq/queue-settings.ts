@@ -3,7 +3,7 @@ import type { JobsOptions } from "bullmq";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { type QueueControls, QueueLimits, type QueueRetention } from "../../gen/mesh/v1/queue.js";
 import type { TaskRetention } from "../../gen/mesh/v1/task.js";
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../../rpc/calls/responses.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { unsupported } from "./errors.js";
 import type { Session } from "./session.js";

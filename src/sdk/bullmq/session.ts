@@ -2,7 +2,7 @@
 import type { RequestOf, ResponseOf, UnaryName } from "../../contract/operations.js";
 import type { Queue } from "../../gen/mesh/v1/queue_service.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../../rpc/calls/responses.js";
 import { errorFrom, TaskmeshError } from "../../rpc/calls/client-errors.js";
 import { holdTo, type Rule } from "../../rpc/calls/option-rules.js";
 import type { WatchRequest, WatchStep } from "../../rpc/calls/task-watch.js";

@@ -33,7 +33,7 @@ import {
   UnavailableError,
 } from "../../rpc/calls/client-errors.js";
 import { Delivery } from "./delivery.js";
-import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-bounds.js";
+import { MAX_SUBMITTED_TOGETHER, PAGE_ITEMS } from "./fixed-limits.js";
 import { CALL_RULES, type CallOptions, type OpenCall, type OpenCalls } from "./open-calls.js";
 import {
   FLAG,
@@ -53,7 +53,7 @@ import { type Task, taskFrom } from "../../contract/task-types/task.js";
 import { TaskChanges, type WatchFilter } from "./task-changes.js";
 import { KeyOrder, type Turn } from "./key-order.js";
 import { requireSelectors, selectionOf, type TaskFilter } from "./task-filter.js";
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../../rpc/calls/responses.js";
 
 type NameOf<Types extends TaskTypes> = keyof Types & string;
 

@@ -6,7 +6,7 @@ import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import { Client, type ClientMiddleware, type Connection } from "./client.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
-import { DEFAULT_TIMEOUT_MS } from "./fixed-bounds.js";
+import { DEFAULT_TIMEOUT_MS } from "./fixed-limits.js";
 import { FoundNodes } from "./found-nodes.js";
 import { checkPlace, directoryOf, type MeshPlace } from "./mesh-place.js";
 import { type CallOptions, OpenCalls, retryTimeOf } from "./open-calls.js";

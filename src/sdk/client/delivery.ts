@@ -1,7 +1,7 @@
 // Tracks whether a submission has left the client, so that a timeout can say if it was accepted.
 import type { DeliveryStage, GivenUp } from "../../platform/tracing/send-spans.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
-import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-bounds.js";
+import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
 
 export class Delivery implements GivenUp {
   readonly #call: GivenUp;

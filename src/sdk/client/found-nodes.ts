@@ -1,6 +1,6 @@
 // Addresses of nodes that are looked up somewhere: at first, and again where no node that is known answers.
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
-import { LOOKUP_PAUSE_MS } from "./fixed-bounds.js";
+import { LOOKUP_PAUSE_MS } from "./fixed-limits.js";
 
 type NodeAddresses = ReturnType<NodeDirectory["records"]>;
 

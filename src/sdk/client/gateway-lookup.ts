@@ -2,7 +2,7 @@
 import { z } from "zod";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
-import { LOOKUP_MS } from "./fixed-bounds.js";
+import { LOOKUP_MS } from "./fixed-limits.js";
 import type { FindNodes } from "./found-nodes.js";
 
 /** What is read of `GET /cluster`. */

@@ -1,8 +1,8 @@
 // A client's calls in flight. Each finishes by its timeout, its caller's signal or close().
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import { errorFrom, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
-import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-bounds.js";
-import { LAST_TRY_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-bounds.js";
+import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
+import { LAST_TRY_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-limits.js";
 import { holdTo, type Rules } from "../../rpc/calls/option-rules.js";
 
 // The calls of a client that are under way: each ends by its time, by the signal of its caller, or where

@@ -5,7 +5,7 @@ import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { Queue as WireQueue } from "../../gen/mesh/v1/queue_service.js";
-import { PAGE_ITEMS } from "./fixed-bounds.js";
+import { PAGE_ITEMS } from "./fixed-limits.js";
 import type { CallOptions, OpenCalls } from "./open-calls.js";
 import {
   DURATION,
@@ -22,7 +22,7 @@ import {
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
 import { itemsOf } from "./pages.js";
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../../rpc/calls/responses.js";
 
 /** Queue settings. Omitted limits are unlimited, and the default weight is 1. */
 export interface QueueLimits {

@@ -5,7 +5,7 @@ import { redis as redisSection } from "../../platform/config/redis-schema.js";
 import { Registry } from "../../platform/discovery/registry.js";
 import { endpointOf, placeOf } from "../../platform/redis/endpoint.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
-import { LOOKUP_MS } from "./fixed-bounds.js";
+import { LOOKUP_MS } from "./fixed-limits.js";
 import type { FindNodes } from "./found-nodes.js";
 import { requireText } from "../../rpc/calls/option-rules.js";
 

@@ -1,6 +1,6 @@
 // Tasks that the mesh submits automatically, by a cron expression or an interval.
 import { newOperation } from "../../rpc/transport/operation-id.js";
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../../rpc/calls/responses.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { MisfirePolicy, type ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
@@ -8,7 +8,7 @@ import { SCHEDULE } from "../../contract/resources/schedule.js";
 import type { DataOf, TaskOptions, TaskTypes } from "../../contract/task-types/index.js";
 import { withDefaults } from "../../contract/task-types/define-tasks.js";
 import { TaskHandle } from "./task-handle.js";
-import { PAGE_ITEMS } from "./fixed-bounds.js";
+import { PAGE_ITEMS } from "./fixed-limits.js";
 import { CALL_RULES, type CallOptions, type OpenCalls } from "./open-calls.js";
 import {
   DURATION,

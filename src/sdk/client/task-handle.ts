@@ -5,7 +5,7 @@ import type { Task } from "../../gen/mesh/v1/task.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
 import { isEnd } from "../../contract/resources/task.js";
-import { AWAIT_MS, POLL_MS } from "./fixed-bounds.js";
+import { AWAIT_MS, POLL_MS } from "./fixed-limits.js";
 import type { CallOptions, OpenCall } from "./open-calls.js";
 
 // What a submission is answered with: the task's id, and a way to its result.

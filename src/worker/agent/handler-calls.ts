@@ -16,7 +16,7 @@ import type {
   SubmitTaskResponse,
 } from "../../gen/mesh/v1/task_service.js";
 import { attemptContext, formatTraceparent } from "../../platform/tracing/trace-context.js";
-import { present } from "../../rpc/calls/answers.js";
+import { present } from "../../rpc/calls/responses.js";
 import { Batcher, type Failed } from "../../rpc/calls/batcher.js";
 import { MeshRefusal } from "../../rpc/calls/mesh-refusal.js";
 import { ERROR, statusName } from "../../contract/resources/task.js";

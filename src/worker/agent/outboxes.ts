@@ -5,7 +5,7 @@ import type { TaskReport, TaskProgress, TaskLog } from "../../gen/mesh/v1/worker
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js";
 import { PROXY_LIMIT_HINT } from "../../rpc/transport/call-outcome.js";
-import { MAX_ATTACH_MESSAGE_BYTES } from "../../rpc/transport/fixed-bounds.js";
+import { MAX_ATTACH_MESSAGE_BYTES } from "../../rpc/transport/fixed-limits.js";
 import type { CannotOpen } from "../../security/encryption/seals.js";
 import { failure } from "../attempts/outcome.js";
 

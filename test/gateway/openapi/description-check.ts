@@ -19,7 +19,12 @@ export interface SeenResponse {
 }
 
 /** What is not as it is described; undefined where all is. */
-export function differenceFrom({ call, status, mediaType, text }: SeenResponse): string | undefined {
+export function differenceFrom({
+  call,
+  status,
+  mediaType,
+  text,
+}: SeenResponse): string | undefined {
   const described = describedCalls.get(call);
   if (described === undefined) return `${call} is not described: see src/gateway/routes`;
   if (mediaType === "application/problem+json") {

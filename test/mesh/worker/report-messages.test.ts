@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { MAX_ATTACH_MESSAGE_BYTES } from "../../../src/rpc/transport/fixed-bounds.js";
+import { MAX_ATTACH_MESSAGE_BYTES } from "../../../src/rpc/transport/fixed-limits.js";
 import { AttachRequest, type TaskReport } from "../../../src/gen/mesh/v1/worker_service.js";
 import { reportMessages } from "../../../src/worker/agent/outboxes.js";
 import { taskReport } from "../../support/queue-fixtures.js";

@@ -6,7 +6,7 @@ import { loadFileDescriptorSetFromBuffer } from "@grpc/proto-loader";
 import { describe, expect, test } from "vitest";
 
 import { HEALTH_SERVICES } from "../../../src/node/api/server/health-service.js";
-import { MAX_REFLECTION_REQUEST_BYTES } from "../../../src/rpc/transport/fixed-bounds.js";
+import { MAX_REFLECTION_REQUEST_BYTES } from "../../../src/rpc/transport/fixed-limits.js";
 import { ServerReflectionClient as AlphaClient } from "../../../src/gen/grpc/reflection/v1alpha/reflection.js";
 import {
   ServerReflectionClient,

@@ -14,7 +14,7 @@ import {
   HealthClient,
 } from "../../../src/gen/grpc/health/v1/health.js";
 import { call, failureOf, startNode, submit, afterTest, type TestNode } from "./support.js";
-import { FLOW_WINDOW_BYTES } from "../../../src/rpc/transport/fixed-bounds.js";
+import { FLOW_WINDOW_BYTES } from "../../../src/rpc/transport/fixed-limits.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const run = promisify(execFile);

@@ -1,7 +1,7 @@
 import { type ClientDuplexStream, credentials, type ServiceError, status } from "@grpc/grpc-js";
 import { describe, expect, test, vi } from "vitest";
 
-import { MAX_ATTACH_MESSAGE_BYTES } from "../../../src/rpc/transport/fixed-bounds.js";
+import { MAX_ATTACH_MESSAGE_BYTES } from "../../../src/rpc/transport/fixed-limits.js";
 import {
   createRaftService,
   type RaftServiceOptions,

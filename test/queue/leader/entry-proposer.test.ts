@@ -8,7 +8,7 @@ import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import { EndOfTurn } from "../../../src/queue/leader/end-of-turn.js";
 import { EntryProposer } from "../../../src/queue/leader/entry-proposer.js";
-import { SpeculativeState } from "../../../src/queue/leader/foresight.js";
+import { SpeculativeState } from "../../../src/queue/leader/speculative-state.js";
 import { OperationTable } from "../../../src/queue/state/operation-table.js";
 import { PendingSet } from "../../../src/queue/pending/pending-set.js";
 import { PromotionClock } from "../../../src/queue/leader/promotion-clock.js";

@@ -1,6 +1,6 @@
 // Which node reads go to.
 import { afterEach, beforeEach, describe, expect, it, vi } from "vitest";
-import { AVOID_MS } from "../../../src/rpc/calls/fixed-bounds.js";
+import { AVOID_MS } from "../../../src/rpc/calls/fixed-limits.js";
 import { Peers } from "../../../src/rpc/calls/peers.js";
 
 const members = ["a", "b"].map((id) => ({ id, address: `${id}:1` }));

@@ -12,7 +12,7 @@ import {
   task,
 } from "../../../src/sdk/client/index.js";
 import { MAX_CALLS_IN_FLIGHT } from "../../../src/rpc/calls/batcher.js";
-import { MAX_OPEN_CALLS, MAX_SUBMITTED_TOGETHER } from "../../../src/sdk/client/fixed-bounds.js";
+import { MAX_OPEN_CALLS, MAX_SUBMITTED_TOGETHER } from "../../../src/sdk/client/fixed-limits.js";
 import type { Task } from "../../../src/gen/mesh/v1/task.js";
 import { SubmitTasksRequest } from "../../../src/gen/mesh/v1/task_service.js";
 import { FakeNode } from "../../gateway/fake-node.js";

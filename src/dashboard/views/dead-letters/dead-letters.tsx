@@ -12,7 +12,7 @@ import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
 import { useInSight } from "../../pieces/in-sight.js";
 import { type Column, Table } from "../../pieces/table.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import "./dead-letters.css";

@@ -3,7 +3,7 @@ import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
 import { confirmed, doAndTell } from "../../pieces/confirm.js";
 import { formatNumber } from "../../pieces/figure.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 import { call } from "../../state/calls.js";
 
 /** As many as one answer of the gateway has. */

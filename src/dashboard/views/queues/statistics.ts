@@ -1,7 +1,7 @@
 // How tasks fared over the last hour, as `GET /statistics` tells it (docs/reference/http-api.md).
 import type { SeriesJson, StatisticsJson } from "../../../contract/resources/statistics.js";
 import type { Moment } from "../../state/history.js";
-import { type ResponseOptions, useResponse } from "../../state/answers.js";
+import { type ResponseOptions, useResponse } from "../../state/responses.js";
 
 /** One value for each step, the oldest first; null where nothing is known. */
 export type Values = readonly (number | null)[];

@@ -4,7 +4,7 @@ import type { JSX } from "preact";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
 import { call, reasonOf } from "../../state/calls.js";
 import { tell } from "../../pieces/confirm.js";
-import { askAgain } from "../../state/answers.js";
+import { askAgain } from "../../state/responses.js";
 import { Occurrences } from "./occurrences.js";
 import { putSchedule, type Template, withoutNulls } from "./schedule.js";
 import {

@@ -8,7 +8,7 @@ import { curl, Empty } from "../../pieces/empty.js";
 import { Figure, formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { type Column, Table } from "../../pieces/table.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { OneSchedule } from "./one-schedule.js";

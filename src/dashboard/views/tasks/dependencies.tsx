@@ -3,7 +3,7 @@ import { useSignal } from "@preact/signals";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { Copyable } from "../../pieces/copyable.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { Part } from "./part.js";
 

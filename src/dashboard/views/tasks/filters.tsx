@@ -7,7 +7,7 @@ import type { TaskFilter } from "../../state/calls.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { useTypedText } from "../../pieces/typed-text.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 import { setParams, currentRoute } from "../../state/route.js";
 import { endMs } from "../../state/store.js";
 import { externalWorkersOf, processOf } from "../workers/external.js";

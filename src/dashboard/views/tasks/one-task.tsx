@@ -9,7 +9,7 @@ import { Copyable } from "../../pieces/copyable.js";
 import { Empty } from "../../pieces/empty.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { Attempts } from "./attempts.js";

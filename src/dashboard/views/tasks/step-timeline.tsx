@@ -7,7 +7,7 @@ import type { TaskJson } from "../../../contract/resources/task.js";
 import { formatClock, formatSpan } from "../../pieces/age.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { StateMark, toneOf } from "../../pieces/state-mark.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 import { JsonText, Part } from "./part.js";
 

@@ -4,7 +4,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import { tell } from "../../pieces/confirm.js";
-import { askAgain } from "../../state/answers.js";
+import { askAgain } from "../../state/responses.js";
 import { call, reasonOf } from "../../state/calls.js";
 import { durationOf, fieldText, jsonOf } from "../form-fields.js";
 

@@ -10,7 +10,7 @@ import { curl, Empty } from "../../pieces/empty.js";
 import { formatNumber } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { Table, type Column } from "../../pieces/table.js";
-import { keepResponse, useResponse } from "../../state/answers.js";
+import { keepResponse, useResponse } from "../../state/responses.js";
 import { call, type TaskFilter } from "../../state/calls.js";
 import { useKeys } from "../../state/keys.js";
 import { goTo, hrefOf, setParams } from "../../state/route.js";

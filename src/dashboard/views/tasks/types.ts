@@ -1,6 +1,6 @@
 // The types of task that some living node handles.
 import type { WorkersJson } from "../../../contract/resources/cluster.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 
 /** They change when a node joins or leaves. */
 const SELDOM = { pauseMs: 5_000 };

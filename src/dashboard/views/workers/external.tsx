@@ -4,7 +4,7 @@ import type { Frame, FrameWorker } from "../../../contract/resources/overview.js
 import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 
 const BY_NAME = new Intl.Collator("en", { numeric: true });

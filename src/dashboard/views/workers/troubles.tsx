@@ -2,7 +2,7 @@
 import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
 import { formatSpan } from "../../pieces/age.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 
 /** Shows all affected workers, or `only` one. Renders nothing if they are healthy. */
 export function Troubles({ only }: { readonly only?: string }) {

@@ -5,7 +5,7 @@ import { Copyable } from "../../pieces/copyable.js";
 import { Fact, Facts } from "../../pieces/facts.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
 
 export function Worker({ node }: { readonly node: FrameNode }) {

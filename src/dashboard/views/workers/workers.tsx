@@ -10,7 +10,7 @@ import { Empty } from "../../pieces/empty.js";
 import { Figure } from "../../pieces/figure.js";
 import { StateMark } from "../../pieces/state-mark.js";
 import { type Column, Table } from "../../pieces/table.js";
-import { useResponse } from "../../state/answers.js";
+import { useResponse } from "../../state/responses.js";
 import { call } from "../../state/calls.js";
 import { currentRoute, goTo } from "../../state/route.js";
 import { canDo } from "../../state/session.js";

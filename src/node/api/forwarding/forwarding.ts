@@ -18,7 +18,7 @@ import {
   MAX_FORWARD_HOPS,
   MAX_LEADER_CALLS,
   MAX_RESENDS,
-} from "../../../rpc/transport/fixed-bounds.js";
+} from "../../../rpc/transport/fixed-limits.js";
 import { queueErrorFrom } from "../../../rpc/transport/status.js";
 import type { LeadershipView } from "../handlers.js";
 import { type CallContext, timeLeftMs } from "../server/unary-call.js";

@@ -12,7 +12,7 @@ import {
   isConnected,
   type PeerClients,
 } from "../../../rpc/transport/client-pool.js";
-import { MAX_FORWARD_HOPS } from "../../../rpc/transport/fixed-bounds.js";
+import { MAX_FORWARD_HOPS } from "../../../rpc/transport/fixed-limits.js";
 import { type Answer, callUnary, type PeerStub } from "../../../rpc/transport/unary-client.js";
 import { type CallContext, timeLeftMs } from "../server/unary-call.js";
 import type { LeadershipView, Leadership } from "../handlers.js";

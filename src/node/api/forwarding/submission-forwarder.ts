@@ -12,7 +12,7 @@ import type {
 } from "../../../gen/mesh/v1/task_service.js";
 import { MeshRefusal } from "../../../rpc/calls/mesh-refusal.js";
 import { Batcher } from "../../../rpc/calls/batcher.js";
-import { MAX_SUBMIT_ITEMS } from "../../../rpc/transport/fixed-bounds.js";
+import { MAX_SUBMIT_ITEMS } from "../../../rpc/transport/fixed-limits.js";
 import { OPERATION_LIFETIME_MS } from "../../../rpc/transport/operation-id.js";
 import { queueErrorFrom } from "../../../rpc/transport/status.js";
 import { taskIds } from "../../../rpc/transport/task-ids.js";

@@ -7,7 +7,7 @@ import {
 } from "../../../gen/grpc/reflection/v1/reflection.js";
 import { boundedRequests } from "./readable-requests.js";
 import type { EdgeLog } from "../../../rpc/transport/status.js";
-import { MAX_REFLECTION_REQUEST_BYTES } from "../../../rpc/transport/fixed-bounds.js";
+import { MAX_REFLECTION_REQUEST_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import { answeringHandler } from "./stream-call.js";
 import type { ServedService } from "../../../rpc/transport/caller-identity.js";
 
@@ -22,6 +22,6 @@ export function createReflectionServices(log: EdgeLog): readonly ServedService[]
 
 async function answer(request: ServerReflectionRequest): Promise<ServerReflectionResponse> {
   // Loaded by the first question: most nodes are never asked, and the descriptors take megabytes.
-  const { reflectionResponse } = await import("./reflection-answers.js");
+  const { reflectionResponse } = await import("./reflection-responses.js");
   return reflectionResponse(request);
 }

@@ -15,7 +15,7 @@ import {
   DEFAULT_SHUTDOWN_GRACE_MS,
   FLOW_WINDOW_BYTES,
   MAX_MESSAGE_BYTES,
-} from "../../../rpc/transport/fixed-bounds.js";
+} from "../../../rpc/transport/fixed-limits.js";
 import { acknowledgeUploads, PING_TIMEOUT_MS } from "../../../rpc/transport/keepalive.js";
 import type { CertificateWatch } from "../../../security/tls/certificate-watch.js";
 import { NodeServerCredentials } from "../../../security/tls/grpc-credentials.js";

@@ -10,7 +10,7 @@ import {
 
 import { QueueError } from "../../../contract/errors.js";
 import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
-import { WATCH_STALL_MS } from "../../../rpc/transport/fixed-bounds.js";
+import { WATCH_STALL_MS } from "../../../rpc/transport/fixed-limits.js";
 import { contextOf } from "./unary-call.js";
 
 /** Serves what `source` yields; errors are mapped by `statusFrom`. */

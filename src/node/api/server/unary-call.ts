@@ -2,7 +2,7 @@
 // an AbortSignal, what is thrown becomes a status, and a call is answered at most once.
 import type { handleUnaryCall, Metadata, ServerUnaryCall } from "@grpc/grpc-js";
 
-import { DEFAULT_CALL_TIMEOUT_MS } from "../../../rpc/transport/fixed-bounds.js";
+import { DEFAULT_CALL_TIMEOUT_MS } from "../../../rpc/transport/fixed-limits.js";
 import { type EdgeLog, statusFrom } from "../../../rpc/transport/status.js";
 
 /** One for all calls: a reason of its own would have its stack traced at the end of each. */

@@ -29,7 +29,7 @@ import {
   type WorkResponse,
 } from "../../../gen/mesh/v1/external_worker_service.js";
 import type { ServedService } from "../../../rpc/transport/caller-identity.js";
-import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-bounds.js";
+import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { EdgeLog } from "../../../rpc/transport/status.js";
 import type { Reach } from "../../../security/access/grants.js";
 import { reachIn } from "../server/caller-reach.js";

@@ -14,7 +14,7 @@ import { requireCertifiedName } from "../server/call-gate.js";
 import { reachIn } from "../server/caller-reach.js";
 import type { PeerClients } from "../../../rpc/transport/client-pool.js";
 import type { EdgeLog } from "../../../rpc/transport/status.js";
-import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-bounds.js";
+import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import { TwoWayStream } from "../server/two-way-stream.js";
 import { unaryHandler } from "../server/unary-call.js";
 import { callUnary } from "../../../rpc/transport/unary-client.js";

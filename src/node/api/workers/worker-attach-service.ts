@@ -18,7 +18,7 @@ import { QueueError } from "../../../contract/errors.js";
 import { boundedRequests } from "../server/readable-requests.js";
 import { requireCertifiedName } from "../server/call-gate.js";
 import type { EdgeLog } from "../../../rpc/transport/status.js";
-import { MAX_ATTACH_MESSAGE_BYTES } from "../../../rpc/transport/fixed-bounds.js";
+import { MAX_ATTACH_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { LeadershipView } from "../handlers.js";
 import { TwoWayStream } from "../server/two-way-stream.js";
 import type { ServedService } from "../../../rpc/transport/caller-identity.js";

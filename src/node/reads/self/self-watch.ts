@@ -14,7 +14,7 @@ import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import type { RaftNode, RaftStatus, Role } from "../../../raft/index.js";
 import { wireActiveRule } from "../../../rpc/links/link-rule-codec.js";
 import type { PeerLinks } from "../../transport/peer-links.js";
-import type { NodeEventLog } from "./chronicle.js";
+import type { NodeEventLog } from "./node-event-log.js";
 
 /** How often is looked for news. */
 const LOOK_MS = 250;

@@ -13,7 +13,7 @@ import { reasonOf, TLS_HINT } from "../../../rpc/transport/call-outcome.js";
 import { NODE_CHANNEL_OPTIONS } from "../../../rpc/transport/channel-options.js";
 import type { FromWorker, ToWorker } from "../../../contract/worker-protocol.js";
 import { problemOf } from "../../../rpc/transport/status.js";
-import { MAX_PEERS } from "../../../rpc/calls/fixed-bounds.js";
+import { MAX_PEERS } from "../../../rpc/calls/fixed-limits.js";
 import type { NodeDirectory } from "../../../rpc/calls/peers.js";
 import {
   type ExternalWorkerHello,

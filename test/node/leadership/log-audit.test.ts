@@ -3,7 +3,7 @@ import { Readable } from "node:stream";
 import { expect, test } from "vitest";
 import { type Command, CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../../src/gen/mesh/v1/task.js";
-import { LogAudit } from "../../../src/node/leader/log-audit.js";
+import { LogAudit } from "../../../src/node/leadership/log-audit.js";
 import { IDEMPOTENCY_WINDOW_MS } from "../../../src/queue/state/definition-rules.js";
 import {
   currentContent,

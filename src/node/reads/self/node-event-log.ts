@@ -101,7 +101,10 @@ export function noteRaft(
     }
     case "campaign": {
       const { isTakeover: takeover, supporters } = happening;
-      nodeEventLog.note(term, { $case: "campaign", value: { takeover, supporters: [...supporters] } });
+      nodeEventLog.note(term, {
+        $case: "campaign",
+        value: { takeover, supporters: [...supporters] },
+      });
       return;
     }
     case "vote": {

@@ -1,6 +1,6 @@
 import { pino } from "pino";
 import { expect, test, vi } from "vitest";
-import { VersionKeeper } from "../../../src/node/leader/version-keeper.js";
+import { VersionKeeper } from "../../../src/node/leadership/version-keeper.js";
 import { SPOKEN_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { emptyMembership, nodeId } from "../../../src/raft/index.js";
 

@@ -1,6 +1,6 @@
 // A new leader that lacks what Redis reflects ends; one that was deposed, or has compacted its log, does not.
 import { expect, test } from "vitest";
-import { type LogRolledBack, wary } from "../../../src/node/leader/rolled-back-log.js";
+import { type LogRolledBack, wary } from "../../../src/node/leadership/rolled-back-log.js";
 import type { RedisPosition } from "../../../src/queue/redis/apply/applied-value.js";
 
 /** The log has entries 5 to 9 of term 2, and was compacted before. */

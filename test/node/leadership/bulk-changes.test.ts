@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { ChangeTasksRequest, TaskAction } from "../../../src/gen/mesh/v1/task_selection.js";
 import { changeDeadLetters } from "../../../src/node/api/dead-letters.js";
-import { BulkChanges, type BulkChangesOptions } from "../../../src/node/leader/bulk-changes.js";
+import { BulkChanges, type BulkChangesOptions } from "../../../src/node/leadership/bulk-changes.js";
 import { encodeCursor } from "../../../src/queue/redis/search/task-list.js";
 import { requirementOf } from "../../../src/rpc/calls/version-support.js";
 

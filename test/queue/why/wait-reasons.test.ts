@@ -4,7 +4,7 @@ import { AttemptOutcome, Task, TaskStatus } from "../../../src/gen/mesh/v1/task.
 import { LeastLoadedPolicy } from "../../../src/queue/balancing/policies.js";
 import { QueueGates } from "../../../src/queue/controls/queue-gates.js";
 import type { SyncState } from "../../../src/queue/leader/redis-sync.js";
-import { WaitReasons, type Standing } from "../../../src/queue/why/hold-ups.js";
+import { WaitReasons, type Standing } from "../../../src/queue/why/wait-reasons.js";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
 import { NOW_MS, workerHello } from "../../support/queue-fixtures.js";
 

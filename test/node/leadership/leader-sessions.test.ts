@@ -1,7 +1,7 @@
 // The leader's sessions with the workers: only the newest of a node counts, and only a leader grants.
 import { describe, expect, test } from "vitest";
 import type { WorkerSession } from "../../../src/node/api/workers/worker-attach-service.js";
-import { LeaderSessions } from "../../../src/node/leader/leader-sessions.js";
+import { LeaderSessions } from "../../../src/node/leadership/leader-sessions.js";
 import type { QueueLeader } from "../../../src/queue/leader/leader.js";
 import { taskReport, turns, workerHello } from "../../support/queue-fixtures.js";
 

@@ -8,7 +8,10 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { ClientPool } from "../../../src/rpc/transport/client-pool.js";
 import type { FormOptions } from "../../../src/platform/discovery/registry.js";
 import { RegistryKeys } from "../../../src/platform/discovery/keys.js";
-import { belongToMesh, type BootstrapOptions } from "../../../src/node/membership/founding.js";
+import {
+  belongToMesh,
+  type BootstrapOptions,
+} from "../../../src/node/membership/cluster-bootstrap.js";
 import {
   logIndex,
   nodeId,

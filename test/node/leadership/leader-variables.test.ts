@@ -3,7 +3,7 @@ import { Metadata } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
 import type { WriteVariablesCommand } from "../../../src/gen/mesh/v1/command.js";
 import { VariableOutcome, type VariableSelector } from "../../../src/gen/mesh/v1/variable.js";
-import { variableHandlers } from "../../../src/node/leader/leader-variables.js";
+import { variableHandlers } from "../../../src/node/leadership/leader-variables.js";
 import { VariableWriter } from "../../../src/queue/leader/variable-writer.js";
 import { RedisUnavailable } from "../../../src/queue/redis/errors.js";
 import { checkingVersions } from "../../../src/rpc/calls/version-support.js";

@@ -2,7 +2,7 @@
 // it is known.
 import { REDIS_PEER } from "../../rpc/links/link-rule.js";
 import { wireRule } from "../../rpc/links/link-rule-codec.js";
-import { type NodeEventLog, memberChanges } from "../reads/self/chronicle.js";
+import { type NodeEventLog, memberChanges } from "../reads/self/node-event-log.js";
 import { ownStanding, SelfWatch, TotalsOfTasks } from "../reads/self/self-watch.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { Consensus } from "./node-consensus.js";
@@ -57,7 +57,11 @@ function noteMembers(nodeEventLog: NodeEventLog, { raft }: Consensus): void {
 }
 
 /** Each rule is told once, by the node that it begins at; for Redis, which cannot, by the other end. */
-function noteLinks(nodeEventLog: NodeEventLog, { id, links }: NodeParts, { raft }: Consensus): void {
+function noteLinks(
+  nodeEventLog: NodeEventLog,
+  { id, links }: NodeParts,
+  { raft }: Consensus,
+): void {
   links?.table.onRule((rule) => {
     const isOurs = rule.from === id || (rule.from === REDIS_PEER && rule.to === id);
     if (!isOurs) return;

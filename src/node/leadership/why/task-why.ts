@@ -20,7 +20,7 @@ import { definitionOf } from "../../../queue/redis/records/run-state.js";
 import { submissionIndex } from "../../../queue/state/committed-entry.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
 import { isEnd } from "../../../queue/task/attempt-ending.js";
-import type { Standing } from "../../../queue/why/hold-ups.js";
+import type { Standing } from "../../../queue/why/wait-reasons.js";
 import { reason } from "../../../queue/why/reason.js";
 import type { RaftNode } from "../../../raft/index.js";
 import { deathReason, type DeathReason } from "../../../contract/resources/task.js";

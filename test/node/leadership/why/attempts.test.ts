@@ -1,8 +1,8 @@
 // Why an attempt ran where it did and ended there, told from the history, the log and the leader.
 import { describe, expect, test } from "vitest";
 import { AttemptOutcome, Task, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
-import { attemptsWhy, type AttemptSources } from "../../../../src/node/leader/why/attempts.js";
-import { stateReasons } from "../../../../src/node/leader/why/task-why.js";
+import { attemptsWhy, type AttemptSources } from "../../../../src/node/leadership/why/attempts.js";
+import { stateReasons } from "../../../../src/node/leadership/why/task-why.js";
 import { PROCESS_EXITED } from "../../../../src/queue/task/attempt-ending.js";
 import {
   DISCONNECTED,
