@@ -43,10 +43,19 @@ const { stdout, status } = spawnSync(process.execPath, [plugin], {
 });
 if (status !== 0) process.exit(status ?? 1);
 const response = fromBinary(CodeGeneratorResponseSchema, stdout);
+const unmatched = new Set(REWRITES.map(([pattern]) => pattern));
 for (const file of response.file) {
   const wire = `${"../".repeat(file.name.split("/").length)}wire`;
   for (const [pattern, replacement] of REWRITES) {
-    file.content = file.content.replace(pattern, replacement.replaceAll(WIRE, wire));
+    const rewritten = file.content.replace(pattern, replacement.replaceAll(WIRE, wire));
+    if (rewritten !== file.content) unmatched.delete(pattern);
+    file.content = rewritten;
   }
+}
+if (unmatched.size > 0) {
+  console.error(
+    `ts-proto's output has changed; update these rewrites: ${[...unmatched].join(", ")}`,
+  );
+  process.exit(1);
 }
 process.stdout.write(toBinary(CodeGeneratorResponseSchema, response));
