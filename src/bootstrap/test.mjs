@@ -60,9 +60,11 @@ const scratch = mkdtempSync(join(tmpdir(), "taskmesh-test-"));
 try {
   await setup();
   const redisServer = await provideRedis();
-  await runChecks([...CHECKS, ...(await releaseChecks())]);
-  await runTests(process.argv.slice(2), redisServer);
-  await reportLongTests();
+  const args = process.argv.slice(2);
+  const isFullRun = args.length === 0;
+  if (isFullRun) await runChecks([...CHECKS, ...(await releaseChecks())]);
+  await runTests(args, redisServer);
+  if (isFullRun) await reportLongTests();
 } catch (error) {
   figures.failed += 1;
   printSetupError(error);
