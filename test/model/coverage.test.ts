@@ -4,6 +4,8 @@ import { OPERATIONS } from "../../src/contract/operations.js";
 
 /** The gateway or the worker calls these for an operation that the model does name. */
 const INDIRECT = ["streamSubmissions", "recordSteps", "streamSteps", "countTasks", "watchTasks"];
+/** These are outside the model, and only their own tests cover them. */
+const UNMODELED = ["readVariables", "writeVariables", "appendTaskLog"];
 /** These neither read nor change a task, queue or schedule. */
 const UNRELATED = `getStatistics getMetrics listMetricsTargets watchCluster watchNode watchOverview
   getHealth getLiveness getReadiness listLinks setLink healLinks controlNode healAll
@@ -15,5 +17,5 @@ test("the model's commands call every operation of the contract", () => {
     .join();
   const missing = Object.keys(OPERATIONS).filter((name) => !source.includes(`"${name}"`));
 
-  expect(missing.toSorted()).toEqual([...INDIRECT, ...UNRELATED].toSorted());
+  expect(missing.toSorted()).toEqual([...INDIRECT, ...UNMODELED, ...UNRELATED].toSorted());
 });
