@@ -3,6 +3,8 @@ clean: true
 plugins:
   - local: ["node", "proto/protoc-gen-messages.mjs"]
     out: src/gen
+    # The plugin checks that each of its rewrites matches in some file.
+    strategy: all
     opt:
       - outputServices=grpc-js
       - esModuleInterop=true
