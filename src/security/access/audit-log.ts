@@ -1,6 +1,6 @@
 // Who has changed what: a file of JSON lines of its own, one for each call that changes something or was refused to.
 // It has a bound: a full file makes way for the next one, and the oldest goes.
-import { closeSync, mkdirSync, openSync, renameSync, statSync } from "node:fs";
+import { closeSync, mkdirSync, openSync, renameSync, rmSync, statSync } from "node:fs";
 import path from "node:path";
 import { type Logger, pino, stdTimeFunctions } from "pino";
 import { AccessError } from "./secret-files.js";
@@ -93,10 +93,11 @@ export class AuditLog {
 
   #write(line: string): void {
     const { maxBytes } = this.#options;
-    this.#sizeBytes += line.length;
+    const lineBytes = Buffer.byteLength(line);
+    this.#sizeBytes += lineBytes;
     if (this.#sizeBytes > maxBytes && !this.#isOpening) {
       this.#rotate();
-      this.#sizeBytes = line.length;
+      this.#sizeBytes = lineBytes;
     }
     this.#destination.write(line);
   }
@@ -108,6 +109,7 @@ export class AuditLog {
         const newer = at === 1 ? this.#file : `${this.#file}.${at - 1}`;
         if (statSync(newer, { throwIfNoEntry: false })) renameSync(newer, `${this.#file}.${at}`);
       }
+      if (this.#options.files === 1) rmSync(this.#file, { force: true });
       this.#isOpening = true;
       this.#destination.reopen(this.#file);
     } catch (error) {
