@@ -5,7 +5,7 @@ import { meshStories } from "../support/mesh-stories.js";
 const story = meshStories({ nodes: 3 });
 
 describe("a leader that is killed", () => {
-  story("is replaced, its tasks with it; restarted it follows", async (mesh) => {
+  story("is replaced, loses its tasks, and restarts as a follower", async (mesh) => {
     const old = await mesh.leader();
     const held = await mesh.submitMany(12, { type: "hold", data: { ms: 700 } });
     const load = mesh.load();
@@ -22,7 +22,7 @@ describe("a leader that is killed", () => {
 });
 
 describe("a Redis that is gone", () => {
-  story("is waited for, and is back with everything", async (mesh) => {
+  story("is waited for, and returns with all its data", async (mesh) => {
     const load = mesh.load({ type: "hold", data: { ms: 20 } });
     await mesh.workGoesOn(5);
 
@@ -34,7 +34,7 @@ describe("a Redis that is gone", () => {
     await load.stop();
   });
 
-  story("and has lost everything is brought back from the log", async (mesh) => {
+  story("and has lost its data is rebuilt from the log", async (mesh) => {
     const load = mesh.load({ type: "hold", data: { ms: 20 } });
     await mesh.workGoesOn(20);
 

@@ -338,8 +338,8 @@ def test_an_endless_background_task_does_not_keep_the_slot(is_timer: bool) -> No
 def test_a_timer_in_a_thread_keeps_its_win_over_a_step_that_finished_before_the_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("taskmesh.replay.THREAD_PATIENCE_SECONDS", 0)
-    monkeypatch.setattr("taskmesh.call_record.PATIENCE_SECONDS", 0)
+    monkeypatch.setattr("taskmesh.replay.THREAD_WAIT_LIMIT_SECONDS", 0)
+    monkeypatch.setattr("taskmesh.call_record.WAIT_LIMIT_SECONDS", 0)
     monkeypatch.setattr("taskmesh.steps.elapsed_ms", lambda _: 3_600_000)
     timed_out, ship = threading.Event(), Mock(return_value=None)
 
@@ -391,7 +391,7 @@ def test_a_retry_does_not_depend_on_sibling_threads(
     has_fallback: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("taskmesh.suspender.GRACE_SECONDS", 0.05 if has_fallback else 60)
-    monkeypatch.setattr("taskmesh.replay.THREAD_PATIENCE_SECONDS", 0)
+    monkeypatch.setattr("taskmesh.replay.THREAD_WAIT_LIMIT_SECONDS", 0)
     charge, has_failed = Mock(side_effect=[OSError(), "paid"]), threading.Event()
 
     def handler() -> None:

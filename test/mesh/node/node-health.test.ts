@@ -72,7 +72,7 @@ function watch(mesh: TestMesh, id: string, service: string): ServingStatus[] {
 }
 
 describe("a client that watches the health of a node", () => {
-  story("hears when it loses its leader and finds it again, while Raft goes on", async (mesh) => {
+  story("reports the loss and the return of its leader, while Raft continues", async (mesh) => {
     const follower = await mesh.follower();
     const tasks = watch(mesh, follower, "mesh.v1.TaskService");
     const whole = watch(mesh, follower, "");
@@ -91,7 +91,7 @@ describe("a client that watches the health of a node", () => {
     expect([raft, cluster]).toEqual([[SERVING], [SERVING]]);
   });
 
-  story("hears at which node workers are served when leadership moves", async (mesh) => {
+  story("reports which node serves workers when leadership moves", async (mesh) => {
     const old = await mesh.leader();
     const [next = ""] = await mesh.followers();
     const atOld = watch(mesh, old, "mesh.v1.WorkerService");
@@ -108,7 +108,7 @@ describe("a client that watches the health of a node", () => {
     ]);
   });
 
-  story("hears that a node which is to leave takes no more clients", async (mesh) => {
+  story("reports that a leaving node accepts no more clients", async (mesh) => {
     const follower = await mesh.follower();
     const tasks = watch(mesh, follower, "mesh.v1.TaskService");
     const raft = watch(mesh, follower, "raft.v1.RaftService");

@@ -17,7 +17,7 @@ function inTransition(mesh: TestMesh, leader: string): boolean {
 describe("every node", () => {
   const story = meshStories({ nodes: 3 });
 
-  story("is restarted in turn under load: nothing is refused", async (mesh) => {
+  story("is restarted in turn under load without rejecting a call", async (mesh) => {
     const load = mesh.load({ type: "hold", data: { ms: 30 } });
     await mesh.workGoesOn(20);
 
@@ -37,7 +37,7 @@ describe("every node", () => {
 describe("the leader is cut off while the members change", () => {
   const story = meshStories({ nodes: 5, membership: { voters: 3 } });
 
-  story("and the rest brings the change to its end", async (mesh) => {
+  story("and the remaining nodes complete the change", async (mesh) => {
     const leader = await mesh.leader();
     const { members } = await mesh.http.cluster();
     const voters = members.filter(({ voter }) => voter).map(({ id }) => id);

@@ -6,7 +6,7 @@ import { waitFor } from "../../support/wait-for.js";
 const story = meshStories({ nodes: 4, membership: { voters: 5 } });
 
 describe("two halves of four nodes", () => {
-  story("acknowledge nothing, and go on as one when they meet again", async (mesh) => {
+  story("acknowledge nothing, and continue together once they reconnect", async (mesh) => {
     const load = mesh.load();
     await mesh.workGoesOn(5);
 

@@ -9,26 +9,23 @@ const PATIENT = { electionTicks: 150 };
 const story = meshStories({ nodes: 3, raft: PATIENT });
 
 describe("a link that is cut one way", () => {
-  story(
-    "from a follower to the leader takes the follower's tasks away, and no more",
-    async (mesh) => {
-      const leader = await mesh.leader();
-      const follower = await mesh.follower();
-      const term = mesh.termOf(leader);
-      const load = mesh.load({ type: "hold", data: { ms: 50 } });
+  story("from a follower to the leader only reassigns the follower's tasks", async (mesh) => {
+    const leader = await mesh.leader();
+    const follower = await mesh.follower();
+    const term = mesh.termOf(leader);
+    const load = mesh.load({ type: "hold", data: { ms: 50 } });
 
-      mesh.faults.cutOneWay(follower, leader);
-      await mesh.countsAsLost(follower);
-      await mesh.workGoesOn(20);
+    mesh.faults.cutOneWay(follower, leader);
+    await mesh.countsAsLost(follower);
+    await mesh.workGoesOn(20);
 
-      expect([mesh.leaderNow(), mesh.termOf(leader)]).toEqual([leader, term]);
-      await load.stop();
-    },
-  );
+    expect([mesh.leaderNow(), mesh.termOf(leader)]).toEqual([leader, term]);
+    await load.stop();
+  });
 });
 
 describe("a leader that is cut off from Redis alone", () => {
-  story("goes on leading; Redis is brought up to date when it is back", async (mesh) => {
+  story("remains leader, and updates Redis once it is reachable", async (mesh) => {
     const leader = await mesh.leader();
     const term = mesh.termOf(leader);
 
@@ -46,7 +43,7 @@ describe("a leader that is cut off from Redis alone", () => {
 });
 
 describe("a follower that is cut off from all but Redis", () => {
-  story("takes no more work, and disturbs nobody when it is back", async (mesh) => {
+  story("gets no more tasks, and causes no election when it returns", async (mesh) => {
     const leader = await mesh.leader();
     const follower = await mesh.follower();
     const term = mesh.termOf(leader);
@@ -74,7 +71,7 @@ describe("a follower that is cut off from all but Redis", () => {
 describe("two groups that see each other through one node alone", () => {
   const ofFive = meshStories({ nodes: 5, membership: { voters: 5 }, raft: PATIENT });
   ofFive(
-    "keep the leader that they have: nobody who does not hear it can unseat it",
+    "keep their leader, because a node that cannot reach it cannot depose it",
     async (mesh) => {
       const leader = await mesh.leader();
       const term = mesh.termOf(leader);

@@ -6,7 +6,7 @@ import { waitFor } from "../../support/wait-for.js";
 const story = meshStories({ nodes: 5, membership: { voters: 5 } });
 
 describe("a leader in the minority", () => {
-  story("gives way to one of the majority, and its tasks go there", async (mesh) => {
+  story("is replaced by a node of the majority, which takes over its tasks", async (mesh) => {
     const old = await mesh.leader();
     const [companion = "", ...majority] = await mesh.followers();
     const minority = [old, companion];

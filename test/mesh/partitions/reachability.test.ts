@@ -42,52 +42,52 @@ const outcomesFrom = async (mesh: TestMesh, node: string, id: string) => {
 };
 
 describe("a follower whose link to the leader alone is cut", () => {
-  story("gives its tasks back through a peer, and is named so until it is back", async (mesh) => {
-    const leader = await mesh.leader();
-    const { follower, its } = await busyFollower(mesh);
-    expect(await reachabilityOf(mesh, follower)).toBe("direct");
-
-    mesh.faults.cut(leader, follower);
-
-    await waitFor("it is reached through a peer", async () => {
-      return (await reachabilityOf(mesh, follower)) === "through-peers";
-    });
-    const starts = () =>
-      mesh.journal.lines().filter(({ node, event }) => node === follower && event === "started")
-        .length;
-    const before = starts();
-    for (const id of its) {
-      // The follower cannot have told the leader itself.
-      expect(await outcomesFrom(mesh, follower, id)).toEqual(["handed_back", "completed"]);
-    }
-    await mesh.submitMany(6, { type: "note" });
-    expect(starts()).toBe(before);
-    expect(mesh.leaderNow()).toBe(leader);
-
-    mesh.faults.heal();
-    await waitFor("it is reached again", async () => {
-      return (await reachabilityOf(mesh, follower)) === "direct";
-    });
-  });
-});
-
-describe("a follower that is cut off from all", () => {
   story(
-    "keeps its tasks until its lease has run out: nobody can have it give them up",
+    "returns its tasks through a peer, and is reported as indirectly reachable until it reconnects",
     async (mesh) => {
       const leader = await mesh.leader();
       const { follower, its } = await busyFollower(mesh);
+      expect(await reachabilityOf(mesh, follower)).toBe("direct");
 
-      mesh.faults.isolate(follower);
+      mesh.faults.cut(leader, follower);
 
-      await waitFor("nobody reaches it", async () => {
-        return (await reachabilityOf(mesh, follower)) === "none";
+      await waitFor("it is reached through a peer", async () => {
+        return (await reachabilityOf(mesh, follower)) === "through-peers";
       });
+      const starts = () =>
+        mesh.journal.lines().filter(({ node, event }) => node === follower && event === "started")
+          .length;
+      const before = starts();
       for (const id of its) {
-        const [taken] = await outcomesFrom(mesh, follower, id);
-        expect(["lost", "lapsed"]).toContain(taken);
+        // The follower cannot have told the leader itself.
+        expect(await outcomesFrom(mesh, follower, id)).toEqual(["handed_back", "completed"]);
       }
+      await mesh.submitMany(6, { type: "note" });
+      expect(starts()).toBe(before);
       expect(mesh.leaderNow()).toBe(leader);
+
+      mesh.faults.heal();
+      await waitFor("it is reached again", async () => {
+        return (await reachabilityOf(mesh, follower)) === "direct";
+      });
     },
   );
+});
+
+describe("a follower that is cut off from all", () => {
+  story("keeps its tasks until its lease expires, because no node can revoke it", async (mesh) => {
+    const leader = await mesh.leader();
+    const { follower, its } = await busyFollower(mesh);
+
+    mesh.faults.isolate(follower);
+
+    await waitFor("nobody reaches it", async () => {
+      return (await reachabilityOf(mesh, follower)) === "none";
+    });
+    for (const id of its) {
+      const [taken] = await outcomesFrom(mesh, follower, id);
+      expect(["lost", "lapsed"]).toContain(taken);
+    }
+    expect(mesh.leaderNow()).toBe(leader);
+  });
 });

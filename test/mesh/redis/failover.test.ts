@@ -72,7 +72,7 @@ story("the primary is killed, and its replica lacks the last writes", async (mes
   }
 });
 
-story("the replica is made the primary, and the old one goes on answering", async (mesh) => {
+story("the replica is promoted while the old primary still responds", async (mesh) => {
   await group.first.restart();
   await group.whole();
   const old = await group.primary();

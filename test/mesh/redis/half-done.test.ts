@@ -56,7 +56,7 @@ async function allCompleted(mesh: TestMesh, ids: readonly string[]): Promise<voi
 }
 
 for (const right of ["-@stream", "-zadd", "-set"]) {
-  story(`its user may not do all any more, and then may again: ${right}`, async (mesh) => {
+  story(`its user loses a permission and regains it: ${right}`, async (mesh) => {
     const load = mesh.load();
     await mesh.workGoesOn(10);
     await allow(right);
@@ -72,44 +72,44 @@ for (const right of ["-@stream", "-zadd", "-set"]) {
   });
 }
 
-story(
-  "its user may not read the mesh's keys any more: the nodes answer all the same",
-  async (mesh) => {
-    const load = mesh.load();
-    await mesh.workGoesOn(10);
-    await allow("resetkeys", `~${keys.prefix}`, `~${keys.prefix}access:*`);
+story("its user loses access to the mesh's keys, and the nodes still respond", async (mesh) => {
+  const load = mesh.load();
+  await mesh.workGoesOn(10);
+  await allow("resetkeys", `~${keys.prefix}`, `~${keys.prefix}access:*`);
 
+  await mesh.degraded(/NOPERM/);
+  const listing = await mesh.http.call("GET", "/tasks");
+  expect(listing).toMatchObject({ status: 503, body: { code: "redis_unavailable" } });
+  await mesh.workGoesOn(10);
+
+  await allow();
+  await mesh.healthy();
+  await load.stop();
+});
+
+story(
+  "the next leader detects a script that failed halfway under the previous one",
+  async (mesh) => {
+    const leader = await mesh.leader();
+    const load = mesh.load();
+    await mesh.workGoesOn(5);
+    await load.stop();
+    await allow("-xadd");
+    const keyed = submitKeyed(mesh, "next", 6);
     await mesh.degraded(/NOPERM/);
-    const listing = await mesh.http.call("GET", "/tasks");
-    expect(listing).toMatchObject({ status: 503, body: { code: "redis_unavailable" } });
-    await mesh.workGoesOn(10);
+    expect(await admin.get(keys.applied)).toMatch(/^-1 /);
+    mesh.kill(leader);
+    await mesh.leaderAmong([...mesh.nodes.keys()]);
 
     await allow();
+
+    await mesh.restart(leader);
     await mesh.healthy();
-    await load.stop();
+    await allCompleted(mesh, await Promise.all(keyed));
   },
 );
 
-story("the next leader finds what the last one's script left half done", async (mesh) => {
-  const leader = await mesh.leader();
-  const load = mesh.load();
-  await mesh.workGoesOn(5);
-  await load.stop();
-  await allow("-xadd");
-  const keyed = submitKeyed(mesh, "next", 6);
-  await mesh.degraded(/NOPERM/);
-  expect(await admin.get(keys.applied)).toMatch(/^-1 /);
-  mesh.kill(leader);
-  await mesh.leaderAmong([...mesh.nodes.keys()]);
-
-  await allow();
-
-  await mesh.restart(leader);
-  await mesh.healthy();
-  await allCompleted(mesh, await Promise.all(keyed));
-});
-
-story("somebody puts keys of other types in the place of the mesh's", async (mesh) => {
+story("the mesh's keys are overwritten with keys of other types", async (mesh) => {
   const load = mesh.load();
   for (const key of [keys.all, keys.running, keys.applied, keys.completed, `${keys.prefix}dump`]) {
     await mesh.workGoesOn(10);
@@ -122,7 +122,7 @@ story("somebody puts keys of other types in the place of the mesh's", async (mes
 });
 
 story(
-  "a task that waits is missing in Redis: it is there again when its turn comes",
+  "a waiting task that is missing from Redis is restored when it is due to start",
   async (mesh) => {
     const load = mesh.load();
     await mesh.workGoesOn(5);

@@ -22,7 +22,7 @@ const story = meshStories(async () => {
   return { redis: { server, settings } };
 });
 
-story("its user may call what is tried, and nothing else", async (mesh) => {
+story("its user has only the commands that the startup check tests", async (mesh) => {
   const events = new EventClient(`${mesh.http.url}/events?only=task`);
   try {
     await waitFor("the events are open", () => events.isOpen);

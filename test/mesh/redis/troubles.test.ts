@@ -49,7 +49,7 @@ async function suffer(mesh: TestMesh, { begin, reason, end }: Trouble): Promise<
   expect(submissions.filter(({ kind }) => kind !== "acknowledged")).toEqual([]);
 }
 
-story("its password is changed, and those that are connected are thrown out", (mesh) =>
+story("its password is changed, and its clients are disconnected", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.changePassword("second"),
     reason: /cannot reach Redis: WRONGPASS/,
@@ -57,7 +57,7 @@ story("its password is changed, and those that are connected are thrown out", (m
   }),
 );
 
-story("it becomes a replica that cannot be written to", (mesh) =>
+story("it becomes a read-only replica", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.ask((client) => client.replicaof("127.0.0.1", 1)),
     reason: /READONLY/,
@@ -65,7 +65,7 @@ story("it becomes a replica that cannot be written to", (mesh) =>
   }),
 );
 
-story("it takes no writes for want of replicas", (mesh) =>
+story("it rejects writes because it has too few replicas", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.set("min-replicas-to-write", 1),
     reason: /behind the log: .*NOREPLICAS/,
@@ -73,7 +73,7 @@ story("it takes no writes for want of replicas", (mesh) =>
   }),
 );
 
-story("it does nothing else for 3 seconds", (mesh) =>
+story("it is blocked for 3 seconds", (mesh) =>
   suffer(mesh, {
     begin: (redis) => redis.ask((client) => client.call("DEBUG", "SLEEP", "3")),
     reason: /Redis/,
@@ -88,7 +88,7 @@ story("it is frozen", (mesh) =>
   }),
 );
 
-story("it is killed and started again, and loads its data for a while", async (mesh) => {
+story("it is killed, restarts and takes time to load its data", async (mesh) => {
   await submitLoad(mesh.http, { count: 1_500, queue: "loading", type: "process" });
   await mesh.redis.compact();
   await suffer(mesh, {
@@ -97,7 +97,7 @@ story("it is killed and started again, and loads its data for a while", async (m
   });
 });
 
-story("it is flushed again and again", async (mesh) => {
+story("it is flushed repeatedly", async (mesh) => {
   const from = mesh.history.submissions.length;
   const load = mesh.load();
   for (let time = 0; time < 3; time += 1) {
@@ -111,7 +111,7 @@ story("it is flushed again and again", async (mesh) => {
   expect(submissions.filter(({ kind }) => kind !== "acknowledged")).toEqual([]);
 });
 
-story("connections break when a script is done and its answer on its way", async (mesh) => {
+story("connections break after a script has run and before its response arrives", async (mesh) => {
   const from = mesh.history.submissions.length;
   const load = mesh.load();
   for (let time = 1; time <= 10; time += 1) {

@@ -28,9 +28,9 @@ TOGETHER = "="
 #: Keeps a marker below the size limit of a step. Further markers hold the rest.
 MAX_KEYS_PER_MARKER = 10_000
 MAX_RACES_PER_MARKER = 100
-#: Timers and I/O may take this many times as long as they did, plus PATIENCE_SECONDS.
+#: Timers and I/O may take this many times as long as they did, plus WAIT_LIMIT_SECONDS.
 SLOWDOWN = 1.5
-PATIENCE_SECONDS = 10.0
+WAIT_LIMIT_SECONDS = 10.0
 
 
 @dataclass(eq=False)
@@ -130,7 +130,7 @@ class CallRecord:
             for key in value.get("open", ()):
                 self.listed.setdefault(key, stored.position)
             keys, races = value.get("entries", ()), value.get("races", {})
-            patience = value.get("seconds", 0) * SLOWDOWN + PATIENCE_SECONDS
+            patience = value.get("seconds", 0) * SLOWDOWN + WAIT_LIMIT_SECONDS
             rank: float = stored.position
             for index, key in enumerate(keys):
                 if key.startswith(TOGETHER):

@@ -23,7 +23,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from .branches import MAX_UNLISTED, Branch, Timer
-from .call_record import PATIENCE_SECONDS, Call, CallRecord, Entry
+from .call_record import WAIT_LIMIT_SECONDS, Call, CallRecord, Entry
 from .gen.steps_pb2 import STEP_KIND_RUN, STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
 from .idleness import Idleness, is_in_io
 from .run import Run, current_branch
@@ -34,9 +34,9 @@ from .turns import END_OF_REPLAY, UNRECORDED, Turn, Turns
 
 PACED = f"{RESERVED_PREFIX}paced"
 #: How long a replay waits for a stored step that has no entry, while the handler may be busy.
-STEP_PATIENCE_SECONDS = 5.0
+STEP_WAIT_LIMIT_SECONDS = 5.0
 #: How long a thread waits for an entry while no other thread has an open call.
-THREAD_PATIENCE_SECONDS = 1.0
+THREAD_WAIT_LIMIT_SECONDS = 1.0
 #: Between two steps or waits, further timers and tasks are recorded only if they are listed.
 MAX_EVENTS_BETWEEN_CALLS = 1_000
 #: After this many, races without a step or wait are stored only before the next step or wait.
@@ -101,7 +101,7 @@ class Replay:
                 if stored.position < first:
                     key = self.record.first_key(f"step {stored.step.name!r}")
                     self._missing.setdefault(
-                        key, Entry(key, stored.position, STEP_PATIENCE_SECONDS)
+                        key, Entry(key, stored.position, STEP_WAIT_LIMIT_SECONDS)
                     )
             self._queue = sorted((entry.rank, key) for key, entry in self._missing.items())
             if not self._run.branches.is_closed:
@@ -578,12 +578,12 @@ class Replay:
                     since, last = time.monotonic(), entry
                 is_new = rank == END_OF_REPLAY and not self._is_paced
                 is_quick = is_new or len(self.open) <= 1 or self._run.is_probe
-                patience = THREAD_PATIENCE_SECONDS if is_quick else entry.patience
+                patience = THREAD_WAIT_LIMIT_SECONDS if is_quick else entry.patience
                 left = self._run.time_limit(since, patience) - time.monotonic()
                 if entry.key not in self.record.entries:
                     self._discard(entry.key)
                 elif left > 0 and not self._run.ended.is_set():
-                    self._progress.wait(min(left, THREAD_PATIENCE_SECONDS))
+                    self._progress.wait(min(left, THREAD_WAIT_LIMIT_SECONDS))
                 else:
                     missed = entry
                     self.overtake(rank, is_added=rank == END_OF_REPLAY, is_overdue=True)
@@ -637,7 +637,7 @@ class Replay:
         if entry.rank == rank and is_ready:
             return None
         left = self._started + entry.patience - since
-        return self._run.time_limit(since, max(left, min(entry.patience, PATIENCE_SECONDS)))
+        return self._run.time_limit(since, max(left, min(entry.patience, WAIT_LIMIT_SECONDS)))
 
     def is_stalled(self, is_added: bool) -> bool:
         run, record = self._run, self.record
