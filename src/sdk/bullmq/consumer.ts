@@ -1,5 +1,4 @@
 // The side of a BullMQ worker that fetches jobs and keeps their locks.
-import { setImmediate as nextTurn } from "node:timers/promises";
 import type { JobJson, WorkerOptions } from "bullmq";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
@@ -115,7 +114,7 @@ export class Consumer {
     const { envelope } = held.job;
     const submission = this.#queue.submitting.get(attempt.assignment.taskId);
     // Applications rely on `add` returning before a worker of the same process starts the job.
-    if (submission !== undefined) await Promise.allSettled([submission]).then(() => nextTurn());
+    if (submission !== undefined) await submission;
     if (
       attempt.assignment.resumed === true ||
       envelope.hasChanges === true ||

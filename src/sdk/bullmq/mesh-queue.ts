@@ -1,5 +1,5 @@
 // One BullMQ queue, with what all its objects in this process share.
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type { Queue } from "../../gen/mesh/v1/queue_service.js";
 import { TaskFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
@@ -38,12 +38,13 @@ export class MeshQueue {
   lastSent: Promise<unknown> = Promise.resolve();
   /** Resolves once the latest call that adds jobs has finished. */
   lastAdded: Promise<unknown> = Promise.resolve();
-  /** The submissions in flight, by task ID. */
+  /** By the ID of each task that is being submitted: resolves once its caller has had the response. */
   readonly submitting = new Map<string, Promise<unknown>>();
   /** Resolves once the watches of this process are established. */
   opened: Promise<void> = Promise.resolve();
   /** The latest call of `inTurn` that is in flight, by its key. */
   readonly #turns = new Map<string, Promise<unknown>>();
+  #nextTurn: Promise<unknown> | undefined;
   readonly #unsettled = new Set<Promise<unknown>>();
   /** When each job finished that BullMQ considers removed and the mesh may still hold, by task ID. */
   readonly #removed = new Map<string, number>();
@@ -91,6 +92,15 @@ export class MeshQueue {
     const end = key.startsWith(`${this.prefix}:`) ? this.prefix.length : key.indexOf(":");
     const [queueName = "", ...id] = key.slice(end + 1).split(":");
     return { prefix: key.slice(0, end), queueName, id: id.join(":") };
+  }
+
+  /** The response reaches the caller through several promises, so it takes the rest of that turn. */
+  expectReturn(taskId: string, submission: Promise<unknown>): void {
+    const afterTurn = async (): Promise<void> => {
+      await (this.#nextTurn ??= nextTurn().then(() => (this.#nextTurn = undefined)));
+      this.submitting.delete(taskId);
+    };
+    this.submitting.set(taskId, submission.then(afterTurn, afterTurn));
   }
 
   /** Runs the changes of one variable in the order of the calls, as one connection to Redis would. */

@@ -59,9 +59,8 @@ export function draftOf(
 
 /** Sends the task before it returns. Resolves with the task that already has the job's ID, if there is one. */
 export function submitDraft(queue: MeshQueue, draft: Draft): Promise<Task | undefined> {
-  const { id } = draft.request;
-  const existing = submit(queue, draft).finally(() => queue.submitting.delete(id));
-  queue.submitting.set(id, existing);
+  const existing = submit(queue, draft);
+  queue.expectReturn(draft.request.id, existing);
   return existing;
 }
 
