@@ -5,7 +5,7 @@ import { AttemptAborted, StepTimeoutError } from "./handler.js";
 import { startTimer } from "./real-time.js";
 import type { StepPolicy } from "./step-arguments.js";
 
-/** The step from whose function some code was reached. */
+/** The step whose function the current code was called from. */
 export interface StepScope {
   readonly owner: object;
   readonly name: string;
@@ -22,10 +22,10 @@ const scopes = new AsyncLocalStorage<StepScope>();
 
 export class StepFunctions {
   readonly #signal: () => AbortSignal;
-  /** Of the running functions that were given a signal. */
+  /** The controllers of the running functions that were given a signal. */
   readonly #controllers = new Set<AbortController>();
 
-  /** @param signal of the attempt */
+  /** @param signal returns the attempt's signal */
   constructor(signal: () => AbortSignal) {
     this.#signal = signal;
   }
@@ -51,7 +51,7 @@ export class StepFunctions {
     }
   }
 
-  /** The handler has finished. */
+  /** Call it when the handler has finished. */
   abortAll(): void {
     for (const controller of this.#controllers) controller.abort(new AttemptAborted("superseded"));
   }

@@ -1,4 +1,4 @@
-// The record of one task: what earlier runs stored, and what this run appends.
+// A task's step log: the steps that earlier runs stored and those that this run appends.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { type Step, StepKind, type StepWrite } from "../../gen/mesh/v1/steps.js";
 import { monotonicMs } from "./real-time.js";
@@ -20,7 +20,7 @@ export interface StepStore {
   list(): Promise<readonly StoredStep[]>;
   /** Resolves once the step is durable. */
   record(step: NewStep): Promise<void>;
-  /** Of the attempt. */
+  /** The attempt's signal. */
   readonly signal: AbortSignal;
 }
 
@@ -36,7 +36,7 @@ export class StepLog {
   #unsent: { readonly step: NewStep; readonly sinceMs: number }[] = [];
   #lastGroup: Promise<readonly PromiseSettledResult<void>[]> = Promise.resolve([]);
 
-  /** @param steps the record, if it has already been read */
+  /** @param steps the stored steps, if they have already been read */
   constructor(store: StepStore, steps?: readonly StoredStep[]) {
     this.#store = store;
     if (steps !== undefined || !store.isResumed) this.#keep(steps ?? []);
@@ -51,7 +51,7 @@ export class StepLog {
     return this.#steps ?? [];
   }
 
-  /** A log time that had passed when the record was read. */
+  /** A log time that had already passed when the steps were read. */
   get newestAtMs(): number {
     const last = this.steps.at(-1);
     return last?.finishedAtMs ?? last?.startedAtMs ?? 0;

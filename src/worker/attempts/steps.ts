@@ -1,7 +1,6 @@
-// The durable steps and waits of one run of a handler.
+// Implements the durable steps and waits of one run of a handler.
 //
-// A wait that is not over returns a promise that does not settle, so no `catch` block can mistake it for a
-// failure.
+// An unfinished wait returns a promise that does not settle, so no `catch` block can mistake it for a failure.
 import { setTimeout as pause } from "node:timers/promises";
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { warnOfJsonLoss } from "../../contract/task-types/warnings.js";
@@ -64,9 +63,9 @@ export interface Settled {
 
 type Wait = Pick<StoredStep, "kind" | "name">;
 
-/** Finished waits that have no position yet follow everything that has one, in the order of their ends. */
+/** Finished waits that have no position yet sort after everything that has one, by finish time. */
 const UNPOSITIONED = 2 ** 32;
-/** The value of the marker of a wait whose time ran out during a run, before the mesh would say so. */
+/** The marker value for a wait that timed out during a run, before the mesh reported the timeout. */
 const TIMED_OUT = "true";
 /** A backoff up to this long keeps its slot. */
 const SHORT_BACKOFF_MS = 1_000;
@@ -181,9 +180,9 @@ export class Steps {
   }
 
   /**
-   * The handler, or a middleware, has settled. Resolves once the run has come to rest, unless it is
+   * Called when the handler or a middleware has settled. Resolves once the run is idle, unless it is
    * interrupted first. Never rejects.
-   * @returns the outcome to report, and whether the functions of some steps are still running
+   * @returns the outcome to report, and whether any step functions are still running
    */
   async finish(
     outcome: Settled,
@@ -196,7 +195,7 @@ export class Steps {
       try {
         if (isHandler && !outcome.isThrown) await run.admitResult();
       } catch (error) {
-        // The attempt was aborted, or its record cannot be read.
+        // The attempt was aborted, or its step log cannot be read.
         return this.finish({ isThrown: true, value: error }, isHandler);
       }
     }
@@ -424,7 +423,7 @@ export class Steps {
     return this.run.isProbe || this.run.suspender.isEnding ? never() : this.run.waits.watch(wait);
   }
 
-  /** A wait's own position is that of its start, so a marker records its end if anything else was going on. */
+  /** A wait's position is that of its start, so a marker records its end if other calls were in progress. */
   async #finish(
     call: Call,
     step: StoredStep,

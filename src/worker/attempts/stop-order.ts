@@ -1,5 +1,5 @@
-// The order to an attempt to stop, and the AbortSignal that shows it to a handler. The signal is made
-// where somebody asks for it alone: it costs more than all else that starting an attempt does.
+// An attempt's stop request, and the AbortSignal that exposes it to the handler. The signal is created lazily,
+// because it costs more than the rest of starting an attempt.
 import { type AbortReason, AttemptAborted } from "./handler.js";
 
 export class StopOrder {
@@ -11,14 +11,14 @@ export class StopOrder {
   #listener: ((reason: AbortReason) => void) | undefined;
 
   /**
-   * @param look called before each look at the order: it gives an order that has arrived, where a handler
-   *   that never yields keeps it from being read
+   * @param look called before each check, to deliver a pending stop request that a handler that never yields
+   *   would leave unread
    */
   constructor(look?: () => void) {
     this.#look = look;
   }
 
-  /** Whether the attempt is to stop. */
+  /** Whether the attempt must stop. */
   get isGiven(): boolean {
     if (this.#reason === undefined) this.#look?.();
     return this.#reason !== undefined;
@@ -42,7 +42,7 @@ export class StopOrder {
     return this.#controller.signal;
   }
 
-  /** The attempt is to stop; only the first order counts. */
+  /** Requests that the attempt stop. Only the first call has an effect. */
   give(reason: AbortReason): void {
     if (this.#reason !== undefined) return;
     this.#reason = reason;
@@ -50,7 +50,7 @@ export class StopOrder {
     this.#controller?.abort(new AttemptAborted(reason));
   }
 
-  /** Calls `listener`, of which there is one, when the order is given. */
+  /** Sets the single listener, which is called when the stop is requested. */
   onGiven(listener: (reason: AbortReason) => void): void {
     this.#listener = listener;
     if (this.#reason !== undefined) listener(this.#reason);

@@ -1,7 +1,7 @@
 // Suspends a run once it has an open wait and no work in flight.
 //
-// JavaScript cannot tell whether the handler is also waiting for a native timer or I/O. A suspended run
-// therefore stays *resumable*: if it shows life, it waits here until the task is assigned to it again.
+// JavaScript cannot detect whether the handler is also waiting for a native timer or I/O. A suspended run
+// therefore stays *resumable*: if it becomes active, it waits here until the task is assigned to it again.
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 import { setImmediate, startTimer } from "./real-time.js";
 
@@ -25,14 +25,14 @@ const DRAIN_MS = 5_000;
 export class Suspender {
   readonly waits = new Set<OpenWait>();
   snoozeMs: number | undefined;
-  /** Whether the latest thing that the handler did was to start a wait. */
+  /** Whether the handler's most recent action was to start a wait. */
   isAboutToWait = false;
-  /** The handler has settled. Its middleware may continue after that has been dealt with. */
+  /** Whether the handler has settled. Its middleware may still continue afterwards. */
   hasFinished = false;
   readonly #listener: SuspenderListener;
   /** Requests to the mesh. */
   #inFlight = 0;
-  /** The functions of steps. */
+  /** The running step functions. */
   readonly #running = new Set<{ readonly hasTimeout: boolean }>();
   /** Set while the handler has finished and some of its steps have not. */
   #onDrained: (() => void) | undefined;
@@ -96,7 +96,7 @@ export class Suspender {
     }
   }
 
-  /** The same for the function of a step, which may hang. */
+  /** Like `track`, but for a step function, which may hang. */
   async run<Value>(step: () => Promise<Value>, hasTimeout: boolean): Promise<Value> {
     const token = { hasTimeout };
     this.#running.add(token);
@@ -109,9 +109,10 @@ export class Suspender {
   }
 
   /**
-   * The handler has finished. Lets its steps commit, so that a retry does not repeat them.
-   * @param willRunAgain a step with a timeout then gets all of it, so that it cannot overlap its next run
-   * @returns false if some of them are still running
+   * Lets the steps of a finished handler commit, so that a retry does not repeat them.
+   * @param willRunAgain if true, a step with a timeout gets its full timeout, so that it cannot overlap its
+   *   next run
+   * @returns false if some steps are still running
    */
   async drain(willRunAgain: boolean): Promise<boolean> {
     let isComplete = true;

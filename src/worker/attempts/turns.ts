@@ -10,7 +10,7 @@ import type { Call } from "./call-record.js";
 /** An outcome that waits to be delivered. */
 export interface Turn {
   readonly call: Call;
-  /** Its place among the others. */
+  /** The sort key for delivery. */
   readonly order: number;
   /** The position that stores it. The handler made the calls recorded up to there before it got the outcome. */
   readonly position: number;
@@ -22,7 +22,7 @@ export interface Turn {
 
 export interface TurnPolicy {
   isWithheld(turn: Turn): boolean;
-  /** Whether it may be delivered although an earlier one is withheld. */
+  /** Whether the turn may be delivered while an earlier one is withheld. */
   mayOvertake(turn: Turn): boolean;
   delivered(turn: Turn): void;
   /** Nothing more can be delivered, and the handler's microtasks have run. */

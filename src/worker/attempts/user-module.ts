@@ -1,5 +1,5 @@
-// Loads the module that the config names: `export default { "type": async (task, ctx) => result }`, or
-// `{ handler, thread: true }` in place of the function. In JavaScript or TypeScript.
+// Loads the configured user module, in JavaScript or TypeScript. The module has the form `export default {
+// "type": async (task, ctx) => result }`. `{ handler, thread: true }` can replace the function.
 import { access } from "node:fs/promises";
 import { resolve } from "node:path";
 import { pathToFileURL, fileURLToPath } from "node:url";
@@ -10,18 +10,21 @@ import { UserModuleError, type UserModuleErrorCode } from "./errors.js";
 import type { TaskHandler, TaskType } from "./handler.js";
 import { describeThrown, failureOf } from "./outcome.js";
 
-/** Longest name of a task type. */
+/** Maximum length of a task type's name. */
 export const MAX_TYPE_NAME_LENGTH = 128;
-/** The time to load the module and settle its default export: a large application, on a starved machine. */
+/**
+ * Timeout for loading the module and settling its default export. It allows for a large application on an
+ * overloaded machine.
+ */
 export const LOAD_MS = 45_000;
 
 /**
  * Loads the user's task types. A default export that is a promise is awaited.
  *
- * @param path of the module; a relative one counts from the working folder, so callers resolve it
- *   against the config file first.
- * @param loadMs how long it may take, milliseconds
- * @throws UserModuleError that says what is wrong with it.
+ * @param path the module's path. A relative path is resolved against the working directory, so callers first
+ *   resolve it against the config file.
+ * @param loadMs the timeout in milliseconds
+ * @throws UserModuleError if the module is invalid
  */
 export async function loadUserTypes(
   path: string,
@@ -47,7 +50,7 @@ export async function loadUserTypes(
   });
 }
 
-/** Rejects where `load`, which says how far it has come, takes longer. */
+/** Rejects if `load` takes longer than `loadMs`. The error names the last stage that `load` reported. */
 async function within<Loaded>(
   loadMs: number,
   file: string,
@@ -75,7 +78,7 @@ function importModule(file: string): Promise<object> {
   });
 }
 
-/** Whatever the module's code throws is told as its failure to load. */
+/** Reports anything that the module's code throws as a load failure. */
 async function described<Loaded>(file: string, load: () => Promise<Loaded>): Promise<Loaded> {
   try {
     return await load();
@@ -87,7 +90,7 @@ async function described<Loaded>(file: string, load: () => Promise<Loaded>): Pro
   }
 }
 
-/** Of what may be anything: to look at its class may throw. */
+/** User code can throw any value, so even `instanceof` may throw. */
 function isUserModuleError(thrown: unknown): boolean {
   try {
     return thrown instanceof UserModuleError;
@@ -151,15 +154,15 @@ function typeOf(type: string, value: unknown, file: string): TaskType {
   return { handler: handler as TaskHandler, thread, middleware };
 }
 
-// Where in the user's files an error lies that was thrown while they were loaded.
+// Locates a load-time error in the user's files.
 
-/** Of code that does not parse: the first line of the stack names the place. */
+/** For a syntax error, the first line of the stack has the location. */
 const UNPARSED = /^(file:\/\/\S+|\/.+|[A-Za-z]:\\.+):(\d+)\n/;
 const FRAME = /^\s+at (?:.* \()?(file:\/\/[^\s)]+|\/[^)]+|[A-Za-z]:\\[^)]+):(\d+):\d+\)?$/gm;
 
 /**
- * As ` (path:line)`; empty where no file outside packages is at fault.
- * @param module absolute path of the one that was loaded
+ * Returns ` (path:line)`, or an empty string if the stack has no file outside node_modules.
+ * @param module the absolute path of the loaded module
  */
 async function placeOfFault(thrown: unknown, module: string): Promise<string> {
   const { name, stack } = failureOf(thrown).error;

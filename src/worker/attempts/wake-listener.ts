@@ -1,6 +1,6 @@
-// How a place reports that the tasks of its suspended runs must be assigned again.
+// The interface through which a place reports that the tasks of its suspended runs must be assigned again.
 
-/** A resumable run, named by the attempt that suspended it. */
+/** A resumable run, identified by the attempt that suspended it. */
 export interface SuspendedRun {
   readonly taskId: string;
   readonly fence: number;

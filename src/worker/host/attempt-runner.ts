@@ -22,14 +22,14 @@ interface NumberMap<Value> extends Iterable<[number, Value]> {
 
 export interface AttemptRunnerOptions {
   readonly outbox: Pick<BatchSender<AttemptEvent>, "add" | "flush">;
-  /** For a kind of map that handlers cannot modify, or that is faster than `Map`. */
+  /** Creates a map that handlers cannot modify, or that is faster than `Map`. */
   readonly createMap: <Value>() => NumberMap<Value>;
   readonly questions?: OpenQuestions;
   /** Lets the supervisor recall attempts that have not started. */
   readonly cell?: Pick<SharedCell, "claim" | "recallsSent"> | undefined;
   /** Reads commands that have arrived, for handlers that never yield. Default: they are not read. */
   readonly readNow?: () => void;
-  /** Whether reports say when the handler ran, because attempts wait here for a slot. */
+  /** Whether reports include when the handler ran, because attempts wait here for a slot. */
   readonly reportsTimes?: boolean;
   /** Called after the report of an attempt that had started. */
   readonly onFinished?: (assign: Assign) => void;

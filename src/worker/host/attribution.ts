@@ -1,12 +1,11 @@
-// Whose code runs: each attempt's code, and all that it sets going, is followed through timers,
-// promises and callbacks, so that an error that nobody catches, a call of process.exit or a loop that
-// never yields has a name. Costs about 0.1 µs a callback.
+// Tracks which attempt's code is running across timers, promises and callbacks. This attributes an uncaught
+// error, a call to process.exit or a blocking loop to an attempt. It costs about 0.1 µs per callback.
 import { AsyncLocalStorage, createHook } from "node:async_hooks";
 import { own } from "../attempts/own-builtins.js";
 import type { AttemptNumber } from "../protocol/messages.js";
 import type { SharedCell } from "../protocol/shared-cell.js";
 
-/** Code that lets nothing else run for longer than this is told of. */
+/** Code that blocks the event loop for longer than this is reported. */
 const NOTED_MS = 200;
 
 /** The attempt that a run belongs to. It changes when a suspended run is continued. */
@@ -18,13 +17,13 @@ export class Attribution {
   readonly #storage = new AsyncLocalStorage<RunOwner>();
   readonly #cell: SharedCell | undefined;
   readonly #onBlocked: (number: AttemptNumber, forMs: number) => void;
-  /** Those within whose code others were entered, as an emitter enters its listeners'. */
+  /** The stack of enclosing attempts. Callbacks can nest, as when an emitter calls its listeners. */
   readonly #outer: AttemptNumber[] = [];
   #depth = 0;
   #current: AttemptNumber = 0;
   #enteredAtMs = 0;
 
-  /** @param onBlocked hears of an attempt that has let nothing else run, once it does */
+  /** @param onBlocked called when an attempt that blocked the event loop finally yields */
   constructor(
     cell: SharedCell | undefined,
     onBlocked: (number: AttemptNumber, forMs: number) => void,
@@ -37,12 +36,12 @@ export class Attribution {
     }).enable();
   }
 
-  /** Whose code asks this; 0: nobody's. */
+  /** The attempt that the calling code belongs to, or 0. */
   get current(): AttemptNumber {
     return this.#storage.getStore()?.number ?? 0;
   }
 
-  /** Runs the code of an attempt; what it sets going is its own, too. */
+  /** Runs an attempt's code. Asynchronous work that it starts is attributed to the same attempt. */
   run<Result>(owner: RunOwner, code: () => Result): Result {
     return this.#storage.run(owner, () => {
       this.#enter(owner.number);

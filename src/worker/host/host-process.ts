@@ -1,4 +1,4 @@
-// A host in a process of its own: what the process runs.
+// Entry point of a handler host that runs in a child process.
 import { Socket } from "node:net";
 import { tieToParent } from "../../platform/lifeline/lifeline.js";
 import { openMessagePipe } from "../protocol/message-pipe.js";
@@ -6,14 +6,14 @@ import { HOST_PIPE_FD, type HostSetting, type ToHost } from "../protocol/message
 import { runHost } from "./run-host.js";
 
 type Batch = readonly ToHost[];
-/** The path of the user's module, and JSON of what else the host is told. */
+/** The argv index of the user module's path. The remaining settings follow as JSON. */
 const SETTING_AT = 2;
 /** Time for abort listeners. It must be below NODE_GRACE_MS, after which the tasks are reassigned. */
 const ORPHAN_GRACE_MS = 150;
 
 tieToParent(ORPHAN_GRACE_MS);
 
-// Ctrl+C reaches every process of the terminal: the node decides when its host ends.
+// Ctrl+C reaches every process of the terminal, but the node decides when its host exits.
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) process.on(signal, () => undefined);
 
 const exit = process.exit.bind(process);
@@ -38,7 +38,7 @@ const host = await runHost(setting, {
   onBatch: (taker) => {
     listener = taker;
   },
-  // What waits in the pipe is read in a turn of the event loop alone.
+  // The pipe can only be read by the event loop.
   readNow: () => undefined,
 });
 onOrphaned = () => host?.orphaned();

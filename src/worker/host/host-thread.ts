@@ -1,4 +1,4 @@
-// A host in a thread of its node: what the thread runs.
+// Entry point of a handler host that runs in a worker thread of its node.
 import type { HostSetting } from "../protocol/messages.js";
 import { runHost } from "./run-host.js";
 import { takeThreadChannel } from "./thread-channel.js";

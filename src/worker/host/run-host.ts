@@ -57,7 +57,7 @@ function rejectionOf(error: unknown) {
   return { kind: "refused", code: "failed_to_load", message, type: undefined } as const;
 }
 
-// Notes what ends this host before it does: what was said is not to be lost, nor whose fault the end is.
+// Intercepts whatever terminates the host, to flush pending messages and report the responsible attempt first.
 
 type Exit = (code?: number | string | null) => never;
 
@@ -94,18 +94,18 @@ function watchForTheEnd(host: HandlerHost, exit: Exit): void {
   });
 }
 
-// What the user's code prints, `console.log` and all, line by line and within bounds: unread it would
-// pile up, and a flood of it would keep the node busy.
+// Captures the output of user code, including `console.log`, line by line and with limits. Unread output would
+// accumulate, and a flood of it would keep the node busy.
 
 type StreamName = "stdout" | "stderr";
 
 class OutputCapture {
   readonly #tell: (stream: StreamName, text: string) => void;
   readonly #allowance = new LineAllowance();
-  /** What is no whole line yet. */
+  /** The incomplete last line of each stream. */
   readonly #rest = { stdout: "", stderr: "" };
 
-  /** Takes the place of this thread's or process's output; `tell` is called for each line. */
+  /** Replaces the stdout and stderr of this thread or process. `tell` is called for each line. */
   constructor(tell: (stream: StreamName, text: string) => void) {
     this.#tell = tell;
     for (const name of ["stdout", "stderr"] as const) {
@@ -125,7 +125,7 @@ class OutputCapture {
   #take(stream: StreamName, chunk: string): void {
     const lines = (this.#rest[stream] + cutText(chunk, MAX_READ_LENGTH)).split("\n");
     const rest = lines.pop() ?? "";
-    // A line that never ends is told in pieces.
+    // An overlong line is reported in pieces.
     if (rest.length > MAX_LINE_LENGTH) lines.push(rest);
     this.#rest[stream] = rest.length > MAX_LINE_LENGTH ? "" : rest;
     for (const line of lines) this.#line(stream, line);

@@ -4,7 +4,10 @@ import { COVER_MS, type Grace } from "./timing.js";
 interface Exposure {
   readonly address: string;
   readonly grace: Grace;
-  /** Since when the worker has been exposed under this grace period without a break. */
+  /**
+   * Limits how long a host owns its attempts without a message from its node. If the node stalls or exits, the
+   * leader reassigns them.
+   */
   readonly sinceMs: number;
   readonly untilMs: number;
 }
@@ -16,7 +19,7 @@ interface Exposure {
 export class Cover {
   /** When the cover of each slot ends or ended. */
   readonly #untilMs = new Map<number, number>();
-  /** The latest for each address and grace period. */
+  /** The latest exposure for each address and grace period. */
   #exposures: readonly Exposure[] = [];
 
   /** A witness vouched in response to the ping that was sent at `sentAtMs`. */

@@ -1,4 +1,4 @@
-// Keeps a worker's presence streams open, each to another node.
+// Keeps a worker's presence streams open, each to a different node.
 import {
   type ChannelCredentials,
   credentials,
@@ -152,7 +152,7 @@ export class PresenceStreams {
     if (wasEstablished && how !== "ok") {
       this.#cover.expose(address, isNode || isProxied ? LONG_GRACE : SHORT_GRACE, nowMs);
     } else if (how === "refused" && isNode && !isProxied) {
-      // The witness is dead, and what it saw is gone. So the last surviving node keeps its tasks.
+      // The witness is dead and its observations are lost. This lets the last surviving node keep its tasks.
       this.#cover.withdraw(address);
     }
     this.#checkCover();

@@ -1,7 +1,7 @@
-// The times that make crash detection safe. They are part of the worker protocol, and each pair leaves a
+// The timing constants that make crash detection safe. They are part of the worker protocol. Each pair leaves a
 // margin between what a worker assumes and what the mesh does (decision 22).
 
-/** Nodes to which a worker holds a presence stream. */
+/** The number of nodes to which a worker holds a presence stream. */
 export const WITNESSES = 3;
 
 export const PING_EVERY_MS = 1_000;

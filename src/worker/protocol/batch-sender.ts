@@ -1,8 +1,7 @@
-// Gathers what is said within one turn of the event loop into one message, so that what crosses a
-// thread's or a process's boundary crosses it together.
+// Batches the messages of one event loop turn, so that they cross the thread or process boundary together.
 import { own } from "../attempts/own-builtins.js";
 
-/** Where the event loop does not turn for longer, what is said next leaves at once. */
+/** If the event loop is blocked for longer than this, the next message flushes the batch. */
 const MAX_WAIT_MS = 20;
 
 export class BatchSender<Message> {
@@ -16,7 +15,7 @@ export class BatchSender<Message> {
   }
 
   add(message: Message): void {
-    // No push: where handlers run, that may be theirs.
+    // Avoids `push`, which a handler may have replaced.
     this.#batch[this.#batch.length] = message;
     if (this.#scheduled === undefined) {
       this.#sinceMs = own.elapsedMs();
@@ -26,7 +25,7 @@ export class BatchSender<Message> {
     }
   }
 
-  /** Sends what waits now: for last words, and before code that may never yield. */
+  /** Sends the pending messages immediately. Call it before exiting, and before code that may never yield. */
   flush(): void {
     own.clearImmediate(this.#scheduled);
     this.#scheduled = undefined;

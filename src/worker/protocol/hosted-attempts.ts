@@ -1,4 +1,4 @@
-// The supervising end of the host protocol: the attempts that one host was given and has not reported.
+// The supervising end of the host protocol. Tracks the attempts that one host was given and has not reported.
 import { PassingMap } from "../../platform/collections/passing-map.js";
 import type { AttemptHost, AttemptListener, TaskAssignment } from "../attempts/attempt.js";
 import type { PlacedAttempt, PlaceEvents } from "../attempts/handler-place.js";
@@ -21,7 +21,7 @@ export class HostedAttempts implements AttemptHost {
   readonly #send: (command: AttemptCommand) => void;
   readonly #suspended = new RecentSuspensions();
   readonly #cell: SharedCell | undefined;
-  /** For each recall that the host has not answered, oldest first. */
+  /** One callback for each recall that the host has not acknowledged, oldest first. */
   readonly #onRecalled: (() => void)[] = [];
   #lastNumber: AttemptNumber = 0;
   #sentPermitMs = Number.POSITIVE_INFINITY;

@@ -1,13 +1,13 @@
-// Messages over a pipe that two processes have to themselves, each behind its length. Node.js has such a
-// channel for child processes, but there any code in the child can speak, listen and hang up.
+// Sends length-prefixed messages over a private pipe between two processes. The IPC channel of Node.js is
+// unsuitable, because any code in the child can write to it, read it or close it.
 import type { Socket } from "node:net";
 import { deserialize, serialize } from "node:v8";
 
 const LENGTH_BYTES = 4;
 
 /**
- * @param onGarbled what has come is no message, and nothing more is read
- * @returns how to send; what finds no pipe any more is dropped
+ * @param onGarbled called if the received bytes are not a valid message. Reading then stops.
+ * @returns the send function, which drops messages once the pipe is closed
  */
 export function openMessagePipe(
   socket: Socket,
@@ -38,7 +38,7 @@ export function openMessagePipe(
       onMessage(message);
     }
   });
-  // Its end is told by that of the process.
+  // The exit of the process reports the failure.
   socket.on("error", () => undefined);
   return (message) => {
     if (!socket.writable) return;

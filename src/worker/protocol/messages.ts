@@ -28,7 +28,7 @@ import type { MeshAnswer, MeshRequest, QuestionNumber } from "../attempts/mesh-r
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { SuspendedRun } from "../attempts/wake-listener.js";
 
-/** Names one attempt among those of a host's life, in the order of assignment, from 1; 0 names none. */
+/** Identifies an attempt within one host, counting from 1 in assignment order. 0 means no attempt. */
 export type AttemptNumber = number;
 
 export interface Assign {
@@ -38,7 +38,7 @@ export interface Assign {
   readonly maxResultBytes: number;
 }
 
-/** What every host is told about attempts. */
+/** The attempt commands that every host supports. */
 export type AttemptCommand =
   | Assign
   | { readonly kind: "cancel"; readonly number: AttemptNumber; readonly reason: AbortReason }
@@ -62,21 +62,21 @@ export type ToHost =
       readonly kind: "grant";
       readonly sequence: number;
       /**
-       * The attempts are the host's own until then, on the monotonic clock that it shares with its node;
-       * a carrier between machines counts from when it asked.
+       * The host owns its attempts until this time, on the monotonic clock that it shares with its node. A
+       * carrier between machines counts from the time of its request.
        */
       readonly untilMs: number;
     }
   | Ping
   | { readonly kind: "stop" };
 
-/** A type of the user's module, and whether it asks for a thread of its own. */
+/** A task type in the user's module, and whether it requests its own thread. */
 export interface HostedType {
   readonly name: string;
   readonly thread: boolean;
 }
 
-/** What every host reports about attempts. */
+/** The attempt events that every host reports. */
 export type AttemptEvent =
   | { readonly kind: "started"; readonly number: AttemptNumber }
   | {
@@ -96,7 +96,7 @@ export type AttemptEvent =
       readonly kind: "report";
       readonly number: AttemptNumber;
       readonly result: AttemptResult;
-      /** When the handler really ran, from a host in which attempts wait for a slot. */
+      /** When the handler actually ran. Set by hosts in which attempts wait for a slot. */
       readonly ran?: { readonly startedAtMs: number; readonly tookMs: number } | undefined;
     }
   | { readonly kind: "recalled" }
@@ -122,29 +122,29 @@ export type FromHost =
   | { readonly kind: "blocked"; readonly number: AttemptNumber; readonly forMs: number }
   | {
       readonly kind: "fallen";
-      /** Whose code it was. */
+      /** The attempt whose code caused the exit. */
       readonly number: AttemptNumber;
-      /** As the end of a sentence about it: "called process.exit(1)". */
+      /** The cause as a verb phrase, such as "called process.exit(1)". */
       readonly how: string;
       readonly error: TaskError | undefined;
       /** From a pool thread, which reports only code that a finished attempt left behind. */
       readonly taskId?: string;
     };
 
-/** Where a host that is a process finds the pipe to its node, behind its input and outputs. */
+/** The file descriptor of a host process's pipe to its node. It follows stdin, stdout and stderr. */
 export const HOST_PIPE_FD = 3;
 
-/** What a host is told when it is started. */
+/** A host's startup settings. */
 export interface HostSetting {
   /** Path of the user's module. */
   readonly userModule: string;
-  /** Shared with the node where both are of one process: see `shared-cell`. */
+  /** Shared with the node if both are in the same process. See `shared-cell`. */
   readonly cell: SharedArrayBuffer | undefined;
-  /** Whose spans the handlers' are; undefined where the node does not trace. */
+  /** The service that the handlers' spans belong to. Undefined if the node does not trace. */
   readonly tracing: TracingSubject | undefined;
 }
 
-/** What the thread of `thread: true` types is told when it is started. */
+/** The startup settings of a thread that runs `thread: true` types. */
 export interface TypeThreadSetting extends Pick<HostSetting, "tracing" | "cell"> {
   /** Undefined if there are only built-in types. */
   readonly userModule: string | undefined;
@@ -154,6 +154,6 @@ export interface TypeThreadSetting extends Pick<HostSetting, "tracing" | "cell">
 export interface HostChannel {
   send(batch: readonly FromHost[]): void;
   onBatch(listener: (batch: readonly ToHost[]) => void): void;
-  /** Hands what has arrived to the listener without a turn of the event loop, where the carrier can. */
+  /** Delivers received messages to the listener synchronously, if the carrier supports it. */
   readNow(): void;
 }

@@ -1,4 +1,4 @@
-// The runs that were suspended in a host so recently that they may still be waiting for native timers or I/O.
+// Tracks the runs that a host suspended so recently that they may still be waiting for native timers or I/O.
 import { wakeEventOf } from "../../contract/input/request-limits.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { SuspendedRun } from "../attempts/wake-listener.js";

@@ -23,7 +23,7 @@ export class SharedCell {
     this.#prefetched = new BigInt64Array(buffer, 2 * WORD_BYTES, 1);
   }
 
-  /** Whose code runs at this moment, or ran last in this turn; 0: nobody's. */
+  /** The attempt whose code is running, or ran last in this event loop turn. 0 means none. */
   get current(): AttemptNumber {
     return load(this.#current, 0);
   }

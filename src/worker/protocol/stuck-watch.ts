@@ -22,7 +22,7 @@ export class WatchedAttempts extends HostedAttempts {
   readonly #cell: SharedCell | undefined;
   readonly #onStuckChange: (() => void) | undefined;
   readonly #timer = setInterval(() => this.#beat(), BEAT_MS).unref();
-  /** Beats since the unanswered ping. A freeze of the whole process adds one, however long it lasts. */
+  /** Heartbeats since the unanswered ping. A freeze of the whole process adds one, however long it lasts. */
   #missedBeats: number | undefined;
   #cause: string | undefined;
   readonly #startLimit = new StartLimitTimer(

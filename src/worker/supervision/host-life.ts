@@ -19,9 +19,9 @@ import {
   verdictOf,
 } from "./host-verdict.js";
 
-/** The host gives the module LOAD_MS to load; a module that lets nothing else run keeps it from saying so. */
+/** The host enforces LOAD_MS itself, but cannot report a timeout if the module blocks its event loop. */
 const START_MS = LOAD_MS + 2_000;
-/** Beats without an answer after which nothing more is handed over. */
+/** The host gets no more attempts after this many missed heartbeats. */
 const SILENT_BEATS = 2;
 
 export interface HostLifeOptions {
@@ -56,7 +56,7 @@ export class HostLife {
   readonly #outbox: BatchSender<ToHost>;
   readonly #cell: SharedCell | undefined;
   readonly #before = new EndedAttempts();
-  /** Resolves with the types of its module; rejects with a UserModuleError. */
+  /** Resolves with the module's types, or rejects with a UserModuleError. */
   readonly loaded: Promise<readonly HostedType[]>;
   readonly #over: Promise<void>;
   #settleLoad:
@@ -65,9 +65,9 @@ export class HostLife {
   #stopStartTimer: () => void = () => undefined;
   #sequence = 0;
   #acknowledged = 0;
-  /** An attempt is to stop: the host is to have heard of it, by this grant at the latest. */
+  /** Set after an abort: the grant whose acknowledgement proves that the host has received the abort. */
   #mustHear: number | undefined;
-  /** By each beat that has not been answered, the last attempt that was assigned before. */
+  /** For each unacknowledged heartbeat, the last attempt that was assigned before it. */
   readonly #assignedBefore = new Map<number, AttemptNumber>();
   #untilMs: number;
   #sentUntilMs = Number.NaN;
@@ -77,7 +77,7 @@ export class HostLife {
   #fallen: HostEvidence["fallen"];
   #blocked: HostEvidence["blocked"];
 
-  /** @param untilMs what is known of the lease, on the clock of the machine */
+  /** @param untilMs the lease's current expiry, on the machine's clock */
   constructor(options: HostLifeOptions, untilMs: number, listener: HostLifeListener) {
     this.#options = options;
     this.#listener = listener;
@@ -112,7 +112,7 @@ export class HostLife {
     });
   }
 
-  /** Whether it takes attempts now. */
+  /** Whether the host accepts attempts now. */
   get isFree(): boolean {
     return this.#ready && !this.#ended && this.#silentBeats < SILENT_BEATS;
   }
@@ -121,13 +121,16 @@ export class HostLife {
     return this.#ready && !this.#ended;
   }
 
-  /** The node's lease goes on, or has ended. @param untilMs on the clock of the machine */
+  /**
+   * Called when the node's lease is extended or ends.
+   * @param untilMs the expiry, on the machine's clock
+   */
   granted(untilMs: number): void {
     this.#untilMs = untilMs;
     if (this.#ready) this.#grant();
   }
 
-  /** Waits for its handlers, which were all told to stop, and ends it. */
+  /** Waits for the handlers, which must all have been aborted, and terminates the host. */
   async stop(): Promise<void> {
     if (this.#ended) return;
     this.#outbox.add({ kind: "stop" });
@@ -204,7 +207,7 @@ export class HostLife {
     if (this.isFree !== wasFree) this.#listener.events.emit("changed");
   }
 
-  /** Beats are counted, not time: a node that stood still itself has asked for no sign of life meanwhile. */
+  /** Counts heartbeats instead of elapsed time, because a node that stalled has sent none meanwhile. */
   #listen(): void {
     const { beatMs, maxBlockMs, abortGraceMs } = this.#options;
     const silentMs = this.#silentBeats * beatMs;
@@ -231,14 +234,17 @@ export class HostLife {
     return { kind: "grant", sequence: this.#sequence, untilMs: this.#untilMs };
   }
 
-  /** What is to run it is to hold the lease for. */
+  /** Sends the newest grant first, so that the host holds the lease for the attempts in the batch. */
   #send(batch: readonly ToHost[]): void {
     if (this.#ended) return;
     const isOutdated = this.#sentUntilMs !== this.#untilMs;
     this.#carrier.send(isOutdated ? [this.#newestGrant(), ...batch] : batch);
   }
 
-  /** No later attempt has been started: what was said behind a beat was not heard before it is answered. */
+  /**
+   * No later attempt has started. The host acknowledges a heartbeat before it starts attempts that were sent
+   * after it.
+   */
   get #startedThrough(): AttemptNumber {
     if (this.#cell !== undefined) return this.#cell.startedThrough;
     return this.#assignedBefore.get(this.#acknowledged + 1) ?? this.attempts.lastNumber;

@@ -9,21 +9,21 @@ import { NOT_STARTED } from "../protocol/stuck-watch.js";
 import { HostLife, type HostLifeListener, type HostLifeOptions } from "./host-life.js";
 import type { Author } from "./host-verdict.js";
 
-/** Wait before it is started again after its second end in a row; doubles with each further one. */
+/** The restart delay after the second consecutive exit. It doubles with each further exit. */
 const FIRST_WAIT_MS = 500;
 const MAX_WAIT_MS = 30_000;
-/** A host that has lived for so long does not count as one that ends again and again. */
+/** A host that has run for this long is no longer considered to be in a crash loop. */
 const STEADY_MS = 30_000;
 
 export interface HostSupervisorOptions extends HostLifeOptions {
   readonly logger: Pick<Logger, "info" | "warn">;
 }
 
-/** What the mesh is told of it. */
+/** The host status that is reported to the mesh. */
 export interface HostStatus {
-  /** Nothing can be started in it at this moment. */
+  /** Whether the host is currently unable to start attempts. */
   readonly isHeld: boolean;
-  /** In words; empty: nothing. */
+  /** A description of the problem, or empty if there is none. */
   readonly trouble: string;
   readonly blockingTypes: readonly BlockingType[];
 }
@@ -36,7 +36,7 @@ export class HostSupervisor implements HandlerPlace {
   readonly #onRenewed = new Set<() => void>();
   readonly #earlier = new EarlierHosts();
   #life: HostLife;
-  /** It loads newer code. */
+  /** The replacement host, while it loads newer code. */
   #next: HostLife | undefined;
   #types: readonly HostedType[] = [];
   #untilMs = Number.POSITIVE_INFINITY;
@@ -54,7 +54,7 @@ export class HostSupervisor implements HandlerPlace {
   /**
    * Starts a host, which loads the user's module.
    *
-   * @throws UserModuleError that says what is wrong with it
+   * @throws UserModuleError if the module is invalid
    */
   static async start(options: HostSupervisorOptions): Promise<HostSupervisor> {
     const supervisor = new HostSupervisor(options);
@@ -68,10 +68,10 @@ export class HostSupervisor implements HandlerPlace {
   }
 
   /**
-   * Starts a host with the user's module as it is now, and gives it what is to be run from then on. The host
-   * before ends when its attempts have. Called again only when the call before has settled.
+   * Starts a host with the current version of the user's module, and sends new attempts to it. The previous
+   * host exits when its attempts have finished. Calls must not overlap.
    *
-   * @throws UserModuleError where the module does not load; the host stays the one that it was
+   * @throws UserModuleError if the module does not load. The previous host then stays in use.
    */
   async renew(): Promise<void> {
     await this.#earlier.room((earlierHosts) => {
@@ -98,7 +98,7 @@ export class HostSupervisor implements HandlerPlace {
     this.events.emit("changed");
   }
 
-  /** Calls `listener` when newer code, whose types may be others, has taken the place of the code before. */
+  /** Calls `listener` after a reload, which may have changed the types. */
   onRenewed(listener: () => void): void {
     this.#onRenewed.add(listener);
   }
@@ -136,7 +136,10 @@ export class HostSupervisor implements HandlerPlace {
     this.#onStatus.add(listener);
   }
 
-  /** The node's lease goes on, or has ended. @param leftMs how long it still is, milliseconds */
+  /**
+   * Called when the node's lease is extended or ends.
+   * @param leftMs the remaining time in milliseconds
+   */
   granted(leftMs: number): void {
     this.#untilMs = machineMs() + leftMs;
     this.#life.granted(this.#untilMs);
@@ -182,7 +185,7 @@ export class HostSupervisor implements HandlerPlace {
       },
     };
     const life = new HostLife(this.#options, this.#untilMs, listener);
-    // Its end tells of it, too.
+    // The host's exit also reports this failure.
     life.loaded.catch(() => undefined);
     return life;
   }
@@ -250,16 +253,16 @@ function namesOf(types: readonly HostedType[]): string {
     .join();
 }
 
-// Which types let nothing else run in the thread that they share, how often and how long.
+// Records which types block the shared thread, how often and for how long.
 
-/** A type is warned of no more often than this. */
+/** The minimum interval between warnings about one type. */
 const WARN_EVERY_MS = 60_000;
 
 class BlockingTypes {
   /** Bounded by the types of the user's module. */
   readonly #types = new Map<string, { count: number; longestMs: number; warnedAtMs: number }>();
 
-  /** @returns whether it is to be warned of: a type that often blocks is not told of each time */
+  /** @returns whether to log a warning. Warnings are rate-limited per type. */
   note(type: string, forMs: number, nowMs: number): boolean {
     const known = this.#types.get(type) ?? {
       count: 0,
@@ -279,9 +282,9 @@ class BlockingTypes {
   }
 }
 
-// The hosts of a node that newer code has taken the place of: each goes on until what runs in it has ended.
+// The hosts that a reload has replaced. Each keeps running until its attempts have finished.
 
-/** Hosts of earlier code at a time, each with a heap of its own. */
+/** The maximum number of replaced hosts. Each has its own heap. */
 const MAX_EARLIER_HOSTS = 4;
 
 class EarlierHosts {
@@ -289,7 +292,7 @@ class EarlierHosts {
   readonly #earlier = new Set<HostLife>();
   readonly #onEnded = new Set<() => void>();
 
-  /** An attempt has begun in the host, or has ended there. */
+  /** Called when an attempt starts or finishes in the host. */
   occupied(life: HostLife, change: 1 | -1): void {
     const running = (this.#running.get(life) ?? 0) + change;
     if (running === 0) this.#running.delete(life);
@@ -297,15 +300,15 @@ class EarlierHosts {
     if (running === 0 && this.#earlier.has(life)) void this.#end(life);
   }
 
-  /** It takes no more attempts. */
+  /** Retires a host that takes no more attempts. */
   add(life: HostLife): void {
     this.#earlier.add(life);
     if (!this.#running.has(life)) void this.#end(life);
   }
 
   /**
-   * Resolves when there is room for another one.
-   * @param wait called where that takes until one has ended
+   * Resolves when the number of replaced hosts is below the limit.
+   * @param wait called if this must wait for a host to exit
    */
   async room(wait: (count: number) => void): Promise<void> {
     if (this.#earlier.size >= MAX_EARLIER_HOSTS) wait(this.#earlier.size);
@@ -314,7 +317,7 @@ class EarlierHosts {
     }
   }
 
-  /** The node's lease goes on, or has ended. */
+  /** Called when the node's lease is extended or ends. */
   granted(untilMs: number): void {
     for (const life of this.#earlier) life.granted(untilMs);
   }
@@ -323,7 +326,7 @@ class EarlierHosts {
     for (const life of this.#earlier) life.attempts.drain();
   }
 
-  /** Ends them, whose handlers were all told to stop. */
+  /** Stops the hosts. Their handlers must all have been aborted. */
   async close(): Promise<void> {
     await Promise.all(Array.from(this.#earlier, (life) => this.#end(life)));
   }

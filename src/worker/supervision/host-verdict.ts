@@ -1,6 +1,6 @@
-// Whose fault the end of a host is, and what becomes of the attempts that it interrupts: the one that
-// ended it fails, with a reason that names its remedy; the others run again elsewhere and are not
-// charged. Where nobody can tell, each counts as one that may have been it.
+// Decides which attempt caused a host's exit, and the results of the interrupted attempts. The culprit fails
+// with an error that suggests a fix. The others run again without being charged. If the culprit is unknown,
+// every started attempt is a suspect.
 import type { TaskError } from "../../gen/mesh/v1/task.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import type { TaskAssignment } from "../attempts/attempt.js";
@@ -8,13 +8,13 @@ import { type AttemptResult, describeThrown } from "../attempts/outcome.js";
 import type { AttemptNumber } from "../protocol/messages.js";
 import type { HostEnd } from "./carrier.js";
 
-/** Types that a reason names. */
+/** The maximum number of types listed in a reason. */
 const MAX_NAMED_TYPES = 5;
 
-/** What is known of a host's end. */
+/** The evidence about a host's exit. */
 export interface HostEvidence {
   readonly end: HostEnd;
-  /** Its last words. */
+  /** The host's own report of why it was exiting. */
   readonly fallen:
     | {
         readonly number: AttemptNumber;
@@ -22,25 +22,27 @@ export interface HostEvidence {
         readonly error: TaskError | undefined;
       }
     | undefined;
-  /** The node ended it, since it did not answer for so long. */
+  /** Set if the node terminated the host for not responding. */
   readonly blocked:
     | {
-        /** Whose code it was in: 0 nobody's, such as a timer of the module's; undefined: not known. */
+        /**
+         * The attempt whose code was running. 0 means none, as in a module-level timer. Undefined if unknown.
+         */
         readonly number: AttemptNumber | undefined;
         readonly forMs: number;
       }
     | undefined;
   readonly heapMb: number;
-  /** What it had been assigned and had not reported, by number. */
+  /** The attempts that were assigned and not reported, by number. */
   readonly attempts: ReadonlyMap<AttemptNumber, TaskAssignment>;
-  /** The last ones that had ended: what they left behind may go on. */
+  /** Recently finished attempts, whose callbacks may still be running. */
   readonly before: Pick<EndedAttempts, "get">;
-  /** No later one had been started. */
+  /** No later attempt had started. */
   readonly startedThrough: AttemptNumber;
 }
 
 export interface HostVerdict {
-  /** In words, for the log and for health. */
+  /** A description for logs and health reports. */
   readonly why: string;
   readonly culprit: Author | undefined;
   readonly results: ReadonlyMap<AttemptNumber, AttemptResult>;
@@ -49,9 +51,9 @@ export interface HostVerdict {
 interface Cause {
   readonly how: string;
   readonly remedy: string;
-  /** 0: nobody is named. */
+  /** The responsible attempt, or 0 if none is identified. */
   readonly number: AttemptNumber;
-  /** The only attempt that ran must have been it. */
+  /** Whether to blame the running attempt if there was only one. */
   readonly blamesTheOnlyOne: boolean;
   readonly error?: TaskError | undefined;
 }
@@ -81,7 +83,10 @@ export function verdictOf(evidence: HostEvidence): HostVerdict {
   return { why, culprit, results };
 }
 
-/** Where the one whose code it was does not run any more, there is no attempt to tell the remedy. */
+/**
+ * If the responsible attempt has already finished, there is no task error to carry the fix, so the description
+ * includes it.
+ */
 function whyOfNone({ how, remedy, error }: Cause, ended: Author | undefined): string {
   if (ended === undefined) return how;
   const said = error === undefined ? "" : `: ${error.message}`;
@@ -158,16 +163,16 @@ function typesOf(
   return `${types.slice(0, MAX_NAMED_TYPES).join(", ")}${more}`;
 }
 
-/** 1,000 rather than 1000. */
+/** Formats a number with thousands separators. */
 function grouped(value: number): string {
   return Math.round(value).toLocaleString("en-US");
 }
 
-// The last attempts that ended in a host, by name: what they left behind, such as a timer, may still end it.
+// Remembers a host's recently finished attempts, because their timers and callbacks can still terminate it.
 
 const MAX_REMEMBERED = 1_000;
 
-/** Whose code it was. */
+/** The task that some code belongs to. */
 export type Author = Pick<TaskAssignment, "type" | "taskId">;
 
 export class EndedAttempts {

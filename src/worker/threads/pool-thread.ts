@@ -16,18 +16,18 @@ import { isResumable } from "../protocol/recent-suspensions.js";
 import { SharedCell } from "../protocol/shared-cell.js";
 import { type HostCarrier, type HostEnd, openThread } from "../supervision/carrier.js";
 
-/** What a thread runs: compiled, as threads load no TypeScript. */
+/** The compiled entry point, because threads cannot load TypeScript. */
 const THREAD_FILE = new URL("../../../dist/worker/threads/thread.js", import.meta.url);
 const IDLE_MS = 30_000;
 
 export interface PoolThreadOptions {
-  /** How long a handler that was told to stop may take before its thread is terminated. */
+  /** How long an aborted handler may run before its thread is terminated. */
   readonly abortGraceMs: number;
   /** Heap limit of each thread; `--max-old-space-size` of the process overrides it. */
   readonly heapMb: number;
   /** The user's module, which each thread loads for itself. */
   readonly userModule: string | undefined;
-  /** Whose spans the handlers' are. Default: the node does not trace. */
+  /** The service that the handlers' spans belong to. Default: the node does not trace. */
   readonly tracing?: TracingSubject | undefined;
 }
 
@@ -38,7 +38,7 @@ export class PoolThread {
   readonly #attempts: HostedAttempts;
   readonly #exited: Promise<void>;
   #onExited: () => void = () => undefined;
-  /** Of the idle timeout, or of the grace period of an aborted handler. */
+  /** Cancels the idle timeout, or the grace period of an aborted handler. */
   #stopTimer: (() => void) | undefined;
   #isRetired = false;
   /** A suspended run may wake at any time, so such a thread is never terminated for being idle. */

@@ -10,7 +10,7 @@ import { PoolThread, type PoolThreadOptions } from "./pool-thread.js";
 const MAX_PINNED_TASKS = 10_000;
 
 export interface ThreadPoolOptions extends PoolThreadOptions {
-  /** Handlers in threads at a time. */
+  /** The maximum number of handlers running in threads at once. */
   readonly maxThreads: number;
 }
 
@@ -67,7 +67,7 @@ export class ThreadPool implements HandlerPlace {
     this.events.emit("changed");
   }
 
-  /** Waits for handlers, which must all have been told to stop, and terminates the threads. */
+  /** Waits for the handlers, which must all have been aborted, and terminates the threads. */
   async close(): Promise<void> {
     while (this.#busy.size > 0) await once(this.events, "changed");
     await Promise.all(Array.from(this.#current, (thread) => thread.terminate()));

@@ -1,14 +1,14 @@
-// Lets this thread import TypeScript as it is. Node.js does so by itself from 22.18 on: before that, a hook
-// takes the types out, by the same library and so by the same rules.
+// Lets this thread import TypeScript directly. Node.js supports that natively from 22.18. On older versions, a
+// loader hook strips the types with the same library, and so by the same rules.
 import { register } from "node:module";
 import { moduleFiles } from "./module-files.js";
 
-/** Compiled, as it is what makes TypeScript load. */
+/** The compiled hook, because TypeScript cannot be loaded before it is registered. */
 const HOOK = new URL("../../../dist/worker/typescript/strip-types.js", import.meta.url);
 
 let isRegistered = false;
 
-/** From now on `.ts` and `.mts` can be imported in this thread. */
+/** Enables importing `.ts` and `.mts` files in this thread. */
 export function loadTypescript(): void {
   if (isRegistered || Reflect.get(process.features, "typescript")) return;
   isRegistered = true;
@@ -16,9 +16,10 @@ export function loadTypescript(): void {
 }
 
 /**
- * The same where a module or what it imports is written in TypeScript: the hook costs a thread.
+ * Calls `loadTypescript` only if the module or one of its imports is TypeScript, because the hook costs a
+ * thread.
  *
- * @param file absolute path of the module
+ * @param file the module's absolute path
  */
 export async function loadTypescriptFor(file: string): Promise<void> {
   if (isRegistered || Reflect.get(process.features, "typescript")) return;

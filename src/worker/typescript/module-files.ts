@@ -1,21 +1,21 @@
-// The files that a module is made of, found by reading them and not by running them: so it is of a module that
-// does not load, too.
+// Finds a module's source files by scanning them instead of running them, so it also works for a module that
+// does not load.
 import { readFile } from "node:fs/promises";
 import { fileURLToPath, pathToFileURL } from "node:url";
 
-/** What a module imports by a path, in whatever way: a comment that looks like it does no harm. */
+/** Matches any form of import by path. A false match in a comment is harmless. */
 const IMPORTED = /\b(?:from|import|require)\s*\(?\s*(["'])((?:\.{0,2}\/|file:)[^"'\n]+)\1/g;
-/** What `require` leaves out. */
+/** The suffixes that `require` lets a path omit. */
 const ENDINGS = ["", ".js", ".json", ".cjs", "/index.js"];
 const HAS_IMPORTS = /\.[cm]?[jt]s$/;
 const MAX_FILES = 10_000;
 
 /**
- * The module and what it imports by paths written as text, and what that imports, and so on. Packages in
- * node_modules are not among them, nor is what a path computed at run time names.
+ * Reads the module and its transitive imports by literal path. Packages in node_modules and computed paths are
+ * not included.
  *
- * @param file absolute path of the module
- * @returns by the absolute paths of those that are there, what is written in them; the module's own first
+ * @param file the module's absolute path
+ * @returns the contents of the files that exist, by absolute path, starting with the module itself
  */
 export async function moduleFiles(file: string): Promise<ReadonlyMap<string, string>> {
   const texts = new Map<string, string>();
@@ -38,7 +38,7 @@ function pathsOf(specifier: string, importer: string): string[] {
     const path = fileURLToPath(new URL(specifier, pathToFileURL(importer)));
     return path.includes("node_modules") ? [] : ENDINGS.map((ending) => `${path}${ending}`);
   } catch {
-    // No path at all: the import will say so.
+    // The specifier is not a valid path. The import will report that.
     return [];
   }
 }

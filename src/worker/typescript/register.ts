@@ -1,4 +1,4 @@
-// `node --import taskmesh/typescript worker.ts`: runs TypeScript on a Node.js that does not do so by itself.
+// `node --import taskmesh/typescript worker.ts` runs TypeScript on a Node.js version without native support.
 import { loadTypescript } from "./load-typescript.js";
 
 loadTypescript();

@@ -1,4 +1,4 @@
-// A hook of the loader of modules, which Node.js runs in a thread of its own: lets it load TypeScript.
+// A module loader hook that loads TypeScript. Node.js runs it in a separate thread.
 import { readFile } from "node:fs/promises";
 import type { LoadHook } from "node:module";
 import { fileURLToPath } from "node:url";

@@ -1,17 +1,17 @@
-// Takes the types out of a module by the library, and so by the rules, of Node.js itself: they are blanked out,
-// and every line and column stays where it is.
+// Strips a module's types with the library that Node.js itself uses. Types are replaced with spaces, so line
+// and column numbers do not change.
 import { moduleFiles } from "./module-files.js";
 
-/** What the library throws: no error, but an object. */
+/** The library throws this plain object instead of an Error. */
 interface Fault {
   readonly message: string;
   readonly snippet?: string;
   readonly startLine?: number;
 }
 
-/** @throws SyntaxError whose stack begins with the place, as V8 has it for JavaScript */
+/** @throws SyntaxError whose stack starts with the location, as in V8's errors for JavaScript */
 export async function strip(source: string, filename: string): Promise<string> {
-  // 4 MB, for those alone who need it.
+  // Imported lazily, because it is 4 MB.
   const { transform } = await import("@swc/wasm-typescript");
   try {
     const { code } = await transform(source, { mode: "strip-only", filename });
@@ -25,10 +25,10 @@ export async function strip(source: string, filename: string): Promise<string> {
 }
 
 /**
- * What V8 does not tell of a module that does not parse: where.
+ * Locates a syntax error in a module, because V8 does not report the location.
  *
- * @param file absolute path of the module
- * @returns the error of the first of its files that does not parse; undefined where all do
+ * @param file the module's absolute path
+ * @returns the error of the first file that does not parse, or undefined if all of them parse
  */
 export async function syntaxFaultIn(file: string): Promise<unknown> {
   for (const [name, text] of await moduleFiles(file)) {
