@@ -16,7 +16,7 @@ const [FIRST = 5, ...LATER] = (process.env["BENCH_NODES"] ?? "5,20").split(",").
 /** Nodes that start at the same time. */
 const AT_A_TIME = 3;
 const IDLE_MS = 20_000;
-/** What every idle node is to stay under; past it the benchmark fails. */
+/** The benchmark fails if an idle node reaches this limit. */
 const IDLE_LIMIT_MB = 120;
 const TASKS_PER_NODE = 200;
 const TASK_MS = 50;
@@ -75,7 +75,7 @@ async function end(child: ChildProcess): Promise<void> {
   await ended;
 }
 
-/** So many nodes are members, and take work. */
+/** Waits until `count` nodes are active members. */
 async function activeNodes(count: number): Promise<void> {
   await waitFor(
     `${count} nodes are active`,
@@ -111,7 +111,7 @@ async function measure(nodes: number): Promise<void> {
   );
 }
 
-/** Runs so many tasks; returns how long that took. */
+/** Runs the tasks and returns the elapsed milliseconds. */
 async function run(tasks: number): Promise<number> {
   const items = Array.from({ length: tasks }, () => ({ type: "sleep", data: { ms: TASK_MS } }));
   const before = (await mesh.http.counts()).completed;

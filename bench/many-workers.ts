@@ -22,12 +22,12 @@ interface Options extends OutputOptions {
 
 const SLOTS = 4;
 const BATCH = 50;
-/** Of the steady load; of those whose worker is killed. */
+/** Task durations for the steady load and for the worker kills. */
 const SHORT_MS = 100;
 const LONG_MS = 3_000;
 
 const MOST_SECONDS_WITHOUT_OWNER = 1.5;
-/** The heap that a node may have at most; what it takes besides is to fit in as well. */
+/** A node's heap limit. Its non-heap memory must fit within this limit too. */
 const MOST_MEGABYTES = configSchema.parse({}).nodes.heapMb;
 
 const command = benchmark("many-workers", "Many external workers under load; some are killed.")
@@ -41,7 +41,7 @@ await run(command);
 async function measure({ workers, rate, seconds, kills, ...output }: Options): Promise<void> {
   requireProc();
   const results = new Results("Many external workers", ["taskmesh"]);
-  /** @param most past which the benchmark fails */
+  /** @param most the benchmark fails above this value */
   const add = (work: string, figure: string, value: number, most: number): void => {
     results.add("taskmesh", work, figure, value);
     if (value > most) process.exitCode = 1;
@@ -79,10 +79,10 @@ function held(ms: number) {
   return { type: "sleep", data: { ms }, requires: ["application"] } as const;
 }
 
-/** Kills a worker that runs tasks; seconds until the last of them has started elsewhere. */
+/** Kills a busy worker and returns the seconds until all its tasks have restarted elsewhere. */
 async function withoutOwner(system: Taskmesh, workers: number): Promise<number> {
   const { http } = system.mesh;
-  // The others have room for what the dead one had.
+  // Leaves the other workers enough free slots for the killed worker's tasks.
   const tasks = 2 * workers;
   await system.submit(tasks, held(LONG_MS));
   await waitFor("all tasks run", async () => (await system.running()) === tasks);

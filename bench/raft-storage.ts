@@ -48,7 +48,7 @@ async function timed(work: () => unknown): Promise<number> {
   return performance.now() - start;
 }
 
-/** The floor: the same bytes, one write and one fdatasync. */
+/** The baseline: one write and one fdatasync of the same bytes. */
 async function benchBareFile(file: string): Promise<void> {
   const handle = await open(file, "w");
   const bytes = Buffer.alloc(BATCH_ENTRIES * (ENTRY_BYTES + 32), 1);

@@ -13,7 +13,7 @@ import type { Measured } from "./raft/window.js";
 const IN_FLIGHT = (process.env["BENCH_IN_FLIGHT"] ?? "1,64,256").split(",").map(Number);
 const ROUNDS = Number(process.env["BENCH_ROUNDS"] ?? 3);
 const MEASURE_MS = Number(process.env["BENCH_MS"] ?? 2_000);
-/** Of each measurement, for all sides: V8 compiles what is hot while it runs, and takes seconds to. */
+/** Precedes every measurement of every system, because V8 takes seconds to optimize hot code. */
 const WARM_UP_MS = 5_000;
 
 const SIDES = {
@@ -37,13 +37,13 @@ function say(text: string): void {
   process.stdout.write(`${text}\n`);
 }
 
-/** The best of all rounds, by in-flight count: other load on the machine only ever takes away. */
+/** The best round for each in-flight count. Other load on the machine can only lower a result. */
 const best = new Map<SideName, Map<number, Measured>>();
 
 const found = spawnSync("etcd", ["--version"], { encoding: "utf8" });
 const version =
   found.error === undefined ? /etcd Version: (\S+)/.exec(found.stdout)?.[1] : undefined;
-/** Names that hold this text alone, to look into one side. */
+/** Runs only the systems whose names contain this text. */
 const only = process.env["BENCH_ONLY"] ?? "";
 const names = (Object.keys(SIDES) as SideName[]).filter(
   (name) => name.includes(only) && (name !== "etcd" || version !== undefined),

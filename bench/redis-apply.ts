@@ -9,7 +9,7 @@ import { RedisKeys } from "../src/queue/redis/keys.js";
 
 const TASKS = Number(process.env["BENCH_TASKS"] ?? 40_000);
 const PER_ENTRY = Number(process.env["BENCH_PER_ENTRY"] ?? 100);
-/** Entries handed to `apply` at a time. */
+/** Entries per `apply` call. */
 const ENTRIES_PER_APPLY = Number(process.env["BENCH_ENTRIES_PER_APPLY"] ?? 1);
 
 const url = process.env["REDIS_URL"];
@@ -54,7 +54,7 @@ process.stdout.write(
 );
 redis.disconnect();
 
-/** Ids of new tasks, as many as an entry has of a command. */
+/** Returns new task IDs, in one group per log entry. */
 function groupsOf(prefix: string): string[][] {
   const ids = Array.from({ length: TASKS }, (_, i) => `${prefix}${String(i).padStart(18, "0")}`);
   return Array.from({ length: Math.ceil(TASKS / PER_ENTRY) }, (_, i) =>

@@ -16,7 +16,7 @@ const url = process.env["REDIS_URL"];
 if (url === undefined)
   throw new Error("set REDIS_URL to a disposable Redis; this benchmark erases its data");
 const redis = new Redis(url, { protocol: 2 });
-/** The dump has a connection of its own, as it has in a node. */
+/** The dump uses its own connection, as it does in a node. */
 const reader = new Redis(url, { protocol: 2 });
 await redis.flushall();
 const keys = new RedisKeys("bench");
@@ -71,7 +71,7 @@ interface Load {
   slowestMs: number;
 }
 
-/** Tasks that are submitted, assigned and finished, as fast as one call follows the other. */
+/** Submits, assigns and finishes tasks with back-to-back calls. */
 async function load(goesOn: () => boolean): Promise<Load> {
   const from = performance.now();
   const result = { tasks: 0, tookMs: 0, slowestMs: 0 };

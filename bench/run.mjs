@@ -1,10 +1,11 @@
-// Runs a TypeScript file of this folder as it is: node bench/run.mjs queues --help
+// Runs a TypeScript benchmark in this directory without a build: node bench/run.mjs queues --help
 import { readdirSync, readFileSync } from "node:fs";
 import { runnerImport } from "vite";
 
 const folder = new URL("./", import.meta.url);
 /**
- * A benchmark names its own command in its first lines, and says there what it tells.
+ * A file is a benchmark if its first comment contains its own command. The comment's first sentence is its
+ * summary.
  * @type {ReadonlyMap<string, string>}
  */
 const benchmarks = new Map(

@@ -19,7 +19,7 @@ interface Options extends OutputOptions {
   readonly rounds: number;
 }
 
-/** One mesh: what is not told of it is as in the smallest. */
+/** One mesh configuration. Omitted fields default to no backlog and three nodes. */
 interface Size {
   readonly work: string;
   readonly backlog?: number;

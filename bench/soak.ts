@@ -17,11 +17,11 @@ interface Options extends OutputOptions {
 }
 
 const BATCH = 50;
-/** Of a run, whatever its length: enough to tell growth from swings. */
+/** Samples per run of any length. This is enough to distinguish growth from noise. */
 const LOOKS = 40;
-/** What is more is no swing. */
+/** A higher ratio counts as growth rather than noise. */
 const GROWTH_LIMIT = 1.2;
-/** Completed tasks that are kept by default: until there are so many, Redis has to grow. */
+/** The default retention limit. Redis grows until it holds this many completed tasks. */
 const RETAINED_TASKS = 100_000;
 const WORK = "under a steady load";
 

@@ -78,7 +78,7 @@ const command = benchmark("steps", "Durable steps. DBOS needs PostgreSQL.")
   });
 await run(command);
 
-/** Each system starts afresh for its turn, and the order alternates between rounds. */
+/** Each system is restarted for its turn, and the order alternates between rounds. */
 async function throughput(results: Results, options: Options): Promise<void> {
   const { rounds, steps, seconds, concurrency, dbosPool } = options;
   const measure = async (system: string, target: object): Promise<void> => {

@@ -30,7 +30,7 @@ const startMs = Date.now() - TASKS;
 let index = 0;
 let nowMs = startMs;
 
-// Those of the run before are as good.
+// Reuse the previous run's tasks.
 const isThere = (await redis.zcard(keys.all)) === TASKS;
 if (!isThere) await redis.flushall();
 for (let first = isThere ? TASKS : 0; first < TASKS; first += PER_ENTRY) await write(first);
@@ -68,7 +68,7 @@ await measure("dead-letter groups", () => reader.deadLetterGroups({ waitLimitMs 
 process.stdout.write(`text search of all tasks: ${await searchAll()}\n`);
 redis.disconnect();
 
-/** Submits tasks; of ten two have completed and one is dead. */
+/** Submits tasks. Of every ten, two complete and one is dead. */
 async function write(first: number): Promise<void> {
   const numbers = Array.from({ length: Math.min(PER_ENTRY, TASKS - first) }, (_, i) => first + i);
   const ended = numbers.filter((i) => i % 10 < 3);

@@ -8,10 +8,12 @@ import { print } from "../src/cli/terminal/output.js";
 import { tellCostOfTasks, withMeshPair } from "./measuring/mesh-pair.js";
 
 const SHARE = 0.01;
-/** How long spans wait to be sent together: by default 5 s, and then most would go in the other mesh's turn. */
+/**
+ * The span batching delay. With the default of 5 s, most spans would be exported during the other mesh's turn.
+ */
 const EXPORT_DELAY_MS = 500;
 
-// An OTLP receiver that takes everything and keeps nothing; what this process does is not counted.
+// An OTLP receiver that discards all spans. This process's CPU time is not counted.
 let received = 0;
 const receiver = createServer((request, response) => {
   request.on("data", (chunk: Buffer) => (received += chunk.length));
@@ -29,7 +31,7 @@ const traced = {
 };
 try {
   await withMeshPair([{ env: traced }, { env: { OTEL_SDK_DISABLED: "true" } }], async (meshes) => {
-    // Both rest as long: the last spans are sent meanwhile.
+    // Both meshes pause equally long, while the last spans are exported.
     await tellCostOfTasks("tracing", meshes, () => pause(2 * EXPORT_DELAY_MS));
   });
   if (received === 0) throw new Error("no spans were received, so tracing was not measured");

@@ -1,4 +1,4 @@
-// Results as a picture: bars of the systems below each other, each figure on a scale of its own.
+// Draws results as a bar chart, with one bar per system and a separate scale per metric.
 import { amountText } from "./figure-text.js";
 import { type Row, spreadOf } from "./statistics.js";
 import { legend, LEGEND_BOTTOM, MARGIN, svgDocument, text, WIDTH } from "./svg.js";
@@ -15,8 +15,8 @@ const NOTE =
   "Higher is better for rates, lower for times and CPU. Bars show medians; lines show ranges.";
 
 /**
- * An SVG of its own, light or dark as its reader has it. Bars end at the median; a line goes from the least
- * to the most of all rounds.
+ * Returns a standalone SVG that follows the reader's theme. Bars show the median, and lines show the range
+ * across rounds.
  */
 export function barChart(title: string, systems: readonly string[], rows: readonly Row[]): string {
   const shapes: string[] = legend(systems);

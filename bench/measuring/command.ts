@@ -1,17 +1,17 @@
-// How a benchmark reads its options, and how it ends where something is wrong.
+// Parses a benchmark's options and reports its errors.
 import { inspect } from "node:util";
 import { Command } from "commander";
 import { exitCodeOf, exitLineOf, reasonLineOf } from "../../src/cli/exit.js";
 import { printError } from "../../src/cli/terminal/output.js";
 import { isInterrupted } from "./interrupted.js";
 
-/** Options of every benchmark that compares. */
+/** Options shared by all comparison benchmarks. */
 export interface OutputOptions {
   readonly json?: string;
   readonly svg?: string;
 }
 
-/** A benchmark that can write what it measured to files. */
+/** Creates a benchmark command with options that write the results to files. */
 export function benchmark(name: string, description: string): Command {
   return new Command(`npm run bench -- ${name}`)
     .description(description)
@@ -20,7 +20,7 @@ export function benchmark(name: string, description: string): Command {
     .showHelpAfterError("Use --help to list the options.");
 }
 
-/** Runs it with what stands behind its name on the command line. */
+/** Runs the command with the arguments that follow the benchmark's name. */
 export async function run(command: Command): Promise<void> {
   try {
     await command.parseAsync(process.argv.slice(3), { from: "user" });

@@ -1,32 +1,32 @@
-// Processor time that processes take for a piece of work, as Linux counts it.
+// Measures the CPU time of processes on Linux.
 import { readFileSync } from "node:fs";
 import { descendantsOf } from "../../test/support/process-tree.js";
 
 /** `/proc/PID/stat` counts in ticks of a hundredth of a second, on every architecture (USER_HZ). */
 const MS_PER_TICK = 10;
 
-/** One kind of process of a system: its leader, its followers, its Redis. */
+/** One role in a system, such as the leader, the followers or Redis. */
 export interface Part {
-  /** Told of one process: where there are several, the mean is. */
+  /** Names a single process. If there are several, their mean is reported. */
   readonly name: string;
-  /** For each process of this kind its pid and those of the processes that it has started. */
+  /** The pid of each process in this role, along with the pids of its children. */
   readonly processes: readonly (readonly number[])[];
   /** For a server that starts and stops child processes during a measurement. */
   readonly includesChildren?: boolean;
 }
 
-/** What one process of a part took, and all parts together. */
+/** The mean CPU time per process of each part, and the total. */
 export interface CpuTime {
   readonly parts: readonly { readonly name: string; readonly ms: number }[];
   readonly allMs: number;
 }
 
 /**
- * Reads `/proc/PID/stat`: milliseconds in user and system mode, of all threads.
- * @throws Error where it is no such text
+ * Parses `/proc/PID/stat` and returns the user and system time of all threads, in milliseconds.
+ * @throws Error if the text is malformed
  */
 export function cpuMsOf(stat: string, of: "self" | "exited children" = "self"): number {
-  // The name of the program stands in parentheses and may hold spaces and parentheses itself.
+  // The program name is in parentheses and may itself contain spaces and parentheses.
   const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
   const userTime = of === "self" ? 11 : 13;
   const ticks = Number(fields[userTime]) + Number(fields[userTime + 1]);
@@ -34,7 +34,7 @@ export function cpuMsOf(stat: string, of: "self" | "exited children" = "self"): 
   return ticks * MS_PER_TICK;
 }
 
-/** Processor time of a process since it started, in milliseconds. Linux only. */
+/** CPU time of a process since it started, in milliseconds. Linux only. */
 export function cpuMs(pid: number): number {
   return cpuMsOf(readFileSync(`/proc/${pid}/stat`, "utf8"));
 }
@@ -52,7 +52,7 @@ function familyCpuMs(pid: number): number {
   }
 }
 
-/** What the parts take while `work` is done; undefined where the system does not tell. */
+/** Measures the CPU time that the parts use during `work`. Undefined except on Linux. */
 export async function cpuTimeOf(
   parts: readonly Part[],
   work: () => Promise<void>,

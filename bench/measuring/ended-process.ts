@@ -1,8 +1,8 @@
-// The end of a process that a benchmark has started.
+// Kills a process that a benchmark started.
 import type { ChildProcess } from "node:child_process";
 import { once } from "node:events";
 
-/** `kill -9`; resolves once the process has ended, at once where it has already or never started. */
+/** Sends SIGKILL and waits for the exit. Resolves immediately if the process is not running. */
 export async function killed(child: ChildProcess): Promise<void> {
   if (child.pid === undefined || child.exitCode !== null || child.signalCode !== null) return;
   const ended = once(child, "exit");

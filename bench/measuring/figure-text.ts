@@ -1,13 +1,13 @@
-// How figures are written for people.
+// Formats measurements for display.
 import type { Spread } from "./statistics.js";
 
-/** The median, and the range where there was more than one value; a dash for none. */
+/** Formats the median, with the range if the values differ. Returns a dash if there are no values. */
 export function spreadText({ median, min, max }: Spread, text: (value: number) => string): string {
   if (Number.isNaN(median)) return "–";
   return min === max ? text(median) : `${text(median)} (${text(min)}–${text(max)})`;
 }
 
-/** Three digits are all that a measurement is good for. */
+/** Measurements are accurate to about three digits. */
 export function amountText(value: number): string {
   if (value >= 100 || Number.isInteger(value)) return Math.round(value).toLocaleString("en");
   return value >= 10 ? value.toFixed(1) : value.toFixed(2);

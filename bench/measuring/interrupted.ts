@@ -1,4 +1,4 @@
-// A benchmark that is told to end takes with it what it has started, and the data of that.
+// Stops a benchmark's processes and removes their data when it is interrupted.
 
 export interface Stoppable {
   stop(): Promise<void>;
@@ -8,7 +8,7 @@ const EXIT_CODES = { SIGINT: 130, SIGTERM: 143 } as const;
 const running = new Set<Stoppable>();
 let interrupted = false;
 
-/** Until `forget` it is stopped where this process is interrupted. */
+/** Stops `started` if this process is interrupted before `forget` is called. */
 export function remember(started: Stoppable): void {
   if (running.size === 0) {
     for (const signal of Object.keys(EXIT_CODES)) process.on(signal, stopAll);
@@ -22,7 +22,7 @@ export function forget(stopped: Stoppable): void {
   for (const signal of Object.keys(EXIT_CODES)) process.off(signal, stopAll);
 }
 
-/** Whether what fails now does so because it was stopped. */
+/** Whether an interrupt has arrived, in which case failures are expected. */
 export function isInterrupted(): boolean {
   return interrupted;
 }

@@ -1,10 +1,10 @@
-// The two ways to put a load on something, and what each tells of the time that calls take.
+// Generates closed-loop and open-loop load, and measures call latency.
 import { setTimeout as pause } from "node:timers/promises";
 
 /**
- * A closed loop: so many calls are under way at any time. It tells what can be had at most; a call that
- * takes long holds up those behind it, which are then not counted as late.
- * @returns how long each call took, in milliseconds
+ * Keeps a fixed number of calls in flight, to measure peak throughput. A slow call delays later calls, and that
+ * delay is not counted in their latency.
+ * @returns the duration of each call, in milliseconds
  */
 export async function closedLoop(
   calls: number,
@@ -26,10 +26,9 @@ export async function closedLoop(
 }
 
 /**
- * An open loop: calls begin at moments that are settled beforehand, whatever became of earlier ones, and
- * their time counts from that moment. So a pause of the system shows in every call that fell into it,
- * and none is left out for having waited ("coordinated omission").
- * @returns how long after its moment each call had its answer, in milliseconds
+ * Starts calls on a fixed schedule, regardless of earlier calls, and measures latency from the scheduled time.
+ * A stall therefore shows in every call due during it, which avoids coordinated omission.
+ * @returns the time from each call's scheduled start to its response, in milliseconds
  */
 export async function openLoop(
   perSecond: number,

@@ -1,11 +1,11 @@
-// What figures depend on besides the code: the machine, and the versions of what is measured on it.
+// Describes the machine and the versions of the measured systems.
 import { spawnSync } from "node:child_process";
 import { readFileSync, statfsSync } from "node:fs";
 import { availableParallelism, cpus, tmpdir, totalmem } from "node:os";
 import { redisBinary } from "../../test/support/redis-server.js";
 
 const GB = 1_024 ** 3;
-/** Type of a tmpfs, statfs(2). */
+/** The filesystem type of tmpfs; see statfs(2). */
 const TMPFS_MAGIC = 0x01021994;
 
 export interface Machine {
@@ -17,7 +17,7 @@ export interface Machine {
   readonly redis: string;
   readonly bullmq: string;
   readonly asynq: string;
-  /** Logs are then in memory, where a sync costs nothing: no figure of a disk. */
+  /** If true, the logs are in memory and syncs are free, so the results do not reflect a disk. */
   readonly isTmpInMemory: boolean;
 }
 
@@ -41,7 +41,7 @@ export function thisMachine(): Machine {
   };
 }
 
-/** For the head of a table, with the versions of the systems in it. */
+/** Returns the header lines of a results table, including the versions of its systems. */
 export function machineLines(machine: Machine, systems: readonly string[]): readonly string[] {
   const { processor, processors, memoryGb, platform, node, redis, bullmq, asynq } = machine;
   const versions = Object.entries({ BullMQ: bullmq, Asynq: asynq })

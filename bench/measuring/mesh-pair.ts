@@ -1,5 +1,5 @@
-// What something costs a mesh: CPU time of all processes for each task, of two meshes of three nodes in turn, one
-// with it and one without.
+// Measures a feature's CPU cost per task by alternating between two three-node meshes, one with the feature and
+// one without.
 import type { BatchView } from "../../test/support/mesh-http.js";
 import { MeshProcess, type MeshProcessOptions } from "../../test/support/mesh-process.js";
 import { waitFor } from "../../test/support/wait-for.js";
@@ -11,10 +11,10 @@ const ROUNDS = Number(process.env["BENCH_ROUNDS"] ?? 12);
 const TASKS = 5_000;
 const BATCH_ITEMS = 500;
 
-/** First the mesh that has it. */
+/** The mesh with the feature comes first. */
 export type MeshPair = readonly [MeshProcess, MeshProcess];
 
-/** Lets `measure` have two meshes, and ends them. */
+/** Starts two meshes, passes them to `measure` and stops them. */
 export async function withMeshPair(
   options: readonly [MeshProcessOptions, MeshProcessOptions],
   measure: (meshes: MeshPair) => Promise<void>,
@@ -34,8 +34,8 @@ export async function withMeshPair(
 }
 
 /**
- * Prints what a task costs with `what` and without, and the ratio of each round.
- * @param afterTasks done in each round once its tasks have ended, and counted, too
+ * Prints the CPU time per task with and without `what`, and the ratio for each round.
+ * @param afterTasks runs after each round's tasks finish, and is included in the measurement
  */
 export async function tellCostOfTasks(
   what: string,
@@ -63,7 +63,7 @@ export async function tellCostOfTasks(
   print(`ratio of each round: ${sorted.join(" ")}; median ${spreadOf(ratios).median.toFixed(3)}`);
 }
 
-/** CPU time that the processes of a mesh took meanwhile, in milliseconds. */
+/** Returns the CPU time that the mesh's processes use during `work`, in milliseconds. */
 export async function cpuOf(
   mesh: MeshProcess,
   work: (mesh: MeshProcess) => Promise<unknown>,
@@ -74,7 +74,7 @@ export async function cpuOf(
   return total() - before;
 }
 
-/** Tasks that do nothing, from their submission until all have ended. */
+/** Submits no-op tasks and waits until all have finished. */
 async function runTasks(mesh: MeshProcess): Promise<void> {
   const completed = async () => (await mesh.http.cluster()).counts?.completed ?? 0;
   const before = await completed();

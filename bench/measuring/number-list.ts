@@ -1,7 +1,7 @@
-// An option that is a list of numbers: 3,5,9.
+// Parses an option that is a list of numbers, such as 3,5,9.
 import { integer } from "../../src/cli/context.js";
 
-/** Parses whole numbers from `min` to `max` with commas between them. */
+/** Parses comma-separated integers from `min` to `max`. */
 export function wholeNumbers(
   flag: string,
   min: number,

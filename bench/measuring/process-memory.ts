@@ -1,4 +1,4 @@
-// What processes and folders take, as the system says.
+// Measures process memory and disk usage.
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import path from "node:path";
 import { ExitError } from "../../src/cli/exit.js";
@@ -7,9 +7,9 @@ import type { Part } from "./cpu-time.js";
 const MB = 1_024 ** 2;
 
 export interface ResidentMemory {
-  /** MB now. */
+  /** Current usage, in MB. */
   readonly now: number;
-  /** MB at most since it started. */
+  /** Peak usage since the process started, in MB. */
   readonly peak: number;
 }
 
@@ -18,7 +18,7 @@ export function residentMemory(pid: number): ResidentMemory {
   return { now: megabytes(status, "VmRSS"), peak: megabytes(status, "VmHWM") };
 }
 
-/** MB that each part takes now, without this process, which keeps what it has measured. */
+/** Returns each part's current memory in MB. Excludes this process, which holds the measurements. */
 export function memoryOf(parts: readonly Part[]): readonly { name: string; megabytes: number }[] {
   return parts
     .filter(({ processes }) => !processes.flat().includes(process.pid))
@@ -28,16 +28,16 @@ export function memoryOf(parts: readonly Part[]): readonly { name: string; megab
     });
 }
 
-/** @throws ExitError where the system does not tell the memory of processes */
+/** @throws ExitError if /proc is unavailable, as it is outside Linux */
 export function requireProc(): void {
   if (process.platform === "linux") return;
   throw new ExitError("this benchmark requires Linux, because it reads memory usage from /proc");
 }
 
-/** MB of all files below a folder. */
+/** Returns the total size of the files under a directory, in MB. */
 export function diskMegabytes(folder: string): number {
   const bytes = readdirSync(folder, { recursive: true, encoding: "utf8" }).map(
-    // A file may be gone since it was listed.
+    // A file may have been deleted since it was listed.
     (name) => statSync(path.join(folder, name), { throwIfNoEntry: false })?.size ?? 0,
   );
   return bytes.reduce((sum, size) => sum + size, 0) / MB;

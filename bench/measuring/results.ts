@@ -1,4 +1,4 @@
-// What a benchmark has measured, round by round, and how it is told: as a table and as JSON.
+// Collects a benchmark's results per round and reports them as a table or JSON.
 import { writeFileSync } from "node:fs";
 import { print } from "../../src/cli/terminal/output.js";
 import { table } from "../../src/cli/terminal/table.js";
@@ -38,7 +38,7 @@ export class Results {
     let row = this.#rows.find((one) => one.work === work && one.figure === figure);
     if (row === undefined) {
       row = { work, figure, samples: new Map() };
-      // Systems have parts of their own: theirs stand with the rest of the same work.
+      // Some rows belong to only one system. Keep them next to the other rows of the same workload.
       const last = this.#rows.findLastIndex((one) => one.work === work);
       this.#rows.splice(last < 0 ? this.#rows.length : last + 1, 0, row);
     }
@@ -46,7 +46,7 @@ export class Results {
     row.samples.set(system, [...ofSystem, value]);
   }
 
-  /** A row for each part and one for all; nothing where the system does not tell. */
+  /** Adds a row per part and one for the total, unless CPU time is unavailable. */
   addCpu(system: string, work: string, cpu: CpuTime | undefined, tasks: number): void {
     if (cpu === undefined) return;
     this.add(system, work, CPU_ALL, (1_000 * cpu.allMs) / tasks);
@@ -55,7 +55,7 @@ export class Results {
     }
   }
 
-  /** Prints medians, with the range where there were several rounds. */
+  /** Prints medians, with ranges if there were several rounds. */
   print(): void {
     const [ours = "", ...others] = this.systems;
     const cells = this.#rows.map(({ figure, samples }) => {
@@ -76,7 +76,7 @@ export class Results {
     }
   }
 
-  /** Writes the files that are asked for: everything as JSON, a picture as SVG. */
+  /** Writes the requested JSON and SVG files. */
   write(options: OutputOptions): void {
     const { json, svg } = options;
     if (json !== undefined) writeFileSync(json, this.#json(options));
@@ -85,7 +85,7 @@ export class Results {
     writeFileSync(svg, barChart(this.title, this.systems, drawn));
   }
 
-  /** With each round's values and the machine that they come from. */
+  /** Includes each round's values and the machine details. */
   #json(options: OutputOptions): string {
     const rows = this.#rows.map(({ work, figure, samples }) => ({
       work,

@@ -1,12 +1,12 @@
-// How measurements of several rounds are told: by the one in the middle, and from where to where they go.
+// Summarizes measurements across rounds with medians, ranges and ratios.
 
-/** One line of what a benchmark tells. */
+/** One row of a benchmark's results. */
 export interface Row {
-  /** What was done: `batches of 500`. */
+  /** The workload, such as `batches of 500`. */
   readonly work: string;
-  /** What was measured of it, with its unit: `completed per s`. */
+  /** The metric and its unit, such as `completed per s`. */
   readonly figure: string;
-  /** By system, one value a round. */
+  /** One value per round, keyed by system. */
   readonly samples: ReadonlyMap<string, readonly number[]>;
 }
 
@@ -16,7 +16,7 @@ export interface Spread {
   readonly max: number;
 }
 
-/** NaN of no values. */
+/** All fields are NaN if there are no values. */
 export function spreadOf(values: readonly number[]): Spread {
   const sorted = values.toSorted((a, b) => a - b);
   const upper = sorted[Math.floor(sorted.length / 2)] ?? Number.NaN;
@@ -29,7 +29,7 @@ export function spreadOf(values: readonly number[]): Spread {
 }
 
 /**
- * The least of the values that `share` of them do not exceed (the nearest rank); NaN of no values.
+ * Returns the nearest-rank percentile, or NaN if there are no values.
  * @param share from 0 to 1
  */
 export function percentile(values: readonly number[], share: number): number {
@@ -37,7 +37,7 @@ export function percentile(values: readonly number[], share: number): number {
   return sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? Number.NaN;
 }
 
-/** Round by round, as what slows a machine down for a while slows both: `ours` by `theirs`. */
+/** Divides `ours` by `theirs` per round, because a temporary slowdown of the machine affects both. */
 export function ratiosOf(ours: readonly number[], theirs: readonly number[]): readonly number[] {
   return ours.map((value, round) => value / (theirs[round] ?? Number.NaN)).filter(Number.isFinite);
 }
@@ -55,8 +55,9 @@ export function ratioSpreadOf(ours: readonly number[], theirs: readonly number[]
 }
 
 /**
- * How much higher the last quarter of a long run is than its second one; in the first, caches fill.
- * @param values in the order in which they were measured
+ * Returns the ratio of a long run's last quarter to its second. The first quarter is skipped because caches are
+ * still filling.
+ * @param values in measurement order
  */
 export function growthOf(values: readonly number[]): number {
   const quarter = (nth: number) =>

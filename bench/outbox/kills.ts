@@ -45,7 +45,7 @@ export async function relayUnderKills(rig: Rig, rows: number, rounds: number): P
   for (const [share, victim] of victims.entries()) {
     const range = [boundary(share) + 1, boundary(share + 1)];
     await database.withConnection((client) => client.query(WRITE, range));
-    // Kill once a relay is at work on this share, at a random point of a batch.
+    // Kill at a random point in a batch, once a relay has started on these rows.
     const size = boundary(share + 1) - boundary(share);
     await waitFor("a relay is at work", async () => (await backlog()) < size, WAIT_LIMIT_MS);
     await sleep(Math.random() * 50);

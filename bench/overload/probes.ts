@@ -6,7 +6,7 @@ import { percentile } from "../measuring/statistics.js";
 import type { Target } from "./targets.js";
 
 const PROBES_PER_SECOND = 10;
-/** A probe that fails or takes longer counts as this. */
+/** The latency recorded for a probe that fails or times out. */
 const TIMEOUT_MS = 10_000;
 /** Latency is normal once submissions have stayed under `maxMs` for `forMs`. */
 const NORMAL = { maxMs: 100, forMs: 1_000 } as const;

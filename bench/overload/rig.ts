@@ -109,7 +109,7 @@ export class Rig {
     return term && waitFor("there is a leader", term).catch(() => undefined);
   }
 
-  /** Peaks are since the start of the process. That of a crashed process is lost. */
+  /** Peaks cover each process's whole lifetime. A crashed process's peak is lost. */
   #memory(): Figures {
     const figures: Figures = {};
     let crashed = 0;

@@ -1,4 +1,4 @@
-// A client process of the cluster: proposes over one stream to the leader.
+// A client process that sends proposals to the leader over one stream.
 import { ProposalClient } from "./proposal-stream.js";
 import { measure } from "./window.js";
 import { obey, say } from "./words.js";

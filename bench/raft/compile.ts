@@ -1,5 +1,5 @@
-// Compiles a program and what it imports, file by file, so that its processes run plain JavaScript
-// and start at once. Types are checked elsewhere.
+// Transpiles a program and its imports file by file, without type checking, so that its processes start
+// quickly.
 import { mkdirSync, mkdtempSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -12,7 +12,7 @@ const OPTIONS: ts.CompilerOptions = {
   verbatimModuleSyntax: true,
 };
 
-/** `programs` are relative to the top; returns the folder that holds them, compiled. */
+/** Returns the output directory. `programs` are relative to the repository root. */
 export function compile(programs: readonly string[]): string {
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-bench-"));
   writeFileSync(path.join(folder, "package.json"), '{"type":"module"}\n');

@@ -1,6 +1,5 @@
-// A client process of etcd: one call of KV.Put for each value, all on one HTTP/2 connection. Speaks
-// gRPC over node:http2 itself, at a third of what a call through grpc-js costs, so that it is etcd
-// that is measured.
+// An etcd client process that makes one KV.Put call per value on one HTTP/2 connection. It speaks gRPC directly
+// over node:http2, at a third of the cost of grpc-js, so that the client is not the bottleneck.
 import { type ClientHttp2Session, connect, constants, type IncomingHttpHeaders } from "node:http2";
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import { measure } from "./window.js";
@@ -41,7 +40,7 @@ function untilReady(to: ClientHttp2Session): Promise<void> {
   });
 }
 
-/** Maintenance.Status names the member (field 2 of field 1) and the leader that it follows (4). */
+/** Maintenance.Status returns the member ID (field 2 of field 1) and its leader's ID (field 4). */
 async function leads(to: ClientHttp2Session): Promise<boolean> {
   const status = await call(to, "/etcdserverpb.Maintenance/Status", new Uint8Array(0));
   const reader = new BinaryReader(status);
@@ -66,7 +65,7 @@ function memberOf(header: Uint8Array): string {
   return "";
 }
 
-/** A unary call; returns the answer's bytes. */
+/** Makes a unary call and returns the response bytes. */
 function call(to: ClientHttp2Session, path: string, request: Uint8Array): Promise<Uint8Array> {
   const frame = Buffer.alloc(FRAME_HEAD_BYTES + request.byteLength);
   frame.writeUInt32BE(request.byteLength, 1);

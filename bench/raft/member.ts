@@ -1,5 +1,5 @@
-// A process of the cluster: Raft over its own folder and gRPC links, with a state machine that only
-// counts. Arguments: id, data folder, all ids.
+// A cluster member that runs Raft with its own data directory, gRPC links and a trivial state machine.
+// Arguments: id, data directory, all ids.
 import { createRaftService } from "../../src/node/api/peers/raft-service.js";
 import { createGrpcServer } from "../../src/node/api/server/server.js";
 import { configSchema } from "../../src/platform/config/schema.js";
@@ -71,7 +71,7 @@ const { address } = await createGrpcServer({
       }),
     },
   ],
-  // Its messages are bytes, and services of a node read theirs as fields.
+  // Registered separately because its messages are raw bytes, whereas node services decode theirs.
   extend: [
     (server) =>
       server.addService(ProposalService, { propose: proposalHandler(VALUE_BYTES, commit) }),

@@ -1,4 +1,4 @@
-// The benchmark's child processes: started, talked to, ended.
+// Starts, controls and stops the benchmark's child processes.
 import { type ChildProcess, fork, spawn } from "node:child_process";
 import { once } from "node:events";
 import type { Load, Measured } from "./window.js";
@@ -6,7 +6,7 @@ import type { Order, Word } from "./words.js";
 
 type WordOf<Kind extends Word["kind"]> = Extract<Word, { kind: Kind }>;
 
-/** A Node process that obeys orders. */
+/** A Node.js child process that is controlled over IPC. */
 export class Worker {
   readonly #child: ChildProcess;
   readonly #heard: Word[] = [];
@@ -25,7 +25,7 @@ export class Worker {
     this.#child.send(order);
   }
 
-  /** The next word of that kind; other kinds wait for whoever asks for them. */
+  /** Returns the next message of this kind. Other kinds stay queued. */
   async hear<Kind extends Word["kind"]>(kind: Kind): Promise<WordOf<Kind>> {
     for (;;) {
       const at = this.#heard.findIndex((word) => word.kind === kind);
@@ -51,7 +51,7 @@ export class Worker {
   }
 }
 
-/** Starts a program of another make; what it says is kept for the case that it fails. */
+/** Starts an external program and returns a function that stops it. */
 export function startProgram(name: string, args: readonly string[]): () => Promise<void> {
   const child = spawn(name, args, { stdio: "ignore" });
   const ended = once(child, "exit");

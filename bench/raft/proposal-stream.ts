@@ -1,5 +1,5 @@
-// A stream on which a client proposes: a message up holds the values that one answer let go, a
-// message down says how many more are committed, in the order in which they came.
+// A bidirectional proposal stream. Each request batches the values proposed since the last one. Each response
+// reports how many more values have committed, in proposal order.
 import { Client, type ClientDuplexStream, credentials } from "@grpc/grpc-js";
 import type { ServerDuplexStream, ServiceDefinition } from "@grpc/grpc-js";
 
@@ -18,7 +18,7 @@ export const ProposalService = {
   },
 } satisfies ServiceDefinition;
 
-/** Answers with what `propose` commits; `valueBytes` tells the values of a message apart. */
+/** Splits each request into values of `valueBytes`, proposes them and reports the commits. */
 export function proposalHandler(valueBytes: number, propose: (value: Buffer) => Promise<void>) {
   return (call: ServerDuplexStream<Buffer, Buffer>): void => {
     let committed = 0;

@@ -1,4 +1,5 @@
-// The two sides: three processes of this Raft, and three of etcd, each with folders of its own.
+// Starts the two compared clusters: three processes of this Raft and three of etcd, each with its own data
+// directory.
 import { createServer } from "node:net";
 import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
@@ -15,13 +16,13 @@ const ETCD_ATTEMPTS = 100;
 const ETCD_RETRY_MS = 100;
 
 export interface Place {
-  /** Compiled programs of this benchmark. */
+  /** The directory of the compiled benchmark programs. */
   readonly programs: string;
-  /** An empty folder. */
+  /** An empty directory. */
   readonly data: string;
 }
 
-/** `proposer` is the leader itself, or a client of it in a process of its own. */
+/** `proposer` is either the leader itself or a client in a separate process. */
 export async function startTaskmesh(
   { programs, data }: Place,
   proposer: "leader" | "client",
@@ -57,7 +58,7 @@ function sideOf(proposer: Worker, all: readonly Worker[]): Side {
   };
 }
 
-/** `etcd` is found on PATH; the client calls the member that leads. */
+/** Runs `etcd` from PATH and connects the client to the leader. */
 export async function startEtcd({ programs, data }: Place): Promise<Side> {
   const ports = await freePorts(2 * IDS.length);
   const url = (at: number) => `http://127.0.0.1:${ports[at] ?? 0}`;
@@ -111,7 +112,7 @@ async function isListening(address: string): Promise<boolean> {
   }
 }
 
-/** Free a moment ago, all different. */
+/** Returns distinct ports that were free when checked. */
 async function freePorts(count: number): Promise<readonly number[]> {
   const servers = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
   const ports: number[] = [];

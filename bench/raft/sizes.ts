@@ -1,2 +1,2 @@
-// What both sides commit.
+// The size of the values that both systems commit.
 export const VALUE_BYTES = 200;

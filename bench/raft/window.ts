@@ -1,4 +1,4 @@
-// Keeps a number of proposals in flight for a while, and says how fast they were committed.
+// Keeps a fixed number of proposals in flight and measures commit throughput and latency.
 
 export interface Load {
   readonly inFlight: number;
@@ -13,7 +13,7 @@ export interface Measured {
   readonly p99Ms: number;
 }
 
-/** `commit` resolves once the value is committed; each slot proposes the next as soon as it has. */
+/** `commit` must resolve once the value is committed. Each slot then proposes its next value. */
 export async function measure(
   load: Load,
   commit: (value: Uint8Array) => Promise<void>,

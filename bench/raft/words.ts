@@ -1,17 +1,17 @@
-// What the benchmark and its processes say to each other.
+// Defines the IPC messages between the benchmark and its child processes.
 import type { Load, Measured } from "./window.js";
 
-/** To a process. */
+/** A message to a child process. */
 export type Order =
   | { readonly kind: "peers"; readonly addresses: Readonly<Record<string, string>> }
-  /** Where the client sends its proposals. */
+  /** The address to which the client sends proposals. */
   | { readonly kind: "connect"; readonly address: string }
   | { readonly kind: "load"; readonly load: Load };
 
-/** From a process. */
+/** A message from a child process. */
 export type Word =
   | { readonly kind: "listening"; readonly address: string }
-  /** `leads`: to a member that leads. */
+  /** `leads` is whether the connected member is the leader. */
   | { readonly kind: "connected"; readonly leads: boolean }
   | { readonly kind: "leads" }
   | { readonly kind: "measured"; readonly measured: Measured };
@@ -20,7 +20,7 @@ export function say(word: Word): void {
   process.send?.(word);
 }
 
-/** Ends the process when its parent has. */
+/** Handles messages from the parent, and exits when the parent disconnects. */
 export function obey(follow: (order: Order) => Promise<void> | void): void {
   process.on("message", (order: Order) => {
     Promise.resolve(follow(order)).catch((error: unknown) => {

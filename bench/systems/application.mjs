@@ -1,4 +1,4 @@
-// A process of an application that runs tasks of a mesh: NODES CONCURRENCY
+// An application process that runs a mesh's tasks. Arguments: NODES CONCURRENCY
 import { createWorker } from "../../dist/sdk/worker/index.js";
 import handlers from "./own-handlers.mjs";
 
@@ -12,5 +12,5 @@ const worker = createWorker({
 });
 await worker.start();
 process.send?.("ready");
-// Also where the benchmark was killed.
+// Exit even if the benchmark was killed.
 process.on("disconnect", () => process.exit());

@@ -1,5 +1,5 @@
-// Processes with a worker of their own beside a mesh. Tasks that require `application` run there alone, those that
-// require `node` in the nodes, which have the same handlers.
+// Runs external worker processes alongside a mesh. Tasks that require `application` run only in these workers.
+// Tasks that require `node` run in the nodes, which have the same handlers.
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
@@ -8,10 +8,10 @@ import { type LoadedSystem, NOTHING, type Setting, type Task } from "./queue-sys
 import { Taskmesh } from "./taskmesh.js";
 
 const PROGRAM = fileURLToPath(new URL("./application.mjs", import.meta.url));
-/** Of many, so many start at a time. */
+/** How many processes start concurrently. */
 const STARTING = 4;
 
-/** Laid over `worker` of the mesh's config. */
+/** Overrides for the `worker` section of the mesh's config. */
 export const NODE_WORKERS = {
   handlers: fileURLToPath(new URL("./own-handlers.mjs", import.meta.url)),
   labels: ["node"],
@@ -20,7 +20,7 @@ export const NODE_WORKERS = {
 export class Applications {
   readonly #processes: ChildProcess[] = [];
 
-  /** Resolves once the mesh has all of them. */
+  /** Resolves once all the workers have connected to the mesh. */
   static async start(
     { mesh }: Taskmesh,
     count: number,

@@ -1,4 +1,4 @@
-// A process of the Go program in `asynq/`, which is given its orders line by line.
+// Runs the Go program in `asynq/` and sends it one command per line.
 import { type ChildProcessByStdio, spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
@@ -28,8 +28,8 @@ interface Waiting {
 }
 
 /**
- * Builds the program, in no time where nothing has changed. Go fetches the modules that it lacks.
- * @returns why it cannot be had, or undefined
+ * Builds the program, which is fast if nothing has changed. Go fetches any missing modules.
+ * @returns the reason if the build failed, otherwise undefined
  */
 export async function buildAsynq(): Promise<string | undefined> {
   const args = ["-C", SOURCE, "build", "-buildvcs=false", "-o", PROGRAM, "."];
@@ -45,8 +45,8 @@ export class AsynqProcess {
   #orders = 0;
 
   /**
-   * The program must have been built.
-   * @param concurrency tasks that it runs at a time; 0: it is a client alone
+   * The program must already be built.
+   * @param concurrency maximum concurrent tasks, or 0 for a client only
    */
   constructor(port: number, queue: string, concurrency: number) {
     const args = [port, queue, concurrency].map(String);
@@ -54,7 +54,7 @@ export class AsynqProcess {
     createInterface({ input: this.#child.stdout }).on("line", (line) => this.#hear(line));
     this.#child.on("error", (error) => this.#fail(error));
     this.#child.on("exit", () => this.#fail(new Error("an Asynq process exited")));
-    // It may have ended before it has read all.
+    // The process may exit before it has read all its input.
     this.#child.stdin.on("error", () => undefined);
   }
 

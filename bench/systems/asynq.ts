@@ -1,4 +1,4 @@
-// Asynq as its users run it: worker processes on one Redis, and its own client, all in Go.
+// Runs Asynq in a typical deployment: worker processes on one Redis and its own client, all in Go.
 import { setTimeout as pause } from "node:timers/promises";
 import type { RedisServer } from "../../test/support/redis-server.js";
 import type { Part } from "../measuring/cpu-time.js";
@@ -32,7 +32,7 @@ export class Asynq implements QueueSystem {
     remember(this);
   }
 
-  /** The program must have been built. */
+  /** The program must already be built. */
   static async start(setting: Setting): Promise<Asynq> {
     const system = new Asynq(await startRedis(setting), setting);
     try {

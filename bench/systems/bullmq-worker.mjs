@@ -1,4 +1,4 @@
-// A worker process of BullMQ with the task types that taskmesh has built in: PORT QUEUE CONCURRENCY
+// A BullMQ worker process with taskmesh's built-in task types. Arguments: PORT QUEUE CONCURRENCY
 import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "bullmq";
 
@@ -16,13 +16,13 @@ const handlers = {
 const worker = new Worker(queue, (job) => handlers[job.name]?.(job.data) ?? Promise.reject(), {
   connection: { host: "127.0.0.1", port: Number(port) },
   concurrency: Number(concurrency),
-  // Told of the tasks that it runs, by which it is found.
+  // BullMQ records the name on each job, which lets the benchmark find the job's worker.
   name: String(process.pid),
-  // As taskmesh keeps them by default.
+  // Matches taskmesh's default retention.
   removeOnComplete: { count: 100_000 },
 });
 worker.on("error", (error) => process.stderr.write(`${error.message}\n`));
 await worker.waitUntilReady();
 process.send?.("ready");
-// Also where the benchmark was killed.
+// Exit even if the benchmark was killed.
 process.on("disconnect", () => process.exit());

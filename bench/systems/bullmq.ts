@@ -1,4 +1,4 @@
-// BullMQ as its users run it: worker processes on one Redis, its own client.
+// Runs BullMQ in a typical deployment: worker processes on one Redis, and its own client.
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
@@ -57,7 +57,7 @@ export class BullMq implements QueueSystem {
   }
 
   async submit(tasks: number, { type, data }: Task = NOTHING): Promise<void> {
-    // Its client would read the events of all tasks as long as it listens.
+    // Close the listener, which would otherwise read the events of every task.
     const events = this.#events;
     this.#events = undefined;
     await (await events)?.close();
@@ -139,7 +139,7 @@ export class BullMq implements QueueSystem {
     });
   }
 
-  /** From the last event on: one that comes before the first read would be missed else. */
+  /** Starts from the last event, so that an event that arrives before the first read is not missed. */
   async #listen(): Promise<QueueEvents> {
     const [last] = await this.#redis.ask((client) =>
       client.xrevrange(`bull:${QUEUE}:events`, "+", "-", "COUNT", 1),

@@ -1,4 +1,4 @@
-// Options of the benchmarks that put systems beside each other.
+// Defines the options of the comparison benchmarks.
 import { type Command, Option } from "commander";
 import { integer } from "../../src/cli/context.js";
 import { ExitError } from "../../src/cli/exit.js";
@@ -13,12 +13,12 @@ export interface ComparisonOptions extends OutputOptions, Setting {
   readonly rounds: number;
 }
 
-/** What is asked for where the same work is given to each. */
+/** Options for giving every system the same workload. */
 export interface WorkOptions extends OutputOptions, Setting {
   readonly rounds: number;
-  /** Of a batch run; single ones are fewer. */
+  /** Tasks in a batched run. Runs with single submissions use fewer. */
   readonly tasks: number;
-  /** Done before anything is measured. */
+  /** Tasks to run before measuring. */
   readonly warmUp: number;
 }
 
@@ -33,7 +33,7 @@ export function ofTasks(command: Command): Command {
     );
 }
 
-/** A benchmark of every system, or of those that `--only` names. */
+/** Creates a benchmark of all systems, or of those that `--only` names. */
 export function comparison(
   name: string,
   description: string,
@@ -43,7 +43,7 @@ export function comparison(
   return settled(name, description, defaults).addOption(only);
 }
 
-/** A benchmark of systems that are started with one setting. */
+/** Creates a benchmark whose systems all start with the same settings. */
 export function settled(name: string, description: string, { rounds } = { rounds: 3 }): Command {
   return benchmark(name, description)
     .option("--rounds <count>", "number of rounds", integer("--rounds", 1, 100), rounds)
@@ -61,7 +61,7 @@ export function settled(name: string, description: string, { rounds } = { rounds
     );
 }
 
-/** The systems to measure, and how each is started. Asynq is left out where its program cannot be built. */
+/** Returns a start function for each selected system. Skips Asynq if its program cannot be built. */
 export async function chosen(
   options: ComparisonOptions,
 ): Promise<ReadonlyMap<SystemName, () => Promise<QueueSystem>>> {

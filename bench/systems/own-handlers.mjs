@@ -1,4 +1,4 @@
-// Handlers as an application has them, for nodes (worker.handlers) and for processes of its own alike.
+// Application handlers, used by both nodes (worker.handlers) and external workers.
 import { setTimeout as pause } from "node:timers/promises";
 
 /** @typedef {{ data: any }} Task */

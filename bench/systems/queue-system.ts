@@ -1,19 +1,19 @@
-// A task queue as the benchmarks see it: the same work, asked of each in its own way.
+// The interface through which benchmarks give the same workload to each task queue.
 import type { Part } from "../measuring/cpu-time.js";
 
-/** What a system is started with. */
+/** A system's startup settings. */
 export interface Setting {
   /** When Redis syncs its append-only file. */
   readonly redisSync: "everysec" | "always";
-  /** Tasks that each of the worker processes runs at a time. */
+  /** Concurrent tasks per worker process. */
   readonly concurrency: number;
-  /** Worker processes; of taskmesh the nodes. */
+  /** The number of worker processes, or of nodes for taskmesh. */
   readonly workers: number;
   /** Extra environment variables for servers and workers. */
   readonly env?: NodeJS.ProcessEnv;
 }
 
-/** `process` answers a text with another, `sleep` takes `{ms}`. */
+/** `process` takes a string and returns another. `sleep` takes `{ms}`. */
 export interface Task {
   readonly type: "process" | "sleep";
   readonly data: unknown;
@@ -27,36 +27,38 @@ export interface Completion {
   readonly atMs: number;
 }
 
-/** Takes tasks and runs them, and can be measured at it. */
+/** A system that runs submitted tasks and can be measured. */
 export interface LoadedSystem {
   readonly name: string;
-  /** Submits so many tasks in one call; resolves once they are acknowledged. Default: `NOTHING`. */
+  /**
+   * Submits `tasks` copies of `task` (default: `NOTHING`) in one call, and resolves once they are acknowledged.
+   */
   submit(tasks: number, task?: Task): Promise<void>;
-  /** Submits a task; resolves once its client knows that it has completed. */
+  /** Submits a task and resolves once the client sees it complete. */
   run(task?: Task): Promise<void>;
-  /** Resolves once everything that was acknowledged has ended. */
+  /** Resolves once every acknowledged task has finished. */
   idle(): Promise<void>;
   /** No task starts until `resume`. */
   pause(): Promise<void>;
   resume(): Promise<void>;
-  /** Its processes with that of its client, which is the benchmark's own where it is in JavaScript. */
+  /** The system's processes, including its client. A JavaScript client runs in the benchmark's process. */
   parts(): Promise<readonly Part[]>;
   stop(): Promise<void>;
 }
 
 export interface QueueSystem extends LoadedSystem {
-  /** Tasks that run now. */
+  /** The number of running tasks. */
   running(): Promise<number>;
-  /** The last so many tasks that have completed, as the system has recorded them. */
+  /** The most recent `tasks` completions, as recorded by the system. */
   completions(tasks: number): Promise<readonly Completion[]>;
   /**
-   * `kill -9` for a worker process that runs tasks; where there is a leader, for another one. It is started
-   * again, as by whatever looks after an application's processes.
+   * Sends SIGKILL to a busy worker process other than the leader. The worker is restarted, as a process
+   * supervisor would do.
    */
   killWorker(): Promise<void>;
 }
 
-/** A task that takes no time by itself. */
+/** A no-op task. */
 export const NOTHING = { type: "process", data: "Hello World" } satisfies Task;
 export const QUEUE = "bench";
 export const IDLE_POLL_MS = 20;

@@ -1,8 +1,8 @@
-// The Redis of a measured system: one of its own, with the same settings for all.
+// Starts a dedicated Redis for a measured system, with the same settings for every system.
 import { RedisServer } from "../../test/support/redis-server.js";
 import type { Setting } from "./queue-system.js";
 
-/** With an append-only file, as a queue that is to survive needs it. */
+/** Enables the append-only file, which a durable queue needs. */
 export function startRedis({
   redisSync,
   env = {},

@@ -1,4 +1,4 @@
-// Which systems can be measured, by the names that `--only` takes.
+// Lists the systems that can be measured, under the names that `--only` accepts.
 import { Asynq } from "./asynq.js";
 import { BullMq } from "./bullmq.js";
 import type { QueueSystem, Setting } from "./queue-system.js";

@@ -1,4 +1,4 @@
-// taskmesh as its users run it: `taskmesh up` with nodes that sync their logs, asked over HTTP.
+// Runs taskmesh in a typical deployment: `taskmesh up` with nodes that sync their logs, called over HTTP.
 import { readFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { Pool } from "undici";
@@ -22,7 +22,7 @@ import {
 import { startRedis } from "./redis.js";
 
 const CONNECTIONS = 64;
-/** Of an item, too: the mesh could not take it now, or not in time. */
+/** The mesh could not accept the request in time. Batch items use this status too. */
 const OVERLOADED = 503;
 const PAGE = 1_000;
 const HOLD_MS = 3_600_000;
@@ -48,7 +48,7 @@ interface ClusterResponse {
 
 export class Taskmesh implements QueueSystem {
   readonly #http: Pool;
-  /** Entry of the log that has the last of what was acknowledged. */
+  /** The log index of the last acknowledged submission. */
   #index = 0;
   /** Submissions that were retried after a 503: they cost time, and may run twice. */
   #repeated = 0;
@@ -64,8 +64,8 @@ export class Taskmesh implements QueueSystem {
   }
 
   /**
-   * @param worker laid over `worker` of the config
-   * @param tls whether its connections have TLS, but for those to Redis
+   * @param worker overrides for the config's `worker` section
+   * @param tls whether to use TLS on all connections except those to Redis
    */
   static async start(
     setting: Setting,
@@ -119,7 +119,7 @@ export class Taskmesh implements QueueSystem {
     while ((await this.unfinished()) > 0) await pause(IDLE_POLL_MS);
   }
 
-  /** Tasks that have not ended; infinite while Redis does not reflect the last submission. */
+  /** Counts unfinished tasks. Returns Infinity until Redis reflects the last submission. */
   async unfinished(): Promise<number> {
     const { redisAppliedIndex, counts } = await this.#call<ClusterResponse>("GET", "/cluster");
     if (counts === null || redisAppliedIndex < this.#index) return Infinity;
@@ -162,8 +162,8 @@ export class Taskmesh implements QueueSystem {
   }
 
   /**
-   * Long tasks take every slot, so that what comes after them stays pending.
-   * @returns ends them
+   * Fills every slot with a long task, so that later tasks stay pending.
+   * @returns a function that cancels the long tasks
    */
   async holdSlots(): Promise<() => Promise<void>> {
     const slots = (await this.mesh.http.workers()).reduce((sum, one) => sum + one.concurrency, 0);
@@ -175,7 +175,7 @@ export class Taskmesh implements QueueSystem {
     };
   }
 
-  /** The newest tasks, as a page shows them first. */
+  /** Reads the first page of the newest tasks. */
   async firstPage(): Promise<void> {
     await this.#call("GET", "/tasks");
   }
@@ -221,7 +221,7 @@ export class Taskmesh implements QueueSystem {
     return id;
   }
 
-  /** As a client does, it asks again where the mesh wants it to slow down. */
+  /** Retries after the Retry-After delay, as a real client would. */
   async #call<T>(method: "GET" | "POST" | "DELETE", path: string, body?: unknown): Promise<T> {
     for (;;) {
       const answer = await this.#http.request({
@@ -243,7 +243,7 @@ export class Taskmesh implements QueueSystem {
   }
 }
 
-/** The client shows its certificate, as those of applications do. */
+/** The client presents a certificate, as an application would. */
 function tlsOf({ clientFiles: files }: MeshProcess) {
   if (files === undefined) return undefined;
   const [ca, cert, key] = [files.ca, files.certificate, files.key].map((file) =>

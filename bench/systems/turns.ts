@@ -1,19 +1,19 @@
-// Systems in turn: nothing of one runs while another is measured.
+// Measures systems in turn, so that only one is running at a time.
 import { print } from "../../src/cli/terminal/output.js";
 import type { LoadedSystem } from "./queue-system.js";
 
 export interface Turns<System extends LoadedSystem> {
   readonly rounds: number;
-  /** How each is started, by its name. */
+  /** Start functions by system name. */
   readonly systems: ReadonlyMap<string, () => Promise<System>>;
-  /** Done with each system after its start and not measured: code is compiled, connections open. */
+  /** Runs unmeasured after each start, so that code is optimized and connections are open. */
   readonly warmUp: (system: System) => Promise<void>;
   readonly measure: (system: System) => Promise<void>;
 }
 
 /**
- * Measures each system once a round, every second round in the reverse order. Where there are several,
- * each is started anew for its turn: an idle one would take processor time from the other.
+ * Measures each system once per round, reversing the order every other round. If there are several, each is
+ * restarted for its turn, because an idle system would take CPU time from the measured one.
  */
 export async function inTurn<System extends LoadedSystem>({
   rounds,

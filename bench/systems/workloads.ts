@@ -1,4 +1,4 @@
-// What every queue is asked to do, and what is measured of it.
+// Defines the workloads that every queue runs, and their metrics.
 import { cpuTimeOf } from "../measuring/cpu-time.js";
 import { closedLoop } from "../measuring/loops.js";
 import { Results } from "../measuring/results.js";
@@ -22,8 +22,8 @@ export async function submitInBatches(
 }
 
 /**
- * Measures systems side by side, and prints and writes what came of it.
- * @param title of the table
+ * Compares the systems, then prints and writes the results.
+ * @param title the table's title
  */
 export async function compare(
   title: string,
@@ -42,20 +42,20 @@ export async function compare(
   results.write(options);
 }
 
-/** What is asked of each system, with the tasks that it is done with. */
+/** The workloads that each system runs, with their task counts. */
 class Workloads {
   readonly #results: Results;
   readonly #tasks: number;
   readonly #warmUp: number;
 
-  /** Tasks are those of the batches; single ones are fewer, as each takes longer. */
+  /** `tasks` applies to batched runs. Single submissions are slower, so those runs use fewer. */
   constructor(results: Results, { tasks, warmUp }: WorkOptions) {
     this.#results = results;
     this.#tasks = Math.ceil(tasks / BATCH) * BATCH;
     this.#warmUp = warmUp;
   }
 
-  /** Much that runs once for each task is compiled after tens of thousands of them only. */
+  /** V8 optimizes much of the per-task code only after tens of thousands of tasks. */
   async warmUp(system: LoadedSystem): Promise<void> {
     await submitInBatches(system, this.#warmUp);
     await closedLoop(this.#warmUp / 10, SINGLE_UNDER_WAY, () => system.submit(1));
@@ -117,7 +117,7 @@ class Workloads {
     const tasks = this.#tasks / 50;
     this.#times(system, work, "acknowledged", await closedLoop(tasks, 1, () => system.submit(1)));
     await system.idle();
-    // The first call opens what a client needs to hear of completions.
+    // The first call sets up the client's completion listener.
     await system.run();
     let endsMs: readonly number[] = [];
     const cpu = await cpuTimeOf(await system.parts(), async () => {

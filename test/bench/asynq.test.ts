@@ -1,13 +1,13 @@
-// Asynq beside taskmesh: its program is built as the benchmarks do, and keeps what they ask of a queue.
+// Builds the Asynq program as the benchmarks do, and checks that it implements their queue interface.
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Asynq } from "../../bench/systems/asynq.js";
 import { buildAsynq } from "../../bench/systems/asynq-process.js";
 
-/** Go builds a client of Redis, too. */
+/** Go also has to compile a Redis client. */
 const BUILD_MS = 600_000;
 
-test("Asynq runs what it is given, and tells of it", { timeout: BUILD_MS }, async (context) => {
-  // What is not on the machine is not fetched: `.ci/run` does that.
+test("Asynq runs submitted tasks and reports their completions", { timeout: BUILD_MS }, async (context) => {
+  // Do not download missing modules or toolchains. `.ci/run` does that.
   vi.stubEnv("GOPROXY", "off");
   vi.stubEnv("GOTOOLCHAIN", "local");
   onTestFinished(() => void vi.unstubAllEnvs());

@@ -12,7 +12,7 @@ import {
   spreadOf,
 } from "../../bench/measuring/statistics.js";
 
-describe("processor time of /proc/PID/stat", () => {
+describe("CPU time from /proc/PID/stat", () => {
   test("is user and system time, in milliseconds", () => {
     const stat = "42 (node) S 1 42 42 0 -1 4194560 900 0 0 0 150 25 7 8 20 0 11 0 4000 1 2 3";
 
@@ -20,25 +20,25 @@ describe("processor time of /proc/PID/stat", () => {
     expect(cpuMsOf(stat, "exited children")).toBe(150);
   });
 
-  test("is found behind a name with spaces and parentheses", () => {
+  test("is parsed after a name with spaces and parentheses", () => {
     const stat = "42 (a (b) c) d) S 1 42 42 0 -1 4194560 900 0 0 0 3 4 7 8 20 0 11 0 4000 1 2 3";
 
     expect(cpuMsOf(stat)).toBe(70);
   });
 
-  test("of another text is refused", () => {
+  test("rejects malformed text", () => {
     expect(() => cpuMsOf("")).toThrow("invalid /proc/PID/stat");
   });
 });
 
 describe("statistics", () => {
-  test("a spread has the middle value, of an even number the mean of two", () => {
+  test("the median is the middle value, or the mean of the middle two", () => {
     expect(spreadOf([30, 10, 20])).toEqual({ median: 20, min: 10, max: 30 });
     expect(spreadOf([10, 40, 20, 30])).toEqual({ median: 25, min: 10, max: 40 });
     expect(spreadOf([])).toEqual({ median: NaN, min: NaN, max: NaN });
   });
 
-  test("a percentile is one of the values, by the nearest rank", () => {
+  test("a percentile uses the nearest rank", () => {
     const hundred = Array.from({ length: 100 }, (_, at) => 100 - at);
 
     expect([0, 0.5, 0.99, 0.999, 1].map((share) => percentile(hundred, share))).toEqual([
@@ -47,7 +47,7 @@ describe("statistics", () => {
     expect(percentile([], 0.5)).toBeNaN();
   });
 
-  test("growth is that since the second quarter: what the first one fills is none", () => {
+  test("growth is measured from the second quarter and ignores the first", () => {
     expect(growthOf([1, 2, 10, 10, 11, 19, 20, 20])).toBe(2);
     expect(growthOf([1, 2, 10, 10, 30, 30, 10, 10])).toBe(1);
   });
@@ -57,13 +57,13 @@ describe("statistics", () => {
     expect(ratioSpreadOf([1], [0]).median).toBeNaN();
   });
 
-  test("ratios are taken round by round, as far as both have been measured", () => {
+  test("ratios are computed for each round in which both systems were measured", () => {
     expect(ratiosOf([10, 30, 50], [20, 10])).toEqual([0.5, 3]);
   });
 });
 
 describe("an open loop", () => {
-  test("makes every call at its own moment, also while earlier ones have no answer", async () => {
+  test("starts every call on schedule, even while earlier calls are in flight", async () => {
     const due: number[] = [];
     let answer: (() => void) | undefined;
     const answered = new Promise<void>((resolve) => (answer = resolve));
@@ -79,7 +79,7 @@ describe("an open loop", () => {
   });
 });
 
-test("results of the same work stand together, whichever system has them", () => {
+test("rows of the same workload are grouped, whichever system adds them", () => {
   const results = new Results("title", ["ours", "theirs"]);
   results.add("ours", "first", "leader", 1);
   results.add("ours", "second", "leader", 2);
@@ -121,14 +121,14 @@ describe("a chart", () => {
       ([, width]) => Number(width),
     );
 
-  test("has bars as long as their medians, each figure on its own scale", () => {
+  test("scales bars to their medians, with a separate scale per metric", () => {
     const svg = barChart("title", ["ours", "theirs"], [row("x", [50], [100]), row("y", [4], [1])]);
 
     const [x1 = 0, x2 = 0, y1 = 0, y2 = 0] = widthsOf(svg);
     expect([x2 / x1, y1 / y2, x2 / y1]).toEqual([2, 4, 1]);
   });
 
-  test("is well-formed whatever the words in it, and where a figure is missing or zero", () => {
+  test("is well-formed with special characters and with missing or zero values", () => {
     const svg = barChart("<title>", ["ours", "theirs"], [row("p < 1", [0], []), row("z", [], [])]);
 
     expect(svg).toContain("a &amp; b");

@@ -1,4 +1,4 @@
-// The dashboard in a real Chromium, as its users have it. What a page reports as an error fails its test.
+// Drives the dashboard in a real Chromium. Any page error fails the test.
 import { accessSync, constants } from "node:fs";
 import path from "node:path";
 import axe, { type AxeResults } from "axe-core";
@@ -8,7 +8,7 @@ import { MeshProcess, type MeshProcessOptions } from "../support/mesh-process.js
 
 const NAMES = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
 
-/** Of a browser on PATH; undefined where there is none, and the tests are skipped. */
+/** The path of a browser on PATH. If it is undefined, the tests are skipped. */
 export const chromiumPath = (process.env["PATH"] ?? "")
   .split(path.delimiter)
   .flatMap((folder) => NAMES.map((name) => path.join(folder, name)))
@@ -16,7 +16,7 @@ export const chromiumPath = (process.env["PATH"] ?? "")
 
 const RULES = ["wcag2a", "wcag2aa", "wcag21aa", "wcag22aa", "best-practice"];
 
-/** Within which anything that is to be seen has to show, also on a machine that is busy. */
+/** How long an element may take to appear, even on a busy machine. */
 export const WAIT_LIMIT_MS = 30_000;
 
 export class DashboardBrowser {
@@ -28,18 +28,18 @@ export class DashboardBrowser {
     this.#address = address;
   }
 
-  /** @param address of the gateway */
+  /** @param address the gateway's URL */
   static async start(address: string): Promise<DashboardBrowser> {
     const browser = await chromium.launch({
       executablePath: chromiumPath ?? "chromium",
-      // Chromium has no sandbox for root, and containers little shared memory.
+      // Chromium's sandbox does not work as root, and containers have little shared memory.
       args: ["--no-sandbox", "--disable-dev-shm-usage"],
       timeout: WAIT_LIMIT_MS,
     });
     return new DashboardBrowser(browser, address);
   }
 
-  /** Opens a view, such as "workers" or "tasks?status=dead", in a window of its own. */
+  /** Opens a view, such as "workers" or "tasks?status=dead", in a new window. */
   async open(view: string, options: BrowserContextOptions = {}): Promise<DashboardWindow> {
     const window = await this.blank(options);
     await window.goTo(view);
@@ -62,13 +62,13 @@ export class DashboardBrowser {
   }
 }
 
-/** A mesh and a browser for all tests of a group; set before the first of them. */
+/** A mesh and a browser shared by a test group. Both are set before the first test. */
 export interface ShownMesh {
   readonly mesh: MeshProcess;
   readonly browser: DashboardBrowser;
 }
 
-/** Starts both before the tests of a group, and ends them behind the last one. */
+/** Starts a mesh and a browser before a group's tests, and stops them afterwards. */
 export function showMesh(options: MeshProcessOptions): ShownMesh {
   const shown: { mesh?: MeshProcess; browser?: DashboardBrowser } = {};
   beforeAll(async () => {
@@ -92,25 +92,25 @@ export class DashboardWindow {
     this.#address = address;
     page.on("pageerror", (error) => this.#errors.push(error.stack ?? error.message));
     page.on("console", (message) => {
-      // What the policy refuses is told here alone.
+      // Policy violations are reported only on the console.
       if (message.text().includes("Content Security Policy")) this.#errors.push(message.text());
     });
   }
 
-  /** Goes to a view and waits until it is drawn. */
+  /** Navigates to a view and waits until it is rendered. */
   async goTo(view: string): Promise<void> {
     await this.page.goto(`${this.#address}/#/${view}`);
     await this.page.getByRole("main").getByRole("heading").first().waitFor({ state: "attached" });
   }
 
-  /** What the navigation leads to: "mesh", "tasks", … */
+  /** Returns the views that the navigation links to: "mesh", "tasks", … */
   async views(): Promise<readonly string[]> {
     const links = await this.page.getByRole("navigation").first().getByRole("link").all();
     const addresses = await Promise.all(links.map((link) => link.getAttribute("href")));
     return addresses.map((href) => /^#\/([^/?]+)/.exec(href ?? "")?.[1] ?? String(href));
   }
 
-  /** Breaches of WCAG 2.2 AA on the page as it is, each with its place; of some of axe's rules alone, if named. */
+  /** Returns the page's WCAG 2.2 AA violations with their elements. `rules` selects the axe rules to check. */
   async breaches(rules: readonly string[] = RULES): Promise<readonly string[]> {
     const run = `axe.run({ runOnly: ${JSON.stringify(rules)} })`;
     const { violations } = await this.page.evaluate<AxeResults>(`${axe.source};${run}`);
@@ -119,7 +119,7 @@ export class DashboardWindow {
     );
   }
 
-  /** Closes the window; what went wrong in it fails the test. */
+  /** Closes the window, and fails the test if the page reported any errors. */
   async close(): Promise<void> {
     await this.page.context().close();
     expect(this.#errors).toEqual([]);

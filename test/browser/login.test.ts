@@ -1,4 +1,4 @@
-// Logging in to the dashboard of a mesh with tokens: what somebody may not do is not offered.
+// Tests dashboard login on a mesh with tokens, and that forbidden actions are hidden.
 import { afterAll, describe, expect, test } from "vitest";
 import { TestTokens } from "../support/tokens.js";
 import { chromiumPath, WAIT_LIMIT_MS, showMesh } from "./dashboard-page.js";
@@ -17,7 +17,7 @@ describe.skipIf(chromiumPath === undefined)(
     });
 
     test(
-      "shows nothing before somebody has logged in, and what he may do after that",
+      "shows nothing before login, and only permitted actions afterwards",
       async () => {
         const window = await shown.browser.open("tasks");
         const { page } = window;
@@ -51,7 +51,7 @@ describe.skipIf(chromiumPath === undefined)(
     );
 
     test(
-      "says that a payload is hidden to who may not operate, and shows a text that looks so",
+      "hides a payload without the operate permission, but shows data that equals the placeholder",
       async () => {
         const { http } = shown.mesh;
         const submit = (queue: string) => http.submit({ type: "process", queue, data: "(hidden)" });
@@ -71,7 +71,7 @@ describe.skipIf(chromiumPath === undefined)(
       WAIT_LIMIT_MS * 4,
     );
 
-    test("a session changes nothing for the page of somebody else", async () => {
+    test("a session cookie does not authorize cross-origin writes", async () => {
       const { url } = shown.mesh.http;
       const login = await fetch(`${url}/session`, {
         method: "POST",

@@ -1,4 +1,4 @@
-// A task type that fails for as long as its server is down: while the file is there that its data names.
+// A task type that fails while the file named in its data exists, to simulate a mail server outage.
 import { existsSync } from "node:fs";
 
 /** @param {{ data: { to: string, downWhile?: string } }} task */

@@ -1,4 +1,4 @@
-// The mesh on the dashboard: what happens is seen, can be caused, and stepped through again.
+// Tests the dashboard's mesh view: watching events, injecting faults and replaying history.
 import { describe, expect, test } from "vitest";
 import { waitFor } from "../support/wait-for.js";
 import { chromiumPath, showMesh, type DashboardWindow } from "./dashboard-page.js";
@@ -9,7 +9,7 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
   const nodeOf = ({ page }: DashboardWindow, id: string, words: string) =>
     page.getByRole("link", { name: new RegExp(`^${id} .*${words}`) });
 
-  test("a leader that is cut off is followed by another, and the moment before can be looked at again", async () => {
+  test("a partitioned leader is replaced, and the election can be replayed", async () => {
     const window = await shown.browser.open("mesh");
     const { page } = window;
     const old = await shown.mesh.leaderId();
@@ -60,7 +60,7 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
     await window.close();
   }, 120_000);
 
-  test("the last ten minutes are saved as a file that another page shows", async () => {
+  test("the last ten minutes can be saved to a file and reopened", async () => {
     const window = await shown.browser.open("mesh");
     const { page } = window;
     const saving = page.waitForEvent("download");
@@ -74,7 +74,7 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
     await window.close();
   }, 120_000);
 
-  test("a gateway that ends is told of, and the page goes on with the next one", async () => {
+  test("the page reports a lost gateway and reconnects to its replacement", async () => {
     const window = await shown.browser.open("workers");
     const { page } = window;
 
@@ -85,7 +85,7 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
     await window.close();
   }, 120_000);
 
-  test("what is on the screen leads to the page that explains it", async () => {
+  test("the view links to pages that explain it", async () => {
     const window = await shown.browser.open("mesh");
     const { page } = window;
 
@@ -96,7 +96,7 @@ describe.skipIf(chromiumPath === undefined)("the mesh in a browser (needs chromi
     await window.close();
   }, 120_000);
 
-  test("keys lead everywhere, and a list tells them", async () => {
+  test("keyboard shortcuts navigate, and a dialog lists them", async () => {
     const window = await shown.browser.open("mesh");
     const { page } = window;
 

@@ -1,5 +1,5 @@
-// A leader is killed, another is elected, and its tasks go on elsewhere: stepped through one happening at a
-// time. `npm run docs:images` makes a moving picture of the steps.
+// Kills the leader and steps through the election and task takeover one event at a time. `npm run docs:images`
+// saves the steps as an animation.
 import sharp from "sharp";
 import { describe, expect, test } from "vitest";
 import { packageRoot } from "../cli/built-cli.js";
@@ -14,7 +14,7 @@ const MAX_STEPS = 100;
 describe.skipIf(chromiumPath === undefined)("a takeover in a browser (needs chromium)", () => {
   const shown = showMesh({ config: { chaos: { enabled: true } } });
 
-  test("is seen step by step", { timeout: 180_000 }, async () => {
+  test("can be replayed step by step", { timeout: 180_000 }, async () => {
     const { http } = shown.mesh;
     const task = { type: "sleep", data: { ms: 600_000 } };
     await http.expectOk("POST", "/tasks/batch", Array<typeof task>(12).fill(task));
@@ -38,7 +38,7 @@ describe.skipIf(chromiumPath === undefined)("a takeover in a browser (needs chro
 
     await happening(`${old} was killed`).getByRole("button").click();
     await page.getByRole("link", { name: new RegExp(`^${old} .*stopped`) }).waitFor();
-    // Told as it was done: before anybody notices.
+    // The kill is recorded when it happens, before any node detects it.
     expect(await page.getByRole("listitem").filter({ hasText: "leader exited" }).count()).toBe(0);
     const forward = page.getByRole("button", { name: "Step forward" });
     const successor = page.getByRole("link", { name: new RegExp(`^(?!${old})n\\d .*leader`) });

@@ -1,4 +1,4 @@
-// Tasks on the dashboard: submitted and watched, and a few found among many and run again.
+// Tests submitting, watching, finding and retrying tasks on the dashboard.
 import { rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -26,7 +26,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     return (await shown.mesh.http.expectOk<{ tasks: unknown[] }>("GET", path)).tasks.length;
   }
 
-  /** A leader that falls behind on a busy machine refuses some: those are submitted again, with their keys. */
+  /** On a busy machine, the leader may reject some tasks. They are resubmitted with the same keys. */
   async function submitAll(tasks: readonly object[]): Promise<void> {
     let left = tasks;
     const submitSome = async (): Promise<boolean> => {
@@ -38,7 +38,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     await waitFor("all are accepted", submitSome, 90_000);
   }
 
-  test("a task is submitted from the page, and seen to its end", async () => {
+  test("a task is submitted from the page and followed to completion", async () => {
     await shown.mesh.http.submit({ type: "mail", data: { to: "ada" } });
     const window = await shown.browser.open("tasks");
     const { page } = window;
@@ -113,7 +113,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     await window.close();
   });
 
-  test("a few that failed are found among many, and run again", async () => {
+  test("a few failed tasks are found among many and retried", async () => {
     const downWhile = path.join(shown.mesh.folder, "mail-is-down");
     writeFileSync(downWhile, "");
     const tasks = Array.from({ length: MANY }, (_, at) => {
@@ -141,7 +141,7 @@ describe.skipIf(chromiumPath === undefined)("tasks in a browser (needs chromium)
     await window.close();
   }, 240_000);
 
-  test("a selected task that waits is cancelled, by keyboard alone", async () => {
+  test("a scheduled task is selected and cancelled using only the keyboard", async () => {
     const { id } = await shown.mesh.http.submit({
       type: "mail",
       data: { to: "later" },

@@ -1,5 +1,5 @@
-// Every view in both themes and as narrow as a phone: drawn, without a breach of the rules for accessibility.
-// `npm run docs:images` keeps what they look like in docs/images.
+// Checks that every view renders without accessibility violations, in both themes and at phone width. `npm run
+// docs:images` saves screenshots in docs/images.
 import { mkdirSync } from "node:fs";
 import path from "node:path";
 import type { BrowserContextOptions } from "playwright-core";
@@ -20,7 +20,7 @@ const VIEWS = [
 ] as const;
 
 interface Look extends BrowserContextOptions {
-  /** The rules that it may breach by itself: in the dark only colours are others. */
+  /** The only rules to check. The dark theme, for example, differs only in its colours. */
   readonly rules?: readonly string[];
 }
 
@@ -38,7 +38,7 @@ describe.skipIf(chromiumPath === undefined)("every view (needs chromium)", () =>
   beforeAll(() => someWork(shown.mesh), 60_000);
 
   test.for(Object.entries(LOOKS))(
-    "is drawn %s, and can be used by everybody",
+    "renders without accessibility violations: %s",
     { timeout: 120_000 },
     async ([look, { rules, ...options }]) => {
       const window = await shown.browser.open("mesh", { ...options, reducedMotion: "reduce" });
@@ -63,7 +63,7 @@ describe.skipIf(chromiumPath === undefined)("every view (needs chromium)", () =>
   );
 });
 
-/** Something of everything that the views show. */
+/** Creates sample data for every view. */
 async function someWork({ http }: MeshProcess): Promise<void> {
   const tasks = [
     ...Array.from({ length: 40 }, (_, at) => ({ type: "process", data: `letter ${at}` })),

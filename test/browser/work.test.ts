@@ -1,4 +1,4 @@
-// Queues, dead letters and schedules on the dashboard: work is held, run again and planned from there.
+// Tests managing queues, dead letters and schedules on the dashboard.
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -8,7 +8,7 @@ import { FULL_SCHEDULE } from "../support/full-schedule.js";
 import { waitFor } from "../support/wait-for.js";
 import { chromiumPath, showMesh } from "./dashboard-page.js";
 
-/** Ships an order once the shop, a file, is there. */
+/** The handler fails until the file named by `shop` exists. */
 const HANDLERS = `import { existsSync } from "node:fs";
 export default {
   ship(task) {
@@ -17,7 +17,7 @@ export default {
   },
 };`;
 
-/** An answer of `GET /statistics`: 40 steps, of which each value is 1,000 but the last. */
+/** A `GET /statistics` response with 40 steps. Every value but the last is 1,000. */
 function statisticsOf(queue: string): object {
   const values = [...Array.from({ length: 39 }, () => 1_000), 3_000];
   const quantiles = { p50: values, p95: values, p99: values };
@@ -64,7 +64,7 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
   const submit = (task: object) => shown.mesh.http.expectOk<TaskView>("POST", "/tasks", task);
   const read = (id: string) => shown.mesh.http.expectOk<TaskView>("GET", `/tasks/${id}`);
 
-  test("a queue is paused, holds its tasks, and runs them once it is resumed", async () => {
+  test("a paused queue holds its tasks and runs them once it is resumed", async () => {
     await submit({ type: "process", data: "first", queue: "mail" });
     const window = await shown.browser.open("queues");
     const { page } = window;
@@ -133,7 +133,7 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await window.close();
   }, 60_000);
 
-  test("the last hour of a queue is drawn, and its figures stand beside the lines", async () => {
+  test("a queue's last hour is charted, with the values in the legend", async () => {
     const window = await shown.browser.open("mesh");
     const { page } = window;
     await page.route("**/statistics?*", (route) => route.fulfill({ json: statisticsOf("mail") }));
@@ -151,7 +151,7 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await window.close();
   }, 60_000);
 
-  test("dead letters are told by what they died of, and a group is run again at once", async () => {
+  test("dead letters are grouped by error, and a group is retried together", async () => {
     const shop = path.join(folder, "shop");
     const dead = await Promise.all(
       [17, 18, 19].map((order) => submit({ type: "ship", data: { order, shop }, maxAttempts: 1 })),
@@ -182,7 +182,7 @@ describe.skipIf(chromiumPath === undefined)("work in a browser (needs chromium)"
     await window.close();
   }, 60_000);
 
-  test("a schedule is made, says when it comes true, is run at once, paused and deleted", async () => {
+  test("a schedule is created with a preview of its runs, then paused, run and deleted", async () => {
     const window = await shown.browser.open("schedules?new=yes");
     const { page } = window;
 

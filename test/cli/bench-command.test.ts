@@ -1,4 +1,4 @@
-// `taskmesh bench` counts what a gateway acknowledges, and waits until all of it has ended.
+// Tests that `taskmesh bench` counts acknowledged tasks and waits until all have finished.
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
@@ -8,10 +8,10 @@ const counts = { scheduled: 0, pending: 0, running: 0, completed: 5, dead: 1, ca
 
 let server: Server;
 let url: string;
-/** Tasks that were acknowledged, and how many of them have ended. */
+/** The numbers of acknowledged and finished tasks. */
 let taken = 0;
 let ended = 0;
-/** What the gateway does with a submission. */
+/** Decides how the gateway handles a submission. */
 let answer: (n: number) => "taken" | "refused" | "dies" = () => "taken";
 let died = 0;
 let indexWasAsked = false;
@@ -25,7 +25,7 @@ beforeAll(async () => {
     };
     switch (`${request.method} ${request.url}`) {
       case "GET /queues/bench":
-        // Some of them end each time that it is looked.
+        // Each poll finishes more tasks.
         ended = Math.min(taken, indexWasAsked ? ended + 10 : ended);
         send(200, {
           counts: { ...counts, pending: taken - ended, completed: 5 + ended, dead: 1 + died },
@@ -69,7 +69,7 @@ beforeEach(() => {
 const bench = (...more: string[]) =>
   cli(["bench", "--tasks", "40", "--clients", "4", "--json", "--url", url, ...more]);
 
-test("says what was acknowledged and completed, once all has ended", async () => {
+test("reports acknowledged and completed counts once all tasks have finished", async () => {
   const { code, stdout, stderr } = await bench();
 
   expect([code, stderr]).toEqual([0, ""]);
@@ -77,7 +77,7 @@ test("says what was acknowledged and completed, once all has ended", async () =>
   expect([taken, ended]).toEqual([40, 40]);
 });
 
-test("fails where tasks are refused, with the reason of the first", async () => {
+test("fails if tasks are rejected, and reports the first reason", async () => {
   answer = (n) => (n >= 7 ? "refused" : "taken");
 
   const { code, stdout, stderr } = await bench();
@@ -87,7 +87,7 @@ test("fails where tasks are refused, with the reason of the first", async () => 
   expect(stderr).toContain("1 tasks were rejected: Service Unavailable: no leader");
 });
 
-test("fails where tasks do not complete", async () => {
+test("fails if tasks do not complete", async () => {
   answer = (n) => (n < 3 ? "dies" : "taken");
 
   const { code, stderr } = await bench();
@@ -95,7 +95,7 @@ test("fails where tasks do not complete", async () => {
   expect([code, stderr]).toEqual([1, "taskmesh: 3 tasks did not complete\n"]);
 });
 
-test("does not measure in a queue in which something else waits", async () => {
+test("rejects a queue that has other unfinished tasks", async () => {
   const { code, stderr } = await bench("--queue", "busy");
 
   expect([code, taken]).toEqual([2, 0]);

@@ -1,4 +1,4 @@
-// The CLI as its users get it: built, in a process of its own.
+// Runs the built CLI in a child process.
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -15,14 +15,14 @@ export interface Ended {
   readonly stderr: string;
 }
 
-/** Builds what is not built yet. */
+/** Builds the CLI if needed. */
 export function buildCli(): void {
   const setup = path.join(packageRoot, "src/bootstrap/setup.mjs");
   const result = spawnSync(process.execPath, [setup], { encoding: "utf8" });
   if (result.status !== 0) throw new Error(result.stderr);
 }
 
-/** The environment of this process without what would configure a mesh. */
+/** Returns this process's environment without the variables that configure a mesh. */
 export function plainEnvironment(more: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
   const kept = Object.entries(process.env).filter(
     ([name]) =>
@@ -32,7 +32,7 @@ export function plainEnvironment(more: NodeJS.ProcessEnv = {}): NodeJS.ProcessEn
   return { ...Object.fromEntries(kept), ...more };
 }
 
-/** Starts the CLI in an empty folder. */
+/** Starts the CLI in an empty directory. */
 export function startCli(args: readonly string[], env: NodeJS.ProcessEnv = {}): ChildProcess {
   return spawn(process.execPath, [cliEntry, ...args], {
     cwd: mkdtempSync(path.join(tmpdir(), "taskmesh-cli-")),
@@ -41,7 +41,7 @@ export function startCli(args: readonly string[], env: NodeJS.ProcessEnv = {}): 
   });
 }
 
-/** Collects what a process says until it ends. */
+/** Collects a process's output until it exits. */
 export function ended(child: ChildProcess): Promise<Ended> {
   let stdout = "";
   let stderr = "";
@@ -53,12 +53,12 @@ export function ended(child: ChildProcess): Promise<Ended> {
   });
 }
 
-/** Runs the CLI to its end. */
+/** Runs the CLI until it exits. */
 export function cli(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Ended> {
   return ended(startCli(args, env));
 }
 
-/** Whether a process of this pid runs; one that is dead and not yet reaped does not. */
+/** Whether the process is running. A zombie process does not count. */
 export function isRunning(pid: number): boolean {
   return startTimeOf(pid) !== undefined;
 }

@@ -1,4 +1,4 @@
-// `taskmesh call` as a shell sees it, against a node of the gRPC edge.
+// Tests `taskmesh call` as a child process, against a node's gRPC server.
 import { beforeAll, describe, expect, test } from "vitest";
 import { WatchTasksResponse } from "../../src/gen/mesh/v1/task_service.js";
 import { startNode } from "../node/api/support.js";
@@ -7,7 +7,7 @@ import { buildCli, cli } from "./built-cli.js";
 beforeAll(() => buildCli(), 120_000);
 
 describe("taskmesh call", () => {
-  test("lists every method with what it takes and answers", async () => {
+  test("lists every method with its request and response types", async () => {
     const { code, stdout } = await cli(["call"]);
 
     expect(code).toBe(0);
@@ -24,7 +24,7 @@ describe("taskmesh call", () => {
     expect(names).toEqual(lines.map((line) => line.split(" ")[0]));
   });
 
-  test("sends JSON and prints the answer as JSON, names of both in camel case", async () => {
+  test("sends and prints JSON with camelCase field names", async () => {
     const { address, leadership, queue } = await startNode();
     leadership.become({ kind: "self" });
     const request = { type: "process", data: '"hi"', priority: 3, delayMs: 5, requires: ["gpu"] };
@@ -36,7 +36,7 @@ describe("taskmesh call", () => {
     expect(JSON.parse(stdout)).toMatchObject({ task: { status: "TASK_STATUS_PENDING" } });
   });
 
-  test("prints each answer of a stream on a line", async () => {
+  test("prints each streamed response on its own line", async () => {
     const { address, queue } = await startNode();
     const change = WatchTasksResponse.decode(new Uint8Array());
     queue.watch = async function* ({ fromIndex }) {
@@ -57,7 +57,7 @@ describe("taskmesh call", () => {
     ]);
   });
 
-  test("tells the status of a refusal, and ends with 1", async () => {
+  test("prints the status of a rejected call and exits with 1", async () => {
     const { address } = await startNode();
 
     const { code, stderr } = await call(address, "GetTask", '{"id":"01TASK"}');
@@ -76,14 +76,14 @@ describe("taskmesh call", () => {
     ["SubmitTask", '{"priority":"high"}', "invalid request: priority is unknown"],
     ["SubmitTask", '{"backoff":{"type":"SLOW"}}', "invalid request: backoff.type is unknown"],
     ["SubmitTask", '{"requires":[["x"]]}', "invalid request: requires.0 is unknown"],
-  ])("refuses %s %s before anything is sent", async (method, request, reason) => {
+  ])("rejects %s %s before sending anything", async (method, request, reason) => {
     const { code, stderr } = await call("127.0.0.1:1", method, request);
 
     expect(code).toBe(2);
     expect(stderr).toContain(reason);
   });
 
-  test("says where no node answers", async () => {
+  test("reports an unreachable node", async () => {
     const { code, stderr } = await call("127.0.0.1:1", "GetTask", "{}");
 
     expect([code, stderr]).toEqual([

@@ -1,4 +1,4 @@
-// The commands as a shell sees them: what they print, on which stream, and how they exit.
+// Tests each command's stdout, stderr and exit code.
 import { once } from "node:events";
 import { createServer, type IncomingMessage, type Server } from "node:http";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -57,7 +57,7 @@ beforeAll(async () => {
       const after = request.headers["last-event-id"];
       requests.push({ line: `GET ${request.url}`, body: after });
       response.writeHead(200, { "content-type": "text/event-stream" });
-      // One event, and the connection is gone.
+      // Send one event, then close the connection.
       const data = {
         id: "01TASK",
         type: "process",
@@ -107,7 +107,7 @@ async function answer(request: IncomingMessage): Promise<[number, unknown]> {
 }
 
 describe("client commands", () => {
-  test("why shows each reason in a line, and of each attempt why there and how it ended", async () => {
+  test("why prints one line per reason, and each attempt's placement and outcome", async () => {
     const text = await cli(["why", "01WHY", "--url", url]);
     expect(text.stdout).toBe(`01WHY is pending
   queue_paused: its queue mail is paused
@@ -126,7 +126,7 @@ attempt 1 on n3 (entry 58)
     expect((await cli(["why", "01NONE", "--url", url])).code).toBe(1);
   });
 
-  test("events shows each change in a line, and goes on behind the last one", async () => {
+  test("events prints one line per change and resumes after the last event", async () => {
     const child = startCli(["events", "--queue", "mail", "--url", url]);
     let text = "";
     child.stdout?.on("data", (chunk: Buffer) => (text += chunk.toString()));
@@ -141,7 +141,7 @@ attempt 1 on n3 (entry 58)
     expect(asked.slice(0, 2).map(({ body }) => body)).toEqual([undefined, "7-0"]);
   });
 
-  test("schedule puts what its options say, shows it without them, and deletes it", async () => {
+  test("schedule saves a schedule with options, shows it without options, and deletes it", async () => {
     const put = await cli([
       ...["schedule", "nightly", "--cron", "30 2 * * *", "--type", "process", "--data", "{}"],
       ...["--skip-missed", "--json", "--url", url],
@@ -168,7 +168,7 @@ attempt 1 on n3 (entry 58)
       { both: true, delayMs: 200, jitterMs: 50 },
     ],
     [["drop", "n1", "n2", "10%"], { both: true, loss: 0.1 }],
-  ])("chaos %j says where it is in force, and who could not be told", async (args, body) => {
+  ])("chaos %j reports which nodes applied the fault and which were unreachable", async (args, body) => {
     const { code, stdout, stderr } = await cli(["chaos", ...args, "--url", url]);
 
     expect(requests.at(-1)).toEqual({
@@ -179,7 +179,7 @@ attempt 1 on n3 (entry 58)
     expect(stderr).toBe("n2 could not be notified: no connection\n");
   });
 
-  test("chaos list shows what is wrong with links, and heal ends it for one or all", async () => {
+  test("chaos list shows link faults, and heal clears one or all", async () => {
     const { stdout } = await cli(["chaos", "list", "--url", url]);
     expect(stdout).toBe(
       "FROM  TO  WHAT                                  HEALS     AT\n" +
@@ -199,7 +199,7 @@ attempt 1 on n3 (entry 58)
     [["--delete", "--cron", "* * * * *"], "--delete cannot be combined with other options"],
     [["--pause", "--resume"], "--pause cannot be combined with other options"],
     [["--replace", "--cron", "* * * * *"], "specify --type, and --cron or --every"],
-  ])("schedule %j is refused and does nothing by halves", async (options, said) => {
+  ])("schedule %j is rejected without sending a request", async (options, said) => {
     const before = requests.length;
 
     const { code, stderr } = await cli(["schedule", "nightly", ...options, "--url", url]);
@@ -209,7 +209,7 @@ attempt 1 on n3 (entry 58)
     expect(requests).toHaveLength(before);
   });
 
-  test("queue sets what its options say, pauses and resumes, and queues lists all", async () => {
+  test("queue sets options, pauses and resumes, and queues lists all queues", async () => {
     const set = await cli([
       ...["queue", "set", "mail", "--concurrency", "3", "--rate", "10/1s", "--burst", "2"],
       ...["--json", "--url", url],
@@ -234,7 +234,7 @@ attempt 1 on n3 (entry 58)
     }
   });
 
-  test("drain says what becomes of the node, and with --wait when it can be ended", async () => {
+  test("drain reports the node's state, and --wait reports when it can be stopped", async () => {
     const begun = await cli(["drain", "n2", "--url", url]);
     expect([begun.code, begun.stdout]).toEqual([0, expect.stringMatching(/n2 .*draining +3/)]);
 
@@ -251,7 +251,7 @@ attempt 1 on n3 (entry 58)
     });
   });
 
-  test("submit sends what its options say, and takes text for data that is no JSON", async () => {
+  test("submit sends its options and treats data that is not JSON as a string", async () => {
     const { code, stdout } = await cli([
       ...["submit", "process", "Hello World", "--url", url, "--priority", "9"],
       ...["--delay", "1.5s", "--requires", "gpu,eu", "--json"],
@@ -270,7 +270,7 @@ attempt 1 on n3 (entry 58)
     });
   });
 
-  test("submit --wait shows the task when it has ended", async () => {
+  test("submit --wait shows the task once it has finished", async () => {
     const { code, stdout } = await cli(["submit", "process", '{"a":1}', "--wait", "--url", url]);
 
     expect(code).toBe(0);
@@ -278,7 +278,7 @@ attempt 1 on n3 (entry 58)
     expect(requests.at(-1)?.line).toMatch(/^GET \/tasks\/01TASK\?wait=\d+ms$/);
   });
 
-  test("tasks lists them in aligned columns, without colours in a pipe", async () => {
+  test("tasks prints aligned columns, without colours in a pipe", async () => {
     const { stdout } = await cli(["tasks", "--status", "completed", "--limit", "5", "--url", url]);
 
     expect(stdout.split("\n").slice(0, 2)).toEqual([
@@ -287,7 +287,7 @@ attempt 1 on n3 (entry 58)
     ]);
   });
 
-  test("an unhealthy mesh is shown, and told by the exit code", async () => {
+  test("status shows an unhealthy mesh and exits with 1", async () => {
     const { code, stdout, stderr } = await cli(["status", "--url", url]);
 
     expect(stdout).toBe("status   unhealthy\nreasons  no leader\n");
@@ -295,14 +295,14 @@ attempt 1 on n3 (entry 58)
     expect(code).toBe(1);
   });
 
-  test("a refusal is one line with its code", async () => {
+  test("a rejected request prints one line with its error code", async () => {
     const { code, stderr } = await cli(["task", "none", "--url", url]);
 
     expect(code).toBe(1);
     expect(stderr).toBe("taskmesh: Not found: there is no such task [not_found] (404)\n");
   });
 
-  test("a gateway that is not there is one line with what to do", async () => {
+  test("an unreachable gateway prints one line with advice", async () => {
     const { code, stderr } = await cli(["workers", "--url", "http://127.0.0.1:1"]);
 
     expect(code).toBe(1);
@@ -310,7 +310,7 @@ attempt 1 on n3 (entry 58)
   });
 });
 
-describe("mistakes on the command line", () => {
+describe("usage errors", () => {
   test.each([
     [["tasks", "--limt", "5"], "unknown option '--limt' (Did you mean --limit?)"],
     [["task"], "missing required argument 'id'"],
@@ -323,7 +323,7 @@ describe("mistakes on the command line", () => {
     [["chaos", "drop", "n1", "n2", "some"], "<share> some: expected a fraction such as 10% or 0.1"],
     [["chaos", "heal", "n1"], "specify both ends of the link, or neither for all links"],
     [["node", "--id", "n9", "--port", "0"], "--port 0: expected an integer from 1 to 65535"],
-  ])("%j gets one line and exit code 2", async (args, line) => {
+  ])("%j prints one line and exits with 2", async (args, line) => {
     const { code, stdout, stderr } = await cli(args);
 
     expect(code).toBe(2);
@@ -332,7 +332,7 @@ describe("mistakes on the command line", () => {
     expect(stderr.trimEnd().split("\n")).toHaveLength(1);
   });
 
-  test("a bad setting is told by its name before anything is started", async () => {
+  test("an invalid setting is reported by name before anything starts", async () => {
     const { code, stderr } = await cli(["up"], { TASKMESH_NODES: "0" });
 
     expect(code).toBe(1);
@@ -341,7 +341,7 @@ describe("mistakes on the command line", () => {
     );
   });
 
-  test("a Redis that does not answer is named without its password", async () => {
+  test("an unreachable Redis is reported without its password", async () => {
     const env = { REDIS_URL: "redis://user:secret@127.0.0.1:1", TASKMESH_GATEWAY_PORT: "0" };
     const bad = await cli(["up"], env);
     expect(bad.stderr).toContain("TASKMESH_GATEWAY_PORT = 0");

@@ -1,4 +1,4 @@
-// What may stand under the cursor, by the commands as they are; and in each shell, as it is typed there.
+// Tests completion candidates against the real commands, and tab completion in each shell.
 import { spawnSync } from "node:child_process";
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -15,7 +15,9 @@ const root = program();
 const valuesFor = async (...words: readonly string[]): Promise<readonly string[]> =>
   (await candidatesFor(root, words)).map(({ value }) => value);
 
-/** What a shell must not be told: a sign for it, an option, a line of its own, a code for the terminal. */
+/**
+ * Values that must never reach the shell: a completion directive, an option, a newline and an escape sequence.
+ */
 const NO_NAMES = [":files", "--all", "two\nlines", "\u001b[2J"];
 const QUEUES = ["mail", "pdf", "log;echo ran>ran"];
 
@@ -35,7 +37,7 @@ beforeAll(async () => {
 });
 afterAll(() => gateway.close());
 
-describe("the words that may come next", () => {
+describe("completion candidates", () => {
   const withCommands = (
     command: Command,
     words: readonly string[],
@@ -45,13 +47,13 @@ describe("the words that may come next", () => {
   ];
   const commands = root.commands.flatMap((one) => withCommands(one, [one.name()]));
 
-  test("are all commands to begin with", async () => {
+  test("include all commands for the first word", async () => {
     expect(await valuesFor("")).toEqual(
       expect.arrayContaining(root.commands.map((one) => one.name())),
     );
   });
 
-  test.each(commands)("are all options of %s", async (words, command) => {
+  test.each(commands)("include all options of %s", async (words, command) => {
     const options = command.options.map(({ long }) => long);
 
     expect(await valuesFor(...words.split(" "), "--")).toEqual(expect.arrayContaining(options));
@@ -76,11 +78,11 @@ describe("the words that may come next", () => {
     [["up", "--config="], [":files"]],
     [["submit", "process", "{}", ""], []],
     [["submit", "--", "--wa"], []],
-  ])("of %j are %j", async (words, expected) => {
+  ])("for %j are %j", async (words, expected) => {
     expect(await valuesFor(...words)).toEqual(expected);
   });
 
-  test("are what the gateway knows now: queues, nodes, types, tasks, keys", async () => {
+  test("include the gateway's current queues, nodes, types, tasks and keys", async () => {
     const at = ["--url", gateway.url];
 
     expect(await valuesFor("queue", "pause", ...at, "")).toEqual(QUEUES);
@@ -90,7 +92,7 @@ describe("the words that may come next", () => {
     expect(await valuesFor("tasks", ...at, "--unique-key", "")).toEqual(["u"]);
   });
 
-  test("are none where there is no gateway", async () => {
+  test("omit gateway values if the gateway is unreachable", async () => {
     const at = ["--url", "http://127.0.0.1:1"];
 
     expect(await valuesFor("queue", "pause", ...at, "")).toEqual([]);
@@ -119,7 +121,7 @@ describe.each(SHELLS)("$shell", ({ shell, start }) => {
   afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
   test.skipIf(!isThere)(
-    `completes what is typed, and runs nothing of it (needs ${shell})`,
+    `completes input without executing any of it (needs ${shell})`,
     async () => {
       const env = plainEnvironment({
         HOME: folder,

@@ -1,4 +1,4 @@
-// `taskmesh config check` and `config show` as a shell sees them.
+// Tests `taskmesh config check` and `config show` as child processes.
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -17,7 +17,7 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }));
 const config = (content: unknown) => writeFileSync(file, JSON.stringify(content, undefined, 2));
 
 describe("taskmesh config check", () => {
-  test("says what it has found valid", async () => {
+  test("names the sources that it validated", async () => {
     config({ nodes: { count: 5 } });
 
     const { code, stdout } = await cli(["config", "check", "--config", file]);
@@ -25,7 +25,7 @@ describe("taskmesh config check", () => {
     expect([code, stdout]).toEqual([0, `valid: ${file} and the environment\n`]);
   });
 
-  test("gives every fault a line of its own, of file and environment", async () => {
+  test("prints one line per error in the file and the environment", async () => {
     config({ nodes: { count: 0, prot: 1 } });
 
     const { code, stdout, stderr } = await cli(["config", "check", "--config", file], {
@@ -41,7 +41,7 @@ describe("taskmesh config check", () => {
 });
 
 describe("taskmesh config show", () => {
-  test("shows every value with where it comes from", async () => {
+  test("shows every value with its source", async () => {
     config({ nodes: { count: 5 } });
 
     const { stdout } = await cli(["config", "show", "--config", file, "--json"], {
@@ -57,7 +57,7 @@ describe("taskmesh config show", () => {
     });
   });
 
-  test("shows no password, in whatever form it was given", async () => {
+  test("redacts passwords in every form", async () => {
     config({ redis: { sentinels: ["a:1"], sentinelPassword: "hidden1", password: "hidden2" } });
     const sentinels = await cli(["config", "show", "--config", file]);
     const url = await cli(["config", "show", "--set"], {
@@ -69,7 +69,7 @@ describe("taskmesh config show", () => {
     expect(url.stdout).toMatch(/redis\.url +"redis:\/\/me:\*\*\*@host:6379" +REDIS_URL/);
   });
 
-  test("names what is set alone with --set", async () => {
+  test("--set shows only explicitly set values", async () => {
     config({ nodes: { count: 5 } });
 
     const { stdout } = await cli(["config", "show", "--set", "--config", file]);

@@ -1,15 +1,15 @@
-// V8 prints an error for a flag that it does not know, and each of its versions has others.
+// V8 prints an error for an unknown flag, and its flags differ between versions.
 import { execFileSync } from "node:child_process";
 import { expect, test } from "vitest";
 import { optimizerThreshold } from "../../src/cli/launcher/optimizer.js";
 
-test("the V8 of this Node.js knows the flag that it is given", () => {
+test("the running V8 supports the chosen flag", () => {
   const known = execFileSync(process.execPath, ["--v8-options"], { encoding: "utf8" });
 
   const name = optimizerThreshold()?.flag ?? "";
   expect(known).toContain(`${name} (`);
 });
 
-test("a V8 that is not known here is left alone", () => {
+test("no flag is set for an unknown V8 version", () => {
   expect(optimizerThreshold("99.1.2")).toBeUndefined();
 });

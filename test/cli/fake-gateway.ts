@@ -1,11 +1,11 @@
-// A gateway that answers as it is told, and remembers what it was asked.
+// A fake gateway that returns scripted responses and records requests.
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 
 export interface Asked {
   readonly line: string;
   readonly body: unknown;
-  /** The header `authorization`. */
+  /** The `authorization` header. */
   readonly authorization: string | undefined;
 }
 

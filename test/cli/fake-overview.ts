@@ -1,9 +1,9 @@
-// A gateway that tells of a mesh what a test wants to see in the terminal, and can go away and come back.
+// A fake gateway that serves scripted mesh overviews for terminal tests. It can be stopped and restarted.
 import { once } from "node:events";
 import { createServer, type Server, type ServerResponse } from "node:http";
 import type { MeshFrame, MeshHappening, MeshNode } from "../../src/cli/watch/mesh-sight.js";
 
-/** A node that is well. */
+/** A healthy node. */
 export function meshNode(id: string, more: Partial<MeshNode> = {}): MeshNode {
   const log = { last: 40, durable: 40, commit: 40, applied: 40 };
   const [role, state] = [id === "n1" ? "leader" : "follower", "active"];
@@ -14,7 +14,7 @@ export function meshNode(id: string, more: Partial<MeshNode> = {}): MeshNode {
   };
 }
 
-/** A mesh of three that is well. */
+/** A healthy three-node mesh. */
 export function meshFrame(more: Partial<MeshFrame> = {}): MeshFrame {
   const rates = { submittedPerSecond: 5, completedPerSecond: 4, failedPerSecond: 0 };
   return {
@@ -40,7 +40,7 @@ export class FakeOverview {
     return `http://127.0.0.1:${this.#port}`;
   }
 
-  /** Begins to answer; again at the same place where it did before. */
+  /** Starts listening. After a restart, it uses the same port. */
   async open(): Promise<void> {
     const server = createServer((request, response) => {
       const { url = "", headers } = request;
@@ -63,7 +63,7 @@ export class FakeOverview {
     this.#server = server;
   }
 
-  /** How many follow it now. */
+  /** The number of open event streams. */
   get followers(): number {
     return this.#followers.size;
   }
@@ -78,7 +78,7 @@ export class FakeOverview {
     this.#tell("happening", happening);
   }
 
-  /** Is gone, and every connection with it. */
+  /** Stops listening and closes every connection. */
   close(): void {
     this.#followers.clear();
     this.#server?.close();

@@ -1,4 +1,4 @@
-// A node whose disk takes no more: it ends, once, with a line that says what to do.
+// Tests that a node with a full disk exits with a single line of advice.
 import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -8,7 +8,7 @@ import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
 import { freePort, RedisServer } from "../support/redis-server.js";
 import { buildCli, cli, cliEntry, ended, plainEnvironment } from "./built-cli.js";
 
-/** Of any file, in blocks of 512 bytes: 128 KiB. */
+/** The file size limit in 512-byte blocks (128 KiB). */
 const LIMIT_BLOCKS = 256;
 const TASK = JSON.stringify({ type: "process", data: JSON.stringify("x".repeat(16 * 1024)) });
 
@@ -27,7 +27,7 @@ afterEach(async () => {
   rmSync(dir, { recursive: true, force: true });
 });
 
-test("a node that can write no more ends with one line that names the folder and the remedy", async () => {
+test("a node that cannot write exits with one line that names the directory and the fix", async () => {
   const port = await freePort();
   const limited = `ulimit -f ${LIMIT_BLOCKS}; exec "$0" "$@"`;
   const child = spawn(

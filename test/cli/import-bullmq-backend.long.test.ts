@@ -167,7 +167,7 @@ test("a rerun does not repeat jobs that have run or been removed", SLOW, async (
   expect(await queue.count()).toBe(0);
 });
 
-test("what the backend cannot take is reported and stays in Redis", SLOW, async () => {
+test("jobs that the backend cannot import are reported and stay in Redis", SLOW, async () => {
   const old = closing(new Queue(name, redis()));
   const queue = onMesh();
   await queue.add("new", {});

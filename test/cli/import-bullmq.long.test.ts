@@ -251,7 +251,7 @@ describe.each([
     expect(await runImport("--drain")).toEqual(report);
   });
 
-  test("--dry-run predicts what stays, and --drain leaves it intact", async () => {
+  test("--dry-run predicts what is skipped, and --drain leaves it intact", async () => {
     const upsert = queue.upsertJobScheduler.bind(queue);
     await upsert("odd", { every: 99 }, PROCESS);
     await upsert("unknown", DAILY, { name: "unhandled" });

@@ -1,4 +1,4 @@
-// `taskmesh keys` as a shell sees it.
+// Tests `taskmesh keys` as a child process.
 import { mkdtempSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -19,7 +19,7 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }));
 const keys = (...args: readonly string[]) => cli(["keys", ...args, "--file", file]);
 const kept = (): readonly string[] => readKeyFile(file).map(({ id }) => id);
 
-test("makes a key, a later one beside it, and changes over to that", async () => {
+test("creates a key, adds a standby key and switches to it", async () => {
   const made = await keys("new");
   const first = made.stdout.trim();
   const second = (await keys("new", "--standby")).stdout.trim();
@@ -31,7 +31,7 @@ test("makes a key, a later one beside it, and changes over to that", async () =>
   expect(kept()).toEqual([second, first]);
 });
 
-test("lists and removes those that are there, but never the one that encrypts", async () => {
+test("lists and removes keys, but never removes the active key", async () => {
   changeKeyFile(file, () => ["a1", "b2"].map((id) => ({ ...newKey(0), id })));
   const [listed, first] = await Promise.all([keys("list", "--json"), keys("remove", "a1")]);
   const [second, other] = [await keys("remove", "b2"), await keys("use", "c3")];
