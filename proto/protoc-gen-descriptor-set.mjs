@@ -1,6 +1,6 @@
-// A protoc plugin that writes the descriptors of all files, comments included, as a TypeScript
-// module: src/gen/descriptor-set.ts. Server reflection answers from it. Loading the .proto files at
-// run time instead would lose what the loader does not keep: proto3 `optional`, maps, file names.
+// A protoc plugin that writes the descriptors of all files, including comments, to src/gen/descriptor-set.ts
+// for server reflection. Loading the .proto files at run time would lose proto3 `optional`, maps and file
+// names.
 import { Buffer } from "node:buffer";
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";

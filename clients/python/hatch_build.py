@@ -1,4 +1,4 @@
-"""Makes the messages of the mesh from proto/, wherever the package is built."""
+"""A build hook that generates the protobuf modules from proto/."""
 
 import re
 import tempfile
@@ -31,7 +31,7 @@ def generate(proto: Path, into: Path) -> None:
         if protoc.main(["protoc", f"--proto_path={proto}", *outputs, *files]) != 0:
             raise RuntimeError("protoc failed; see its output above")
         for file in Path(made).glob("mesh/v1/*.py*"):
-            # They import one another by the paths of their .proto files; here they are one package.
+            # The modules import each other by their .proto paths, but here they form one package.
             text = re.sub(r"^from mesh\.v1 ", "from . ", file.read_text(), flags=re.MULTILINE)
             (into / file.name).write_text(text)
     (into / "__init__.py").write_text('"""Made from proto/ by hatch_build.py."""\n')

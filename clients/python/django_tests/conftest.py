@@ -27,7 +27,7 @@ def eventually(what: str, probe: Callable[[], Any]) -> None:
 
 
 def environment(**variables: str) -> dict[str, str]:
-    """That of a process outside the test run."""
+    """The environment for a process outside the test run."""
     kept = {k: v for k, v in os.environ.items() if not k.startswith(("PYTEST_", "TASKMESH_"))}
     return kept | variables
 

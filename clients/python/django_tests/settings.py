@@ -22,7 +22,7 @@ DATABASES = {
     "pooled": {**_database, "OPTIONS": {"pool": {"min_size": 8}}, "TEST": {"MIRROR": "default"}},
 }
 
-# Nothing listens on the default address, so a test that reaches for a mesh fails.
+# Nothing listens on this address, so a test that tries to connect to a mesh fails.
 TASKMESH = {"NODES": "127.0.0.1:1", **json.loads(os.getenv("TEST_TASKMESH", "{}"))}
 
 if django.VERSION >= (6,):

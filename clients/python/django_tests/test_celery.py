@@ -1,4 +1,4 @@
-"""Celery's spellings keep Celery's meaning."""
+"""The Celery-compatible API keeps Celery's semantics."""
 
 import errno
 import functools

@@ -1,4 +1,4 @@
-"""`manage.py taskmesh_worker` as a process of its own."""
+"""Runs `manage.py taskmesh_worker` in a separate process."""
 
 import os
 from pathlib import Path
@@ -90,7 +90,7 @@ def test_debug_reloads_changed_code_even_after_an_error(start_worker: Any, tmp_p
 
         def edit(code: str, logged: str, times: int) -> None:
             def has_restarted() -> bool:
-                # The reloader misses a change from before its first look at the file.
+                # The reloader misses changes made before it first checks the file.
                 if worker.log.read_text().count("changed, reloading") == reloads:
                     module.write_text(source + code)
                 return worker.log.read_text().count(logged) >= times

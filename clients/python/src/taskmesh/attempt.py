@@ -1,4 +1,4 @@
-"""One run of a handler, from the data of its task to what the mesh is told of its end."""
+"""One run of a handler, from its task's data to the outcome that is reported to the mesh."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from .values import native_json
 logger = logging.getLogger(__package__)
 
 MOST_RESULT_BYTES = 1_048_576
-#: A day, in seconds: the mesh waits no longer between two attempts.
+# : The mesh's maximum retry delay: one day, in seconds.
 LONGEST_RETRY = 86_400
 
 #: One field of a TaskReport: `result`, `failure`, `suspended` or `handed_back`.
@@ -68,7 +68,7 @@ class Attempt:
         self.assigned = assigned
         self.current = current_of(assigned)
         self.outcome: Outcome | None = None
-        #: Once it has ended here, until the log says that it has ended.
+        # : Set when the attempt finishes here, and kept until the log confirms that.
         self.report: TaskReport | None = None
         #: Set by a runner that can stop the handler.
         self.interrupt: Callable[[], None] | None = None
@@ -126,7 +126,7 @@ class Attempt:
         return True
 
     def process_start_limit(self) -> float:
-        """The time from which a pool process must not start the handler any more."""
+        """The time after which a pool process must not start the handler."""
         if self.assigned.prefetched or self.permit is None:
             return self.start_limit
         return self.permit.admit_to_process(self._deferrals, time.monotonic())
@@ -165,7 +165,7 @@ class Attempt:
 
     def end(self, **outcome: Any) -> TaskReport:
         """:param outcome: `result`, `failure`, `suspended` or `handed_back`"""
-        # As far apart as it took, also where the clock was set meanwhile.
+        # Use the monotonic duration, in case the wall clock changed during the attempt.
         took_ms = round(self.elapsed_seconds * 1000)
         was_run = self._started_at_ms != 0
         self.report = TaskReport(
@@ -314,7 +314,7 @@ class ReportedError:
 
 
 def notify_middleware(app: App, assigned: TaskToRun, error: Exception) -> None:
-    """Raises the error inside the worker's own middleware, as that of a pool process has died."""
+    """Raises the error in the worker's own middleware, because the pool process has died."""
 
     def notify() -> None:
         current = current_of(assigned)
@@ -398,12 +398,12 @@ def outcome_of(error: BaseException) -> Outcome:
     try:
         return {"failure": failure_of(error)}
     except Exception:
-        # Errors are code of the application's, too.
+        # Formatting an exception runs application code, which can fail too.
         return {"failure": failure(type(error).__name__, "the exception cannot be formatted")}
 
 
 def failure_of(error: BaseException) -> TaskFailure:
-    # The frames of this package say nothing to whoever reads the trace.
+    # Omit this package's frames, which do not help the reader of the traceback.
     frame = error.__traceback__
     while frame is not None and frame.tb_frame.f_globals.get("__package__") == __package__:
         frame = frame.tb_next

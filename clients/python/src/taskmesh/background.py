@@ -64,7 +64,7 @@ class BackgroundLoop:
         return asyncio.run_coroutine_threadsafe(work, self.loop)
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Blocks until it is done; Ctrl+C gives it up."""
+        """Blocks until the work is done. Ctrl+C cancels it."""
         future = self.start(work)
         try:
             return wait_for(future)
@@ -72,7 +72,7 @@ class BackgroundLoop:
             future.cancel()
 
     async def arun(self, work: Coroutine[Any, Any, T]) -> T:
-        """From any other loop; cancelled, it gives the work up."""
+        """Awaits the work from any other loop. Cancelling the call cancels the work."""
         return await asyncio.wrap_future(self.start(work))
 
 

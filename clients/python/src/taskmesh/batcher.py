@@ -154,7 +154,7 @@ class Batcher(Generic[Item, Result]):
         self._schedule()
 
     def _reject_expired(self) -> None:
-        """The caller learns that nothing was sent, which its own timeout could not tell it."""
+        """Unlike the caller's own timeout, this error guarantees that nothing was sent."""
         added_by = self._now() - self._max_wait
         while self._waiting and self._waiting[0].added_at <= added_by:
             self._pop().settle(overloaded(f"it waited {self._max_wait:g} s behind other writes"))

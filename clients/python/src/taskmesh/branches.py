@@ -215,7 +215,7 @@ def inside(branch: Branch | None) -> Iterator[None]:
 
 
 def observe(loop: Any) -> bool:
-    """Returns False if the loop is observed already."""
+    """Returns False if the loop is already observed."""
     if "_is_observed_by_taskmesh" in vars(loop):
         return False
     loop._is_observed_by_taskmesh = True
@@ -285,7 +285,7 @@ async def _finish(branch: Branch) -> None:
 
 
 def _name_of(value: Any, has_arguments: bool, depth: int = 4) -> str:
-    """Tells a coroutine from its siblings, whose order may differ between runs.
+    """Distinguishes a coroutine from its siblings, whose order may differ between runs.
 
     Arguments may differ too, so only the name of a step or wait is always included.
     """

@@ -1,8 +1,8 @@
-"""The order in which things happened to a handler whose branches ran concurrently.
+"""Records the order of events in a handler whose branches run concurrently.
 
-An entry is a call, the outcome of a call, a timer that fired or a task that finished. New entries
-are stored in a marker before the handler's next effect. A plain sequence of steps needs none,
-because the positions of the steps give its order.
+An entry is a call, the outcome of a call, a timer that fired or a task that finished. New
+entries are stored in a marker before the handler's next effect. A plain sequence of steps needs
+none, because the positions of the steps give its order.
 
 A marker also lists what is still open. Whatever is listed but has no entry never happened in the
 recorded runs, so it must not happen before a replay has repeated all entries.

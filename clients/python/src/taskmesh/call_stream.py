@@ -86,8 +86,8 @@ class CallStream:
         try:
             await channel.duplex(method, self._outbox, self._receive, self._on_headers)
         except Exception as error:
-            # The status of a stream that was already in use says nothing about the calls on it.
-            # Neither does a proxy's size limit, which may apply only to their sum.
+            # The status of a stream that was already in use does not apply to its calls. Neither
+            # does a proxy's size limit, which may apply only to their sum.
             is_lost = self._was_accepted or (
                 isinstance(error, RpcError)
                 and error.http_status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE

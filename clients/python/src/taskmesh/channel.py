@@ -55,7 +55,7 @@ class RpcError(Exception):
     ) -> None:
         super().__init__(details)
         self.status, self.problem = status, problem
-        #: Only a proxy responds with another status than 200.
+        # : Only a proxy responds with a status other than 200.
         self.http_status = http_status
 
 
@@ -306,7 +306,7 @@ class Channels:
 
     @property
     def state(self) -> tuple[int, ...]:
-        """Another one after the files of the certificate have changed; empty where they cannot be read."""
+        """Changes when the certificate files change. Empty if they cannot be read."""
         return () if self._tls is None else self._tls.state
 
     def open(

@@ -121,7 +121,7 @@ def add_worker_arguments(worker: argparse.ArgumentParser) -> None:
 
 
 def find_app(place: str) -> App:
-    """As other task queues do: the module may lie in the current folder."""
+    """As in other task queues, the module may be in the current directory."""
     sys.path.insert(0, os.getcwd())
     module_name, _, name = place.partition(":")
     module = importlib.import_module(module_name)
@@ -133,7 +133,7 @@ def find_app(place: str) -> App:
 
 
 async def run_until_signal(worker: Worker) -> None:
-    """The first one lets handlers end; the next one ends the process."""
+    """The first signal lets handlers finish. The second terminates the process."""
     running = asyncio.ensure_future(worker.run())
     loop = asyncio.get_running_loop()
     first_at: float | None = None

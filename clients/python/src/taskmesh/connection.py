@@ -1,4 +1,4 @@
-"""An application's connection to a mesh: one for each process, made when it is first needed."""
+"""An application's connection to a mesh. Each process creates its own on first use."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Connection:
         self._mesh = PerProcess(lambda: Mesh(seeds, channels, self._transfers.get()))
         self._background = PerProcess(BackgroundLoop)
         self.timeout = timeout
-        #: Time in which new tries are begun: the last one is left time to say why nobody answers.
+        # : The window for starting retries. The last try needs time to report its failure.
         self.retry_for = timeout - min(2.0, timeout / 2)
         self._writes = PerProcess(self._create_writes)
         self.seeds = frozenset(seeds)

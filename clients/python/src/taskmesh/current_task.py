@@ -37,7 +37,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 D = TypeVar("D")
 
-#: Lines that wait to be sent; the mesh takes no more at once. The oldest are dropped.
+# : The most unsent lines, which is the mesh's limit per batch. The oldest are dropped.
 MOST_LINES = 1_000
 MOST_CHARACTERS = 4_096
 
@@ -338,7 +338,7 @@ _current: ContextVar[CurrentTask] = ContextVar("taskmesh_task")
 
 @contextmanager
 def running(task: CurrentTask) -> Iterator[None]:
-    """Has `task` be the current one for whatever the handler calls, starts and awaits."""
+    """Makes `task` the current task for everything that the handler calls, starts and awaits."""
     token = _current.set(task)
     try:
         yield
@@ -362,7 +362,7 @@ def parent_link(connection: Connection) -> Link | None:
 
 
 class TaskLogHandler(logging.Handler):
-    """Keeps what a handler logs for `GET /tasks/{id}/logs`, with its `extra` as fields."""
+    """Collects a handler's log records for `GET /tasks/{id}/logs`, with `extra` as fields."""
 
     OWN_FIELDS = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
 
@@ -394,5 +394,5 @@ def level_of(number: int) -> str:
 
 
 def plain(text: str, length: int) -> str:
-    """Text that can be sent: cut, and without halves of characters."""
+    """Truncates the text and replaces lone surrogates, so that it can be sent."""
     return text[:length].encode(errors="replace").decode()

@@ -126,7 +126,7 @@ def is_retryable(error: BaseException, retry_on: tuple[type[BaseException], ...]
 
 
 def message_of(error: BaseException) -> str:
-    """A group's own message does not say what failed, so this lists its members."""
+    """A group's own message does not describe what failed, so this lists its members."""
     if isinstance(error, BaseExceptionGroup):
         members = (f"{type(leaf).__name__}: {message_of(leaf)}" for leaf in leaves_of(error))
         return f"{error.message}: {'; '.join(members)}"

@@ -124,7 +124,7 @@ def frames_of(task: Any) -> Iterator[FrameType]:
     call = task.get_coro()
     while kind := next((kind for kind in AWAITED if getattr(call, f"{kind}_frame", None)), None):
         yield getattr(call, f"{kind}_frame")
-        # An executing coroutine awaits nothing, and asking it can crash CPython 3.11.
+        # An executing coroutine awaits nothing, and reading the attribute can crash CPython 3.11.
         if kind != "ag" and getattr(call, f"{kind}_running", False):
             return
         call = getattr(call, f"{kind}_{AWAITED[kind]}")

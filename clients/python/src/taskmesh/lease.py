@@ -1,26 +1,27 @@
-"""How long this worker may believe that its tasks are its own."""
+"""The lease under which this worker owns its tasks."""
 
 from __future__ import annotations
 
 import math
 import time
 
-#: Keepalives whose answer is awaited; past it the oldest is forgotten, and its late answer ignored.
+# : The most unanswered keepalives to track. Late responses to older ones are ignored.
 MOST_ASKED = 64
-#: What is left of a slow answer with each quicker one.
+# : The factor by which the slowest response time decays with each faster response.
 FORGETTING = 0.9
 
 
 class Lease:
-    """Counts from when a keepalive was sent. The leader counts from when it has answered, which is later: so
-    this worker always gives up first, however long the answer was on its way."""
+    """Counts from when a keepalive was sent. The leader counts from its response, which is later,
+    so this worker's lease always expires first, however long the response was delayed.
+    """
 
     def __init__(self) -> None:
         self._sequence = 0
         self._asked_at: dict[int, float] = {}
         #: By the monotonic clock. Handlers' threads read it, too.
         self.ends_at = -math.inf
-        #: How long a node took of late, in seconds.
+        # : The slowest recent response time, in seconds.
         self.slowest_answer = 0.0
 
     @property
@@ -33,7 +34,7 @@ class Lease:
         self._asked_at.clear()
 
     def ask(self) -> int:
-        """The number of a keepalive that leaves now."""
+        """Returns the sequence number for a keepalive that is sent now."""
         self._sequence += 1
         self._asked_at[self._sequence] = time.monotonic()
         self._asked_at.pop(self._sequence - MOST_ASKED, None)
@@ -45,7 +46,7 @@ class Lease:
         if asked_at is None:
             return None
         self.answered(asked_at)
-        # Earlier ones can only grant less.
+        # Earlier keepalives can only grant an earlier expiry.
         self._asked_at = {at: when for at, when in self._asked_at.items() if at > sequence}
         self.ends_at = max(self.ends_at, asked_at + seconds)
         return asked_at

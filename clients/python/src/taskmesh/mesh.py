@@ -1,4 +1,4 @@
-"""Gets a response from a mesh: discovers its nodes, follows the leader and resends calls."""
+"""Routes calls to a mesh: discovers its nodes, follows the leader and resends calls."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ TASK_CONTROL_VERSION = 4
 TRY = 2.0
 LONGEST_TRY = 10.0
 LOOK = 0.5
-#: How often the leader is looked for although calls succeed: a node that has handed over passes on.
+# : Rediscover the leader this often even if calls succeed: a former leader forwards them.
 LEADER_IS_FRESH = 2.0
-#: While a streamed call has no response, the leader is looked for this often.
+# : The leader discovery interval while a streamed call has no response.
 SLOW_CALL = 0.75
 #: How long the commit and the response of a streamed call may take after its latest start.
 RESPONSE_GRACE = 10.0
@@ -48,10 +48,10 @@ RESPONSE_GRACE = 10.0
 SILENCE = 3.0
 #: How long reads avoid a node that did not respond.
 AVOID = 2.0
-#: How long a proxy's timeout is remembered, and the shortest one that is believed.
+# : How long a proxy's timeout is remembered, and the shortest plausible one.
 PROXY_TIMEOUT_MEMORY, MIN_PROXY_TIMEOUT = 600.0, 0.9
 FIRST_PAUSE, LONGEST_PAUSE = 0.025, 0.1
-#: How long a change may be on its way: far longer than it is sent again.
+# : How long an operation stays valid, which is far longer than it is retried.
 OPERATION_LIFETIME = 120.0
 
 
@@ -74,7 +74,7 @@ class Mesh:
         self._proxy_timeout, self._proxy_timeout_until = math.inf, 0.0
         self._looked_at = 0.0
         self._look: asyncio.Task[None] | None = None
-        #: How far log time is ahead of this machine's clock, where a refusal has told.
+        # : How far log time is ahead of this machine's clock, as a rejection reported.
         self._log_time_ahead_ms = 0
 
     @property
@@ -93,12 +93,12 @@ class Mesh:
         stream: Method | None = None,
         on_delivery: Callable[[int], None] | None = None,
     ) -> Any:
-        """The answer of a node.
+        """Calls a node, with retries, and returns its response.
 
-        :param request: makes the request; told whether it may have reached a node before
-        :param retry_for: how long new tries are begun
-        :param changes: whether it changes something: the leader then has it first, and a lost answer
-            leaves open whether it was done
+        :param request: builds the request, given whether it may already have reached a node
+        :param retry_for: how long new tries may start
+        :param changes: whether the call is a write. A write goes to the leader first, and a lost
+            response leaves its outcome unknown
         :param stream: the stream that carries `method`, used if the mesh supports it
         :param on_delivery: replaces `Delivery.count` of the current call
         """
@@ -133,7 +133,7 @@ class Mesh:
                     self._note_proxy_timeout(failure, time.monotonic() - sent_at)
                     fate, error = judged(failure)
                     if fate is Fate.REFUSED:
-                        # One that tells of this moment tells nothing of an earlier try.
+                        # A temporary rejection does not reveal the outcome of an earlier try.
                         is_temporary = isinstance(error, UnavailableError)
                         if may_be_done and (is_temporary or error.code == "rate_limited"):
                             error = outcome_unknown()
@@ -156,7 +156,7 @@ class Mesh:
             within = max(first_try, min(2 * within, LONGEST_TRY))
 
     async def change(self, method: Method, request: Any, *, retry_for: float) -> Any:
-        """A call that is done once, however often it is sent: `request` has a field `operation`."""
+        """Applies a write once, even if it is resent. `request` must have an `operation` field."""
         operation = Operation(id=str(uuid.uuid4()))
 
         async def send(expires_at_ms: int) -> Any:
@@ -180,7 +180,7 @@ class Mesh:
         return self._version >= version
 
     async def in_log_time(self, send: Callable[[int], Awaitable[T]]) -> T:
-        """Sends what has an expiry; once more where that is refused, as log time is another one."""
+        """Sends a request with an expiry, and resends it once if it is rejected for clock skew."""
         ends_at_ms = round((time.time() + OPERATION_LIFETIME) * 1000)
         try:
             return await send(ends_at_ms + self._log_time_ahead_ms)
@@ -203,7 +203,7 @@ class Mesh:
         return None
 
     async def _is_in_reach(self, node: Node) -> bool:
-        """An address that has only failed gets no time from callers once another has worked."""
+        """Callers do not wait for an address that has never connected once another has."""
         is_doubtful = node.reach is Reach.NEVER and any(
             other.channel.has_connected for other in self._nodes.values()
         )
@@ -295,7 +295,7 @@ class Mesh:
             await asyncio.shield(self._look)
 
     async def _ask_for_leader(self, waits_for_all: bool = False) -> None:
-        """Asks all nodes at once, until one of them names a leader.
+        """Queries all nodes in parallel, until one of them names a leader.
 
         :param waits_for_all: a deposed leader may respond first, and still name itself
         """

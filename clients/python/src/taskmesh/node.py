@@ -39,7 +39,7 @@ class Node:
         self._streams: dict[str, CallStream] = {}
 
     def shows(self, channels: Channels) -> bool:
-        """Whether it was opened with what the files hold now; those that cannot be read change nothing."""
+        """Whether the channel uses the current TLS files. Unreadable files count as unchanged."""
         return channels.state in ((), self._opened_with)
 
     @property
@@ -50,7 +50,7 @@ class Node:
         return Reach.REACHABLE if channel.has_connected else Reach.UNTRIED
 
     async def ask(self, method: Method, request: Any, timeout: float) -> Any:
-        """:raises RpcError: as the call does"""
+        """:raises RpcError: if the call fails"""
         return await self.channel.unary(method(self), request, timeout)
 
     def stream_for(self, method: Method, size_bytes: int) -> CallStream:

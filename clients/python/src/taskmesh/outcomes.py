@@ -13,16 +13,16 @@ from .gen.task_service_pb2 import Problem
 
 
 class Fate(enum.Enum):
-    """What became of a call that has failed."""
+    """The outcome of a failed call."""
 
     REFUSED = enum.auto()
-    #: By a node that does not lead and has found nobody who does.
+    # : The node is not the leader and could not find one.
     NOT_DONE = enum.auto()
-    #: Done or not: the answer did not come.
+    # : The response was lost, so the call may have been applied.
     LOST = enum.auto()
 
 
-#: What gRPC itself says, or a proxy, where the answer of a node did not come.
+# : The statuses that gRPC or a proxy reports if the node's response did not arrive.
 LOST = {
     Status.UNAVAILABLE,
     Status.DEADLINE_EXCEEDED,
@@ -50,7 +50,7 @@ def judged(failure: RpcError) -> tuple[Fate, TaskmeshError]:
 
 
 def problem_of(failure: object) -> Problem | None:
-    """What the node itself has said; None where it has not answered."""
+    """The problem that the node reported, or None if it did not respond."""
     return failure.problem if isinstance(failure, RpcError) else None
 
 

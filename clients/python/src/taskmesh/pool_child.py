@@ -1,4 +1,4 @@
-"""The program of a pool process, and the format of its messages."""
+"""The entry point of a pool process, and the format of its messages."""
 
 from __future__ import annotations
 

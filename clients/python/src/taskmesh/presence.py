@@ -1,4 +1,4 @@
-"""Keeps a worker's presence streams open, each to another node.
+"""Keeps a worker's presence streams open, each to a different node.
 
 See "Crash detection" in docs/reference/worker-protocol.md.
 """

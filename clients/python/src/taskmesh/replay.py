@@ -1,11 +1,12 @@
-"""Keeps a replay on the course of its record, which timers and I/O could otherwise change.
+"""Makes a replay follow its record, although timers and I/O could change the order of events.
 
-1. Outcomes, timers and the ends of tasks reach the handler in their recorded order. A timer that
+1. Outcomes, timers and task completions reach the handler in their recorded order. A timer that
    had fired fires at its turn, and one that had not is held back.
 2. New work waits until the handler has repeated the whole record.
-3. If an entry does not come, the code has changed, and later events overtake it. That is allowed,
+3. If an entry never occurs, the code has changed, and later events overtake it. That is allowed,
    unless it was a call that followed a race, and its branch now does something new instead.
-4. A step's last error stands if the record continues with calls that the handler has not repeated.
+4. A step's last error stands if the record continues with calls that the handler has not
+  repeated.
    The step does not run again, and if the error has lost its class, no new work may follow it.
 
 Threads have timers that the SDK cannot see. Their outcomes also keep the recorded order, and if
@@ -340,7 +341,7 @@ class Replay:
 
     @property
     def is_only_branch(self) -> bool:
-        """The same, for a caller that has an open call."""
+        """Like `_is_alone`, for a caller that has an open call."""
         return self._is_alone and len(self.open) == 1
 
     def _is_only(self, call: Call) -> bool:
@@ -568,7 +569,9 @@ class Replay:
             self._run.changed()
 
     def _block(self, rank: float) -> Entry | None:
-        """Blocks a thread until the entries before the rank have come. Returns one that has not."""
+        """Blocks a thread until the entries before the rank have occurred. Returns one that has
+        not.
+        """
         if asyncio._get_running_loop():
             return None
         with self._run.working(), self._progress:
@@ -669,5 +672,5 @@ class Replay:
 
 
 def _after_record() -> float:
-    """The rank of something that happens now, and that the recorded runs had waited for in vain."""
+    """The rank of an event that occurs now, and that the recorded runs waited for but never saw."""
     return UNRECORDED + time.time() * 1000

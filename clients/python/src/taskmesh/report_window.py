@@ -14,7 +14,7 @@ from .gen.worker_service_pb2 import TaskReport
 MAX_UNCONFIRMED_BYTES = 1_048_576
 #: Smaller reports are held back only after a reset.
 LARGE_REPORT_BYTES = 2_048
-#: A report is undeliverable once so many streams were reset while it was their only large one.
+# : A report is undeliverable after this many resets of streams where it was the only large one.
 MAX_RESETS = 4
 
 
@@ -59,9 +59,9 @@ class ReportWindow:
         self._sent_bytes.clear()
 
     def stream_reset(self) -> str | None:
-        """The next stream starts with one report at a time.
+        """Makes the next stream start with one report at a time.
 
-        :returns: the ID of the task whose report can never pass, if there is one
+        :returns: the ID of the task whose report is undeliverable, if there is one
         """
         self._window_bytes = 0
         if len(self._sent_bytes) != 1 or max(self._sent_bytes.values()) < LARGE_REPORT_BYTES:

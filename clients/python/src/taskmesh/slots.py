@@ -39,6 +39,6 @@ class Slots:
         return attempt
 
     def release(self, attempt: Attempt) -> None:
-        """Frees the attempt's slot or its place in the line."""
+        """Frees the attempt's slot, or removes it from the waiting list."""
         self._occupied.discard(attempt)
         self.waiting_bytes -= self.waiting.pop(attempt, 0)

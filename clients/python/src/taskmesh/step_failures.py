@@ -1,8 +1,9 @@
-"""The step errors that a handler has received. A replay raises them again, to take the same branch.
+"""Tracks the step errors that a handler has received. A replay raises them again, so that it takes
+the same branch.
 
-An error is stored before the handler's next effect. When the attempt fails, a second marker voids
-the errors that the handler raised again or that none of its calls depended on. The next attempt
-runs those steps again.
+An error is stored before the handler's next effect. When the attempt fails, a second marker
+voids the errors that the handler raised again or that none of its calls depended on. The next
+attempt runs those steps again.
 """
 
 from __future__ import annotations
@@ -63,13 +64,13 @@ class StepFailures:
         self._lock, self._log = run.lock, log
         #: The number of stored failures that this run has passed, by step.
         self._counts: Counter[str] = Counter()
-        #: Those that the handler has received and that are not void.
+        # : The failures that the handler has received and that are not void.
         self._standing: list[Failure] = []
-        #: Those since its last call.
+        # : The failures since the handler's last call.
         self._recent: list[Failure] = []
         #: The latest one of each asyncio task or thread that has not made a call since.
         self._latest: dict[object, Failure] = {}
-        #: Those that no timeout or failed task has followed.
+        # : The failures that no timeout or failed task has followed.
         self._undisturbed: set[Failure] = set()
         #: The stored error that each step's latest call has replayed.
         self._replayed: dict[str, Failure] = {}
@@ -80,7 +81,7 @@ class StepFailures:
 
     @property
     def doubtful(self) -> list[Failure]:
-        """The handler made calls after these, but only in other branches."""
+        """The failures after which the handler made calls, but only in other branches."""
         return [one for one in self._standing if one.is_followed and not one.is_handled]
 
     def find(self, step: str) -> Failure | None:

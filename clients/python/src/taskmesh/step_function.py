@@ -18,7 +18,7 @@ from .task_info import seconds_of
 
 
 def call_blocking(run: Run, step: Step, call: Callable[[], Any]) -> Any:
-    """A blocking call cannot be interrupted, so with a timeout it gets a thread of its own."""
+    """A blocking call cannot be interrupted, so with a timeout it runs in a separate thread."""
     if step.timeout is None:
         return call()
     outcome: Future[Any] = Future()
@@ -39,7 +39,7 @@ def call_blocking(run: Run, step: Step, call: Callable[[], Any]) -> Any:
 
 
 async def call_async(run: Run, step: Step, call: Callable[[], Any]) -> Any:
-    """With a timeout the function gets a task of its own, because it may ignore cancellation."""
+    """With a timeout the function runs in a separate task, because it may ignore cancellation."""
     if step.timeout is None:
         return await awaited(call())
 

@@ -109,7 +109,7 @@ class StepLog:
         return self.has(name, kind) and (kind, name) not in self._unreached
 
     def has_reached_next(self, position: int) -> bool:
-        """The same for the first step or wait after the position."""
+        """Like `has_reached`, for the first step or wait after the position."""
         for step, at in self._stored.values():
             if at > position and step.fence and not step.name.startswith(RESERVED_PREFIX):
                 return self.has_reached(step.name, step.kind)

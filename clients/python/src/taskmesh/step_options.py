@@ -1,4 +1,4 @@
-"""The options of a step, and the validation of durations. A mistake is not retried."""
+"""The options of a step, and the validation of durations. An invalid value is not retried."""
 
 from __future__ import annotations
 

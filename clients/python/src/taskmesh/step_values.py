@@ -101,9 +101,10 @@ def stored_error(text: str) -> Exception:
 
 
 def may_mislead(stored: dict[str, Any], copy: BaseException) -> bool:
-    """Whether the handler may have told the copy of a stored error from the original so far.
+    """Whether the handler may have distinguished the copy of a stored error from the original.
 
-    That includes its causes and members. Only `Codes` can report that a missing attribute was read.
+    That includes its causes and members. Only `Codes` can report that a missing attribute was
+    read.
     """
     parts = list(zip(stored.get("members", ()), getattr(copy, "exceptions", ()), strict=False))
     parts += [(stored["cause"], copy.__cause__)] if "cause" in stored and copy.__cause__ else []

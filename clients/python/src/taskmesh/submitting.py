@@ -1,4 +1,4 @@
-"""Takes submissions through client middleware and the running parent to the mesh."""
+"""Sends submissions to the mesh, through client middleware and the running parent task."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ from .turns import POLL_SECONDS, when_quiet
 
 #: How long a suspension is postponed for a branch that might never finish.
 GRACE_SECONDS = 5.0
-#: The same for I/O that the handler appears to need.
+# : The grace period for I/O that the handler appears to need.
 IO_GRACE_SECONDS = 600.0
 #: The first revisit is immediate. The pauses then grow faster than the grace period.
 REVISIT_SECONDS = 5.0
@@ -93,7 +93,8 @@ class Suspender:
                 run.changed()
 
     def park_blocking(self, wait: OpenWait) -> Any:
-        """Other threads cannot be inspected, so only the handler's own one suspends immediately."""
+        """Other threads cannot be inspected, so only the handler's own thread suspends immediately.
+        """
         run = self._run
         is_own = threading.current_thread() is run.thread
         if is_own and not run.is_probe and self._revisits() == 0:
@@ -127,7 +128,7 @@ class Suspender:
                 self._sleep(self._revisit_name(count), REVISIT_SECONDS * (4**count - 1))
 
     def _revisit_name(self, count: int) -> str:
-        """The count starts again whenever the handler gets further."""
+        """The count restarts whenever the handler makes progress."""
         return f"{REVISIT_PREFIX}{self._replay.record.counts.total()}:{count}"
 
     def _revisits(self) -> int:
@@ -194,7 +195,7 @@ class Suspender:
     def _store_timers(self, timers: list[Timer], idleness: Idleness) -> None:
         """Only the earliest new and the earliest stored timer need to wake the task."""
         stored, new = [], []
-        # A polling loop would cost a replay for each round, so its timers get later and later.
+        # A polling loop would cost a replay for each round, so its timers back off.
         rounds = self._replay.idle_wakes
         for timer in timers:
             name = self._replay.record.sleep_of(timer.key)

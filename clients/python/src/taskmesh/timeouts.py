@@ -1,4 +1,6 @@
-"""Finds the timeouts that a handler has raised again. They decided nothing, so a retry repeats them."""
+"""Finds the timeouts that a handler has re-raised. No branch depended on them, so a retry repeats
+them.
+"""
 
 from __future__ import annotations
 

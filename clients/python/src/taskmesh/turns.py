@@ -66,7 +66,7 @@ class Expectations(Protocol):
         """Until when to wait for the first of them, or None if none precedes the rank."""
 
     def is_stalled(self, is_added: bool) -> bool:
-        """Whether none of them can come unless the handler gets another event."""
+        """Whether none of them can occur unless the handler gets another event."""
 
     def may_follow_added(self) -> bool:
         """Whether a deploy may have added a step before them. Running it first keeps the order."""

@@ -201,7 +201,7 @@ def _origin(declared: Task[..., Any]) -> str:
 
 
 def _set_up_pool_process(database_names: dict[str, Any]) -> None:
-    """:param database_names: those of the worker, which in a test are the test databases"""
+    """:param database_names: the worker's database names, which in a test are the test databases"""
     for alias, name in database_names.items():
         connections.settings[alias]["NAME"] = name
     if not apps.ready:
