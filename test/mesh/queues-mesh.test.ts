@@ -1,4 +1,4 @@
-// Queues on a mesh of real nodes: what is set for one holds on all of them, whoever leads.
+// Tests queue settings on a real mesh. They apply on every node and survive leader changes.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { ProblemView, TaskView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -13,7 +13,7 @@ interface QueueView {
   readonly counts: Readonly<Record<string, number>> | null;
 }
 
-/** Bound of how late a node begins what it was given, beside another that was at once. */
+/** Maximum delay between a task's assignment and its start. */
 const LATE_MS = 1_000;
 
 let mesh: TestMesh;
@@ -40,19 +40,19 @@ const allEnded = (queue: string, count: number) =>
     60_000,
   );
 
-/** Most tasks that ran at a time, by their recorded times. */
+/** Peak number of concurrent tasks, according to their recorded times. */
 function mostAtATime(tasks: readonly TaskView[]): number {
   const changes = tasks.flatMap(({ startedAt, finishedAt }) => [
     { atMs: Date.parse(startedAt ?? ""), change: 1 },
     { atMs: Date.parse(finishedAt ?? ""), change: -1 },
   ]);
-  // Within one millisecond an end comes before the start that took its place.
+  // Within one millisecond, sort a finish before the start that reused its slot.
   changes.sort((a, b) => a.atMs - b.atMs || a.change - b.change);
   let running = 0;
   return Math.max(...changes.map(({ change }) => (running += change)));
 }
 
-/** The leader is killed, and comes back once another leads. */
+/** Kills the leader and restarts it once another node is elected. */
 async function killLeader(): Promise<void> {
   const leader = await mesh.leader();
   mesh.kill(leader);
@@ -65,12 +65,13 @@ async function killLeader(): Promise<void> {
 }
 
 describe("named queues", { timeout: 120_000 }, () => {
-  test("stay paused under load when the leader is lost, and others go on", async () => {
+  test("stay paused under load after a leader failure, while other queues continue", async () => {
     await submit("held", 200, { type: "sleep", data: { ms: 50 } });
     await submit("free", 200, { type: "sleep", data: { ms: 50 } });
 
     const paused = await act("held", "pause");
-    // Whatever is begun later has a fence beyond it: a node may begin late what it was given before.
+    // Later assignments have a higher fence. Start times are unreliable here, because a node may start an
+    // earlier assignment late.
     const { commitIndex } = await mesh.http.cluster();
     await killLeader();
     await submit("held", 10, { type: "process" });
@@ -91,7 +92,7 @@ describe("named queues", { timeout: 120_000 }, () => {
     await allEnded("held", 210);
   });
 
-  test("run as many tasks at a time as allowed over all nodes, and never more", async () => {
+  test("reach but never exceed their concurrency limit across all nodes", async () => {
     await put("three", { concurrency: 3 });
     const task = { type: "sleep", data: { ms: 40 } };
     await submit("three", 60, task);
@@ -107,12 +108,12 @@ describe("named queues", { timeout: 120_000 }, () => {
 
     const tasks = await mesh.http.tasksOf("three");
     expect(mostAtATime(tasks)).toBe(3);
-    // What the killed node ran has let go of its places.
+    // The killed node's tasks have released their slots.
     expect(mostAtATime(tasks.filter(({ id }) => !before.has(id)))).toBe(3);
     expect(new Set(tasks.map(({ workerId }) => workerId)).size).toBeGreaterThan(1);
   });
 
-  test("start no more tasks in any time than their rate says, also over a change of leader", async () => {
+  test("respect their rate limit across a leader change", async () => {
     const rate = { count: 10, perMs: 1_000, burst: 2 };
     expect((await put("slow", { rate })).body).toMatchObject({
       rate,
@@ -126,7 +127,7 @@ describe("named queues", { timeout: 120_000 }, () => {
     const starts = (await mesh.http.tasksOf("slow"))
       .map(({ startedAt }) => Date.parse(startedAt ?? ""))
       .sort((a, b) => a - b);
-    // What is recorded is when a node began: up to a moment after the log let it.
+    // The recorded start time can be slightly later than the assignment in the log.
     const over = starts.filter((startMs, from) =>
       starts.some((endMs, to) => {
         const given = ((endMs - startMs + 1 + LATE_MS) * rate.count) / rate.perMs;
@@ -136,7 +137,7 @@ describe("named queues", { timeout: 120_000 }, () => {
     expect(over).toEqual([]);
   });
 
-  test("are listed by name with what is set for them and their tasks by state", async () => {
+  test("are listed by name with their settings and task counts", async () => {
     await put("listed-a", { weight: 7 });
     await submit("listed-b", 3, { type: "process" });
     await submit("listed-b", 2, { type: "process", delayMs: 3_600_000 });
@@ -181,13 +182,13 @@ describe("named queues", { timeout: 120_000 }, () => {
     ["no tasks at a time", { concurrency: 0 }, "concurrency"],
     ["a rate without time", { rate: { count: 1 } }, "rate.perMs"],
     ["weight", { weight: 1_001 }, "weight"],
-  ])("refuse what is wrong, and name it: %s", async (_what, body, field) => {
+  ])("reject an invalid setting and name the field: %s", async (_what, body, field) => {
     const answer = await put("refused", body);
 
     expect([answer.status, answer.body.field]).toEqual([422, field]);
   });
 
-  test("need a name that is one", async () => {
+  test("require a valid name", async () => {
     const { status, body } = await put("a%20b", {});
 
     expect([status, body.field]).toEqual([422, "name"]);

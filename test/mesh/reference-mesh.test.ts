@@ -1,4 +1,4 @@
-// The reference of the HTTP calls, held to a real mesh: what it shows is sent, and what comes back is as it says.
+// Sends the HTTP reference's examples to a real mesh and checks that the responses match the reference.
 import { randomUUID } from "node:crypto";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { OpenApi } from "../gateway/openapi/open-api.js";
@@ -12,17 +12,17 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-/** A stream that does not end, and what only `taskmesh up` can do. */
+/** An endless stream, and a call that only `taskmesh up` supports. */
 const LEFT_OUT = ["GET /events", "POST /chaos/nodes/{id}"];
-/** Takes a node away from the others. */
+/** Runs last because it drains a node. */
 const LAST = "POST /workers/{id}/drain";
 
-/** An answer that is none of "try again": on a busy machine leaders change. */
+/** Retries on 503, because leaders change on a busy machine. */
 async function ask(call: string, path: string, body?: unknown): Promise<SeenResponse> {
   const [method = ""] = call.split(" ");
   const headers: Record<string, string> = { accept: "application/json" };
   if (body !== undefined) headers["content-type"] = "application/json";
-  // Sent again, it is the same call; a batch has keys in its items.
+  // The key makes retries safe. A batch carries its keys in its items.
   if (call !== "POST /tasks/batch") headers["idempotency-key"] = randomUUID();
   return waitFor(`an answer to ${call}`, async () => {
     const response = await fetch(mesh.http.url + path, {
@@ -41,7 +41,7 @@ async function waitingTask(): Promise<string> {
   return (JSON.parse(text) as { id: string }).id;
 }
 
-/** What must be so before the call: returns whom its `{id}` names. */
+/** Sets up the call's preconditions and returns the value for `{id}`. */
 async function prepare(call: string): Promise<string> {
   if (call === LAST) return "n3";
   if (call.includes("/schedules/")) {
@@ -57,7 +57,7 @@ async function prepare(call: string): Promise<string> {
   return id;
 }
 
-test("every example is answered as the reference says", { timeout: 240_000 }, async () => {
+test("every example gets the documented response", { timeout: 240_000 }, async () => {
   const document = JSON.parse((await ask("GET /openapi.json", "/openapi.json")).text) as OpenApi;
   const calls = Object.entries(document.paths)
     .flatMap(([path, methods]) =>

@@ -1,4 +1,4 @@
-// What producers see while the only worker of a type is being redeployed.
+// Tests what producers see while the only worker of a type is being redeployed.
 import { createWorker } from "taskmesh/worker";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { TYPES_SINCE } from "../../src/queue/state/mesh-version.js";

@@ -1,5 +1,5 @@
-// A node comes back under its name without its log, and later the disk that it had turns up again: what that one
-// says counts for nothing.
+// Tests a node that rejoins under its old id without its log. If the old disk reappears later, the mesh must
+// ignore it.
 import { mkdir, rename } from "node:fs/promises";
 import path from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
@@ -13,7 +13,10 @@ vi.setConfig({ testTimeout: 120_000 });
 let mesh: TestMesh;
 afterEach(() => mesh.close(), 60_000);
 
-/** The node has lost its disk, has joined anew and votes; resolves with the folder that the old disk is in. */
+/**
+ * Moves the node's disk aside, rejoins it and waits until it is a voter. Returns the folder that holds the old
+ * disk.
+ */
 async function replace(id: string): Promise<string> {
   const { dataDir } = mesh.config.nodes;
   const aside = path.join(dataDir, "turned-up");
@@ -28,7 +31,7 @@ async function replace(id: string): Promise<string> {
   return aside;
 }
 
-/** What the leader says to a call of the node that it was at first. */
+/** Returns the leader's response to a call from the node's first incarnation. */
 async function responseToOld(id: string, leader: string): Promise<unknown> {
   const node = { nodeId: id, incarnation: 0 };
   const pool = new ClientPool({ caller: { mesh: "test", meshId: () => undefined, node } });
@@ -39,7 +42,7 @@ async function responseToOld(id: string, leader: string): Promise<unknown> {
   return answer.finally(() => pool.close());
 }
 
-test("the disk of a node that was replaced makes no majority, and is told why", async () => {
+test("a replaced node's old disk does not count toward a quorum, and its calls are rejected with the reason", async () => {
   mesh = await startMesh();
   const [replaced = ""] = await mesh.followers();
   const dataDir = await replace(replaced);
@@ -53,7 +56,7 @@ test("the disk of a node that was replaced makes no majority, and is told why", 
     `another process is running as ${replaced} at ${mesh.addressOf(replaced)}`,
   );
 
-  // While the new one is away nobody keeps the old one from its place.
+  // While the replacement is down, nothing stops the old incarnation from starting.
   await mesh.stopNode(replaced);
   await startOld(replaced);
   const leader = await mesh.leader();
@@ -64,7 +67,7 @@ test("the disk of a node that was replaced makes no majority, and is told why", 
     ) as string,
   });
   expect((await mesh.http.call("POST", "/tasks", { type: "note" })).status).toBe(201);
-  // With its vote the one that is left would lead.
+  // If the old incarnation's vote counted, the remaining node would be elected.
   mesh.kill(leader);
   expect((await mesh.http.call("POST", "/tasks", { type: "note" })).status).toBe(503);
 });

@@ -1,4 +1,4 @@
-// Where and when suspended tasks resume, with workers that speak the protocol directly.
+// Tests where and when suspended tasks resume, with workers that use the protocol directly.
 import { credentials } from "@grpc/grpc-js";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { wakeEventOf } from "../../src/contract/input/request-limits.js";

@@ -1,4 +1,4 @@
-// Schedules on a mesh of real nodes: each occurrence becomes one task, whoever leads.
+// Tests schedules on a real mesh. Each occurrence creates exactly one task, even across leader changes.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { ProblemView, TaskView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -39,7 +39,7 @@ const act = (name: string, action: "pause" | "resume") =>
   mesh.http.call<ScheduleView & ProblemView>("POST", `/schedules/${name}/${action}`);
 
 describe("schedules", { timeout: 60_000 }, () => {
-  test("submit each occurrence once while leadership moves and a node is lost", async () => {
+  test("submit each occurrence once across a leadership transfer and a node failure", async () => {
     expect((await put("ticking", every("* * * * * *", "ticking"))).status).toBe(201);
     const fired = (count: number) =>
       waitFor(`${count} occurrences`, async () => (await get("ticking")).fired >= count, 30_000);
@@ -53,7 +53,8 @@ describe("schedules", { timeout: 60_000 }, () => {
     await mesh.whole(3);
     const gone = await remove("ticking");
 
-    // Later occurrences of another schedule: had the deleted one any left, they would be there as well.
+    // Wait for another schedule to fire. By then, any stray occurrence of the deleted schedule would have fired
+    // too.
     await put("after", every("* * * * * *", "after"));
     await waitFor("others", async () => (await mesh.http.tasksOf("after")).length >= 2, 30_000);
     await remove("after");
@@ -232,14 +233,14 @@ describe("schedules", { timeout: 60_000 }, () => {
     ["bad task", { cron: "* * * * *", task: { type: "process", priority: 99 } }, "task.priority"],
     ["type", { cron: "* * * * *", task: { type: "nobody" } }, "task.type"],
     ["field", { cron: "* * * * *", task: { type: "process" }, colour: 1 }, "colour"],
-  ])("are refused whole where something is wrong: %s", async (_, body, field) => {
+  ])("are not stored if any field is invalid: %s", async (_, body, field) => {
     const { status, body: problem } = await put("refused", body);
 
     expect({ status, field: problem.field }).toEqual({ status: 422, field });
     expect((await mesh.http.call("GET", "/schedules/refused")).status).toBe(404);
   });
 
-  test("need a name that is one", async () => {
+  test("require a valid name", async () => {
     const { status, body } = await put("a%20b", every("@daily", "q"));
 
     expect({ status, field: body.field }).toEqual({ status: 422, field: "name" });

@@ -1,4 +1,4 @@
-// Who runs when, and where: priorities, first in first out, and an even spread over the nodes.
+// Tests scheduling by priority, FIFO order and load balancing across nodes.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { BatchView, TaskView } from "../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -15,7 +15,7 @@ describe("a mesh with one slot", () => {
   }, 60_000);
   afterAll(() => mesh.close(), 60_000);
 
-  test("runs urgent tasks before those that came earlier, and equals in the order of arrival", async () => {
+  test("runs tasks by priority, and in FIFO order within a priority", async () => {
     const blocker = await mesh.http.submit({ type: "hold", data: { ms: 60_000 } });
     await waitFor("the slot is taken", () => mesh.journal.of(blocker.id, "started").length === 1);
     const priorities = ["normal", "low", "high", "normal", 9, "low", "high", 0, "normal"] as const;
@@ -48,10 +48,10 @@ describe("a mesh of three nodes", () => {
   }, 60_000);
   afterAll(() => mesh.close(), 60_000);
 
-  test("spreads three hundred tasks over them, none with a fifth more than another", async () => {
+  test("spreads 300 tasks evenly, to within 20%", async () => {
     const items = Array.from({ length: 30 }, () => ({ type: "sleep", data: { ms: 30 } }));
     let completed: readonly TaskView[] = [];
-    // Each wave finds free slots everywhere: how fast a node is held to be does not matter.
+    // Every node has free slots for each wave, so estimated node speed has no effect.
     for (let wave = 1; wave <= 10; wave += 1) {
       await mesh.http.expectOk<BatchView>("POST", "/tasks/batch", items);
       completed = await waitFor("all are completed", async () => {
@@ -66,7 +66,7 @@ describe("a mesh of three nodes", () => {
     expect(Math.min(...shares)).toBeGreaterThan(0.8 * Math.max(...shares));
   });
 
-  test("gives less to a node whose handlers are slower", async () => {
+  test("assigns fewer tasks to a node with slower handlers", async () => {
     const data = { ms: 40, slowNode: "n3", slowMs: 400 };
     const wave = Array.from({ length: 12 }, () => ({ type: "uneven", queue: "uneven", data }));
     const runsOf = async (id: string) => {
@@ -80,7 +80,7 @@ describe("a mesh of three nodes", () => {
         return tasks.length === nth * wave.length;
       });
     };
-    // given a leader that has seen how long each node takes
+    // Let the leader measure each node's service time.
     let waves = 0;
     while (waves < 9) await submitWave((waves += 1));
     const before = await Promise.all(["n1", "n2", "n3"].map(runsOf));
@@ -90,7 +90,7 @@ describe("a mesh of three nodes", () => {
     const after = await Promise.all(["n1", "n2", "n3"].map(runsOf));
     const [first = 0, second = 0, slow = 0] = after.map((runs, at) => runs - (before[at] ?? 0));
     expect(slow).toBeGreaterThan(0);
-    // By how much less depends on what the machine adds to every task.
+    // The size of the difference depends on the machine's per-task overhead.
     expect(slow).toBeLessThan(Math.min(first, second));
     const { workers } = await mesh.http.expectOk<WorkersView>("GET", "/workers");
     const times = workers.map(({ relativeServiceTime }) => relativeServiceTime);

@@ -1,4 +1,4 @@
-// Callers who reach some queues only, over HTTP and gRPC alike, in a mesh with tokens and without TLS.
+// Tests queue-scoped tokens over HTTP and gRPC, in a mesh without TLS.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { withTokenHeader } from "../../src/security/access/token-header.js";
 import { connect } from "taskmesh/client";
@@ -10,7 +10,7 @@ import { waitFor } from "../support/wait-for.js";
 
 let tokens: TestTokens;
 let mesh: TestMesh;
-/** May operate in the queue mail. */
+/** Has the operate role in the mail queue. */
 let mail: MeshHttp;
 let mailToken: string;
 let shopToken: string;
@@ -46,8 +46,8 @@ afterAll(async () => {
   tokens.remove();
 });
 
-describe("a caller of the queue mail", () => {
-  test("finds no task of another queue, by whichever call", async () => {
+describe("a token scoped to the mail queue", () => {
+  test("cannot find another queue's task through any call", async () => {
     const none = "01JD3V7Z8Q4W2N6T5R9XKBMCFA";
     const calls = [
       ["GET", "/tasks/{id}"],
@@ -74,7 +74,7 @@ describe("a caller of the queue mail", () => {
     expect((await mail.task(own.id)).data).toBe("own");
   });
 
-  test("is listed his own tasks, and changes no others", async () => {
+  test("lists only its own tasks and cannot change others", async () => {
     const idsIn = async (path: string): Promise<readonly string[]> =>
       (await mail.expectOk<{ tasks: TaskView[] }>("GET", path)).tasks.map(({ id }) => id);
 
@@ -92,7 +92,7 @@ describe("a caller of the queue mail", () => {
     expect(await mail.expectOk("POST", "/tasks/actions", count)).toMatchObject({ count: 1 });
   });
 
-  test("submits to his queue alone, and waits for nothing that he cannot see", async () => {
+  test("submits only to its queue and cannot depend on tasks that it cannot see", async () => {
     const submit = async (task: object): Promise<string> =>
       codeOf(await mail.call("POST", "/tasks", { ...LATER, ...task }));
 
@@ -111,7 +111,7 @@ describe("a caller of the queue mail", () => {
     for (const { task } of results) if (task) await mail.expectOk("DELETE", `/tasks/${task.id}`);
   });
 
-  test("is told of a key in another queue what he is told of a task that was removed", async () => {
+  test("gets the same response for another queue's key as for a deleted task", async () => {
     for (const field of ["idempotencyKey", "uniqueKey"]) {
       const key = { ...LATER, [field]: `of reports by ${field}` };
       const { id } = await mesh.http.submit({ ...key, queue: "reports", data: "secret" });
@@ -127,7 +127,7 @@ describe("a caller of the queue mail", () => {
     }
   });
 
-  test("is not told which task has the key of one that he runs again", async () => {
+  test("is not shown which task holds the unique key that blocks a retry", async () => {
     const key = { ...LATER, uniqueKey: "one of all" };
     const { id } = await mail.submit({ ...key, queue: "mail" });
     await mail.expectOk("DELETE", `/tasks/${id}`);
@@ -141,7 +141,7 @@ describe("a caller of the queue mail", () => {
     );
   });
 
-  test("sees and sets his own queue", async () => {
+  test("can read and configure only its own queue", async () => {
     const { queues } = await mail.expectOk<{ queues: { name: string }[] }>("GET", "/queues");
 
     expect(queues.map(({ name }) => name)).toEqual(["mail"]);
@@ -153,7 +153,7 @@ describe("a caller of the queue mail", () => {
     expect(JSON.stringify([statistics.queues, statistics.types])).not.toContain("reports");
   });
 
-  test("has schedules of his own, and neither sees nor replaces others", async () => {
+  test("manages its own schedules and cannot see or replace others", async () => {
     const schedule = (queue: string) => ({ cron: "0 0 1 1 *", task: { type: "process", queue } });
 
     expect(codeOf(await mail.call("GET", "/schedules/nightly"))).toBe("404 not_found");
@@ -189,7 +189,7 @@ describe("a caller of the queue mail", () => {
     await mesh.http.expectOk("DELETE", "/schedules/app:reports");
   });
 
-  test("runs dead tasks of his own queue again", async () => {
+  test("can manage dead tasks only in its queue", async () => {
     const failing = { type: "fail", data: { times: 1 }, maxAttempts: 1 };
     const letters = await Promise.all(
       ["mail", "reports"].map((queue) => mesh.http.submit({ ...failing, queue })),
@@ -208,11 +208,11 @@ describe("a caller of the queue mail", () => {
     });
   });
 
-  test("follows the changes of his own tasks, until his token is removed", async () => {
+  test("streams its own tasks' events until it is revoked", async () => {
     const token = tokens.add("watcher", "read:mail");
     const url = `${mesh.http.url}/events?only=task`;
     const headers = { authorization: `Bearer ${token}` };
-    // Nodes and gateway read their tokens again each few seconds.
+    // Nodes and the gateway reload tokens every few seconds.
     const answer = await waitFor("the token is known", async () => {
       const response = await fetch(url, { headers });
       if (response.ok) return response;
@@ -234,7 +234,7 @@ describe("a caller of the queue mail", () => {
     expect((await fetch(url, { headers })).status).toBe(401);
   });
 
-  test("connects with his token from an application, and serves his queue", async () => {
+  test("lets an SDK client and worker use only its queue", async () => {
     const node = mesh.addressOf("n2");
     await expect(connect({ nodes: node, timeoutMs: 2_000 })).rejects.toThrow(
       /no token was provided/,
@@ -262,7 +262,7 @@ describe("a caller of the queue mail", () => {
   });
 });
 
-test("an application that may submit alone finds the mesh and submits, and reads nothing", async () => {
+test("a submit-only token can discover the mesh and submit, but cannot read", async () => {
   const application = await connect({ nodes: mesh.addressOf("n1"), token: shopToken });
   const handle = await application.submit("process", "hello");
 
@@ -270,7 +270,7 @@ test("an application that may submit alone finds the mesh and submits, and reads
   await application.close();
 });
 
-test("a mesh with tokens and without TLS loses nothing when its leader does", async () => {
+test("a mesh with tokens and without TLS loses nothing when its leader is killed", async () => {
   await mesh.submitMany(20, { type: "process" });
   const lost = await mesh.leader();
   mesh.kill(lost);

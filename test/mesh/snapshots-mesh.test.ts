@@ -1,5 +1,5 @@
-// A log that is compacted, and a Redis that loses everything: what was acknowledged is done all the
-// same, once.
+// Tests log compaction combined with total Redis data loss. Every acknowledged task must still complete exactly
+// once.
 import { readdirSync, statSync } from "node:fs";
 import path from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
@@ -20,7 +20,7 @@ function filesOf(id: string): string[] {
   return readdirSync(path.join(mesh.config.nodes.dataDir, "nodes", id));
 }
 
-/** The node's log begins behind a snapshot: its first segment is gone. */
+/** Waits until each node has a snapshot and has deleted its first log segment. */
 async function compacted(...ids: readonly string[]): Promise<void> {
   for (const id of ids) {
     await waitFor(
@@ -36,13 +36,13 @@ async function compacted(...ids: readonly string[]): Promise<void> {
   }
 }
 
-/** Tasks that take a little while each, so that most of them wait. */
+/** Submits tasks that are slow enough to build a backlog. */
 async function submitHeld(count: number, queue: string): Promise<Set<string>> {
   const ids = await submitLoad(mesh.http, { count, queue, type: "hold", data: { ms: 20 } });
   return new Set(ids);
 }
 
-/** A read at one node, which waits for the end of the task for so long. */
+/** Reads a task from one node, waiting up to `waitMs` for it to finish. */
 async function getAt(node: string, id: string, waitMs: number): Promise<Task> {
   const { tasks } = mesh.at(node);
   const request = { id, waitMs, linearizable: false, minIndex: 0 };
@@ -56,7 +56,7 @@ async function getAt(node: string, id: string, waitMs: number): Promise<Task> {
   return task;
 }
 
-/** How often each of them was run to its end. */
+/** Counts how many times each task's handler ran to completion. */
 function ends(ids: ReadonlySet<string>): Map<string, number> {
   const counts = new Map<string, number>();
   for (const { event, id } of mesh.journal.lines()) {
@@ -79,7 +79,7 @@ async function allEndedOnce(ids: ReadonlySet<string>): Promise<void> {
     const { pending, running, scheduled } = await mesh.http.counts();
     return pending + running + scheduled === 0;
   });
-  // A run that came to its end twice is one that the mesh had given up: no completed one was repeated.
+  // A handler may finish twice only if the mesh had abandoned the earlier attempt.
   for (const [id, count] of ends(ids)) {
     if (count === 1) continue;
     const { history } = await mesh.http.task(id);
@@ -94,7 +94,7 @@ async function allEndedOnce(ids: ReadonlySet<string>): Promise<void> {
 }
 
 describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
-  test("completes everything once although Redis comes back empty, twice", async () => {
+  test("completes every task once although Redis loses its data twice", async () => {
     mesh = await startMesh({ raft: COMPACTING, worker: { concurrency: 3 } });
     const ids = await submitHeld(2_600, "wiped");
     await compacted("n1", "n2", "n3");
@@ -108,7 +108,7 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     await allEndedOnce(ids);
   });
 
-  test("completes everything although all nodes and Redis begin anew, and Redis empty", async () => {
+  test("completes every task after all nodes restart with an empty Redis", async () => {
     mesh = await startMesh({ raft: COMPACTING, worker: { concurrency: 3 } });
     const ids = await submitHeld(2_000, "restarted");
     const later = await mesh.http.submit({ type: "hold", data: { ms: 1 }, delayMs: 3_000 });
@@ -122,7 +122,7 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     await allEndedOnce(new Set([...ids, later.id]));
   });
 
-  test("gives a snapshot to who was away too long, with which it can lead and restore Redis", async () => {
+  test("sends a snapshot to a lagging follower, which can then lead and restore Redis", async () => {
     mesh = await startMesh({ raft: COMPACTING, worker: { concurrency: 3 } });
     const follower = await mesh.follower();
     await mesh.stopNode(follower);
@@ -148,21 +148,21 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     await allEndedOnce(ids);
   });
 
-  test("answers who waits at a follower for a task that ended within the snapshot it was given", async () => {
+  test("resolves a wait on a follower when an installed snapshot covers the task's finish", async () => {
     mesh = await startMesh({ raft: COMPACTING });
     const follower = await mesh.follower();
     const others = ["n1", "n2", "n3"].filter((id) => id !== follower);
-    // It lets a call wait for longer than this test may take: the time is not what ends it.
+    // The wait limit exceeds the test timeout, so the call cannot return by timing out.
     const limits = { ...mesh.config.limits, waitMs: 600_000 };
     await mesh.stopNode(follower);
     await mesh.startNode(follower, { limits });
     await mesh.whole(3);
     const { id } = await mesh.http.submit({ type: "note", delayMs: 600_000 });
     const answer = getAt(follower, id, limits.waitMs);
-    // A call behind it is answered: it has begun.
+    // Once a later call has returned, the waiting call has started.
     expect((await getAt(follower, id, 0)).status).toBe(TaskStatus.SCHEDULED);
 
-    // Lost, not held up as behind a cut: it must not get these entries after all.
+    // Drop messages, because a partition only delays them. The follower must never receive these entries.
     for (const one of others) mesh.faults.impair(one, follower, { lossRate: 1 });
     const leader = await mesh.leaderAmong(others);
     await mesh.http.expectOk("DELETE", `/tasks/${id}`);
@@ -177,7 +177,7 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     await load.stop();
   });
 
-  test("keeps its log within bounds, however long it works", async () => {
+  test("keeps its log size bounded under sustained load", async () => {
     mesh = await startMesh({ raft: COMPACTING });
     const sizeOf = (id: string, kind: string): number =>
       filesOf(id)
@@ -188,7 +188,7 @@ describe("a mesh whose log is compacted", { timeout: 180_000 }, () => {
     for (let round = 0; round < 8; round++) {
       await submitLoad(mesh.http, { count: 1_500, queue: `round${round}`, type: "process" });
       for (const id of ["n1", "n2", "n3"]) {
-        // Several MB pass through the log; as much as a snapshot holds may wait for the next one.
+        // Several MB pass through the log. It may grow by one snapshot's size before the next snapshot.
         await expect
           .poll(() => sizeOf(id, "log-") - sizeOf(id, "snapshot-"))
           .toBeLessThan(1_500_000);

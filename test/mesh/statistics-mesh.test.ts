@@ -1,11 +1,11 @@
-// The last hour of tasks on a mesh of real nodes: every node has it, whoever leads.
+// Tests the last hour's statistics on a real mesh. Every node has them, regardless of which one leads.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { GetStatisticsResponse } from "../../src/gen/mesh/v1/statistics.js";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
 const TASKS = 30;
-/** A step must be over before it is told. */
+/** An interval is reported only after it ends. */
 const SOON_MS = 60_000;
 
 interface StatisticsView {
@@ -37,7 +37,7 @@ function completed({ stepMs, all }: StatisticsView): number {
   return Math.round((perSecond * stepMs) / 1_000);
 }
 
-test("the last hour outlives the leader, and a node that is started again reads it from its log", async () => {
+test("statistics survive a leader failure, and a restarted node rebuilds them from its log", async () => {
   const items = Array.from({ length: TASKS }, () => ({ type: "process", queue: "mail" }));
   await mesh.http.expectOk("POST", "/tasks/batch", items);
   await waitFor(

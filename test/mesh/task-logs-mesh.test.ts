@@ -1,4 +1,4 @@
-// What handlers say reaches whoever asks: lines and the last progress, from the node and from threads.
+// Tests that log lines and the latest progress are readable, from handlers in the node and in threads.
 import { ulid } from "ulid";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
@@ -24,8 +24,8 @@ afterAll(() => mesh.close(), 60_000);
 const logOf = (id: string, query = "") =>
   mesh.http.expectOk<LogView>("GET", `/tasks/${id}/logs${query}`);
 
-describe("what a handler says", () => {
-  test.each(["tells", "tells-apart"])("is there when its task has ended: %s", async (type) => {
+describe("a handler's log", () => {
+  test.each(["tells", "tells-apart"])("is available after its task finishes: %s", async (type) => {
     const { id } = await mesh.http.submit({
       type,
       data: { failures: 1 },
@@ -54,12 +54,12 @@ describe("what a handler says", () => {
   test.each([
     [`/tasks/${ulid()}/logs`, 404, "not_found"],
     [`/tasks/${ulid()}/logs?limit=0`, 422, "invalid_field"],
-  ])("is refused: %s", async (url, status, code) => {
+  ])("rejects the request %s", async (url, status, code) => {
     const answer = await mesh.http.call<{ readonly code: string }>("GET", url);
     expect([answer.status, answer.body.code]).toEqual([status, code]);
   });
 
-  test("is read on with a cursor of its own alone", async () => {
+  test("rejects an invalid cursor", async () => {
     const { id } = await mesh.http.submit({ type: "note" });
     const answer = await mesh.http.call<{ readonly code: string }>(
       "GET",

@@ -1,4 +1,4 @@
-// A task's life on a mesh of three real nodes, from any node, through to each of its ends.
+// Tests the task lifecycle on a real three-node mesh, from submission at any node to each final state.
 import { ulid } from "ulid";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { ProblemView, SubmittedView, TaskView } from "../support/mesh-http.js";
@@ -11,7 +11,7 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-/** A task whose handler runs until it is told to stop. */
+/** Starts a task whose handler runs until it is aborted. */
 async function heldTask(more: Readonly<Record<string, unknown>> = {}): Promise<TaskView> {
   const { id } = await mesh.http.submit({ type: "hold", data: { ms: 60_000 }, ...more });
   await waitFor("it runs", () => mesh.journal.of(id, "started").length > 0);
@@ -31,7 +31,7 @@ describe("a submission", () => {
     expect(await mesh.http.ended(task?.id ?? "")).toMatchObject({ status: "completed" });
   });
 
-  test("that is sent twice under one id, to different nodes, stays one task", async () => {
+  test("sent to several nodes with the same id creates one task", async () => {
     const id = ulid();
     const request = { type: "note", id, queue: "twice" };
 
@@ -44,7 +44,7 @@ describe("a submission", () => {
     expect(mesh.journal.of(id, "started")).toHaveLength(1);
   });
 
-  test("with an idempotency key is created once: the same key gives the same task and 200", async () => {
+  test("with a repeated idempotency key returns the same task with status 200", async () => {
     const task = { type: "note", queue: "keyed", idempotencyKey: "order-17" };
 
     const first = await mesh.http.call<SubmittedView>("POST", "/tasks", task);
@@ -56,7 +56,7 @@ describe("a submission", () => {
 
     expect([first.status, second.status, third.status]).toEqual([201, 200, 200]);
     expect([second.body.id, third.body.id]).toEqual([first.body.id, first.body.id]);
-    // The receipt of one that was known says as much as that of the first.
+    // A duplicate's receipt guarantees at least as much as the first one.
     const receipts = [first, second, third].map(({ body }) => body.durability.index);
     expect(receipts[0]).toBeGreaterThan(0);
     expect(Math.min(...receipts)).toBe(receipts[0]);
@@ -83,7 +83,7 @@ describe("a submission", () => {
       422,
       "too_many_items",
     ],
-  ])("with %s is refused, and nothing is kept", async (_what, path, body, status, code) => {
+  ])("with %s is rejected and stores nothing", async (_what, path, body, status, code) => {
     const before = await waitFor("nothing is at work", async () => {
       const counts = await mesh.http.counts();
       return counts.pending + counts.running === 0 && counts;
@@ -97,7 +97,7 @@ describe("a submission", () => {
     expect(await mesh.http.counts()).toEqual(before);
   });
 
-  test("an id that nobody has is 404", async () => {
+  test("that was never made returns 404 when read", async () => {
     const answer = await mesh.http.call<ProblemView>("GET", `/tasks/${ulid()}`);
 
     expect(answer).toMatchObject({ status: 404, body: { code: "not_found" } });
@@ -105,7 +105,7 @@ describe("a submission", () => {
 });
 
 describe("a cancellation", () => {
-  test("of a pending task means that it never runs", async () => {
+  test("of a pending task prevents it from running", async () => {
     const { id } = await mesh.http.submit({ type: "note", requires: ["no-such-label"] });
 
     const { status } = await mesh.http.expectOk<TaskView>("DELETE", `/tasks/${id}`);
@@ -132,7 +132,7 @@ describe("a cancellation", () => {
 describe("an attempt that fails", () => {
   const backoff = { type: "fixed", delayMs: 200, jitter: 0 } as const;
 
-  test("is tried again, not before its backoff, until it succeeds", async () => {
+  test("is retried after its backoff until it succeeds", async () => {
     const { id } = await mesh.http.submit({ type: "fail", data: { times: 2 }, backoff });
 
     const task = await mesh.http.ended(id);
@@ -149,7 +149,7 @@ describe("an attempt that fails", () => {
     }
   });
 
-  test("for the last time leaves the task dead, with its error; a retry runs it again", async () => {
+  test("with no attempts left makes the task dead, and a manual retry runs it again", async () => {
     const submission = { type: "fail", data: { times: 9 }, maxAttempts: 2, backoff };
     const { id } = await mesh.http.submit({ ...submission, backoff: { ...backoff, delayMs: 1 } });
 
@@ -162,7 +162,7 @@ describe("an attempt that fails", () => {
     expect(again.fence).toBeGreaterThan(dead.fence ?? 0);
   });
 
-  test("for want of time is told to stop, and counts as timed out", async () => {
+  test("by exceeding its timeout is aborted and recorded as timed out", async () => {
     const { id } = await heldTask({ timeoutMs: 300, maxAttempts: 1 });
 
     const task = await mesh.http.ended(id);
@@ -173,8 +173,8 @@ describe("an attempt that fails", () => {
   });
 });
 
-describe("a task that is put off", () => {
-  test("is scheduled until its time, and never started before", async () => {
+describe("a delayed task", () => {
+  test("stays scheduled and does not start before it is due", async () => {
     const submitted = await mesh.http.submit({ type: "note", delayMs: 1_000 });
     expect(submitted.status).toBe("scheduled");
 
@@ -187,7 +187,7 @@ describe("a task that is put off", () => {
 });
 
 describe("many clients that wait for a task", () => {
-  test("are all answered at its end, and the gateway warns of no leak", async () => {
+  test("all get a response when it finishes, with no leak warning from the gateway", async () => {
     const warnings: string[] = [];
     const onWarning = ({ message }: Error): void => void warnings.push(message);
     process.on("warning", onWarning);
@@ -202,7 +202,7 @@ describe("many clients that wait for a task", () => {
 });
 
 describe("a node that stops", () => {
-  test.each(["a follower", "the leader"])("%s hands back what it runs", async (which) => {
+  test.each(["a follower", "the leader"])("hands back its running tasks if it is %s", async (which) => {
     const leader = await mesh.leader();
     const tasks = await Promise.all(Array.from({ length: 12 }, () => heldTask()));
     const stopped = which === "the leader" ? leader : await mesh.follower();
@@ -217,7 +217,7 @@ describe("a node that stops", () => {
         return now.status === "running" && now.workerId !== stopped && now;
       });
       expect(task.history.map(({ outcome }) => outcome)).toEqual(["handed_back"]);
-      // On a busy machine its lease may have run out a moment before.
+      // On a busy machine, the lease may have expired just before.
       const [aborted] = mesh.journal.of(id, "aborted");
       expect(["stopping", "lease-lost"]).toContain(aborted?.reason);
     }

@@ -1,9 +1,9 @@
-// Handlers that keep the processor busy, on a mesh of three real nodes of which each has two threads.
+// Tests CPU-bound handlers on a real three-node mesh with two threads per node.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { startMesh, type TestMesh } from "../support/start-mesh.js";
 import { waitFor } from "../support/wait-for.js";
 
-/** Times that a busy machine keeps, and that a handler which held its node up would not. */
+/** Long enough for a busy machine, but short enough to expire if a handler blocked its node. */
 const LEASE_MS = 2_000;
 const RAFT = { tickMs: 150 };
 
@@ -14,7 +14,7 @@ beforeAll(async () => {
 afterAll(() => mesh.close(), 60_000);
 
 describe("a handler that never yields, in a thread", () => {
-  test("costs no node its lease and the leader not its leadership, and stops when it is cancelled", async () => {
+  test("causes no lease loss or election, and stops when it is cancelled", async () => {
     const leader = await mesh.leader();
     const term = mesh.termOf(leader);
     const burning = await Promise.all([1, 2, 3].map(() => mesh.http.submit({ type: "burn" })));
@@ -38,7 +38,7 @@ describe("a handler that never yields, in a thread", () => {
     expect(mesh.termOf(leader)).toBe(term);
   });
 
-  test("is what cpu is: seconds of it on every node are one attempt each", async () => {
+  test("finishes in one attempt when the cpu type runs for seconds on every node", async () => {
     const term = mesh.termOf(await mesh.leader());
     const burning = await Promise.all(
       [1, 2, 3].map(() => mesh.http.submit({ type: "cpu", data: { ms: 2 * LEASE_MS } })),

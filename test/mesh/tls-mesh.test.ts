@@ -1,5 +1,4 @@
-// A mesh whose connections are all encrypted: who gets in, call by call, and certificates that change while it
-// is at work.
+// Tests a mesh with TLS on every connection, covering access to each call and certificate rotation under load.
 import { once } from "node:events";
 import { connect } from "node:tls";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -19,7 +18,7 @@ import { waitFor } from "../support/wait-for.js";
 const NODES = ["n1", "n2", "n3"].map((id) => ({ role: "node", id }) as const);
 const HOLDERS: readonly Holder[] = [...NODES, { role: "gateway" }, { role: "client" }];
 const CLIENT = { role: "client" } as const;
-/** Files are looked at each 5 s; a busy machine takes its time with all the handshakes. */
+/** Files are polled every 5 s, and the handshakes are slow on a busy machine. */
 const RENEWAL_MS = 80_000;
 
 describe("a mesh with TLS", () => {
@@ -28,7 +27,7 @@ describe("a mesh with TLS", () => {
 
   beforeAll(async () => {
     certificates = await TestCertificates.create("test", HOLDERS);
-    // On a busy machine an election may take longer than gateways of tests wait by default.
+    // On a busy machine, an election can outlast a test gateway's default retry period.
     const gateway = { clients: "certified", retryForMs: 15_000 };
     mesh = await startMesh({ certificates, gateway });
   });
@@ -38,7 +37,7 @@ describe("a mesh with TLS", () => {
     certificates.remove();
   });
 
-  test("runs tasks, and goes on when a node is lost and comes back", async () => {
+  test("keeps running tasks through a node failure and restart", async () => {
     await mesh.submitMany(20, { type: "process", data: "hello" });
     const lost = await mesh.leader();
     mesh.kill(lost);
@@ -48,7 +47,7 @@ describe("a mesh with TLS", () => {
     expect(await mesh.violations()).toEqual([]);
   });
 
-  test("lets each caller make the calls of gRPC that are his, and no other one", async () => {
+  test("allows each caller only the gRPC calls of its role", async () => {
     const elsewhere = await TestCertificates.create("test", HOLDERS);
     const callers = {
       "no certificate": channelWith(undefined),
@@ -78,7 +77,7 @@ describe("a mesh with TLS", () => {
     elsewhere.remove();
   }, 120_000);
 
-  test("takes an application that shows a client's certificate", async () => {
+  test("accepts an application with a client certificate", async () => {
     const { folder } = certificates;
     for (const place of [{ nodes: mesh.addressOf("n1") }, { gateway: mesh.http.url }]) {
       const application = await connectApplication({ ...place, tls: folder });
@@ -92,7 +91,7 @@ describe("a mesh with TLS", () => {
     await expect(connectApplication(none)).rejects.toThrow(/tls.*none\.key does not exist/);
   });
 
-  test("gives work to an application that shows a client's certificate", async () => {
+  test("assigns tasks to a worker with a client certificate", async () => {
     const tls = certificates.folder;
     const worker = createWorker({
       nodes: mesh.addressOf("n1"),
@@ -109,7 +108,7 @@ describe("a mesh with TLS", () => {
     await application.close();
   });
 
-  test("answers over HTTP whoever has a certificate of the mesh, and probes", async () => {
+  test("requires a mesh certificate for all HTTP calls except public ones", async () => {
     const { calls } = await mesh.http.expectOk<{ readonly calls: string[] }>("GET", "/");
     const elsewhere = await TestCertificates.create("test", [CLIENT]);
     const { ca } = readCertificates(certificates.filesOf(CLIENT));
@@ -125,7 +124,7 @@ describe("a mesh with TLS", () => {
     elsewhere.remove();
   });
 
-  test("loses and refuses nothing while CA and certificates are replaced", async () => {
+  test("loses and rejects no task while the CA and certificates are rotated", async () => {
     const shown = async (port: number): Promise<string> => {
       const socket = connect({ port, host: "127.0.0.1", rejectUnauthorized: false });
       await once(socket, "secureConnect");
@@ -141,7 +140,7 @@ describe("a mesh with TLS", () => {
     const load = new BackgroundLoad(mesh.http, mesh.history, { type: "note" });
 
     await certificates.trustNewAuthority();
-    // Every process has to trust the new CA before any of them shows a certificate of it.
+    // Every process must trust the new CA before any presents a certificate issued by it.
     const first = { role: "node", id: "first-of-the-new-ca" } as const;
     const files = await certificates.issue(first);
     const send = await gatewayFetch(() => readCertificates(files), "test");
@@ -161,7 +160,7 @@ describe("a mesh with TLS", () => {
     };
     await waitFor("all show new certificates", allShow, RENEWAL_MS);
     certificates.dropOldAuthorities();
-    // A node that comes back meets the others by new certificates alone.
+    // A restarted node connects using only the new certificates.
     const lost = await mesh.follower();
     mesh.kill(lost);
     await mesh.restart(lost);

@@ -1,4 +1,4 @@
-// Traces of a real mesh, as an OTLP receiver gets them: which tasks have one, and what hangs in it.
+// Tests which tasks are traced and which spans their traces contain, using a real mesh and an OTLP receiver.
 import { Metadata } from "@grpc/grpc-js";
 import { fileURLToPath } from "node:url";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
@@ -17,7 +17,7 @@ let traces = 0;
 
 beforeAll(async () => {
   receiver = await OtlpReceiver.start();
-  // Where nobody asks for a trace there is none.
+  // Trace only if the caller asks for it.
   vi.stubEnv("OTEL_TRACES_SAMPLER", "parentbased_always_off");
   for (const [name, value] of Object.entries(receiver.environment)) vi.stubEnv(name, value);
   mesh = await startMesh({ nodes: 1 });
@@ -45,7 +45,7 @@ async function run(type: string, traceparent?: string): Promise<TaskView> {
   return mesh.http.ended(body.id);
 }
 
-/** The trace once it has so many spans of that name. */
+/** Waits until the trace has `count` spans with this name, and returns all its spans. */
 function whole(traceId: string, name: string, count = 1): Promise<readonly ReceivedSpan[]> {
   return waitFor(`the trace has ${count} ${name}`, () => {
     const spans = receiver.of(traceId);
@@ -89,7 +89,7 @@ test("an attempt that follows a failed one links to it", async () => {
   });
 });
 
-test("the log's part has term and index, and ends with what Redis shows", async () => {
+test("Raft and Redis spans carry the term and index, up to the apply of the finish", async () => {
   const { traceId, traceparent } = newTrace();
 
   const { fence } = await run("charge", traceparent);
@@ -115,7 +115,7 @@ test("the log's part has term and index, and ends with what Redis shows", async 
   }
 });
 
-test("a client of gRPC brings its trace in the metadata", async () => {
+test("a gRPC client propagates its trace context in metadata", async () => {
   const { traceId, traceparent } = newTrace();
   const metadata = new Metadata();
   metadata.set("traceparent", traceparent);
@@ -139,7 +139,7 @@ test("a client of gRPC brings its trace in the metadata", async () => {
   expect(new Set(spans.map(({ traceState }) => traceState))).toEqual(new Set(["vendor=1"]));
 });
 
-test("a task that is not sampled has no span, and its handler carries the client's trace on", async () => {
+test("an unsampled task has no spans, but its handler propagates the client's trace context", async () => {
   const unsampled = newTrace("00");
   const { result } = await run("charge", unsampled.traceparent);
   await run("charge");

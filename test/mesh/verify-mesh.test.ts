@@ -1,4 +1,4 @@
-// POST /cluster/verify on a mesh of real nodes: nothing to tell under load, and every tampering told.
+// Tests POST /cluster/verify on a real mesh. It must report nothing under load and detect all tampering.
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { TaskStatus } from "../../src/gen/mesh/v1/task.js";
@@ -28,7 +28,7 @@ afterAll(async () => {
 
 const verify = (): Promise<Verified> => mesh.http.expectOk("POST", "/cluster/verify");
 
-/** A task that is running for as long as the test needs it. */
+/** Starts a task that keeps running for the whole test. */
 async function running(): Promise<string> {
   const { id } = await mesh.http.submit({ type: "hold", data: { ms: 60_000 } });
   await waitFor("it runs", async () => (await mesh.http.task(id)).status === "running");
@@ -36,7 +36,7 @@ async function running(): Promise<string> {
 }
 
 describe("an audit of the mesh", { timeout: 60_000 }, () => {
-  test("finds nothing while tasks come, run and end", async () => {
+  test("finds no contradictions under load", async () => {
     const held = await running();
     const items = Array.from({ length: 300 }, (_, at) => ({ type: "hold", data: { ms: at % 50 } }));
     const load = mesh.http.expectOk("POST", "/tasks/batch", items);
@@ -51,11 +51,11 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
 
     expect(seen.flatMap(({ contradictions }) => contradictions)).toEqual([]);
     expect(seen.some(({ assignments }) => assignments > 0)).toBe(true);
-    // Acknowledged is in the log; Redis follows.
+    // A task is acknowledged once it is in the log, and reaches Redis later.
     await waitFor("it has seen all of them", async () => (await verify()).tasks === 301);
   });
 
-  test("finds a task that is lost in Redis with all that told of it, and takes nothing else for lost", async () => {
+  test("finds an unfinished task that vanished from Redis with its index entries, and ignores a finished one", async () => {
     const keyed = { type: "hold", data: { ms: 0 }, delayMs: 600_000, idempotencyKey: "lost" };
     const { id } = await mesh.http.submit(keyed);
     const ended = await mesh.http.submit({ type: "hold", data: { ms: 0 } });
@@ -84,7 +84,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
     expect(await verify()).toMatchObject({ contradictions: [] });
   });
 
-  test("finds a count that is wrong, and no other, while tasks come, run and end", async () => {
+  test("finds a wrong count under load, with no false positives", async () => {
     const { id } = await mesh.http.submit({ type: "hold", data: { ms: 0 }, queue: "quiet" });
     await waitFor("it is done", async () => (await mesh.http.task(id)).status === "completed");
     await redis.zincrby(keys.counts("quiet"), 1, String(TaskStatus.COMPLETED));
@@ -99,7 +99,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
     await redis.zincrby(keys.counts("quiet"), -1, String(TaskStatus.COMPLETED));
   });
 
-  test("finds a task that runs and that Redis does not know as running", async () => {
+  test("finds a running task that is missing from Redis", async () => {
     const id = await running();
     await redis.del(keys.task(id));
 
@@ -113,7 +113,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
     );
   });
 
-  test("finds a task that runs in Redis alone", async () => {
+  test("finds a task that is running only according to Redis", async () => {
     const id = await running();
     const state = (await redis.getBuffer(keys.task(id))) ?? Buffer.alloc(0);
     await mesh.http.expectOk("DELETE", `/tasks/${id}`);
@@ -125,7 +125,7 @@ describe("an audit of the mesh", { timeout: 60_000 }, () => {
     expect(texts.some((text) => /^runs on n\d .* without an owner$/.test(text))).toBe(true);
   });
 
-  test("finds an applied index that the log does not know", async () => {
+  test("finds an applied index that does not match the log", async () => {
     const before = (await redis.get(keys.applied)) ?? "";
     const [index, , last] = before.split(" ");
     await redis.set(keys.applied, `${index ?? ""} 999 ${last ?? ""}`);

@@ -1,5 +1,5 @@
-// Why a task waits, ran where it ran and ended as it did, on a mesh of real nodes: each cause is made to
-// hold, and asked for over HTTP or gRPC.
+// Tests the explanations of a task's wait, placement and outcome on a real mesh. Each test creates one cause
+// and queries it over HTTP or gRPC.
 import { Metadata } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { WhyTaskResponse } from "../../src/gen/mesh/v1/task_why.js";
@@ -51,7 +51,7 @@ async function submit(more: Readonly<Record<string, unknown>>): Promise<string> 
   return (await mesh.http.submit({ type: "note", ...more })).id;
 }
 
-/** The reasons, once these are all of them. */
+/** Waits until the task's reason codes are exactly `expected`, and returns the reasons. */
 async function held(id: string, ...expected: readonly string[]): Promise<readonly ReasonView[]> {
   return waitFor(`${id} is held up by ${expected.join(", ")}`, async () => {
     const { reasons } = await why(id);
@@ -68,8 +68,8 @@ async function runs(id: string): Promise<string> {
   });
 }
 
-describe("a waiting task is held up", { timeout: 120_000 }, () => {
-  test("by its queue, which is paused, and by who is ahead of it", async () => {
+describe("why reports that a task waits", { timeout: 120_000 }, () => {
+  test("because its queue is paused and other tasks are ahead of it", async () => {
     await mesh.http.expectOk("POST", "/queues/paused/pause");
     const first = await submit({ queue: "paused" });
     const second = await submit({ queue: "paused", priority: 3 });
@@ -80,7 +80,7 @@ describe("a waiting task is held up", { timeout: 120_000 }, () => {
     expect(ahead?.count).toBe(1);
   });
 
-  test("by its queue, of which no more may run at a time", async () => {
+  test("because its queue is at its concurrency limit", async () => {
     await mesh.http.expectOk("PUT", "/queues/single", { concurrency: 1 });
     const running = await submit({ ...hold, queue: "single" });
     await runs(running);
@@ -91,7 +91,7 @@ describe("a waiting task is held up", { timeout: 120_000 }, () => {
     await cancel(running);
   });
 
-  test("by its queue, whose rate is used up until a time that is told", async () => {
+  test("until its queue's rate limit allows another start", async () => {
     const rate = { count: 1, perMs: HOUR_MS, burst: 1 };
     await mesh.http.expectOk("PUT", "/queues/rated", { rate });
     const { startedAt } = await mesh.http.ended(await submit({ queue: "rated" }));
@@ -102,7 +102,7 @@ describe("a waiting task is held up", { timeout: 120_000 }, () => {
     expect(Math.abs(waitsMs - HOUR_MS)).toBeLessThan(HOUR_MS / 2);
   });
 
-  test("by want of a node with its type, or with its labels", async () => {
+  test("because no node has its type or labels", async () => {
     const absent = await submit({ type: "absent", queue: "absent" });
     const [type] = await held(absent, "no_node_with_type");
     const [labels] = await held(await submit({ requires: ["gpu"] }), "no_node_with_labels");
@@ -112,7 +112,7 @@ describe("a waiting task is held up", { timeout: 120_000 }, () => {
     expect(labels?.nodes).toHaveLength(4);
   });
 
-  test("by want of a free slot, and hears who is full", async () => {
+  test("for a free slot, and lists the full nodes", async () => {
     const slots = Array.from({ length: 4 * SLOTS }, () => submit({ ...hold, queue: "full" }));
     const filling = await Promise.all(slots);
     for (const id of filling) await runs(id);
@@ -124,7 +124,7 @@ describe("a waiting task is held up", { timeout: 120_000 }, () => {
     await Promise.all(filling.map(cancel));
   });
 
-  test("by Redis, where it waits there and Redis is away", async () => {
+  test("for Redis, if it is stored there and Redis is unavailable", async () => {
     await mesh.http.expectOk("POST", "/queues/stored/pause");
     const id = await submit({ queue: "stored" });
     await held(id, "queue_paused");
@@ -139,7 +139,7 @@ describe("a waiting task is held up", { timeout: 120_000 }, () => {
     expect(await mesh.http.ended(id)).toMatchObject({ status: "completed" });
   });
 
-  test("by tasks that it waits for", async () => {
+  test("for its dependencies", async () => {
     const awaited = await submit({ delayMs: HOUR_MS });
 
     const [reason] = await held(await submit({ after: [awaited] }), "waiting_for_tasks");
@@ -147,7 +147,7 @@ describe("a waiting task is held up", { timeout: 120_000 }, () => {
     expect(reason?.taskIds).toEqual([awaited]);
   });
 
-  test("by its time, that of its submission or that of its backoff", async () => {
+  test("for its delay or its retry backoff", async () => {
     const backoff = { type: "fixed", delayMs: HOUR_MS, jitter: 0 };
     const late = await submit({ delayMs: HOUR_MS });
     const failed = await submit({ type: "fail", data: { times: 1 }, backoff });
@@ -163,8 +163,8 @@ describe("a waiting task is held up", { timeout: 120_000 }, () => {
   });
 });
 
-describe("a task that was given to a node", { timeout: 120_000 }, () => {
-  test("hears which nodes there were, from its leader alone, and of its end from any", async () => {
+describe("why a task was placed or finished", { timeout: 120_000 }, () => {
+  test("includes the outcome from any leader, but the candidate nodes only from the one that assigned it", async () => {
     const id = await submit({});
     await mesh.http.ended(id);
     const before = await why(id);
@@ -194,7 +194,7 @@ describe("a task that was given to a node", { timeout: 120_000 }, () => {
     ["cancelled", {}],
     ["deadline_exceeded", { deadlineMs: 3_000 }],
     ["timed_out", { timeoutMs: 100, maxAttempts: 1 }],
-  ])("hears that it ended as %s, by which entry", async (code, more) => {
+  ])("includes the outcome %s and its log entry", async (code, more) => {
     const id = await submit({ ...hold, ...more });
     if (code === "cancelled") {
       await runs(id);
@@ -209,7 +209,7 @@ describe("a task that was given to a node", { timeout: 120_000 }, () => {
     expect(reasons).toMatchObject([{ code, index, term: leader.term }]);
   });
 
-  test("hears which entry of the log accepted it", async () => {
+  test("includes the log entry that accepted it", async () => {
     const submission = { type: "note" };
     const { id, durability } = await mesh.http.expectOk<SubmittedView>(
       "POST",
@@ -223,7 +223,7 @@ describe("a task that was given to a node", { timeout: 120_000 }, () => {
     expect(accepted).toEqual({ index: durability.index, term: leader.term, traceId: null });
   });
 
-  test("hears that a client cancelled it before it ran", async () => {
+  test("includes a cancellation before it ran", async () => {
     const id = await submit({ delayMs: HOUR_MS });
     await cancel(id);
 
@@ -233,7 +233,7 @@ describe("a task that was given to a node", { timeout: 120_000 }, () => {
     expect(reasons).toMatchObject([{ code: "cancelled", index: expect.any(Number) as number }]);
   });
 
-  test("is the same over gRPC, asked of a follower, while it runs", async () => {
+  test("is available over gRPC from a follower while the task runs", async () => {
     const id = await submit(hold);
     await runs(id);
     const follower = await mesh.follower();
@@ -251,7 +251,7 @@ describe("a task that was given to a node", { timeout: 120_000 }, () => {
     await cancel(id);
   });
 
-  test("hears that its node was drained, or lost", async () => {
+  test("includes the drain or loss of its node", async () => {
     const moved = await submit(hold);
     const drained = await runs(moved);
     await mesh.http.expectOk("POST", `/workers/${drained}/drain`);
@@ -271,14 +271,14 @@ describe("a task that was given to a node", { timeout: 120_000 }, () => {
       undefined,
     ]);
     expect(attempts.map(({ workerId }) => workerId).slice(0, 2)).toEqual([drained, second]);
-    // One entry may take it from a node and give it to another.
+    // One entry can both release the task and reassign it.
     expect(attempts[2]?.fence).toBeGreaterThanOrEqual(attempts[1]?.ended?.index ?? Infinity);
     expect(await codes(moved)).toEqual(["running"]);
     await cancel(moved);
     await mesh.restart(second);
   });
 
-  test("that is none is not found", async () => {
+  test("returns 404 for an unknown task", async () => {
     const path = "/tasks/01ARZ3NDEKTSV4RRFFQ69G5FAV/why";
     const { status, body } = await mesh.http.call<ProblemView>("GET", path);
 

@@ -36,7 +36,7 @@ function waitsFor({ model }: World, task: Task, other: Task): boolean {
   return reached.has(other);
 }
 
-/** In a cycle of waits, whichever task is cancelled first wakes another. */
+/** In a wait cycle, cancelling any task wakes another. */
 function isDeadlocked({ model }: World, task: Task): boolean {
   const awaited = (one: Task): Task[] =>
     model

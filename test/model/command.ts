@@ -1,4 +1,4 @@
-// The parts of which test sequences are generated.
+// Building blocks for generating test sequences.
 import fc from "fast-check";
 import type { Spec, Task } from "./reference.js";
 import { QUEUES, type World } from "./world.js";
@@ -9,7 +9,7 @@ export interface Command {
   toString(): string;
 }
 
-/** A command that does nothing if the model has no task that it applies to, so any subsequence is valid. */
+/** Defines a command. A command does nothing if no task in the model applies, so any subsequence is valid. */
 export function command<Input>(
   name: string,
   weight: number,
@@ -24,7 +24,7 @@ export function command<Input>(
   return { name, weight, arbitrary };
 }
 
-/** Undefined, except one time in `odds`. */
+/** Generates one of `values` one time in `odds`, and otherwise undefined. */
 export function rarely<T>(odds: number, ...values: T[]): fc.Arbitrary<T | undefined> {
   return fc.oneof(
     { weight: odds - 1, arbitrary: fc.constant(undefined) },

@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { OPERATIONS } from "../../src/contract/operations.js";
 
-/** The gateway or the worker calls these for an operation that the model does name. */
+/** The gateway or the worker calls these on behalf of an operation that the model calls directly. */
 const INDIRECT = ["streamSubmissions", "recordSteps", "streamSteps", "countTasks", "watchTasks"];
 /** These are outside the model, and only their own tests cover them. */
 const UNMODELED = ["readVariables", "writeVariables", "appendTaskLog"];

@@ -17,7 +17,7 @@ export const NODES = ["n1", "n2", "n3"];
 
 const nodesFolder = (mesh: TestMesh): string => path.join(mesh.config.nodes.dataDir, "nodes");
 
-/** Every task with its steps, by ID. */
+/** Reads every task with its steps, keyed by ID. */
 async function everything(world: World): Promise<Map<string, View>> {
   const ids = (await world.settle()).map(({ id }) => id);
   const read = async (id: string): Promise<[string, View]> => {
@@ -47,7 +47,7 @@ function interrupt({ model }: World): void {
   for (const task of model.tasks(({ phase }) => phase === "running")) model.release(task);
 }
 
-/** @param interrupts running tasks must start again, and may not otherwise */
+/** @param interrupts whether running tasks must restart; if false, none may */
 function fault(
   name: string,
   weight: number,
@@ -106,7 +106,10 @@ async function wipeRedis(world: World): Promise<void> {
   await allVote(world);
 }
 
-/** Every node stops and loses its disk, except `survivor`. `recover` returns the node that it has prepared. */
+/**
+ * Kills every node and deletes every disk except `survivor`'s. `recover` returns the id of the node that it
+ * recovered.
+ */
 async function disaster(
   world: World,
   survivor: string | undefined,

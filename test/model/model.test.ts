@@ -120,7 +120,7 @@ afterAll(stopRig);
 
 const commands = ALL.filter(({ name }) => !MODEL_WITHOUT.split(",").includes(name));
 
-/** Half of the sequences leave out some commands, which lets the others reach deeper states. */
+/** Half of the sequences omit some commands, which lets the others reach deeper states. */
 function sequencesOf(kinds: typeof ALL): fc.Arbitrary<Command[]> {
   const omitted = fc.option(fc.subarray(kinds.map(({ name }) => name).slice(1)), { freq: 2 });
   return fc

@@ -1,4 +1,4 @@
-// What reaches beyond a mesh's own slot in a Redis Cluster: `workers:active` and BullMQ's keys.
+// Tests access to keys outside a mesh's own Redis Cluster slot: `workers:active` and BullMQ's keys.
 import * as bullmq6 from "bullmq";
 import * as bullmq5 from "bullmq5";
 import { Cluster } from "ioredis";

@@ -1,4 +1,4 @@
-// A Redis that takes its time to answer is behind the log: nothing may be missed for that.
+// Tests a high-latency Redis, which lags behind the log. No task may be missed because of the lag.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { REDIS_PEER } from "../../../src/rpc/links/link-rule.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
@@ -10,8 +10,8 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => mesh.close(), 60_000);
 
-test("an action reaches all tasks that were acknowledged before it", async () => {
-  // Redis is still told of this one when the next one comes.
+test("a bulk action affects all tasks that were acknowledged before it", async () => {
+  // This task is still being written to Redis when the next one arrives.
   await mesh.http.submit({ type: "note" });
   await mesh.http.submit({ type: "note", queue: "distant", delayMs: 600_000 });
 

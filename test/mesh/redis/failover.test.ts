@@ -1,5 +1,5 @@
-// Redis Sentinel makes a replica the primary that lacks the last writes: the mesh brings it to the
-// truth, and every connection has come along.
+// Tests a Sentinel failover to a replica that lacks the latest writes. The mesh must restore them and move
+// every connection to the new primary.
 import { afterAll, expect } from "vitest";
 import { EventClient } from "../../support/event-client.js";
 import { meshStories } from "../../support/mesh-stories.js";
@@ -16,7 +16,7 @@ const story = meshStories(async () => {
   return { redis: { server: group.first, settings: group.settings } };
 });
 
-/** Names of the mesh's connections, each as often as it is there. */
+/** Returns the names of the mesh's connections, including duplicates. */
 function connections(redis: RedisServer): Promise<string[]> {
   return redis.ask(async (client) => {
     const list = String(await client.call("CLIENT", "LIST"));
@@ -57,7 +57,7 @@ story("the primary is killed, and its replica lacks the last writes", async (mes
     await waitFor("Redis is past where it was", async () => {
       return (await appliedIndex(group.second)) > written;
     });
-    // Told by who listens for what is applied, and by who follows the events.
+    // Exercises both subscribers, to the applied index and to events.
     const last = await mesh.submit({ type: "note" });
     const id = last?.id ?? "";
     expect((await mesh.http.ended(id)).status).toBe("completed");

@@ -1,5 +1,5 @@
-// Redis keeps the mesh's scripts from a command, or somebody writes over its keys: what a script left half
-// done is not believed, by this leader or the next, and in the end nothing acknowledged is missing.
+// Tests Lua scripts that fail midway because a command is denied or a key was overwritten. No leader may trust
+// the partial state, and no acknowledged task may be lost.
 import { Redis } from "ioredis";
 import { afterAll, expect } from "vitest";
 import { RedisKeys } from "../../../src/queue/redis/keys.js";
@@ -29,7 +29,7 @@ interface Answer {
   readonly id: string;
 }
 
-/** Sends tasks with idempotency keys until each is acknowledged; none is acknowledged twice. */
+/** Resends tasks with idempotency keys until each is acknowledged. No task is created twice. */
 function submitKeyed(mesh: TestMesh, name: string, count: number): Promise<string>[] {
   const send = async (idempotencyKey: string): Promise<Answer> => {
     const item = { type: "hold", data: { ms: 0 }, idempotencyKey };

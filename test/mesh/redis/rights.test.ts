@@ -1,4 +1,4 @@
-// The rights of the user of Redis: what is tried when a node connects is all that a mesh ever calls.
+// Tests that the Redis permissions checked on connection cover every command that a mesh uses.
 import { readFileSync } from "node:fs";
 import { expect } from "vitest";
 import { EventClient } from "../../support/event-client.js";
@@ -9,7 +9,7 @@ import { waitFor } from "../../support/wait-for.js";
 const TRIED = [
   ...readFileSync("src/platform/redis/scripts/access.lua", "utf8").matchAll(/\{ "([A-Z]+)"/g),
 ].map(([, command = ""]) => command);
-/** Tried by a call of their own, and what a connection says of itself. */
+/** Commands that are checked separately, or that a connection uses to identify itself. */
 const OF_CONNECTIONS = ["EVAL", "EVALSHA", "SUBSCRIBE", "INFO", "PING", "CLIENT"];
 
 const story = meshStories(async () => {
@@ -30,7 +30,7 @@ story("its user has only the commands that the startup check tests", async (mesh
     await mesh.workGoesOn(50);
     await load.stop();
     await waitFor("ends are told", () => events.told.some(({ status }) => status === "completed"));
-    // Most heartbeats only look whether what was written stands.
+    // Most heartbeats only check that the registration is still there.
     await waitFor("heartbeats have looked", async () => {
       const stats = await mesh.redis.ask((redis) => redis.info("commandstats"));
       return Number(/cmdstat_pexpire:calls=(\d+)/.exec(stats)?.[1]) > 10;

@@ -1,5 +1,5 @@
-// Whatever becomes of Redis while it is used: the mesh says why it is degraded, takes and runs tasks
-// all the same, and is healthy again by itself, with nothing lost and nothing done twice.
+// Tests Redis faults under load. The mesh must report why it is degraded, keep accepting and running tasks, and
+// recover automatically without losing or repeating any.
 import { afterAll, expect } from "vitest";
 import { submitLoad } from "../../support/mesh-load.js";
 import { meshStories } from "../../support/mesh-stories.js";
@@ -9,7 +9,7 @@ import type { TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const PASSWORD = "first";
-/** Acknowledged while Redis is in trouble. */
+/** Number of tasks to acknowledge during the fault. */
 const MEANWHILE = 30;
 
 let proxy: RedisProxy;
@@ -24,13 +24,13 @@ const story = meshStories(async () => {
 
 interface Trouble {
   readonly begin: (redis: RedisServer) => unknown;
-  /** Seen in /health. */
+  /** The reason that /health reports. */
   readonly reason: RegExp;
-  /** Where it does not end by itself. */
+  /** Ends the fault, unless it clears automatically. */
   readonly end?: (redis: RedisServer) => unknown;
 }
 
-/** Under load from before it begins until all is well again. */
+/** Injects the fault, with load running from before it starts until the mesh has recovered. */
 async function suffer(mesh: TestMesh, { begin, reason, end }: Trouble): Promise<void> {
   const from = mesh.history.submissions.length;
   const load = mesh.load();

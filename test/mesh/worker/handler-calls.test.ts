@@ -1,4 +1,4 @@
-// What handlers ask of the mesh: tried again for them, and the same in every attempt.
+// Tests handlers' calls to the mesh. They are retried automatically and are identical in every attempt.
 import { isValid as isUlid, ulid } from "ulid";
 import { describe, expect, test } from "vitest";
 import { Task, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
@@ -27,7 +27,7 @@ const NO_ACCESS: MeshAccess = {
   listResults: notCalled,
 };
 
-/** A mesh that takes what comes, after refusing it with these. */
+/** A fake mesh that fails with each of `rejections` in turn, and then accepts every submission. */
 function taking(...rejections: QueueError[]) {
   const taken: SubmitTaskRequest[] = [];
   const submit: MeshAccess["submit"] = (request) => {
@@ -40,7 +40,7 @@ function taking(...rejections: QueueError[]) {
 }
 
 describe("a child", () => {
-  test("has the same id in each attempt, and another one than its siblings and cousins", async () => {
+  test("has the same id in every attempt, distinct from its siblings and other parents' children", async () => {
     const { taken, calls } = taking();
     const parent = ulid();
 
@@ -60,7 +60,7 @@ describe("a child", () => {
     expect(taken[0]).toMatchObject({ parent, type: "resize", data: "1" });
   });
 
-  test("hangs below the attempt in the trace of its parent, with the options that it was given", async () => {
+  test("is traced under its parent's attempt and keeps its options", async () => {
     const { taken, calls } = taking();
     const traceId = "0af7651916cd43dd8448eb211c80319c";
     const traceparent = `00-${traceId}-b7ad6b7169203331-01`;
@@ -101,7 +101,7 @@ describe("a child", () => {
     },
   );
 
-  test("is sent again while there is no leader, as the same task", async () => {
+  test("is resent with the same id while there is no leader", async () => {
     const { taken, calls } = taking(new QueueError("no_leader", "none"));
 
     const answer = await calls.answer(assignmentOf("p", { taskId: ulid() }), child(), goingOn());
@@ -137,7 +137,7 @@ describe("a child", () => {
     );
   });
 
-  test("that has ended and is forgotten is not made again", async () => {
+  test("that finished and was removed is not created again", async () => {
     const { taken, calls } = taking(new QueueError("gone", "removed since"));
 
     const answer = await calls.answer(assignmentOf("p", { taskId: ulid() }), child(), goingOn());
@@ -146,7 +146,7 @@ describe("a child", () => {
     expect(taken).toHaveLength(1);
   });
 
-  test("is refused by the name of what is wrong, without a call where that is plain", async () => {
+  test("is rejected with the invalid field's name, locally if possible", async () => {
     const { taken, calls } = taking(new QueueError("unknown_type", "no", { field: "type" }));
     const task = assignmentOf("p", { taskId: ulid() });
 
@@ -159,7 +159,7 @@ describe("a child", () => {
   });
 });
 
-test("results are given in the order of after, up to 4 MiB, and without those that are gone", async () => {
+test("results follow the order of after, are limited to 4 MiB and mark removed tasks as gone", async () => {
   const result = JSON.stringify("x".repeat(1_500_000));
   const stored = new Map(["a", "b", "c"].map((id) => [id, { ...NO_TASK, id, result }]));
   const minIndexes: number[] = [];

@@ -13,13 +13,13 @@ const reportOf = (id: number, result: string): TaskReport => ({
   outcome: { $case: "result", value: result },
 });
 
-test("small reports travel together", () => {
+test("small reports share one message", () => {
   const reports = Array.from({ length: 1_000 }, (_, id) => reportOf(id, '"done"'));
 
   expect([...reportMessages(reports)]).toEqual([reports]);
 });
 
-test("many large reports travel in messages that the leader takes, none left out", () => {
+test("large reports are split into messages within the leader's size limit", () => {
   const result = `"${"é".repeat(500_000)}"`;
   const reports = Array.from({ length: 60 }, (_, id) => reportOf(id, result));
 
@@ -30,7 +30,7 @@ test("many large reports travel in messages that the leader takes, none left out
   for (const part of parts) expect(sizeOf(part)).toBeLessThanOrEqual(MAX_ATTACH_MESSAGE_BYTES);
 });
 
-test("a report that is over the bound by itself goes alone", () => {
+test("a report that exceeds the limit is sent in its own message", () => {
   const reports = [reportOf(1, "1"), reportOf(2, `"${"x".repeat(1_000)}"`), reportOf(3, "3")];
 
   expect([...reportMessages(reports, 1_000)].map((part) => part.length)).toEqual([1, 1, 1]);

@@ -1,4 +1,4 @@
-// An event loop that stands still is noticed by the process itself, and before anything that asks.
+// Tests that a process detects its own event loop stalls before any other callback runs.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "vitest";
 import { StallWatch } from "../../../src/worker/agent/stall-watch.js";
@@ -26,8 +26,8 @@ function bench() {
   return { watch, clock, counted, told };
 }
 
-describe("a watch for stalls", () => {
-  test("tells those whom it concerns, in their order, and counts the long ones", () => {
+describe("StallWatch", () => {
+  test("notifies listeners in order of their thresholds, and counts long stalls", () => {
     const { watch, clock, counted, told } = bench();
 
     for (const passedMs of [100, 501, 2_001, 500, 3_000]) {
@@ -40,7 +40,7 @@ describe("a watch for stalls", () => {
     expect(watch.counts()).toEqual({ stalls: 2, longestStallMs: 3_000 });
   });
 
-  test("tells of a stall once, whoever looks first", () => {
+  test("reports a stall only once", () => {
     const { watch, clock, told } = bench();
 
     clock.ms += 600;
@@ -50,7 +50,7 @@ describe("a watch for stalls", () => {
     expect(told).toEqual(["doubt 600"]);
   });
 
-  test("sees nothing once it is stopped", () => {
+  test("detects nothing after it is stopped", () => {
     const { watch, clock, told } = bench();
 
     watch.stop();
@@ -60,7 +60,7 @@ describe("a watch for stalls", () => {
     expect(told).toEqual([]);
   });
 
-  test("finds out by itself, in the turn after the one that blocked", async () => {
+  test("detects a stall automatically in the next event loop turn", async () => {
     const order: string[] = [];
     const watch = new StallWatch({
       monotonicMs: () => performance.now(),

@@ -1,10 +1,10 @@
-// The node's worker when its event loop has stood still: what it held before counts no more.
+// Tests a node's worker after an event loop stall, which invalidates its earlier lease.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { STALLED } from "../../../src/contract/worker-protocol.js";
 import { turns } from "../../support/queue-fixtures.js";
 import { assign, LEASE_MS, submit, workerBench } from "../../support/worker-bench.js";
 
-describe("a node's worker whose event loop stood still", () => {
+describe("a node's worker after an event loop stall", () => {
   beforeEach(() => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
   });
@@ -12,7 +12,7 @@ describe("a node's worker whose event loop stood still", () => {
     vi.useRealTimers();
   });
 
-  test("gives everything up, whatever was granted before", async () => {
+  test("hands back its tasks, regardless of earlier lease grants", async () => {
     const { agent, apply, contexts, started, channel, grant } = workerBench();
     agent.attached(channel);
     grant();
@@ -61,7 +61,7 @@ describe("a node's worker whose event loop stood still", () => {
     expect(channel.told.sort()).toEqual(["a result", "b handedBack the lease was lost"]);
   });
 
-  test("starts no second handler when the first one has held up the loop past the lease", async () => {
+  test("does not start a second handler if the first blocked the loop past the lease", async () => {
     const { clock, agent, apply, started, channel, grant, blockMs } = workerBench();
     blockMs.set("a", LEASE_MS);
     agent.attached(channel);
@@ -78,7 +78,7 @@ describe("a node's worker whose event loop stood still", () => {
   });
 });
 
-describe("a node's worker whose lease the leader takes back", () => {
+describe("a node's worker whose lease is revoked", () => {
   beforeEach(() => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval"] });
   });
@@ -86,7 +86,7 @@ describe("a node's worker whose lease the leader takes back", () => {
     vi.useRealTimers();
   });
 
-  test("has stopped its handlers when it confirms, and says how the others ended", async () => {
+  test("aborts its handlers before it confirms, and returns all reports", async () => {
     const { agent, apply, contexts, finish, channel, grant } = workerBench();
     agent.attached(channel);
     grant();
@@ -105,7 +105,7 @@ describe("a node's worker whose lease the leader takes back", () => {
     ]);
   });
 
-  test("never starts what it had been assigned before, whatever lease it gets", async () => {
+  test("never starts tasks assigned before the revocation, even with a new lease", async () => {
     const { agent, apply, started, channel, grant, pass } = workerBench();
     agent.attached(channel);
     grant();

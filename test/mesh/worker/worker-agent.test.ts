@@ -1,5 +1,5 @@
-// The node's worker: it runs what the log gives it while it holds the lease, and what it reports is
-// sent until the log shows it.
+// Tests a node's worker. It runs its assignments while it holds a lease, and resends each report until the log
+// records it.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { RESTARTED } from "../../../src/contract/worker-protocol.js";
 import { WorkerDirectory } from "../../../src/queue/leader/worker-directory.js";
@@ -22,7 +22,7 @@ describe("a node's worker", () => {
     vi.useRealTimers();
   });
 
-  test("starts what it was assigned only once it holds a lease", async () => {
+  test("starts assigned tasks only once it holds a lease", async () => {
     const { agent, apply, started, channel, grant } = workerBench();
     apply(submit("a"), assign("a"));
     await turns();
@@ -35,7 +35,7 @@ describe("a node's worker", () => {
     expect(started).toEqual(["a"]);
   });
 
-  test("does not run what belongs to another node", async () => {
+  test("does not run another node's tasks", async () => {
     const { agent, apply, started, channel, grant } = workerBench();
     agent.attached(channel);
     grant();
@@ -46,7 +46,7 @@ describe("a node's worker", () => {
     expect(started).toEqual([]);
   });
 
-  test("never starts a task that was taken away before the lease came", async () => {
+  test("never starts a task that was cancelled before the lease arrived", async () => {
     const { agent, apply, started, channel, grant } = workerBench();
     apply(submit("a"), assign("a"));
     apply(cancel("a"));
@@ -58,7 +58,7 @@ describe("a node's worker", () => {
     expect(started).toEqual([]);
   });
 
-  test("stops its handlers and hands the tasks back when the lease runs out", async () => {
+  test("aborts its handlers and hands the tasks back when the lease expires", async () => {
     const { agent, apply, contexts, channel, grant, pass } = workerBench();
     agent.attached(channel);
     grant();
@@ -71,8 +71,8 @@ describe("a node's worker", () => {
     expect(channel.told).toEqual(["a handedBack the lease was lost"]);
   });
 
-  test("gives up before the leader gives its tasks away, however late the grant arrived", async () => {
-    // given a leader that answered the keepalive 300 ms after it was sent
+  test("aborts before the leader reassigns its tasks, even if the grant arrived late", async () => {
+    // The leader's grant arrives 300 ms after the keepalive was sent.
     const { agent, clock, apply, contexts, channel, pass } = workerBench();
     const leader = new WorkerDirectory(LEASE_MS, clock.ms - 10_000, 500);
     agent.attached(channel);
@@ -85,7 +85,7 @@ describe("a node's worker", () => {
     agent.leaseGranted({ sequence, leaseMs: LEASE_MS, term: 1, index: 0 });
     await turns();
 
-    // when nothing is heard any more
+    // No further messages arrive.
     const gaveUp: number[] = [];
     const givenAway: number[] = [];
     for (let waited = 0; waited < 3 * LEASE_MS; waited += 10) {
@@ -97,8 +97,8 @@ describe("a node's worker", () => {
     expect(gaveUp[0]).toBeLessThan(givenAway[0] ?? 0);
   });
 
-  test("starts nothing that was assigned before a new lease when the old one had run out", async () => {
-    // given a node that was frozen: it learns late what it was assigned, and that others have it now
+  test("does not start tasks assigned between a lease's expiry and the next grant", async () => {
+    // A frozen node learns of its assignments late, when they may already have been reassigned.
     const { agent, apply, started, channel, grant, pass } = workerBench();
     agent.attached(channel);
     grant();
@@ -117,7 +117,7 @@ describe("a node's worker", () => {
     ]);
   });
 
-  test("starts what was assigned before a lease that only goes on", async () => {
+  test("starts tasks assigned before a lease renewal", async () => {
     const { agent, apply, started, channel, grant, pass } = workerBench();
     agent.attached(channel);
     grant();
@@ -130,7 +130,7 @@ describe("a node's worker", () => {
     expect(started).toEqual(["a"]);
   });
 
-  test("disclaims what ran in it before it was started again", async () => {
+  test("hands back tasks assigned before it restarted", async () => {
     const { agent, apply, started, channel, grant } = workerBench({ bornAtIndex: 2 });
     apply(submit("a", "b"), assign("a"));
     apply(assign("b"));
@@ -145,7 +145,7 @@ describe("a node's worker", () => {
     );
   });
 
-  test("does not report what the replayed log has ended itself", async () => {
+  test("does not report tasks that the replayed log has already finished", async () => {
     const { agent, apply, channel } = workerBench({ bornAtIndex: 2 });
     agent.attached(channel);
     apply(submit("a"), assign("a"));
@@ -155,7 +155,7 @@ describe("a node's worker", () => {
     expect(channel.told).toEqual([]);
   });
 
-  test("fetches a definition that the recent log lacks, again and again while Redis is down", async () => {
+  test("fetches an uncached definition, and retries while Redis is down", async () => {
     const { agent, apply, started, channel, grant, redis, pass } = workerBench();
     redis.down = true;
     agent.attached(channel);
@@ -175,14 +175,14 @@ describe("a node's worker", () => {
     expect(redis.reads).toBeGreaterThanOrEqual(2);
   });
 
-  test("sends its report to each new leader until the log shows the end", async () => {
+  test("resends its report to each new leader until the log records it", async () => {
     const { agent, apply, finish, channel, grant } = workerBench();
     agent.attached(channel);
     grant();
     const fence = apply(submit("a"), assign("a"));
     await turns();
 
-    // given the first leader goes away as the task ends
+    // The first leader disconnects as the task finishes.
     agent.detached(channel);
     finish.get("a")?.(1);
     await turns();
@@ -193,7 +193,7 @@ describe("a node's worker", () => {
     agent.attached(third);
     agent.detached(second);
 
-    // when the log shows the end
+    // The log records the result.
     apply(completed("a", fence));
     const fourth = new FakeChannel();
     agent.attached(fourth);
@@ -204,7 +204,7 @@ describe("a node's worker", () => {
     expect(fourth.told).toEqual([]);
   });
 
-  test("tells a cancelled handler to stop, and reports nothing for it", async () => {
+  test("aborts a cancelled handler and sends no report for it", async () => {
     const { agent, apply, contexts, channel, grant } = workerBench();
     agent.attached(channel);
     grant();
@@ -218,7 +218,7 @@ describe("a node's worker", () => {
     expect(channel.told).toEqual([]);
   });
 
-  test("hands back what has not started when it stops, and leaves no timer behind", async () => {
+  test("hands back unstarted tasks when it stops, and leaks no timer", async () => {
     const { agent, apply, channel, pass } = workerBench();
     agent.attached(channel);
     const fence = apply(submit("a"), assign("a"));
@@ -234,7 +234,7 @@ describe("a node's worker", () => {
     expect(vi.getTimerCount()).toBe(0);
   });
 
-  test("follows a snapshot that takes the place of the table: what went is stopped, what came is run", async () => {
+  test("aborts removed tasks and starts new ones when a snapshot replaces the table", async () => {
     const { agent, machine, apply, started, contexts, redis, channel, grant } = workerBench();
     agent.attached(channel);
     grant();
