@@ -5,7 +5,7 @@ export type Status = "scheduled" | "pending" | "running" | "completed" | "dead" 
 /** How a run ends. `timeout` waits to be aborted. */
 export type Ending = "complete" | "fail" | "reject" | "snooze" | "timeout";
 
-/** A submission. Tasks are known by their number, which is also their order. */
+/** A submission. Tasks are identified by their number, which is also their submission order. */
 export interface Spec {
   readonly queue: string;
   readonly priority: number;
@@ -22,11 +22,11 @@ export interface Spec {
   readonly isBrief?: boolean | undefined;
   readonly after: readonly number[];
   readonly onDependencyFailure: "cancel" | "run";
-  /** Ends every run that has no more actions. Without one, the handler waits for instructions. */
+  /** How a run ends once it has no more actions. If unset, the handler waits for instructions. */
   readonly autopilot?: Ending | undefined;
 }
 
-/** A durable call of a handler. A replay makes them all again. */
+/** A handler's durable call. A replay repeats all of them. */
 export type Action =
   | { readonly kind: "step" | "children" | "sleep" }
   | { readonly kind: "event"; readonly name: string }
@@ -35,10 +35,10 @@ export type Action =
 export interface Task {
   readonly n: number;
   spec: Spec;
-  /** The number in its data, if an edit or a debounced submission has replaced that. */
+  /** The version number in its data, if an edit or a debounced submission replaced the data. */
   version?: number;
   readonly parent: number | undefined;
-  /** Including those that it adopted for their unique key. */
+  /** Includes tasks that it adopted through their unique key. */
   readonly children: number[];
   readonly actions: Action[];
   /** What each finished action returned. */
@@ -91,7 +91,7 @@ export class Reference {
     return this.#state.settings;
   }
 
-  /** Returns the function that goes back to the present state. */
+  /** Returns a function that restores the current state. */
   checkpoint(): () => void {
     const saved = structuredClone(this.#state);
     return () => void (this.#state = structuredClone(saved));
@@ -128,7 +128,7 @@ export class Reference {
     return this.tasks((task) => task.spec.uniqueKey === uniqueKey && !isFinished(task))[0];
   }
 
-  /** The HTTP status, and the task of the response. */
+  /** Returns the expected HTTP status and the task in the response. */
   submit(n: number, spec: Spec, parent?: Task): { status: number; task?: Task } {
     const { tasks, idempotencyKeys } = this.#state;
     const repeated = tasks.get(idempotencyKeys.get(spec.idempotencyKey ?? "") ?? -1);
@@ -195,12 +195,12 @@ export class Reference {
     return 200;
   }
 
-  /** It waits for a time or for another task, and not only for room. */
+  /** Whether the task waits for a time or another task, and not just for capacity. */
   isBlocked(task: Task): boolean {
     return this.status(task) === "scheduled" || (this.#head(task) ?? task) !== task;
   }
 
-  /** The code with which `why` explains that a task cannot start; undefined if it must start. */
+  /** The reason code that `why` reports if the task cannot start. Undefined if it must start. */
   obstacle(task: Task): string | undefined {
     const { queue, key, unserved } = task.spec;
     const { paused, concurrency = Infinity, keyConcurrency = Infinity } = this.#rules(task);
@@ -216,17 +216,17 @@ export class Reference {
       : undefined;
   }
 
-  /** A run begins, or continues after a wait that was already over. */
+  /** Starts a run, or continues one after a wait that was already satisfied. */
   start(task: Task): void {
     Object.assign(task, { phase: "running", attempts: task.attempts + 1, hasRun: true });
   }
 
-  /** The run ends without using an attempt. */
+  /** Ends the run without using an attempt. */
   release(task: Task): void {
     Object.assign(task, { phase: "waiting", attempts: task.attempts - 1 });
   }
 
-  /** The handler makes its next call for the first time. */
+  /** Applies the first execution of the handler's next call. */
   perform(task: Task, action: Action): void {
     if (action.kind === "child") {
       task.outcomes.push(this.submit(action.n, action.spec, task).task?.n);
@@ -237,7 +237,7 @@ export class Reference {
     }
   }
 
-  /** What the task's open wait returns; undefined while it must wait. */
+  /** The result of the task's current wait. Undefined if it must keep waiting. */
   waitOutcome(task: Task): unknown {
     const action = task.actions[task.outcomes.length];
     if (action?.kind === "event") return task.events.get(action.name);
@@ -268,7 +268,7 @@ export class Reference {
     return { status: 200, created: true };
   }
 
-  /** All at once, so that none of them reacts to another. */
+  /** Cancels the tasks atomically, so that none reacts to another's cancellation. */
   cancel(tasks: readonly Task[]): void {
     this.#finish(
       tasks.filter((task) => !isFinished(task)),
@@ -303,7 +303,7 @@ export class Reference {
     return !task.isRemoved && hasFailed(task) && holder === undefined && !isSuperseded;
   }
 
-  /** What a retry with dependents restores besides the task. */
+  /** The other tasks that a retry with dependents restores. */
   cancelledWith(root: Task): Task[] {
     const below = root.closed === undefined ? [] : this.descendants(root);
     const causes = [root, ...below.filter(({ closed }) => closed === undefined)];
@@ -335,7 +335,7 @@ export class Reference {
     }
   }
 
-  /** Another task needs it, so neither retention nor a drop removes it. */
+  /** Whether another task needs this one, so that neither retention nor a drop removes it. */
   isHeld(task: Task): boolean {
     const isNeededBy = (other: Task): boolean =>
       other.phase !== "completed" &&
@@ -348,7 +348,7 @@ export class Reference {
     return hasOpenChildren || this.tasks(isNeededBy).length > 0;
   }
 
-  /** Retention keeps no matching task of this status. */
+  /** Removes the matching tasks in this phase, as a retention limit of zero does. */
   expire(phase: Task["phase"], matches: (task: Task) => boolean = () => true): void {
     const removable = this.tasks(
       (task) => task.phase === phase && matches(task) && !this.isHeld(task),
@@ -383,7 +383,7 @@ export class Reference {
     return this.tasks(({ spec }) => spec.queue === queue && spec.key === key);
   }
 
-  /** Whose turn it is in the task's ordered key. Children run in the place of a waiting parent. */
+  /** The task that is next in the task's ordered key. Children run in place of a waiting parent. */
   #head(task: Task): Task | undefined {
     const line = this.#line(task).filter((one) => !isFinished(one));
     let [head] = line;

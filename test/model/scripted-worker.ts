@@ -1,4 +1,4 @@
-// Runs worker.mjs in lockstep with the model: it checks each call of a handler and sends the next.
+// Runs worker.mjs in lockstep with the model, checking each handler call and sending the next instruction.
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { expect } from "vitest";
@@ -13,7 +13,7 @@ interface Ask {
   readonly id: string;
   readonly fence: number;
   readonly position: number;
-  /** What the call before `position` returned. */
+  /** The result of the call before `position`. */
   readonly previous?: unknown;
 }
 type Message =
@@ -34,7 +34,7 @@ export class ScriptedWorker {
   #inbox: Message[] = [];
   /** The handlers that wait for an instruction, by task number. */
   readonly idle = new Map<number, Ask>();
-  /** The highest fence so far, and the highest when the mesh was last at rest. */
+  /** The highest fence so far, and the highest when the mesh last settled. */
   readonly #fences = { highest: 0, atRest: 0 };
 
   constructor(nodes: readonly string[]) {
@@ -69,7 +69,7 @@ export class ScriptedWorker {
     this.#fences.atRest = this.#fences.highest;
   }
 
-  /** Handles what the worker has sent. Handlers stand still between calls of this. */
+  /** Processes the worker's messages. Handlers make no progress between calls to this method. */
   serve(script: Script): void {
     for (const message of this.#inbox.splice(0)) {
       if (message.kind === "aborted") {

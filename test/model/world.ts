@@ -1,4 +1,4 @@
-// One test sequence: the model, the real mesh, and the comparison between them.
+// Holds the model and the real mesh for one test sequence, and compares them.
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "vitest";
@@ -49,9 +49,9 @@ let lastNumber = 0;
 export class World implements Script {
   readonly model = new Reference();
   readonly ids = new Map<number, string>();
-  /** Where each task's events begin, if Redis has kept them. */
+  /** The log index of each task's first event, if Redis still has its events. */
   readonly eventsFrom = new Map<number, number>();
-  /** Goes back to the latest backup. */
+  /** Restores the latest backup. */
   restoreBackup: (() => Promise<void>) | undefined;
   readonly #prefix = randomUUID().slice(0, 8);
 
@@ -110,7 +110,7 @@ export class World implements Script {
     return url.href;
   }
 
-  /** Repeats the call after a 503, as a client does. Its `Idempotency-Key` makes that safe. */
+  /** Retries the call after a 503, as a client does. Its `Idempotency-Key` makes that safe. */
   async call<T = View>(name: RoutedName, request: Request = {}): Promise<Answer<T>> {
     const { http } = this.mesh;
     const [method = ""] = OPERATIONS[name].route.split(" ");
@@ -130,7 +130,7 @@ export class World implements Script {
     return body;
   }
 
-  /** Every page of a list. */
+  /** Returns the items from every page of a list. */
   async pages<T = View>(name: RoutedName, field: string, { path, query }: Request): Promise<T[]> {
     const items: T[] = [];
     let cursor: string | undefined;
@@ -170,7 +170,7 @@ export class World implements Script {
     return next.kind === "complete" ? { ...next, result: resultOf(task.n) } : next;
   }
 
-  /** What the model says about a task's fields. */
+  /** The task's fields according to the model. */
   expected(task: Task): object {
     const { n, spec, attempts, phase } = task;
     const isCounted =
@@ -208,7 +208,7 @@ export class World implements Script {
     }
   }
 
-  /** One line for each task, for the report of a failure. */
+  /** Returns one line per task, for a failure report. */
   async describe(): Promise<string> {
     const lines = this.model.everTasks().map(async (task) => {
       const { n, spec, parent, children, actions, isRemoved } = task;

@@ -29,7 +29,7 @@ async function act(world: World, task: Task, action: Action): Promise<void> {
   await world.settle();
 }
 
-/** Avoids the families that the guide lists as exceptions: those that could deadlock. */
+/** Avoids the parent-child combinations that could deadlock, which the guide lists as exceptions. */
 function childSpec(world: World, parent: Task, given: Draft): Spec {
   const isOrdered = parent.spec.queue === world.name("ordered");
   const queue = isOrdered ? "ordered" : given.queue;

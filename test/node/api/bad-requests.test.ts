@@ -1,4 +1,4 @@
-// What a caller got wrong is INVALID_ARGUMENT, never INTERNAL or UNKNOWN: those stand for the node.
+// Tests that caller errors return INVALID_ARGUMENT. INTERNAL and UNKNOWN are reserved for node faults.
 import { Client, credentials, type ServiceError, status } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
 
@@ -9,14 +9,14 @@ import { TaskServiceService } from "../../../src/gen/mesh/v1/task_service.js";
 import { afterTest, call, failureOf, startNode, type TestNode } from "./support.js";
 
 /**
- * 2^64 - 1, more than a number of JavaScript holds, in the fourth field: min_index of a
- * GetTaskRequest, from_index of a WatchTasksRequest.
+ * Field 4 set to 2^64 - 1, which exceeds the safe integer range. It is min_index in GetTaskRequest and
+ * from_index in WatchTasksRequest.
  */
 const HUGE_INDEX = Buffer.from([0x20, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1]);
 const TRUNCATED = Buffer.from([0x0a, 200]);
-/** A first field, the id, of one byte that begins no character. */
+/** Field 1, the id, containing one byte that is not valid UTF-8. */
 const NO_UTF8 = Buffer.from([0x0a, 1, 0xff]);
-/** Half of a surrogate pair in the way that some encoders write it. */
+/** A lone surrogate, as some encoders write it. */
 const HALF_PAIR = Buffer.from([0x0a, 3, 0xed, 0xa0, 0x80]);
 
 function rawClient(node: TestNode): Client {
@@ -45,7 +45,7 @@ describe("a request that cannot be decoded", () => {
     ["a message that ends early", TRUNCATED, "the request cannot be read"],
     ["text that is no UTF-8", NO_UTF8, "it contains a string that is not valid UTF-8"],
     ["half of a surrogate pair", HALF_PAIR, "it contains a string that is not valid UTF-8"],
-  ])("is the caller's fault: %s", async (_what, bytes, said) => {
+  ])("is rejected with INVALID_ARGUMENT: %s", async (_what, bytes, said) => {
     const node = await startNode();
 
     const error = await unary(node, TaskServiceService.getTask.path, bytes);
@@ -56,7 +56,7 @@ describe("a request that cannot be decoded", () => {
     expect(node.log.errors).toEqual([]);
   });
 
-  test("ends a stream in the same way", async () => {
+  test("fails a stream with the same status", async () => {
     const node = await startNode();
     const stream = rawClient(node).makeServerStreamRequest(
       TaskServiceService.watchTasks.path,
@@ -74,7 +74,7 @@ describe("a request that cannot be decoded", () => {
 });
 
 test.each(["getTask", "cancelTask", "retryTask", "whyTask", "listTaskLogs"] as const)(
-  "%s without an id says that it is missing",
+  "%s without an id reports that it is required",
   async (method) => {
     const node = await startNode();
     node.leadership.become({ kind: "self" });
@@ -87,7 +87,7 @@ test.each(["getTask", "cancelTask", "retryTask", "whyTask", "listTaskLogs"] as c
   },
 );
 
-test("what a method throws before its first promise is a refusal like any other", async () => {
+test("an error that a method throws synchronously is returned as a normal status", async () => {
   const node = await startNode();
   const service = createMembershipService({
     meshId: "m1",

@@ -6,7 +6,7 @@ import { PROBLEM_METADATA_KEY, statusFrom } from "../../../src/rpc/transport/sta
 import { QueueError, type QueueErrorCode } from "../../../src/contract/errors.js";
 import { RecordingLog } from "./support.js";
 
-/** A status without a Problem: of gRPC itself, of a proxy, or of a version that cannot be read. */
+/** A status without a Problem, as sent by gRPC itself, a proxy or an incompatible version. */
 function bare(code: status, metadata = new Metadata()): ServiceError {
   return Object.assign(new Error(status[code]), { code, details: status[code], metadata });
 }
@@ -16,7 +16,7 @@ function ofNode(code: QueueErrorCode): ServiceError {
   return Object.assign(new Error(told.details), told);
 }
 
-describe("a call that failed", () => {
+describe("a failed call", () => {
   test.each([
     [status.UNAVAILABLE, "lost"],
     [status.DEADLINE_EXCEEDED, "lost"],
@@ -30,7 +30,7 @@ describe("a call that failed", () => {
     [status.PERMISSION_DENIED, "refused"],
     [status.INVALID_ARGUMENT, "refused"],
     [status.RESOURCE_EXHAUSTED, "refused"],
-  ])("without a word of a node: status %i is %s", (code, kind) => {
+  ])("with status %i and no Problem is classified as %s", (code, kind) => {
     expect(failureOf(bare(code)).kind).toBe(kind);
   });
 
@@ -42,24 +42,24 @@ describe("a call that failed", () => {
     ["redis_unavailable", "refused"],
     ["already_ended", "refused"],
     ["invalid_field", "refused"],
-  ])("is the same from another node as from this one: %s is %s", (code, kind) => {
+  ])("is classified the same for remote and local errors: %s is %s", (code, kind) => {
     expect(failureOf(ofNode(code)).kind).toBe(kind);
     expect(failureOf(new QueueError(code, "told so")).kind).toBe(kind);
   });
 
-  test("may have done its work where the node's own words cannot be read", () => {
+  test("may have taken effect if its Problem cannot be decoded", () => {
     const metadata = new Metadata();
     metadata.set(PROBLEM_METADATA_KEY, Buffer.from([0xff]));
     expect(failureOf(bare(status.ABORTED, metadata)).kind).toBe("lost");
   });
 
-  test("is an error of this node where no call failed: masked, and not tried again", () => {
+  test("with a local exception is masked as internal and not retried", () => {
     const failure = failureOf(new TypeError("a secret"));
     expect(failure).toMatchObject({ kind: "refused", problem: { code: "internal" } });
     expect(JSON.stringify(failure)).not.toContain("secret");
   });
 
-  test("is told in the node's words where it gave any", () => {
+  test("is described by the node's message if there is one", () => {
     expect(reasonOf(ofNode("not_found"))).toBe("told so");
     expect(reasonOf(bare(status.UNAVAILABLE))).toBe("UNAVAILABLE");
     expect(reasonOf(new Error("no connection"))).toBe("no connection");

@@ -1,4 +1,4 @@
-// Submissions on a stream, from the client's retry loop to a node's handler.
+// Tests streamed submissions, from the client's retry loop to a node's handler.
 import { Client, Metadata } from "@grpc/grpc-js";
 import { expect, test, vi } from "vitest";
 import { QueueError } from "../../../src/contract/errors.js";
@@ -92,7 +92,7 @@ test("a stream is replaced before it reaches a proxy's 1 MiB limit", async () =>
   expect(opened).toHaveBeenCalledTimes(3);
 });
 
-test("more calls than a node reads at once are all answered", async () => {
+test("every call gets a response, even beyond the node's concurrent read limit", async () => {
   const { node, submit } = await startLeader();
   await Promise.all(Array.from({ length: 200 }, () => submit()));
   expect(node.queue.kept.size).toBe(200);
@@ -138,7 +138,7 @@ test("a submission is not resent to a slow leader, but is to a new one", async (
   expect(received.mock.calls[0]?.[0].items[0]?.id).toBe(task?.id);
 });
 
-test("searches take turns, and are rejected if they wait too long", async () => {
+test("concurrent searches are limited, and rejected if they wait too long", async () => {
   const { node } = await startLeader();
   const finish: (() => void)[] = [];
   node.queue.count = () =>

@@ -1,4 +1,4 @@
-// The stream of an external worker as whoever relays for it sees it.
+// Tests an external worker's stream as the relaying node sees it.
 import { expect, test } from "vitest";
 import {
   createExternalWorkerService,
@@ -11,7 +11,7 @@ import { afterTest, RecordingLog } from "./support.js";
 
 const MESSAGES = 50;
 
-test("a connection says when all that was sent is written, and more can be", async () => {
+test("a connection signals when all sent messages have been written", async () => {
   const seen: boolean[] = [];
   const connected = (_: unknown, connection: WorkerConnection) => {
     for (let index = 1; index <= MESSAGES; index += 1) {

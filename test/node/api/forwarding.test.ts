@@ -39,7 +39,7 @@ async function startPair(options: { readonly leaderWaitMs?: number } = {}) {
 }
 
 describe("a follower", () => {
-  test("hands a submission on to the leader, with its id fixed before it leaves", async () => {
+  test("assigns a submission's id before forwarding it to the leader", async () => {
     const { leader, follower } = await startPair();
     const { task } = await submit(follower);
     expect(follower.queue.submitCalls).toEqual([]);
@@ -48,14 +48,14 @@ describe("a follower", () => {
     expect(task?.id).toHaveLength(26);
   });
 
-  test("hands many single submissions on in few calls", async () => {
+  test("forwards many single submissions in a few batches", async () => {
     const { leader, follower } = await startPair();
     const answers = await Promise.all(Array.from({ length: 200 }, () => submit(follower)));
     expect(new Set(answers.map(({ task }) => task?.id)).size).toBe(200);
     expect(leader.queue.submitCalls.length).toBeLessThan(50);
   });
 
-  test("hands on batches, cancels, retries, and what concerns the cluster", async () => {
+  test("forwards batches, cancellations, retries and cluster calls", async () => {
     const { leader, follower } = await startPair();
     const { results } = await call(follower.tasks.submitTasks.bind(follower.tasks), {
       items: [submissionOf(), submissionOf({ type: "refused" })],
@@ -72,7 +72,7 @@ describe("a follower", () => {
     });
   });
 
-  test("passes on the leader's refusal as it was", async () => {
+  test("returns the leader's error unchanged", async () => {
     const { follower } = await startPair();
     const error = await failureOf(
       call(follower.cluster.drainWorker.bind(follower.cluster), { id: "n9" }),
@@ -81,7 +81,7 @@ describe("a follower", () => {
     expect(problemOf(error)).toMatchObject({ code: "not_found", message: "no worker n9" });
   });
 
-  test("learns log time where its own is that of before a restart", async () => {
+  test("learns the leader's log time if its own is stale after a restart", async () => {
     const [leader, follower] = await Promise.all([startNode(), startNode({ now: () => 0 })]);
     leader.leadership.become({ kind: "self" });
     follow(follower, leader);
@@ -104,18 +104,18 @@ describe("a follower", () => {
     expect(new Set(cancelled).size).toBe(1);
   });
 
-  test("passes the caller's deadline on", async () => {
+  test("propagates the caller's deadline", async () => {
     const { leader, follower } = await startPair();
     leader.queue.submit = () => new Promise(() => undefined);
     const error = await failureOf(submit(follower, {}, { deadline: Date.now() + 300 }));
     expect(error.code).toBe(status.DEADLINE_EXCEEDED);
-    // Both nodes are free of the call: the follower listens to no change of leadership any more.
+    // The call is cleaned up, so the follower no longer listens for leadership changes.
     await vi.waitFor(() => expect(follower.leadership.listenerCount).toBe(0));
   });
 });
 
-describe("a node that knows no leader", () => {
-  test("waits for one to appear", async () => {
+describe("a node with no known leader", () => {
+  test("waits for one to be elected", async () => {
     const leader = await startNode();
     const follower = await startNode();
     leader.leadership.become({ kind: "self" });
@@ -126,7 +126,7 @@ describe("a node that knows no leader", () => {
     expect(follower.leadership.listenerCount).toBe(0);
   });
 
-  test("answers no_leader with a time to try again when none appears", async () => {
+  test("returns no_leader with a retry delay if none is elected", async () => {
     const node = await startNode({ leaderWaitMs: 50 });
     const error = await failureOf(submit(node));
     expect(error.code).toBe(status.UNAVAILABLE);
@@ -135,7 +135,7 @@ describe("a node that knows no leader", () => {
     expect(node.leadership.listenerCount).toBe(0);
   });
 
-  test("says so while its caller still listens, however short the deadline", async () => {
+  test("returns no_leader before the caller's deadline, even a short one", async () => {
     vi.useFakeTimers();
     afterTest(() => void vi.useRealTimers());
     const leadership = new DirectedLeadership();
@@ -150,7 +150,7 @@ describe("a node that knows no leader", () => {
   });
 
   test.each([-86_400_000, 3_600_000])(
-    "waits for one as long as ever where the clock is set by %i ms meanwhile",
+    "keeps its wait limit if the clock jumps by %i ms",
     async (byMs) => {
       vi.useFakeTimers();
       afterTest(() => void vi.useRealTimers());
@@ -172,13 +172,13 @@ describe("a node that knows no leader", () => {
     },
   );
 
-  test("answers not_leader to a node that took it for the leader", async () => {
+  test("returns not_leader for a forwarded call", async () => {
     const node = await startNode({ leaderWaitMs: 50 });
     const error = await failureOf(submit(node, {}, { metadata: forwarded(1) }));
     expect(problemOf(error)).toMatchObject({ code: "not_leader" });
   });
 
-  test("takes a call that comes while it is only becoming the leader", async () => {
+  test("accepts a call that arrives while it is becoming the leader", async () => {
     const { leader, follower } = await startPair();
     leader.leadership.become({ kind: "unknown" });
     const submitted = submit(follower);
@@ -188,12 +188,12 @@ describe("a node that knows no leader", () => {
   });
 });
 
-describe("a leader that changes under a call", () => {
-  test("is followed: what an old leader refused goes to the new one", async () => {
+describe("forwarding during a leader change", () => {
+  test("sends a call that the old leader rejected to the new one", async () => {
     const [old, next, follower] = await Promise.all([startNode(), startNode(), startNode()]);
     next.leadership.become({ kind: "self" });
     follow(follower, old);
-    // The old leader has been deposed and its edge has not heard of it yet.
+    // The old leader has been deposed, but its gRPC layer does not know yet.
     old.leadership.become({ kind: "self" });
     old.queue.submit = () => {
       setImmediate(() => follow(follower, next));
@@ -204,7 +204,7 @@ describe("a leader that changes under a call", () => {
     expect(next.queue.kept.size).toBe(1);
   });
 
-  test("is found by way of a node that knows better, within the bound of hops", async () => {
+  test("reaches the leader through a better-informed node, within the hop limit", async () => {
     const [leader, between, follower] = await Promise.all([startNode(), startNode(), startNode()]);
     leader.leadership.become({ kind: "self" });
     follow(between, leader);
@@ -213,7 +213,7 @@ describe("a leader that changes under a call", () => {
     expect(leader.queue.submitCalls).toHaveLength(1);
   });
 
-  test("makes no loop where two nodes take each other for the leader", async () => {
+  test("does not loop if two nodes each consider the other the leader", async () => {
     const [one, other] = await Promise.all([
       startNode({ leaderWaitMs: 50 }),
       startNode({ leaderWaitMs: 50 }),
@@ -225,12 +225,12 @@ describe("a leader that changes under a call", () => {
     expect([...one.queue.submitCalls, ...other.queue.submitCalls]).toEqual([]);
   });
 
-  test("is asked again after its answer was lost, and the task stays one", async () => {
+  test("resends after a lost response without duplicating the task", async () => {
     const { leader: old, follower } = await startPair();
     const next = await startNode();
     next.leadership.become({ kind: "self" });
     old.queue.submit = (request: SubmitTasksRequest) => {
-      // The old leader commits, and falls silent before it answers.
+      // The old leader commits but never responds.
       for (const item of request.items) next.queue.keep(item);
       return new Promise(() => undefined);
     };
@@ -242,7 +242,7 @@ describe("a leader that changes under a call", () => {
     expect(next.queue.kept.size).toBe(1);
   });
 
-  test("is asked again after it was killed", async () => {
+  test("resends after the leader is killed", async () => {
     const { leader: old, follower } = await startPair();
     const next = await startNode();
     next.leadership.become({ kind: "self" });
@@ -251,14 +251,14 @@ describe("a leader that changes under a call", () => {
       return new Promise(() => undefined);
     };
     const submitted = submit(follower);
-    // Connected again, or refused: either way the follower waits for news of the leader.
+    // Whether it reconnects or the connection is refused, the follower waits for a leadership change.
     await vi.waitFor(() => expect(follower.leadership.listenerCount).toBeGreaterThan(0));
     follow(follower, next);
     const { task } = await submitted;
     expect([...next.queue.kept.keys()]).toEqual([task?.id]);
   });
 
-  test("is asked again to cancel as the same operation: what it did once it does not do twice", async () => {
+  test("resends a cancellation with the same operation id, so it applies at most once", async () => {
     const { leader, follower } = await startPair();
     const asked: (string | undefined)[] = [];
     leader.queue.cancel = ({ operation }) => {
@@ -276,7 +276,7 @@ describe("a leader that changes under a call", () => {
   });
 
   test.each(["overloaded", "no_leader"] as const)(
-    "that answers %s after a lost answer does not say that nothing was done",
+    "returns outcome_unknown if %s follows a lost response",
     async (code) => {
       const { leader, follower } = await startPair();
       leader.queue.submit = () => {
@@ -288,14 +288,14 @@ describe("a leader that changes under a call", () => {
     },
   );
 
-  test("that is overloaded, with no answer lost, says so itself", async () => {
+  test("returns overloaded if no response was lost", async () => {
     const { leader, follower } = await startPair();
     leader.queue.submit = () => Promise.reject(new QueueError("overloaded", "just now"));
     const error = await failureOf(submit(follower));
     expect(problemOf(error)).toMatchObject({ code: "overloaded", message: "just now" });
   });
 
-  test("that cannot be reached at all leaves a cancel undone and says so", async () => {
+  test("returns no_leader for a cancellation if the leader is unreachable", async () => {
     const { leader, follower } = await startPair({ leaderWaitMs: 50 });
     await leader.server.close(0);
     const error = await failureOf(
@@ -304,7 +304,7 @@ describe("a leader that changes under a call", () => {
     expect(problemOf(error)).toMatchObject({ code: "no_leader" });
   });
 
-  test("is asked again where it only leads a moment later, without news of a change", async () => {
+  test("retries a leader that is not ready yet, without waiting for a leadership change", async () => {
     const { leader, follower } = await startPair();
     let rejections = 0;
     const take = leader.queue.submit.bind(leader.queue);
@@ -315,11 +315,11 @@ describe("a leader that changes under a call", () => {
     };
     expect((await submit(follower)).created).toBe(true);
     expect(rejections).toBe(1);
-    // Surely not done the first time: nothing to look up.
+    // The first call certainly had no effect, so no duplicate check is needed.
     expect(leader.queue.submitCalls.map(({ resend }) => resend)).toEqual([false]);
   });
 
-  test("is left for its successor while the connection to it is still awaited", async () => {
+  test("switches to the new leader while still connecting to the old one", async () => {
     const [gone, next, follower] = await Promise.all([
       startNode(),
       startNode(),
@@ -338,7 +338,7 @@ describe("a leader that changes under a call", () => {
     expect((await submitted).created).toBe(true);
   });
 
-  test("sends its own submissions to its successor", async () => {
+  test("sends a deposed leader's own submissions to its successor", async () => {
     const [old, next] = await Promise.all([startNode(), startNode()]);
     old.leadership.become({ kind: "self" });
     next.leadership.become({ kind: "self" });

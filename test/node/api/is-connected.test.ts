@@ -4,7 +4,7 @@ import { isConnected } from "../../../src/rpc/transport/client-pool.js";
 
 const { IDLE, CONNECTING, READY, TRANSIENT_FAILURE, SHUTDOWN } = connectivityState;
 
-/** A channel that shows these states, one after the other; in the last one the deadline passes. */
+/** A peer whose channel goes through these states in order. The deadline expires in the last one. */
 function peerThatGoesThrough(...states: connectivityState[]) {
   let at = 0;
   const channel: Pick<ChannelInterface, "getConnectivityState" | "watchConnectivityState"> = {
@@ -16,7 +16,7 @@ function peerThatGoesThrough(...states: connectivityState[]) {
   };
   return {
     tasks: { getChannel: () => channel as ChannelInterface },
-    /** States that were waited for. */
+    /** Number of state changes that were awaited. */
     waits: () => at,
   };
 }

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { serializedOnce } from "../../../src/node/api/server/once-per-object.js";
 
-test("a response that is sent to many is serialized once, and each one as itself", () => {
+test("a response sent to many callers is serialized once per object", () => {
   const serialized: string[] = [];
   const method = serializedOnce({
     path: "/x",

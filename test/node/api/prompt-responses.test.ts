@@ -1,4 +1,4 @@
-// The answer of a unary call is taken when it is there; its status may take longer.
+// Tests that a unary call resolves as soon as its response arrives, without waiting for the status.
 import { createServer, type Http2Server, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { Metadata, status } from "@grpc/grpc-js";
@@ -18,7 +18,7 @@ afterEach(() => {
   server?.close();
 });
 
-/** A node that answers each call as it is told to, byte by byte. */
+/** Makes one call to a raw HTTP/2 server whose response `answers` writes. */
 async function nodeThat(answers: (stream: ServerHttp2Stream) => void) {
   const node = createServer();
   node.on("stream", (stream) => {
@@ -41,13 +41,13 @@ function answer(): Buffer {
   return Buffer.concat([head, message]);
 }
 
-test("an answer is taken though its status never comes", async () => {
+test("a response is accepted even if its status never arrives", async () => {
   const got = await nodeThat((stream) => stream.write(answer()));
 
   expect(got).toEqual({ error: null, response: { task: undefined } });
 });
 
-test("a call that fails has no answer, and its status is told", async () => {
+test("a failed call has no response and reports its status", async () => {
   const got = await nodeThat((stream) => {
     stream.once("wantTrailers", () => {
       stream.sendTrailers({ "grpc-status": String(status.NOT_FOUND), "grpc-message": "none" });
@@ -59,7 +59,7 @@ test("a call that fails has no answer, and its status is told", async () => {
   expect(got.error?.metadata).toBeInstanceOf(Metadata);
 });
 
-test("a connection that breaks before the answer is a failure", async () => {
+test("a call fails if the connection breaks before the response", async () => {
   const got = await nodeThat((stream) => stream.session?.destroy());
 
   expect(got.error?.code).toBe(status.UNAVAILABLE);

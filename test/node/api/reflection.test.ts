@@ -1,4 +1,4 @@
-// Server reflection as a client without .proto files uses it.
+// Tests server reflection as used by a client without .proto files.
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { FileDescriptorProtoSchema, FileDescriptorSetSchema } from "@bufbuild/protobuf/wkt";
 import { credentials, makeClientConstructor, type ServiceDefinition, status } from "@grpc/grpc-js";
@@ -18,7 +18,7 @@ import type { UnaryStub } from "../../../src/rpc/transport/unary-client.js";
 
 type Question = ServerReflectionRequest["messageRequest"];
 
-/** Asks all on one stream. */
+/** Sends all requests on one stream. */
 async function ask(
   { address }: TestNode,
   questions: readonly Question[],
@@ -49,7 +49,7 @@ describe("server reflection", () => {
   test.each([
     ["v1", ServerReflectionClient],
     ["v1alpha", AlphaClient],
-  ])("%s lists every service that there is", async (_, Client) => {
+  ])("%s lists every service", async (_, Client) => {
     const [answer] = await ask(await startNode(), [{ $case: "listServices", value: "*" }], Client);
 
     if (answer?.$case !== "listServicesResponse") throw new Error(JSON.stringify(answer));
@@ -57,7 +57,7 @@ describe("server reflection", () => {
     expect(names.sort()).toEqual(HEALTH_SERVICES.filter((name) => name !== "").sort());
   });
 
-  test("tells enough of a service to call it", async () => {
+  test("describes a service well enough to call it", async () => {
     const node = await startNode();
     node.leadership.become({ kind: "self" });
     const [answer] = await ask(node, [symbol("mesh.v1.TaskService")]);
@@ -85,7 +85,7 @@ describe("server reflection", () => {
     ["mesh.v1.SubmitTaskResult.outcome", "mesh/v1/task_service.proto"],
     ["grpc.health.v1.HealthCheckResponse.ServingStatus", "grpc/health/v1/health.proto"],
     ["grpc.health.v1.HealthCheckResponse.SERVING", "grpc/health/v1/health.proto"],
-  ])("finds %s in %s, and what that stands on", async (name, file) => {
+  ])("finds %s in %s, with the file's dependencies", async (name, file) => {
     const [answer] = await ask(await startNode(), [symbol(name)]);
 
     const found = filesOf(answer);
@@ -95,7 +95,7 @@ describe("server reflection", () => {
     expect(names).toEqual(expect.arrayContaining(found.flatMap(({ dependency }) => dependency)));
   });
 
-  test("answers what it does not know with an error, and goes on", async () => {
+  test("returns an error for an unknown name and keeps the stream open", async () => {
     const unknown = await ask(await startNode(), [
       symbol("mesh.v1.Nothing"),
       { $case: "fileByFilename", value: "mesh/v1/nothing.proto" },
@@ -124,7 +124,7 @@ describe("server reflection", () => {
     ]);
   });
 
-  test("refuses a question that is no name of anything", async () => {
+  test("rejects an oversized request", async () => {
     const long = "x".repeat(MAX_REFLECTION_REQUEST_BYTES);
 
     expect((await failureOf(ask(await startNode(), [symbol(long)]))).code).toBe(status.INTERNAL);

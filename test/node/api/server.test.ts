@@ -34,7 +34,7 @@ describe("createGrpcServer", () => {
     }
   });
 
-  test("says which port is taken", async () => {
+  test("reports which port is in use", async () => {
     const node = await startNode();
     const { port } = node.server;
     const again = createGrpcServer({ host: "127.0.0.1", port, services: [] });
@@ -44,12 +44,12 @@ describe("createGrpcServer", () => {
     expect((error as Error).message).toBe(`127.0.0.1:${port} is in use by another process`);
   });
 
-  test("says why an address that is not this machine's cannot be listened on", async () => {
+  test("fails with BindFailed for a non-local address", async () => {
     const starting = createGrpcServer({ host: "192.0.2.1", port: 0, services: [] });
     await expect(starting).rejects.toBeInstanceOf(BindFailed);
   });
 
-  test("lets a call under way end before it closes", async () => {
+  test("lets an in-flight call finish before it closes", async () => {
     const node = await startNode();
     node.leadership.become({ kind: "self" });
     let answer: (() => void) | undefined;
@@ -68,7 +68,7 @@ describe("createGrpcServer", () => {
     await closed;
   });
 
-  test("ends calls that outlast the grace time, and closes once", async () => {
+  test("terminates calls that outlast the grace period, and closes once", async () => {
     const node = await startNode();
     node.leadership.become({ kind: "self" });
     let underWay = false;
@@ -92,7 +92,7 @@ describe("health", () => {
     return client;
   };
 
-  test("is told per service by Check", async () => {
+  test("Check reports each service's status", async () => {
     const node = await startNode();
     const client = clientOf(node);
     const check = (service: string) => call(client.check.bind(client), { service });
@@ -103,7 +103,7 @@ describe("health", () => {
     expect((await failureOf(check("no.such.Service"))).code).toBe(5);
   });
 
-  test("is told by Watch at each change, once", async () => {
+  test("Watch reports each change once", async () => {
     const node = await startNode();
     const seen: ServingStatus[] = [];
     const watching = clientOf(node).watch({ service: "mesh.v1.TaskService" });
@@ -124,7 +124,7 @@ const hasGrpcurl = await run("grpcurl", ["--version"]).then(
   () => false,
 );
 
-describe.skipIf(!hasGrpcurl)("the reflection of a node (needs grpcurl)", () => {
+describe.skipIf(!hasGrpcurl)("a node's reflection service (needs grpcurl)", () => {
   const grpcurl = async (node: TestNode, before: string[], after: string[]): Promise<string> => {
     const { stdout } = await run("grpcurl", ["-plaintext", ...before, node.address, ...after]);
     return stdout;
@@ -161,7 +161,7 @@ describe.skipIf(!hasGrpcurl)("the reflection of a node (needs grpcurl)", () => {
     ["grpc.health.v1.Health", "rpc Check"],
     [".grpc.health.v1.HealthListResponse", "map<string, .grpc.health.v1.HealthCheckResponse>"],
     ["raft.v1.RaftService", "rpc Exchange ( stream .raft.v1.ExchangeRequest )"],
-  ])("describes %s as it stands in the .proto file", async (symbol, text) => {
+  ])("describes %s as declared in the .proto file", async (symbol, text) => {
     expect(await grpcurl(await startNode(), [], ["describe", symbol])).toContain(text);
   });
 

@@ -32,7 +32,7 @@ const asServiceError = (from: ReturnType<typeof statusFrom>): Error =>
   Object.assign(new Error(from.details), from);
 
 describe("statuses", () => {
-  test.each(CODES)("%s keeps all that it says on its way to a client", (code, grpc, http) => {
+  test.each(CODES)("%s reaches the client with all its details", (code, grpc, http) => {
     const error = new QueueError(code, "why", { field: "a.b", retryAfterMs: 1_500, logTimeMs: 7 });
     const answer = statusFrom(error, new RecordingLog(), "/m");
     expect(answer.code).toBe(grpc);
@@ -66,14 +66,14 @@ describe("statuses", () => {
     ]);
   });
 
-  test("fits any message into a header: bounded, and without half characters", () => {
+  test("truncates a long message for the header without splitting a character", () => {
     const text = `${"x".repeat(MAX_PROBLEM_MESSAGE_LENGTH - 1)}😀 and more`;
     const { details } = statusFrom(new QueueError("not_found", text), new RecordingLog(), "/m");
     expect(details).toHaveLength(MAX_PROBLEM_MESSAGE_LENGTH);
     expect(() => encodeURI(details)).not.toThrow();
   });
 
-  test("finds no problem in what no node answered", () => {
+  test("finds no Problem in an error that did not come from a node", () => {
     const unreachable = Object.assign(new Error("14"), {
       code: status.UNAVAILABLE,
       details: "",

@@ -1,11 +1,11 @@
-// What a stream takes from its source while its watcher does not read.
+// Tests stream backpressure when the watcher does not read.
 import { EventEmitter } from "node:events";
 import { Metadata, type ServerDuplexStream, type ServerWritableStream } from "@grpc/grpc-js";
 import { describe, expect, test, vi } from "vitest";
 import { answeringHandler, streamHandler } from "../../../src/node/api/server/stream-call.js";
 import { RecordingLog } from "./support.js";
 
-/** The server's end of a stream whose connection takes a message when it is told to. */
+/** The server side of a stream, whose writes complete only when the test calls `take`. */
 class HeldStream extends EventEmitter {
   readonly request = "from 1 on";
   readonly metadata = new Metadata();
@@ -17,7 +17,7 @@ class HeldStream extends EventEmitter {
   getDeadline = (): number => Infinity;
   getPath = (): string => "/a/stream";
   sendMetadata(): void {
-    // Nobody hears it.
+    // Not observed.
   }
   write(message: number, taken: () => void): boolean {
     this.written.push(message);
@@ -28,7 +28,7 @@ class HeldStream extends EventEmitter {
     this.ended = true;
   }
   pause(): void {
-    // No message comes by itself.
+    // Messages arrive only when the test emits them.
   }
   take(): void {
     this.#taken.shift()?.();
@@ -43,7 +43,7 @@ function serve(source: (signal: AbortSignal) => AsyncIterable<number>): HeldStre
 }
 
 describe("a stream", () => {
-  test("takes the next message when the connection has taken the one before", async () => {
+  test("pulls the next message only after the previous write completes", async () => {
     let made = 0;
     const stream = serve(async function* () {
       while (made < 3) yield await Promise.resolve((made += 1));
@@ -57,7 +57,7 @@ describe("a stream", () => {
     expect(stream.written).toEqual([1, 2, 3]);
   });
 
-  test("ends its source when the watcher leaves without having read", async () => {
+  test("closes its source when the watcher cancels without reading", async () => {
     let left = false;
     const stream = serve(async function* () {
       try {
@@ -72,7 +72,7 @@ describe("a stream", () => {
     expect(stream.written).toHaveLength(1);
   });
 
-  test("sends no answer to a caller that has left while it was made", async () => {
+  test("sends no response if the caller cancelled while it was being computed", async () => {
     const stream = new HeldStream();
     let answer: (message: number) => void = () => undefined;
     const made = new Promise<number>((resolve) => (answer = resolve));

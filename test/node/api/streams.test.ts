@@ -49,7 +49,7 @@ class RecordingSessions implements WorkerSessions {
     session.sendLease(sequence, { leaseMs: 600, term: 3, index: 9 });
   }
   lines(): void {
-    // Not of interest here.
+    // Not used by these tests.
   }
   progress(): void {
     return undefined;
@@ -104,7 +104,7 @@ const reportsOf = (...taskIds: string[]): AttachRequest => ({
   },
 });
 
-/** How a stream ended; set before anything is sent. */
+/** Resolves with the stream's error. Call it before sending anything. */
 function endOf(stream: { on(event: "error", listener: (error: ServiceError) => void): unknown }) {
   return new Promise<ServiceError>((resolve) => stream.on("error", resolve));
 }
@@ -116,7 +116,7 @@ function attach(client: WorkerServiceClient): { stream: WorkerStream; end: Promi
 }
 
 describe("Attach", () => {
-  test("turns a stream into a session, from its hello to its end", async () => {
+  test("maps a stream to a session, from hello to close", async () => {
     const { sessions, client } = await startLeader();
     const { stream } = attach(client);
     const leases: LeaseGrant[] = [];
@@ -144,7 +144,7 @@ describe("Attach", () => {
     );
   });
 
-  test("is refused by a node that does not lead", async () => {
+  test("is rejected by a node that is not the leader", async () => {
     const { leadership, sessions, client } = await startLeader();
     leadership.become({ kind: "other", id: "n2", address: "127.0.0.1:1" });
     const { stream, end } = attach(client);
@@ -155,7 +155,7 @@ describe("Attach", () => {
     expect(sessions.events).toEqual([]);
   });
 
-  test("ends when the node stops leading, and no listener is left behind", async () => {
+  test("ends when the node steps down, and leaks no listener", async () => {
     const { leadership, sessions, client } = await startLeader();
     const { stream, end } = attach(client);
     stream.write(helloOf());
@@ -166,7 +166,7 @@ describe("Attach", () => {
     expect(leadership.listenerCount).toBe(0);
   });
 
-  test("ends once when the session is closed, and sends no lease after", async () => {
+  test("ends once when the session is closed, and sends no further lease", async () => {
     const { sessions, client } = await startLeader();
     const { stream, end } = attach(client);
     stream.write(helloOf());
@@ -179,7 +179,7 @@ describe("Attach", () => {
     expect(sessions.events.slice(1)).toEqual([["detached", "n1"]]);
   });
 
-  test("ends its session when the worker vanishes", async () => {
+  test("detaches its session when the worker disconnects", async () => {
     const { sessions, client } = await startLeader();
     const { stream } = attach(client);
     stream.write(helloOf());
@@ -192,7 +192,7 @@ describe("Attach", () => {
     ["a keepalive before the hello", [keepaliveOf(1)], []],
     ["a hello without a node id", [helloOf({ nodeId: "" })], []],
     ["a hello of another node", [helloOf(), helloOf({ nodeId: "n2" })], ["attached", "detached"]],
-  ])("is refused on %s", async (_name, messages, events) => {
+  ])("is rejected on %s", async (_name, messages, events) => {
     const { sessions, client } = await startLeader();
     const { stream, end } = attach(client);
     for (const message of messages) stream.write(message);
@@ -202,7 +202,7 @@ describe("Attach", () => {
     expect(sessions.events.map((event) => (event as string[])[0])).toEqual(events);
   });
 
-  test("is refused where the receiver refuses, without a session to end", async () => {
+  test("creates no session if the receiver rejects it", async () => {
     const { sessions, client } = await startLeader();
     sessions.refusal = new QueueError("overloaded", "too many workers");
     const { stream, end } = attach(client);
@@ -214,7 +214,7 @@ describe("Attach", () => {
   test.each([
     ["that is set", 1_000, 1_001],
     ["of a node", undefined, MAX_ATTACH_MESSAGE_BYTES + 1],
-  ])("ends on a message over the bound %s", async (_which, maxMessageBytes, length) => {
+  ])("ends on a message over the size limit %s", async (_which, maxMessageBytes, length) => {
     const { sessions, client } = await startLeader(maxMessageBytes);
     const { stream, end } = attach(client);
     stream.write(helloOf());
@@ -255,7 +255,7 @@ describe("Exchange", () => {
     clock: undefined,
   });
 
-  test("hands each batch on, in order", async () => {
+  test("delivers each batch in order", async () => {
     const seen: unknown[] = [];
     const stream = await startRaft((messages, sender) =>
       seen.push([sender?.incarnation, ...messages.map(({ term }) => term)]),
@@ -275,7 +275,7 @@ describe("Exchange", () => {
     await ended;
   });
 
-  test("refuses a peer of another mesh, and what it sent behind", async () => {
+  test("rejects a peer from another mesh and ignores its later batches", async () => {
     const seen: unknown[] = [];
     const stream = await startRaft((messages) => seen.push(messages));
     const end = endOf(stream);
@@ -284,7 +284,7 @@ describe("Exchange", () => {
     expect(seen).toEqual([]);
   });
 
-  test("ends the stream where a batch cannot be taken", async () => {
+  test("ends the stream if a batch cannot be processed", async () => {
     const stream = await startRaft(() => {
       throw new Error("unknown peer");
     });

@@ -1,5 +1,5 @@
-// Nodes for tests of the gRPC edge: real servers on loopback, a queue and a leadership that the test
-// directs.
+// Test nodes for the gRPC layer. They run real servers on loopback, with a fake queue and leadership that the
+// test controls.
 import { WhyTaskResponse } from "../../../src/gen/mesh/v1/task_why.js";
 import { credentials, type ServiceError, type CallOptions, Metadata } from "@grpc/grpc-js";
 import { onTestFinished } from "vitest";
@@ -39,7 +39,7 @@ import { QueueError } from "../../../src/contract/errors.js";
 import { serveOperations } from "../../../src/node/api/operations.js";
 import { payloadText } from "../../../src/wire/payload.js";
 
-/** Undone after the test that runs, the last first. */
+/** Registers a cleanup for the current test. Cleanups run in reverse order. */
 export const afterTest = (cleanup: () => Promise<void> | void): void => onTestFinished(cleanup);
 
 export class RecordingLog implements EdgeLog {
@@ -48,10 +48,10 @@ export class RecordingLog implements EdgeLog {
     this.errors.push({ fields, message });
   }
   warn(): void {
-    /* not looked at */
+    /* Not recorded. */
   }
   debug(): void {
-    /* not looked at */
+    /* Not recorded. */
   }
 }
 
@@ -79,7 +79,7 @@ export function taskOf(overrides: Partial<Task> = {}): Task {
   return { ...Task.decode(new Uint8Array()), status: TaskStatus.PENDING, ...overrides };
 }
 
-/** Keeps tasks in memory; a test replaces what it wants to direct. */
+/** Keeps tasks in memory. Tests override the methods that they need to control. */
 export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads {
   readonly kept = new Map<string, Task>();
   readonly submitCalls: SubmitTasksRequest[] = [];
@@ -145,13 +145,13 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
   logs: TaskReads["logs"] = () => Promise.resolve({ lines: [], nextCursor: "" });
   appendLog: TaskReads["appendLog"] = () => Promise.resolve({ count: 0 });
   watch: TaskReads["watch"] = async function* () {
-    /* nothing happens */
+    /* Yields nothing. */
   };
   watchCluster: ClusterReads["watchCluster"] = async function* () {
-    /* nothing happens */
+    /* Yields nothing. */
   };
   watchNode: SelfReads["watch"] = async function* () {
-    /* nothing happens */
+    /* Yields nothing. */
   };
   statistics: ClusterReads["statistics"] = () => GetStatisticsResponse.decode(new Uint8Array());
   cluster: ClusterReads["cluster"] = () => Promise.reject(new Error("the fake has no cluster"));
@@ -244,12 +244,12 @@ export async function startNode(
   };
 }
 
-/** `node` follows `leader`, whose id is its address. */
+/** Makes `node` follow `leader`, using the leader's address as its id. */
 export function follow(node: TestNode, leader: TestNode): void {
   node.leadership.become({ kind: "other", id: leader.address, address: leader.address });
 }
 
-/** Calls a unary method and hands back its answer or throws its error. */
+/** Calls a unary method and returns its response, or throws its error. */
 export function call<Request, Response>(
   stub: UnaryStub<Request, Response>,
   request: Request,

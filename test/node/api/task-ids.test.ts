@@ -3,7 +3,7 @@ import { describe, expect, it } from "vitest";
 import { taskIds } from "../../../src/rpc/transport/task-ids.js";
 
 describe("taskIds", () => {
-  it("gives ULIDs of now, each greater than the one before", () => {
+  it("generates strictly increasing ULIDs with the current time", () => {
     const next = taskIds();
     const before = Date.now();
     const ids = Array.from({ length: 1_000 }, next);
@@ -12,7 +12,7 @@ describe("taskIds", () => {
     expect(decodeTime(ids[0] ?? "")).toBeGreaterThanOrEqual(before);
   });
 
-  it("uses every character, and never begins two rows alike", () => {
+  it("starts each generator at a random value that uses the whole alphabet", () => {
     const firsts = Array.from({ length: 200 }, () => taskIds()().slice(10));
     expect(new Set(firsts).size).toBe(200);
     expect(new Set(firsts.join("")).size).toBe(32);

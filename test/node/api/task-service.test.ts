@@ -33,7 +33,7 @@ const change = (id: string): WatchTasksResponse => ({
 const everything = WatchTasksRequest.decode(new Uint8Array());
 
 describe("TaskService on the leader", () => {
-  test("gives a submission an id and answers with the task", async () => {
+  test("assigns an id to a submission and returns the task", async () => {
     const leader = await startLeader();
     const { task, created } = await submit(leader, { data: '"Hello World"' });
     expect(created).toBe(true);
@@ -41,7 +41,7 @@ describe("TaskService on the leader", () => {
     expect(task?.data).toBe('"Hello World"');
   });
 
-  test("submits what arrives in one turn together, and answers each with its own", async () => {
+  test("batches submissions from one event loop turn, and returns each its own task", async () => {
     const leader = await startLeader();
     await submit(leader);
     const before = leader.queue.submitCalls.length;
@@ -56,7 +56,7 @@ describe("TaskService on the leader", () => {
     expect(calls.flatMap(({ items }) => items)).toHaveLength(200);
   });
 
-  test("refuses one of those that were submitted together alone", async () => {
+  test("rejects only the invalid submission in a batch", async () => {
     const leader = await startLeader();
     const [good, bad] = await Promise.allSettled([
       submit(leader),
@@ -67,7 +67,7 @@ describe("TaskService on the leader", () => {
     expect(problemOf(bad.reason)).toMatchObject({ code: "unknown_type", field: "type" });
   });
 
-  test("looks up a submission whose id the caller chose, for it may be its second", async () => {
+  test("treats a submission with a caller-chosen id as a possible resend", async () => {
     const leader = await startLeader();
     const id = "01ARZ3NDEKTSV4RRFFQ69G5FAV";
     expect(await submit(leader, { id })).toMatchObject({ created: true });
@@ -76,7 +76,7 @@ describe("TaskService on the leader", () => {
     expect(leader.queue.kept.size).toBe(1);
   });
 
-  test("answers a batch with one result per item, in order", async () => {
+  test("returns one result per batch item, in order", async () => {
     const leader = await startLeader();
     const { results } = await call(leader.tasks.submitTasks.bind(leader.tasks), {
       items: [submissionOf(), submissionOf({ type: "refused" }), submissionOf()],
@@ -89,7 +89,7 @@ describe("TaskService on the leader", () => {
     ]);
   });
 
-  test("refuses a batch of more than 10,000 items and keeps nothing", async () => {
+  test("rejects a batch of more than 10,000 items and stores nothing", async () => {
     const leader = await startLeader();
     const items = Array.from({ length: 10_001 }, () => submissionOf());
     const error = await failureOf(
@@ -100,7 +100,7 @@ describe("TaskService on the leader", () => {
     expect(leader.queue.kept.size).toBe(0);
   });
 
-  test("takes a batch of several megabytes", async () => {
+  test("accepts a batch of several megabytes", async () => {
     const leader = await startLeader();
     const data = JSON.stringify("x".repeat(1_000));
     const { results } = await call(leader.tasks.submitTasks.bind(leader.tasks), {
@@ -110,7 +110,7 @@ describe("TaskService on the leader", () => {
     expect(results).toHaveLength(8_000);
   });
 
-  test("answers an unknown id with NOT_FOUND and its problem", async () => {
+  test("returns NOT_FOUND with a Problem for an unknown id", async () => {
     const leader = await startLeader();
     const request = { id: "nope", waitMs: 0, linearizable: false, minIndex: 0 };
     const error = await failureOf(call(leader.tasks.getTask.bind(leader.tasks), request));
@@ -118,7 +118,7 @@ describe("TaskService on the leader", () => {
     expect(problemOf(error)).toMatchObject({ code: "not_found", httpStatus: 404 });
   });
 
-  test("masks an error that is none of the queue's", async () => {
+  test("masks an error that is not a QueueError", async () => {
     const leader = await startLeader();
     leader.queue.list = () => Promise.reject(new Error("the secret path /etc/x"));
     const request = ListTasksRequest.decode(new Uint8Array());
@@ -131,7 +131,7 @@ describe("TaskService on the leader", () => {
   test.each([
     ["hangs up", "cancel"],
     ["reaches its deadline", "deadline"],
-  ])("ends a read whose caller %s", async (_name, how) => {
+  ])("aborts a read whose caller %s", async (_name, how) => {
     const leader = await startLeader();
     let signal: AbortSignal | undefined;
     leader.queue.get = (_request, given) => {
@@ -173,7 +173,7 @@ describe("WatchTasks", () => {
     expect(seen).toEqual(["a", "b", "c"]);
   });
 
-  test("ends its source where the watcher leaves", async () => {
+  test("aborts its source when the watcher cancels", async () => {
     const node = await startNode();
     let ended = false;
     node.queue.watch = async function* (_request, signal) {
@@ -188,7 +188,7 @@ describe("WatchTasks", () => {
     await vi.waitFor(() => expect(ended).toBe(true));
   });
 
-  test("does not run ahead of a watcher that reads slowly", async () => {
+  test("applies backpressure for a slow watcher", async () => {
     const node = await startNode();
     let produced = 0;
     node.queue.watch = async function* () {
@@ -212,7 +212,7 @@ describe("WatchTasks", () => {
     watching.cancel();
   });
 
-  test("ends with the status of what its source throws", async () => {
+  test("ends with the status of the error that its source throws", async () => {
     const node = await startNode();
     const { QueueError } = await import("../../../src/contract/errors.js");
     node.queue.watch = async function* () {

@@ -1,4 +1,4 @@
-// The leader's sessions with the workers: only the newest of a node counts, and only a leader grants.
+// Tests the leader's worker sessions. Only a node's newest session counts, and only a leader grants leases.
 import { describe, expect, test } from "vitest";
 import type { WorkerSession } from "../../../src/node/api/workers/worker-attach-service.js";
 import { LeaderSessions } from "../../../src/node/leadership/leader-sessions.js";
@@ -41,7 +41,7 @@ function sessions(confirmLeadership: () => Promise<unknown> = () => Promise.reso
 }
 
 describe("a leader's sessions", () => {
-  test("grant a lease only while somebody leads", () => {
+  test("grant a lease only while this node leads", () => {
     const all = sessions();
     const { one, leases } = session("n1");
     all.attached(one);
@@ -73,7 +73,7 @@ describe("a leader's sessions", () => {
     await expect.poll(() => leases).toEqual([1]);
   });
 
-  test("count the newest of a node: an older one is closed, grants nothing and detaches nobody", () => {
+  test("close a node's older session, and ignore its keepalives and detach", () => {
     const all = sessions();
     const { leader, calls } = fakeLeader();
     all.serve(leader);
@@ -93,7 +93,7 @@ describe("a leader's sessions", () => {
     expect(calls).toEqual(["attach n1", "attach n1", "granted n1"]);
   });
 
-  test("take a report of an older session all the same: the fence tells whether it counts", () => {
+  test("accept a report from an older session, because the fence decides its validity", () => {
     const all = sessions();
     const { leader, calls } = fakeLeader();
     all.serve(leader);
@@ -107,8 +107,8 @@ describe("a leader's sessions", () => {
   });
 });
 
-describe("the sessions of a leader that stood still", () => {
-  /** A quorum whose answers come when the test says so. */
+describe("a leader's sessions after a stall", () => {
+  /** A fake quorum that responds when the test tells it to. */
   function quorum() {
     const asked: { readonly yes: () => void; readonly no: () => void }[] = [];
     const confirm = (): Promise<void> =>
@@ -116,7 +116,7 @@ describe("the sessions of a leader that stood still", () => {
     return { asked, confirm };
   }
 
-  test("grant nothing until a quorum has said that it leads, and then what was asked for last", async () => {
+  test("grant nothing until a quorum confirms leadership, and then grant the latest request", async () => {
     const { asked, confirm } = quorum();
     const all = sessions(confirm);
     all.serve(fakeLeader().leader);
@@ -133,7 +133,7 @@ describe("the sessions of a leader that stood still", () => {
     expect([leases, all.isDoubted, asked.length]).toEqual([[2], false, 1]);
   });
 
-  test("ask again with the next keepalive where no quorum answered", async () => {
+  test("retry the confirmation on the next keepalive if no quorum responded", async () => {
     const { asked, confirm } = quorum();
     const all = sessions(confirm);
     all.serve(fakeLeader().leader);
@@ -151,7 +151,7 @@ describe("the sessions of a leader that stood still", () => {
     expect(leases).toEqual([1]);
   });
 
-  test("do not take an answer for one that was asked for before they stood still again", async () => {
+  test("ignore a confirmation that was requested before another stall", async () => {
     const { asked, confirm } = quorum();
     const all = sessions(confirm);
     all.serve(fakeLeader().leader);
@@ -170,7 +170,7 @@ describe("the sessions of a leader that stood still", () => {
     expect(leases).toEqual([1]);
   });
 
-  test("are not doubted any more in a new term", () => {
+  test("need no confirmation in a new term", () => {
     const all = sessions(() => new Promise(() => undefined));
     all.serve(fakeLeader().leader);
     const { one, leases } = session("n1");

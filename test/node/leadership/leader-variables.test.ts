@@ -1,4 +1,4 @@
-// The limits, the version check and the failures of the calls for variables, without a mesh.
+// Tests the limits, version check and failure handling of variable calls, without a mesh.
 import { Metadata } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
 import type { WriteVariablesCommand } from "../../../src/gen/mesh/v1/command.js";

@@ -1,4 +1,4 @@
-// The audit of Redis against the log, where what it goes by has to be told from damage.
+// Tests that the audit of Redis against the log distinguishes legitimately missing tasks from data loss.
 import { Readable } from "node:stream";
 import { expect, test } from "vitest";
 import { type Command, CommandBatch } from "../../../src/gen/mesh/v1/command.js";
@@ -21,7 +21,7 @@ async function found({
   fields = { idempotencyKey: "key" } as Partial<TaskDefinition>,
   later = [] as Command[],
 }): Promise<readonly string[]> {
-  // Long before any clock of a machine: it is no matter what that shows.
+  // Far earlier than any real clock, to show that wall time is irrelevant.
   const atMs = 1_000;
   const tasks = [taskDefinition("copy", fields)];
   const batch = {
@@ -48,7 +48,7 @@ async function found({
   return ids;
 }
 
-test("a task is missed by log time, as its idempotency key is forgotten, whatever the clock shows", async () => {
+test("a missing task is reported until its idempotency key expires in log time", async () => {
   expect(await found({ passedMs: IDEMPOTENCY_WINDOW_MS - 1 })).toEqual(["copy"]);
   expect(await found({ passedMs: IDEMPOTENCY_WINDOW_MS })).toEqual([]);
 });

@@ -1,9 +1,10 @@
-// A new leader that lacks what Redis reflects ends; one that was deposed, or has compacted its log, does not.
+// Tests rollback detection. A new leader that lacks entries applied to Redis exits, unless it was deposed or
+// has compacted them.
 import { expect, test } from "vitest";
 import { type LogRolledBack, wary } from "../../../src/node/leadership/rolled-back-log.js";
 import type { RedisPosition } from "../../../src/queue/redis/apply/applied-value.js";
 
-/** The log has entries 5 to 9 of term 2, and was compacted before. */
+/** The log has entries 5 to 9 of term 2. Earlier entries were compacted. */
 function applierOn(redis: () => RedisPosition, leads = true) {
   const found: LogRolledBack[] = [];
   const log = {
@@ -23,7 +24,7 @@ function applierOn(redis: () => RedisPosition, leads = true) {
 test.each([
   ["an entry past the log's last", { index: 10, term: 2 }],
   ["another entry than the log has there", { index: 8, term: 1 }],
-])("where Redis reflects %s, the log went back", async (_, redis) => {
+])("a rollback is detected if Redis reflects %s", async (_, redis) => {
   const { applier, found } = applierOn(() => redis);
 
   await expect(applier.appliedIndex()).rejects.toThrow(
@@ -32,7 +33,7 @@ test.each([
   expect(found).toHaveLength(1);
 });
 
-test("a leader that was deposed cannot tell", async () => {
+test("a deposed leader reports no rollback", async () => {
   const { applier, found } = applierOn(() => ({ index: 10, term: 3 }), false);
 
   await expect(applier.appliedIndex()).rejects.toThrow("deposed");
@@ -44,11 +45,11 @@ test.each([
   ["is empty", { index: 0, term: 0 }],
   ["is half restored", { index: -1, term: 0 }],
   ["is behind what was compacted", { index: 3, term: 1 }],
-])("nothing is wrong where Redis %s", async (_, redis) => {
+])("no rollback is reported if Redis %s", async (_, redis) => {
   expect(await applierOn(() => redis).applier.appliedIndex()).toBe(redis.index);
 });
 
-test("what becomes of Redis once it was seen to be in step says nothing of the log", async () => {
+test("Redis is not checked again once it has matched the log", async () => {
   let redis = { index: 9, term: 2 };
   const { applier, found } = applierOn(() => redis);
   await applier.appliedIndex();

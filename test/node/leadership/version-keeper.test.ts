@@ -7,7 +7,9 @@ import { emptyMembership, nodeId } from "../../../src/raft/index.js";
 type Options = ConstructorParameters<typeof VersionKeeper>[0];
 type Leader = NonNullable<ReturnType<Options["leader"]>>;
 
-/** A leader of n1 and n2, of which n2 understands up to `speaks`; undefined: it is not heard of. */
+/**
+ * A leader of n1 and n2. `speaks` is the highest version that n2 supports, or undefined if n2 has not attached.
+ */
 function keeperWith(active: number, speaks: number | undefined) {
   const command = vi.fn(() => Promise.resolve(1));
   const hellos = new Map([
@@ -36,7 +38,7 @@ function keeperWith(active: number, speaks: number | undefined) {
 const activated = (command: { readonly mock: { readonly calls: unknown[][] } }): unknown[] =>
   command.mock.calls.map(([kind]) => kind);
 
-test("the version that all members understand is activated, once", () => {
+test("the highest version that all members support is activated once", () => {
   const { keeper, command } = keeperWith(SPOKEN_VERSION - 1, SPOKEN_VERSION + 1);
 
   keeper.check();
@@ -47,7 +49,7 @@ test("the version that all members understand is activated, once", () => {
   ]);
 });
 
-test("while a member is not heard of, it may be of any release", () => {
+test("no version is activated while a member's version is unknown", () => {
   const { keeper, command } = keeperWith(SPOKEN_VERSION, undefined);
 
   keeper.check();

@@ -1,4 +1,4 @@
-// A leader asks after nodes it does not hear of, and has those that live give back what they run.
+// Tests that a leader probes silent nodes and revokes the tasks of those that are still alive.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { NOT_REACHED } from "../../../src/node/api/peers/liveness-service.js";
 import type { ProbeRequest, ProbeResponse } from "../../../src/gen/mesh/v1/liveness_service.js";
@@ -19,7 +19,7 @@ const alive: Answer = ({ revocation }) => ({
   reports: [],
 });
 
-/** A leader n1 with workers n2, n3 and n4; what is asked of an address is answered as the test says. */
+/** A leader n1 with workers n2, n3 and n4. The test sets each address's response to probes. */
 function bench(options = {}) {
   const clock = { ms: 0 };
   const workers = new WorkerDirectory(LEASE_MS, 0, 0);
@@ -52,7 +52,7 @@ function bench(options = {}) {
     logger: { warn: () => undefined } as never,
     ...options,
   });
-  /** Time goes on; all nodes but the silent one are granted their leases. */
+  /** Advances time, granting leases to every node except `silent`. */
   const pass = async (ms: number, silent: string): Promise<void> => {
     for (let passed = 0; passed < ms; passed += 10) {
       clock.ms += 10;
@@ -66,7 +66,7 @@ function bench(options = {}) {
   return { workers, answers, asked, taken, state, probes, pass, reachability, takesWork };
 }
 
-describe("a leader that does not hear of a node", () => {
+describe("a leader with a silent node", () => {
   beforeEach(() => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   });
@@ -74,13 +74,13 @@ describe("a leader that does not hear of a node", () => {
     vi.useRealTimers();
   });
 
-  test("asks after nobody that it hears of, nor after itself", async () => {
+  test("does not probe itself or nodes that renew their leases", async () => {
     const { asked, pass } = bench();
     await pass(3 * LEASE_MS, "n1");
     expect(asked).toEqual([]);
   });
 
-  test("asks at the node first, and leaves one its tasks that answers", async () => {
+  test("probes the node directly first, and revokes nothing if it responds", async () => {
     const { answers, asked, taken, pass, reachability } = bench();
     answers.set("n2", alive);
 
@@ -92,7 +92,7 @@ describe("a leader that does not hear of a node", () => {
     expect(reachability("n2")).toBe("direct");
   });
 
-  test("has one that answers, and still asks for no lease, give back what it runs", async () => {
+  test("revokes the tasks of a node that responds but does not renew its lease", async () => {
     const { answers, taken, pass, workers } = bench();
     answers.set("n2", (request) => ({ ...alive(request), reports: [taskReport("a", 1)] }));
 
@@ -115,7 +115,7 @@ describe("a leader that does not hear of a node", () => {
     expect([taken.length, asked.length > 0]).toEqual([revocations, revocations > 0]);
   });
 
-  test("asks others where it does not answer, and takes back what they have it give up", async () => {
+  test("probes through peers if the node does not respond, and reclaims the tasks that they revoke", async () => {
     const { answers, asked, taken, pass, reachability, takesWork } = bench();
     answers.set("n3", alive);
 
@@ -134,7 +134,7 @@ describe("a leader that does not hear of a node", () => {
     expect([reachability("n2"), takesWork("n2")]).toEqual(["through-peers", false]);
   });
 
-  test("takes nothing from a node that nobody reaches: its lease decides", async () => {
+  test("leaves an unreachable node's tasks to lease expiry", async () => {
     const { taken, pass, reachability, takesWork } = bench();
 
     await pass(3 * LEASE_MS, "n2");
@@ -143,7 +143,7 @@ describe("a leader that does not hear of a node", () => {
     expect([reachability("n2"), takesWork("n2")]).toEqual(["none", false]);
   });
 
-  test("takes nothing where another process answers under the node's name", async () => {
+  test("reclaims nothing if another process responds under the node's id", async () => {
     const { answers, taken, pass } = bench();
     answers.set("n2", (request) => ({ ...alive(request), startedAtMs: 2 }));
 
@@ -152,7 +152,7 @@ describe("a leader that does not hear of a node", () => {
     expect(taken).toEqual([]);
   });
 
-  test("takes nothing where the node does not obey", async () => {
+  test("reclaims nothing if the node does not confirm the revocation", async () => {
     const { answers, taken, pass } = bench();
     answers.set("n2", (request) => ({ ...alive(request), revoked: false }));
 
@@ -161,7 +161,7 @@ describe("a leader that does not hear of a node", () => {
     expect(taken).toEqual([]);
   });
 
-  test("gives it work again once it has a lease", async () => {
+  test("assigns work to the node again once it has a lease", async () => {
     const { answers, pass, reachability, takesWork } = bench();
     answers.set("n3", alive);
     await pass(LEASE_MS, "n2");
@@ -172,12 +172,12 @@ describe("a leader that does not hear of a node", () => {
     expect([reachability("n2"), takesWork("n2")]).toEqual(["direct", true]);
   });
 
-  test("asks now and then how it is while it is lost, and not at all when it leads no more", async () => {
+  test("probes a lost node periodically, and stops after stepping down", async () => {
     const { asked, state, pass } = bench();
     await pass(2 * LEASE_MS, "n2");
     const before = asked.length;
     await pass(2_000, "n2");
-    // Each time the node and its two peers.
+    // Each round probes the node and its two peers.
     expect(asked.length - before).toBeLessThanOrEqual(9);
     expect(asked.length).toBeGreaterThan(before);
 

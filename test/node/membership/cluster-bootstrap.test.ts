@@ -1,5 +1,5 @@
-// A founder votes only once the registry knows that it may have: else it could lose its disk, ask how
-// the mesh was formed, be told that it founds it, and vote a second time with an empty log.
+// Tests that a bootstrapping node votes only after the registry has marked it as stateful. Otherwise it could
+// lose its disk, bootstrap the same mesh again and vote twice with an empty log.
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -51,7 +51,7 @@ const isMarked = (): Promise<boolean> =>
 
 const open = (): Promise<RaftStorage> => openRaftStorage({ dir: path.join(folder, "n1") });
 
-test("a node without a log says that every member is back with an empty folder, and joins the mesh that takes the place of theirs", async () => {
+test("a node without a log reports that all members lost their data, and joins the mesh that supersedes theirs", async () => {
   await bench.node("n2", { meshId: "lost", members: [SELF] }).then(({ writer }) => writer.stop());
   const storage = await open();
   const stopping = new AbortController();
@@ -69,7 +69,7 @@ test("a node without a log says that every member is back with an empty folder, 
   await storage.close();
 });
 
-/** What n1 belongs to, as it starts with `storage`; `formed` comes between the formation and it. */
+/** Starts n1 with `storage` and returns its mesh id. `formed` runs right after the registry forms the mesh. */
 async function belong(
   storage: RaftStorage,
   formed?: () => Promise<void>,
@@ -100,11 +100,11 @@ async function belong(
   return belongToMesh(options);
 }
 
-/** n1 founds a mesh, and Redis is gone once that is formed. */
+/** Bootstraps a mesh from n1, and kills Redis as soon as the mesh is formed. */
 const foundWithoutRedis = (storage: RaftStorage): Promise<string> =>
   belong(storage, () => redis.kill());
 
-/** The process ends while it waits; returns the mesh that it founded. */
+/** Stops the bootstrap while it waits for Redis, and returns the new mesh's id. */
 async function abandoned(storage: RaftStorage): Promise<string | undefined> {
   const stopped = new AbortController();
   const belongs = belong(storage, () => redis.kill(), stopped.signal);
@@ -116,14 +116,14 @@ async function abandoned(storage: RaftStorage): Promise<string | undefined> {
   return storage.identity?.meshId;
 }
 
-/** Which comes first: that it belongs to its mesh, or that it says that it waits. */
+/** Returns whether the node first joined its mesh or logged that it is waiting for Redis. */
 const belongsOrWaits = (belongs: Promise<unknown>): Promise<string> =>
   Promise.race([
     belongs.then(() => "belongs"),
     waitFor("it waits", () => said.some((line) => line.includes("waiting for Redis")) && "waits"),
   ]);
 
-test("a founder that Redis could not be told of takes no part before it is", async () => {
+test("a bootstrapping node waits until Redis has marked it as stateful", async () => {
   const storage = await open();
   const belongs = foundWithoutRedis(storage);
 
@@ -135,7 +135,7 @@ test("a founder that Redis could not be told of takes no part before it is", asy
   await storage.close();
 });
 
-test("nor does it after a restart, while it has not voted", async () => {
+test("a bootstrapping node that has not voted still waits after a restart", async () => {
   const before = await open();
   const meshId = await abandoned(before);
   const storage = await open();
@@ -149,7 +149,7 @@ test("nor does it after a restart, while it has not voted", async () => {
   await storage.close();
 });
 
-test("one that has voted starts without Redis", async () => {
+test("a node that has voted starts without Redis", async () => {
   const storage = await open();
   await belong(storage);
   const hardState = { term: term(1), vote: nodeId("n1"), commit: logIndex(0) };

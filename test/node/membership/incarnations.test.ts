@@ -1,4 +1,4 @@
-// What counts of a node that another log stands for by now.
+// Tests which Raft messages are accepted from a node that a newer incarnation has replaced.
 import { expect, test } from "vitest";
 import { Incarnations } from "../../../src/node/membership/incarnations.js";
 import { emptyMembership, logIndex, type Message, nodeId, term } from "../../../src/raft/index.js";
@@ -21,12 +21,12 @@ test.each([
   ["of the log that stands for the name", 7, 7],
   ["of one of which this node has yet to learn", 7, 9],
   ["of a founder", undefined, 0],
-])("all messages count %s", (_, known, incarnation) => {
+])("all messages are accepted if they are %s", (_, known, incarnation) => {
   const messages = [answer, candidate, leader];
   expect(following(known).counting({ nodeId: "n2", incarnation }, messages)).toBe(messages);
 });
 
-test("of a log of before neither answers nor candidacies count", () => {
+test("a replaced incarnation's responses and vote requests are ignored", () => {
   const sender = { nodeId: "n2", incarnation: 0 };
   expect(following(7).counting(sender, [answer, candidate, leader])).toEqual([leader]);
   expect(following(7).isReplaced(sender)).toBe(true);

@@ -1,4 +1,4 @@
-// Who is admitted where processes without a log ask to join.
+// Tests the admission of processes that ask to join without a log.
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { JoinRequests } from "../../../src/node/membership/join-requests.js";
 
@@ -13,7 +13,7 @@ beforeEach(() => {
 afterEach(() => vi.useRealTimers());
 
 describe("a process that asks to join", () => {
-  test("is admitted when that is committed", async () => {
+  test("is admitted once the membership change commits", async () => {
     const answer = leader.ask(n4, obstacle);
     expect(leader.all()).toMatchObject([n4]);
 
@@ -23,7 +23,7 @@ describe("a process that asks to join", () => {
     expect(leader.has("n4")).toBe(false);
   });
 
-  test("is told after a while what it waits for, and asks no more", async () => {
+  test("is told the obstacle after a timeout, and its request is dropped", async () => {
     const answer = leader.ask(n4, obstacle);
 
     await vi.advanceTimersByTimeAsync(2_001);
@@ -33,7 +33,7 @@ describe("a process that asks to join", () => {
     leader.admitted("n4");
   });
 
-  test("asks again where the first answer did not reach it: one request stands for both", async () => {
+  test("supersedes its earlier request when it asks again", async () => {
     const first = leader.ask(n4, obstacle);
     const second = leader.ask(n4, obstacle);
     leader.admitted("n4");
@@ -42,7 +42,7 @@ describe("a process that asks to join", () => {
     expect(await second).toBeUndefined();
   });
 
-  test("is refused while another one asks under the name, or has just been admitted", async () => {
+  test("is rejected while another process with the same id is joining or was just admitted", async () => {
     const first = leader.ask(n4, obstacle);
     const rival = { ...n4, process: "b" };
     expect(await leader.ask(rival, obstacle)).toBe("another process is joining as n4");
@@ -51,7 +51,7 @@ describe("a process that asks to join", () => {
     await first;
     expect(await leader.ask(rival, obstacle)).toBe("another process is joining as n4");
 
-    // The first has not come up since: its folder was wiped once more.
+    // The first process never came up, because its folder was wiped again.
     await vi.advanceTimersByTimeAsync(10_001);
     const again = leader.ask(rival, obstacle);
     leader.admitted("n4");

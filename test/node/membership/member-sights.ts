@@ -1,4 +1,4 @@
-// Members as the leader sees them, for tests: well unless something else is said.
+// Builds the leader's view of a member for tests. Members are healthy by default.
 import type { MemberSight, MembershipRules } from "../../../src/node/membership/membership-plan.js";
 
 export const RULES: MembershipRules = {

@@ -1,5 +1,4 @@
-// How the leader tells a follower that answers from one that does not, and one that keeps up from one
-// that falls behind.
+// Tests how the leader decides whether a follower is alive and caught up.
 import { describe, expect, test } from "vitest";
 import { MemberWatch } from "../../../src/node/membership/member-watch.js";
 import { type RaftStatus, logIndex, nodeId } from "../../../src/raft/index.js";
@@ -34,7 +33,7 @@ class Follower {
 }
 
 describe("a follower", () => {
-  test("counts as silent until it answers for the first time", () => {
+  test("counts as silent until its first response", () => {
     const follower = new Follower();
     follower.looks(3, { answers: false });
     expect(follower.state).toMatchObject({ alive: false, silentForMs: 300 });
@@ -43,7 +42,7 @@ describe("a follower", () => {
     expect(follower.state).toMatchObject({ alive: true, silentForMs: 0 });
   });
 
-  test("is silent only after a while, and reachable anew from its next answer on", () => {
+  test("counts as silent only after a timeout, and as alive again from its next response", () => {
     const follower = new Follower();
     follower.looks(20, { answers: true });
     follower.looks(8, { answers: false });
@@ -61,7 +60,8 @@ describe("a follower", () => {
     follower.looks(9, { answers: true, perLook: 100 });
     expect(follower.state.caughtUp).toBe(false);
 
-    // The first round ends, but it took long; what came meanwhile is the next, and a short one.
+    // The first round finishes, but too slowly. The second covers only the entries appended since, and is
+    // short.
     follower.last = 1_200;
     follower.looks(1, { answers: true, perLook: 100 });
     expect(follower.state.caughtUp).toBe(false);
@@ -69,7 +69,7 @@ describe("a follower", () => {
     expect(follower.state.caughtUp).toBe(true);
   });
 
-  test("has not caught up any more when the log runs away from it", () => {
+  test("is no longer caught up when the log grows faster than it replicates", () => {
     const follower = new Follower();
     follower.looks(20, { answers: true, perLook: 1_000 });
     expect(follower.state.caughtUp).toBe(true);
@@ -79,7 +79,7 @@ describe("a follower", () => {
     expect(follower.state.caughtUp).toBe(false);
   });
 
-  test("is unknown when it is no member", () => {
+  test("is neither alive nor caught up if it is not a member", () => {
     expect(new Follower().state).toEqual({
       alive: false,
       aliveForMs: 0,

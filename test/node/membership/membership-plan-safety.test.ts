@@ -1,5 +1,4 @@
-// Whatever the leader sees, no change of the membership is ever picked that could cost the mesh its
-// quorum, and the changes come to an end.
+// Property tests for membership planning. No planned change may risk the quorum, and planning must terminate.
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
@@ -12,7 +11,7 @@ import { changeMembership } from "../../../src/raft/core/membership-change.js";
 import { nodeId } from "../../../src/raft/index.js";
 import { learner, RULES } from "./member-sights.js";
 
-describe("whatever the leader sees", () => {
+describe("for any observed membership", () => {
   const flag = fc.boolean();
   const ms = fc.constantFrom(0, 500, 5_000, 31_000, 400_000);
   const someMember = fc.record({
@@ -53,7 +52,7 @@ describe("whatever the leader sees", () => {
       return { sight, rules: { ...RULES, voters } };
     });
 
-  test("a change of voters has a living majority before and after, and keeps the leader", () => {
+  test("a voter change has a live majority before and after, and keeps the leader", () => {
     fc.assert(
       fc.property(sights, ({ sight, rules }) => {
         const step = planMembership(sight, rules);
@@ -71,7 +70,7 @@ describe("whatever the leader sees", () => {
         expect(2 * alive(before).length).toBeGreaterThan(before.length);
         expect(2 * alive(after).length).toBeGreaterThan(after.length);
         expect(after).toContain("n1");
-        // At most one leaves and one comes: no more is risked than one node at a time.
+        // At most one voter is removed and one added per change.
         expect(before.filter((id) => !after.includes(id)).length).toBeLessThanOrEqual(1);
         const added = after.filter((id) => !before.includes(id));
         expect(added.length).toBeLessThanOrEqual(1);
@@ -90,7 +89,7 @@ describe("whatever the leader sees", () => {
     );
   });
 
-  test("Raft takes the change as it is", () => {
+  test("Raft accepts the planned change", () => {
     fc.assert(
       fc.property(sights, ({ sight, rules }) => {
         const step = planMembership(sight, rules);
@@ -111,7 +110,7 @@ describe("whatever the leader sees", () => {
     );
   });
 
-  test("steps come to an end: followed one after the other, nothing is left to do", () => {
+  test("applying the planned steps in sequence terminates", () => {
     fc.assert(
       fc.property(sights, ({ sight, rules }) => {
         let { members, strangers } = sight;

@@ -1,4 +1,4 @@
-// Which change of the membership is due: one picture after the other, and the step that follows.
+// Table-driven tests of the next membership change for each observed state.
 import { describe, expect, test } from "vitest";
 import {
   type MemberSight,
@@ -12,7 +12,7 @@ const DEAD = { alive: false, aliveForMs: 0, silentForMs: LONG_MS, registered: fa
 const DRAINING = { draining: true } as const;
 const LOST = { ...DEAD, silentForMs: 5_000, lostState: true } as const;
 
-/** "reason: +voter ~learner -removed", or "none". */
+/** Formats the plan as "reason: +voter ~learner -removed", or "none". */
 function planned(
   members: readonly MemberSight[],
   strangers: readonly Stranger[] = [],
@@ -27,7 +27,7 @@ function planned(
   return `${step.reason}: ${words.join(" ")}`;
 }
 
-describe("the next change of the membership", () => {
+describe("the next membership change", () => {
   const three = [voter("n1"), voter("n2"), voter("n3")];
   const stranger = { id: "n9", address: "n9:1", incarnation: 0 };
   const cases: readonly [

@@ -1,4 +1,4 @@
-// The real streams, witnesses and crash detector over a simulated network, under fake timers. The worker
+// Runs the real streams, witnesses and crash detector over a simulated network, under fake timers. The worker
 // is never attached to the leader, so only its presence streams protect it.
 import type { InquiryResult } from "../../../src/node/api/workers/presence-service.js";
 import type { HoldRequest } from "../../../src/gen/mesh/v1/presence_service.js";
@@ -41,7 +41,7 @@ export class SimulatedNode {
     return now() - (this.cutFromLeaderAtMs ?? now());
   }
 
-  /** Holds back everything between the worker and this node. */
+  /** Delays all traffic between the worker and this node until `heal`. */
   blackhole(): void {
     this.#held ??= [];
   }
@@ -52,7 +52,7 @@ export class SimulatedNode {
     for (const deliver of held) this.#send(deliver);
   }
 
-  /** Both ends see a reset: that is the assumption of the protocol. */
+  /** Resets the streams at both ends, as the protocol assumes. */
   reset(isOk = false): void {
     this.heal();
     for (const end of this.#streams) end(isOk);

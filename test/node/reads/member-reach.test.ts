@@ -1,4 +1,4 @@
-// Which signs make a member unreachable in the eyes of a node.
+// Tests which signals make a node consider a member unreachable.
 import { expect, test } from "vitest";
 import { isReachable, type MemberSigns } from "../../../src/node/reads/cluster-view.js";
 

@@ -1,4 +1,4 @@
-// Many watches on one node: they share what they are told, and leave the event loop to others.
+// Tests many watchers on one node. They share messages and must not starve the event loop.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
@@ -25,7 +25,7 @@ function record(index: number): EventRecord {
   return { index, position: 0, previousIndex: index - 1, changes, next };
 }
 
-/** A node whose stream has so many records: in memory from the `inMemoryFrom`th on. */
+/** A node whose event stream has `records` records, in memory from index `inMemoryFrom`. */
 function nodeWith(records: number, inMemoryFrom: number) {
   const all = Array.from({ length: records }, (_, at) => record(at + 1));
   const after = (from: EventPosition) => all.filter(({ next }) => isBefore(from, next));
@@ -51,7 +51,7 @@ function nodeWith(records: number, inMemoryFrom: number) {
   return { events, pageSizes, records: all };
 }
 
-/** What a watch is told until it has been told of `records`. */
+/** Collects a watcher's batches until it has received `records` of them. */
 async function told(
   events: TaskEvents,
   records: number,
@@ -68,17 +68,17 @@ async function told(
   return batches;
 }
 
-describe("watches of tasks", () => {
+describe("task watchers", () => {
   test("share the messages of the records that are in memory", async () => {
     const { events, records } = nodeWith(5, 1);
     const [one, other] = await Promise.all([told(events, 5), told(events, 5)]);
     expect(one.map(({ changes }) => changes)).toEqual(records.map(({ changes }) => changes));
-    // What is read first comes from Redis.
+    // The first read comes from Redis.
     const shared = one.filter((batch, at) => batch === other[at]);
     expect(shared.length).toBeGreaterThan(0);
   });
 
-  test("are told a bounded number of changes in each turn of the event loop, all together", async () => {
+  test("together receive a limited number of changes per event loop turn", async () => {
     const { events } = nodeWith(60, 1);
     let inThisTurn = 0;
     let most = 0;
@@ -96,7 +96,7 @@ describe("watches of tasks", () => {
     expect(most).toBeLessThanOrEqual(2_000 + CHANGES_PER_RECORD);
   });
 
-  test("read on in small pages where they are behind what is in memory", async () => {
+  test("read small pages from Redis while they are behind the in-memory records", async () => {
     const { events, pageSizes, records } = nodeWith(40, 1_000);
     const batches = await told(events, 40);
     expect(batches.flatMap(({ changes }) => changes)).toEqual(

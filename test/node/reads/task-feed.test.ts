@@ -1,4 +1,4 @@
-// Who waits for a task hears of its end from the log, and leaves nothing behind.
+// Tests that a call waiting for a task learns of its finish from the log and leaks nothing.
 import { describe, expect, test } from "vitest";
 import type { QueueChange } from "../../../src/contract/worker-protocol.js";
 import { TaskFeed } from "../../../src/node/reads/task-feed.js";
@@ -22,7 +22,7 @@ const tell = (feed: TaskFeed, ...changes: QueueChange[]): void =>
   feed.applied({ index: 7, term: 1, changes, changesSettings: false });
 
 describe("a call that waits for a task", () => {
-  test("learns the entry that ended it, and not of an attempt that is tried again", async () => {
+  test("resolves with the index that finished it, and ignores a retried attempt", async () => {
     const feed = new TaskFeed();
     const ended = feed.watch("a", 10_000, new AbortController().signal).ended;
 
@@ -33,7 +33,7 @@ describe("a call that waits for a task", () => {
     expect(await ended).toBe(7);
   });
 
-  test("looks again when dependencies are settled, unless the task waits for none", async () => {
+  test("wakes when dependencies are settled, unless the task has none", async () => {
     const feed = new TaskFeed();
     const dependent = feed.watch("a", 10_000, new AbortController().signal);
     const plain = feed.watch("b", 10_000, new AbortController().signal);
@@ -47,7 +47,7 @@ describe("a call that waits for a task", () => {
     expect(await plain.ended).toBe(7);
   });
 
-  test("looks again at every task when a snapshot took the place of entries", async () => {
+  test("wakes for every task when a snapshot is restored", async () => {
     const feed = new TaskFeed();
     const dependent = feed.watch("a", 10_000, new AbortController().signal);
     const plain = feed.watch("b", 10_000, new AbortController().signal);
@@ -58,11 +58,11 @@ describe("a call that waits for a task", () => {
     expect(await Promise.all([dependent.ended, plain.ended])).toEqual([40, 40]);
   });
 
-  test("gives up at its time", async () => {
+  test("times out", async () => {
     expect(await new TaskFeed().watch("a", 1, new AbortController().signal).ended).toBeUndefined();
   });
 
-  test("gives up at once where the caller is gone, before or after it began", async () => {
+  test("returns immediately if the caller aborts before or during the wait", async () => {
     const feed = new TaskFeed();
     const gone = new AbortController();
     gone.abort();

@@ -1,5 +1,5 @@
-// Reads of a node while Redis is away, behind, or fails over: its connections change over to the new
-// primary one by one.
+// Tests a node's reads while Redis is unavailable, lagging or failing over. In a failover, connections switch
+// to the new primary one at a time.
 import { beforeEach, describe, expect, test, vi } from "vitest";
 import { type Task, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import { CountTasksRequest, TaskAction } from "../../../src/gen/mesh/v1/task_selection.js";
@@ -42,23 +42,23 @@ const NO_READER = {
   family: { results: unused },
 };
 
-/** What a node is told by Redis beside what it reads, and by its own log. */
+/** The state that a node has from its log and from Redis, apart from the read itself. */
 interface Node {
   readonly committed: number;
   readonly connected?: boolean;
   readonly definitions?: DefinitionCache;
-  /** What it has heard of the applied index. */
+  /** The last applied index that Redis has published. */
   readonly applied?: number;
-  /** In place of that. */
+  /** Overrides `applied`. */
   readonly watch?: TaskReadsOptions["appliedWatch"];
   readonly reader?: TaskReadsOptions["reader"];
-  /** What runs by its log. */
+  /** The running tasks according to its log. */
   readonly table?: AssignmentTable;
   readonly feed?: TaskFeed;
   readonly raft?: TaskReadsOptions["raft"];
 }
 
-/** A Redis that is behind the log, and says how far it has come. */
+/** Fakes the applied-index notifications of a Redis that lags behind the log. */
 class AppliedSoFar {
   #onReached: (() => void) | undefined;
   readonly furthest: number;
@@ -111,7 +111,7 @@ function read(asked: Partial<GetTaskRequest>, node: Node): Promise<Task> {
 }
 
 test.each([{ minIndex: 3 }, { linearizable: true }])(
-  "one that must show an entry waits for the very server that it reads: %o",
+  "a read that must reflect an entry waits for the server that it reads from: %o",
   async (asked) => {
     await log.append(submit("a"));
 
@@ -123,7 +123,7 @@ test.each([{ minIndex: 3 }, { linearizable: true }])(
   },
 );
 
-test("a task that the server does not show yet is not said to be none", async () => {
+test("a task that has not reached Redis yet is not reported as missing", async () => {
   const told = read({}, { committed: 1 });
   await log.append(submit("a"));
 
@@ -144,7 +144,7 @@ const TO_CANCEL = { ...CountTasksRequest.decode(new Uint8Array()), action: TaskA
 test.each([
   ["page", async (reads: NodeTaskReads) => (await reads.list(EVERY_TASK)).tasks.length],
   ["count", async (reads: NodeTaskReads) => (await reads.count(TO_CANCEL)).count],
-])("a %s has what the log has by then, where Redis has it soon", async (_, tasksOf) => {
+])("a %s waits briefly for Redis to catch up with the log", async (_, tasksOf) => {
   const watch = new AppliedSoFar(0);
   const told = tasksOf(readsOf({ committed: 1, watch }));
   await watch.isAwaited();
@@ -154,13 +154,13 @@ test.each([
   expect(await told).toBe(1);
 });
 
-test("a count that would leave out what was acknowledged is refused", async () => {
+test("a count that would omit acknowledged tasks is rejected", async () => {
   const reads = readsOf({ committed: 2, applied: 1 });
 
   await expect(reads.count(TO_CANCEL)).rejects.toMatchObject({ code: "redis_unavailable" });
 });
 
-describe("one that waits for the end of a task which the log has, and Redis not yet", () => {
+describe("a wait for a task that has finished in the log but not in Redis", () => {
   const ended = new DefinitionCache(1_000);
   ended.add([definition("a")]);
   ended.markEnded("a");
@@ -170,7 +170,7 @@ describe("one that waits for the end of a task which the log has, and Redis not 
     await log.append(finish(completed("a", 2)));
   };
 
-  test("answers once Redis shows it", async () => {
+  test("returns once Redis has the result", async () => {
     await log.append(submit("a"));
     const redis = new AppliedSoFar(1);
 
@@ -182,7 +182,7 @@ describe("one that waits for the end of a task which the log has, and Redis not 
     expect((await told).status).toBe(TaskStatus.COMPLETED);
   });
 
-  test("answers once Redis is back", async () => {
+  test("returns once Redis is available again", async () => {
     await log.append(submit("a"));
     await settle();
     let tries = 0;
@@ -202,7 +202,7 @@ describe("one that waits for the end of a task which the log has, and Redis not 
   });
 });
 
-describe("one that waits for the end of a task which runs", () => {
+describe("a wait for a running task", () => {
   const END = 3;
   let reads: number;
   let reader: TaskReadsOptions["reader"];
@@ -224,7 +224,7 @@ describe("one that waits for the end of a task which runs", () => {
     table.apply(2, { atMs: AT_MS, commands: [{ kind: assign(["a"]) }] });
   });
 
-  test("reads Redis once, when the log ends the task", async () => {
+  test("reads Redis once, when the log finishes the task", async () => {
     const feed = new TaskFeed();
     const watch = new AppliedSoFar(2);
     const told = read({ waitMs: LONG_MS }, { committed: 2, watch, reader, table, feed });
@@ -239,7 +239,7 @@ describe("one that waits for the end of a task which runs", () => {
     expect(reads).toBe(1);
   });
 
-  test("reads what Redis has of it where the log of this node is behind", async () => {
+  test("reads the task from Redis if this node's log is behind", async () => {
     await log.append(finish(completed("a", 2)));
     const told = await read({ waitMs: LONG_MS }, { committed: 2, applied: END, reader, table });
 
@@ -247,7 +247,7 @@ describe("one that waits for the end of a task which runs", () => {
   });
 });
 
-test("a caller that is gone waits for Redis no longer", async () => {
+test("a cancelled call stops waiting for Redis", async () => {
   const caller = new AbortController();
   const gone = new Promise<false>((resolve) =>
     caller.signal.addEventListener("abort", () => resolve(false)),
@@ -265,12 +265,12 @@ test("a caller that is gone waits for Redis no longer", async () => {
   expect(waitFor).toHaveBeenCalled();
 });
 
-describe("where Redis is away, or behind", () => {
+describe("if Redis is unavailable or lagging", () => {
   const definitions = new DefinitionCache(1_000);
   definitions.add([definition("a")]);
 
   test.each([{}, { minIndex: 2 }, { linearizable: true }])(
-    "a task that has not ended is told from the log: %o",
+    "an unfinished task is read from the log: %o",
     async (asked) => {
       const told = await read(asked, { committed: 2, connected: false, definitions, applied: 0 });
 
@@ -278,13 +278,13 @@ describe("where Redis is away, or behind", () => {
     },
   );
 
-  test("the same where Redis is only behind", async () => {
+  test("an unfinished task is also read from the log if Redis only lags", async () => {
     const told = await read({ minIndex: 2 }, { committed: 2, definitions, applied: 1 });
 
     expect(told).toMatchObject({ id: "a", status: TaskStatus.PENDING });
   });
 
-  test("a page is refused until Redis, which was emptied, has what it had", async () => {
+  test("a list is rejected until a flushed Redis has been restored", async () => {
     const watch = { applied: 0, furthest: 2, waitFor: () => Promise.resolve(false) };
     const reads = readsOf({ committed: 3, watch });
     await log.append(submit("a"));
@@ -295,7 +295,7 @@ describe("where Redis is away, or behind", () => {
     expect((await reads.list(EVERY_TASK)).tasks).toHaveLength(2);
   });
 
-  test("an index that is not reached in time is said to be it, and how far Redis is", async () => {
+  test("a timeout reports the requested index and the index that Redis has reached", async () => {
     const told = read({ minIndex: 99 }, { committed: 2, definitions });
 
     await expect(told).rejects.toMatchObject({

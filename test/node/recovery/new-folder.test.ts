@@ -1,4 +1,4 @@
-// A data folder that a recovery makes is there whole or not at all, whenever the recovery is killed.
+// Tests that recovery creates a data folder atomically, whenever it is killed.
 import {
   existsSync,
   mkdirSync,
@@ -21,7 +21,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(nodes, { recursive: true }));
 
-test("until it is whole no node finds it, and what a killed recovery left is no hindrance", async () => {
+test("an incomplete folder is invisible to nodes and does not block the next recovery", async () => {
   const killed = await NewFolder.begin(folder);
   writeFileSync(path.join(killed.aside, "identity"), "half");
   expect(existsSync(folder)).toBe(false);
@@ -37,7 +37,7 @@ test("until it is whole no node finds it, and what a killed recovery left is no 
   expect(readdirSync(nodes)).toEqual(["n1"]);
 });
 
-test("of two that are made at once one comes to its place, and it is whole", async () => {
+test("only one of two concurrent recoveries places its folder, intact", async () => {
   const [first, second] = [await NewFolder.begin(folder), await NewFolder.begin(folder)];
   writeFileSync(path.join(first.aside, "identity"), "first");
   writeFileSync(path.join(second.aside, "identity"), "second");
@@ -48,7 +48,7 @@ test("of two that are made at once one comes to its place, and it is whole", asy
   expect(readFileSync(path.join(folder, "identity"), "utf8")).toBe("first");
 });
 
-test("it takes the place of nothing that is there", async () => {
+test("a recovery never replaces an existing folder", async () => {
   const made = await NewFolder.begin(folder);
   mkdirSync(folder);
   writeFileSync(path.join(folder, "identity"), "came meanwhile");

@@ -1,4 +1,5 @@
-// All disks but one are lost, or all of them: what can be had back is had back, and said to be what it is.
+// Tests disaster recovery after losing all disks, or all but one. Recovery must restore what it can and report
+// what was lost.
 import { existsSync } from "node:fs";
 import { mkdir, rm, writeFile } from "node:fs/promises";
 import path from "node:path";
@@ -28,7 +29,7 @@ afterEach(() => mesh.close(), 60_000);
 const folders = (): string => path.join(mesh.config.nodes.dataDir, "nodes");
 const folderOf = (id: string): string => path.join(folders(), id);
 
-/** Every node is killed, and the named ones lose their disks. */
+/** Kills every node and deletes the disks of those in `lost`. */
 async function disaster(...lost: readonly string[]): Promise<void> {
   await killAllNodes(mesh, ["n1", "n2", "n3"]);
   for (const id of lost) await rm(folderOf(id), { recursive: true });
@@ -43,7 +44,7 @@ async function statusesOf(ids: readonly string[]): Promise<string[]> {
 
 const LATER = { type: "note", delayMs: 3_600_000 };
 
-test("a survivor's disk becomes a mesh that has all that was acknowledged, and grows again", async () => {
+test("a mesh recovered from one survivor has every acknowledged task and can grow again", async () => {
   mesh = await startMesh();
   const later = (await mesh.submitMany(5, LATER)).map(({ id }) => id);
   await mesh.http.expectOk("POST", "/queues/mail/pause");
@@ -55,7 +56,7 @@ test("a survivor's disk becomes a mesh that has all that was acknowledged, and g
     "n3 does not respond",
   ]);
   await recoverFolder(mesh, folderOf("n2"));
-  // A repeat, as after an interruption, must keep the entries of the first. Its indexes need 39 bits.
+  // A repeated recovery, as after an interruption, must keep the first one's entries. Its indexes need 39 bits.
   await recoverFromSurvivor(plan, "test", { nowMs: Date.now(), aboveFence: 4e11 });
 
   await mesh.restart("n2");
@@ -71,7 +72,7 @@ test("a survivor's disk becomes a mesh that has all that was acknowledged, and g
   expect(await mesh.http.expectOk("GET", "/queues/mail")).toMatchObject({ paused: true });
 });
 
-test("a survivor is left alone while another voter lives", async () => {
+test("a survivor is not recovered while another voter is running", async () => {
   mesh = await startMesh();
   mesh.kill("n2");
   await mesh.ended();
@@ -81,7 +82,7 @@ test("a survivor is left alone while another voter lives", async () => {
   expect(obstacleOf(plan)).toContain("is running as n1");
 });
 
-test("what a survivor lacks is told by Redis, and Redis then shows what the survivor has", async () => {
+test("the plan lists the tasks that the survivor lacks, and Redis is reset to the survivor's state", async () => {
   mesh = await startMesh();
   await mesh.leaderAmong(["n1", "n2", "n3"]);
   const behind = await mesh.follower();
@@ -108,7 +109,7 @@ test("what a survivor lacks is told by Redis, and Redis then shows what the surv
   await waitFor("Redis has what the survivor has", async () => {
     return (await statusesOf([kept?.id ?? ""]))[0] === "scheduled";
   });
-  // By the gateway that had acknowledged them, which has lived on.
+  // Read through the gateway that acknowledged them, which has not restarted.
   for (const id of lost) {
     await waitFor(`${id} is gone`, async () => {
       return (await mesh.http.call("GET", `/tasks/${id}`)).status === 404;
@@ -117,7 +118,7 @@ test("what a survivor lacks is told by Redis, and Redis then shows what the surv
   expect(await mesh.contradictions()).toEqual([]);
 });
 
-test("a backup that was made under load is restored whole, whatever became of Redis", async () => {
+test("a backup taken under load is restored completely, even without Redis data", async () => {
   mesh = await startMesh({ raft: COMPACTING });
   const load = mesh.load();
   const later = (await mesh.submitMany(5, LATER)).map(({ id }) => id);
@@ -145,7 +146,7 @@ test("a backup that was made under load is restored whole, whatever became of Re
   expect(await mesh.contradictions()).toEqual([]);
 });
 
-test("where no disk is left, Redis gives back the tasks, what ran runs again, and what was set is set", async () => {
+test("recovery from Redis alone restores tasks and settings, and reruns running tasks", async () => {
   mesh = await startMesh();
   const later = (await mesh.submitMany(5, LATER)).map(({ id }) => id);
   const running = (await mesh.submitMany(3, { type: "hold", data: { ms: 300 } })).map(
@@ -210,7 +211,7 @@ test("restoring a backup ends a live worker's attempts, and never repeats a fenc
   const [lost] = await mesh.submitMany(1, LATER);
   await waitFor("it sees a task that is not in the backup", () => events.told.length > 0);
 
-  // The second restore finds the mesh of the first in Redis, and the third finds nothing.
+  // The second restore finds the first one's mesh in Redis, and the third finds nothing.
   for (const losesRedis of [false, false, true]) {
     const old = assigned.at(-1) as TaskToRun;
     await disaster("n1");

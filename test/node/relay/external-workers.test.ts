@@ -1,4 +1,4 @@
-// What a node tells an external worker, with log, leader and stream in the test's hands.
+// Tests what a node relays to an external worker, with the log, leader and stream controlled by the test.
 import { describe, expect, test } from "vitest";
 import type { FromWorker, ToWorker } from "../../../src/contract/worker-protocol.js";
 import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
@@ -19,9 +19,9 @@ type Kind = ReturnType<typeof submit>;
 class Stream {
   readonly sent: ToWorker[] = [];
   closedBy: QueueError | undefined;
-  /** What the worker says. */
+  /** Delivers a message from the worker. */
   say: (message: FromWorker) => void = () => undefined;
-  /** All that was sent to it is written. */
+  /** Signals that all sent messages have been written. */
   written: () => void = () => undefined;
   isSending = false;
   isPaused = false;
@@ -32,7 +32,7 @@ class Stream {
   send = (message: ToWorker): void => void this.sent.push(message);
   close = (reason: QueueError): void => void (this.closedBy = reason);
 
-  /** In short: "a@2" for an assignment, "-a@2" for its end. */
+  /** Summarizes the sent messages: "a@2" for an assignment, "-a@2" for its end. */
   get told(): string[] {
     return this.sent.flatMap((message) => {
       if (message.$case === "assignments") {
@@ -44,7 +44,7 @@ class Stream {
   }
 }
 
-/** Whoever leads, as long as there is one. */
+/** A fake link to the current leader. */
 class Leader {
   readonly told: unknown[] = [];
   agent: LinkedAgent | undefined;
@@ -112,7 +112,7 @@ function node() {
 }
 
 describe("a node that relays for an external worker", () => {
-  test("passes on what the log says of it, and nothing of others", () => {
+  test("relays only that worker's assignments and endings", () => {
     const { apply, connect } = node();
     const stream = connect();
 
@@ -124,7 +124,7 @@ describe("a node that relays for an external worker", () => {
     expect(stream.told).toEqual(["welcome", "a@2", "c@2", "-a@2", "-c@2"]);
   });
 
-  test("tells one that comes from another node exactly what it has missed", () => {
+  test("sends a worker that moved from another node exactly what it missed", () => {
     const { apply, connect } = node();
     apply(submit("ended", "kept", "new"));
     const fence = apply(assign("ended", ID), assign("kept", ID));
@@ -136,12 +136,12 @@ describe("a node that relays for an external worker", () => {
     expect(stream.told).toEqual(["welcome", "-ended@2", "new@3"]);
   });
 
-  test("serves one that knows more of the log only once it has caught up", () => {
+  test("catches up before serving a worker that has seen a later index", () => {
     const { apply, connect } = node();
     apply(submit("a"));
     const fence = apply(assign("a", ID));
 
-    // Another node has told the worker of entry 3, which ended the attempt.
+    // Another node has already sent the worker entry 3, which ended the attempt.
     const stream = connect({ attachment: 2, seenIndex: 3 });
     expect(stream.told).toEqual([]);
     apply(completed("a", fence));
@@ -149,7 +149,7 @@ describe("a node that relays for an external worker", () => {
     expect(stream.told).toEqual(["welcome"]);
   });
 
-  test("tells one at once what several entries have changed while something was being sent", () => {
+  test("coalesces the changes that were applied during a write", () => {
     const { apply, connect } = node();
     const stream = connect();
     apply(submit("a", "b", "c"));
@@ -173,7 +173,7 @@ describe("a node that relays for an external worker", () => {
     expect(stream.sent[2]?.value).toMatchObject({ index: last });
   });
 
-  test("tells the end of an attempt before the next attempt at the same task", () => {
+  test("sends an attempt's ending before the task's next assignment", () => {
     const { apply, connect } = node();
     const stream = connect();
     apply(submit("a"));
@@ -188,7 +188,7 @@ describe("a node that relays for an external worker", () => {
     expect(stream.told).toEqual(["welcome", "a@2", "-a@2", "a@4"]);
   });
 
-  test("sends no tasks to one that does not read, and all of them when it does again", () => {
+  test("holds tasks while the worker is not reading, and sends them all when it resumes", () => {
     const { apply, connect } = node();
     const stream = connect();
     apply(submit("a"));
@@ -202,7 +202,7 @@ describe("a node that relays for an external worker", () => {
     expect(stream.told).toEqual(["welcome", "a@2", "b@3"]);
   });
 
-  test("keeps the newest lease for one that does not read, and sends it before any task", () => {
+  test("keeps only the newest lease while the worker is not reading, and sends it before any task", () => {
     const { apply, connect, leader } = node();
     const stream = connect();
     stream.isSending = true;
@@ -220,7 +220,7 @@ describe("a node that relays for an external worker", () => {
     expect(stream.sent[1]?.value).toMatchObject({ sequence: 2 });
   });
 
-  test("welcomes it anew by each leader, as an earlier one may not have heard what it said", () => {
+  test("welcomes the worker again for each new leader, because earlier messages may be lost", () => {
     const { apply, connect, leader } = node();
     const stream = connect();
     apply(submit("a"));
@@ -238,7 +238,7 @@ describe("a node that relays for an external worker", () => {
     expect(leader.told).toMatchObject([[{ taskId: "a", fence }]]);
   });
 
-  test("reads no more of it while the leader takes no more", () => {
+  test("pauses the worker's stream while the link to the leader is full", () => {
     const { connect, leader } = node();
     const stream = connect();
     leader.isFull = true;
@@ -250,7 +250,7 @@ describe("a node that relays for an external worker", () => {
     expect(stream.isPaused).toBe(false);
   });
 
-  test("takes what another mesh has told it for nothing", () => {
+  test("discards the worker's state from another mesh", () => {
     const { apply, connect } = node();
     apply(submit("a"));
     const held = [{ taskId: "of the other", fence: 80_000 }];
@@ -260,7 +260,7 @@ describe("a node that relays for an external worker", () => {
     expect(stream.told).toEqual(["welcome", "-of the other@80000"]);
   });
 
-  test("passes on no word of it about attempts that are not its own", () => {
+  test("drops the worker's messages about attempts that it does not own", () => {
     const { apply, connect, leader } = node();
     const stream = connect();
     apply(submit("its own", "another's"));
@@ -298,7 +298,7 @@ describe("a node that relays for an external worker", () => {
     expect(told.match(/progress was ignored/g)).toHaveLength(2);
   });
 
-  test("tells one whose caller reaches other queues nothing of a task, and takes no word on it", () => {
+  test("neither sends nor accepts anything about tasks outside the token's queues", () => {
     const { apply, connect, leader } = node();
     const stream = connect({}, ["mail"]);
     apply(submit("a"));
@@ -311,7 +311,7 @@ describe("a node that relays for an external worker", () => {
     expect(connect({ attachment: 2 }).told).toEqual(["welcome", `a@${fence}`]);
   });
 
-  test("gives the place of a worker to none that serves fewer queues", () => {
+  test("rejects a reattachment that serves fewer queues", () => {
     const { connect } = node();
     const first = connect({ queues: ["mail", "reports"] });
 
@@ -321,7 +321,7 @@ describe("a node that relays for an external worker", () => {
     expect(first.closedBy?.message).toMatch(/replaced by a newer one/);
   });
 
-  test("serves the latest stream of a session alone", () => {
+  test("serves only a session's latest stream", () => {
     const { connect } = node();
     const second = connect({ attachment: 2 });
 

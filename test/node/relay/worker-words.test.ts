@@ -1,4 +1,4 @@
-// An external worker may say anything: what others read of it is what a node's own worker could have said.
+// Tests that input from an external worker is sanitized to the same limits as a node's own worker.
 import { expect, test } from "vitest";
 import { LineGate, boundedReport } from "../../../src/node/relay/worker-words.js";
 import { taskReport } from "../../support/queue-fixtures.js";
@@ -10,7 +10,7 @@ function outcomeOf(result: string) {
   return boundedReport(taskReport("a", 7, { $case: "result", value: result })).outcome;
 }
 
-test("a result that is JSON goes on as it is", () => {
+test("a valid JSON result is passed on unchanged", () => {
   expect(outcomeOf('{"sent": true}')).toEqual({ $case: "result", value: '{"sent": true}' });
 });
 
@@ -19,7 +19,7 @@ test.each([
   ["empty", "", /result /],
   ["too large", `"${"x".repeat(1_048_576)}"`, /has 1048578 bytes of JSON/],
   ["nested without end", "[".repeat(101) + "]".repeat(101), /nested more than 100 levels/],
-])("a result that is %s fails the task, which no other attempt would mend", (_, text, message) => {
+])("a result that is %s fails the task without a retry", (_, text, message) => {
   expect(outcomeOf(text)).toMatchObject({
     $case: "failure",
     value: { retryable: false, error: { message: expect.stringMatching(message) as string } },
@@ -32,7 +32,7 @@ test("a report without an outcome fails the attempt", () => {
   expect(boundedReport(report).outcome).toMatchObject({ value: { retryable: true } });
 });
 
-test("texts and times of a failure are cut to their bounds", () => {
+test("a failure's text and retry delay are clamped to their limits", () => {
   const text = "x".repeat(100_000);
   const error = { name: text, message: text, stack: text };
   const value = { error, retryable: true, timedOut: false, retryAfterMs: 1e15 };
@@ -61,7 +61,7 @@ test("the causes of a failure are limited in number, length and depth", () => {
   expect(outcome.value.error?.details?.causes.at(-1)?.depth).toBe(16);
 });
 
-test("lines are told with the attempt of the log, a time that can be, and fields that are JSON", () => {
+test("log lines get the log's attempt number, a plausible time and valid JSON fields", () => {
   const odd = { atMs: -1e300, attempt: 99, level: "\u001b[31m", message: "hi", fields: "{oops" };
 
   const { lines } = new LineGate().pass({ taskId: "a", fence: 7, lines: [odd] }, 2);
@@ -70,7 +70,7 @@ test("lines are told with the attempt of the log, a time that can be, and fields
   expect(lines[0]?.atMs).toBeGreaterThanOrEqual(NOW_MS);
 });
 
-test("a task writes no more lines than one in a node", () => {
+test("a task has the same log line limit as in a node", () => {
   const flood = Array.from({ length: 100_000 }, () => line);
 
   const { lines } = new LineGate().pass({ taskId: "a", fence: 7, lines: flood }, 1);

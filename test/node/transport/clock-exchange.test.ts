@@ -1,4 +1,4 @@
-// Two nodes that tell each other what their clocks show, along with what they send anyhow.
+// Tests the clock readings that two nodes piggyback on their messages.
 import { beforeEach, expect, test } from "vitest";
 import type { ClockReading } from "../../../src/gen/raft/v1/raft.js";
 import { ClockExchange } from "../../../src/node/transport/clock-exchange.js";
@@ -35,7 +35,7 @@ function sent(from: ClockExchange, to: string): ClockReading {
   return reading;
 }
 
-test("a clock is known by the first answer, whatever time the answer took to begin", () => {
+test("the first response yields a sample, whose round trip excludes the peer's hold time", () => {
   const asked = sent(n1, "n2");
   pass(30);
   n2.received("n1", asked);
@@ -47,7 +47,7 @@ test("a clock is known by the first answer, whatever time the answer took to beg
   expect(samples).toEqual([{ wallMs: 5_000_530, roundTripMs: 50 }]);
 });
 
-test("a peer is asked once a second, and answered at once", () => {
+test("a peer is queried once a second, and its queries are echoed immediately", () => {
   sent(n1, "n2");
   pass(999);
   expect(n1.toSend("n2")).toBeUndefined();
@@ -58,7 +58,7 @@ test("a peer is asked once a second, and answered at once", () => {
   expect(n1.toSend("n2")).toMatchObject({ echo: 0 });
 });
 
-test("a stamp counts once, and one that was never sent not at all", () => {
+test("an echoed stamp counts once, and an unknown stamp is ignored", () => {
   const { stamp } = sent(n1, "n2");
   const answer = { wallMs: 1, stamp: 0, echo: stamp, echoHeldMs: 0 };
   n1.received("n2", answer);
@@ -69,7 +69,7 @@ test("a stamp counts once, and one that was never sent not at all", () => {
   expect(samples).toHaveLength(1);
 });
 
-test("nothing is kept of a node that is no member", () => {
+test("no state is kept for a non-member", () => {
   n1.received("stranger", { wallMs: 1, stamp: 5, echo: 0, echoHeldMs: 0 });
 
   expect(n1.toSend("stranger")).toMatchObject({ echo: 0 });

@@ -28,7 +28,7 @@ function setUp() {
   return { notices, append, sent };
 }
 
-test("only the assignee hears of a submission's commit immediately", () => {
+test("only the assignee is notified of a submission's commit immediately", () => {
   const { notices, append, sent } = setUp();
   notices.mayDefer(2, ["b"]);
   expect(append(2)).toEqual(["b:2"]);

@@ -1,4 +1,4 @@
-// Links of Raft over real connections: what they notice by themselves, and what they take for a death.
+// Tests Raft links over real connections, including failure detection and when a peer is declared gone.
 import dns from "node:dns";
 import { createServer, type Server as TcpServer } from "node:net";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -62,7 +62,7 @@ function startPeer(port: number, host = "127.0.0.1"): Promise<GrpcServer> {
   });
 }
 
-test("a peer whose process has ended is noticed though nothing is sent to it", async () => {
+test("a peer's exit is detected on an idle link", async () => {
   await peer.close(0);
 
   await waitFor("it is said to be gone", () => gone > 0);
@@ -70,7 +70,7 @@ test("a peer whose process has ended is noticed though nothing is sent to it", a
   expect(links.isConnected(PEER)).toBe(false);
 });
 
-test("a peer that is back is connected to though nothing is sent to it", async () => {
+test("an idle link reconnects to a restarted peer", async () => {
   const { port } = peer;
   await peer.close(0);
   await waitFor("it is said to be gone", () => gone > 1);
@@ -82,7 +82,7 @@ test("a peer that is back is connected to though nothing is sent to it", async (
   await waitFor("messages pass", () => heard.length === 2);
 });
 
-test("a peer that is back at another address behind the same name is connected to", async () => {
+test("a link reconnects when the peer's name resolves to a new address", async () => {
   const { port } = peer;
   let behindName = "127.0.0.1";
   const lookup = vi
@@ -114,7 +114,7 @@ test("a peer that is back at another address behind the same name is connected t
   }
 });
 
-test("a connection that breaks while the peer's machine still accepts others is no death", async () => {
+test("a peer is not declared gone while its port still accepts connections", async () => {
   const { port } = peer;
   await peer.close(0);
   const ends = await acceptAndEnd(port);
@@ -128,13 +128,13 @@ test("a connection that breaks while the peer's machine still accepts others is 
   }
 });
 
-test("a peer that has reached this node is tried at once, however often it was tried in vain", async () => {
+test("hearing from a peer triggers an immediate reconnect, despite the backoff", async () => {
   const { port } = peer;
   await peer.close(0);
   const ends = await acceptAndEnd(port);
   try {
     await waitFor("it was tried again and again", () => ends.count >= 4);
-    // By itself the link waits up to a second each time.
+    // Otherwise the link backs off for up to a second each time.
     for (let times = 0; times < 40; times += 1) {
       const before = ends.count;
       await waitFor("it is tried", () => {
@@ -147,7 +147,7 @@ test("a peer that has reached this node is tried at once, however often it was t
   }
 }, 20_000);
 
-test("a link that is cut is silent: the peer is not said to be gone, and messages pass after", async () => {
+test("a partition does not declare the peer gone, and messages arrive once it heals", async () => {
   for (const [from, to] of [[SELF, PEER] as const, [PEER, SELF] as const]) {
     table.set({ ...noImpairment(from, to), cut: true });
   }
@@ -158,7 +158,7 @@ test("a link that is cut is silent: the peer is not said to be gone, and message
   expect({ gone, unreachable }).toEqual({ gone: 0, unreachable: 0 });
 });
 
-/** Something that takes connections, and ends each at once. */
+/** Starts a server that accepts connections and closes each immediately. */
 async function acceptAndEnd(port: number): Promise<{ server: TcpServer; count: number }> {
   const server = createServer((socket) => {
     ends.count += 1;

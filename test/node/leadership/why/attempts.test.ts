@@ -1,4 +1,5 @@
-// Why an attempt ran where it did and ended there, told from the history, the log and the leader.
+// Tests the explanations of an attempt's placement and outcome, built from the task history, the log and the
+// leader.
 import { describe, expect, test } from "vitest";
 import { AttemptOutcome, Task, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import { attemptsWhy, type AttemptSources } from "../../../../src/node/leadership/why/attempts.js";
@@ -27,7 +28,7 @@ function ended(outcome: AttemptOutcome, error = "", sources: Partial<AttemptSour
   return attemptsWhy(task, { ...NOTHING, ...sources })[0]?.ended;
 }
 
-describe("an attempt that ended", () => {
+describe("a finished attempt", () => {
   test.each([
     ["completed", AttemptOutcome.COMPLETED, ""],
     ["failed", AttemptOutcome.FAILED, "it broke"],
@@ -42,7 +43,7 @@ describe("an attempt that ended", () => {
     ["lease_run_out", AttemptOutcome.LAPSED, ""],
     ["lease_run_out", AttemptOutcome.HANDED_BACK, LEASE_LOST],
     ["handed_back", AttemptOutcome.HANDED_BACK, "the node is stopping"],
-  ])("is told as %s, with entry and term", (code, outcome, error) => {
+  ])("is reported as %s, with its index and term", (code, outcome, error) => {
     expect(ended(outcome, error)).toMatchObject({ code, index: 8, term: 3, atMs: NOW_MS + 10 });
   });
 
@@ -60,7 +61,7 @@ describe("an attempt that ended", () => {
     expect(ended(AttemptOutcome.FAILED, wire)?.message).toContain(wire);
   });
 
-  test("was handed back for a drain only where that was decided while it ran", () => {
+  test("is attributed to a drain only if the drain was decided while it ran", () => {
     const codeFor = (atMs: number) =>
       ended(AttemptOutcome.HANDED_BACK, "", {
         drainOf: () => ({ nodeId: "n1", startedAtMs: 0, atMs }),
@@ -87,7 +88,7 @@ describe("the choice of a node", () => {
       placementOf: () => ({ index: 9, atMs: NOW_MS, policy: "weighted", assigned: 1, considered }),
     })[0];
 
-  test("was one among those that could take it", () => {
+  test("lists the eligible nodes and the policy", () => {
     const able = [node("n1", 3, ["gpu"]), node("n2", 1, ["gpu"])];
 
     expect(placedAmong(...able, node("n3", 4, []))).toMatchObject({
@@ -105,14 +106,14 @@ describe("the choice of a node", () => {
     });
   });
 
-  test("was none where only one could", () => {
+  test("is only_candidate if just one node was eligible", () => {
     expect(placedAmong(node("n1", 1, ["gpu"]), node("n2", 4, []))?.placed).toMatchObject({
       code: "only_candidate",
       nodes: [{ id: "n1" }],
     });
   });
 
-  test("of an earlier leader is not known: its entry, and its term while the log has it, are", () => {
+  test("by an earlier leader is unknown, except for its index and, until compaction, its term", () => {
     expect(attemptsWhy(running, NOTHING)[0]).toMatchObject({
       workerId: "n1",
       fence: 9,
@@ -132,7 +133,7 @@ describe("a task's state", () => {
     ["deadline_exceeded", { status: TaskStatus.DEAD, error: error("DeadlineExceeded") }],
     ["cancelled", { status: TaskStatus.CANCELLED }],
     ["dependency_failed", { status: TaskStatus.CANCELLED, error: error("DependencyFailed") }],
-  ])("is told as %s, with what ended it", (code, more) => {
+  ])("is reported as %s, with the entry that finished it", (code, more) => {
     const end = { index: 8, term: 3 };
 
     expect(stateReasons({ ...BLANK, ...more }, [], end)).toMatchObject([{ code, ...end }]);
