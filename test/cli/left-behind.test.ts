@@ -1,4 +1,4 @@
-// What a start finds of others: who has its port, and who is left of the mesh that ran before.
+// Tests the startup checks for ports in use and for processes left over from a previous mesh.
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, writeFileSync } from "node:fs";
@@ -23,7 +23,7 @@ afterEach(() => {
   for (const child of started.splice(0)) child.kill("SIGKILL");
 });
 
-/** A process that listens on a port of its own choice, named as a part of a mesh is. */
+/** Starts a process that listens on a random port and whose command line looks like a mesh process's. */
 async function startListener(args: readonly string[], dataDir: string) {
   const script = path.join(folder, "child.js");
   writeFileSync(
@@ -39,7 +39,7 @@ async function startListener(args: readonly string[], dataDir: string) {
   return { child, port: Number(output.toString()) };
 }
 
-/** A connection of this process, and the port that it was given at this end. */
+/** Opens a connection and returns it with its ephemeral port. */
 async function connect(): Promise<{ readonly connection: Socket; readonly port: number }> {
   const server = createServer((socket) => socket.on("error", () => undefined).resume());
   server.listen(0, "127.0.0.1");
@@ -50,14 +50,17 @@ async function connect(): Promise<{ readonly connection: Socket; readonly port: 
   return { connection, port: connection.localPort ?? 0 };
 }
 
-/** This one, or another that the system gave the same port, for a connection to somewhere else. */
+/**
+ * Matches any process, because the OS may give the same port to another process's connection to a different
+ * address.
+ */
 const A_PROCESS = String.raw`pid \d+ \(.+\)`;
 
 const claim = (port: number) => ({ host: "127.0.0.1", port, setting: "a setting" });
 const SAY_NOTHING = (): void => undefined;
 
-describe("a port that is taken", () => {
-  test("is told with the process that has it", async () => {
+describe("a port in use", () => {
+  test("is reported with the process that holds it", async () => {
     const { child, port } = await startListener(["node", "--id", "n1"], folder);
 
     await expect(checkPorts([claim(port)], SAY_NOTHING)).rejects.toThrow(
@@ -65,7 +68,7 @@ describe("a port that is taken", () => {
     );
   });
 
-  test("where a process is to listen on it is told with who has it", async () => {
+  test("is reported with its holder when listening fails", async () => {
     const { connection, port } = await connect();
 
     expect(exitLineOf(new PortTaken("127.0.0.1", port, undefined))).toMatch(
@@ -76,8 +79,8 @@ describe("a port that is taken", () => {
     connection.destroy();
   });
 
-  test("by a connection, to which the system gave it, is waited for", async () => {
-    // Once it is free the system may give it to somebody else, who keeps it: then another one is tried.
+  test("is waited for if it is a connection's ephemeral port", async () => {
+    // The OS may give the freed port to another process. If so, retry with a new port.
     for (let isFree = false; !isFree;) {
       const { connection, port } = await connect();
       const said: string[] = [];
@@ -99,7 +102,7 @@ describe("a port that is taken", () => {
     }
   });
 
-  test("by a connection that has ended, and for longer than that takes, is told as such", async () => {
+  test("is reported as a closed connection if it is still held after the timeout", async () => {
     const { connection, port } = await connect();
     connection.end();
     await once(connection, "close");
@@ -110,8 +113,8 @@ describe("a port that is taken", () => {
   });
 });
 
-describe("a part of the mesh that ran before", () => {
-  test("is waited for, and its port is free then", async () => {
+describe("a process left over from the previous mesh", () => {
+  test("is waited for, which frees its port", async () => {
     const { child, port } = await startListener(["node", "--id", "n1"], folder);
     const say = vi.fn(() => void child.kill("SIGKILL"));
 
@@ -121,7 +124,7 @@ describe("a part of the mesh that ran before", () => {
     await expect(checkPorts([claim(port)], SAY_NOTHING)).resolves.toBeUndefined();
   });
 
-  test("that does not end is told with its pid", async () => {
+  test("is reported with its pid if it does not exit", async () => {
     const { child } = await startListener(["gateway"], folder);
 
     await expect(awaitLeftBehind(folder, SAY_NOTHING, 100)).rejects.toThrow(
@@ -132,7 +135,7 @@ describe("a part of the mesh that ran before", () => {
   test.each([
     ["of another mesh", ["node"], "/another/folder"],
     ["that is no part of one", ["tasks"], undefined],
-  ])("is no process %s", async (_which, args, dataDir) => {
+  ])("does not include a process %s", async (_which, args, dataDir) => {
     await startListener(args, dataDir ?? folder);
 
     await expect(awaitLeftBehind(folder, SAY_NOTHING, 100)).resolves.toBeUndefined();

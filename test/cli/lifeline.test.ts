@@ -1,4 +1,4 @@
-// A child of `up` ends soon after `up` does, whatever it is doing then.
+// Tests that a child of `up` exits soon after `up` does, whatever it is doing.
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import path from "node:path";
@@ -15,7 +15,7 @@ afterEach(() => {
   for (const parent of parents.splice(0)) parent.kill("SIGKILL");
 });
 
-/** A process that starts a child as `up` does, which does `what` from then on. */
+/** Starts a parent that spawns a child as `up` does. The child then runs the code in `what`. */
 async function startPair(what: string): Promise<{ parent: ChildProcess; childPid: number }> {
   const child = `import("${lifeline}").then(({ tieToParent }) => {
     tieToParent(100);
@@ -35,11 +35,11 @@ async function startPair(what: string): Promise<{ parent: ChildProcess; childPid
   return { parent, childPid: Number(output.toString()) };
 }
 
-describe("a child whose parent is killed outright", () => {
+describe("a child whose parent gets SIGKILL", () => {
   test.each([
     ["is busy", "for (;;);"],
     ["takes its time to stop", "process.on('SIGTERM', () => {}); setInterval(() => {}, 1000);"],
-  ])("ends although it %s", async (_how, what) => {
+  ])("exits even if it %s", async (_how, what) => {
     const { parent, childPid } = await startPair(what);
     expect(isRunning(childPid)).toBe(true);
 

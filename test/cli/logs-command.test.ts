@@ -1,4 +1,4 @@
-// `taskmesh logs` and the commands for related tasks, as a shell sees them.
+// Tests `taskmesh logs` and the commands for related tasks as child processes.
 import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -33,7 +33,7 @@ beforeAll(async () => {
 afterAll(() => void server.close());
 
 describe("taskmesh logs", () => {
-  test("shows each line with its time and attempt, and where the next page begins", async () => {
+  test("prints each line with its time and attempt, and the next page's cursor", async () => {
     const text = await cli(["logs", "01TASK", "--attempt", "2", "--limit", "2", "--url", url]);
     expect(text.stdout).toBe(`2026-11-26T16:00:00.000Z #1 info hello
 2026-11-26T16:00:01.000Z #2 warn oh {"a":1}

@@ -1,4 +1,4 @@
-// `cancel`, `retry`, `dead-letters` and `transfer` as a shell sees them.
+// Tests `cancel`, `retry`, `dead-letters` and `transfer` as child processes.
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { buildCli, cli, type Ended } from "./built-cli.js";
 import { type Asked, FakeGateway } from "./fake-gateway.js";
@@ -11,7 +11,7 @@ const letter = {
 const page = { deadLetters: [letter], nextCursor: "abc" };
 const transferred = { leader: { id: "n2", term: 7 } };
 
-/** A search that finds nothing at first, and says how far it came. */
+/** A search whose first page has a cursor but no matches. */
 function tasksPage(line: string) {
   const isFirst = !line.includes("cursor");
   return { tasks: isFirst ? [] : [letter], nextCursor: isFirst ? "abc" : null, searched: 100 };
@@ -23,7 +23,7 @@ function groupsPage(line: string) {
   return { groups: [{ ...group, firstDiedAt: diedAt, lastDiedAt: diedAt }], nextCursor };
 }
 
-/** The first call of a kind finds that more match, the second one that none are left. */
+/** The first call to a route reports more matches, and the second reports none. */
 function answer(line: string, asked: readonly Asked[]): readonly [number, unknown] {
   const isFirst = asked.filter((one) => one.line === line).length === 1;
   if (line.startsWith("GET /dead-letters/groups")) return [200, groupsPage(line)];
@@ -53,7 +53,7 @@ beforeEach(() => void gateway.asked.splice(0));
 const run = (...args: string[]): Promise<Ended> => cli([...args, "--url", gateway.url]);
 
 describe("taskmesh cancel and retry", () => {
-  test("say what has become of the task", async () => {
+  test("print the task's new status", async () => {
     expect(await run("cancel", "01TASK")).toEqual({
       ...{ code: 0, stdout: "01TASK is cancelled\n", stderr: "" },
     });
@@ -62,7 +62,7 @@ describe("taskmesh cancel and retry", () => {
     expect(JSON.parse(json.stdout)).toEqual({ id: "01TASK", status: "pending" });
   });
 
-  test("tell a refusal in one line", async () => {
+  test("report a rejection in one line", async () => {
     expect(await run("cancel", "01ENDED")).toEqual({
       ...{ code: 1, stdout: "" },
       stderr: "taskmesh: Conflict: it has ended [already_ended] (409)\n",
@@ -71,7 +71,7 @@ describe("taskmesh cancel and retry", () => {
 });
 
 describe("taskmesh transfer", () => {
-  test("says who leads now; the next leader may be named", async () => {
+  test("prints the new leader and accepts an optional target", async () => {
     expect((await run("transfer")).stdout).toBe("n2 is the leader in term 7\n");
     expect(JSON.parse((await run("transfer", "n2", "--json")).stdout)).toEqual(transferred);
     expect(gateway.asked.map(({ body }) => body)).toEqual([undefined, { to: "n2" }]);
@@ -79,7 +79,7 @@ describe("taskmesh transfer", () => {
 });
 
 describe("taskmesh dead-letters", () => {
-  test("lists them with the reason, as the filters say", async () => {
+  test("lists matching tasks with their reasons", async () => {
     const { stdout } = await run("dead-letters", "--queue", "default", "--limit", "5");
 
     expect(stdout).toBe(
@@ -92,7 +92,7 @@ describe("taskmesh dead-letters", () => {
     expect(JSON.parse(json.stdout)).toEqual(page);
   });
 
-  test("runs those that match again, and all of them with --all", async () => {
+  test("retries matching tasks, and every page with --all", async () => {
     const some = await run("dead-letters", "retry", "--type", "mail", "--limit", "2");
     expect(some.stdout).toBe("2 retried\nmore tasks match: run the command again, or use --all\n");
     expect(gateway.asked[0]?.body).toEqual({ type: "mail", limit: 2 });
@@ -119,7 +119,7 @@ describe("taskmesh dead-letters", () => {
     ]);
   });
 
-  test("drops those that are named", async () => {
+  test("drops tasks by ID", async () => {
     const { stdout } = await run("dead-letters", "drop", "--ids", "a,b");
 
     expect(stdout).toBe("1 dropped\n");
@@ -137,7 +137,7 @@ describe("taskmesh dead-letters", () => {
       "'burn' is invalid for argument 'action'. Allowed choices are list, groups, retry, drop",
     ],
     [["drop", "--limit", "0"], "--limit 0: expected an integer from 1 to 1000"],
-  ])("%j takes nothing and says what is wrong", async (args, said) => {
+  ])("%j sends nothing and reports the error", async (args, said) => {
     const { code, stdout, stderr } = await run("dead-letters", ...args);
 
     expect([code, stdout]).toEqual([2, ""]);
@@ -149,7 +149,7 @@ describe("taskmesh dead-letters", () => {
 });
 
 describe("taskmesh tasks", () => {
-  test("goes on with a search until it has found enough, or there is no more", async () => {
+  test("continues a search until it has enough matches or reaches the end", async () => {
     const found = await run("tasks", "--search", "needle", "--worker", "n1", "--oldest", "--json");
 
     const { tasks, searched } = JSON.parse(found.stdout) as { tasks: object[]; searched: number };
@@ -160,7 +160,7 @@ describe("taskmesh tasks", () => {
     ]);
   });
 
-  test("says how many tasks an action would change, and changes them with --yes", async () => {
+  test("reports how many tasks an action would change, and changes them with --yes", async () => {
     const asked = await run("tasks", "cancel", "--queue", "mail");
     expect(asked.stdout).toBe("4 would be cancelled: add --yes to confirm\n");
     expect(gateway.asked[0]?.body).toEqual({
@@ -180,7 +180,7 @@ describe("taskmesh tasks", () => {
     [["--yes"], "--ids and --yes apply only to retry, cancel, delete and drop"],
     [["drop", "--limit", "3", "--type", "mail"], "--limit and --oldest apply only to list"],
     [["--from", "yesterday"], "--from yesterday: it"],
-  ])("%j does nothing and says what is wrong", async (args, said) => {
+  ])("%j sends nothing and reports the error", async (args, said) => {
     const { code, stderr } = await run("tasks", ...args);
 
     expect(code).toBe(2);
@@ -189,7 +189,7 @@ describe("taskmesh tasks", () => {
   });
 });
 
-test("taskmesh dead-letters groups adds up what several answers tell of a group", async () => {
+test("taskmesh dead-letters groups sums a group's counts across pages", async () => {
   const { stdout } = await run("dead-letters", "groups", "--type", "mail");
 
   expect(stdout).toBe(
@@ -208,7 +208,7 @@ test("taskmesh dead-letters groups labels a group with what its pages have in co
   expect((await cli(["dead-letters", "groups", "--url", own.url])).stdout).toContain("HTTP #\n");
 });
 
-test("the commands keep to 80 columns where the terminal has no more", async () => {
+test("output fits an 80-column terminal", async () => {
   const { stdout } = await cli(["dead-letters", "--url", gateway.url], { COLUMNS: "80" });
 
   for (const line of stdout.split("\n")) expect(line.length).toBeLessThanOrEqual(80);

@@ -1,4 +1,4 @@
-// The picture of `status --watch`: whatever the mesh and the terminal are like, it fits.
+// Tests that the `status --watch` display fits, for any mesh and terminal size.
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { visibleLength } from "../../src/cli/terminal/output.js";
@@ -26,7 +26,7 @@ function sightOf(nodes: number, queues: number, more: Partial<Sight> = {}): Sigh
   };
 }
 
-test("is never higher than the terminal, and never wider from 80 columns on", () => {
+test("never exceeds the terminal's height, or its width from 80 columns up", () => {
   const sizes = fc.tuple(fc.integer({ min: 80, max: 240 }), fc.integer({ min: 16, max: 80 }));
   const meshes = fc.tuple(fc.integer({ min: 1, max: 50 }), fc.integer({ min: 0, max: 60 }));
   fc.assert(
@@ -41,7 +41,7 @@ test("is never higher than the terminal, and never wider from 80 columns on", ()
   );
 });
 
-test("has nodes, queues and sentences on the smallest terminal", () => {
+test("shows nodes, queues and events on the smallest terminal", () => {
   const text = picture(sightOf(3, 4), { columns: 80, rows: 24 }, NOW_MS).join("\n");
 
   for (const part of ["n1 ", "n2 ", "n3 ", "Redis", "queue-0", "sentence 29"]) {
@@ -49,7 +49,7 @@ test("has nodes, queues and sentences on the smallest terminal", () => {
   }
 });
 
-test("shows who leads and who is lost where not all nodes fit", () => {
+test("shows the leader and lost nodes if not all nodes fit", () => {
   const sight = sightOf(50, 1);
   const nodes = sight.frame?.nodes.map((node) => {
     if (node.id === "n1") return meshNode("n1", { role: "follower" });
@@ -65,7 +65,7 @@ test("shows who leads and who is lost where not all nodes fit", () => {
   expect(text).toMatch(/^and \d+ more nodes$/m);
 });
 
-test("a bar shows how far each log is: applied, committed, on disk, received", () => {
+test("a bar shows each log's applied, committed, durable and last index", () => {
   const log = { last: 32, durable: 24, commit: 16, applied: 8 };
   const nodes = [meshNode("n1", { log }), meshNode("n2", { log: { ...log, last: 24 } })];
   const frame = meshFrame({ nodes, redis: { connected: true, appliedIndex: 8 } });

@@ -1,4 +1,4 @@
-// `taskmesh probe` as a health check of a container runs it: the exit code is the answer.
+// Tests `taskmesh probe` as a container health check, which relies on the exit code.
 import { afterEach, beforeAll, describe, expect, test } from "vitest";
 import { startNode } from "../node/api/support.js";
 import { freePorts } from "../support/free-ports.js";
@@ -14,7 +14,7 @@ afterEach(() => gateway?.close());
 const portOf = (address: string) => address.split(":").at(-1) ?? "";
 
 describe("taskmesh probe", () => {
-  test("asks the gateway where one listens", async () => {
+  test("checks the gateway if one is listening", async () => {
     gateway = await FakeGateway.start((line) =>
       line === "GET /health/live" ? [200, { status: "live" }] : [503, NO_LEADER],
     );
@@ -26,7 +26,7 @@ describe("taskmesh probe", () => {
     expect(ready.stderr).toContain("the mesh has no leader");
   });
 
-  test("asks the node elsewhere: it lives without a leader, and is not ready", async () => {
+  test("otherwise checks the node, which is live but not ready without a leader", async () => {
     const [nobody = 0] = await freePorts(1);
     const { address, health } = await startNode();
     health.setServing("raft.v1.RaftService", true);
@@ -38,7 +38,7 @@ describe("taskmesh probe", () => {
     expect(ready.stderr).toContain("NOT_SERVING");
   });
 
-  test("fails where nothing listens", async () => {
+  test("fails if nothing is listening", async () => {
     const [nobody = 0, noNode = 0] = await freePorts(2);
     const env = { TASKMESH_GATEWAY_PORT: String(nobody), TASKMESH_GRPC_PORT: String(noNode) };
 

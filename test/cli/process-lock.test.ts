@@ -1,4 +1,5 @@
-// The lock under setup and data folder: one holder at a time, and none after its process is dead.
+// Tests the lock that guards setup and the data directory. It has one holder at a time and is freed when its
+// process dies.
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
@@ -37,7 +38,7 @@ async function processThatLocks(wrapper: readonly string[] = []): Promise<ChildP
 }
 
 describe("a process lock", () => {
-  test("is held by one, who is named to the others, until it is released", async () => {
+  test("has one holder until it is released, and reports the holder to others", async () => {
     const first = await tryLock(folder, "up");
     const second = await tryLock(folder, "up");
     expect(first.kind).toBe("taken");
@@ -51,14 +52,14 @@ describe("a process lock", () => {
     expect(readdirSync(folder).filter((name) => name.endsWith(".lock"))).toEqual([]);
   });
 
-  test("of another name is another lock", async () => {
+  test("is independent of a lock with another name", async () => {
     const locks = [await tryLock(folder, "up"), await tryLock(folder, "setup")];
 
     expect(locks.map((lock) => lock.kind)).toEqual(["taken", "taken"]);
     for (const lock of locks) if (lock.kind === "taken") lock.lock.release();
   });
 
-  test("dies with its process, also when that is killed outright", async () => {
+  test("is freed when its process dies, even by SIGKILL", async () => {
     const holder = await processThatLocks();
     expect(await tryLock(folder, "up")).toMatchObject({ kind: "held", by: { pid: holder.pid } });
 
@@ -71,7 +72,7 @@ describe("a process lock", () => {
   });
 
   test.skipIf(!mayUnshare)(
-    "is held by a process in another container, until that ends (needs `unshare --pid`, as root)",
+    "is held by a process in another container until it exits (needs `unshare --pid`, as root)",
     async () => {
       const holder = await processThatLocks(["unshare", ...unshare]);
       const refused = await tryLock(folder, "up");
@@ -85,7 +86,7 @@ describe("a process lock", () => {
     },
   );
 
-  test("that another one took from a process that stood still is known to be lost", async () => {
+  test("is reported as lost if it is taken from a stalled process", async () => {
     const attempt = await tryLock(folder, "up");
     if (attempt.kind !== "taken") throw new Error("the folder is new");
     for (const name of readdirSync(folder)) rmSync(path.join(folder, name));
@@ -94,7 +95,7 @@ describe("a process lock", () => {
     attempt.lock.release();
   });
 
-  test("tells a process from a later one of the same pid", () => {
+  test("distinguishes a process from a later one with the same pid", () => {
     const startedAt = startTimeOf(process.pid) ?? "";
 
     expect(isAlive({ pid: process.pid, startedAt })).toBe(true);

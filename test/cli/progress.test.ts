@@ -1,4 +1,4 @@
-// A command that takes longer than a moment says how far it is: on a terminal, and nowhere else.
+// Tests that slow commands show progress, and only on a terminal.
 import { once } from "node:events";
 import { createServer, type Server, type ServerResponse } from "node:http";
 import { createServer as createTcpServer } from "node:net";
@@ -19,7 +19,7 @@ import { hasTerminals, PseudoTerminal } from "../support/pseudo-terminal.js";
 import { waitFor } from "../support/wait-for.js";
 import { buildCli, cliEntry, ended, plainEnvironment, startCli } from "./built-cli.js";
 
-/** Answers when the test says so. */
+/** Responds only when the test calls `respondWith`. */
 let server: Server;
 let asked: ServerResponse[];
 const url = (): string => {
@@ -55,7 +55,7 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
   };
   afterEach(() => terminal.close());
 
-  test("the count of changed tasks moves, and only the answer stays", async () => {
+  test("the count of changed tasks updates in place, and only the result remains", async () => {
     run(dropAll());
     await respondWith({ count: 1_000, nextCursor: "a" });
     await terminal.shows(/^1,000 tasks dropped {2}\d+ s/m);
@@ -68,7 +68,7 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
     expect(terminal.text).not.toContain("1,500");
   });
 
-  test("nothing of it is left where the command is interrupted, which it tells the shell", async () => {
+  test("an interrupt clears the progress line and sets the exit code", async () => {
     run(dropAll());
     await respondWith({ count: 1_000, nextCursor: "a" });
     await terminal.shows("1,000 tasks dropped");
@@ -87,7 +87,7 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
     ["a look into Redis", "redis --redis redis://HOST", "waiting for redis://"],
     ["an import", "import bullmq redis://HOST --queue mail", "waiting for Redis at"],
     ["a call of a node", "call mesh.v1.TaskService/GetTask --node HOST", "waiting for a response"],
-  ])("%s says what it waits for while nobody answers", async (_, line, shown) => {
+  ])("%s shows what it is waiting for while the server is silent", async (_, line, shown) => {
     const silent = createTcpServer(() => undefined).listen(0, "127.0.0.1");
     onTestFinished(() => void silent.close());
     await once(silent, "listening");
@@ -99,7 +99,7 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
     await terminal.shows(shown);
   });
 
-  test("TERM=dumb has none of it", async () => {
+  test("TERM=dumb disables progress", async () => {
     run(dropAll(), { TERM: "dumb" });
     await respondWith({ count: 1_000, nextCursor: null });
 
@@ -108,7 +108,7 @@ describe.skipIf(!hasTerminals)("on a terminal (needs script)", () => {
   });
 });
 
-test("a pipe has the answer alone", async () => {
+test("a pipe receives only the result", async () => {
   const end = ended(startCli(dropAll()));
   await respondWith({ count: 1_000, nextCursor: "a" });
   await respondWith({ count: 1, nextCursor: null });
@@ -116,7 +116,7 @@ test("a pipe has the answer alone", async () => {
   expect(await end).toEqual({ code: 0, stdout: "1001 dropped\n", stderr: "" });
 });
 
-test("a line that is printed meanwhile stands in the place of those that move", () => {
+test("a printed line replaces the progress lines", () => {
   const screen = { isTTY: true, columns: 80, rows: 24 };
   const out = Object.assign(new PassThrough({ encoding: "utf8" }), screen);
   const printed = vi.spyOn(process.stdout, "write").mockImplementation((text) => out.write(text));

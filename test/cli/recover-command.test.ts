@@ -1,4 +1,4 @@
-// `taskmesh recover` and `backup` tell what is wrong in one line, and change nothing unasked.
+// Tests that `taskmesh recover` and `backup` report errors in one line and change nothing without confirmation.
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
@@ -20,7 +20,7 @@ const run = (...args: readonly string[]): Promise<Ended> => cli(args, { TASKMESH
 
 const folderOf = (id: string): string => path.join(folder, "nodes", id);
 
-/** Folder of n1, whose mesh had three voters; nothing listens where the others were by default. */
+/** Creates the directory of n1, one of three voters. By default, nothing listens at the voters' address. */
 async function survivor({
   address = "127.0.0.1:1",
   meshName,
@@ -32,7 +32,7 @@ async function survivor({
   await storage.close();
 }
 
-test("a folder without nodes is told, with what else there is", async () => {
+test("reports a directory without node data and suggests alternatives", async () => {
   const { code, stderr } = await run("recover");
 
   expect(code).toBe(1);
@@ -40,7 +40,7 @@ test("a folder without nodes is told, with what else there is", async () => {
   expect(stderr).toContain("--from-redis or --from-backup");
 });
 
-test("without --yes the plan is told and the folder is left alone", async () => {
+test("without --yes, prints the plan and changes nothing", async () => {
   await survivor();
 
   const { code, stdout } = await run("recover");
@@ -53,7 +53,7 @@ test("without --yes the plan is told and the folder is left alone", async () => 
   expect(JSON.parse(again.stdout)).toMatchObject({ meshId: "old", obstacle: null });
 });
 
-test("with --yes it is a mesh of one, and says what to do next", async () => {
+test("with --yes, creates a single-node mesh and prints the next step", async () => {
   await survivor();
 
   const { code, stdout } = await run("recover", "--id", "n1", "--yes");
@@ -64,7 +64,7 @@ test("with --yes it is a mesh of one, and says what to do next", async () => {
   expect(JSON.parse((await run("recover", "--json")).stdout)).toMatchObject({ others: [] });
 });
 
-test("under another name in the config the mesh of one has that name", async () => {
+test("renames the recovered mesh if the config has a different name", async () => {
   await survivor({ meshName: "before" });
 
   const { stdout } = await cli(["recover", "--yes"], {
@@ -78,7 +78,7 @@ test("under another name in the config the mesh of one has that name", async () 
   await storage.close();
 });
 
-test("a folder that is in use is not recovered", async () => {
+test("a directory that is in use is not recovered", async () => {
   await survivor();
   const storage = await openRaftStorage({ dir: path.join(folder, "nodes", "n1") });
 
@@ -89,7 +89,7 @@ test("a folder that is in use is not recovered", async () => {
   expect(stderr).toContain("is in use by");
 });
 
-test("other voters that stand still are alive: their ports take connections", async () => {
+test("stalled voters count as alive if their ports accept connections", async () => {
   const frozen = createServer();
   await new Promise<void>((resolve) => frozen.listen(0, "127.0.0.1", resolve));
   await survivor({ address: `127.0.0.1:${(frozen.address() as AddressInfo).port}` });
@@ -101,7 +101,7 @@ test("other voters that stand still are alive: their ports take connections", as
   expect(stderr).toContain("nothing was changed: n2 at 127.0.0.1:");
 });
 
-test("a mesh of which a majority of the disks is there is not given up", async () => {
+test("rejects recovery if a majority of the voters' disks is present", async () => {
   await survivor();
   cpSync(folderOf("n1"), folderOf("n2"), { recursive: true });
 
@@ -111,7 +111,7 @@ test("a mesh of which a majority of the disks is there is not given up", async (
   expect(stderr).toContain("the disks of n1 and n2 are here, a majority of the voters: start them");
 });
 
-test("of two survivors only one is made a mesh", async () => {
+test("only one of two survivors can be recovered", async () => {
   await survivor();
   const aside = path.join(folder, "n2");
   cpSync(folderOf("n1"), aside, { recursive: true });
@@ -124,7 +124,7 @@ test("of two survivors only one is made a mesh", async () => {
   expect(stderr).toContain("n1 has already been recovered as a replacement for this mesh");
 });
 
-test("a backup is told first, and is where its node looks for it once it is a mesh", async () => {
+test("a backup restore prints its plan first, then restores into the node's directory", async () => {
   await survivor();
   const file = path.join(folder, "backup.tgz");
   expect((await run("backup", file)).code).toBe(0);
@@ -145,7 +145,7 @@ test("a backup is told first, and is where its node looks for it once it is a me
   expect(readdirSync(folder).filter((name) => name.startsWith(".backup"))).toEqual([]);
 });
 
-test("no node starts on a backup that was unpacked by hand", async () => {
+test("a node does not start from a manually extracted backup", async () => {
   await survivor();
   expect((await run("recover", "--yes")).code).toBe(0);
   const file = path.join(folder, "backup.tgz");
@@ -158,7 +158,7 @@ test("no node starts on a backup that was unpacked by hand", async () => {
   await expect(openRaftStorage({ dir: folderOf("n1") })).rejects.toThrow(StateLost);
 });
 
-test("a backup that cannot be written says so", async () => {
+test("reports a backup that cannot be written", async () => {
   await survivor();
 
   const { code, stderr } = await run("backup", path.join(folder, "nowhere", "backup.tgz"));
@@ -167,7 +167,7 @@ test("a backup that cannot be written says so", async () => {
   expect(stderr).toContain(`cannot write to ${path.join(folder, "nowhere")}`);
 });
 
-test("from Redis alone needs --yes, and a Redis", async () => {
+test("--from-redis requires --yes and a configured Redis", async () => {
   const asked = await run("recover", "--from-redis");
   const both = await run("recover", "--from-redis", "--from-backup", "x");
 

@@ -1,4 +1,4 @@
-// `taskmesh redis` as a shell sees it: the keys explained, a task's record decoded, nothing written.
+// Tests that `taskmesh redis` explains keys and decodes task records without writing anything.
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { registryKeyKinds, RegistryKeys } from "../../src/platform/discovery/keys.js";
@@ -34,7 +34,7 @@ afterAll(async () => {
 const look = (...args: string[]): Promise<Ended> =>
   cli(["redis", ...args, "--redis", server.url], { TASKMESH_MESH: "test", COLUMNS: "80" });
 
-/** Of everything that a class of keys can make. */
+/** Returns an example of every key that the class can generate. */
 function keysOf(keys: RedisKeys | RegistryKeys): string[] {
   const methods = Object.getOwnPropertyNames(Object.getPrototypeOf(keys));
   const made = methods
@@ -45,8 +45,8 @@ function keysOf(keys: RedisKeys | RegistryKeys): string[] {
   return [...Object.values(keys).filter((key) => typeof key === "string"), ...made];
 }
 
-describe("the guide to the keys", () => {
-  test("explains every key that the queue and the registry can make", () => {
+describe("the key reference", () => {
+  test("covers every key that the queue and the registry can generate", () => {
     const guide = [...queueKeyKinds("m"), ...registryKeyKinds("m")];
     // Two adjacent parts may be passed as one argument or as two.
     const explained = guide.flatMap(({ key }) =>
@@ -59,7 +59,7 @@ describe("the guide to the keys", () => {
     for (const key of keys.filter((one) => !isPrefix(one))) expect(explained).toContain(key);
   });
 
-  test("explains every key that there is in Redis, each as what it is", async () => {
+  test("covers every key in Redis with the correct type", async () => {
     const guide = queueKeyKinds("test").map(({ key, type }) => ({
       type,
       pattern: new RegExp(`^${key.replaceAll(/[{}]/g, "\\$&").replaceAll(/<[^>]+>/g, ".+")}$`),
@@ -73,7 +73,7 @@ describe("the guide to the keys", () => {
 });
 
 describe("taskmesh redis", () => {
-  test("explains the keys with how much there is of each, in 80 columns", async () => {
+  test("describes the keys and their sizes in 80 columns", async () => {
     const { code, stdout } = await look();
 
     expect(code).toBe(0);
@@ -82,7 +82,7 @@ describe("taskmesh redis", () => {
     for (const line of stdout.split("\n")) expect(line.length).toBeLessThanOrEqual(80);
   });
 
-  test("task tells a record in words, and where the task stands", async () => {
+  test("task prints the decoded record and the sets that contain it", async () => {
     const before = await redis.dbsize();
     const { code, stdout } = await look("task", "a");
 
@@ -95,7 +95,7 @@ describe("taskmesh redis", () => {
     expect(await redis.dbsize()).toBe(before);
   });
 
-  test("task gives the whole record as JSON", async () => {
+  test("task prints the whole record as JSON", async () => {
     const { stdout } = await look("task", "b", "--json");
 
     expect(JSON.parse(stdout)).toMatchObject({
@@ -120,7 +120,7 @@ describe("taskmesh redis", () => {
     expect(stdout).toContain("keyed:debounce:doc");
   });
 
-  test("says in one line what it does not find", async () => {
+  test("reports a missing task or Redis URL in one line", async () => {
     const none = await look("task", "nobody");
     expect([none.code, none.stderr]).toEqual([
       1,

@@ -1,4 +1,4 @@
-// The Redis that `up` starts: kept across restarts, and gone when whoever started it is gone.
+// Tests the Redis that `up` starts. Its data survives restarts, and it exits with its parent.
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -37,7 +37,7 @@ afterEach(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-/** A process that starts a keeper the way `up` does, and does nothing else. */
+/** Starts a process that only spawns a keeper, as `up` does. */
 async function startParent(): Promise<{ parent: ChildProcess; keeperPid: number }> {
   const args = JSON.stringify([keeper, server, folder, String(port)]);
   const script = `
@@ -63,7 +63,7 @@ function redisPid(): number {
 }
 
 describe("the keeper", () => {
-  test("stops Redis when the process that started it is killed outright", async () => {
+  test("stops Redis when its parent gets SIGKILL", async () => {
     const { parent } = await startParent();
     const pid = redisPid();
 
@@ -72,7 +72,7 @@ describe("the keeper", () => {
     await vi.waitFor(() => expect(isRunning(pid)).toBe(false), WAIT);
   });
 
-  test("stops Redis gently on SIGTERM, and what was written is there at the next start", async () => {
+  test("stops Redis gracefully on SIGTERM and keeps the data for the next start", async () => {
     const { parent } = await startParent();
     const first = new Redis(url);
     await first.set("key", "value");
@@ -88,7 +88,7 @@ describe("the keeper", () => {
     second.disconnect();
   });
 
-  test("replaces a Redis that a killed keeper left behind, with its data", async () => {
+  test("replaces a Redis orphaned by a killed keeper and keeps its data", async () => {
     const { parent, keeperPid } = await startParent();
     const client = new Redis(url);
     client.on("error", () => undefined);

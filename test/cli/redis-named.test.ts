@@ -1,4 +1,4 @@
-// A Redis that is named and cannot be used is told before anything starts, with what to do.
+// Tests that an unusable configured Redis is reported, with advice, before anything starts.
 import { afterEach, beforeAll, describe, expect, test } from "vitest";
 import { findRedisServer } from "../../src/cli/launcher/redis/redis-server.js";
 import { freePorts } from "../support/free-ports.js";
@@ -33,7 +33,7 @@ describe.each([
   ["up", up],
   ["node", node],
 ])("taskmesh %s", { timeout: 60_000, skip: findRedisServer() === undefined }, (_name, start) => {
-  test("refuses a Redis whose password is wrong or missing, and shows none", async () => {
+  test("rejects a wrong or missing Redis password without printing it", async () => {
     const { port } = await serve({ password: "secret" });
     const wrong = await start({ REDIS_URL: `redis://:mistaken@127.0.0.1:${port}` });
     const missing = await start({ REDIS_URL: `redis://127.0.0.1:${port}` });
@@ -46,7 +46,7 @@ describe.each([
     expect(wrong.stderr + wrong.stdout).not.toContain("mistaken");
   });
 
-  test("refuses a replica that cannot be written to, and names its primary", async () => {
+  test("rejects a read-only replica and names its primary", async () => {
     const { url } = await serve({ args: ["--replicaof", "127.0.0.1", "1"] });
 
     const { code, stderr } = await start({ REDIS_URL: url });
@@ -58,7 +58,7 @@ describe.each([
   });
 });
 
-test("up says which sentinels it asked where none of them answers", async () => {
+test("up lists the sentinels that it tried if none responds", async () => {
   const { code, stderr } = await up({ TASKMESH_REDIS_SENTINELS: "127.0.0.1:1" });
 
   expect(code).toBe(1);

@@ -1,4 +1,4 @@
-// The port of the Redis that `up` starts stays that of its data folder, and one that is taken is told of.
+// Tests that the Redis that `up` starts keeps its port per data directory, and that a port in use is reported.
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
@@ -17,7 +17,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-/** As a Redis leaves it behind that is gone. */
+/** Writes the info file that an exited Redis leaves behind. */
 const remember = (port: number, info = { pid: 0, startedAt: "" }) =>
   writeRedisInfo(folder, { ...info, url: `redis://127.0.0.1:${port}` });
 
@@ -29,11 +29,11 @@ async function occupied(): Promise<{ port: number; free: () => void }> {
   return { port: address.port, free: () => void server.close() };
 }
 
-test("is chosen where none is known", async () => {
+test("picks a port if none is recorded", async () => {
   expect(await redisPort(folder, undefined, SAY_NOTHING)).toBeGreaterThan(1_024);
 });
 
-test("is that of the last start, unless another one is configured", async () => {
+test("reuses the previous port unless another is configured", async () => {
   const [before, configured] = [await freePort(), await freePort()];
   remember(before);
 
@@ -41,7 +41,7 @@ test("is that of the last start, unless another one is configured", async () => 
   expect(await redisPort(folder, configured, SAY_NOTHING)).toBe(configured);
 });
 
-test("is told of where something else has it", async () => {
+test("reports a port that another process holds", async () => {
   const { port, free } = await occupied();
   remember(port);
 
@@ -53,7 +53,7 @@ test("is told of where something else has it", async () => {
   free();
 });
 
-test("is not called taken by the Redis that was left behind in the folder", async () => {
+test("accepts a port held by the directory's own orphaned Redis", async () => {
   const { port, free } = await occupied();
   remember(port, { pid: process.pid, startedAt: startTimeOf(process.pid) ?? "" });
 
@@ -61,7 +61,7 @@ test("is not called taken by the Redis that was left behind in the folder", asyn
   free();
 });
 
-test("is chosen anew where the note is unreadable", async () => {
+test("picks a new port if the info file is unreadable", async () => {
   writeFileSync(path.join(folder, "redis.json"), "{half");
 
   expect(await redisPort(folder, undefined, SAY_NOTHING)).toBeGreaterThan(1_024);

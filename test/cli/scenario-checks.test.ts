@@ -1,4 +1,4 @@
-// The verdicts of scenarios: what breaks a promise is seen to break it.
+// Tests that the scenario checks detect violated guarantees.
 import { describe, expect, test } from "vitest";
 import type { AttemptOutcomeWord } from "../../src/contract/resources/task.js";
 import type { ObservedTask } from "../../src/cli/scenario/scenario-client.js";
@@ -29,7 +29,7 @@ describe("completed exactly once", () => {
     ["completed twice", [task("a", 1), task("b", 2, 0, ["completed", "completed"])]],
     ["is dead", [task("a", 1), { ...task("b", 2, 0, ["failed"]), status: "dead" as const }]],
     ["was never acknowledged", [task("a", 1), task("b", 2), task("c", 3)]],
-  ])("is broken where a task %s", (_what, tasks) => {
+  ])("is violated if a task %s", (_what, tasks) => {
     expect(completedOnceCheck(["a", "b"], tasks).held).toBe(false);
   });
 });
@@ -37,7 +37,7 @@ describe("completed exactly once", () => {
 describe("priorities", () => {
   const normal = new Set(["n"]);
 
-  test("overtaking is broken by a normal task between two high ones, or long after they came", () => {
+  test("overtaking is violated by a normal task that starts between high-priority tasks or long after they arrive", () => {
     const late = task("n", 1, 5_000);
 
     expect(overtakingCheck([task("n", 1, 900)], normal, 1, 1_000).held).toBe(true);
@@ -45,7 +45,7 @@ describe("priorities", () => {
     expect(overtakingCheck([task("h", 1), task("n", 2)], normal, 0, 1_000).held).toBe(false);
   });
 
-  test("the order is broken by a task that starts before an older one", () => {
+  test("FIFO order is violated by a task that starts before an older one", () => {
     const order = [task("a", 3), task("b", 3), task("c", 4)];
 
     expect(fifoCheck("high", ["a", "b", "c"], order).held).toBe(true);
@@ -53,7 +53,7 @@ describe("priorities", () => {
   });
 });
 
-test("figures are medians, quantiles and rates as one reckons them by hand", () => {
+test("computes medians, quantiles and rates", () => {
   expect([median([3, 1, 2]), median([4, 1, 2, 3])]).toEqual([2, 3]);
   expect(quantile([5, 1, 4, 2, 3], 0.99)).toBe(5);
   expect(perSecond(36, 10_000)).toBe(3.6);

@@ -1,4 +1,4 @@
-// In which order children of `up` start, and what holds the next ones up.
+// Tests the order in which `up` starts its children, and what delays later groups.
 import { describe, expect, test, vi } from "vitest";
 import {
   type GroupProgress,
@@ -7,7 +7,7 @@ import {
   startInGroups,
 } from "../../src/cli/launcher/readiness.js";
 
-/** A child that does what the test says. */
+/** A fake child controlled by the test. */
 class DirectedChild implements Startable {
   hasStarted = false;
   run: () => void = () => undefined;
@@ -55,7 +55,7 @@ function begin(count: number, options: Partial<GroupStart> = {}) {
 }
 
 describe("children that start in groups", () => {
-  test("start together at first, then group by group as the one before runs", async () => {
+  test("start each group once the previous group is running", async () => {
     const { children, names, progress } = begin(6);
     expect(names()).toEqual(["n1", "n2", "n3"]);
 
@@ -71,7 +71,7 @@ describe("children that start in groups", () => {
     ]);
   });
 
-  test("are done when the last of them is ready, which is after it runs", async () => {
+  test("finish starting only when all are ready, not just running", async () => {
     const { children, outcome, names } = begin(4);
     for (const child of children) child.run();
     await vi.waitFor(() => expect(names()).toHaveLength(4));
@@ -84,7 +84,7 @@ describe("children that start in groups", () => {
     await vi.waitFor(() => expect(outcome()).toBe("ready"));
   });
 
-  test("are all given up when one fails, and no more of them start", async () => {
+  test("stop starting when one fails", async () => {
     const { children, outcome, names } = begin(6);
 
     children[1]?.fail("the port is taken");
@@ -95,7 +95,7 @@ describe("children that start in groups", () => {
     expect(names()).toHaveLength(3);
   });
 
-  test("are not said to run where one has ended", async () => {
+  test("are not reported as running if one has exited", async () => {
     const { children, outcome, names, progress } = begin(6);
     children[0]?.run();
     children[1]?.end();
@@ -109,7 +109,7 @@ describe("children that start in groups", () => {
     expect(progress).toEqual([]);
   });
 
-  test("are not held up for ever by a group that does not run: it may wait for a later one", async () => {
+  test("continue after a timeout if a group is not running, since it may need a later group", async () => {
     const { children, outcome, names, progress } = begin(4, { waitLimitMs: 1 });
 
     await vi.waitFor(() => expect(names()).toHaveLength(4));
@@ -119,7 +119,7 @@ describe("children that start in groups", () => {
     expect(progress).toEqual([{ group: ["n1", "n2", "n3"], runs: false, started: 3 }]);
   });
 
-  test("do not start, nor are said to run, once that is forbidden", async () => {
+  test("are neither started nor reported as running after a stop", async () => {
     let stopped = false;
     const { children, outcome, names, progress } = begin(6, {
       check: () => {

@@ -1,4 +1,4 @@
-// `taskmesh status --watch` as a person sees it on a terminal, and as a log has it from a pipe.
+// Tests `taskmesh status --watch` on a terminal and in a pipe.
 import { afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { hasTerminals, PseudoTerminal } from "../support/pseudo-terminal.js";
 import { waitFor } from "../support/wait-for.js";
@@ -24,7 +24,7 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
   };
   afterEach(() => terminal.close());
 
-  test("shows the mesh in its place, and what changes there", async () => {
+  test("shows the mesh and updates it in place", async () => {
     watch();
     const first = await terminal.shows("LAST 5 MINUTES");
     expect(first).toMatch(/^taskmesh {2}healthy {2}term 3, n1 leads/);
@@ -42,7 +42,7 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
     expect(later).not.toContain("term 3, n1 leads");
   });
 
-  test("is commanded by nothing that the gateway names", async () => {
+  test("does not pass on escape sequences from the gateway", async () => {
     const hostile = "\u001b]0;owned\u0007\u009b2J\nmail";
     watch();
     await terminal.shows("n1 leads");
@@ -55,7 +55,7 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
     for (const code of ["\u001b]", "\u0007", "\u009b"]) expect(terminal.bytes).not.toContain(code);
   });
 
-  test("fills the terminal as it is now", async () => {
+  test("adapts to a resized terminal", async () => {
     watch();
     await terminal.shows(/^Redis +reached +40 /m);
 
@@ -64,7 +64,7 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
     expect(await terminal.shows("ON DISK")).toMatch(/^n1 +leader .*█{32}$/m);
   });
 
-  test("says that what it shows is old while the gateway is away, and goes on when it is back", async () => {
+  test("marks the view as stale while the gateway is unavailable, then recovers", async () => {
     watch();
     await terminal.shows("n1 leads");
     await followed();
@@ -80,7 +80,7 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
   test.each([
     ["q", 0],
     ["\u0003", 0],
-  ])("gives the terminal back at the key %j", async (key, code) => {
+  ])("restores the terminal on the key %j", async (key, code) => {
     watch();
     await terminal.shows("n1 leads");
     expect(terminal.isTakenOver).toBe(true);
@@ -89,11 +89,11 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
 
     expect(await terminal.ended).toBe(code);
     expect(terminal.isTakenOver).toBe(false);
-    // The cursor, and lines that go on in the next one.
+    // Restores line wrapping, the cursor and the main screen.
     expect(terminal.bytes).toContain("\u001b[?7h\u001b[?25h\u001b[?1049l");
   });
 
-  test("is there again after Ctrl+Z where there is no shell that could stop it", async () => {
+  test("redraws after Ctrl+Z if there is no shell with job control", async () => {
     watch();
     await terminal.shows("n1 leads");
     await followed();
@@ -106,7 +106,7 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
     expect(terminal.isTakenOver).toBe(true);
   });
 
-  test("gives the terminal back when it is told to end", async () => {
+  test("restores the terminal on SIGTERM", async () => {
     watch();
     await terminal.shows("n1 leads");
 
@@ -116,14 +116,14 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
     expect(terminal.isTakenOver).toBe(false);
   });
 
-  test("prints lines where the terminal can do no more", async () => {
+  test("prints plain lines on a dumb terminal", async () => {
     watch({ TERM: "dumb" });
     await terminal.shows(/^n3 +follower/m);
 
     expect(terminal.bytes).not.toContain("\u001b");
   });
 
-  test("has no colours where they are not wanted", async () => {
+  test("has no colours if NO_COLOR is set", async () => {
     watch({ NO_COLOR: "1" });
     await terminal.shows(/^n3 +follower/m);
 
@@ -132,7 +132,7 @@ describe.skipIf(!hasTerminals)("status --watch on a terminal (needs script)", ()
 });
 
 describe("status --watch in a pipe", () => {
-  test("prints a block for each change and each sentence, without codes for a terminal", async () => {
+  test("prints each change and event without escape sequences", async () => {
     const child = startCli(["status", "--watch", "--url", gateway.url]);
     let text = "";
     child.stdout?.on("data", (chunk: Buffer) => (text += chunk.toString()));

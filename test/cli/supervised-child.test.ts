@@ -1,4 +1,4 @@
-// What `up` does with a child that fails, dies or will not stop.
+// Tests how `up` handles a child that fails, crashes or does not stop.
 import { existsSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -36,7 +36,7 @@ function childOf(script: string, more: Partial<ChildSpec> = {}): SupervisedChild
   return child;
 }
 
-/** A child that lives until it is told to die, and each one after it dies at once. */
+/** A child that runs until `die` is called. Its replacements exit immediately. */
 function mortal(): { readonly script: string; readonly die: () => void } {
   const file = path.join(mkdtempSync(path.join(tmpdir(), "taskmesh-child-")), "die");
   const script = `setInterval(() => {
@@ -46,7 +46,7 @@ function mortal(): { readonly script: string; readonly die: () => void } {
 }
 
 describe("a supervised child", () => {
-  test("that ends before it is ready fails the start with the line it sent", async () => {
+  test("that exits before it is ready fails the start with its message", async () => {
     const script = `process.send({ kind: "failed", exitLine: "the port is taken" }, () => process.exit(1))`;
 
     const start = childOf(script, { notReady: () => Promise.resolve("not yet") }).start();
@@ -54,7 +54,7 @@ describe("a supervised child", () => {
     await expect(start).rejects.toThrow("the port is taken");
   });
 
-  test("that ends without a word is named", async () => {
+  test("that exits without a message is reported by name", async () => {
     const start = childOf("process.exit(3)", {
       notReady: () => Promise.resolve("not yet"),
     }).start();
@@ -62,7 +62,7 @@ describe("a supervised child", () => {
     await expect(start).rejects.toThrow("n1 exited before it was ready");
   });
 
-  test("is given its time to start though the clock is set meanwhile", async () => {
+  test("gets its full startup timeout even if the clock changes", async () => {
     vi.useFakeTimers({ toFake: ["Date"] });
     let probes = 0;
     const notReady = () => {
@@ -75,7 +75,7 @@ describe("a supervised child", () => {
     expect(probes).toBe(3);
   });
 
-  test("that dies is started again, and the log says so", async () => {
+  test("that crashes is restarted, and the restart is logged", async () => {
     let probes = 0;
     const notReady = () => Promise.resolve(++probes < 3 ? "starting" : undefined);
     const { script, die } = mortal();
@@ -89,7 +89,7 @@ describe("a supervised child", () => {
     expect(lines[1]).toContain("restarting it in 0.4 s");
   });
 
-  test("that dies stays down where it was asked for", async () => {
+  test("that crashes stays down if restarts are disabled", async () => {
     const { script, die } = mortal();
     const child = childOf(script, { restart: false });
 
@@ -104,7 +104,7 @@ describe("a supervised child", () => {
     );
   });
 
-  test("that ignores the request to stop is killed past the bound", async () => {
+  test("that ignores SIGTERM is killed after the timeout", async () => {
     const file = path.join(mkdtempSync(path.join(tmpdir(), "taskmesh-child-")), "said");
     const said = (): string => (existsSync(file) ? readFileSync(file, "utf8") : "");
     const script = `

@@ -1,4 +1,4 @@
-// Tables and pairs on a terminal of a given width, and as they are in a pipe.
+// Tests tables and key-value pairs at a given terminal width and in a pipe.
 import { describe, expect, test } from "vitest";
 import { textOf } from "../../src/cli/connect/gateway-client.js";
 import { clipped, cut, pairs } from "../../src/cli/terminal/output.js";
@@ -17,7 +17,7 @@ const rows = [
 ];
 
 describe("a table", () => {
-  test("is as wide as its content where there is no terminal", () => {
+  test("is as wide as its content without a terminal", () => {
     expect(table(columns, rows, Number.POSITIVE_INFINITY)).toEqual([
       "ID        QUEUE         ATTEMPTS  CREATED                   PID",
       "01ABCDEF  a-long-queue  1/3       2026-01-01T10:00:00.000Z  4711",
@@ -25,7 +25,7 @@ describe("a table", () => {
     ]);
   });
 
-  test("says the same in fewer columns first, then cuts, then leaves out", () => {
+  test("first uses narrow formats, then truncates, then drops columns", () => {
     expect(table(columns, rows, 40)[1]).toBe("01ABCDEF  a-long-queue  1/3  10   4711");
     expect(table(columns, rows, 35)[1]).toBe("01ABCDEF  a-long-q…  1/3  10   4711");
     expect(table(columns, rows, 27)[1]).toBe("01ABCDEF  a-lo…  1/3  10");
@@ -36,7 +36,7 @@ describe("a table", () => {
   });
 });
 
-test("a long value goes on below itself, and a word that is longer stays whole", () => {
+test("a long value wraps with a hanging indent, and a long word is not split", () => {
   expect(pairs([["tasks", "pending 1   running 2   dead 3"]], 20)).toEqual([
     "tasks  pending 1",
     "       running 2",
@@ -45,7 +45,7 @@ test("a long value goes on below itself, and a word that is longer stays whole",
   expect(pairs([["id", "0123456789"]], 8)).toEqual(["id  0123456789"]);
 });
 
-test("a time is told by its distance, behind and ahead", () => {
+test("formats past and future times relative to now", () => {
   const nowMs = Date.parse("2026-01-01T12:00:00Z");
   const at = (iso: string) => relativeTime(iso, nowMs);
 
@@ -55,13 +55,13 @@ test("a time is told by its distance, behind and ahead", () => {
   expect(at("")).toBe("");
 });
 
-test("what others wrote cannot command the terminal", () => {
+test("escapes terminal control characters in untrusted text", () => {
   expect(textOf("a\u001b[2Jb\u0000")).toBe("a\\u001b[2Jb\\u0000");
   expect(textOf({ a: "\u009b" })).toBe('{"a":"\\u009b"}');
   expect(textOf("two\nlines")).toBe("two\nlines");
 });
 
-test("a value that is nested too deep to be written is said to be so", () => {
+test("prints a placeholder for a value that is nested too deeply", () => {
   const deep: unknown = JSON.parse(`${"[".repeat(50_000)}${"]".repeat(50_000)}`);
 
   expect(textOf(deep)).toBe("(nested too deep to be shown)");

@@ -1,4 +1,4 @@
-// `taskmesh tokens` as a shell sees it.
+// Tests `taskmesh tokens` as a child process.
 import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -19,7 +19,7 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
 const tokens = (...args: readonly string[]) => cli(["tokens", ...args, "--file", file]);
 
-test("prints a new token once, lists whose there are, and removes them", async () => {
+test("prints a new token once, lists token holders and removes a token", async () => {
   const made = await tokens("add", "shop", "--role", "submit:mail,reports", "--role", "read");
   const listed = await tokens("list");
   const removed = await tokens("remove", "shop");
@@ -33,7 +33,7 @@ test("prints a new token once, lists whose there are, and removes them", async (
   expect((await tokens("list", "--json")).stdout).toBe('{\n  "tokens": []\n}\n');
 });
 
-test("writes a token to a file that its owner alone can read, and prints nothing", async () => {
+test("writes a token to a file readable only by its owner, and prints nothing", async () => {
   const to = path.join(folder, "mesh.token");
   const { code, stdout } = await tokens("add", "mesh", "--role", "mesh", "--to", to);
   const known = new KnownTokens({ file });
@@ -50,7 +50,7 @@ test.for([
   ["a name that is none", ["add", "a b", "--role", "read"], "must be 1 to 63"],
   ["an admin of one queue", ["add", "ada", "--role", "admin:mail"], "the whole mesh"],
   ["a token for whom there is none", ["remove", "eve"], "no token for eve"],
-] as const)("refuses %s, and keeps nothing", async ([, args, words]) => {
+] as const)("rejects %s and stores nothing", async ([, args, words]) => {
   const { code, stderr } = await tokens(...args);
 
   expect(code).not.toBe(0);
@@ -59,7 +59,7 @@ test.for([
   expect(existsSync(`${file}.new`)).toBe(false);
 });
 
-test("commands show the token that they are given, and not where others could read it", async () => {
+test("commands send the configured token, but not to a remote host without TLS", async () => {
   const gateway = await FakeGateway.start(() => [200, { workers: [] }]);
   const named = path.join(folder, "named");
   writeFileSync(named, "from-file\n");
@@ -80,7 +80,7 @@ test("commands show the token that they are given, and not where others could re
   expect([away.code, away.stderr]).toEqual([1, expect.stringContaining("without TLS")]);
 });
 
-test("does not write over what it cannot read", async () => {
+test("does not overwrite a file that it cannot parse", async () => {
   writeFileSync(file, '{"tokens": [');
   const { code, stderr } = await tokens("add", "ada", "--role", "read");
 

@@ -1,4 +1,5 @@
-// What the configuration asks for can be made while it is missing, by the very commands that its refusal names.
+// Tests that the commands that create certificates, tokens and keys work while the config is invalid without
+// them.
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -19,7 +20,7 @@ test.for([
   ["the mesh's token", WITH_TOKENS, "tokens add mesh --role mesh --to {}/mesh", "mesh"],
   ["keys", WITH_TOKENS, "keys new --file {}/keys.json", "keys.json"],
 ] as const)(
-  "makes %s for a configuration that is refused without",
+  "creates %s while the config is invalid",
   async ([, config, line, made]) => {
     const file = path.join(folder, "config.json");
     writeFileSync(file, JSON.stringify(config));

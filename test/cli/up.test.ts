@@ -1,4 +1,4 @@
-// `taskmesh up` from outside: one command gives a mesh that works, heals and leaves nothing behind.
+// End-to-end tests of `taskmesh up`: the mesh runs tasks, recovers from crashes and leaves no process behind.
 import type { ChildProcess } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -10,7 +10,7 @@ import { freePorts } from "../support/free-ports.js";
 import { descendantsOf } from "../support/process-tree.js";
 import { buildCli, cli, ended, type Ended, isRunning, startCli } from "./built-cli.js";
 
-/** More nodes than start at a time. */
+/** More nodes than fit in one startup group. */
 const MANY = NODES_AT_A_TIME + 1;
 const WAIT = { timeout: 30_000, interval: 100 };
 
@@ -86,7 +86,7 @@ const redisInfo = (): { pid: number; url: string } =>
 const redisPid = (): number => redisInfo().pid;
 
 describe("taskmesh up", { timeout: 120_000 }, () => {
-  test("gives a mesh that runs a task, and SIGTERM leaves nothing of it", async () => {
+  test("starts a mesh that runs a task, and cleans up on SIGTERM", async () => {
     const mesh = await up();
     const pids = [...(await workersOf(mesh)).map((worker) => worker.pid), redisPid()];
     expect(pids).toHaveLength(4);
@@ -108,7 +108,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     expect(readdirSync(data).filter((name) => name.endsWith(".lock"))).toEqual([]);
   });
 
-  test("keeps what was done for the next start", async () => {
+  test("keeps its data across restarts", async () => {
     const first = await up();
     const answer = await cli([
       "submit",
@@ -131,7 +131,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     expect(redisInfo().url).toBe(redisUrl);
   });
 
-  test("starts a node that was killed again", async () => {
+  test("restarts a killed node", async () => {
     const mesh = await up();
     const victim = (await workersOf(mesh)).find((worker) => worker.id === "n2");
     if (victim === undefined) throw new Error("there is no n2");
@@ -145,7 +145,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     }, WAIT);
   });
 
-  test("that is killed outright leaves no process behind", async () => {
+  test("leaves no process behind after SIGKILL", async () => {
     const mesh = await up();
     const pids = [...(await workersOf(mesh)).map((worker) => worker.pid), redisPid()];
 
@@ -154,7 +154,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     await vi.waitFor(() => expect(pids.filter(isRunning)).toEqual([]), WAIT);
   });
 
-  test("refuses a data folder that is in use, and a port that is taken", async () => {
+  test("rejects a data directory or port that is in use", async () => {
     const mesh = await up();
 
     const sameFolder = await cli(["up"], env);
@@ -173,10 +173,10 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
   });
 });
 
-describe("taskmesh up with more nodes than start at a time", { timeout: 180_000 }, () => {
+describe("taskmesh up with more than one startup group", { timeout: 180_000 }, () => {
   const firstGroup = `taskmesh: n1 to n${NODES_AT_A_TIME} run: ${NODES_AT_A_TIME} of ${MANY} nodes`;
 
-  /** Starts it, and waits until it says `line`. */
+  /** Starts `up` and waits until it prints `line`. */
   async function upUntil(line: string) {
     const child = startCli(["up", "--nodes", String(MANY)], env);
     const end = ended(child);
@@ -192,7 +192,7 @@ describe("taskmesh up with more nodes than start at a time", { timeout: 180_000 
     return { child, end, family };
   }
 
-  test("founds the mesh with the first of them, which the others join, and says how far it is", async () => {
+  test("bootstraps the mesh with the first group, joins the rest and reports progress", async () => {
     const mesh = await up(["--nodes", String(MANY)]);
 
     await vi.waitFor(async () => {
@@ -206,7 +206,7 @@ describe("taskmesh up with more nodes than start at a time", { timeout: 180_000 
     );
   });
 
-  test("leaves no process behind when it is stopped in the middle of it", async () => {
+  test("leaves no process behind when it is stopped during startup", async () => {
     const { child, end, family } = await upUntil(firstGroup);
 
     child.kill("SIGINT");

@@ -33,7 +33,7 @@ describe.skipIf(!hasHistory).each(RELEASES)(
     let napId: string | undefined;
     const saved = () => path.join(mesh.folder, "saved");
 
-    /** Leaves a task in every state that lasts. Returns their paths, the completed task's first. */
+    /** Creates a task in every stable state. Returns their paths, the completed task's first. */
     async function writeTasks(): Promise<string[]> {
       const { http } = mesh;
       const task = { type: "process", data: SECRET, ...(isFormat2 && { metadata: { a: "b" } }) };

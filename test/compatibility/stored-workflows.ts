@@ -5,7 +5,7 @@ import { waitFor } from "../support/wait-for.js";
 import { type MixedMesh, WAIT_MS } from "./mixed-mesh.js";
 
 const DAY_MS = 86_400_000;
-/** Long enough to outlast the release's shutdown, and over by the time that this build has started. */
+/** Outlasts the release's shutdown, but expires before this build has started. */
 const NAP_MS = 5_000;
 
 /** Suspended tasks that a release wrote, and that this build must continue. */
@@ -18,7 +18,7 @@ export class StoredWorkflows {
     readonly sleeper: string,
     readonly approval: string,
     readonly parent: string,
-    /** The first waits for an event, and holds up the others. */
+    /** The first waits for an event and blocks the others. */
     readonly ordered: readonly string[],
   ) {}
 

@@ -15,7 +15,7 @@ export type Instruction =
   | readonly ["trace", string]
   | readonly ["step", name: string, body: Instruction]
   | readonly ["sleep", name: string, ms: number]
-  /** Returns "timed out" if it does. */
+  /** Returns "timed out" on a timeout. */
   | readonly ["event", name: string, timeoutMs?: number]
   | readonly ["snooze", ms: number]
   | readonly ["submit", Script, key?: string]

@@ -49,7 +49,7 @@ test.for([
   ["typescript", process.execPath, "killed-worker.mjs"],
   ["python", python.interpreter, "-B", "-m", "taskmesh", "worker", "-A", "killed_worker"],
 ] as const)(
-  "%s: a kill costs a task nothing after SIGTERM",
+  "%s: SIGKILL after SIGTERM does not count against a task",
   { timeout: 240_000 },
   async ([name, program, ...args], context) => {
     if (program === python.interpreter) python.skipIfMissing(context);

@@ -1,4 +1,4 @@
-// The last ten minutes as the dashboard keeps them, and the mesh at any moment of them.
+// Tests the dashboard's ten-minute history and its reconstruction of the mesh at any point.
 import { describe, expect, test } from "vitest";
 import type { Frame, Happening } from "../../src/contract/resources/overview.js";
 import { History } from "../../src/dashboard/state/history.js";
@@ -19,8 +19,8 @@ function happening(atMs: number, more: Partial<Happening> = {}, gateway = "g"): 
   return { id: `${gateway}-${number}`, atMs, ...rest } as unknown as Happening;
 }
 
-describe("what is kept", () => {
-  test("is ten minutes, however long the page is open", () => {
+describe("the history", () => {
+  test("keeps ten minutes, however long the page is open", () => {
     const history = new History();
 
     for (let minute = 0; minute <= 60; minute += 1) {
@@ -32,7 +32,7 @@ describe("what is kept", () => {
     expect(history.happenings).toHaveLength(10);
   });
 
-  test("is not told twice by another gateway", () => {
+  test("ignores duplicates from another gateway", () => {
     const history = new History();
     history.addFrame(frame(T), 100);
     history.addEvent(happening(T));
@@ -45,7 +45,7 @@ describe("what is kept", () => {
     expect(history.happenings).toHaveLength(1);
   });
 
-  test("goes on where the gateway's clock is set back", () => {
+  test("continues if the gateway's clock is set back", () => {
     const history = new History();
     history.addFrame(frame(T), 100);
     history.addFrame(frame(T + 3_600_000), 100);
@@ -55,7 +55,7 @@ describe("what is kept", () => {
     expect(history.newest?.atMs).toBe(T + 1_000);
   });
 
-  test("has a time of its own for each happening", () => {
+  test("gives each event a unique timestamp", () => {
     const history = new History();
 
     for (let time = 0; time < 3; time += 1) history.addEvent(happening(T + 0.123));
@@ -66,13 +66,13 @@ describe("what is kept", () => {
   });
 });
 
-test("each step of an election has its own picture, though all of it is over within one frame", () => {
+test("each step of an election has its own view, even if all fall within one frame", () => {
   const history = new History();
   history.addFrame(frame(T), 100);
   history.addEvent(happening(T + 1_000, { kind: "pre-vote" }));
   history.addEvent(happening(T + 1_010, { kind: "campaign" }));
   history.addEvent(happening(T + 1_020, { kind: "leader" }));
-  // By the gateway's clock it was built before the node says that it won.
+  // By the gateway's clock, this frame precedes the node's report that it won.
   const leads = { leaderId: "n1", term: 2, nodes: [{ id: "n1", role: "leader", term: 2 }] };
   history.addFrame(frame(T + 1_005, leads as unknown as Partial<Frame>), 100);
 
@@ -83,7 +83,7 @@ test("each step of an election has its own picture, though all of it is over wit
   expect(roles).toEqual(["follower", "pre-candidate", "candidate", "leader", "leader"]);
 });
 
-test("what happens while a mesh starts is drawn onto the oldest frame", () => {
+test("events during startup are applied to the oldest frame", () => {
   const history = new History();
   for (const atMs of [T, T + 700]) history.addEvent(happening(atMs, { kind: "lease-gained" }));
   history.addFrame(frame(T + 300), 100);

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { slotsOf } from "../../src/dashboard/pieces/row-slots.js";
 
-/** The slots of each list of rows, one drawn after the other. */
+/** Renders the lists in order and returns the slots of each. */
 function drawn(...lists: readonly (readonly string[])[]): readonly (readonly number[])[] {
   let before: ReadonlyMap<string, number> = new Map();
   return lists.map((keys) => {
@@ -11,14 +11,14 @@ function drawn(...lists: readonly (readonly string[])[]): readonly (readonly num
   });
 }
 
-test("rows that come take the elements of those that go", () => {
+test("new rows reuse the elements of removed rows", () => {
   expect(drawn(["a", "b", "c"], ["d", "e", "f"])).toEqual([
     [0, 1, 2],
     [0, 1, 2],
   ]);
 });
 
-test("a row that stays keeps its own, wherever it moves", () => {
+test("a remaining row keeps its element when it moves", () => {
   expect(drawn(["a", "b", "c"], ["d", "a", "b"], ["e", "d", "a", "b"])).toEqual([
     [0, 1, 2],
     [2, 0, 1],

@@ -1,15 +1,15 @@
-// The dashboard's list of tasks while the mesh goes on: nothing is missed or shown twice, and what is looked at
-// stays in its place.
+// Tests that the dashboard's task list misses and duplicates nothing as tasks change, and that visible rows
+// keep their position.
 import { afterEach, describe, expect, test } from "vitest";
 import type { TaskPage } from "../../src/contract/resources/responses.js";
 import type { TaskJson, TaskStatusWord } from "../../src/contract/resources/task.js";
 import { type PageQuery, TaskSearch } from "../../src/dashboard/views/tasks/task-search.js";
 import { waitFor } from "../support/wait-for.js";
 
-/** Looked through in one answer, as the gateway stops after a while. */
+/** Tasks scanned per response, to mimic the gateway's search time limit. */
 const SEARCHED = 500;
 
-/** Tasks as `GET /tasks` pages them, the newest first; a cursor is the number of the last one that was seen. */
+/** Pages tasks like `GET /tasks`, newest first. A cursor is the number of the last task scanned. */
 class FakeTasks {
   readonly #tasks: TaskJson[] = [];
 
@@ -58,7 +58,7 @@ async function idle(): Promise<void> {
 }
 
 describe("the list of tasks", () => {
-  test("is loaded as far as it is looked at, each task once, while others are submitted", async () => {
+  test("loads each task once on scrolling, while others are submitted", async () => {
     const tasks = new FakeTasks();
     tasks.submit(3_000);
     search = tasks.search(undefined);
@@ -75,7 +75,7 @@ describe("the list of tasks", () => {
     expect(ids()).toEqual(Array.from({ length: 3_000 }, (_, at) => 2_999 - at));
   });
 
-  test("shows at its top what was submitted since", async () => {
+  test("shows newly submitted tasks at the top", async () => {
     const tasks = new FakeTasks();
     tasks.submit(1_000);
     search = tasks.search(undefined);
@@ -88,7 +88,7 @@ describe("the list of tasks", () => {
     await waitFor("the newest is the first", () => ids()[0] === 1_004);
   });
 
-  test("keeps the rows that are looked at in their place, and shows what became of them", async () => {
+  test("keeps visible rows in place and updates their status", async () => {
     const tasks = new FakeTasks();
     tasks.submit(1_000);
     search = tasks.search(undefined);
@@ -107,7 +107,7 @@ describe("the list of tasks", () => {
     expect(ids()).toEqual(before);
   });
 
-  test("goes on until it has found the few that match, and lets go of those that match no more", async () => {
+  test("searches until it finds rare matches, and drops rows that no longer match", async () => {
     const tasks = new FakeTasks();
     tasks.submit(5_000);
     for (const id of ["17", "2500", "4999"]) tasks.become(id, "dead");
@@ -123,7 +123,7 @@ describe("the list of tasks", () => {
     await waitFor("one is gone", () => rows().length === 2);
   });
 
-  test("tells why there is nothing, and finds it once the mesh answers again", async () => {
+  test("reports an error, and recovers once the mesh responds", async () => {
     let isDown = true;
     const tasks = [{ id: "1" } as TaskJson];
     search = new TaskSearch(

@@ -1,5 +1,5 @@
-// The services of compose.yaml, and of what is laid over it, with their names, ports, command lines and settings, each with a
-// network of its own.
+// Starts the services of compose.yaml and its overlays with their real names, ports, commands and settings,
+// each in its own network namespace.
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { parse } from "yaml";
@@ -7,7 +7,7 @@ import { cliEntry, packageRoot } from "../cli/built-cli.js";
 import { redisBinary } from "../support/redis-server.js";
 import type { Network, Settings } from "./network.js";
 
-/** Without the profile; in the order in which they start. */
+/** In start order, excluding services that need a profile. */
 export const SERVICES = ["redis", "n1", "n2", "n3", "gateway"];
 
 interface Service {
@@ -18,7 +18,7 @@ interface Service {
   readonly environment?: Readonly<Record<string, string | number>>;
 }
 
-/** @param files each laid over those before it, as far as the environment goes */
+/** @param files each overrides the earlier ones, and their environments are merged */
 export function composeServices(...files: readonly string[]): ReadonlyMap<string, Service> {
   const services = new Map<string, Service>();
   for (const file of files) {
@@ -35,7 +35,7 @@ export function composeServices(...files: readonly string[]): ReadonlyMap<string
   return services;
 }
 
-/** @param settings in the place of its own */
+/** @param settings overrides for the service's environment */
 export function startService(
   network: Network,
   name: string,
@@ -49,7 +49,7 @@ export function startService(
       : [process.execPath, cliEntry, program, ...args];
   const own = Object.entries(environment)
     .map(([key, value]) => [key, String(value)] as const)
-    // What whoever calls compose may set is not set.
+    // Skip variables that Compose interpolates from the caller's environment.
     .filter(([, value]) => !value.startsWith("${"));
   const data = { TASKMESH_DATA: network.diskOf(name) };
   network.start(name, line, { ...Object.fromEntries(own), ...data, ...settings });

@@ -1,5 +1,5 @@
-// The services of compose.yaml with their names, ports, command lines and settings, each with a network of its own: a mesh
-// across machines, whose cables are pulled.
+// Runs the services of compose.yaml in separate network namespaces, to test a multi-machine mesh under network
+// partitions.
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { buildCli } from "../cli/built-cli.js";
 import type { TaskView, WorkerView } from "../support/mesh-http.js";
@@ -41,7 +41,7 @@ describe("the services of compose.yaml", { timeout: 2 * WAIT_LIMIT_MS }, () => {
       return task.status === "completed";
     });
 
-  test("become a mesh whose nodes are reached by their names", async () => {
+  test("form a mesh whose nodes are reachable by name", async () => {
     const workers = await allTakeWork();
 
     expect(workers.map(({ address }) => address).sort()).toEqual([
@@ -50,7 +50,7 @@ describe("the services of compose.yaml", { timeout: 2 * WAIT_LIMIT_MS }, () => {
     await runTask();
   });
 
-  test("go on when the leader's cable is pulled, and take it back", async () => {
+  test("continue when the leader is partitioned, and let it rejoin", async () => {
     const leader = (await allTakeWork()).find(({ role }) => role === "leader")?.id ?? "";
 
     await network.pullCable(leader);
@@ -61,7 +61,7 @@ describe("the services of compose.yaml", { timeout: 2 * WAIT_LIMIT_MS }, () => {
     expect(again.find(({ role }) => role === "leader")?.id).not.toBe(leader);
   });
 
-  test("find a node that is started again at another address behind its name", async () => {
+  test("find a node that restarts with the same name at a new address", async () => {
     expect(await network.stop("n2")).toBe(0);
     await network.move("n2", "10.9.0.77");
     start("n2");

@@ -1,4 +1,4 @@
-// Three machines as docs/operations/deployment.md sets them up, each an address of the loopback interface.
+// Sets up three machines as in docs/operations/deployment.md, each on its own loopback address.
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -19,7 +19,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
 });
 
-/** The config that the page has for the first machine. */
+/** Returns the page's config for the first machine. */
 function configOnPage(): string {
   const page = readFileSync(path.join(packageRoot, "docs/operations/deployment.md"), "utf8");
   const [, config] = /```json\n(.*?)```/s.exec(page) ?? [];
@@ -29,7 +29,7 @@ function configOnPage(): string {
 
 describe.skipIf(process.platform !== "linux")("three machines (127.0.0.2 needs Linux)", () => {
   test(
-    "become a mesh that runs tasks, also without one of them",
+    "form a mesh that runs tasks even after one is killed",
     { timeout: 120_000 },
     async () => {
       buildCli();

@@ -1,4 +1,4 @@
-// What deploy/ has for containers, read by the tools that will read it, and its settings by taskmesh itself.
+// Validates the container manifests in deploy/ with their own tools, and their settings with taskmesh.
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -13,7 +13,7 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 type Environment = Readonly<Record<string, string | number>>;
 
-/** As a process of the image reads them. @param file the config, where there is one */
+/** Loads the settings as a process in the image would. @param file the config file, if any */
 function settings(env: Environment, file?: string): LoadedConfig["config"] {
   const own = Object.fromEntries(Object.entries(env).map(([name, value]) => [name, String(value)]));
   return loadConfig({ env: own, file, cwd: folder, packageRoot }).config;
@@ -28,7 +28,7 @@ describe("compose.yaml", () => {
     merge: true,
   }) as { readonly services: Readonly<Record<string, Service>> };
 
-  test("sets what nodes and gateway take, and each node is reached by its own name", () => {
+  test("has valid settings for the nodes and the gateway, and each node advertises its own name", () => {
     const ours = Object.entries(services).filter(([, { command = "" }]) =>
       /^(node|gateway)\b/.test(command),
     );
@@ -44,10 +44,10 @@ describe("compose.yaml", () => {
   });
 });
 
-describe("by their own tools", () => {
+describe("parsed by their own tools", () => {
   const program = path.join(folder, "manifests");
   let missing = "";
-  // What is not on the machine is not fetched: `go mod download` in test/deploy/manifests does that.
+  // Do not download missing modules. Run `go mod download` in test/deploy/manifests for that.
   beforeAll(async () => {
     const module = path.join(packageRoot, "test/deploy/manifests");
     const offline = ["GOPROXY=off", "GOTOOLCHAIN=local"];
@@ -68,13 +68,13 @@ describe("by their own tools", () => {
     return JSON.parse(output);
   }
 
-  test("compose.yaml is a project", async (context) => {
+  test("compose.yaml is a valid project", async (context) => {
     const project = await read(context, "compose", "compose.yaml");
 
     expect(project).toMatchObject({ name: "taskmesh", services: { jaeger: {}, n1: {} } });
   });
 
-  test("deploy/compose/tls.yaml puts certificates under every process of ours", async (context) => {
+  test("deploy/compose/tls.yaml enables TLS for every taskmesh process", async (context) => {
     const files = ["compose.yaml", "deploy/compose/tls.yaml"];
     const { services } = (await read(context, "compose", ...files)) as {
       readonly services: Readonly<Record<string, { readonly environment: Environment }>>;
@@ -90,7 +90,7 @@ describe("by their own tools", () => {
     }
   });
 
-  test("deploy/kubernetes/workers scales a deployment that it has", async (context) => {
+  test("deploy/kubernetes/workers scales its own deployment", async (context) => {
     const objects = (await read(context, "kubernetes", "deploy/kubernetes/workers")) as Found[];
     const scaled = objects.find(({ kind }) => kind === "ScaledObject");
     const deployment = objects.find(({ kind }) => kind === "Deployment");
@@ -100,7 +100,7 @@ describe("by their own tools", () => {
   });
 
   test.for(["development", "production"])(
-    "deploy/kubernetes/%s is built, and each object is of its type",
+    "deploy/kubernetes/%s builds, and each object matches its type",
     async (name, context) => {
       const objects = (await read(context, "kubernetes", `deploy/kubernetes/${name}`)) as Found[];
       const configs = objects.filter(({ kind }) => kind === "ConfigMap");

@@ -1,5 +1,5 @@
-// Machines of their own on this one: each name has a network with an address, a cable to the others that can be pulled, and
-// runs whatever a test starts there. Nothing of it is seen outside, and it is gone with the test.
+// Simulates machines with network namespaces. Each has a name, an address and a link that can be disconnected.
+// The network is isolated from the host and is removed with the test.
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -9,14 +9,14 @@ import { cliEntry, plainEnvironment } from "../cli/built-cli.js";
 import { type ProgramResult, runProgram } from "../support/run-program.js";
 
 const HELD = "held";
-/** Longer than any test; a holder that was left behind ends by itself. */
+/** Longer than any test. An orphaned holder exits after this time. */
 const HOLD_S = 600;
 
 export type Settings = Readonly<Record<string, string>>;
 
 export class Network {
   readonly #folder = mkdtempSync(path.join(tmpdir(), "taskmesh-network-"));
-  /** Keeps the namespaces in which all of it is. */
+  /** Keeps the enclosing network and mount namespaces alive. */
   readonly #holder = spawn("unshare", [
     ...["--net", "--mount", "--propagation", "private"],
     ...["sh", "-c", `echo ${HELD} && exec sleep ${HOLD_S}`],
@@ -29,9 +29,9 @@ export class Network {
     this.#addresses = new Map(names.map((name, at) => [name, `10.9.0.${at + 2}`]));
   }
 
-  /** Sets it up. @returns what keeps this machine from having such networks; "" where nothing does */
+  /** Sets up the network. @returns why this machine cannot create it, or "" on success */
   async prepare(): Promise<string> {
-    // Nothing is done before there are namespaces to do it in: it would be done to this machine.
+    // Wait until the namespaces exist, or the commands would change the host.
     const said = await firstWords(this.#holder);
     if (said !== HELD) return said;
     this.#writeNames();
@@ -52,7 +52,7 @@ export class Network {
     return ok ? "" : output.trim();
   }
 
-  /** The disk of a machine, which is there for as long as the network. */
+  /** Returns a machine's data directory, which lasts as long as the network. */
   diskOf(name: string): string {
     const folder = path.join(this.#folder, name);
     mkdirSync(folder, { recursive: true });
@@ -60,8 +60,8 @@ export class Network {
   }
 
   /**
-   * Starts a program on a machine, in the folder of its disk.
-   * @param as what `stop` and `kill` call it; default: as the machine
+   * Starts a program on a machine, in its data directory.
+   * @param as the name to pass to `stop` and `kill`; defaults to the machine's name
    */
   start(name: string, command: readonly string[], settings: Settings, as = name): void {
     const entry = [...this.#entry(), `--wd=${this.diskOf(name)}`];
@@ -72,7 +72,7 @@ export class Network {
     this.#processes.set(as, child);
   }
 
-  /** As `docker stop` does it. @returns the exit code */
+  /** Sends SIGTERM, like `docker stop`. @returns the exit code */
   stop(name: string): Promise<number | null> {
     return this.#end(name, "SIGTERM");
   }
@@ -81,7 +81,7 @@ export class Network {
     await this.#end(name, "SIGKILL");
   }
 
-  /** What is sent from now on arrives nowhere, and nobody is told. */
+  /** Silently drops the machine's traffic. */
   async pullCable(name: string): Promise<void> {
     await this.run("ip", ["link", "set", this.#cableOf(name), "down"]);
   }
@@ -90,7 +90,7 @@ export class Network {
     await this.run("ip", ["link", "set", this.#cableOf(name), "up"]);
   }
 
-  /** Gives a machine another address behind its name, as a container has that is started again. */
+  /** Gives a machine a new address under the same name, like a restarted container. */
   async move(name: string, address: string): Promise<void> {
     await this.run("ip", ["-n", name, "address", "flush", "dev", "eth0"]);
     await this.run("ip", ["-n", name, "address", "add", `${address}/24`, "dev", "eth0"]);
@@ -98,7 +98,7 @@ export class Network {
     this.#writeNames();
   }
 
-  /** The command line of somebody in this network who calls the gateway. @returns what it prints as JSON */
+  /** Runs the CLI against the gateway from inside the network. @returns its parsed JSON output */
   async cli<T>(...args: readonly string[]): Promise<T> {
     const url = ["--url", "http://gateway:5000", "--json"];
     const { ok, output } = await this.run(process.execPath, [cliEntry, ...args, ...url]);
@@ -106,7 +106,7 @@ export class Network {
     return JSON.parse(output) as T;
   }
 
-  /** Runs a program to its end, at the switch: outside of all machines, and connected with them. */
+  /** Runs a program to completion on the switch, from where it can reach every machine. */
   run(program: string, args: readonly string[]): Promise<ProgramResult> {
     return runProgram("nsenter", [...this.#entry(), program, ...args]);
   }
@@ -135,14 +135,14 @@ export class Network {
     return ["--target", String(this.#holder.pid), "--net", "--mount"];
   }
 
-  // In place, as the file is mounted.
+  // Rewrites the file in place, because it is bind-mounted.
   #writeNames(): void {
     const lines = [...this.#addresses].map(([name, address]) => `${address} ${name}\n`);
     writeFileSync(path.join(this.#folder, "hosts"), `127.0.0.1 localhost\n${lines.join("")}`);
   }
 }
 
-/** What a program says first, or why it does not run. */
+/** Returns a program's first output, or the reason that it did not run. */
 function firstWords(child: ChildProcess): Promise<string> {
   return new Promise((resolve) => {
     const hear = (chunk: Buffer): void => resolve(chunk.toString().trim());

@@ -1,5 +1,5 @@
-// A pod of the manifests as a process of this machine: its command line, its environment and its config, with the
-// addresses replaced by free ports on loopback; probed and stopped as the kubelet does it.
+// Runs a pod from the manifests as a local process, with its command, environment and config, on free loopback
+// ports. Probes and stops it as the kubelet does.
 import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -19,7 +19,7 @@ import { runProgram } from "../support/run-program.js";
 
 const KUBERNETES = path.join(packageRoot, "deploy/kubernetes");
 const PROBE_MS = 1_000;
-/** The kubelet does not ask whose certificate it is. */
+/** The kubelet does not verify certificates. */
 const KUBELET = new Agent({ connect: { rejectUnauthorized: false } });
 
 interface Probe {
@@ -58,18 +58,18 @@ interface Workload {
 }
 
 export interface PodOptions {
-  /** Below deploy/kubernetes: the file that has its StatefulSet or Deployment. */
+  /** The file with its StatefulSet or Deployment, relative to deploy/kubernetes. */
   readonly file: string;
   /**
-   * With certificates and tokens, as in production: the patch that says so, and the folder in which its secrets are by
-   * the path where they are mounted.
+   * Enables certificates and tokens, as in production. `patch` is the overlay's patch, and `folder` holds the
+   * secrets under their mount paths.
    */
   readonly secured?: { readonly patch: string; readonly folder: string };
   readonly name: string;
-  /** It listens on. */
+  /** The port to listen on. */
   readonly port: number;
   readonly redis: { readonly url: string; readonly password: string };
-  /** What takes the place of its own environment: ports, and what else differs on this machine. */
+  /** Overrides for the pod's environment, such as local ports. */
   readonly settings: Readonly<Record<string, string>>;
 }
 
@@ -93,7 +93,7 @@ export class Pod {
     this.#end = ended(this.#child);
   }
 
-  /** Whether a probe of it succeeds now. */
+  /** Whether the probe currently succeeds. */
   async passes(which: ProbeName): Promise<boolean> {
     const { grpc, httpGet, exec } = this.#container[which] ?? {};
     const address = `127.0.0.1:${this.#options.port}`;
@@ -119,7 +119,7 @@ export class Pod {
     }
   }
 
-  /** Runs what comes before the signal, sends it, and kills the process where the grace period is over. */
+  /** Runs the preStop hook, sends SIGTERM, and kills the process if the grace period expires. */
   async stop(): Promise<Ended> {
     const endMs = Date.now() + this.#spec.terminationGracePeriodSeconds * 1_000;
     const [program, ...args] = this.#container.lifecycle?.preStop.exec.command ?? [];
@@ -131,14 +131,14 @@ export class Pod {
     return end;
   }
 
-  /** Ends it at once if it runs, and removes its disk. */
+  /** Kills the process and removes its data. */
   async remove(): Promise<void> {
     this.#child.kill("SIGKILL");
     await this.#end;
     rmSync(this.#folder, { recursive: true, force: true, maxRetries: 5 });
   }
 
-  /** The image begins with `tini -- taskmesh`, unless the pod has a command of its own. */
+  /** The image's entrypoint is `tini -- taskmesh`, unless the pod has its own command. */
   #start({ command, args = [] }: Container): ChildProcess {
     const env = this.#environment();
     if (command === undefined) return startCli(args, env);
@@ -155,7 +155,7 @@ export class Pod {
     const given = env.map((one) => [one.name, this.#valueOf(one)] as const);
     return {
       ...Object.fromEntries(given),
-      // Of the image.
+      // Set by the image.
       ...{ NODE_ENV: "production", TASKMESH_DATA: path.join(this.#folder, "data") },
       ...this.#options.settings,
     };
@@ -206,7 +206,7 @@ function containerOf(file: string): Container {
   return container;
 }
 
-/** Its probes, as Kustomize puts the patch over them: null removes a field. */
+/** Applies a patch to the probes as Kustomize does. Null removes a field. */
 function patched(container: Container, patch: Container): Container {
   const probes = PROBES.map((name) => {
     const fields = { ...container[name], ...patch[name] };

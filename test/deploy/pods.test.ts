@@ -1,4 +1,5 @@
-// The pods of deploy/kubernetes as processes: they become a mesh, and a node that the kubelet stops loses nothing.
+// Runs the pods of deploy/kubernetes as processes. They must form a mesh, and stopping a node must lose
+// nothing.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { SPOKEN_VERSION } from "../../src/queue/state/mesh-version.js";
 import { buildCli } from "../cli/built-cli.js";
@@ -42,7 +43,7 @@ describe("the pods of the manifests", () => {
     await redis.stop();
   });
 
-  test("become ready by their own probes, and run a task", { timeout: START_MS }, async () => {
+  test("pass their probes and run a task", { timeout: START_MS }, async () => {
     for (const pod of [...nodes.values(), gateway]) {
       await waitFor("it has started", () => pod.passes("startupProbe"));
       await waitFor("it is ready", () => pod.passes("readinessProbe"));
@@ -55,7 +56,7 @@ describe("the pods of the manifests", () => {
     expect(task.result).toEqual({ output: "Processed: hi" });
   });
 
-  test("a node that is stopped lets its task end, and the mesh goes on", async () => {
+  test("a stopping node finishes its task, and the mesh continues", async () => {
     // Until then leases are too short for a busy machine.
     await waitFor("the mesh has its newest version", () => http.speaks(SPOKEN_VERSION));
     const { id } = await http.submit({ type: "cpu", data: { ms: 2_500 } });
@@ -75,7 +76,7 @@ describe("the pods of the manifests", () => {
     expect((await http.ended(next.id)).status).toBe("completed");
   });
 
-  test("a gateway that is stopped serves until the others know of it", async () => {
+  test("a stopping gateway keeps serving until traffic is routed away", async () => {
     const stopped = gateway.stop();
 
     expect(await gateway.passes("readinessProbe")).toBe(true);

@@ -1,5 +1,5 @@
-// The Redis of deploy/kubernetes/production, started by its own scripts under the names of its pods, with a node and a
-// gateway that read the config of that overlay.
+// Runs the Redis of deploy/kubernetes/production with its own scripts and pod names, along with a node and a
+// gateway that use the overlay's config.
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -16,7 +16,7 @@ const OVERLAY = path.join(packageRoot, "deploy/kubernetes/production");
 const PODS = ["redis-0", "redis-1", "redis-2"];
 const UNSECURED = { tls: { insecure: true }, access: {} };
 const PASSWORD = "secret";
-/** A sentinel that had to stand still for 2 s judges nothing for 30 s. */
+/** A sentinel that stalls for 2 s enters TILT mode and makes no decisions for 30 s. */
 const WAIT_LIMIT_MS = 100_000;
 
 test("a server starts on a new volume before any sentinel", () => {
@@ -31,12 +31,12 @@ test("a server starts on a new volume before any sentinel", () => {
   expect(String(output)).toContain("--replicaof redis-0.redis 6379");
 });
 
-describe("the Redis of production", { timeout: 3 * WAIT_LIMIT_MS }, () => {
+describe("the production Redis", { timeout: 3 * WAIT_LIMIT_MS }, () => {
   const network = new Network([...PODS.map((pod) => `${pod}.redis`), "node-0", "gateway"]);
   let missing: string;
   beforeAll(async () => {
     buildCli();
-    // The scripts call the programs of the image by their names.
+    // The scripts find the image's programs on PATH.
     const hasPrograms = (await runProgram("sh", ["-c", "command -v redis-server redis-cli"])).ok;
     missing = hasPrograms ? await network.prepare() : `redis-cli beside ${redisBinary()}`;
     if (missing !== "") return;
@@ -54,7 +54,7 @@ describe("the Redis of production", { timeout: 3 * WAIT_LIMIT_MS }, () => {
     network.start("node-0", [process.execPath, cliEntry, "node"], {
       ...{ ...settings, TASKMESH_DATA: network.diskOf("node-0"), TASKMESH_NODE_ID: "node-0" },
       ...{ TASKMESH_NODES_HOST: "0.0.0.0", TASKMESH_NODES_ADVERTISE_HOST: "node-0" },
-      // One is enough to see how Redis is reached.
+      // One node is enough to test the connection to Redis.
       ...{ TASKMESH_NODES: "1", TASKMESH_NODES_VOTERS: "1" },
     });
     network.start("gateway", [process.execPath, cliEntry, "gateway"], settings);
@@ -73,13 +73,13 @@ describe("the Redis of production", { timeout: 3 * WAIT_LIMIT_MS }, () => {
     }
   }
 
-  /** Of the server of a pod, or of its sentinel, which wants no password. */
+  /** Sends a command to a pod's server, or to its sentinel, which needs no password. */
   const ask = async (pod: string, part: "server" | "sentinel", ...question: readonly string[]) => {
     const way = part === "server" ? ["-a", PASSWORD, "--no-auth-warning"] : ["-p", "26379"];
     return (await network.run("redis-cli", ["-h", `${pod}.redis`, ...way, ...question])).output;
   };
 
-  /** Sentinels look at servers, and tell one another, every few seconds of their own accord. */
+  /** Shortens the sentinel's polling and gossip intervals, which default to seconds. */
   const hurry = (pod: string) =>
     waitFor("its sentinel answers", async () => {
       const periods = ["info-period", "200", "ping-period", "200", "publish-period", "200"];
@@ -91,7 +91,7 @@ describe("the Redis of production", { timeout: 3 * WAIT_LIMIT_MS }, () => {
       return answers.every((answer) => answer === "OK\n");
     });
 
-  /** Before that a sentinel finds nobody to take over, and waits before it tries again. */
+  /** Until then, a sentinel finds no replica to promote and waits before it retries. */
   const whole = () =>
     waitFor(
       "every sentinel knows all servers",
@@ -104,7 +104,7 @@ describe("the Redis of production", { timeout: 3 * WAIT_LIMIT_MS }, () => {
       WAIT_LIMIT_MS,
     );
 
-  /** Lists of tasks are read from Redis alone. */
+  /** Task lists are read only from Redis. */
   const listed = (id: string) =>
     waitFor(
       "it is listed",
@@ -115,7 +115,7 @@ describe("the Redis of production", { timeout: 3 * WAIT_LIMIT_MS }, () => {
       WAIT_LIMIT_MS,
     );
 
-  test("is followed by the mesh when its primary dies", async () => {
+  test("fails over when its primary dies, and the mesh follows", async () => {
     await Promise.all(PODS.map(hurry));
     const before = await waitFor("a task is accepted", () =>
       network.cli<TaskView>("submit", "process", "1", "--wait"),

@@ -54,7 +54,7 @@ async function replaced(pod: string, oldUid: string | undefined): Promise<void> 
   );
 }
 
-/** Whether the controller would be kept from deleting the pod. */
+/** Whether the guard would stop the controller from deleting the pod. */
 function isGuarded(pod: string): Promise<boolean> {
   return cluster.kubectl("delete", "pod", pod, "--dry-run=server", `--as=${CONTROLLER}`).then(
     () => false,

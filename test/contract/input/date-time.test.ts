@@ -1,4 +1,4 @@
-// What is taken as a date in text, and what is told of the rest.
+// Tests which date-time strings are accepted, and the errors for the rest.
 import { describe, expect, test } from "vitest";
 import { parseDateTime } from "../../../src/contract/input/date-time.js";
 
@@ -20,10 +20,10 @@ describe("a date", () => {
     ["2028-02-29T00:00:00Z", "2028-02-29T00:00:00.000Z"],
     ["1970-01-01T00:00:00Z", "1970-01-01T00:00:00.000Z"],
     ["9999-12-31T23:59:59Z", "9999-12-31T23:59:59.000Z"],
-    // A leap second is the second after it, as in POSIX.
+    // A leap second maps to the following second, as in POSIX.
     ["2016-12-31T23:59:60Z", "2017-01-01T00:00:00.000Z"],
     ["2017-01-01T00:59:60+01:00", "2017-01-01T00:00:00.000Z"],
-  ])("%s is taken", (text, expected) => {
+  ])("%s is accepted", (text, expected) => {
     const parsed = parseDateTime(text);
 
     expect(parsed.kind === "time" && new Date(parsed.atMs).toISOString()).toBe(expected);
@@ -59,7 +59,7 @@ describe("a date", () => {
     ["1970-01-01T00:00:00+01:00", /before 1970/],
     ["0000-01-01T00:00:00Z", /before 1970/],
     ["9999-12-31T23:59:59-01:00", /after 9999/],
-  ])("%j is refused with what to do", (text, reason) => {
+  ])("%j is rejected with a helpful reason", (text, reason) => {
     const parsed = parseDateTime(text);
 
     expect(parsed).toEqual({ kind: "refused", reason: expect.stringMatching(reason) as string });

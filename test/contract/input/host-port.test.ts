@@ -1,5 +1,5 @@
-// host:port with names, IPv4 and IPv6 addresses: what is joined is parsed again, and what cannot be told
-// apart is refused.
+// Tests formatting and parsing host:port with names, IPv4 and IPv6 addresses, and that ambiguous input is
+// rejected.
 import { describe, expect, it } from "vitest";
 import {
   isHost,
@@ -15,12 +15,12 @@ describe("host:port", () => {
     ["::1", 65_535, "[::1]:65535"],
     ["2001:db8::7", 6_379, "[2001:db8::7]:6379"],
     ["fe80::1%eth0", 80, "[fe80::1%eth0]:80"],
-  ])("is joined and parsed: %s and %i", (host, port, text) => {
+  ])("round-trips %s and %i", (host, port, text) => {
     expect(joinHostPort(host, port)).toBe(text);
     expect(parseHostPort(text)).toEqual({ host, port });
   });
 
-  it("is joined from an address in brackets, too", () => {
+  it("accepts an address that is already in brackets", () => {
     expect(joinHostPort("[::1]", 80)).toBe("[::1]:80");
   });
 
@@ -36,7 +36,7 @@ describe("host:port", () => {
     "a b:80",
     "a/b:80",
     "host:8x",
-  ])("is not what cannot be told apart: %s", (text) => {
+  ])("rejects malformed or ambiguous input: %s", (text) => {
     expect(parseHostPort(text)).toBeUndefined();
   });
 
@@ -48,18 +48,18 @@ describe("host:port", () => {
     ["host:80", false],
     ["", false],
     ["a/b", false],
-  ])("has a host without port and brackets: %s", (text, is) => {
+  ])("accepts a host only without a port or brackets: %s", (text, is) => {
     expect(isHost(text)).toBe(is);
   });
 
   it.each(["0.0.0.0", "::", "0:0:0:0:0:0:0:0", "::0", "0", "::ffff:0.0.0.0"])(
-    "is reached by nobody where the host is every address: %s",
+    "recognizes a wildcard address: %s",
     (host) => {
       expect(isWildcard(host)).toBe(true);
     },
   );
 
-  it.each(["127.0.0.1", "::1", "n1", "10.0.0.0"])("may be reached: %s", (host) => {
+  it.each(["127.0.0.1", "::1", "n1", "10.0.0.0"])("does not treat %s as a wildcard", (host) => {
     expect(isWildcard(host)).toBe(false);
   });
 });

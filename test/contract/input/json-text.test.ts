@@ -1,20 +1,20 @@
-// What JSON text from outside is refused for, and where in it; and that nothing else is.
+// Tests which untrusted JSON is rejected, and the path reported for each error.
 import { describe, expect, it } from "vitest";
 import { jsonFaultOf, MAX_JSON_DEPTH, readJson } from "../../../src/contract/input/json-text.js";
 
 const nested = (levels: number): string => `${"[".repeat(levels)}${"]".repeat(levels)}`;
 
-/** With the beginning of the text as its title. */
+/** Prepends the start of the text as the test title. */
 const titled = <Rest extends readonly unknown[]>([text, ...rest]: readonly [string, ...Rest]) =>
   [text.slice(0, 40), text, ...rest] as const;
 
-/** `path problem`, the problem by its first words. */
+/** Returns the error as `path problem`. */
 function faultOf(text: string): string | undefined {
   const fault = jsonFaultOf(text);
   return fault && `${fault.path.join(".")} ${fault.problem}`.trim();
 }
 
-describe("is refused, with the place where it stands", () => {
+describe("is rejected with the error's path", () => {
   it.each(
     (
       [
@@ -39,17 +39,17 @@ describe("is refused, with the place where it stands", () => {
     expect(faultOf(text)).toMatch(said);
   });
 
-  it.each(["", "{", "[1,]", "nul", "'a'"])("what is no JSON at all: %s", (text) => {
+  it.each(["", "{", "[1,]", "nul", "'a'"])("invalid syntax: %s", (text) => {
     expect(jsonFaultOf(text)).toMatchObject({ isSyntax: true, path: [] });
   });
 });
 
-describe("is taken as it is", () => {
+describe("is accepted unchanged", () => {
   it.each(
     [
       nested(MAX_JSON_DEPTH),
       "9007199254740991",
-      // Beyond what a double holds exactly, and written again digit by digit as it was.
+      // Outside the safe integer range, but it round-trips to the same digits.
       "1152921504606847000",
       "6.02214076e23",
       "1e-400",
@@ -65,7 +65,7 @@ describe("is taken as it is", () => {
     expect(faultOf(text)).toBeUndefined();
   });
 
-  it("a key `__proto__`, which is one like any other", () => {
+  it("a `__proto__` key, as an ordinary key", () => {
     const reading = readJson('{"__proto__":{"isAdmin":true}}', 10);
 
     expect(reading.kind === "value" && JSON.stringify(reading.value)).toBe(
@@ -75,7 +75,7 @@ describe("is taken as it is", () => {
   });
 });
 
-it("whatever is written by JSON.stringify from finite numbers is taken", () => {
+it("accepts any finite number written by JSON.stringify", () => {
   const numbers = [2 ** 53, 2 ** 60, 2 ** 64, 1e21, 1e300, 123456789012345680000, -(2 ** 63)];
 
   expect(faultOf(JSON.stringify(numbers))).toBeUndefined();

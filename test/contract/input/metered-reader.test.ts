@@ -1,5 +1,5 @@
-// Messages that are small on the wire and large in memory: refused for every kind that peers and clients send, while the
-// largest that the documentation allows are read.
+// Tests that peer and client messages that are small on the wire but large in memory are rejected, while the
+// largest documented messages are accepted.
 import { expect, test } from "vitest";
 import { SnapshotFrame } from "../../../src/gen/mesh/v1/snapshot.js";
 import { SubmitTasksRequest } from "../../../src/gen/mesh/v1/task_service.js";
@@ -8,12 +8,12 @@ import { SUBMISSION_LIMITS } from "../../../src/contract/input/request-limits.js
 import { MeteredReader, TooManyRecords } from "../../../src/contract/input/metered-reader.js";
 import { submissionOf } from "../../../src/rpc/calls/submission.js";
 
-/** As gRPC bounds it. */
+/** The gRPC message size limit. */
 const MAX_WIRE_BYTES = 64 * 1_048_576;
 
 const MESSAGE = "decoding it would use more than 256 MiB of memory";
 
-/** A field of this number around some bytes. */
+/** Encodes a length-delimited field. */
 function field(number: number, body: Uint8Array): Buffer {
   const tag = (number << 3) | 2;
   const head = [tag, body.length].flatMap((value) => {
@@ -24,7 +24,7 @@ function field(number: number, body: Uint8Array): Buffer {
   return Buffer.concat([Buffer.from(head), body]);
 }
 
-/** The same field without a byte in it, as often as there is room in a message. */
+/** Repeats a tiny field until the message is almost at the size limit. */
 function flood(number: number, text = ""): Buffer {
   return Buffer.alloc(MAX_WIRE_BYTES - 1_024, field(number, Buffer.from(text)));
 }
@@ -37,7 +37,7 @@ test.each([
   ["tasks that one waits for", SubmitTasksRequest, () => field(1, flood(32, "ab"))],
   ["records of a snapshot's table", SnapshotFrame, () => field(2, flood(2))],
   ["tasks of a snapshot", SnapshotFrame, () => field(3, flood(1))],
-])("a message full of tiny %s is refused, with the bound", (_what, type, bytes) => {
+])("a message full of tiny %s is rejected with the limit", (_what, type, bytes) => {
   const read = () => type.decode(new MeteredReader(bytes()));
 
   expect(read).toThrow(new TooManyRecords(MESSAGE));
@@ -62,7 +62,7 @@ test.each([
   expect(SubmitTasksRequest.decode(new MeteredReader(bytes)).items).toHaveLength(items.length);
 });
 
-test("the largest append that can be configured is read, of entries as small as a task's end", () => {
+test("the largest configurable append is read, even with entries as small as a task completion", () => {
   const data = Buffer.alloc(32);
   const entries = Array.from({ length: 16_777_216 / data.length }, () => ({
     ...{ term: 1, kind: EntryKind.COMMAND, data },

@@ -1,4 +1,4 @@
-// Which text is taken, and how the bytes of a header are read.
+// Tests which text is accepted, and how header bytes are decoded.
 import { describe, expect, it } from "vitest";
 import {
   headerText,
@@ -13,7 +13,7 @@ describe("a name or a key", () => {
   });
 
   it.each(["\u0000", "a\nb", "\u001b[31m", "\u007f", "\u009b", "x\ud800", "\udc00"])(
-    "has no half characters and none that a terminal obeys: %j",
+    "must not contain unpaired surrogates or control characters: %j",
     (text) => {
       expect(isPlain(text)).toBe(false);
     },
@@ -27,18 +27,18 @@ describe("the text of a header", () => {
     expect(headerText(received(Buffer.from("clé 😀")))).toBe("clé 😀");
   });
 
-  it("is none where its bytes are another encoding", () => {
+  it("is undefined if it is not valid UTF-8", () => {
     expect(headerText(received(Buffer.from("clé", "latin1")))).toBeUndefined();
   });
 });
 
-it("the place of half a character is told, in a key as in a value", () => {
+it("reports the path of an unpaired surrogate in a key or a value", () => {
   expect(illFormedIn({ a: [1, { b: "x\ud800" }] })).toEqual(["a", "1", "b"]);
   expect(illFormedIn({ "x\udc00": 1 })).toEqual(["x\uFFFD"]);
   expect(illFormedIn({ a: ["😀", null, 1] })).toBeUndefined();
 });
 
-it("text in which bytes were replaced is known by what they were replaced with", () => {
+it("detects garbled text by its replacement characters", () => {
   expect(mayBeGarbled(Buffer.from([0x61, 0xff]).toString("utf8"))).toBe(true);
   expect(mayBeGarbled("aé")).toBe(false);
 });

@@ -11,6 +11,6 @@ test.each([
   "01HNZX8JGFACFA36RBXDHEQN6I",
   "01HNZX8JGFACFA36RBXDHEQN6\n",
   "01HNZX8JGFACFA36RBXDHEQN6é",
-])("%j is an id where the package that makes ids says so", (text) => {
+])("agrees with the ULID package on whether %j is valid", (text) => {
   expect(isUlid(text)).toBe(isValid(text));
 });

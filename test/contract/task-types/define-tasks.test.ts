@@ -21,30 +21,30 @@ const tasks = defineTasks({
 type Tasks = typeof tasks;
 
 describe("the types of a task", () => {
-  test("are those that were written down", () => {
+  test("are the declared types", () => {
     expectTypeOf<DataOf<Tasks["email"]>>().toEqualTypeOf<{ to: string }>();
     expectTypeOf<HandledDataOf<Tasks["email"]>>().toEqualTypeOf<{ to: string }>();
     expectTypeOf<ReturnedOf<Tasks["email"]>>().toEqualTypeOf<{ sent: boolean }>();
     expectTypeOf<ResultOf<Tasks["email"]>>().toEqualTypeOf<{ sent: boolean }>();
   });
 
-  test("are with a schema what it takes for the one who sends, and what it makes for the other", () => {
+  test("are the schema's input for the sender and its output for the receiver", () => {
     expectTypeOf<DataOf<Tasks["remind"]>>().toEqualTypeOf<{ at: string }>();
     expectTypeOf<HandledDataOf<Tasks["remind"]>>().toEqualTypeOf<{ at: Date }>();
     expectTypeOf<ReturnedOf<Tasks["remind"]>>().toEqualTypeOf<{ count?: number | undefined }>();
     expectTypeOf<ResultOf<Tasks["remind"]>>().toEqualTypeOf<{ count: number }>();
   });
 
-  test("are unknown where nothing was said", () => {
+  test("are unknown if not declared", () => {
     expectTypeOf<DataOf<Tasks["anything"]>>().toBeUnknown();
     expectTypeOf<ResultOf<Tasks["anything"]>>().toBeUnknown();
   });
 });
 
-describe("a value held to its schema", () => {
+describe("a value checked against its schema", () => {
   const schema = z.object({ to: z.array(z.object({ address: z.email() })) });
 
-  test("comes back as the schema makes it", async () => {
+  test("is returned as the schema's output", async () => {
     const given = { at: "2030-01-31T12:00:00Z" };
 
     const checked = await checkValue(tasks.remind.data ?? z.never(), given);
@@ -52,7 +52,7 @@ describe("a value held to its schema", () => {
     expect(checked).toEqual({ kind: "value", value: { at: new Date(given.at) } });
   });
 
-  test("is refused with the path of the first fault and how many more there are", async () => {
+  test("is rejected with the first error's path and the number of other errors", async () => {
     const checked = await checkValue(schema, { to: [{ address: 1 }, { address: "nowhere" }] });
 
     expect(checked).toMatchObject({ kind: "fault", path: "to.0.address" });
