@@ -14,7 +14,7 @@ const SLOTS = 32;
 const ASSIGNMENTS = 20_000;
 const RUNS = 15;
 
-/** Nanoseconds for each assignment, where `perTurn` slots are free whenever the scheduler looks. */
+/** Nanoseconds per assignment if `perTurn` slots are free in each scheduler pass. */
 function costOf(name: PolicyName, perTurn: number): number {
   const settings = { policy: name, weights: new Map([["n3", 4]]), affinity: new Map() };
   const policy = createPolicy(settings, seededRandom(1));
@@ -22,7 +22,7 @@ function costOf(name: PolicyName, perTurn: number): number {
   for (let at = 0; at < NODES; at += 1) {
     workers.attach(workerHello(`n${at}`, { concurrency: SLOTS }), 0, 0);
     workers.granted(`n${at}`, 0);
-    // Long attempts: no slots are held back.
+    // Report long attempts, so that no slots are held back.
     const report = { ...taskReport("t", 1), finishedAtMs: NOW_MS + 60_000 };
     workers.reported(`n${at}`, "process", report);
   }
@@ -52,7 +52,7 @@ function costOf(name: PolicyName, perTurn: number): number {
 
 for (const name of POLICY_NAMES) {
   for (const perTurn of [1, 10, 100, 640]) {
-    // The quickest of some runs: what else the machine does only ever adds.
+    // Take the fastest run, because other load on the machine can only add time.
     const runs = Array.from({ length: RUNS }, () => costOf(name, perTurn));
     const ns = Math.round(Math.min(...runs));
     process.stdout.write(

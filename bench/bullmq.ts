@@ -69,7 +69,7 @@ await run(command);
 async function measure(options: Options): Promise<void> {
   findPostgres();
   const results = new Results("BullMQ backends", SYSTEMS);
-  // These wait for BullMQ's 30 s locks on servers of their own. They are idle, so the rounds run meanwhile.
+  // These takeovers wait for BullMQ's 30 s locks on separate, idle servers, so the rounds run meanwhile.
   const peers = options.peerTakeover ? SYSTEMS.filter((system) => system !== MESH) : [];
   const takeovers = new Map<System, Promise<number>>();
   try {

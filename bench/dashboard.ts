@@ -9,7 +9,7 @@ import { percentile, spreadOf } from "./measuring/statistics.js";
 
 const SECONDS = Number(process.env["BENCH_SECONDS"] ?? 60);
 const LOADS = 9;
-/** Each is accepted, started and completed: 5,000 changes a second. */
+/** Each task is accepted, started and completed, which makes about 5,000 changes per second. */
 const TASKS_PER_SECOND = 1_700;
 const BATCHES_PER_SECOND = 10;
 const MB = 1_048_576;
@@ -71,7 +71,7 @@ async function watchWhileBusy(view: string): Promise<void> {
   );
 }
 
-/** Submits evenly for so long; resolves with how many changes there were a second. */
+/** Submits at a steady rate for `seconds`, and returns the number of changes per second. */
 async function load(seconds: number): Promise<number> {
   const size = TASKS_PER_SECOND / BATCHES_PER_SECOND;
   const tasks = Array.from({ length: size }, () => ({ type: "process", data: 1 }));

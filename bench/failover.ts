@@ -13,7 +13,7 @@ import type { QueueSystem, Task } from "./systems/queue-system.js";
 import { Taskmesh } from "./systems/taskmesh.js";
 import { inTurn } from "./systems/turns.js";
 
-/** Few enough that those who live have room for what the dead one had. */
+/** Few enough that the surviving workers have slots for the tasks of the killed one. */
 const TASKS = 30;
 const TASK_MS = 2_000;
 const SUBMISSIONS_PER_SECOND = 50;
@@ -21,7 +21,7 @@ const KILLED_AFTER_MS = 1_000;
 const WATCHED_MS = 5_000;
 const FREEZES_S = [1, 3, 10];
 const RECOVERY_S = 2;
-/** Still running after the last freeze. */
+/** Long enough that the tasks are still running after the last freeze. */
 const LONG_TASK_MS = 1_000 * FREEZES_S.reduce((sum, seconds) => sum + seconds + RECOVERY_S, 0);
 
 const FROZEN = `tasks restarted, of ${TASKS}, by freezes of ${FREEZES_S.join(", ")} s`;
@@ -109,7 +109,7 @@ async function startTasks(
   await waitFor("all tasks run", async () => (await system.running()) === TASKS);
 }
 
-/** How many running tasks start again if the processes are frozen for each of `FREEZES_S` in turn. */
+/** Counts the running tasks that restart if the processes are frozen for each of `FREEZES_S` in turn. */
 async function restarts(
   system: Taskmesh | BullMq,
   frozen: Part[] | (() => Promise<Part[]>),
@@ -142,7 +142,7 @@ async function takeoverS(
   return (performance.now() - killedMs - TASK_MS) / 1_000;
 }
 
-/** Seconds that a submission waited at most, of many at a steady rate while the leader was killed. */
+/** The longest submission latency, in seconds, under a steady load while the leader is killed. */
 async function withoutLeader(system: Taskmesh): Promise<number> {
   await system.mesh.whole();
   const killed = pause(KILLED_AFTER_MS).then(() => system.killLeader());

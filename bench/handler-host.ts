@@ -73,7 +73,7 @@ class Bench {
     });
   }
 
-  /** Microseconds of processor time for each task. */
+  /** Microseconds of CPU time per task. */
   async costUs(): Promise<number> {
     const before = await this.#usedUs();
     await new Promise<void>((resolve) => {
@@ -111,7 +111,7 @@ class Bench {
     });
   }
 
-  /** Of this process with its threads, and of the host's where that is another. */
+  /** CPU time of this process and its threads, plus that of the host if it is a separate process. */
   async #usedUs(): Promise<number> {
     const { user, system } = process.cpuUsage();
     if (this.#place !== "process") return user + system;
@@ -128,7 +128,7 @@ for (const place of ["node", "thread", "process"] as const) {
   const runs: number[] = [];
   for (let run = 0; run < RUNS; run += 1) runs.push(await bench.costUs());
   await bench.stop();
-  // The quickest: what else the machine does only ever adds.
+  // Take the fastest run, because other load on the machine can only add time.
   process.stdout.write(`${place.padEnd(8)} ${Math.min(...runs).toFixed(1)} µs per task\n`);
 }
 rmSync(folder, { recursive: true, force: true });

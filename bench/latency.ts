@@ -62,7 +62,7 @@ async function atRate(
 ): Promise<void> {
   const work = `${perSecond.toLocaleString("en")} tasks/s`;
   const startedAtMs = Date.now();
-  // A task carries the moment at which it was due; its record has that of its end.
+  // A task's data is its scheduled submission time, and its record has its completion time.
   const responsesMs = await openLoop(perSecond, forMs, (dueMs) =>
     system.submit(1, { type: "process", data: String(performance.timeOrigin + dueMs) }),
   );
@@ -71,12 +71,13 @@ async function atRate(
     .map(({ data, atMs }) => ({ dueAtMs: Number(data), atMs }))
     .filter(({ dueAtMs }) => dueAtMs >= startedAtMs);
   const endsMs = ended.map(({ dueAtMs, atMs }) => atMs - dueAtMs);
-  // Less than what came: the system did not keep up, and its times grow with the length of the run.
+  // If this rate is below the offered rate, the system did not keep up, and its latencies grow with the length
+  // of the run.
   const allMs = ended.reduce((last, { atMs }) => Math.max(last, atMs), 0) - startedAtMs;
   results.add(system.name, work, "completed/s", (1_000 * ended.length) / allMs);
   for (const [what, tookMs] of Object.entries({ acknowledged: responsesMs, completed: endsMs })) {
     for (const [name, share] of Object.entries(SHARES)) {
-      // Of fewer tasks it would be the slowest one, by another name.
+      // With too few samples, the percentile would just be the maximum.
       if (tookMs.length * (1 - share) < 1) continue;
       results.add(system.name, work, `${what}, ${name}`, percentile(tookMs, share));
     }

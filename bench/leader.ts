@@ -18,9 +18,11 @@ const CALLS_UNDER_WAY = 8;
 const WORKERS = ["n1", "n2", "n3"];
 const SLOTS = 50;
 const RUNS = 5;
-/** Tasks that are submitted and not done: the leader holds them all in its memory. */
+/** Limits the unfinished tasks, so that the leader holds all of them in memory. */
 const MAX_AHEAD = 10_000;
-/** Disks and network take as long as this many turns: what comes meanwhile joins the next entry. */
+/**
+ * Simulated disk and network latency, in event loop turns. Commands that arrive meanwhile join the next entry.
+ */
 const TURNS_PER_COMMIT = 3;
 
 const newId = taskIds();

@@ -1,18 +1,18 @@
-// An entry of the floor's log. Each part is a slice of the bytes in which it came, and nobody copies or decodes what
-// it does not need.
+// The entry format of the floor's log. Each part is a slice of the received bytes, so nothing is copied or
+// decoded unless it is needed.
 import { numbers } from "./link.js";
 
-/** Bytes of a task's place in the log: its entry, and where in what that submits. */
+/** The size of a task's location in the log: the entry index and the offset within its submissions. */
 const PLACE_BYTES = 8;
 const ASSIGNED_BYTES = 4 + PLACE_BYTES;
 export const ID_LENGTH = 36;
 
 export interface Entry {
-  /** Tasks as the gateway laid them out: length, id, `{type, data}` as JSON. */
+  /** Tasks as the gateway encoded them: length, id, and `{type, data}` as JSON. */
   readonly submitted: Buffer;
-  /** Which worker is to run what: its number, and the task's place. */
+  /** Assignments: the worker's number and the task's location. */
   readonly assigned: Buffer;
-  /** What came of tasks: the length of the result, the task's place, the result as JSON. */
+  /** Results: the length, the task's location, and the result as JSON. */
   readonly ended: Buffer;
 }
 
@@ -40,13 +40,13 @@ export function entryOf(bytes: Buffer): Entry {
   };
 }
 
-/** A record with its length in front. */
+/** Encodes a length-prefixed record. */
 export function record(...parts: readonly Buffer[]): Buffer {
   const length = parts.reduce((sum, part) => sum + part.length, 0);
   return Buffer.concat([numbers(length), ...parts]);
 }
 
-/** Where each record begins, and what is in it. */
+/** Yields the offset and content of each record. */
 export function* records(bytes: Buffer): Generator<{ offset: number; content: Buffer }> {
   for (let offset = 0; offset < bytes.length;) {
     const content = recordAt(bytes, offset);
@@ -69,7 +69,7 @@ export function placeOf(bytes: Buffer): Place {
   return { entry: bytes.readUInt32LE(0), offset: bytes.readUInt32LE(4) };
 }
 
-/** @param content of a record of `ended` */
+/** @param content the content of a record in `ended` */
 export function resultOf(content: Buffer): Buffer {
   return content.subarray(PLACE_BYTES);
 }

@@ -1,5 +1,5 @@
-// A follower of the floor: FOLDER PORT NUMBER. It stores entries, and applies them once the leader says that a
-// majority has them.
+// A follower of the floor. It stores entries, and applies them once the leader reports that a majority has
+// them. Arguments: FOLDER PORT NUMBER.
 import path from "node:path";
 import { entryOf } from "./entry.js";
 import { connect, listen, numbers, send } from "./link.js";

@@ -1,4 +1,5 @@
-// The gateway of the floor: PORT. It lays each task out as the log keeps it, and answers once the leader has.
+// The gateway of the floor. It encodes each task in the log's format, and responds once the leader has.
+// Argument: PORT.
 import { randomUUID } from "node:crypto";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";

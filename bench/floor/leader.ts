@@ -1,14 +1,15 @@
-// The leader of the floor: FOLDER WORKERS SLOTS REDIS-PORT. It gathers what comes into entries, has them stored by a
-// majority, gives tasks to free slots, and writes each task to Redis once, when it has ended.
+// The leader of the floor. It batches requests into entries, replicates them to a majority and assigns tasks to
+// free slots. It writes each task to Redis once, when the task has finished. Arguments: FOLDER WORKERS SLOTS
+// REDIS-PORT.
 import path from "node:path";
 import { Redis } from "ioredis";
 import { entryBytes, entryOf, ID_LENGTH, placeOf, records, resultOf } from "./entry.js";
 import { type Link, listen, numbers, send, serve } from "./link.js";
 import { SyncedLog, Worker } from "./member.js";
 
-/** What comes while so many are under way joins the next one. */
+/** While this many entries are in flight, new requests join the next entry. */
 const MAX_ENTRIES_UNDER_WAY = 2;
-/** A call that wants to hear of the end, not of the submission. */
+/** Marks a call that is answered when its task finishes, instead of when it is submitted. */
 const AWAITED = 1;
 
 const [folder = "", ...figures] = process.argv.slice(2);
@@ -43,7 +44,7 @@ const underWay = new Map<number, UnderWay>();
 let last = 0;
 let committed = 0;
 
-/** Calls that wait for the end of a task, by its place. */
+/** Calls that wait for a task to finish, by the task's location. */
 const awaited = new Map<string, Buffer>();
 let unwritten: Buffer[] = [];
 let isWriting = false;
@@ -125,7 +126,7 @@ function apply(index: number): void {
   for (const { content } of records(entry.ended)) unwritten.push(content);
 }
 
-/** One call is under way; what has ended meanwhile joins the next. */
+/** Only one Redis call is in flight. Tasks that finish meanwhile join the next one. */
 function write(): void {
   if (isWriting || unwritten.length === 0) return;
   isWriting = true;
@@ -164,7 +165,7 @@ const port = await serve((link) => {
       member = body.readUInt32LE(0);
       if (member === 0) gateway = link;
       else followers.push(link);
-      // Who is not known yet would miss the first entries.
+      // Members wait for this reply, because an unregistered member would miss the first entries.
       send(link, "hello");
     },
     stored: (body) => store(member, body.readUInt32LE(0)),

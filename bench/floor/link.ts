@@ -1,5 +1,5 @@
-// What the processes of the floor say to each other: bytes on one gRPC stream for each pair, of which the first
-// tells what the rest is.
+// The protocol between the floor's processes. Each pair shares one gRPC stream of raw bytes, and the first byte
+// of a message gives its kind.
 import {
   Client,
   credentials,

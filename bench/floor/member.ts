@@ -1,9 +1,11 @@
-// What the leader and its followers of the floor have in common: a log that is synced, and a worker.
+// The parts that the floor's leader and followers share: a synced log and a worker.
 import { closeSync, fdatasync, openSync, writev } from "node:fs";
 import { assignments, type Entry, ID_LENGTH, type Place, record, recordAt } from "./entry.js";
 import { numbers } from "./link.js";
 
-/** Entries whose tasks are kept: far more than can have tasks that are yet to run. */
+/**
+ * The number of entries whose tasks are retained. It far exceeds the number with tasks that have yet to run.
+ */
 const MAX_ENTRIES = 100_000;
 
 interface Task {
@@ -11,12 +13,12 @@ interface Task {
   readonly data: unknown;
 }
 
-/** As the one that taskmesh has built in. */
+/** The same as taskmesh's built-in handler. */
 const HANDLERS: Readonly<Record<string, (data: unknown) => Promise<unknown>>> = {
   process: (data) => Promise.resolve({ output: `Processed: ${String(data)}` }),
 };
 
-/** One write and one sync for all that waits. */
+/** Group commit: one write and one sync cover all pending entries. */
 export class SyncedLog {
   readonly #file: number;
   #waiting: { readonly bytes: Buffer; readonly stored: () => void }[] = [];
@@ -49,20 +51,20 @@ export class SyncedLog {
   }
 }
 
-/** Runs what the log gives to it, and tells the results of one turn together. */
+/** Runs the tasks that the log assigns to it, and reports the results of each event loop turn together. */
 export class Worker {
   readonly #number: number;
   readonly #tell: (ended: Buffer) => void;
   readonly #submitted = new Map<number, Buffer>();
   #ended: Buffer[] = [];
 
-  /** @param tell gets records as an entry has them */
+  /** @param tell receives result records in the entry format */
   constructor(number: number, tell: (ended: Buffer) => void) {
     this.#number = number;
     this.#tell = tell;
   }
 
-  /** An entry was committed. */
+  /** Applies a committed entry. */
   apply(index: number, { submitted, assigned }: Entry): void {
     if (submitted.length > 0) this.#submitted.set(index, submitted);
     this.#submitted.delete(index - MAX_ENTRIES);
@@ -71,7 +73,7 @@ export class Worker {
     }
   }
 
-  /** Its id, and `{type, data}` as JSON. */
+  /** Returns the task's id, followed by `{type, data}` as JSON. */
   task({ entry, offset }: Place): Buffer {
     const submitted = this.#submitted.get(entry);
     if (submitted === undefined) throw new Error(`entry ${entry} was forgotten too early`);

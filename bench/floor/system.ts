@@ -1,4 +1,4 @@
-// The floor as a system beside others: its processes, and its client.
+// Adapts the floor to the benchmark harness: starts its processes and acts as its client.
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { mkdir, rm } from "node:fs/promises";
@@ -22,7 +22,7 @@ export class Floor implements LoadedSystem {
     ["leader", "follower", "gateway"].map((name) => `bench/floor/${name}.ts`),
   );
   readonly #children: ChildProcess[] = [];
-  /** Aborted when one of them ends. */
+  /** Aborted when any child process exits. */
   readonly #broken = new AbortController();
   #http: Pool | undefined;
 
@@ -92,7 +92,7 @@ export class Floor implements LoadedSystem {
     this.#http = new Pool(`http://127.0.0.1:${httpPort}`, { connections: CONNECTIONS });
   }
 
-  /** Resolves with the first that it says. */
+  /** Resolves with the child's first message. */
   async #spawn(name: string, ...args: readonly (string | number)[]): Promise<number> {
     const child = fork(path.join(this.#programs, `bench/floor/${name}.js`), args.map(String));
     child.once("exit", () => this.#broken.abort(new Error(`the floor's ${name} exited`)));
@@ -100,7 +100,7 @@ export class Floor implements LoadedSystem {
     return this.#heard(child);
   }
 
-  /** @returns tasks that have not ended */
+  /** @returns the number of unfinished tasks */
   async #order(order: { readonly paused?: boolean }): Promise<number> {
     const [leader] = this.#children;
     if (leader === undefined) throw new Error("the floor has no leader");

@@ -91,7 +91,7 @@ async function startTaskmesh({ env, python }: Host): Promise<Contender> {
     },
     async submit(work, tasks) {
       await produce(producer, work, tasks, work.runtime === "asyncio" ? "async_" : "");
-      // The index of this task tells `unfinished` when Redis has all of the producer's tasks.
+      // This task's log index lets `unfinished` detect when Redis has all of the producer's tasks.
       await system.submit(1);
     },
     latenciesMs: (work) => latenciesOf(work, producer, worker),

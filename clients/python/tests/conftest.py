@@ -1,7 +1,7 @@
-"""The mesh that the tests speak to, and workers in processes of their own.
+"""Helpers for the test mesh and for workers in separate processes.
 
-`npm run test:all -- test/languages` starts both for them. By hand, beside `TASKMESH_CHAOS_ENABLED=true npm start`:
-`pytest` in clients/python.
+`npm run test:all -- test/languages` starts the mesh and runs these tests. To run them manually,
+start `TASKMESH_CHAOS_ENABLED=true npm start` and run `pytest` in clients/python.
 """
 
 import json
@@ -35,7 +35,7 @@ def http(method: str, path: str, body: object = None) -> Any:
 
 
 def eventually(what: str, probe: Callable[[], T], seconds: float = 60) -> T:
-    """What the probe answers once that is true."""
+    """Polls until the probe returns a truthy value, and returns that value."""
     ends_at = time.monotonic() + seconds
     while not (answer := probe()):
         assert time.monotonic() < ends_at, f"waited in vain: {what}"
@@ -44,7 +44,7 @@ def eventually(what: str, probe: Callable[[], T], seconds: float = 60) -> T:
 
 
 class WorkerProcess:
-    """`taskmesh worker`, ended with the `with` that it was started in, if not before."""
+    """A `taskmesh worker` process, which is killed when its `with` block exits."""
 
     def __init__(
         self, log: Path, *options: str, app: str = "handlers", folder: Path = HERE
@@ -63,7 +63,7 @@ class WorkerProcess:
         self.process.wait()
 
     def says(self, text: str) -> None:
-        """Waits until it has said this."""
+        """Waits until the worker's log contains this text."""
 
         def has_said() -> bool:
             said = self.log.read_text()

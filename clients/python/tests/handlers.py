@@ -1,4 +1,4 @@
-"""Tasks that the tests have workers run."""
+"""The tasks that test workers run."""
 
 import asyncio
 import ctypes
@@ -34,7 +34,7 @@ def repeat(count):
 
 @app.task
 async def hold(seconds: float) -> int:
-    """Says when it begins, and when it is told to stop."""
+    """Prints when it starts and when it is cancelled."""
     task = current_task()
     print("began", task.id, flush=True)
     try:
@@ -47,7 +47,7 @@ async def hold(seconds: float) -> int:
 
 @app.task
 def spin(seconds: float) -> bool:
-    """Keeps a thread busy until it is told to stop."""
+    """Occupies a thread until it is cancelled."""
     task, ends_at = current_task(), time.monotonic() + seconds
     print("began", task.id, flush=True)
     while time.monotonic() < ends_at:
@@ -60,20 +60,20 @@ def spin(seconds: float) -> bool:
 
 @app.task
 async def block(seconds: float) -> str:
-    """Lets nothing else run in the loop that coroutines share."""
+    """Blocks the event loop that coroutines share."""
     time.sleep(seconds)  # noqa: ASYNC251
     return "kept"
 
 
 @app.task
 def turn() -> float:
-    """How long it may keep the interpreter from others."""
+    """Returns the GIL switch interval."""
     return sys.getswitchinterval()
 
 
 @app.task
 def ignore(seconds: float) -> None:
-    """Cannot be told to stop."""
+    """Ignores cancellation."""
     print("began", current_task().id, flush=True)
     time.sleep(seconds)
 

@@ -1,4 +1,4 @@
-"""A node that sends what a test tells it to, and records what the worker sends."""
+"""A node that sends scripted messages, and records what the worker sends."""
 
 import json
 import threading

@@ -1,4 +1,4 @@
-"""What the mesh is told of an attempt, whatever happens to the clock meanwhile."""
+"""An attempt's report is unaffected by changes of the wall clock."""
 
 import time
 
@@ -9,7 +9,7 @@ from taskmesh.gen.external_worker_service_pb2 import TaskToRun
 from taskmesh.lease import Lease
 
 
-def test_an_attempt_takes_as_long_as_it_does_though_the_clock_is_set(
+def test_the_reported_duration_ignores_a_wall_clock_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     attempt = Attempt(TaskToRun(task_id="t1", fence=7), Lease(), print, print)

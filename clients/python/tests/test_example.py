@@ -1,4 +1,4 @@
-"""The program of docs/guide/python.md does what the page says, as it is printed there."""
+"""The example in docs/guide/python.md matches its source file and behaves as documented."""
 
 import subprocess
 import sys

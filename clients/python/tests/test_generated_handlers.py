@@ -154,7 +154,7 @@ class Program:
         return run
 
     def _settled(self) -> Code:
-        """The same, but only a probe shows that the siblings' calls ignored the error."""
+        """Like `_flaky`, but only a probe shows that the siblings' calls ignored the error."""
         parts = [self._step({}, 0.5), self._step({}, 0.3), self._sequence(1, {})]
 
         async def run() -> None:

@@ -1,4 +1,4 @@
-"""A worker's stream among nodes that answer late, or not at all."""
+"""A worker's stream to nodes that respond late or not at all."""
 
 import asyncio
 import ctypes
@@ -26,17 +26,16 @@ from taskmesh.lease import Lease
 from taskmesh.node_stream import NodeStream
 
 LEASE_MS = 200
-#: Longer than half a lease, for which a worker waits at first; in seconds.
+# : In seconds. Longer than the worker's initial timeout of half a lease.
 LATE = 0.15
 ENOUGH = 20
-#: By then the connecting, which is slow, is forgotten.
+# : By this lease, the slow initial connection no longer affects the timeout.
 STALL_AFTER = 12
 
 
 class Node(ExternalWorkerServiceServicer):
-    """
-    :param delays: seconds before the answer to each keepalive; after the last one it answers no more
-    :param others: the nodes that it names besides itself
+    """:param delays: seconds before each keepalive response. After the last, the node is silent
+    :param others: the other nodes that it reports
     """
 
     def __init__(self, delays: Iterator[float], *others: str) -> None:
@@ -58,9 +57,9 @@ class Node(ExternalWorkerServiceServicer):
 
 
 class Attached:
-    """A worker that asks for a lease whenever it has one.
+    """A worker that requests the next lease as soon as it receives one.
 
-    :param stall: seconds after the lease number `STALL_AFTER` at which the whole process stands still
+    :param stall: seconds after lease number `STALL_AFTER` at which the whole process stalls
     """
 
     def __init__(self, node: str, stall: float | None = None) -> None:
@@ -92,7 +91,7 @@ class Attached:
 
 
 def stand_still() -> None:
-    """No thread of Python's runs meanwhile, as when the process is frozen."""
+    """Holds the GIL, so that no Python thread runs, as if the process were frozen."""
     ctypes.PyDLL(None).usleep(2 * LEASE_MS * 1000)
 
 
@@ -105,20 +104,20 @@ def streams_to(node: str, stall: float | None = None) -> int:
     return asyncio.run(serve())
 
 
-def test_a_node_that_has_become_slower_is_not_left() -> None:
+def test_the_worker_stays_with_a_node_that_has_become_slower() -> None:
     node = Node(itertools.chain([LATE / 2] * 5, itertools.repeat(LATE)))
 
     assert streams_to(f"127.0.0.1:{node.port}") == 1
 
 
-def test_a_node_is_not_left_for_the_time_in_which_the_worker_stood_still() -> None:
-    # The answer is on its way in the second half of the time that the worker waits.
+def test_a_worker_stall_does_not_count_toward_the_node_timeout() -> None:
+    # The response is in flight during the second half of the worker's timeout.
     node = Node(itertools.chain([0.0] * STALL_AFTER, [LATE / 2], itertools.repeat(0.0)))
 
     assert streams_to(f"127.0.0.1:{node.port}", stall=0.4 * LATE) == 1
 
 
-def test_a_silent_node_is_not_tried_again_by_its_other_name() -> None:
+def test_a_silent_node_is_not_retried_under_its_other_name() -> None:
     heir = Node(itertools.repeat(0))
     silent = Node(iter([0.0] * 5), f"127.0.0.1:{heir.port}")
 

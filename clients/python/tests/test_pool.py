@@ -77,7 +77,7 @@ def test_a_task_and_its_subprocess_are_killed(tmp_path, cause):
         {"max_memory_per_child_mb": 0, "pool": "process"},
     ],
 )
-def test_invalid_options_are_named(options):
+def test_the_error_names_the_invalid_option(options):
     with pytest.raises(RefusedError) as refusal:
         Worker(app, **options)
     assert refusal.value.field == next(iter(options))

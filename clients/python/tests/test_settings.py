@@ -1,4 +1,4 @@
-"""What an application sets in the mesh, and finds there."""
+"""Configuring queues and schedules, and listing and searching tasks."""
 
 import asyncio
 import uuid
@@ -89,7 +89,7 @@ def test_a_schedule_reports_skips_and_its_last_real_task() -> None:
     task.cancel()
 
 
-def test_lists_go_on_for_as_long_as_they_are_read() -> None:
+def test_a_listing_iterates_over_all_pages() -> None:
     name = new_name()
 
     async def submit_many() -> None:
@@ -97,7 +97,7 @@ def test_lists_go_on_for_as_long_as_they_are_read() -> None:
         await asyncio.gather(*(app.asubmit("add", {"a": n}, queue=name) for n in many))
 
     asyncio.run(submit_many())
-    # Redis follows the log.
+    # Redis can lag behind the log.
     eventually("all are listed", lambda: len(list(app.list(queue=name))) == 250)
 
     first = next(iter(app.list(queue=name)))

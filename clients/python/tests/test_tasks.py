@@ -1,4 +1,4 @@
-"""What an application does with its tasks, and what becomes of them."""
+"""Submitting, running and cancelling tasks, and their outcomes."""
 
 import asyncio
 import sys
@@ -31,7 +31,7 @@ def test_a_task_is_submitted_and_awaited() -> None:
     assert handle.info().status == "completed"
 
 
-def test_the_same_with_asyncio_many_at_a_time() -> None:
+def test_many_tasks_are_submitted_and_awaited_with_asyncio() -> None:
     async def sums() -> list[int]:
         handles = await asyncio.gather(*(add.asubmit(number) for number in range(200)))
         return await asyncio.gather(*(handle.aresult(timeout=60) for handle in handles))
@@ -46,7 +46,7 @@ def test_a_task_is_still_a_function() -> None:
     assert current_task().id == ""
 
 
-def test_arguments_are_checked_where_they_are_given_and_where_they_arrive() -> None:
+def test_arguments_are_checked_on_submission_and_in_the_worker() -> None:
     with pytest.raises(TypeError, match="missing a required argument: 'a'"):
         add.submit(b=1)  # type: ignore[call-arg]
     with pytest.raises(TaskFailedError, match=r"NonRetryableError.*does not fit add") as failure:
@@ -54,7 +54,7 @@ def test_arguments_are_checked_where_they_are_given_and_where_they_arrive() -> N
     assert failure.value.task.attempts == 1
 
 
-def test_a_handler_says_when_another_attempt_helps() -> None:
+def test_a_handler_can_request_or_prevent_a_retry() -> None:
     patient = stumble.with_options(backoff=Backoff(delay=3600))
 
     assert patient.submit("later").result(timeout=60) == 2
@@ -62,7 +62,7 @@ def test_a_handler_says_when_another_attempt_helps() -> None:
         patient.submit("for good").result(timeout=60)
 
 
-def test_what_a_handler_does_to_its_process_fails_its_attempt_alone() -> None:
+def test_an_exit_or_an_unusable_result_fails_only_the_attempt() -> None:
     once = stumble.with_options(max_attempts=1)
 
     with pytest.raises(TaskFailedError, match=r"called sys\.exit\(3\)"):
@@ -72,7 +72,7 @@ def test_what_a_handler_does_to_its_process_fails_its_attempt_alone() -> None:
 
 
 @pytest.mark.parametrize("task", [hold, spin])
-def test_a_cancelled_task_is_told_to_stop(
+def test_cancelling_a_task_stops_its_handler(
     worker: WorkerProcess, task: Task[[float], object]
 ) -> None:
     handle = task.submit(3600)
@@ -86,7 +86,7 @@ def test_a_cancelled_task_is_told_to_stop(
     assert failure.value.code == "cancelled"
 
 
-def test_an_attempt_ends_by_its_timeout(worker: WorkerProcess) -> None:
+def test_a_timeout_fails_the_attempt_and_stops_its_handler(worker: WorkerProcess) -> None:
     handle = hold.with_options(timeout=0.1, max_attempts=1).submit(3600)
 
     with pytest.raises(TaskFailedError, match="did not finish within 100 ms"):
@@ -101,7 +101,7 @@ def test_a_coroutine_that_blocks_its_loop_keeps_its_lease() -> None:
     assert handle.info().attempts == 1
 
 
-def test_progress_and_log_lines_are_told() -> None:
+def test_progress_and_log_lines_are_reported() -> None:
     handle = tell.submit()
     handle.result(timeout=60)
 
@@ -110,7 +110,7 @@ def test_progress_and_log_lines_are_told() -> None:
     assert (line["level"], line["message"], line["fields"]) == ("warn", "half way", {"rows": 20})
 
 
-def test_refusals_name_the_field() -> None:
+def test_a_rejected_submission_names_the_field() -> None:
     with pytest.raises(RefusedError, match="priority must be 0 to 9") as refusal:
         add.with_options(priority=10).submit(1)
     assert (refusal.value.code, refusal.value.field) == ("invalid_field", "priority")
@@ -123,7 +123,7 @@ def test_refusals_name_the_field() -> None:
     assert refusal.value.code == "unknown_type"
 
 
-def test_a_key_gives_the_same_task() -> None:
+def test_an_idempotency_key_returns_the_same_task() -> None:
     once = add.with_options(idempotency_key=f"sum-{greet.submit('a new key').id}")
 
     first, second = once.submit(1), once.submit(1)
@@ -131,7 +131,7 @@ def test_a_key_gives_the_same_task() -> None:
     assert (second.id, first.created, second.created) == (first.id, True, False)
 
 
-def test_waiting_has_an_end() -> None:
+def test_result_and_submit_time_out() -> None:
     handle = add.with_options(delay=3600).submit(1)
 
     with pytest.raises(TimeoutError, match="may still finish"):
@@ -140,5 +140,5 @@ def test_waiting_has_an_end() -> None:
         App("localhost:1", timeout=4).submit("add")
 
 
-def test_functions_that_compute_leave_the_interpreter_to_the_lease_in_time() -> None:
+def test_a_worker_shortens_the_gil_switch_interval() -> None:
     assert turn.submit().result(timeout=60) < sys.getswitchinterval()

@@ -1,4 +1,4 @@
-"""A mesh with TLS, where the tests are told of one."""
+"""TLS connections. The test that needs a TLS mesh runs only if TASKMESH_TLS_NODE is set."""
 
 import os
 import shutil
@@ -14,7 +14,7 @@ FOLDER = Path(os.environ.get("TASKMESH_TLS_FOLDER", "."))
 
 
 @pytest.mark.skipif(NODE == "", reason="TASKMESH_TLS_NODE names no mesh with TLS")
-def test_an_application_shows_its_certificate() -> None:
+def test_an_application_authenticates_with_its_certificate() -> None:
     files = Tls(FOLDER / "ca.crt", FOLDER / "client.crt", FOLDER / "client.key")
 
     for place in (FOLDER, files):
@@ -25,7 +25,7 @@ def test_an_application_shows_its_certificate() -> None:
         App(NODE, timeout=2).submit("process", "hi")
 
 
-def test_files_that_are_not_there_are_named() -> None:
+def test_the_error_names_a_missing_tls_file() -> None:
     with pytest.raises(RefusedError, match=r"client\.crt|ca\.crt") as refused:
         App("localhost:1", tls="nowhere").submit("process")
     assert refused.value.field == "tls"

@@ -1,4 +1,4 @@
-"""Workers and nodes that go away in the middle of a task."""
+"""Workers and nodes that fail or stop in the middle of a task."""
 
 import asyncio
 import contextlib
@@ -13,7 +13,7 @@ from taskmesh import Handle, RefusedError, Worker
 
 
 def is_with(name: str, handle: Handle[int]) -> bool:
-    """What is read may be a moment behind what a worker was told."""
+    """A read can lag behind the assignment that a worker has received."""
     return (handle.info().worker_id or "").startswith(f"{name}~")
 
 
@@ -29,7 +29,7 @@ def test_tasks_of_a_killed_worker_run_elsewhere(tmp_path: Path) -> None:
             handle.cancel()
 
 
-def test_a_frozen_worker_is_told_that_its_task_is_its_own_no_more(tmp_path: Path) -> None:
+def test_a_frozen_worker_stops_its_reassigned_task_when_it_resumes(tmp_path: Path) -> None:
     with WorkerProcess(tmp_path / "frozen.log", "--lease", "3") as frozen:
         handle = hold.submit(3600)
         frozen.says(f"began {handle.id}")
@@ -43,7 +43,7 @@ def test_a_frozen_worker_is_told_that_its_task_is_its_own_no_more(tmp_path: Path
             handle.cancel()
 
 
-def test_the_leader_is_killed_and_nobody_notices(tmp_path: Path) -> None:
+def test_killing_the_leader_disrupts_neither_submissions_nor_running_tasks(tmp_path: Path) -> None:
     with WorkerProcess(tmp_path / "worker.log") as worker:
         running = hold.submit(4)
         worker.says(f"began {running.id}")
@@ -63,7 +63,7 @@ def test_the_leader_is_killed_and_nobody_notices(tmp_path: Path) -> None:
             http("DELETE", "/chaos")
 
 
-def test_a_worker_in_an_applications_own_loop_ends_when_it_is_cancelled() -> None:
+def test_a_worker_in_an_applications_own_loop_exits_when_it_is_cancelled() -> None:
     async def serve() -> int:
         worker = asyncio.create_task(Worker(app, name="own").run())
         try:
@@ -78,7 +78,7 @@ def test_a_worker_in_an_applications_own_loop_ends_when_it_is_cancelled() -> Non
     assert asyncio.run(serve()) > 0
 
 
-def test_a_worker_that_is_stopped_lets_its_tasks_end(tmp_path: Path) -> None:
+def test_a_stopping_worker_lets_its_tasks_finish(tmp_path: Path) -> None:
     with WorkerProcess(tmp_path / "worker.log") as worker:
         handle = hold.submit(1)
         worker.says(f"began {handle.id}")
@@ -89,7 +89,7 @@ def test_a_worker_that_is_stopped_lets_its_tasks_end(tmp_path: Path) -> None:
         eventually("it is completed", lambda: handle.info().status == "completed")
 
 
-def test_a_function_that_cannot_be_stopped_does_not_keep_the_process(tmp_path: Path) -> None:
+def test_a_function_that_ignores_cancellation_does_not_block_exit(tmp_path: Path) -> None:
     with WorkerProcess(tmp_path / "stuck.log", "--stop-grace", "0") as stuck:
         handle = ignore.with_options(max_attempts=1).submit(3600)
         stuck.says(f"began {handle.id}")
@@ -102,7 +102,7 @@ def test_a_function_that_cannot_be_stopped_does_not_keep_the_process(tmp_path: P
     handle.cancel()
 
 
-def test_a_worker_that_no_node_takes_says_why(tmp_path: Path) -> None:
+def test_a_worker_that_the_mesh_rejects_exits_with_the_reason(tmp_path: Path) -> None:
     refused = WorkerProcess(tmp_path / "refused.log", "--queues", "no name")
 
     assert refused.process.wait(timeout=60) == 1

@@ -72,8 +72,8 @@ SETTLE = 3.0
 #: Small, so that a stream that a proxy cuts short delivers some. A larger item is sent alone.
 MESSAGE_BYTES = 65_536
 LINES_OF_A_LOG = 100
-#: How long a thread may compute while others wait for the interpreter, in seconds. To ask for a lease and read
-#: it takes several turns, each behind every function that computes: with Python's 5 ms ten of them cost the lease.
+# : The GIL switch interval, in seconds. Renewing a lease takes several turns, each behind every
+# : CPU-bound thread. With Python's default of 5 ms, ten such threads make the lease expire.
 TURN = 0.0005
 MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 0.1, 3600
 #: How long the first tasks wait for a witness, without which a crash would go unnoticed.
@@ -178,7 +178,7 @@ class Worker:
             self._beat,
             self._stream_reset,
         )
-        #: By task: what the mesh has given to this worker and has not ended.
+        # : The attempts that the mesh has assigned to this worker and not ended, by task ID.
         self._attempts: dict[str, Attempt] = {}
         #: Attempts with a key whose handlers were stopped and have not returned, and since when.
         self._abandoned: dict[Attempt, float] = {}
@@ -191,7 +191,7 @@ class Worker:
         self._report_timer: asyncio.TimerHandle | None = None
         self._unsent: list[TaskReport] = []
         self._window = ReportWindow()
-        #: What was assigned up to here may have been given to others while no lease was held.
+        # : Tasks assigned up to this index may have been reassigned while no lease was held.
         self._doubted_index = 0
         self._seen_index = 0
         self._mesh_id = ""
@@ -271,7 +271,7 @@ class Worker:
             raise invalid("concurrency", rule)
         self._background.run(self._resize(int(concurrency)))
 
-    # From here on everything happens in the background loop.
+    # The remaining methods run in the background loop.
 
     async def _set_paused(self, is_paused: bool) -> None:
         self._is_paused = is_paused
@@ -290,7 +290,7 @@ class Worker:
         self._start_waiting()
 
     def _announce(self) -> None:
-        # Older nodes know no pause, but assign nothing to a draining worker either.
+        # Older nodes do not support pausing, but assign nothing to a draining worker either.
         self._identity.draining = self._is_stopping or self._is_paused
         self._identity.paused = self._is_paused and not self._is_stopping
         self._stream.hello_changed()
@@ -415,7 +415,9 @@ class Worker:
         self._resend_reports()
 
     def _stream_reset(self, address: str) -> None:
-        """Replaces a report that can never pass. By the retry, the limit may be higher."""
+        """Replaces an undeliverable report with a retryable failure, as the proxy's limit may be
+        raised.
+        """
         attempt = self._attempts.get(self._window.stream_reset() or "")
         if attempt is None or (report := attempt.report) is None:
             return
@@ -447,7 +449,7 @@ class Worker:
         if self._pool is not None:
             self._pool.lease_renewed()
         if self._welcome is not None:
-            # Only now the leader has it, too.
+            # The first grant shows that the leader has registered the worker too.
             logger.info(
                 "%s takes tasks through node %s", self._welcome.worker_id, self._welcome.node_id
             )
@@ -701,7 +703,7 @@ class Worker:
         """Needs no lease: the leader accepts a report unless the log has ended its attempt."""
         reports = self._window.admit(fresh)
         if reports:
-            # What was said before the end: after it the mesh takes nothing more.
+            # Send progress and logs first, because the mesh ignores them after the report.
             self._say_words()
         for part in in_parts(reports):
             self._stream.send(reports=TaskReports(reports=part))
@@ -727,7 +729,7 @@ class Worker:
         self._say_words()
 
     def _say_words(self) -> None:
-        """Progress and log lines of the handlers."""
+        """Sends the handlers' progress and log lines."""
         if not self._stream.is_open:
             return
         progress, logs = [], []
@@ -756,7 +758,7 @@ def may_hold_key(attempt: Attempt) -> bool:
 
 
 def in_parts(items: Iterable[T]) -> Iterator[list[T]]:
-    """As many at a time as fit one message."""
+    """Splits the items into groups that each fit in one message."""
     part: list[T] = []
     size = 0
     for item in items:
