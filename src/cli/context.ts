@@ -1,4 +1,4 @@
-// What every command needs: its options read in one way, its configuration, its gateway.
+// Helpers shared by all commands: common options, option parsers, configuration and the gateway client.
 import { Command } from "commander";
 import { parseInstant } from "../contract/input/date-time.js";
 import type { Override } from "../platform/config/environment.js";
@@ -24,7 +24,7 @@ export interface ClientOptions extends CommonOptions {
   readonly json?: boolean;
 }
 
-/** A command with the options that all have. */
+/** Creates a command with the common options. */
 export function baseCommand(name: string, description: string): Command {
   return new Command(name)
     .description(description)
@@ -52,8 +52,8 @@ export function configOf(options: CommonOptions): LoadedConfig {
 }
 
 /**
- * The configuration of a server; `flags` win over environment and file. Unknown TASKMESH_ variables
- * are errors here, because a misspelled one could leave TLS or access control off.
+ * The configuration of a server. `flags` override the environment and the file. Unknown TASKMESH_ variables are
+ * errors here, because a misspelled one could leave TLS or access control off.
  */
 export function serverConfigOf(
   options: CommonOptions,
@@ -72,8 +72,8 @@ function warnOnce(warning: string): void {
 }
 
 /**
- * As `configOf`, for the commands that make keys, tokens and certificates: a configuration that asks for those does
- * not count as whole without them.
+ * Like `configOf`, for the commands that create keys, tokens and certificates. It accepts a configuration that
+ * requires them before they exist.
  */
 export function unfinishedConfigOf(options: CommonOptions): LoadedConfig {
   return loadConfig({
@@ -84,13 +84,13 @@ export function unfinishedConfigOf(options: CommonOptions): LoadedConfig {
   });
 }
 
-/** The gateway that the options, else the configuration, name. */
+/** Returns a client for the gateway in `--url`, or else the configured one. */
 export function gatewayOf(options: ClientOptions): GatewayClient {
   const { config } = configOf(options);
   return gatewayClient(options.url ?? gatewayUrl(config), fetchOf(config, options.token));
 }
 
-/** Calls a gateway. Where the answer takes long, as while there is no leader, a terminal shows what is waited for. */
+/** Calls a gateway. A terminal shows a progress message if the response is slow, such as during an election. */
 export function askGateway<Body>(
   gateway: GatewayClient,
   path: string,
@@ -101,7 +101,7 @@ export function askGateway<Body>(
   );
 }
 
-/** Parses an option that is a whole number from `min` to `max`. */
+/** Parses an integer option from `min` to `max`. */
 export function integer(flag: string, min: number, max: number): (text: string) => number {
   return (text) => {
     const value = text.trim() === "" ? Number.NaN : Number(text);
@@ -130,7 +130,7 @@ export function duration(flag: string): (text: string) => number {
   };
 }
 
-/** Checks an option that is a date: `2030-01-31T12:00:00Z`; the text itself. */
+/** Validates a date option such as `2030-01-31T12:00:00Z`, and returns the text unchanged. */
 export function dateTime(flag: string): (text: string) => string {
   return (text) => {
     const parsed = parseInstant(text);

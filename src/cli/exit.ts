@@ -1,11 +1,11 @@
-// How a command ends other than well: which errors are told in one line, and with which exit code.
+// Maps errors to one-line messages and exit codes.
 import { PortTaken } from "../rpc/transport/errors.js";
 import { holderOf } from "./launcher/processes.js";
 
 /** Exit codes of the CLI. */
 export const exitCode = { ok: 0, failed: 1, usage: 2 } as const;
 
-/** Thrown by a command for an expected failure: it is told in one line, without a stack. */
+/** An expected command failure. It is printed as one line, without a stack trace. */
 export class ExitError extends Error {
   override readonly name = "ExitError";
 
@@ -17,7 +17,7 @@ export class ExitError extends Error {
   }
 }
 
-// Errors of the layers below that their user can mend and that say so in their message.
+// Errors from lower layers whose message tells the user how to fix the problem.
 const EXPECTED = [
   "PortTaken",
   "BindFailed",
@@ -32,8 +32,8 @@ const EXPECTED = [
 ];
 
 /**
- * The line that tells an error to the user, or undefined if the error is not an expected one. An
- * expected error carries `exitLine` or has a known name; the layer that throws it need not know the CLI.
+ * Returns the message for an expected error, or undefined for any other. An expected error has `exitLine` or a
+ * known name, so the layer that throws it need not depend on the CLI.
  */
 export function exitLineOf(error: unknown): string | undefined {
   if (!(error instanceof Error)) return undefined;
@@ -43,13 +43,13 @@ export function exitLineOf(error: unknown): string | undefined {
   return holder === undefined ? error.message : `${error.message}: ${holder}`;
 }
 
-/** The line for any error: an unexpected one is told by the first line of its message. */
+/** Returns a one-line message for any error. An unexpected error uses the first line of its message. */
 export function reasonLineOf(error: unknown): string {
   const message = error instanceof Error ? error.message : String(error);
   return exitLineOf(error) ?? `unexpected error: ${message.split("\n")[0] ?? message}`;
 }
 
-/** What is printed for any error: its line; with `verbose` the stack besides. */
+/** Formats any error for printing. `verbose` adds the stack trace. */
 export function describeError(error: unknown, verbose: boolean): string {
   const line = reasonLineOf(error);
   const stack = verbose && error instanceof Error ? `\n${error.stack ?? ""}` : "";
@@ -57,7 +57,6 @@ export function describeError(error: unknown, verbose: boolean): string {
   return lines.join("\n") + stack;
 }
 
-/** Exit code that belongs to an error. */
 export function exitCodeOf(error: unknown): number {
   return error instanceof ExitError ? error.code : exitCode.failed;
 }

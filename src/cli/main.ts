@@ -1,4 +1,4 @@
-// The command line: which commands there are, and how every one of them ends.
+// The CLI entry point. It registers the commands and maps their errors to exit codes.
 import { Command, CommanderError } from "commander";
 import { readFileSync } from "node:fs";
 import { callCommand } from "./commands/cluster/call.js";
@@ -43,9 +43,9 @@ import { submitCommand } from "./commands/tasks/submit.js";
 import { tasksCommand } from "./commands/tasks/tasks.js";
 import { upCommand } from "./commands/cluster/up.js";
 
-/** Runs the command that `args` name and sets the exit code of the process. */
+/** Runs the command in `args` and sets the process's exit code. */
 export async function run(args: readonly string[]): Promise<void> {
-  // A reader that has seen enough, such as `head`, is no error.
+  // A reader such as `head` may close the pipe early, which is not an error.
   process.stdout.on("error", (error: NodeJS.ErrnoException) => {
     if (error.code === "EPIPE") process.exit(exitCode.ok);
     throw error;
@@ -65,7 +65,7 @@ export async function run(args: readonly string[]): Promise<void> {
   }
 }
 
-/** The runtime has put U+FFFD for bytes that are no UTF-8: two names would have become one. */
+/** Node.js replaces invalid UTF-8 with U+FFFD, which could make two different names equal. */
 function requireText(args: readonly string[]): void {
   const garbled = args.find(mayBeGarbled);
   if (garbled === undefined) return;
@@ -75,7 +75,7 @@ function requireText(args: readonly string[]): void {
   );
 }
 
-/** Every command there is. */
+/** Builds the root command with all subcommands. */
 export function program(): Command {
   const root = new Command("taskmesh")
     .description("A durable task queue, replicated with Raft across a mesh of nodes.")
@@ -127,7 +127,7 @@ export function program(): Command {
   return root;
 }
 
-// What commander would print is printed once, below, in one line.
+// Suppresses commander's error output. `endOfParsing` prints it as one line.
 function quieten(command: Command): void {
   command.exitOverride().configureOutput({ outputError: () => undefined });
   for (const below of command.commands) quieten(below);
@@ -143,7 +143,7 @@ function version(): string {
 
 function endOfParsing(error: CommanderError): number {
   if (error.exitCode === 0) return exitCode.ok;
-  // "(outputHelp)": called without a command; the help is out already.
+  // "commander.help" means that no command was given, and the help is already printed.
   if (error.code !== "commander.help") {
     const message = error.message.replace(/^error: /, "").replaceAll("\n", " ");
     printError(`taskmesh: ${message}; see --help for usage`);

@@ -1,4 +1,5 @@
-// What the errors of a dead-letter group have in common. Nodes use it within a page, and the CLI across pages.
+// Computes what the errors of a dead-letter group have in common. Nodes use it within a page, and the CLI
+// across pages.
 
 /** Only this many characters of a message decide its group. */
 const GROUPED_LENGTH = 1_000;
@@ -16,7 +17,7 @@ interface Cause {
   readonly code?: string | undefined;
 }
 
-/** The same for all messages of a group. */
+/** Returns a pattern that is the same for all messages of a group. */
 export function messagePattern(message: string): string {
   return message
     .slice(0, GROUPED_LENGTH)

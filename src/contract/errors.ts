@@ -1,9 +1,9 @@
-// Every refusal that the queue can answer with. One catalogue: the edges map a code to a status and
-// never invent one.
+// The catalogue of the queue's errors. The HTTP and gRPC layers map these codes to statuses and never add their
+// own.
 
 /** Stable codes; clients may rely on them. */
 export type QueueErrorCode =
-  /** A field is missing, of the wrong type or out of bounds; `field` names it. */
+  /** A field is missing, of the wrong type or out of range; `field` names it. */
   | "invalid_field"
   /** No worker has declared the task's type. */
   | "unknown_type"
@@ -55,16 +55,16 @@ export type QueueErrorCode =
 
 export interface QueueErrorOptions {
   readonly field?: string;
-  /** When to try again, in milliseconds. */
+  /** How long to wait before retrying. */
   readonly retryAfterMs?: number | undefined;
-  /** Of "events_gone": the oldest index of the log to watch from. */
+  /** For "events_gone": the oldest log index that can still be watched. */
   readonly oldestIndex?: number;
-  /** Of an expiry that does not fit log time: what that is. */
+  /** The current log time, if the call's expiry conflicts with it. */
   readonly logTimeMs?: number;
   readonly cause?: unknown;
 }
 
-/** Thrown by every operation of the queue for a refusal that the caller can act on. */
+/** Thrown by queue operations for any rejection that the caller can act on. */
 export class QueueError extends Error {
   override readonly name = "QueueError";
   readonly field: string | undefined;
@@ -86,19 +86,19 @@ export class QueueError extends Error {
 }
 
 /**
- * @param rule what the field must be or have, to stand behind its name
+ * @param rule the requirement, worded to follow the field name
  * @throws QueueError "invalid_field"
  */
 export function requireThat(holds: boolean, field: string, rule: string): void {
   if (!holds) throw new QueueError("invalid_field", `${field} ${rule}`, { field });
 }
 
-/** The refusal of a leader whose term is over: the caller has to ask the next leader. */
+/** The error from a leader whose term has ended. The caller must retry with the next leader. */
 export function noLongerLeading(): QueueError {
   return new QueueError("not_leader", "this node is no longer the leader");
 }
 
-/** Of a call whose expiry has passed by the clock of the log, milliseconds since the epoch. */
+/** The error for a call that expired in log time. Both arguments are milliseconds since the epoch. */
 export function expired(expiresAtMs: number, nowMs: number): QueueError {
   return new QueueError(
     "expired",

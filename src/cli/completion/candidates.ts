@@ -1,11 +1,11 @@
-// What may stand under the cursor of a command line, by the definitions of the commands themselves.
+// Computes completions for the word under the cursor from the command definitions.
 import type { Argument, Command, Option } from "commander";
 import { type Asked, type Candidate, valuesOf } from "./values.js";
 
-/** A command line as far as it is typed. */
+/** The parsed state of a partial command line. */
 interface Line {
   readonly command: Command;
-  /** Arguments of the command that are typed already. */
+  /** Number of positional arguments already typed. */
   readonly given: number;
   /** The option whose value is under the cursor. */
   readonly open: Option | undefined;
@@ -13,7 +13,7 @@ interface Line {
   readonly asked: Asked;
 }
 
-/** @param words behind the name of the program; the last one is under the cursor, and may be empty */
+/** @param words the words after the program name; the last one is under the cursor and may be empty */
 export async function candidatesFor(
   root: Command,
   words: readonly string[],
@@ -34,7 +34,7 @@ export async function candidatesFor(
   const { registeredArguments } = command;
   const last = registeredArguments.at(-1);
   const argument = registeredArguments[given] ?? (last?.variadic === true ? last : undefined);
-  // A command with commands tells their names in its argument, too.
+  // If the command has subcommands, their names already cover its argument.
   const values =
     argument === undefined || names.length > 0 ? [] : await valuesUnder(argument, current, asked);
   return [...matching(names, current), ...values];
@@ -67,7 +67,7 @@ function read(root: Command, words: readonly string[]): Line {
   return { command, given, open, onlyArguments, asked };
 }
 
-/** Of a list the last part is completed, and the others stay. */
+/** In a comma-separated list, only the last item is completed. */
 async function valuesUnder(
   slot: Option | Argument,
   current: string,
@@ -83,7 +83,7 @@ async function valuesUnder(
   );
 }
 
-/** What a value is says its name: "<queue>", or that of its option: "--queue <list>". */
+/** Derives the kind of value from its placeholder ("<queue>") or its option name ("--queue <list>"). */
 function kindOf(slot: Option | Argument): {
   readonly kind: readonly string[];
   readonly isList: boolean;
@@ -105,7 +105,7 @@ function optionOf(command: Command, flag: string): Option | undefined {
   return command.options.find(({ long, short }) => flag === long || flag === short);
 }
 
-/** ["--queue", "ma"] of "--queue=ma"; one part alone where there is no sign. */
+/** Splits "--queue=ma" into ["--queue", "ma"]. Returns one part if there is no "=". */
 function splitAtSign(word: string): readonly string[] {
   const at = word.indexOf("=");
   return at < 0 ? [word] : [word.slice(0, at), word.slice(at + 1)];
@@ -115,12 +115,12 @@ function matching(candidates: readonly Candidate[], current: string): readonly C
   return candidates.filter(({ value }) => value.startsWith(current) || isForShell(value));
 }
 
-/** With what is typed of the word already. */
+/** Prefixes the candidate with the part of the word that is already typed. */
 function behind(before: string, one: Candidate): Candidate {
   return isForShell(one.value) ? one : { ...one, value: `${before}${one.value}` };
 }
 
-/** ":files": the shell knows them. */
+/** Whether the value is a directive such as ":files", which the shell expands. */
 function isForShell(value: string): boolean {
   return value.startsWith(":");
 }

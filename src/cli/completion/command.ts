@@ -1,21 +1,20 @@
-// `taskmesh completion`: lets a shell complete commands, options and values. The scripts know none of them: at each
-// press of the key they ask this program, so that they are right after an upgrade, too.
+// `taskmesh completion`: shell completion for commands, options and values. The scripts call this program for
+// every completion, so they stay correct after an upgrade.
 import { Command } from "commander";
 import { readFileSync } from "node:fs";
 import { print } from "../terminal/output.js";
 import { candidatesFor } from "./candidates.js";
 
-/** More than anybody reads. */
 const MAX_CANDIDATES = 1_000;
 
-/** Where each shell looks for what it is to know always. */
+/** Where to install each shell's script permanently. */
 const PLACES = {
   bash: "~/.local/share/bash-completion/completions/taskmesh",
   zsh: "a directory in $fpath, as _taskmesh",
   fish: "~/.config/fish/completions/taskmesh.fish",
 } as const;
 
-/** The command `completion`. @param root the program whose commands are completed */
+/** @param root the program whose commands are completed */
 export function completionCommand(root: Command): Command {
   const parent = new Command("completion")
     .description("print a shell completion script")
@@ -37,6 +36,6 @@ export function completionCommand(root: Command): Command {
 async function tellCandidates(root: Command, words: readonly string[]): Promise<void> {
   const found = (await candidatesFor(root, words)).slice(0, MAX_CANDIDATES);
   const lines = found.map(({ value, description = "" }) => `${value}\t${description}\n`);
-  // The gateway may still be asked for what comes too late.
+  // Exit explicitly, because a gateway request that timed out may still be in flight.
   process.stdout.write(lines.join(""), () => process.exit());
 }

@@ -1,4 +1,4 @@
-// Values that can be completed: what is always the same, and what the gateway knows now.
+// Completion values, either fixed or fetched from the gateway.
 import type { WorkerJson, WorkersJson } from "../../contract/resources/cluster.js";
 import type { QueueJson } from "../../contract/resources/queue.js";
 import type { QueuePage, SchedulePage, TaskPage } from "../../contract/resources/responses.js";
@@ -14,18 +14,18 @@ export interface Candidate {
   readonly description?: string;
 }
 
-/** Options of the line as typed, which may name another gateway. */
+/** The options typed so far, which may select another gateway. */
 export type Asked = Readonly<Record<string, string>>;
 
-/** Found where it is needed alone: what is always the same can be had with a config that is wrong. */
+/** Resolved lazily, so that fixed values still complete when the config is invalid. */
 type Gateway = () => GatewayClient;
 type Source = (gateway: Gateway) => Promise<readonly Candidate[]>;
 
-/** Who presses a key waits no longer; what would have come later is left out. */
+/** Completion is interactive, so slower results are dropped. */
 const WAIT_LIMIT_MS = 700;
 const MAX_TASKS = 20;
 const MAX_DESCRIPTION = 80;
-/** Of a gateway's names those that a shell can be told in a line: neither an option nor a sign for the shell. */
+/** Names that are safe to pass to the shell: one line, and neither an option nor a ":" directive. */
 const NAME = /^(?![:-])\P{Cc}{1,256}$/u;
 
 const fixed =
@@ -36,7 +36,7 @@ const fixed =
 const workers = async (gateway: Gateway): Promise<readonly WorkerJson[]> =>
   objectsOf((await gateway().call<WorkersJson>("/workers")).workers);
 
-/** What a gateway names; nothing where it is no name. */
+/** Returns a candidate for a name from the gateway, or none if the name is unsafe. */
 function toldName(value: unknown, ...about: readonly unknown[]): readonly Candidate[] {
   if (typeof value !== "string" || !NAME.test(value)) return [];
   const description = cut(about.map(textOf).join(", "), MAX_DESCRIPTION);
@@ -51,7 +51,7 @@ const peers: Source = async (gateway) => [
   ...(await nodes(gateway).catch(nothing)),
 ];
 
-/** Each text of a list that every node has: its types, its labels. */
+/** The distinct types or labels across all nodes. */
 const ofNodes =
   (field: "types" | "labels"): Source =>
   async (gateway) => {
@@ -81,7 +81,9 @@ const keys =
   async (gateway) =>
     [...new Set((await recentTasks(gateway)).map(keyOf))].flatMap((key) => toldName(key));
 
-/** By the name of a value in the definition of its command. What begins with a colon is found by the shell. */
+/**
+ * Keyed by the placeholder name in the command definition. The shell expands values that start with a colon.
+ */
 const SOURCES: Readonly<Record<string, Source>> = {
   file: fixed(":files"),
   config: fixed(":files"),
@@ -106,8 +108,8 @@ const SOURCES: Readonly<Record<string, Source>> = {
 };
 
 /**
- * Values of a kind; none where nothing is known, or not soon enough.
- * @param kinds names of the value, the telling one first
+ * Returns the candidates for a kind of value, or none if the kind is unknown or the lookup times out.
+ * @param kinds names of the value, most specific first
  */
 export async function valuesOf(
   kinds: readonly string[],
@@ -122,7 +124,7 @@ export async function valuesOf(
   return Promise.race([source(() => gatewayOf(asked)).catch(nothing), late]);
 }
 
-/** Someone who is typing is not told of a gateway that is away, or of a config that cannot be read. */
+/** Completion stays silent about an unavailable gateway or an unreadable config. */
 function nothing(error: unknown): readonly Candidate[] {
   if (exitLineOf(error) === undefined) throw error;
   return [];

@@ -9,13 +9,13 @@ import type { CertificateWatch } from "../../security/tls/certificate-watch.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { ExitError, exitCode } from "../exit.js";
 
-// What commands show to gateways and nodes, and whom they trust there.
+// The credentials that commands present to gateways and nodes, and the CA they trust.
 
 type TlsConfig = Pick<Config, "mesh" | "tls" | "access" | "nodes">;
 
 /**
- * For calls to nodes; undefined where there is nothing to show.
- * @param token given on the command line
+ * Credentials for calls to nodes. Undefined if there is neither TLS nor a token.
+ * @param token from the command line
  * @throws CertificateError, AccessError
  */
 export async function channelOf(
@@ -29,8 +29,8 @@ export async function channelOf(
 }
 
 /**
- * For calls to a gateway; certificate and token are read where they are first needed.
- * @param token given on the command line
+ * A `fetch` for calls to a gateway. It reads the certificate and token on first use.
+ * @param token from the command line
  */
 export function fetchOf(config: TlsConfig, token?: string): Fetch {
   let looked: Promise<string | undefined> | undefined;
@@ -39,8 +39,8 @@ export function fetchOf(config: TlsConfig, token?: string): Fetch {
 }
 
 /**
- * For a connection that the SDK opens. With TLS, it needs the certificate of a client.
- * @param token given on the command line
+ * Credentials for an SDK connection. With TLS, it needs a client certificate.
+ * @param token from the command line
  */
 export async function proofsOf(config: TlsConfig, token?: string): Promise<Proofs> {
   const tls = certificateFiles(config, { role: "client" });
@@ -64,7 +64,7 @@ async function secure(config: TlsConfig): Promise<Fetch> {
   return certificates === undefined ? fetch : gatewayFetch(() => certificates.current, config.mesh);
 }
 
-/** That of a client; on a machine that has none, that of the node or the gateway there. */
+/** Uses the client certificate, or falls back to that of the local node or gateway. */
 async function ownCertificate(config: TlsConfig): Promise<CertificateWatch | undefined> {
   const { watchCertificates } = await import("../../security/tls/certificate-watch.js");
   const { id } = config.nodes;
@@ -79,13 +79,16 @@ async function ownCertificate(config: TlsConfig): Promise<CertificateWatch | und
   return watchCertificates(config, found ?? { role: "client" });
 }
 
-// The token that commands show: named on the command line or in the environment, else that of the mesh itself where
-// this machine has it, as its processes do.
+// Commands use the token from the command line or the environment. They fall back to the mesh's own token if
+// this machine has it.
 
-/** What is printable and has no space: anything else is no header either. */
+/** Printable ASCII without spaces, so that the token is valid in a header. */
 const TOKEN = /^[\x21-\x7e]{1,8192}$/;
 
-/** @param given by `--token`. @throws ExitError, AccessError for a token that is none */
+/**
+ * @param given the value of `--token`
+ * @throws ExitError, AccessError for a malformed token
+ */
 async function tokenOf(
   { access }: Pick<Config, "access">,
   given?: string,
@@ -107,7 +110,7 @@ async function tokenOf(
   return readToken(place);
 }
 
-/** Shows it to nodes. */
+/** Adds the token to the channel credentials. */
 async function channelWith(
   channel: ChannelCredentials | undefined,
   token: string | undefined,

@@ -1,4 +1,4 @@
-// Talks HTTP to a gateway on behalf of the client commands, and turns every failure into one line.
+// The HTTP gateway client for CLI commands. It turns every failure into a one-line error.
 import { type EventSourceMessage, EventSourceParserStream } from "eventsource-parser/stream";
 import type { ProblemJson } from "../../contract/resources/responses.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
@@ -6,22 +6,22 @@ import { ExitError, exitLineOf } from "../exit.js";
 
 const TIMEOUT_MS = 15_000;
 
-/** A JSON object of which nothing is known yet. */
+/** An unvalidated JSON object. */
 export type JsonObject = Readonly<Record<string, unknown>>;
 
 export interface CallOptions {
   readonly method?: "GET" | "POST" | "DELETE" | "PUT" | "PATCH";
   readonly body?: unknown;
   readonly headers?: Readonly<Record<string, string>>;
-  /** Added to the bound of the call: how long the gateway itself may wait. */
+  /** How long the gateway itself may wait. Added to the call's timeout. */
   readonly waitMs?: number;
-  /** Statuses past 2xx that are answers, too. */
+  /** Non-2xx statuses to accept as valid responses. */
   readonly accept?: readonly number[];
 }
 
 export interface GatewayClient {
   readonly url: string;
-  /** Sends to it, by TLS where it has that. */
+  /** Sends requests to the gateway, over TLS if configured. */
   readonly fetch: Fetch;
   /**
    * Returns the response body. `Body` is its type in the contract and is not validated.
@@ -31,8 +31,8 @@ export interface GatewayClient {
 }
 
 /**
- * A client of the gateway at `url`.
- * @param send default: `fetch`, which shows no certificate
+ * Creates a client for the gateway at `url`.
+ * @param send defaults to `fetch`, which presents no certificate
  */
 export function gatewayClient(url: string, send: Fetch = fetch): GatewayClient {
   const base = parseBase(url);
@@ -61,7 +61,7 @@ async function call<Body>(gateway: Gateway, path: string, options: CallOptions):
   throw refusal(response, body);
 }
 
-/** What the gateway refused a call with, as the one line to show. */
+/** Converts the gateway's error response to a one-line error. */
 export async function gatewayProblem(response: Response): Promise<ExitError> {
   return refusal(response, parseObject(await response.text()));
 }
@@ -84,13 +84,13 @@ async function send(
       signal: AbortSignal.timeout(TIMEOUT_MS + (options.waitMs ?? 0)),
     });
   } catch (error) {
-    // A certificate of our own that cannot be read, and the like.
+    // A local error, such as an unreadable client certificate.
     if (exitLineOf(error) !== undefined) throw error;
     throw noGateway(base, error);
   }
 }
 
-/** For a gateway that could not be reached. */
+/** The error for an unreachable gateway. */
 export function noGateway(base: string, error: unknown): ExitError {
   const reason = reasonOf(error);
   // A TLS server closes a plain-text connection without a response.
@@ -121,7 +121,7 @@ function isObject(value: unknown): value is JsonObject {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-// RFC 9457: title and detail are for people, code is ours and stable.
+// Formats an RFC 9457 problem. `title` and `detail` are human-readable, and `code` is our stable extension.
 function problemLine(body: ProblemJson | undefined): string | undefined {
   const parts = [textOf(body?.title), textOf(body?.detail)].filter((part) => part !== "");
   const code = textOf(body?.code);
@@ -131,8 +131,8 @@ function problemLine(body: ProblemJson | undefined): string | undefined {
 }
 
 /**
- * A field as text: "" for what is missing, JSON for what is no plain value. What a handler or a client wrote
- * must not command the terminal: control characters but line breaks and tabs are shown as escapes.
+ * Formats a field as text: "" if it is missing, and JSON if it is not a string. Control characters other than
+ * newline and tab are escaped, so that handler or client data cannot control the terminal.
  */
 export function textOf(value: unknown): string {
   if (value === undefined || value === null) return "";
@@ -150,19 +150,19 @@ function escaped(character: string): string {
   return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
 }
 
-/** The objects of a list; [] if it is none. */
+/** Returns the objects in an array, or [] if the value is not an array. */
 export function objectsOf<Item extends object>(
   value: readonly Item[] | undefined,
 ): readonly Item[] {
   return Array.isArray(value) ? (value as readonly Item[]).filter(isObject) : [];
 }
 
-/** An object, or an empty one. */
+/** Returns the value if it is an object, or {} otherwise. */
 export function objectOf(value: unknown): JsonObject {
   return isObject(value) ? value : {};
 }
 
-/** Query of a path, with its question mark; empty where no value is given. */
+/** Builds a query string including the "?". Empty if no value is defined. */
 export function searchOf(values: Readonly<Record<string, string | number | undefined>>): string {
   const query = new URLSearchParams();
   for (const [name, value] of Object.entries(values)) {
@@ -173,17 +173,17 @@ export function searchOf(values: Readonly<Record<string, string | number | undef
 
 // Reads server-sent events of a gateway.
 
-/** No frame at all for so long, where a heartbeat comes every 15 s: the connection is dead. */
+/** The gateway sends a heartbeat every 15 s, so this much silence means the connection is dead. */
 const SILENCE_MS = 40_000;
-/** Of one event, in characters. The largest is a frame of a mesh of many nodes, with a link for each pair. */
+/** In characters. The largest event is a frame of a large mesh, which has a link for each pair of nodes. */
 const MAX_EVENT_LENGTH = 67_108_864;
 
 /**
- * The events of a gateway until their stream ends.
+ * Yields a gateway's events until the stream closes.
  *
- * @param path with its query
- * @param lastEventId where to go on; "" for the first time
- * @throws ExitError where the gateway refuses, cannot be reached or falls silent
+ * @param path including the query string
+ * @param lastEventId the event to resume after; "" on the first connection
+ * @throws ExitError if the gateway rejects the request, is unreachable or goes silent
  */
 export async function* eventsOf(
   gateway: Pick<GatewayClient, "url" | "fetch">,

@@ -1,4 +1,4 @@
-// Calls a method of a node that is known by its definition alone.
+// Calls a node's gRPC methods dynamically, from their definitions.
 import { readdirSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import {
@@ -22,7 +22,7 @@ export interface CalledNode {
   readonly channel?: ChannelCredentials | undefined;
 }
 
-/** @throws ExitError with the status where the call fails */
+/** @throws ExitError with the gRPC status if the call fails */
 export async function callOnce(
   node: CalledNode,
   method: GrpcMethod,
@@ -43,7 +43,10 @@ export async function callOnce(
   }
 }
 
-/** The answers, until there are no more. @throws ExitError with the status where the call fails */
+/**
+ * Yields the responses of a server stream.
+ * @throws ExitError with the gRPC status if the call fails
+ */
 export async function* callForStream(
   node: CalledNode,
   method: GrpcMethod,
@@ -78,17 +81,17 @@ function failure({ address }: CalledNode, error: ServiceError): ExitError {
   return new ExitError(`${address} returned ${statusLine(error)}`);
 }
 
-/** The status of a call that failed, and what the node says of it. */
+/** Formats the status code and details of a failed call. */
 export function statusLine({ code, details }: ServiceError): string {
   return `${status[code]}: ${details}`;
 }
 
-// What can be called on a node, from its .proto files, and JSON as a request.
+// Loads a node's methods from the .proto files, and parses JSON requests.
 
 export type GrpcMethod = MethodDefinition<object, object>;
 
 const PROTO_FOLDER = fileURLToPath(new URL("../../../proto", import.meta.url));
-/** Names in camel case, 64-bit numbers and names of enums as text, bytes as base64. */
+/** Field names in camel case, 64-bit integers and enums as strings, bytes as base64. */
 const JSON_FORM = { longs: String, enums: String, bytes: String, defaults: true } as const;
 
 /** Every method, by its full name: package.Service/Method. */
@@ -103,7 +106,7 @@ export function grpcMethods(): ReadonlyMap<string, GrpcMethod> {
   return new Map(methods.sort(([one], [other]) => (one < other ? -1 : 1)));
 }
 
-/** @throws ExitError where there is none, or it takes a stream */
+/** @throws ExitError if the method is unknown or client-streaming */
 export function methodNamed(name: string): GrpcMethod {
   const method = grpcMethods().get(name);
   if (method === undefined) {
@@ -121,13 +124,13 @@ export function methodNamed(name: string): GrpcMethod {
   return method;
 }
 
-/** The method with what it takes and answers, on one line. */
+/** Formats the method with its request and response types on one line. */
 export function signatureOf(name: string, method: GrpcMethod): string {
   const { requestStream, requestType, responseStream, responseType } = method;
   return `${name} (${typeText(requestStream, requestType)}) → ${typeText(responseStream, responseType)}`;
 }
 
-/** @throws ExitError for what is no JSON object, or holds what the request does not take */
+/** @throws ExitError if the text is not a JSON object, or has an unknown or mistyped field */
 export function requestFrom(method: GrpcMethod, text: string): object {
   const given = parsed(text);
   let kept: object;
@@ -149,7 +152,7 @@ function parsed(text: string): object {
   throw refused("expected a JSON object");
 }
 
-/** The path of the first thing given that a message made of it does not hold. */
+/** Returns the path of the first field that did not survive a protobuf round trip. */
 function firstLost(given: unknown, kept: unknown, path: readonly string[]): string | undefined {
   if (typeof given !== "object" || given === null) {
     // 64-bit numbers may be given as numbers or as text.

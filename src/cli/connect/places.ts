@@ -1,4 +1,4 @@
-// Where the parts of a mesh on this machine are, by its configuration.
+// Derives the local addresses of the mesh's components from the configuration.
 import type { Config } from "../../platform/config/schema.js";
 import { isWildcard, joinHostPort } from "../../contract/input/host-port.js";
 
@@ -7,7 +7,7 @@ export interface NodePlace {
   readonly port: number;
 }
 
-/** The nodes that `up` starts: n1, n2, … on ports that count up. */
+/** The nodes that `up` starts: n1, n2, … on consecutive ports. */
 export function nodePlaces(config: Config): readonly NodePlace[] {
   return Array.from({ length: config.nodes.count }, (_, index) => ({
     id: `n${index + 1}`,
@@ -15,31 +15,33 @@ export function nodePlaces(config: Config): readonly NodePlace[] {
   }));
 }
 
-/** Address under which something that listens on `host` is reached from this machine. */
+/** The address at which this machine reaches a server that listens on `host`. */
 export function reachableHost(host: string): string {
   if (!isWildcard(host)) return host;
   return host.includes(":") ? "::1" : "127.0.0.1";
 }
 
-/** host:port of a node from this machine. */
+/** The host:port at which this machine reaches a node. */
 export function nodeAddress({ nodes }: Config, port: number): string {
   return joinHostPort(reachableHost(nodes.host), port);
 }
 
-/** Port at which others reach a node that `up` starts: the advertised ones count up as its own do. */
+/**
+ * The advertised port of a node that `up` starts. Advertised ports are consecutive, like the listening ports.
+ */
 export function advertisedPort({ nodes }: Config, { port }: NodePlace): number | undefined {
   const { advertise, grpcPort } = nodes;
   return advertise.port === undefined ? undefined : advertise.port + port - grpcPort;
 }
 
-/** Port of a node's metrics, where it is settled; they count up as the nodes' own ports do. */
+/** A node's metrics port, if one is configured. Metrics ports are consecutive, like the gRPC ports. */
 export function metricsPort({ nodes, metrics }: Config, { port }: NodePlace): number | undefined {
   return metrics.enabled && metrics.port !== undefined
     ? metrics.port + port - nodes.grpcPort
     : undefined;
 }
 
-/** Environment variables with the ports of a node that follow from its place; others are left to the config. */
+/** Environment variables for the ports that depend on a node's position. Other ports come from the config. */
 export function portSettings(config: Config, place: NodePlace): Readonly<Record<string, string>> {
   const advertised = advertisedPort(config, place);
   const metrics = metricsPort(config, place);
@@ -49,7 +51,7 @@ export function portSettings(config: Config, place: NodePlace): Readonly<Record<
   };
 }
 
-/** Base URL of the gateway from this machine. */
+/** The base URL at which this machine reaches the gateway. */
 export function gatewayUrl(config: Config): string {
   const { gateway, tls } = config;
   const isSecure = tls.folder !== undefined || gateway.certificate !== undefined;

@@ -2,7 +2,7 @@
 import { COUNTER_KEY } from "../../sdk/bullmq/job-numbers.js";
 import type { Variables } from "../../sdk/bullmq/variables.js";
 
-/** Lets a later import tell the numbers of an earlier one from those of the application. */
+/** Lets a later import distinguish numbers reserved by earlier imports from the application's. */
 const RESERVED_KEY = "imported-ids";
 
 export interface NumberRange {

@@ -170,7 +170,7 @@ export class BackendTarget implements Target {
     );
   }
 
-  /** Sends the task before it first waits, which keeps the jobs in order. Every step is safe to repeat. */
+  /** Sends the task before the first `await`, which keeps the jobs in order. Every step is idempotent. */
   async #import(job: Checked, retention: Draft["queueRetention"]): Promise<Outcome> {
     const queue = this.#queue;
     const { envelope, data, runAtMs, losses } = job;
@@ -233,7 +233,7 @@ export class BackendTarget implements Target {
   }
 }
 
-/** Why the task that has the job's ID is not a copy of the job. */
+/** Explains how the task with the job's ID differs from the job. Undefined if it is a copy. */
 function differenceOf(job: Checked, task: Task): Left | undefined {
   if (task.payloadHidden === true || task.unopened !== undefined) return left(HIDDEN);
   const { envelope, data } = decodeEnvelope(task.id, task.data, task.createdAtMs);

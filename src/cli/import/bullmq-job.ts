@@ -32,7 +32,7 @@ export interface TaskDraft {
   readonly losses: readonly string[];
 }
 
-/** What jobs and scheduler templates have in common. */
+/** The fields shared by jobs and scheduler templates. */
 interface Template {
   readonly name: string;
   /** JSON text. */
@@ -68,7 +68,7 @@ export function taskOfJob(job: BullJob, translation: Translation): TaskDraft | L
   };
 }
 
-/** Why a job cannot leave BullMQ in any form. */
+/** Returns the reason why a job cannot be imported in any form, if there is one. */
 export function obstacleOf(job: BullJob, options: JsonObject): Left | undefined {
   const { parentKey, defa, rjk } = job.fields;
   if (parentKey !== undefined || job.hasChildren) return left(FLOW_REASON);

@@ -34,7 +34,7 @@ export class BullRedis {
     return Promise.all([clientList(this.client), ...ofNodes]);
   }
 
-  /** It connects with the first command. */
+  /** The client connects on its first command. */
   #createClient(): Redis {
     const options = { lazyConnect: true, retryStrategy: () => null };
     // The command in flight reports connection errors.

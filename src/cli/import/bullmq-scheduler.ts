@@ -86,7 +86,7 @@ export function scheduleOfScheduler(
   if (nextJob?.state === "delayed" && (isEdited || dueMs === undefined)) {
     return left("its next job was edited; let it run, or reset it with upsertJobScheduler");
   }
-  // No occurrence stands in for an edited job, or for one that was promoted to run early.
+  // No occurrence replaces an edited job, or one that was promoted to run early.
   const isDetached = nextJob?.state !== "delayed" && (isEdited || nextAtMs > Date.now());
   const isUpcoming = nextJob?.state === "delayed" && nextAtMs > Date.now() + HANDOVER_MS;
   const bounds = boundsOf(repeat, timing, nextAtMs, isUpcoming);

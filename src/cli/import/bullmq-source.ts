@@ -256,7 +256,7 @@ export class BullQueue {
     return Number(await this.#redis.eval(REMOVE_UNCHANGED, 1, this.#key(""), JSON.stringify(seen)));
   }
 
-  /** Omits jobs that were removed after they were listed. */
+  /** The items to delete in one atomic step. */
   async #read(refs: readonly JobRef[]): Promise<readonly BullJob[]> {
     const pipeline = this.#redis.pipeline();
     for (const { id } of refs) {

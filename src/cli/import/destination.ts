@@ -56,7 +56,7 @@ export function meshDestination(gateway: GatewayClient): Destination {
   };
 }
 
-/** @param config stands in for the mesh's settings, which the gateway does not expose */
+/** @param config approximates the mesh's settings, which the gateway does not expose */
 export async function dryRunDestination(
   gateway: GatewayClient,
   config: Config,

@@ -1,4 +1,5 @@
-// What an import turns jobs into: tasks for taskmesh handlers, or jobs for the BullMQ backend.
+// The interface of an import target, which turns jobs into tasks for taskmesh handlers or into jobs for the
+// BullMQ backend.
 import type { Left } from "./bullmq-job.js";
 import type { BullJob, BullScheduler } from "./bullmq-source.js";
 

@@ -45,7 +45,7 @@ export class TaskTarget implements Target {
     const receipt = await this.#destination.schedule(draft);
     if (receipt.kind === "left") return receipt;
     const imported: Imported = { kind: "imported", losses: draft.losses };
-    // A schedule fires from its start on, or else for times after its creation.
+    // A schedule fires from its `startAt`, or else from just after its creation.
     const startAt = receipt.startAt ?? draft.body.startAt;
     const firesFromMs = startAt === undefined ? receipt.createdAtMs + 1 : Date.parse(startAt);
     if (draft.nextTask === undefined || draft.nextAtMs >= firesFromMs)
@@ -54,7 +54,7 @@ export class TaskTarget implements Target {
     return { ...imported, nextJob: next?.kind === "left" ? next : imported };
   }
 
-  /** The gateway lists the types of a node, but not whose handlers they are. */
+  /** The gateway lists a node's types, but not whether their handlers are built in. */
   #warnIfBuiltin(task: JsonObject): void {
     const type = textOf(task["type"]);
     if (!this.#unwarnedTypes.delete(type)) return;

@@ -6,23 +6,23 @@ import type {
   ProcessRejectionReason,
 } from "../../gateway/process-control.js";
 
-// What `up` and its children tell each other over their IPC channel.
+// IPC messages between `up` and its children.
 
 export type ChildMessage =
-  /** Started: from here on its own health tells whether it is ready. */
+  /** The child has started. From now on, its health endpoint reports readiness. */
   | { readonly kind: "started" }
-  /** Cannot start or go on; the line says why. */
+  /** The child cannot start or continue. `exitLine` gives the reason. */
   | { readonly kind: "failed"; readonly exitLine: string }
-  /** The keeper's Redis runs under this pid. */
+  /** The PID of the Redis that the keeper started. */
   | { readonly kind: "redis"; readonly pid: number }
-  /** A node has taken up the newest code of its handlers, or why it cannot. */
+  /** A node has reloaded its handlers, or `fault` explains why it could not. */
   | { readonly kind: "handlers-renewed"; readonly fault: string | undefined }
   | ProcessRequest;
 
-/** A gateway asks for something to be done to the processes of nodes. */
+/** A gateway's request to act on node processes. */
 export interface ProcessRequest {
   readonly kind: "process";
-  /** Comes back with the answer. */
+  /** Request ID, echoed in the response. */
   readonly request: number;
   readonly order: ProcessOrder;
 }
@@ -31,7 +31,7 @@ export type ProcessOrder =
   | { readonly id: string; readonly action: ProcessAction; readonly forMs: number }
   | { readonly action: "release-all" };
 
-/** Names of the nodes that it was done to, or why it was done to none. */
+/** The IDs of the affected nodes, or the reason for rejecting the request. */
 export type ProcessOutcome = readonly string[] | ProcessRejectionReason;
 
 export interface HeldNode {
@@ -42,13 +42,13 @@ export interface HeldNode {
 }
 
 export type ParentMessage =
-  /** A node is to take up the newest code of its handlers. */
+  /** Tells a node to reload its handlers. */
   | { readonly kind: "renew-handlers" }
-  /** What is held now, sent at each change. */
+  /** The nodes that are currently held. Sent on every change. */
   | { readonly kind: "held"; readonly held: readonly HeldNode[] }
   | { readonly kind: "answer"; readonly request: number; readonly outcome: ProcessOutcome };
 
-/** The message of a child, or undefined for something else. */
+/** Returns undefined if the value is not a child message. */
 export function parseChildMessage(value: unknown): ChildMessage | undefined {
   if (typeof value !== "object" || value === null || !("kind" in value)) return undefined;
   switch (value.kind) {
@@ -64,27 +64,27 @@ export function parseChildMessage(value: unknown): ChildMessage | undefined {
         : undefined;
     case "handlers-renewed":
     case "process":
-      // Of the same build: only its own nodes and gateway speak to `up` in this way.
+      // Not validated: only children of the same build send these messages.
       return value as ChildMessage;
     default:
       return undefined;
   }
 }
 
-// What the processes that `up` starts are told on their command line: the bounds of their heap, and what to run.
+// Command-line arguments for the children of `up`: heap limits and the command to run.
 
-/** Half of V8's own choice: an idle process keeps all that it ever took of it, some 20 MB less so. */
+/** Half of V8's default. An idle process never releases its semi-space, so this saves about 20 MB. */
 const SEMI_SPACE_MB = 8;
 
-/** @param heapMb bound of the JavaScript heap of a node or a gateway */
+/** @param heapMb JavaScript heap limit of a node or gateway */
 export function heapFlags(heapMb: number): readonly string[] {
   return [`--max-old-space-size=${heapMb}`, `--max-semi-space-size=${SEMI_SPACE_MB}`];
 }
 
 /**
- * @param command of the CLI, and its arguments
- * @param heapMb bound of the JavaScript heap
- * @param file of the config, where there is one
+ * @param command the CLI command and its arguments
+ * @param heapMb JavaScript heap limit
+ * @param file the config file, if any
  */
 export function childArguments(
   command: readonly string[],

@@ -6,7 +6,7 @@ import { getHeapStatistics, setFlagsFromString } from "node:v8";
 
 /** Growth between full collections. A fixed percentage would multiply the memory of a large heap. */
 const HEADROOM_BYTES = 48 * 1024 * 1024;
-/** V8's own choice when memory is scarce. */
+/** V8's own growth factor when memory is scarce. */
 const MIN_GROWTH_PERCENT = 30;
 /** The percentage applies to the live size at the next collection, which can be much larger. */
 const MAX_GROWTH_PERCENT = 150;

@@ -1,5 +1,5 @@
-// Runs a node or a gateway as a process: starts it, tells `up` over IPC how that went, and stops it
-// once, within a bound, when asked to or when the parent is gone.
+// Hosts a node or gateway in this process. It reports the startup result to `up` over IPC. It stops the
+// component once, with a timeout, on a signal or when the parent exits.
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import { exitLineOf, reasonLineOf } from "../exit.js";
 import type { ChildMessage } from "./child-message.js";
@@ -14,21 +14,21 @@ export interface Running {
 export interface HostOptions {
   readonly start: () => Promise<Running>;
   readonly logger: Logger;
-  /** Bound of a stop; past it the process ends anyhow. */
+  /** The process exits forcibly if stopping takes longer than this. */
   readonly stopTimeoutMs: number;
 }
 
-/** Starts it and returns once it runs; the process ends when it has been told to. */
+/** Starts the component and runs it until a stop is requested, then exits the process. */
 export async function host(options: HostOptions): Promise<void> {
   const { logger } = options;
   tuneOptimizer();
   keepHeapHeadroom();
   const supervised = process.send !== undefined;
-  // The parent may have gone while this process loaded its code, before anybody listened.
+  // The parent may have exited while this process was loading, before any listener was attached.
   if (supervised && !process.connected) process.exit(0);
   process.on("uncaughtException", (error) => {
     const line = exitLineOf(error);
-    // What its user can mend is told by the line alone.
+    // Log errors that the user can fix without a stack trace.
     if (line !== undefined) logger.fatal(line);
     else logger.fatal({ [logField.error]: error }, "stopped by an unhandled error");
     void tell({ kind: "failed", exitLine: reasonLineOf(error) }).then(() => process.exit(1));
@@ -36,7 +36,7 @@ export async function host(options: HostOptions): Promise<void> {
   const stopRequested = new Promise<string>((resolve) => {
     process.on("SIGTERM", () => resolve("SIGTERM"));
     process.on("disconnect", () => resolve("the parent process exited"));
-    // Ctrl+C reaches every process of the terminal; under `up`, `up` decides what it means.
+    // Ctrl+C reaches every process in the terminal. Under `up`, the parent handles it.
     process.on("SIGINT", () => {
       if (!supervised) resolve("SIGINT");
     });
@@ -45,12 +45,12 @@ export async function host(options: HostOptions): Promise<void> {
   try {
     const started = options.start();
     const first = await Promise.race([started, stopRequested.then(() => undefined)]);
-    // Told to stop while it starts: there is nothing yet that could be stopped well.
+    // A stop was requested during startup, so there is nothing to shut down gracefully.
     if (first === undefined) process.exit(0);
     running = first;
   } catch (error) {
     await tell({ kind: "failed", exitLine: reasonLineOf(error) });
-    // Under `up`, `up` is the one that prints the line.
+    // Under `up`, the parent prints the error.
     if (supervised) process.exit(1);
     throw error;
   }

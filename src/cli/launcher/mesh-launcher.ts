@@ -1,5 +1,4 @@
-// Starts a whole mesh as child processes, in order, and stops it in the reverse order: what others
-// lean on starts first and stops last.
+// Starts a whole mesh as child processes in dependency order, and stops them in reverse order.
 import { availableParallelism } from "node:os";
 import path from "node:path";
 import type { ChannelCredentials } from "@grpc/grpc-js";
@@ -27,33 +26,33 @@ import { stopLimits } from "./shutdown.js";
 import { type ChildSpec, SupervisedChild } from "./supervised-child.js";
 
 const REDIS_PING_MS = 3_000;
-/** Nodes that start at the same time: more where there are more cores, and within reason. */
+/** Number of nodes to start concurrently. It scales with the number of cores. */
 export const NODES_AT_A_TIME = Math.min(Math.max(3, availableParallelism()), 8);
 const READY_MS = 60_000;
-/** What each node adds to it: they share the machine. */
+/** Extra startup time per node, because the nodes share the machine. */
 const READY_PER_NODE_MS = 3_000;
 
 export interface LaunchOptions {
   readonly config: Config;
-  /** Config file that the children read, too. */
+  /** The config file, which the children also read. */
   readonly file: string | undefined;
   readonly restart: boolean;
   readonly logger: Logger;
-  /** Told what is done that may take a while. */
+  /** Reports steps that may take a while. */
   readonly say: (line: string) => void;
-  /** Environment of the children, under what is settled here. Default: that of this process. */
+  /** Base environment of the children, which the launcher's settings override. Default: this process's. */
   readonly env?: NodeJS.ProcessEnv;
-  /** File descriptor for what the children print. Default: where this process prints. */
+  /** File descriptor for the children's output. Default: inherited from this process. */
   readonly output?: number;
 }
 
-/** A mesh of child processes: Redis where none is named, the nodes, the gateway. */
+/** A mesh of child processes: the nodes, the gateway, and Redis unless one is configured. */
 export class MeshLauncher {
   readonly #options: LaunchOptions;
   #redis: SupervisedChild | undefined;
   #redisSpec: ChildSpec | undefined;
   #endpoint: RedisEndpoint | undefined;
-  /** For the question whether nodes are ready. */
+  /** Credentials for the nodes' readiness checks. */
   #channel: ChannelCredentials | undefined;
   #nodes: readonly SupervisedChild[] = [];
   #gateway: SupervisedChild | undefined;
@@ -68,7 +67,7 @@ export class MeshLauncher {
     this.#options = options;
   }
 
-  /** Starts all and waits until all are ready; returns the Redis in use. */
+  /** Starts every process and waits until all are ready. Returns the Redis in use. */
   async start(): Promise<RedisEndpoint> {
     this.#channel = await channelOf(this.#options.config);
     const endpoint = await this.#startRedis();
@@ -82,17 +81,17 @@ export class MeshLauncher {
     return endpoint;
   }
 
-  /** Starts Redis alone, where none is named; returns the one in use. */
+  /** Starts only Redis, unless one is configured. Returns the Redis in use. */
   startRedis(): Promise<RedisEndpoint> {
     return this.#startRedis();
   }
 
-  /** Starts further nodes and waits until they are ready. */
+  /** Starts more nodes and waits until they are ready. */
   addNodes(places: readonly NodePlace[]): Promise<void> {
     return this.#startNodes(places, NODES_AT_A_TIME);
   }
 
-  /** How many of its processes have become ready, of all that there will be. */
+  /** How many processes have become ready, out of the expected total. */
   get readiness(): { readonly done: number; readonly total: number } {
     const { config } = this.#options;
     const children = [this.#redis, this.#gateway, ...this.#nodes];
@@ -102,8 +101,8 @@ export class MeshLauncher {
   }
 
   /**
-   * Has the nodes take up the newest code of their handlers, one after the other.
-   * @returns what keeps the first of them from that; the others are not asked then
+   * Reloads the handlers on each node in turn.
+   * @returns the first failure, after which the remaining nodes are skipped
    */
   async renewHandlers(): Promise<string | undefined> {
     for (const node of this.#nodes) {
@@ -113,12 +112,12 @@ export class MeshLauncher {
     return undefined;
   }
 
-  /** Pid of a node that was started here and runs. */
+  /** The PID of a running node that this launcher started. */
   nodePid(id: string): number | undefined {
     return this.#startedNode(id)?.pid;
   }
 
-  /** Stops a node that was started here as a good operator does; it stays down. */
+  /** Gracefully stops a node that this launcher started. It is not restarted. */
   async stopNode(id: string): Promise<void> {
     const node = this.#startedNode(id);
     if (node === undefined) throw new Error(`no node ${id} was started here`);
@@ -126,12 +125,12 @@ export class MeshLauncher {
     this.#nodes = this.#nodes.filter((one) => one !== node);
   }
 
-  /** Kills the Redis that was started here, as `kill -9` does; it stays down. */
+  /** Sends SIGKILL to the Redis that this launcher started. It is not restarted. */
   async killRedis(): Promise<void> {
     await this.#redis?.kill();
   }
 
-  /** Starts the Redis that was killed again, with its data. */
+  /** Restarts the killed Redis with its existing data. */
   async reviveRedis(): Promise<void> {
     if (this.#redisSpec === undefined) throw new Error("no Redis was started here");
     this.#checkNotStopped();
@@ -139,18 +138,21 @@ export class MeshLauncher {
     await this.#redis.start();
   }
 
-  /** Stops all that was started; the same promise however often it is asked. */
+  /** Stops every process. Repeated calls return the same promise. */
   stop(): Promise<void> {
     this.#stopped ??= this.#stopInOrder();
     return this.#stopped;
   }
 
-  /** Ends everything at once. */
+  /** Kills every process immediately. */
   kill(): void {
     for (const child of [this.#gateway, ...this.#nodes, this.#redis]) void child?.kill();
   }
 
-  /** Nodes that found a mesh: at least its voters, as it takes a quorum to elect a leader. The others join. */
+  /**
+   * Number of nodes that bootstrap the mesh; the others join later. It covers at least the voters, because an
+   * election needs a quorum.
+   */
   get #initialMembers(): number {
     const { count, voters } = this.#options.config.nodes;
     return Math.min(count, Math.max(voters, NODES_AT_A_TIME));
@@ -181,7 +183,7 @@ export class MeshLauncher {
     return this.#nodes.find(({ name }) => name === id);
   }
 
-  /** The gateway asks only where chaos is allowed. */
+  /** The gateway sends these requests only if chaos is enabled. */
   async #obey({ request, order }: ProcessRequest): Promise<void> {
     const isStopping = this.#stopped !== undefined;
     const outcome = isStopping ? "no-answer" : await this.#processes.obey(order);
@@ -211,7 +213,7 @@ export class MeshLauncher {
     this.#redisSpec = this.#specOfRedis(program, folder, port, url);
     this.#redis = new SupervisedChild(this.#redisSpec, logger);
     await this.#redis.start();
-    // What is installed here may be too old.
+    // The installed server may be too old.
     await requireRedis({ url }, REDIS_PING_MS, prefix, say);
     return { url };
   }
@@ -278,7 +280,7 @@ export class MeshLauncher {
     return READY_MS + READY_PER_NODE_MS * this.#options.config.nodes.count;
   }
 
-  // What flags and search have settled here must hold in the children whatever their folder is.
+  // Passes the resolved flags and paths to the children, so that they do not depend on the working directory.
   #childEnvironment(): NodeJS.ProcessEnv {
     const { config } = this.#options;
     // Handlers may need the addresses in TASKMESH_NODES to connect.
@@ -288,7 +290,7 @@ export class MeshLauncher {
       ...(this.#endpoint !== undefined && "url" in this.#endpoint
         ? { REDIS_URL: this.#endpoint.url }
         : {}),
-      // To a node it says how many found a mesh together.
+      // For a node, this is the number of nodes that bootstrap the mesh together.
       [hasAddresses ? "TASKMESH_NODES_COUNT" : "TASKMESH_NODES"]: String(this.#initialMembers),
       TASKMESH_DATA: config.nodes.dataDir,
       TASKMESH_GRPC_PORT: String(config.nodes.grpcPort),

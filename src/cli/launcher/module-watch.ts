@@ -1,18 +1,18 @@
-// Watches a module with all that it imports, and says when what is written there has changed.
+// Watches a module and everything it imports for content changes.
 import { createHash } from "node:crypto";
 import { type FSWatcher, watch } from "node:fs";
 import path from "node:path";
 import { moduleFiles } from "../../worker/typescript/module-files.js";
 
-/** An editor writes a file in several steps. */
+/** Debounce delay, because editors write a file in several steps. */
 const SETTLE_MS = 100;
-/** Where the system has no more watches to give, and for files that changed unseen. */
+/** Polling interval, in case the system runs out of watches or misses an event. */
 const LOOK_MS = 2_000;
 
 export class ModuleWatch {
   readonly #file: string;
   readonly #changed: () => Promise<void>;
-  /** By folder: editors put a new file in the place of the old one. */
+  /** Watches folders, not files, because editors replace a file when they save it. */
   readonly #folders = new Map<string, FSWatcher | undefined>();
   #print = "";
   #timer: NodeJS.Timeout | undefined;
@@ -26,7 +26,7 @@ export class ModuleWatch {
 
   /**
    * @param file absolute path of the module
-   * @param changed called after each change, and again only when it has settled; it never rejects
+   * @param changed called after each change, never concurrently; it must not reject
    */
   static async start(file: string, changed: () => Promise<void>): Promise<ModuleWatch> {
     const module = new ModuleWatch(file, changed);
@@ -58,7 +58,7 @@ export class ModuleWatch {
     this.#lookIn(LOOK_MS);
   }
 
-  /** Reads the module anew; a text that differs where any of its files does. */
+  /** Rereads the module's files and returns a hash of their contents. */
   async #read(): Promise<string> {
     const files = await moduleFiles(this.#file);
     const hash = createHash("sha256");
@@ -72,7 +72,7 @@ export class ModuleWatch {
     if (this.#folders.has(folder) || this.#closed) return;
     try {
       const watcher = watch(folder, () => this.#lookIn(SETTLE_MS));
-      // It is looked at now and then all the same.
+      // Polling still detects changes.
       watcher.on("error", () => watcher.close());
       this.#folders.set(folder, watcher);
     } catch {

@@ -1,5 +1,5 @@
-// Node processes of `up`, frozen and killed on purpose, each for a time or until told otherwise. All of it is
-// undone when the gateway that asked for it ends.
+// Freezes and kills the node processes of `up` for fault injection, either for a set time or until released.
+// Everything is undone when the gateway that requested it exits.
 import type { HeldState } from "../../gateway/process-control.js";
 import type { HeldNode, ProcessOrder, ProcessOutcome } from "./child-message.js";
 import type { SupervisedChild } from "./supervised-child.js";
@@ -22,13 +22,13 @@ export class NodeProcesses {
     this.#onChange = onChange;
   }
 
-  /** Does it; resolves when a process that is to be killed is gone. */
+  /** Executes the order. For a kill, resolves once the process has exited. */
   async obey(order: ProcessOrder): Promise<ProcessOutcome> {
     if (order.action === "release-all") return this.releaseAll();
     const { id, action, forMs } = order;
     const child = this.#find(id);
     if (child === undefined) return "unknown";
-    // The start waits for it.
+    // Startup is still waiting for this node.
     if (!child.wasReady) return "starting";
     switch (action) {
       case "freeze":
@@ -50,7 +50,7 @@ export class NodeProcesses {
     return [id];
   }
 
-  /** Undoes all of it; the names of the nodes. */
+  /** Releases every held node and returns their IDs. */
   releaseAll(): readonly string[] {
     const ids = [...this.#held.keys()];
     for (const id of ids) this.#release(id);
@@ -83,7 +83,6 @@ export class NodeProcesses {
   }
 }
 
-/** What is asked of a child here. */
 type HoldableChild = Pick<
   SupervisedChild,
   "pid" | "wasReady" | "freeze" | "thaw" | "takeDown" | "bringUp"

@@ -1,6 +1,6 @@
-// Decides how soon V8 optimizes code. A task runs through a lot of code once, so V8 would wait for
-// thousands of tasks, each at up to twice the CPU time. Compiling early pays if there is CPU time to
-// spare. On a starved machine, it would take over half of the little that a new process gets.
+// Tunes how soon V8 optimizes code. Each task runs a lot of code once, so by default the first thousands of
+// tasks would each use up to twice the CPU time. Compiling early helps if there is spare CPU. On a starved
+// machine, it would consume over half of a new process's CPU time.
 import { setFlagsFromString } from "node:v8";
 
 const CHECK_EVERY_MS = 250;
@@ -17,7 +17,7 @@ interface Threshold {
   readonly starved: number;
 }
 
-/** By V8's major version. From 13 (Node.js 24), a cheap compiler runs first and V8 is left alone. */
+/** Keyed by V8's major version. From 13 (Node.js 24), a cheap compiler runs first and no tuning is needed. */
 const THRESHOLDS: ReadonlyMap<string, Threshold> = new Map([
   ["11", { flag: "--interrupt-budget", eager: 10_000, starved: 1_000_000 }],
   ["12", { flag: "--invocation-count-for-turbofan", eager: 600, starved: 20_000 }],

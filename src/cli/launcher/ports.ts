@@ -1,11 +1,11 @@
-// Ports: whether one can be had, and which one is free.
+// Checks that ports are available, and finds free ones.
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../exit.js";
 import { connectionOn, holderOf, listenerOn } from "./processes.js";
 
-/** A port that something is going to listen on, and what chooses another. */
+/** A port to listen on, and the setting that changes it. */
 export interface PortClaim {
   readonly host: string;
   readonly port: number;
@@ -14,22 +14,22 @@ export interface PortClaim {
 }
 
 const HIGHEST_PORT = 65_535;
-/** How long the system may take to close the sockets of a process that has ended. */
+/** How long the OS may take to close the sockets of an exited process. */
 const ENDING_MS = 1_000;
 /**
- * How long a connection may keep a port that is its own end: the system gives those from 32768 on to any connection,
- * and keeps them for a minute after its end (TIME_WAIT).
+ * How long a connection may occupy an ephemeral port. The OS assigns ports from 32768 up to outgoing
+ * connections, and holds them for a minute after closing (TIME_WAIT).
  */
 const CONNECTION_MS = 65_000;
 const POLL_MS = 50;
-/** Where runs of free ports are looked for: below the ports that systems give to connections. */
+/** The range to search for consecutive free ports. It is below the ephemeral range. */
 const RUN_PORTS = { first: 15_000, last: 32_000 };
 const RUN_TRIES = 100;
 
 /**
- * Waits for ports that connections keep.
- * @param say told what is waited for
- * @throws ExitError for the first port that is taken, claimed twice, or that cannot be
+ * Checks the ports, waiting for any that a connection occupies.
+ * @param say reports each wait
+ * @throws ExitError for the first port that is in use, claimed twice or invalid
  */
 export async function checkPorts(
   claims: readonly PortClaim[],
@@ -61,7 +61,7 @@ export async function checkPorts(
   }
 }
 
-/** First of `count` ports of 127.0.0.1, one after the other, that were free a moment ago. */
+/** Returns the first of `count` consecutive ports on 127.0.0.1 that were free when checked. */
 export async function freePortRun(count: number): Promise<number> {
   const span = RUN_PORTS.last - RUN_PORTS.first - count;
   for (let tries = 0; tries < RUN_TRIES; tries += 1) {
@@ -75,13 +75,13 @@ export async function freePortRun(count: number): Promise<number> {
   );
 }
 
-/** The end of a sentence; empty where the system does not tell who has the port. */
+/** Returns " by <holder>", or "" if the holder of the port is unknown. */
 function by(port: number): string {
   const holder = holderOf(port);
   return holder === undefined ? "" : ` by ${holder}`;
 }
 
-/** As `listenFailure`; a port that nobody listens on, as that of a process that is just ending, is waited for. */
+/** Like `listenFailure`, but waits if the port is in use without a listener, as when its process is exiting. */
 async function lastingFailure(
   host: string,
   port: number,

@@ -1,4 +1,4 @@
-// The gateway's side of its channel to `up`: what is to be done to node processes, and what is held.
+// The gateway's side of its IPC channel to `up`. It sends orders for node processes and tracks which are held.
 import {
   type HeldState,
   type ProcessAction,
@@ -13,10 +13,10 @@ import type {
   ProcessRequest,
 } from "./child-message.js";
 
-/** A process that was killed is gone long before. */
+/** Much longer than a killed process takes to exit. */
 const WAIT_LIMIT_MS = 10_000;
 
-/** Of a gateway that `up` started; undefined for any other. */
+/** Undefined unless `up` started this gateway. */
 export function processControl(): ProcessControl | undefined {
   return process.send === undefined ? undefined : new ProcessRequests();
 }
@@ -36,7 +36,7 @@ class ProcessRequests implements ProcessControl {
         for (const listener of this.#listeners) listener();
       } else if (message.kind === "answer") this.#open.get(message.request)?.(message.outcome);
     });
-    // A frozen node does not see that `up` is gone, and would stand there for ever.
+    // A frozen node cannot notice that `up` has exited, and would stay frozen forever.
     process.on("disconnect", () => {
       for (const { state, pid } of this.#heldNodes) if (state === "frozen") thaw(pid);
     });
@@ -77,6 +77,6 @@ function thaw(pid: number | undefined): void {
   try {
     process.kill(pid, "SIGCONT");
   } catch {
-    // It has ended.
+    // The process has already exited.
   }
 }

@@ -1,45 +1,44 @@
-// Other processes of this machine, where /proc tells: who listens on a port, and who is left of a mesh.
+// Inspects local processes through /proc, to find the holder of a port and the leftover processes of a mesh.
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import path from "node:path";
 
-/** A process as the system has it. */
 export interface OtherProcess {
   readonly pid: number;
   /** Program and arguments. */
   readonly command: readonly string[];
 }
 
-/** A socket of this machine that has a port. */
+/** A local socket that is bound to a port. */
 interface PortSocket {
   readonly isListener: boolean;
-  /** As the system shows it among what a process has open; none has what its process has closed. */
+  /** The socket's link target in /proc/<pid>/fd. A closed socket matches no process. */
   readonly link: string;
 }
 
-/** What keeps a port that nobody listens on: a connection that was given it as its own end. */
+/** A connection that occupies a port as its local end, with no listener on it. */
 export interface PortConnection {
-  /** Undefined where the connection is closed, and the system keeps the port for a minute yet, or does not tell. */
+  /** Undefined if the owner is unknown, or if the connection is closed and in TIME_WAIT. */
   readonly process: OtherProcess | undefined;
 }
 
 const LISTENING = "0A";
-/** What `up` runs in processes of its own, and by which script. */
+/** The entry script and subcommands of the processes that `up` starts. */
 const ENTRY_SCRIPT = "child.js";
 const PARTS_OF_MESH: readonly string[] = ["node", "gateway"];
 
-/** Who listens on a port; undefined where the system does not tell, as for processes of other users. */
+/** The process that listens on a port. Undefined if unknown, as for another user's process. */
 export function listenerOn(port: number): OtherProcess | undefined {
   return ownerOf(socketsOf(port).filter(({ isListener }) => isListener));
 }
 
-/** The connection that keeps a port; undefined where somebody listens on it, or there is none. */
+/** The connection that occupies a port. Undefined if there is none, or if the port has a listener. */
 export function connectionOn(port: number): PortConnection | undefined {
   const sockets = socketsOf(port);
   if (sockets.length === 0 || sockets.some(({ isListener }) => isListener)) return undefined;
   return { process: ownerOf(sockets) };
 }
 
-/** Who has a port, for people; undefined where the system does not tell. */
+/** Describes the holder of a port. Undefined if unknown. */
 export function holderOf(port: number): string | undefined {
   const listener = listenerOn(port);
   if (listener !== undefined) return processLine(listener);
@@ -59,12 +58,12 @@ export function processesOfMesh(dataDir: string): readonly OtherProcess[] {
   });
 }
 
-/** How a process is named to people. */
+/** Describes a process for messages. */
 export function processLine({ pid, command }: OtherProcess): string {
   return `pid ${pid} (${command.join(" ")})`;
 }
 
-/** proc(5), /proc/net/tcp: address and port in hexadecimal, state, and the inode of the socket. */
+/** Parses /proc/net/tcp (see proc(5)): hexadecimal address and port, state, and socket inode. */
 function socketsOf(port: number): PortSocket[] {
   const hexPort = port.toString(16).toUpperCase().padStart(4, "0");
   return ["tcp", "tcp6"].flatMap((table) => {
@@ -96,7 +95,7 @@ function allProcesses(): OtherProcess[] {
   });
 }
 
-/** Empty where there is none, or none that this process may read: it may have ended a moment ago. */
+/** Returns "" if the file is missing or unreadable, for example because the process has just exited. */
 function textOf(file: string): string {
   try {
     return readFileSync(file, "utf8");

@@ -1,4 +1,4 @@
-// Asks nodes and gateway whether they do their work, the way a probe from outside would.
+// Checks the readiness of nodes and the gateway as an external probe would.
 import { setTimeout as sleep } from "node:timers/promises";
 import { type ChannelCredentials, credentials, Client } from "@grpc/grpc-js";
 import { reasonOf } from "../../rpc/transport/call-outcome.js";
@@ -11,7 +11,7 @@ const HEALTH_CHECK = "/grpc.health.v1.Health/Check";
 // HealthCheckResponse with status SERVING: field 1, varint, value 1.
 const SERVING = Buffer.from([0x08, 0x01]);
 
-/** undefined if the node's gRPC health is SERVING, else the reason why it is not ready. */
+/** Returns undefined if the node's gRPC health is SERVING, or else the reason why it is not ready. */
 export async function nodeNotReady(
   address: string,
   channel: ChannelCredentials = credentials.createInsecure(),
@@ -27,7 +27,7 @@ export async function nodeNotReady(
   return answer.response?.equals(SERVING) === true ? undefined : "not serving";
 }
 
-/** undefined if the gateway says that it is ready, else the reason why not. */
+/** Returns undefined if the gateway is ready, or else the reason why it is not. */
 export async function gatewayNotReady(
   url: string,
   send: Fetch = fetch,
@@ -43,29 +43,30 @@ export async function gatewayNotReady(
   }
 }
 
-// Starts many children a few at a time: each takes a core for a second or so, and as many at once as
-// there are would all be late.
+// Children start a few at a time. Each needs a core for about a second, so starting all together would delay
+// all of them.
 
-/** How long a group may hold up the next: one that waits for a later one must not wait for ever. */
+/** How long a group may delay the next one. This avoids a deadlock if it depends on a later group. */
 const WAIT_LIMIT_MS = 20_000;
 
-/** A child, as its start is seen from here. */
 export interface Startable {
   readonly name: string;
-  /** Starts it and resolves when it is ready; rejects where it cannot be. */
+  /** Starts the child and resolves when it is ready. Rejects if it fails to start. */
   start(): Promise<void>;
-  /** Whether it runs, which is before it is ready, and false where it has ended; waits until that is known. */
+  /**
+   * Resolves to true once the child has started, which is before it is ready, or to false if it exits first.
+   */
   running(): Promise<boolean>;
 }
 
 export interface GroupStart {
-  /** Most that start at the same time. */
+  /** Maximum number of children that start concurrently. */
   readonly groupSize: number;
-  /** As many start together at first; they need one another to become ready. */
+  /** Size of the first group, whose members need each other to become ready. */
   readonly firstGroup: number;
-  /** Called before and after each group; what it throws ends the start. */
+  /** Called before and after each group. Throwing aborts the startup. */
   readonly check: () => void;
-  /** A group runs, or was waited for in vain, and more are to be started. */
+  /** Called when a group has started or its wait has timed out, if more groups follow. */
   readonly onGroup: (progress: GroupProgress) => void;
   /** Default 20 s. */
   readonly waitLimitMs?: number;
@@ -74,7 +75,7 @@ export interface GroupStart {
 export interface GroupProgress {
   /** Names, in order. */
   readonly group: readonly string[];
-  /** Whether all of the group run. */
+  /** Whether every child in the group is running. */
   readonly runs: boolean;
   /** Children started so far. */
   readonly started: number;
@@ -102,7 +103,7 @@ export async function startInGroups(
 
 async function allRun(group: readonly Startable[], allReady: Promise<boolean>): Promise<boolean> {
   const running = await Promise.all(group.map((child) => child.running()));
-  // The start of one that has ended fails, and says why.
+  // If a child has exited, its `start()` rejects with the reason.
   return running.every(Boolean) || allReady;
 }
 
@@ -111,7 +112,10 @@ async function late(waitLimitMs: number): Promise<boolean> {
   return false;
 }
 
-/** What is said of a group of nodes. @param count of all nodes */
+/**
+ * Formats the progress message for a group of nodes.
+ * @param count total number of nodes
+ */
 export function progressLine({ group, runs, started }: GroupProgress, count: number): string {
   const [first = "", last = first] = [group[0], group.at(-1)];
   const names = group.length === 1 ? first : `${first} to ${last}`;

@@ -1,4 +1,4 @@
-// What `taskmesh up` does: the whole mesh on this machine until it is told to stop.
+// Implements `taskmesh up`, which runs a whole mesh on this machine until it is stopped.
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
@@ -23,7 +23,7 @@ import { checkPorts, type PortClaim } from "./ports.js";
 import { processesOfMesh, processLine } from "./processes.js";
 import { stopSignal } from "./shutdown.js";
 
-/** More are shown as a range. */
+/** More nodes than this are shown as a range. */
 const NODES_SHOWN = 5;
 const EXIT_GRACE_MS = 500;
 const NOTHING_TO_WATCH =
@@ -37,7 +37,6 @@ export interface UpOptions extends CommonOptions {
   readonly json?: boolean;
 }
 
-/** Runs the mesh until it is told to stop. */
 export async function up(options: UpOptions): Promise<void> {
   const { config, file } = serverConfigOf(options, flagsOf(options));
   const { handlers } = config.worker;
@@ -51,14 +50,14 @@ export async function up(options: UpOptions): Promise<void> {
   const logger = createLogger({ log: config.log, fields: { [logField.component]: "up" } });
   const { restart } = options;
   const launcher = new MeshLauncher({ config, file, restart, logger, say });
-  // Few words: what the processes print meanwhile takes their place.
+  // Keep the text short, because the children's output overwrites it.
   const progress = new Progress(() => ({ text: "ready", ...launcher.readiness }));
   const stopRequested = stopSignal(() => {
     launcher.kill();
     process.exit(1);
   });
   void lock.lost.then(() => {
-    // The Redis of the other one writes to the same files.
+    // The other `up` has its own Redis, which writes to the same files.
     launcher.kill();
     const { dataDir } = config.nodes;
     printError(
@@ -77,7 +76,7 @@ export async function up(options: UpOptions): Promise<void> {
       await stopRequested;
       watch?.close();
     } else {
-      // What is still starting fails when it is stopped below; that is no news.
+      // The stop below makes the pending startup fail, which is expected.
       started.catch(() => undefined);
     }
     say("stopping");
@@ -90,7 +89,7 @@ export async function up(options: UpOptions): Promise<void> {
   }
 }
 
-/** Has the nodes take up each change of the handlers' module, or says why they go on with what they have. */
+/** Reloads the nodes' handlers whenever the module changes, and reports the result. */
 function watchHandlers(
   file: string,
   launcher: Pick<MeshLauncher, "renewHandlers">,
@@ -188,17 +187,17 @@ function nodesLine(nodes: readonly string[]): string {
   return `${nodes.length}: ${first} to ${others.at(-1) ?? first}`;
 }
 
-// What a killed `up` leaves behind ends by itself in a moment; until then it holds ports and folders that
-// the next one is about to take.
+// The children of a killed `up` soon exit on their own. Until then, they hold the ports and folders that the
+// next `up` needs.
 
 const WAIT_MS = 10_000;
 const POLL_MS = 50;
 
 /**
- * Waits for nodes and gateways of the mesh that ran in this data folder before. To be called by the one
- * `up` that has the folder: whatever belongs to it then is left over.
- * @param say told what is waited for
- * @throws ExitError where one does not end
+ * Waits for the nodes and gateways of the previous run in this data folder to exit. The caller must hold the
+ * folder's lock, so that every such process is a leftover.
+ * @param say reports each wait
+ * @throws ExitError if a process does not exit in time
  */
 export async function awaitLeftBehind(
   dataDir: string,

@@ -2,15 +2,14 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Config } from "../../platform/config/schema.js";
 
-// How long each part of the mesh may take to stop, in one place: the process itself gives up first,
-// then `up` kills it.
+// How long each component may take to stop. The process times out first, and then `up` kills it.
 
-/** What a collector of traces that does not answer may take. */
+/** Allowance for flushing spans to an unresponsive trace collector. */
 const LAST_SPANS_MS = 1_000;
 const AFTER_GRACE_MS = 5_000 + LAST_SPANS_MS;
 const GATEWAY_STOP_MS = 5_000 + LAST_SPANS_MS;
 const REDIS_STOP_MS = 12_000;
-/** What `up` waits longer than the child gives itself. */
+/** How much longer `up` waits than the child's own timeout. */
 const MARGIN_MS = 2_000;
 
 export interface StopLimits {
@@ -20,7 +19,6 @@ export interface StopLimits {
   readonly marginMs: number;
 }
 
-/** Bounds of a stop under this configuration. */
 export function stopLimits(config: Config): StopLimits {
   return {
     nodeMs: config.worker.stopGraceMs + config.worker.threads.abortGraceMs + AFTER_GRACE_MS,
@@ -30,13 +28,13 @@ export function stopLimits(config: Config): StopLimits {
   };
 }
 
-// When a command that started a mesh is told to stop it: Ctrl+C, SIGTERM, or npm gone.
+// A command that started a mesh stops it on Ctrl+C, on SIGTERM, or when npm exits.
 
-/** Signals closer together than this are one: npm passes on the Ctrl+C that the terminal sent, too. */
+/** Signals within this interval count as one, because npm forwards the terminal's Ctrl+C. */
 const SAME_SIGNAL_MS = 500;
 const PARENT_POLL_MS = 1_000;
 
-/** Resolves at the first request to stop; `again` is called at the second. */
+/** Resolves on the first stop request, and calls `again` on the second. */
 export function stopSignal(again: () => void): Promise<undefined> {
   return new Promise((resolve) => {
     let firstAtMs: number | undefined;
@@ -55,8 +53,8 @@ export function stopSignal(again: () => void): Promise<undefined> {
   });
 }
 
-// `npm start` execs this process in the place of npm's shell, so the parent is npm. When npm is
-// killed outright, the mesh must not stay behind.
+// `npm start` execs this process in place of npm's shell, so the parent is npm. The mesh must not outlive a
+// killed npm.
 async function whenNpmIsGone(): Promise<void> {
   const { ppid } = process;
   if (process.env["npm_lifecycle_event"] === undefined) return new Promise(() => undefined);

@@ -1,5 +1,5 @@
-// One child process of `up`: started, awaited until it is ready, started again with growing waits
-// when it dies, and stopped within a bound.
+// Supervises one child process of `up`. It starts the child, waits for readiness, restarts it with backoff if
+// it exits, and stops it with a timeout.
 import { type ChildProcess, spawn } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
@@ -10,30 +10,28 @@ import { holdLifeline } from "../../platform/lifeline/lifeline.js";
 const READY_POLL_MS = 100;
 const FIRST_BACKOFF_MS = 200;
 const LONGEST_BACKOFF_MS = 10_000;
-/** A child that has run this long starts anew with the first wait. */
+/** The backoff resets once a child has run this long. */
 const STABLE_AFTER_MS = 30_000;
 
 export interface ChildSpec {
   readonly name: string;
-  /** Script and arguments for this Node.js. */
+  /** Script and arguments for the current Node.js executable. */
   readonly args: readonly string[];
   readonly env: NodeJS.ProcessEnv;
-  /** Whether it does its work; undefined means yes, else the reason why not yet. */
+  /** Returns undefined if the child is ready, or else the reason why it is not. */
   readonly notReady: () => Promise<string | undefined>;
-  /** Bound of a start: by then it must be ready. */
   readonly readyTimeoutMs: number;
-  /** Bound of a stop; past it the child is killed. */
+  /** The child is killed if stopping takes longer than this. */
   readonly stopTimeoutMs: number;
   readonly restart: boolean;
-  /** File descriptor for what it prints. Default: where this process prints. */
+  /** File descriptor for the child's output. Default: inherited from this process. */
   readonly output?: number | undefined;
-  /** Told what it asks for beside its own life. */
+  /** Receives the child's process-control requests. */
   readonly onRequest?: ((request: ProcessRequest) => void) | undefined;
-  /** Told when its process has ended, however that came. */
+  /** Called when the process exits, for any reason. */
   readonly onEnded?: (() => void) | undefined;
 }
 
-/** A child process under supervision. */
 export class SupervisedChild {
   readonly #spec: ChildSpec;
   readonly #logger: Logger;
@@ -48,7 +46,7 @@ export class SupervisedChild {
   #backoffMs = FIRST_BACKOFF_MS;
   #stopping = false;
   #supervised = false;
-  /** Killed on purpose, and not to be started again by itself. */
+  /** Killed deliberately, so it must not restart automatically. */
   #isTakenDown = false;
 
   constructor(spec: ChildSpec, logger: Logger) {
@@ -60,17 +58,17 @@ export class SupervisedChild {
     return this.#spec.name;
   }
 
-  /** Its process as the system has it; undefined while there is none. */
+  /** Undefined while the process is not running. */
   get pid(): number | undefined {
     return this.#process?.pid;
   }
 
-  /** Its start is over: from now on it is started again where it ends. */
+  /** Whether startup has finished. From then on, the child is restarted if it exits. */
   get wasReady(): boolean {
     return this.#supervised;
   }
 
-  /** Starts it and waits until it is ready. Throws ExitError if it ends first or takes too long. */
+  /** Starts the child and waits until it is ready. Throws ExitError if it exits first or times out. */
   async start(): Promise<void> {
     this.#spawn();
     const { readyTimeoutMs } = this.#spec;
@@ -91,17 +89,19 @@ export class SupervisedChild {
     this.#supervised = true;
   }
 
-  /** Waits until it says that it runs, which is before it is ready; false where it ends before. */
+  /**
+   * Waits until the child reports that it has started, which is before it is ready. False if it exits first.
+   */
   async running(): Promise<boolean> {
     await Promise.race([this.#started, this.#exited]);
     return this.#process !== undefined;
   }
 
-  /** Asks it to end and kills it past the bound. */
+  /** Asks the child to exit, and kills it after the timeout. */
   async stop(): Promise<void> {
     this.#stopping = true;
     if (this.#process === undefined) return;
-    // A frozen one would not hear that it is to end.
+    // A frozen process would not handle SIGTERM.
     this.#process.kill("SIGCONT");
     this.#process.kill("SIGTERM");
     const timer = setTimeout(() => void this.kill(), this.#spec.stopTimeoutMs);
@@ -109,24 +109,24 @@ export class SupervisedChild {
     clearTimeout(timer);
   }
 
-  /** Its process stands still until `thaw()`; false where there is none. */
+  /** Suspends the process until `thaw()`. False if it is not running. */
   freeze(): boolean {
     return this.#process?.kill("SIGSTOP") ?? false;
   }
 
-  /** Its process goes on. */
+  /** Resumes a frozen process. */
   thaw(): void {
     this.#process?.kill("SIGCONT");
   }
 
-  /** Kills its process, which stays down until `bringUp()`; resolves when it is gone. */
+  /** Kills the process and keeps it down until `bringUp()`. Resolves once it has exited. */
   async takeDown(): Promise<void> {
     this.#isTakenDown = true;
     this.#process?.kill("SIGKILL");
     await this.#exited;
   }
 
-  /** Starts it again where it was taken down. */
+  /** Restarts the child if it was taken down. */
   bringUp(): void {
     if (!this.#isTakenDown) return;
     this.#isTakenDown = false;
@@ -134,8 +134,8 @@ export class SupervisedChild {
   }
 
   /**
-   * Has a node take up the newest code of its handlers; resolves with what keeps it from that. One that is down
-   * takes it up when it starts.
+   * Tells a node to reload its handlers, and resolves with the failure, if any. A node that is down loads them
+   * when it starts.
    */
   async renewHandlers(): Promise<string | undefined> {
     const renewed = new Promise<string | undefined>((resolve) => (this.#onRenewed = resolve));
@@ -144,12 +144,12 @@ export class SupervisedChild {
     return Promise.race([renewed, ended]);
   }
 
-  /** Says something to it, where it runs. */
+  /** Sends a message to the child, if it is running. */
   tell(message: ParentMessage): void {
     if (this.#process?.connected === true) this.#process.send(message, () => undefined);
   }
 
-  /** Ends it at once; resolves when its process is gone. */
+  /** Kills the child and resolves once it has exited. */
   async kill(): Promise<void> {
     this.#stopping = true;
     this.#process?.kill("SIGKILL");
@@ -163,7 +163,7 @@ export class SupervisedChild {
     const output = this.#spec.output ?? "inherit";
     const child = spawn(process.execPath, this.#spec.args, {
       env: this.#spec.env,
-      // The last one tells the child that this process has ended: see lifeline.ts.
+      // The last pipe lets the child detect that this process has exited. See lifeline.ts.
       stdio: ["ignore", output, output, "ipc", "pipe"],
     });
     holdLifeline(child);
@@ -236,6 +236,6 @@ function killQuietly(pid: number | undefined, signal: NodeJS.Signals = "SIGKILL"
   try {
     process.kill(pid, signal);
   } catch {
-    // It has ended by itself.
+    // The process has already exited.
   }
 }

@@ -1,4 +1,4 @@
-// What `taskmesh outbox init` and `taskmesh outbox relay` do.
+// Implements `taskmesh outbox init` and `taskmesh outbox relay`.
 import type { Config } from "../../platform/config/schema.js";
 import { captureGrpcLog, createLogger, logField } from "../../platform/telemetry/logger.js";
 import { serveMetrics } from "../../platform/telemetry/metrics-server.js";

@@ -1,4 +1,4 @@
-// `taskmesh scenario …`: experiments that anyone can make, each on a mesh of its own.
+// `taskmesh scenario`: runs experiments, each on its own temporary mesh.
 import { Command } from "commander";
 import { duration, integer } from "../context.js";
 import { ExitError, exitCode } from "../exit.js";
@@ -7,11 +7,11 @@ import type { Scenario, Sizes } from "./scenario.js";
 interface Listed {
   readonly name: string;
   readonly description: string;
-  /** What the user may choose, with its default. */
+  /** The sizes that the user can set, with their defaults. */
   readonly sizes: Partial<Sizes>;
-  /** Other defaults with --pause: what there is to be seen has to last. */
+  /** Defaults with --pause, which last long enough for the user to look. */
   readonly whenPaused?: Partial<Sizes>;
-  /** Loaded when it is played: the other commands need none of it. */
+  /** Imported lazily because other commands do not need it. */
   readonly load: () => Promise<Scenario>;
 }
 
@@ -75,7 +75,7 @@ interface ScenarioOptions extends Partial<Sizes> {
   readonly secured?: boolean;
 }
 
-/** The command `scenario` with a command for each scenario. */
+/** Builds the `scenario` command, with one subcommand per scenario. */
 export function scenarioCommand(): Command {
   const names = SCENARIOS.map(({ name }) => name).join(", ");
   const parent = new Command("scenario")

@@ -1,5 +1,6 @@
-// Scenario: the leader is cut off from the others under steady submissions. The majority elects another
-// and goes on, the old one refuses, and after the heal all agree again with nothing lost or done twice.
+// Scenario: the leader is partitioned from the other nodes under steady load. The majority elects a new leader
+// and continues, and the old leader rejects submissions. After healing, all nodes converge with no task lost or
+// completed twice.
 import { setTimeout as sleep } from "node:timers/promises";
 import { credentials } from "@grpc/grpc-js";
 import {
@@ -20,19 +21,19 @@ import { until } from "./until.js";
 const NODES = ["n1", "n2", "n3"] as const;
 const EVERY_MS = 50;
 const TASK_MS = 500;
-/** Submissions before the cut and after the heal. */
+/** How long to submit before the partition and after healing. */
 const AROUND_MS = 2_000;
-/** The cut heals by itself so much later than it is healed here, should this process be gone. */
+/** Extra time after which the partition heals automatically, in case this process has exited. */
 const HEALS_ITSELF_AFTER_MS = 3_600_000;
 
-/** What was seen between the cut and the heal. */
+/** Observations made during the partition. */
 interface Cut {
   readonly old: string;
   readonly oldTerm: number;
   readonly atMs: number;
   readonly leader: NodeSight;
   readonly newLeaderMs: number;
-  /** Why the old leader refused a task; undefined where it took it. */
+  /** Why the old leader rejected a task. Undefined if it accepted the task. */
   readonly refusal: string | undefined;
 }
 
@@ -115,7 +116,7 @@ export const partition: Scenario = {
   },
 };
 
-/** Cuts the leader off and waits until the others have a leader. */
+/** Partitions the leader and waits until the other nodes elect a new one. */
 async function cutLeaderOff({ mesh, narration, steps, sizes, signal }: Stage): Promise<Cut> {
   const { id: old, term: oldTerm } = await until(
     "there is a leader",
@@ -169,7 +170,7 @@ async function lastUntil(
   }
 }
 
-/** What all nodes agree on: leader, term, and a log that reaches as far as the leader's did. */
+/** Returns the leader's view if all nodes agree on the leader and term, and have applied its commit index. */
 async function agreement({ mesh }: Stage): Promise<NodeSight | undefined> {
   const sights = await Promise.all(NODES.map((id) => clusterSeenBy(mesh.nodeAt(id))));
   const leader = sights.find(({ nodeId, leaderId }) => nodeId === leaderId);
@@ -182,7 +183,7 @@ async function agreement({ mesh }: Stage): Promise<NodeSight | undefined> {
   return agree ? leader : undefined;
 }
 
-// Asks one node directly over gRPC, past the gateway, which would turn to another node.
+// These calls go directly to one node over gRPC, because the gateway would fail over to another.
 
 const CALL_MS = 5_000;
 
@@ -191,8 +192,8 @@ export type NodeSight = Readonly<
 >;
 
 /**
- * The mesh as the node sees it.
- * @throws ExitError where it does not answer
+ * Returns the node's view of the mesh.
+ * @throws ExitError if the node does not respond
  */
 async function clusterSeenBy({
   address,
@@ -209,13 +210,13 @@ async function clusterSeenBy({
   }
 }
 
-/** Why the node refuses a task; undefined where it acknowledges it. */
+/** Submits a task and returns why the node rejected it, or undefined if it was acknowledged. */
 async function rejectionOf({
   address,
   channel = credentials.createInsecure(),
 }: CalledNode): Promise<string | undefined> {
   const client = new TaskServiceClient(address, channel, NODE_CHANNEL_OPTIONS);
-  // An empty message decodes to one with every default.
+  // Decoding an empty message yields all the defaults.
   const defaults = SubmitTaskRequest.decode(new Uint8Array());
   const task: SubmitTaskRequest = { ...defaults, type: "process", data: "1", queue: QUEUE };
   try {

@@ -1,14 +1,13 @@
-// Scenario: a backlog of normal tasks, then high ones. The high ones overtake all that wait, and within
-// one priority they start in the order in which they were submitted.
+// Scenario: high-priority tasks are submitted after a backlog of normal ones. They overtake all waiting tasks,
+// and tasks of equal priority start in submission order.
 import { ExitError } from "../exit.js";
 import { firstFence, type ObservedTask, type NewTask } from "./scenario-client.js";
 import type { Outcome, PromiseCheck, Scenario, Stage } from "./scenario.js";
 import { auditCheck, completedOnceCheck, tasksEnded, tasksUntil } from "./task-watch.js";
 
 const NODES = 3;
-/** One task at a time on each node, so that there is something to wait for. */
+/** One task at a time per node, so that a backlog forms. */
 const CONCURRENCY = 1;
-/** Of four tasks one is high. */
 const HIGH_SHARE = 0.25;
 
 export const priority: Scenario = {
@@ -79,12 +78,12 @@ export const priority: Scenario = {
   },
 };
 
-/** By the log index of the first assignment; those of one log entry started together. */
+/** Sorts by the log index of the first assignment. Tasks in the same entry started together. */
 function startOrder(tasks: readonly ObservedTask[]): readonly ObservedTask[] {
   return [...tasks].sort((a, b) => (firstFence(a) ?? 0) - (firstFence(b) ?? 0));
 }
 
-/** What started ahead of a high task that was already acknowledged broke the promise. */
+/** Checks that no normal task started ahead of an already acknowledged high-priority task. */
 export function overtakingCheck(
   ahead: readonly ObservedTask[],
   normal: ReadonlySet<string>,
@@ -104,10 +103,10 @@ export function overtakingCheck(
   };
 }
 
-/** Generous: what is looked for are tasks that start a whole round too early. */
+/** A generous margin, because a real violation is early by a whole round. */
 const ASSIGNED_TO_STARTED_MS = 250;
 
-/** Whether tasks of one priority started in the order in which they were submitted. */
+/** Checks that tasks of one priority started in submission order. */
 export function fifoCheck(
   level: string,
   submitted: readonly string[],

@@ -1,5 +1,5 @@
-// Scenario: Redis is killed and stays away for a while under steady submissions. None is refused for it,
-// tasks go on running, and Redis is brought back to the truth afterwards.
+// Scenario: Redis is killed and stays down for a while under steady load. No submission is rejected, tasks keep
+// running, and Redis catches up with the log afterwards.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Figure, Outcome, Scenario, Stage } from "./scenario.js";
 import { quantile } from "./statistics.js";
@@ -8,7 +8,7 @@ import { auditCheck, completedOnceCheck, tasksEnded } from "./task-watch.js";
 import { until } from "./until.js";
 
 const TASK_MS = 100;
-/** Submissions before the outage and after it. */
+/** How long to submit before and after the outage. */
 const AROUND_MS = 2_000;
 
 export const redisOutage: Scenario = {

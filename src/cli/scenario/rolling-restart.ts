@@ -1,5 +1,5 @@
-// Scenario: every node is stopped gently and started again, one after the other, under steady
-// submissions. None is refused, and what a client notices is a wait while the leadership goes on.
+// Scenario: each node is restarted gracefully in turn under steady load. No submission is rejected, and clients
+// notice only a delay during leadership transfer.
 import { setTimeout as sleep } from "node:timers/promises";
 import { nodesAtWork } from "./scenario-mesh.js";
 import type { Outcome, Scenario, Stage } from "./scenario.js";
@@ -9,11 +9,11 @@ import { auditCheck, completedOnceCheck, tasksEnded } from "./task-watch.js";
 import { until } from "./until.js";
 
 const NODES = 3;
-/** Submissions before the first restart and after the last. */
+/** How long to submit before the first restart and after the last. */
 const AROUND_MS = 2_000;
-/** What is promised of the longest wait at a handover, in the median. */
+/** Target for the median of the longest wait in each leadership transfer. */
 const PROMISED_WAIT_MS = 300;
-/** A machine may be busy with other things; past this it is not that. */
+/** A busy machine cannot explain a wait longer than this. */
 const BUSY_WAIT_MS = 5_000;
 
 interface Restart {

@@ -1,5 +1,5 @@
-// Plays a scenario on a mesh of its own: starts it, tells the story and its figures, and ends all of it,
-// on Ctrl+C, too. The exit code says whether every promise held.
+// Runs a scenario on its own mesh, prints the narration and results, and cleans up, even on Ctrl+C. The exit
+// code reports whether every guarantee held.
 import { ExitError, exitCode } from "../exit.js";
 import { stopSignal } from "../launcher/shutdown.js";
 import { paint, printJson, visibleLength } from "../terminal/output.js";
@@ -13,15 +13,15 @@ import { Narration, Steps } from "./steps.js";
 
 export interface RunOptions {
   readonly json: boolean;
-  /** Keep the folder with the logs of the mesh. */
+  /** Keep the folder with the mesh's logs. */
   readonly keep: boolean;
   /** Wait for Enter at each step. */
   readonly pause: boolean;
-  /** With TLS and tokens. */
+  /** Enable TLS and tokens. */
   readonly secured: boolean;
 }
 
-/** @throws ExitError where the scenario could not be played, was stopped, or a promise did not hold. */
+/** @throws ExitError if the scenario fails to run or is stopped, or if a guarantee is violated */
 export async function runScenario(
   name: string,
   scenario: Scenario,
@@ -45,7 +45,7 @@ export async function runScenario(
   } finally {
     narration.endPicture();
     enough.abort();
-    // What is under way fails when its mesh is stopped; that is no news.
+    // Stopping the mesh makes calls in flight fail, which is expected.
     played.catch(() => undefined);
     await mesh.close(options.keep);
     if (options.keep) narration.say(`the logs of the mesh are in ${mesh.logFile}`);
@@ -89,13 +89,13 @@ function tell(name: string, outcome: Outcome, narration: Narration, json: boolea
   if (broken > 0) throw new ExitError(`${broken} of ${promises.length} guarantees did not hold`);
 }
 
-// Who runs what, while a scenario is played: a line for each node, and the last thing that happened in the mesh.
+// The live view of a scenario shows one line per node and the latest mesh event.
 
-/** Tasks that are drawn one by one. */
+/** Maximum number of tasks drawn per node. */
 const MAX_DRAWN = 24;
 const STANDING_WIDTH = 14;
 
-/** Lines for a terminal; none before the gateway has told anything, and only its absence while it is away. */
+/** Returns no lines before the first frame, and only the outage while the gateway is unavailable. */
 function livePicture(
   { frame, happenings, outage }: OverviewFeed,
   out: NodeJS.WriteStream,

@@ -1,5 +1,4 @@
-// Scenario: three nodes join two that have more to do than they can. Throughput rises, and nobody's task
-// runs twice for it.
+// Scenario: three nodes join two overloaded ones. Throughput rises, and no task runs twice.
 import { ExitError } from "../exit.js";
 import { hasEnded, type ObservedTask } from "./scenario-client.js";
 import type { Outcome, PromiseCheck, Scenario, Stage } from "./scenario.js";
@@ -12,9 +11,9 @@ const JOINERS = 3;
 /** The default of `nodes.voters`. */
 const VOTERS = 3;
 const CONCURRENCY = 2;
-/** Tasks that have ended before others join: what there is to compare with. */
+/** Tasks that must finish before the new nodes join, to establish a baseline. */
 const ENDED_BEFORE = 6;
-/** Rises that are smaller may be chance. */
+/** A smaller increase could be noise. */
 const LEAST_RISE = 1.2;
 
 export const scaleUp: Scenario = {
@@ -111,8 +110,8 @@ function ranOn(tasks: readonly ObservedTask[], nodes: readonly string[]): readon
 }
 
 /**
- * Ends per second: before, from the first end to the first start on a new node; after, from when each
- * new node has ended one to when the backlog was empty.
+ * Tasks finished per second. `before` runs from the first finish to the first start on a new node. `after` runs
+ * from when every new node has finished a task until the backlog is empty.
  */
 function throughput(tasks: readonly ObservedTask[], joiners: readonly string[]) {
   const ends = tasks.map(({ finishedAt = 0 }) => finishedAt);

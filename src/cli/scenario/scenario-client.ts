@@ -1,4 +1,4 @@
-// What scenarios ask of the mesh through its gateway, like any client.
+// The gateway client that scenarios use.
 import type {
   ClusterJson,
   VerificationJson,
@@ -28,30 +28,29 @@ function inMs<Value extends Times>({ startedAt, finishedAt, ...rest }: Value): I
 
 const ENDED = ["completed", "dead", "cancelled"];
 
-/** Whether it has reached its one end. */
+/** Whether the task is in a terminal state. */
 export function hasEnded(task: ObservedTask): boolean {
   return ENDED.includes(task.status);
 }
 
-/** Whether it completed, and one attempt alone did so. */
+/** Whether the task completed, with exactly one successful attempt. */
 export function completedOnce({ status, history }: ObservedTask): boolean {
   return (
     status === "completed" && history.filter(({ outcome }) => outcome === "completed").length === 1
   );
 }
 
-/** Log index of its first assignment, which no later loss moves; undefined before. */
+/** Log index of the task's first assignment, which reassignment does not change. Undefined before that. */
 export function firstFence({ history, fence }: ObservedTask): number | undefined {
   return history[0]?.fence ?? fence ?? undefined;
 }
 
-/** The queue that the tasks of a scenario go to. */
+/** The queue for all scenario tasks. */
 export const QUEUE = "scenario";
 
 const PAGE_TASKS = 1_000;
 const AUDIT_MS = 60_000;
 
-/** A task to submit. */
 export interface NewTask {
   readonly type: "sleep" | "process";
   readonly data: unknown;
@@ -69,7 +68,7 @@ export class ScenarioClient {
     return this.#gateway.url;
   }
 
-  /** Ids of the tasks, in their order. */
+  /** Returns the task IDs in order. */
   async submitAll(tasks: readonly NewTask[]): Promise<readonly string[]> {
     const body = tasks.map((task) => ({ ...task, queue: QUEUE }));
     const answer = await this.#gateway.call<BatchJson>("/tasks/batch", { method: "POST", body });
@@ -79,7 +78,7 @@ export class ScenarioClient {
     });
   }
 
-  /** Id of the task. */
+  /** Returns the task ID. */
   async submit(task: NewTask): Promise<string> {
     const body = { ...task, queue: QUEUE };
     const answer = await this.#gateway.call<TaskJson>("/tasks", { method: "POST", body });
@@ -110,7 +109,7 @@ export class ScenarioClient {
     return this.#gateway.call<ClusterJson>("/cluster");
   }
 
-  /** Cuts the link between two peers, both ways, for a time. */
+  /** Cuts the link between two peers in both directions for `forMs`. */
   async cut(from: string, to: string, forMs: number): Promise<void> {
     const body = { from, to, both: true, cut: true, forMs };
     const { at } = await this.#gateway.call<LinkReach>("/chaos/links", { method: "PUT", body });
@@ -122,7 +121,7 @@ export class ScenarioClient {
     await this.#gateway.call("/chaos/links", { method: "DELETE" });
   }
 
-  /** Contradictions between Redis, the assignment table and the log. */
+  /** Counts the inconsistencies between Redis, the assignment table and the log. */
   async contradictions(): Promise<number> {
     const options = { method: "POST", waitMs: AUDIT_MS } as const;
     return (await this.#gateway.call<VerificationJson>("/cluster/verify", options))

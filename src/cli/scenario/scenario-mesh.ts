@@ -1,5 +1,5 @@
-// The mesh of a scenario: processes, Redis, ports and data folder of its own, with default settings
-// whatever the user's config says, and nothing left of it at the end.
+// A scenario's temporary mesh, with its own processes, Redis, ports and data folder. It ignores the user's
+// config and is removed afterwards.
 import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -21,28 +21,28 @@ import type { Addresses } from "./steps.js";
 import { until, type UntilOptions } from "./until.js";
 
 const LOG_FILE = "mesh.log";
-/** Both are made in the folder of the config. */
+/** Both paths are relative to the config's folder. */
 const SECURED = { tls: { folder: "certs" }, access: { tokensFile: "tokens.json" } } as const;
 
 export interface MeshShape {
-  /** Nodes that found it. */
+  /** Nodes that bootstrap the mesh. */
   readonly nodes: number;
   /** Nodes that may join later. */
   readonly spareNodes?: number;
-  /** Tasks that a node runs at a time. Default: that of the config. */
+  /** Concurrent tasks per node. Defaults to the config's default. */
   readonly concurrency?: number;
-  /** Default: that of the config. */
+  /** Defaults to the config's default. */
   readonly leaseMs?: number;
   /** Whether links can be cut. */
   readonly chaos?: boolean;
-  /** Whether it has TLS and tokens. */
+  /** Whether to enable TLS and tokens. */
   readonly secured?: boolean;
 }
 
 export class ScenarioMesh {
   readonly client: ScenarioClient;
   readonly #config: Config;
-  /** To the nodes; undefined where nothing is shown to them. */
+  /** Credentials for calls to nodes. Undefined if the mesh is not secured. */
   #channel: ChannelCredentials | undefined;
   readonly #launcher: MeshLauncher;
   readonly #folder: string;
@@ -51,7 +51,7 @@ export class ScenarioMesh {
 
   private constructor(
     readonly gateway: GatewayClient,
-    /** What the scenario shows; undefined where nobody asks for it. */
+    /** The scenario's access token. Undefined if the mesh is not secured. */
     readonly token: string | undefined,
     config: Config,
     launcher: MeshLauncher,
@@ -65,7 +65,7 @@ export class ScenarioMesh {
     this.#log = log;
   }
 
-  /** Makes its folder and chooses its ports; nothing runs yet. */
+  /** Creates the folder and chooses the ports, without starting anything. */
   static async prepare(shape: MeshShape, say: (line: string) => void): Promise<ScenarioMesh> {
     const firstPort = await freePortRun(1 + shape.nodes + (shape.spareNodes ?? 0));
     const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-scenario-"));
@@ -81,7 +81,7 @@ export class ScenarioMesh {
     const launcher = new MeshLauncher({
       config,
       file,
-      // What a scenario kills stays dead: what becomes of its tasks is the question.
+      // Killed processes stay down, because the scenario observes what happens to their tasks.
       restart: false,
       logger: createLogger({ log: { level: "silent", format: "json" } }),
       say,
@@ -91,14 +91,14 @@ export class ScenarioMesh {
     return new ScenarioMesh(gateway, token, config, launcher, folder, log);
   }
 
-  /** Starts it and waits until every node takes work. */
+  /** Starts the mesh and waits until every node accepts tasks. */
   async start(signal: AbortSignal): Promise<void> {
     if (this.token !== undefined) this.#channel = await channelOf(this.#config, this.token);
     this.#redis = placeOf(await this.#launcher.start());
     await nodesAtWork(this.client, this.#config.nodes.count, { signal });
   }
 
-  /** Where it can be looked at, once it is started. */
+  /** The addresses for inspecting the mesh. Valid once it has started. */
   get addresses(): Addresses {
     const ca = certificateFiles(this.#config, { role: "client" })?.ca;
     const { token } = this;
@@ -106,12 +106,12 @@ export class ScenarioMesh {
     return { gateway: this.client.url, redis: this.#redis, secured };
   }
 
-  /** How many of its processes are ready, of all that there will be. */
+  /** How many processes are ready, out of the expected total. */
   get readiness(): MeshLauncher["readiness"] {
     return this.#launcher.readiness;
   }
 
-  /** File that all processes of the mesh write their log to. */
+  /** The log file shared by all of the mesh's processes. */
   get logFile(): string {
     return path.join(this.#folder, LOG_FILE);
   }
@@ -124,14 +124,14 @@ export class ScenarioMesh {
     return Date.now();
   }
 
-  /** Stops a node as a good operator does, and starts it again on its data; resolves when it is ready. */
+  /** Gracefully restarts a node with its data, and resolves when it is ready. */
   async restartNode(id: string): Promise<void> {
     const place = this.#placeOf(id);
     await this.#launcher.stopNode(id);
     await this.#launcher.addNodes([place]);
   }
 
-  /** Starts `count` further nodes and resolves with their ids when they are ready. */
+  /** Starts `count` more nodes and resolves with their IDs when they are ready. */
   async addNodes(count: number): Promise<readonly string[]> {
     const { nodes } = this.#config;
     const places = Array.from({ length: count }, (_, index) => ({
@@ -142,7 +142,7 @@ export class ScenarioMesh {
     return places.map(({ id }) => id);
   }
 
-  /** A node that founded the mesh, to be called. */
+  /** The address and credentials of one of the initial nodes. */
   nodeAt(id: string): CalledNode {
     const address = nodeAddress(this.#config, this.#placeOf(id).port);
     return { address, channel: this.#channel };
@@ -153,19 +153,19 @@ export class ScenarioMesh {
     return this.#launcher.killRedis();
   }
 
-  /** Starts Redis again with the data that it had. */
+  /** Restarts Redis with its existing data. */
   reviveRedis(): Promise<void> {
     return this.#launcher.reviveRedis();
   }
 
-  /** Ends all of it; removes its folder unless that is to be kept. */
+  /** Stops the mesh and removes its folder unless `keep` is set. */
   async close(keep: boolean): Promise<void> {
     await this.#launcher.stop();
     closeSync(this.#log);
     if (!keep) this.#remove();
   }
 
-  /** Ends all of it at once. */
+  /** Kills the mesh and removes its folder immediately. */
   kill(): void {
     this.#launcher.kill();
     this.#remove();
@@ -182,7 +182,7 @@ export class ScenarioMesh {
   }
 }
 
-/** Also for the nodes that may join later. */
+/** Also issues certificates for the nodes that may join later. */
 async function secureMesh(config: Config, { nodes, spareNodes = 0 }: MeshShape): Promise<string> {
   const { secure } = await import("./security.js");
   const ids = Array.from({ length: nodes + spareNodes }, (_, at) => `n${at + 1}`);
@@ -195,14 +195,14 @@ function settingsOf(shape: MeshShape, firstPort: number): Readonly<Record<string
     ...(secured ? SECURED : {}),
     nodes: { count: nodes, grpcPort: firstPort + 1, dataDir: "data" },
     gateway: { port: firstPort },
-    // Nothing of it is needed afterwards, so nothing is waited for at the end.
+    // The mesh is discarded, so skip the shutdown grace period.
     worker: { stopGraceMs: 0, concurrency, leaseMs },
     chaos: { enabled: chaos },
     log: { format: "json" },
   };
 }
 
-// What would configure the user's own mesh has no say here; where a Redis server is found does.
+// Drops the variables that configure the user's own mesh, but keeps the path of the Redis server.
 function plainEnvironment(): NodeJS.ProcessEnv {
   return Object.fromEntries(
     Object.entries(process.env).filter(
@@ -212,9 +212,12 @@ function plainEnvironment(): NodeJS.ProcessEnv {
   );
 }
 
-// A node is ready before it takes work: it has yet to be given a lease.
+// A ready node accepts tasks only once it has a lease.
 
-/** Resolves when so many nodes take work. @throws ExitError when the time is up */
+/**
+ * Resolves when `count` nodes accept tasks.
+ * @throws ExitError on timeout
+ */
 export async function nodesAtWork(
   client: ScenarioClient,
   count: number,

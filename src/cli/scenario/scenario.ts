@@ -1,29 +1,29 @@
-// What a scenario is: the mesh that it needs, the story that it plays, and what comes out of it.
+// The types that define a scenario: the mesh it needs, how it runs, and its results.
 import type { Narration, Steps } from "./steps.js";
 import type { MeshShape, ScenarioMesh } from "./scenario-mesh.js";
 
-/** Sizes that a user may choose; a scenario reads those that it offers. */
+/** Sizes that the user can set. Each scenario reads only those it offers. */
 export interface Sizes {
   readonly tasks: number;
   readonly taskMs: number;
-  /** How long what goes wrong lasts. */
+  /** Duration of the fault. */
   readonly forMs: number;
-  /** Tasks submitted in a second. */
+  /** Submissions per second. */
   readonly rate: number;
-  /** How often it is done. */
+  /** Number of repetitions. */
   readonly rounds: number;
 }
 
-/** Something that was measured or counted. */
+/** A measurement or count. */
 export interface Figure {
-  /** Name in the JSON, with its unit. */
+  /** JSON field name, including the unit. */
   readonly key: string;
   readonly label: string;
   readonly value: number;
   readonly unit?: string;
 }
 
-/** A promise of the mesh, and what was found of it. */
+/** A guarantee of the mesh, and the result of checking it. */
 export interface PromiseCheck {
   readonly promise: string;
   readonly found: string;
@@ -35,18 +35,18 @@ export interface Outcome {
   readonly promises: readonly PromiseCheck[];
 }
 
-/** What a story is played on. */
+/** The context in which a scenario runs. */
 export interface Stage {
   readonly mesh: ScenarioMesh;
   readonly narration: Narration;
   readonly steps: Steps;
-  /** Aborted when the user has had enough. */
+  /** Aborted when the scenario is stopped. */
   readonly signal: AbortSignal;
   readonly sizes: Sizes;
 }
 
 export interface Scenario {
   shape(sizes: Sizes): MeshShape;
-  /** @throws ExitError where the experiment could not be made */
+  /** @throws ExitError if the experiment could not be run */
   play(stage: Stage): Promise<Outcome>;
 }

@@ -1,4 +1,4 @@
-// Certificates and a token for the mesh of a scenario, made as `taskmesh certs` and `taskmesh tokens` make them.
+// Creates certificates and a token for a scenario's mesh, as `taskmesh certs` and `taskmesh tokens` would.
 import { newToken } from "../../security/access/access-token.js";
 import { changeTokenFile } from "../../security/access/token-file.js";
 import type { Config } from "../../platform/config/schema.js";
@@ -8,8 +8,8 @@ const DAYS = 1;
 const HOSTS = ["localhost", "127.0.0.1", "::1"];
 
 /**
- * Makes all that `config` names.
- * @returns the token of the scenario itself, which may do everything that people may
+ * Creates the certificates and the token file that the config names.
+ * @returns the scenario's admin token
  */
 export async function secure(
   { mesh, tls, access }: Config,

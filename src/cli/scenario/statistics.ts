@@ -1,12 +1,12 @@
-// The few numbers that say how a list of measurements is spread.
+// Summary statistics for measurements.
 
-/** The value below which `share` of the sorted values lie; NaN of none. */
+/** The value below which `share` of the values lie. NaN if there are none. */
 export function quantile(values: readonly number[], share: number): number {
   const sorted = [...values].sort((a, b) => a - b);
   return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? Number.NaN;
 }
 
-/** The middle value, of an even number the mean of the two in the middle; NaN of none. */
+/** For an even count, the mean of the two middle values. NaN if there are none. */
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b);
   const upper = sorted[Math.floor(sorted.length / 2)] ?? Number.NaN;
@@ -14,7 +14,7 @@ export function median(values: readonly number[]): number {
   return Math.round((lower + upper) / 2);
 }
 
-/** Things per second, to one digit behind the point. */
+/** The rate per second, rounded to one decimal place. */
 export function perSecond(count: number, ms: number): number {
   return Math.round((count / ms) * 10_000) / 10;
 }

@@ -1,15 +1,15 @@
-// Submits tasks at a steady rate, whatever becomes of the mesh, and remembers how each was answered.
+// Submits tasks at a steady rate regardless of the mesh's state, and records each response.
 import { setTimeout as sleep } from "node:timers/promises";
 import { exitLineOf } from "../exit.js";
 import type { NewTask, ScenarioClient } from "./scenario-client.js";
 
-/** Submissions under way; a mesh that answers none is not asked for more. */
+/** Maximum submissions in flight, so that they do not pile up on an unresponsive mesh. */
 const MAX_UNDER_WAY = 500;
 
 export interface Acknowledgement {
   readonly id: string;
   readonly sentAtMs: number;
-  /** From the request to its answer. */
+  /** Time from request to response. */
   readonly tookMs: number;
 }
 
@@ -18,7 +18,7 @@ export class SteadySubmitter {
   readonly #task: NewTask;
   readonly #everyMs: number;
   readonly acknowledged: Acknowledgement[] = [];
-  /** Why submissions were refused, one line each. */
+  /** One line per rejected submission. */
   readonly rejections: string[] = [];
   #underWay = 0;
   #stopped = false;
@@ -34,13 +34,13 @@ export class SteadySubmitter {
     this.#running ??= this.#run();
   }
 
-  /** Resolves when each submission under way is answered. */
+  /** Resolves when every submission in flight has a response. */
   async stop(): Promise<void> {
     this.#stopped = true;
     await this.#running;
   }
 
-  /** Those that were sent in a time, in milliseconds since the epoch. */
+  /** The acknowledged submissions sent in an interval, given in milliseconds since the epoch. */
   sentIn(fromMs: number, toMs: number): readonly Acknowledgement[] {
     return this.acknowledged.filter(({ sentAtMs }) => sentAtMs >= fromMs && sentAtMs < toMs);
   }

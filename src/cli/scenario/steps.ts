@@ -1,4 +1,4 @@
-// The steps of a scenario: what comes next and why; and with --pause the time to look around before it does.
+// Announces and explains each step of a scenario. With --pause, it waits so that the user can inspect the mesh.
 import { once } from "node:events";
 import { exitCode, ExitError } from "../exit.js";
 import { LiveLines } from "../terminal/live-lines.js";
@@ -6,20 +6,20 @@ import { pairs, paint } from "../terminal/output.js";
 import { standingLine } from "../terminal/progress.js";
 import { onWayOut } from "../terminal/way-out.js";
 
-/** Where the mesh of a scenario can be looked at. */
+/** The addresses for inspecting a scenario's mesh. */
 export interface Addresses {
   readonly gateway: string;
   /** redis://host:port */
   readonly redis: string;
-  /** Where it wants to be shown one, and has TLS. */
+  /** Set if the mesh requires TLS and a token. */
   readonly secured?: { readonly token: string; readonly ca: string } | undefined;
 }
 
-/** What is worth a look at a step. */
+/** What the user should inspect at a step. */
 export interface Look {
-  /** Path of the gateway. Default: /workers. */
+  /** A gateway path. Default: /workers. */
   readonly path?: string;
-  /** Command of redis-cli. Default: the living nodes. */
+  /** A redis-cli command. Default: list the live nodes. */
   readonly redis?: string;
 }
 
@@ -31,7 +31,7 @@ export class Steps {
   readonly #signal: AbortSignal;
   readonly isPausing: boolean;
 
-  /** @throws ExitError where it is to wait for Enter and there is no terminal */
+  /** @throws ExitError if pausing is requested without a terminal */
   constructor(
     isPausing: boolean,
     narration: Narration,
@@ -48,16 +48,16 @@ export class Steps {
   }
 
   /**
-   * Says what is done next; with --pause it waits until the user has seen how it is before.
+   * Announces the next step. With --pause, waits so that the user can inspect the state before it.
    *
-   * @param what "kill -9 n2, which runs 7 of them"
-   * @param why what is to be learned from it
+   * @param what such as "kill -9 n2, which runs 7 of them"
+   * @param why what the step demonstrates
    */
   async next(what: string, why: string, look?: Look): Promise<void> {
     await this.#step(this.isPausing ? `next: ${what}` : what, why, look);
   }
 
-  /** Says what has happened; with --pause it waits until the user has had a look at it. */
+  /** Reports what has happened. With --pause, waits so that the user can inspect it. */
   async seen(what: string, why: string, look?: Look): Promise<void> {
     await this.#step(what, why, look);
   }
@@ -83,7 +83,7 @@ export class Steps {
 
   async #enter(): Promise<void> {
     const { stdin } = process;
-    // The terminal would show the key, in the midst of the picture.
+    // Raw mode stops the terminal from echoing keys into the live view.
     const restore = (): void => void stdin.setRawMode(false);
     const forget = onWayOut(restore);
     stdin.setRawMode(true).setEncoding("utf8").resume();
@@ -101,15 +101,15 @@ export class Steps {
   }
 }
 
-// How a scenario tells what happens: a line with its time for each event, and on a terminal below them a picture
-// that changes in its place: who runs what, and how far the tasks are.
+// The narration is one timestamped line per event. On a terminal, a live view of the nodes and task progress
+// follows it.
 
 const TIME_WIDTH = 6;
 const REDRAW_MS = 200;
-/** Under the words of an event, beside its time. */
+/** Aligns with an event's text, after its timestamp. */
 const INDENT = " ".repeat(TIME_WIDTH + 4);
 
-/** Where a scenario tells its story. */
+/** Prints a scenario's narration. */
 export class Narration {
   readonly #out: NodeJS.WriteStream;
   readonly #startedMs = performance.now();
@@ -118,18 +118,18 @@ export class Narration {
   #progress: string | undefined;
   #timer: NodeJS.Timeout | undefined;
 
-  /** @param out standard output; standard error where standard output is for the figures alone */
+  /** @param out standard output, or standard error if standard output is reserved for the results */
   constructor(out: NodeJS.WriteStream) {
     this.#out = out;
     this.#live = new LiveLines(out);
   }
 
-  /** Milliseconds since the story began. */
+  /** Time since the scenario started. */
   get elapsedMs(): number {
     return performance.now() - this.#startedMs;
   }
 
-  /** A line without a time. */
+  /** Prints a line without a timestamp. */
   line(text = ""): void {
     this.#progress = undefined;
     this.#live.clear();
@@ -137,30 +137,30 @@ export class Narration {
     this.#draw();
   }
 
-  /** Something that happens now. */
+  /** Prints a timestamped event. */
   say(text: string): void {
     const seconds = (this.elapsedMs / 1_000).toFixed(2).padStart(TIME_WIDTH);
     this.line(`${paint("dim", `${seconds} s`, this.#out)}  ${text}`);
   }
 
-  /** More on what was just said. */
+  /** Prints details of the previous event. */
   explain(text: string): void {
     this.line(`${INDENT}${paint("dim", text, this.#out)}`);
   }
 
-  /** Shows a picture below the story from now on; asked for again and again, and on a terminal only. */
+  /** Shows a live view below the narration, on a terminal only. `picture` is called for every redraw. */
   show(picture: (out: NodeJS.WriteStream) => readonly string[]): void {
     this.#picture = () => picture(this.#out);
     if (this.#live.isShown) this.#timer ??= setInterval(() => this.#draw(), REDRAW_MS).unref();
   }
 
-  /** How far it is, below the picture, until the next line or the next call. */
+  /** Shows progress below the live view, until the next line or call. */
   progress(done: number, total: number, text: string): void {
     this.#progress = standingLine({ text, done, total }, this.#out);
     this.#draw();
   }
 
-  /** Takes picture and progress away for good. */
+  /** Permanently removes the live view and the progress line. */
   endPicture(): void {
     clearInterval(this.#timer);
     this.#picture = () => [];

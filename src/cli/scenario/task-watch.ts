@@ -1,11 +1,11 @@
-// Watches the tasks of a scenario until they are where they are to be, and judges what became of them.
+// Waits for a scenario's tasks to reach a state, and checks their outcomes.
 import type { PromiseCheck, Stage } from "./scenario.js";
 import { completedOnce, hasEnded, type ObservedTask } from "./scenario-client.js";
 import { until } from "./until.js";
 
 const ENDED_TIMEOUT_MS = 120_000;
 
-/** Waits until `enough` says so; resolves with all tasks as they are then. */
+/** Waits until `enough` returns true, and resolves with all tasks. */
 export function tasksUntil(
   stage: Stage,
   what: string,
@@ -18,7 +18,7 @@ export function tasksUntil(
   return until(what, look, { signal: stage.signal, timeoutMs: ENDED_TIMEOUT_MS });
 }
 
-/** Waits until each of these tasks has ended; resolves with all tasks there are. */
+/** Waits until the given tasks have finished, and resolves with all tasks. */
 export function tasksEnded(stage: Stage, ids: readonly string[]): Promise<readonly ObservedTask[]> {
   return tasksUntil(stage, `${ids.length} tasks finish`, (tasks) => {
     const ended = new Set(tasks.filter(hasEnded).map(({ id }) => id));
@@ -26,7 +26,7 @@ export function tasksEnded(stage: Stage, ids: readonly string[]): Promise<readon
   });
 }
 
-/** The promise that what was acknowledged completed once, and nothing else is there. */
+/** Checks that every acknowledged task completed exactly once, and that no other task exists. */
 export function completedOnceCheck(
   ids: readonly string[],
   tasks: readonly ObservedTask[],
@@ -42,7 +42,7 @@ export function completedOnceCheck(
   };
 }
 
-/** The promise that Redis, the assignment table and the log say the same. */
+/** Checks that Redis, the assignment table and the log agree. */
 export async function auditCheck(stage: Stage): Promise<PromiseCheck> {
   const find = (): Promise<number> => stage.mesh.client.contradictions();
   const count = await until("the mesh is audited", find, { signal: stage.signal });

@@ -1,4 +1,4 @@
-// Waits for what the mesh is to become, within a bound, and through answers that say "not now".
+// Polls for a condition with a timeout, tolerating transient errors from the mesh.
 import { setTimeout as sleep } from "node:timers/promises";
 import { ExitError } from "../exit.js";
 
@@ -11,10 +11,10 @@ export interface UntilOptions {
 }
 
 /**
- * Calls `check` until it answers something other than undefined.
+ * Calls `check` until it returns something other than undefined.
  *
- * @param what completes the sentence "waited in vain: …"
- * @throws ExitError when the time is up, with the last refusal that `check` met
+ * @param what completes the message "timed out waiting until …"
+ * @throws ExitError on timeout, with the error of the last `check`, if any
  */
 export async function until<T>(
   what: string,
@@ -29,7 +29,7 @@ export async function until<T>(
       if (found !== undefined) return found;
       refusal = "";
     } catch (error) {
-      // A mesh that is being hurt may refuse for a while; anything else is a mistake.
+      // Calls can fail during fault injection. Any other error is a bug.
       if (!(error instanceof ExitError)) throw error;
       refusal = ` (${error.exitLine})`;
     }

@@ -7,15 +7,15 @@ import type { Outcome, Scenario, Stage } from "./scenario.js";
 import { median } from "./statistics.js";
 import { auditCheck, completedOnceCheck, tasksEnded, tasksUntil } from "./task-watch.js";
 
-/** What is promised of an idle machine at default settings. */
+/** The target on an idle machine with default settings. */
 const PROMISED_MS = 1_500;
-/** Past this the promise is broken on a busy machine, too. */
+/** The limit even on a busy machine. */
 const BOUND_MS = 5_000;
 /** Shorter than the default, so that the expiry is quick to watch. */
 const LEASE_MS = 6_000;
 const BRIEF_FREEZE_MS = 1_500;
 
-/** How a step announces what it does to the node. */
+/** The announcement of the step that injects the fault. */
 interface Fault {
   readonly action: string;
   readonly why: string;
@@ -148,7 +148,7 @@ function figureMs(key: string, label: string, value: number) {
 
 /**
  * Submits tasks and chooses the node that will fail while it runs some of them.
- * @param ids where those of the tasks go
+ * @param ids receives the task IDs
  */
 async function tasksAndVictim(
   stage: Stage,
@@ -181,7 +181,7 @@ async function tasksAndVictim(
   }
 }
 
-/** The follower that runs most; the leader's end would be another experiment. */
+/** Chooses the busiest follower. A leader failure would be a different experiment. */
 async function chooseVictim(
   { mesh }: Stage,
   tasks: readonly ObservedTask[],

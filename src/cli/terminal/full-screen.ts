@@ -1,12 +1,13 @@
-// A picture that fills the terminal and is drawn again in its place. What was on the terminal before is there
-// again afterwards, however the process ends.
+// A full-screen view that is redrawn in place. The terminal's previous contents are restored however the
+// process exits.
 import { clipped, screenSize } from "./output.js";
 import { onWayOut } from "./way-out.js";
 
-// The other screen, no cursor, and no line that goes on in the next one.
+// Switches to the alternate screen, hides the cursor and disables line wrapping.
 const ENTER = "\u001b[?1049h\u001b[?25l\u001b[?7l\u001b[2J";
 const LEAVE = "\u001b[?7h\u001b[?25h\u001b[?1049l";
-// A terminal that knows them shows what is between them at once; others pass over them.
+// Synchronized output: the terminal shows everything between these in one update. Terminals without support
+// ignore them.
 const BEGIN = "\u001b[?2026h";
 const END = "\u001b[?2026l";
 const CLEAR_REST = "\u001b[K";
@@ -16,9 +17,9 @@ const CTRL_Z = "\u001a";
 const NOT_STOPPED_MS = 200;
 
 export interface ScreenOptions {
-  /** Told when the terminal has another size, or has forgotten the picture. */
+  /** Called when the terminal is resized or needs a full redraw. */
   readonly onResize: () => void;
-  /** Told when the user has had enough: q or Ctrl+C. */
+  /** Called when the user presses q or Ctrl+C. */
   readonly onQuit: () => void;
 }
 
@@ -26,7 +27,7 @@ export class FullScreen {
   readonly #out = process.stdout;
   readonly #options: ScreenOptions;
   #shown: readonly string[] = [];
-  /** The terminal is the shell's for a while. */
+  /** Whether the process is suspended and the shell has the terminal. */
   #isAway = false;
   #forget: (() => void) | undefined;
 
@@ -45,7 +46,7 @@ export class FullScreen {
     process.on("SIGCONT", this.#onContinue);
   }
 
-  /** Shows these lines; only what differs from those before is written. */
+  /** Draws the lines, writing only those that changed. */
   draw(lines: readonly string[]): void {
     if (this.#isAway) return;
     const { columns, rows } = this.size;
@@ -60,7 +61,7 @@ export class FullScreen {
     if (changes !== "") this.#out.write(`${BEGIN}${changes}${END}`);
   }
 
-  /** Gives the terminal back as it was. */
+  /** Restores the terminal. */
   close(): void {
     if (this.#forget === undefined) return;
     this.#forget();
@@ -87,11 +88,11 @@ export class FullScreen {
   readonly #onKey = (keys: string): void => {
     if (keys.includes("q") || keys.includes(CTRL_C)) this.#options.onQuit();
     else if (keys.includes(CTRL_Z)) {
-      // To all that the shell started with it, as the terminal itself would send it.
+      // Signal the whole process group, as the terminal would.
       this.#restore();
       this.#isAway = true;
       process.kill(0, "SIGTSTP");
-      // In a container there may be no shell to go back to: then nothing has stopped.
+      // In a container there may be no shell, in which case the process is not suspended.
       setTimeout(this.#onContinue, NOT_STOPPED_MS).unref();
     }
   };

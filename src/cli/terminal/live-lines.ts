@@ -1,5 +1,5 @@
-// Lines at the lower end of what a command prints, drawn again and again in their place. Nowhere but on a
-// terminal: in a pipe there is no place to go back to.
+// Lines below a command's output that are redrawn in place. They appear only on a terminal, because a pipe
+// cannot be rewritten.
 import { beforeEachLine, clipped, isScreen, screenSize } from "./output.js";
 import { onWayOut } from "./way-out.js";
 
@@ -20,20 +20,20 @@ export class LiveLines {
     return isScreen(this.#out);
   }
 
-  /** Shows these lines in the place of those before. */
+  /** Replaces the previous lines with these. */
   draw(lines: readonly string[]): void {
     if (!this.isShown || lines.length === 0) return;
     this.#forget ??= this.#appear();
-    // One that is broken would be two. More than fit would scroll away from their place.
+    // Clip the lines so that they neither wrap nor scroll out of place.
     const { columns, rows } = screenSize(this.#out);
     const shown = lines.slice(0, Math.max(1, rows - 1)).map((line) => clipped(line, columns - 1));
-    // The cursor goes back to where they begin: whatever others print then takes their place.
+    // Move the cursor back to the first line, so that other output overwrites them.
     const up = shown.length > 1 ? `\u001b[${shown.length - 1}A` : "";
-    // What was there is written over, not taken away first: it does not flicker.
+    // Overwrite instead of clearing first, to avoid flicker.
     this.#out.write(`\r${shown.join(`${CLEAR_LINE}\n`)}${CLEAR_BELOW}${up}\r`);
   }
 
-  /** Takes them away, so that the next line stands in their place. */
+  /** Erases the lines, so that the next output takes their place. */
   clear(): void {
     if (this.#forget === undefined) return;
     this.#forget();

@@ -1,4 +1,4 @@
-// What commands print: lines, aligned pairs, JSON, and colour where a person looks at a terminal.
+// Output helpers for commands: lines, aligned pairs, JSON, and colour on terminals.
 import { createRequire } from "node:module";
 import { styleText } from "node:util";
 
@@ -6,15 +6,15 @@ type Style = Parameters<typeof styleText>[0];
 
 const GAP = "  ";
 const ESCAPE = "\u001b";
-/** ESC [ digits m: takes no room. In brackets, so that a text split at them keeps them. */
+/** Matches the zero-width sequence ESC [ digits m. The capture group makes `split` keep it. */
 const COLOUR_CODE = new RegExp(`(${ESCAPE}\\[[0-9;]*m)`, "g");
 
-/** Whether `out` is a terminal that does more than print: not in a pipe, and not with TERM=dumb. */
+/** Whether `out` is a terminal with cursor control: not a pipe, and not TERM=dumb. */
 export function isScreen(out: NodeJS.WriteStream): boolean {
   return out.isTTY && process.env["TERM"] !== "dumb";
 }
 
-/** Columns and rows of a terminal; 80 by 24 for one that does not say. */
+/** The terminal's size, or 80 by 24 if it reports none. */
 export function screenSize({ columns, rows }: NodeJS.WriteStream): {
   readonly columns: number;
   readonly rows: number;
@@ -22,61 +22,58 @@ export function screenSize({ columns, rows }: NodeJS.WriteStream): {
   return { columns: columns > 0 ? columns : 80, rows: rows > 0 ? rows : 24 };
 }
 
-/** Whether to colour what goes to `out`: on such a terminal, unless NO_COLOR is set (https://no-color.org). */
+/** Colour is on for such terminals unless NO_COLOR is set (https://no-color.org). */
 function isColourful(out: NodeJS.WriteStream): boolean {
   const noColor = process.env["NO_COLOR"];
   return isScreen(out) && (noColor === undefined || noColor === "");
 }
 
 /**
- * `text` in `style` where colours are on.
- * @param out where it will be written to
+ * Applies `style` to `text` if colour is on.
+ * @param out the stream that the text will be written to
  */
 export function paint(
   style: Style,
   text: string,
   out: NodeJS.WriteStream = process.stdout,
 ): string {
-  // What Node.js would look at itself is standard output alone.
+  // Node.js's own check considers only standard output.
   return isColourful(out) ? styleText(style, text, { validateStream: false }) : text;
 }
 
 const clearings = new Set<() => void>();
 
 /**
- * Has `clear` take away what stands where the next line goes, before that is printed.
- * @returns takes it back
+ * Registers `clear` to erase live output before each line is printed.
+ * @returns a function that unregisters it
  */
 export function beforeEachLine(clear: () => void): () => void {
   clearings.add(clear);
   return () => void clearings.delete(clear);
 }
 
-/** Writes one line to standard output. */
 export function print(line = ""): void {
   for (const clear of clearings) clear();
   process.stdout.write(`${line}\n`);
 }
 
-/** Writes one line to standard error. */
 export function printError(line: string): void {
   for (const clear of clearings) clear();
   process.stderr.write(`${line}\n`);
 }
 
-/** Writes a value as JSON, indented. */
 export function printJson(value: unknown): void {
   print(JSON.stringify(value, undefined, 2));
 }
 
-/** Columns of the terminal; without bound in a pipe, unless COLUMNS says otherwise. */
+/** The terminal's width. In a pipe it is unlimited, unless COLUMNS is set. */
 export function outputWidth(): number {
   const { isTTY, columns: told } = process.stdout;
   const columns = isTTY ? told : Number(process.env["COLUMNS"] ?? "");
   return Number.isInteger(columns) && columns > 0 ? columns : Number.POSITIVE_INFINITY;
 }
 
-/** Lines of name and value, the names aligned; a long value goes on below itself on a terminal. */
+/** Formats aligned name and value pairs. On a terminal, long values wrap within their column. */
 export function pairs(
   rows: readonly (readonly [string, string])[],
   outerWidth = outputWidth(),
@@ -90,7 +87,7 @@ export function pairs(
   );
 }
 
-/** Lines of at most `room` columns, broken at spaces; a word that is longer stays whole. */
+/** Wraps at spaces to at most `room` columns. A longer word is not broken. */
 export function wrapped(text: string, room: number): string[] {
   if (visibleLength(text) <= room) return [text];
   const lines: string[] = [];
@@ -105,11 +102,11 @@ export function wrapped(text: string, room: number): string[] {
   return [...lines, line];
 }
 
-/** A line cut to so many columns; its colours are kept, and end with it. */
+/** Truncates a line to `columns`, preserving its colours. */
 export function clipped(line: string, columns: number): string {
   if (visibleLength(line) <= columns) return line;
   let left = columns;
-  // Colour codes stay, whether what they colour does or not.
+  // Keep every colour code, even if its text is cut.
   const parts = line.split(COLOUR_CODE).map((part) => {
     if (part.startsWith(ESCAPE)) return part;
     const shown = prefixOf(part, left);
@@ -119,7 +116,7 @@ export function clipped(line: string, columns: number): string {
   return parts.join("");
 }
 
-/** `text` on one line, cut to `length` columns, with an ellipsis where something was cut. */
+/** Collapses `text` to one line and truncates it to `length` columns with an ellipsis. */
 export function cut(text: string, length: number): string {
   const line = text.replaceAll(/\s+/g, " ");
   return prefixOf(line, length) === line ? line : `${prefixOf(line, length - 1)}…`;
@@ -153,7 +150,7 @@ const NARROW = /^[ -~·…■\u2500-\u259f\u2800-\u28ff]*$/;
 let unicodeWidth = process.features.require_module ? undefined : await import("string-width");
 let graphemes: Intl.Segmenter | undefined;
 
-/** Columns that a text takes on a terminal. */
+/** The display width of a text, in terminal columns. */
 export function visibleLength(text: string): number {
   const plain = text.replaceAll(COLOUR_CODE, "");
   if (NARROW.test(plain)) return plain.length;
@@ -179,7 +176,7 @@ function prefixOf(text: string, columns: number): string {
   return text;
 }
 
-/** Where a list goes on; an empty cursor: it is at its end. */
+/** Prints the cursor of the next page, if there is one. */
 export function printMore(nextCursor: string): void {
   if (nextCursor !== "") print(paint("dim", `more: --cursor ${nextCursor}`));
 }

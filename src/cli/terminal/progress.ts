@@ -1,20 +1,20 @@
-// How far something is that takes longer than a moment: one line that moves, on a terminal only.
+// A one-line progress indicator for slow operations. It appears only on a terminal.
 import { LiveLines } from "./live-lines.js";
 import { paint } from "./output.js";
 
-/** What is over sooner shows nothing. */
+/** Operations that finish sooner show no progress. */
 const WAIT_LIMIT_MS = 700;
 const REDRAW_MS = 200;
 const BAR_CELLS = 24;
 
 export interface Standing {
   readonly text: string;
-  /** Where it is known how much there is in all. */
+  /** Set if the total is known. */
   readonly done?: number;
   readonly total?: number;
 }
 
-/** A bar where there is a share, and the words. */
+/** Formats the text, with a bar if the total is known. */
 export function standingLine({ text, done = 0, total = 0 }: Standing, out: NodeJS.WriteStream) {
   if (total === 0) return text;
   const shown = Math.min(done, total).toLocaleString("en");
@@ -22,20 +22,20 @@ export function standingLine({ text, done = 0, total = 0 }: Standing, out: NodeJ
 }
 
 export class Progress {
-  // What is asked for goes to standard output: this is beside it.
+  // Standard output is reserved for the command's result.
   readonly #out = process.stderr;
   readonly #lines = new LiveLines(this.#out);
   readonly #startedMs = performance.now();
   readonly #look: () => Standing;
   readonly #timer: NodeJS.Timeout | undefined;
 
-  /** @param look how far it is now; asked again and again */
+  /** @param look returns the current progress; called for every redraw */
   constructor(look: () => Standing) {
     this.#look = look;
     if (this.#lines.isShown) this.#timer = setInterval(() => this.#draw(), REDRAW_MS).unref();
   }
 
-  /** Takes it away for good. */
+  /** Removes the indicator permanently. */
   end(): void {
     clearInterval(this.#timer);
     this.#lines.clear();
@@ -50,9 +50,9 @@ export class Progress {
 }
 
 /**
- * Shows how far `work` is while it is under way.
+ * Shows progress while `work` runs.
  *
- * @param standing what is being done; or how far it is, asked again and again
+ * @param standing a description of the work, or a function that returns the current progress
  */
 export async function withProgress<T>(
   standing: string | (() => Standing),
@@ -68,24 +68,24 @@ export async function withProgress<T>(
   }
 }
 
-// Pictures made of characters: how full something is, and how it went.
+// Text graphics: progress bars and sparklines.
 
 const SPARKS = ["▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"] as const;
 
-/** How much of it is done, in so many cells. */
+/** Draws a progress bar that is `cells` wide. */
 function shareBar(share: number, cells: number, out: NodeJS.WriteStream = process.stdout): string {
   const filled = Math.round(Math.min(1, Math.max(0, share)) * cells);
   const rest = "░".repeat(cells - filled);
   return paint("cyan", "█".repeat(filled), out) + paint("dim", rest, out);
 }
 
-/** A character for each value, as high as it is beside the highest; a blank where nothing is known. */
+/** One character per value, scaled to the highest value. A null becomes a blank. */
 export function sparkline(values: readonly (number | null)[]): string {
   const highest = Math.max(0, ...values.map((value) => value ?? 0));
   return values
     .map((value) => {
       if (value === null) return " ";
-      // Little is still more than nothing.
+      // Round up, so that small values differ from zero.
       const height = value === 0 ? 0 : Math.ceil((value / highest) * (SPARKS.length - 1));
       return SPARKS[height] ?? "█";
     })

@@ -1,16 +1,16 @@
-// Tables for people: as wide as their content in a pipe, and no wider than the terminal on one.
+// Formats tables. They fit the terminal's width, and are as wide as their content in a pipe.
 import { cut, outputWidth, padded, paint, visibleLength } from "./output.js";
 
-/** In place of a cell. */
+/** Returns the replacement text for a cell. */
 type CellText = (cell: string) => string;
 
 export interface Column {
   readonly title: string;
-  /** In place of title and cells where the table would be too wide. */
+  /** Replaces the title and cells if the table is too wide. */
   readonly narrow?: { readonly title: string; readonly cell?: CellText };
-  /** Where that is not enough the cells are cut, to no less than this. Only for cells without colour. */
+  /** If the table is still too wide, cells are truncated to no less than this. Only for uncoloured cells. */
   readonly min?: number;
-  /** Left out where nothing else helps, the last one first; JSON has it. */
+  /** Dropped as a last resort, rightmost first. The JSON output still has the field. */
   readonly isOptional?: boolean;
 }
 
@@ -23,9 +23,9 @@ interface Strip {
 const GAP = "  ";
 
 /**
- * Lines of a table: a dim head, columns as wide as their widest cell.
+ * Formats a table with a dim header. Each column is as wide as its widest cell.
  *
- * @param width columns of the terminal; default: those of standard output, without bound in a pipe
+ * @param width available columns; defaults to those of standard output, or unlimited in a pipe
  */
 export function table(
   head: readonly (string | Column)[],
@@ -37,7 +37,7 @@ export function table(
     columns.map((column, at) => ({
       column,
       title: column.title,
-      // A cell is in one line, whatever its text is.
+      // Keep each cell on one line.
       cells: rows.map((row) => (row[at] ?? "").replaceAll(/[\n\t]+/g, " ")),
     })),
     width,
@@ -55,9 +55,9 @@ export function table(
 }
 
 /**
- * A table with one more column: pictures, which are as wide as there is room for.
+ * Appends a column of graphics that fills the remaining width.
  *
- * @param draw a picture for the head and for each row, of so many columns
+ * @param draw returns a graphic of the given width for the header and each row
  */
 export function withPictures(
   lines: readonly string[],
@@ -100,7 +100,7 @@ function cutTo(strip: Strip, room: number): Strip {
   };
 }
 
-/** By how much it may be cut. */
+/** How many columns can be cut from the strip. */
 function spareOf(strip: Strip): number {
   const { min } = strip.column;
   return min === undefined ? 0 : Math.max(0, widthOf(strip) - min);
@@ -118,7 +118,7 @@ function textsOf(cells: readonly string[], textOf: CellText): readonly string[] 
   return cells.map((cell) => textOf(cell));
 }
 
-// Times in few characters, for tables on a terminal; JSON has them in full.
+// Compact time formats for terminal tables. The JSON output has the full values.
 
 const UNITS: readonly (readonly [number, string])[] = [
   [86_400_000, "d"],
@@ -126,25 +126,25 @@ const UNITS: readonly (readonly [number, string])[] = [
   [60_000, "m"],
 ];
 
-/** How long ago an ISO 8601 time was, or in how long it comes: `5s`, `3m`, `in 2h`; empty for none. */
+/** Formats an ISO 8601 time relative to now: `5s`, `3m`, `in 2h`. Empty if there is no time. */
 export function relativeTime(iso: string, nowMs = Date.now()): string {
   const ms = nowMs - Date.parse(iso);
   if (Number.isNaN(ms)) return "";
   return ms < 0 ? `in ${spanText(-ms)}` : spanText(ms);
 }
 
-/** The time of day of an ISO 8601 time: `12:00:00`; empty for none. */
+/** The time of day of an ISO 8601 time: `12:00:00`. Empty if there is no time. */
 export function timeOfDay(iso: string): string {
   return iso.slice(11, 19);
 }
 
-/** A span in its largest unit: `59s`, `3m`, `2h`, `4d`. */
+/** Formats a duration in its largest unit: `59s`, `3m`, `2h`, `4d`. */
 export function spanText(ms: number): string {
   const [unitMs, unit] = UNITS.find(([size]) => ms >= size) ?? [1_000, "s"];
   return `${Math.floor(ms / unitMs)}${unit}`;
 }
 
-/** The time of day here: `12:00:00`. */
+/** The local time of day: `12:00:00`. */
 export function clockTime(atMs: number): string {
   const at = new Date(atMs);
   const parts = [at.getHours(), at.getMinutes(), at.getSeconds()];

@@ -1,12 +1,12 @@
-// What must be put right on a terminal however the process ends, but for `kill -9`.
+// Restores the terminal however the process exits, except on `kill -9`.
 
 const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
 /**
- * Calls `restore` when the process ends, or is ended by a signal that nobody else listens for: it dies of that
- * signal all the same, so that a shell sees it.
+ * Calls `restore` on exit or on a terminating signal. If no other listener handles the signal, it is raised
+ * again so that the shell sees it.
  *
- * @returns takes the promise back, where all has been put right
+ * @returns a function that unregisters `restore`
  */
 export function onWayOut(restore: () => void): () => void {
   const forget = (): void => {

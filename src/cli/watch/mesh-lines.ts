@@ -1,9 +1,9 @@
-// The nodes as lines of a terminal: what each is, what it runs, and how far its log is beside the others'.
+// Renders each node's role, running tasks and log position as terminal lines.
 import { paint, status } from "../terminal/output.js";
 import { type Column, table, withPictures } from "../terminal/table.js";
 import type { MeshFrame, MeshNode } from "./mesh-sight.js";
 
-/** The least number of entries that a bar shows, and by how much more it grows where a node is behind. */
+/** The minimum number of entries that a bar covers, and the factor by which that grows when a node lags. */
 const LEAST_ENTRIES = 32;
 const GROWTH = 4;
 const MAX_CELLS = 64;
@@ -22,7 +22,7 @@ const COLUMNS: readonly (string | Column)[] = [
   { title: "RECEIVED", isOptional: true },
 ];
 
-/** From the most that can be said of an entry to the least. */
+/** Ordered from the most advanced stage of an entry to the least. */
 const STAGES = [
   ["applied", "█"],
   ["commit", "▓"],
@@ -34,7 +34,7 @@ export const LEGEND = "█ applied  ▓ committed  ▒ on disk  ░ received  ·
 
 type Log = Readonly<Partial<MeshNode["log"]>>;
 
-/** A table of the nodes and Redis, with a bar of each log at its newest end. */
+/** A table of the nodes and Redis, with a bar for the tail of each log. */
 export function meshLines(frame: MeshFrame, maxNodes: number, columns: number): string[] {
   const nodes = shownNodes(frame, maxNodes);
   const lines = nodeTable(frame, nodes, columns - MIN_CELLS - GAP.length);
@@ -54,7 +54,7 @@ export function meshLines(frame: MeshFrame, maxNodes: number, columns: number): 
   ];
 }
 
-/** What these nodes are, and how far they and Redis are. */
+/** A table of the nodes' roles and log positions, with a row for Redis. */
 export function nodeTable(
   { redis }: MeshFrame,
   nodes: readonly MeshNode[],
@@ -68,7 +68,7 @@ export function nodeTable(
   return table(COLUMNS, rows, columns);
 }
 
-/** Those that one looks for stay where not all fit: who leads, and who is not well. */
+/** If not all nodes fit, prefers the leader and unhealthy nodes. */
 function shownNodes({ nodes }: MeshFrame, count: number): readonly MeshNode[] {
   if (nodes.length <= count) return nodes;
   const weightOf = ({ role, state }: MeshNode): number =>
@@ -91,7 +91,7 @@ function nodeRow(node: MeshNode): string[] {
   ];
 }
 
-/** What it is; or what is the matter with it. */
+/** The node's role, or its state if it is not active. */
 export function standingOf(
   { role, state, silentForMs }: MeshNode,
   out: NodeJS.WriteStream = process.stdout,
@@ -104,14 +104,14 @@ export function standingOf(
 function logBar(log: Log, newest: number, entries: number, cells: number): string {
   const oldest = Math.max(0, newest - entries);
   return Array.from({ length: cells }, (_, cell) => {
-    // The last entry that the cell stands for.
+    // The last entry that the cell represents.
     const index = oldest + Math.ceil(((cell + 1) * Math.min(entries, newest)) / cells);
     const stage = STAGES.find(([name]) => (log[name] ?? 0) >= index);
     return stage?.[1] ?? MISSING;
   }).join("");
 }
 
-/** Grows in steps, so that the scale does not change with each entry. A node that is away does not set it. */
+/** Grows in steps, so that the scale does not change with each entry. Inactive nodes are ignored. */
 function entriesShown({ nodes, redis }: MeshFrame, newest: number): number {
   const reached = nodes.filter(({ state }) => state === "active").map(({ log }) => log.applied);
   const behind = newest - Math.min(newest, ...reached, redis.appliedIndex ?? newest);

@@ -1,14 +1,14 @@
-// The mesh as `GET /overview` tells it (docs/reference/http-api.md), as far as a terminal shows it.
+// Parses the fields of `GET /overview` (docs/reference/http-api.md) that the terminal view shows.
 import { z } from "zod";
 import { ExitError } from "../exit.js";
 import { textOf } from "../connect/gateway-client.js";
 import { cut } from "../terminal/output.js";
 
 const MAX_TEXT = 1_000;
-/** More than a mesh has. */
+/** More than any real mesh has. */
 const MAX_NODES = 1_000;
 
-/** What is shown as it comes, on one line: it neither commands the terminal nor fills it. */
+/** Text for display: escaped, on one line and truncated, so that it cannot control or flood the terminal. */
 export const shownText = z
   .string()
   .transform((text) => cut(textOf(text.slice(0, 2 * MAX_TEXT)), MAX_TEXT));
@@ -19,7 +19,7 @@ const node = z.object({
   state: shownText,
   silentForMs: z.number().nullable(),
   term: z.number(),
-  /** What is left of it, in milliseconds; null where it has none. */
+  /** Null if the node has no lease. */
   leaseLeftMs: z.number().nullable(),
   log: z.object({
     last: z.number(),
@@ -46,11 +46,11 @@ const frame = z.object({
     z.object({
       from: shownText,
       to: shownText,
-      /** Null for one that nobody has broken on purpose. */
+      /** Null if no fault is injected on the link. */
       impaired: z.object({ cut: z.boolean() }).nullable(),
     }),
   ),
-  /** Tasks by state; null before Redis has told. */
+  /** Task counts by state. Null until they have been read from Redis. */
   counts: z
     .object({
       scheduled: z.number(),
@@ -72,14 +72,14 @@ const frame = z.object({
 
 const happening = z.object({ id: shownText, atMs: z.number(), text: shownText });
 
-/** The answer with `Accept: application/json`. */
+/** The response for `Accept: application/json`. */
 const overview = z.object({ frame, happenings: z.array(happening) });
 
 export type MeshNode = Readonly<z.infer<typeof node>>;
 export type MeshFrame = Readonly<z.infer<typeof frame>>;
 export type MeshHappening = Readonly<z.infer<typeof happening>>;
 
-/** @throws ExitError for what another version of the gateway tells in another way */
+/** @throws ExitError if the gateway's version uses an incompatible format */
 export function parseOverview(told: unknown): Readonly<z.infer<typeof overview>> {
   return parsed(overview, told);
 }

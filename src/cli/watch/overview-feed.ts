@@ -1,4 +1,4 @@
-// Follows `GET /overview` of a gateway for as long as it is wanted, and says when what it knows is old.
+// Follows a gateway's `GET /overview` stream and reports when the data is stale.
 import { setTimeout as sleep } from "node:timers/promises";
 import { eventsOf, type GatewayClient } from "../connect/gateway-client.js";
 import { reasonLineOf } from "../exit.js";
@@ -11,12 +11,12 @@ import {
 } from "./mesh-sight.js";
 
 const RETRY_MS = 1_000;
-/** A frame comes every 5 s at least. */
+/** A frame arrives at least every 5 s. */
 const SILENCE_MS = 8_000;
-/** More are not shown anywhere. */
+/** No view shows more. */
 const MAX_NODE_EVENTS = 200;
 
-/** What is known is not how it is now. */
+/** Describes why and since when the data is stale. */
 export interface Outage {
   readonly sinceMs: number;
   readonly reason: string;
@@ -27,27 +27,27 @@ export class OverviewFeed {
   readonly #onNews: () => void;
   #frame: MeshFrame | undefined;
   #happenings: readonly MeshHappening[] = [];
-  /** Monotonic: somebody may set the other clock. */
+  /** Monotonic, because the wall clock can be adjusted. */
   #heardAtMs = performance.now();
   #trouble: string | undefined;
 
-  /** @param onNews called after each change of what this knows */
+  /** @param onNews called after each update */
   constructor(gateway: GatewayClient, onNews: () => void = () => undefined) {
     this.#gateway = gateway;
     this.#onNews = onNews;
   }
 
-  /** The newest one; undefined before there was any. */
+  /** The latest frame. Undefined before the first. */
   get frame(): MeshFrame | undefined {
     return this.#frame;
   }
 
-  /** The last changes of the mesh, the oldest first. */
+  /** Recent mesh events, oldest first. */
   get happenings(): readonly MeshHappening[] {
     return this.#happenings;
   }
 
-  /** Undefined while the gateway tells how it is now. */
+  /** Undefined while the data is current. */
   get outage(): Outage | undefined {
     const silentMs = performance.now() - this.#heardAtMs;
     const silence = silentMs > SILENCE_MS ? `${this.#gateway.url} is not responding` : undefined;
@@ -55,7 +55,7 @@ export class OverviewFeed {
     return reason === undefined ? undefined : { sinceMs: Date.now() - silentMs, reason };
   }
 
-  /** Follows until `signal` is aborted; a gateway that goes away is asked again and again. */
+  /** Follows the stream until `signal` is aborted, reconnecting after failures. */
   async follow(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       try {
@@ -72,7 +72,7 @@ export class OverviewFeed {
   async #followOnce(signal: AbortSignal): Promise<void> {
     const headers = { accept: "application/json" };
     const answer = parseOverview(await this.#gateway.call("/overview", { headers }));
-    // Another gateway, or the same one started anew, tells all that it knows.
+    // Replace the events, because this may be a different or restarted gateway.
     this.#happenings = answer.happenings.slice(-MAX_NODE_EVENTS);
     this.#hear(answer.frame);
     for await (const { event, data } of eventsOf(this.#gateway, "/overview", answer.frame.id)) {

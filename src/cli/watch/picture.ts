@@ -1,4 +1,4 @@
-// The mesh as it fills a terminal: nodes and logs, queues, and what happened. Pure.
+// Renders the full-screen view of the mesh: nodes, logs, queues and recent events. It is pure.
 import { paint, status, visibleLength, wrapped } from "../terminal/output.js";
 import { table, withPictures, clockTime, spanText } from "../terminal/table.js";
 import { sparkline } from "../terminal/progress.js";
@@ -9,7 +9,7 @@ import type { Course, QueueSight } from "./queue-feed.js";
 
 export interface Sight {
   readonly frame: MeshFrame | undefined;
-  /** The oldest first. */
+  /** Oldest first. */
   readonly happenings: readonly MeshHappening[];
   readonly outage: Outage | undefined;
   readonly queues: readonly QueueSight[];
@@ -21,18 +21,18 @@ export interface Room {
   readonly rows: number;
 }
 
-/** Rows that the sentences have at least, with the blank one above them and their title. */
+/** Minimum rows for the events, including the blank line and title. */
 const LEAST_TOLD = 3;
-/** Rows around the nodes: a blank one, their titles, Redis and the legend. */
+/** Rows around the nodes: a blank line, the header, Redis and the legend. */
 const AROUND_NODES = 4;
-/** A blank one, their titles, and how many are left out. */
+/** Rows around the queues: a blank line, the header and the count of omitted queues. */
 const AROUND_QUEUES = 3;
 const MAX_QUEUES = 6;
 const SPARKS = 30;
 const LEAST_SPARKS = 12;
 const TIME_COLUMNS = "12:00:00  ".length;
 
-/** As many lines as there is room for at most, none wider than it. */
+/** Returns lines that fit within `room`. */
 export function picture(sight: Sight, room: Room, nowMs: number): string[] {
   const { frame, outage } = sight;
   const warning = outage === undefined ? [] : outageLines(outage, frame, room.columns, nowMs);
@@ -44,7 +44,7 @@ export function picture(sight: Sight, room: Room, nowMs: number): string[] {
   const queueCount = Math.min(MAX_QUEUES, Math.max(1, left - frame.nodes.length - AROUND_QUEUES));
   const queues = queueLines(sight.queues, queueCount, room.columns);
   const nodeRows = Math.max(2, left - queues.length);
-  // One row less where it says how many are left out.
+  // Reserve a row for the count of omitted nodes.
   const nodeCount = frame.nodes.length <= nodeRows ? nodeRows : nodeRows - 1;
   const nodes = meshLines(frame, nodeCount, room.columns);
   const above = [...head, "", ...nodes, paint("dim", LEGEND), ...queues];
@@ -52,7 +52,7 @@ export function picture(sight: Sight, room: Room, nowMs: number): string[] {
   return [...above, "", ...told].slice(0, room.rows);
 }
 
-/** What is the matter with the view itself. */
+/** The warning that the view is stale. */
 export function outageLines(
   { sinceMs, reason }: Outage,
   frame: MeshFrame | undefined,
@@ -64,7 +64,7 @@ export function outageLines(
   return wrapped(line, columns).map((part) => paint(["bold", "red"], part));
 }
 
-/** Health, leadership and rates; and why it is not healthy. */
+/** Health, leader and rates, with the reasons for any degradation. */
 export function headLines(frame: MeshFrame, course: Course, columns: number): string[] {
   const { mesh, health, term, leaderId, rates } = frame;
   const leads = leaderId === null ? paint("red", "no leader") : `${leaderId} leads`;
@@ -124,7 +124,7 @@ function lastOf(course: Course, count: number): Course {
   return count === 0 ? [] : course.slice(-count);
 }
 
-/** The newest first, as many as there is room for. */
+/** As many events as fit, newest first. */
 function storyLines(happenings: readonly MeshHappening[], rows: number, columns: number): string[] {
   const lines: string[] = [];
   for (const happening of happenings.toReversed()) {
@@ -136,7 +136,7 @@ function storyLines(happenings: readonly MeshHappening[], rows: number, columns:
   return [paint("dim", title), ...lines];
 }
 
-/** One sentence with its time; a long one goes on below itself. */
+/** Formats an event with its time, wrapping long text. */
 export function happeningLines({ atMs, text }: MeshHappening, columns: number): string[] {
   const [first = "", ...others] = wrapped(text, columns - TIME_COLUMNS);
   const time = paint("dim", clockTime(atMs));

@@ -1,4 +1,4 @@
-// What the queues hold, and how many tasks of each were completed a second of late; asked again and again.
+// Polls the queues' counts and recent throughput.
 import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
 import { reasonLineOf } from "../exit.js";
@@ -6,9 +6,9 @@ import type { GatewayClient } from "../connect/gateway-client.js";
 import { shownText } from "./mesh-sight.js";
 
 const POLL_MS = 2_000;
-/** Of the sparklines: steps of 10 s. */
+/** The sparklines' window, in steps of 10 s. */
 const WINDOW = "5m";
-/** Those that do not fit are counted. */
+/** Queues that do not fit on the screen are only counted. */
 const MAX_QUEUES = 200;
 
 const queues = z.object({
@@ -16,7 +16,7 @@ const queues = z.object({
     z.object({
       name: shownText,
       paused: z.boolean(),
-      /** Null while Redis does not answer. */
+      /** Null while Redis is unavailable. */
       counts: z
         .object({
           scheduled: z.number(),
@@ -31,7 +31,7 @@ const queues = z.object({
 const series = z.object({ completedPerSecond: z.array(z.number().nullable()) });
 const statistics = z.object({ all: series, queues: z.record(z.string(), series) });
 
-/** Tasks completed a second, the oldest first; null where nothing is known. */
+/** Tasks completed per second, oldest first. Null if unknown. */
 export type Course = readonly (number | null)[];
 export type QueueSight = Readonly<z.infer<typeof queues>["queues"][number]> & {
   readonly course: Course;
@@ -43,23 +43,23 @@ export class QueueFeed {
   #queues: readonly QueueSight[] = [];
   #course: Course = [];
 
-  /** @param onNews called after each change of what this knows */
+  /** @param onNews called after each update */
   constructor(gateway: GatewayClient, onNews: () => void) {
     this.#gateway = gateway;
     this.#onNews = onNews;
   }
 
-  /** Those with most to do first. */
+  /** Busiest first. */
   get queues(): readonly QueueSight[] {
     return this.#queues;
   }
 
-  /** Of all tasks. */
+  /** Throughput across all queues. */
   get course(): Course {
     return this.#course;
   }
 
-  /** Asks until `signal` is aborted. What cannot be had stays as it was: the overview says that it is old. */
+  /** Polls until `signal` is aborted. A failed poll keeps the old data, which the overview marks as stale. */
   async follow(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       await this.#ask().catch(reasonLineOf);

@@ -1,5 +1,5 @@
-// `taskmesh status --watch`: the mesh as it is now, until the user has seen enough. On a terminal one picture that
-// changes in its place; elsewhere a block for each change, which a log can keep.
+// `taskmesh status --watch`: shows the live state of the mesh. A terminal gets a full-screen view. Other
+// outputs get a block of text for each change, suitable for a log.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { GatewayClient } from "../connect/gateway-client.js";
 import { isScreen, outputWidth, print } from "../terminal/output.js";
@@ -10,14 +10,14 @@ import { type Outage, OverviewFeed } from "./overview-feed.js";
 import { happeningLines, headLines, outageLines, picture } from "./picture.js";
 import { QueueFeed } from "./queue-feed.js";
 
-/** News is drawn at once, but not more often than this. */
+/** Minimum interval between redraws on updates. */
 const DRAWN_APART_MS = 100;
 const CLOCK_MS = 1_000;
 const LOOK_MS = 250;
-/** Of a log that is kept: no narrower than what a block has to say. */
+/** Width of the plain-text output, enough for a whole block. */
 const PLAIN_COLUMNS = 100;
 
-/** Resolves when the user has had enough. */
+/** Runs until the user quits. */
 export function watchMesh(gateway: GatewayClient): Promise<void> {
   return isScreen(process.stdout) ? watchOnScreen(gateway) : watchInLines(gateway);
 }
@@ -47,7 +47,7 @@ async function watchOnScreen(gateway: GatewayClient): Promise<void> {
     clearTimeout(drawing);
     screen.close();
   }
-  // A call that is under way would keep the process.
+  // A call in flight would keep the process alive.
   process.exit();
 }
 
@@ -59,7 +59,7 @@ async function watchInLines(gateway: GatewayClient): Promise<never> {
   for (;;) {
     const { frame, happenings, outage } = overview;
     const columns = Math.min(outputWidth(), PLAIN_COLUMNS);
-    // What was before one began to watch is no news.
+    // Skip events from before the watch started.
     const news = last === undefined ? [] : happenings.slice(placeOf(last, happenings) + 1);
     if (frame !== undefined) last = happenings.at(-1)?.id ?? "";
     for (const line of news.flatMap((one) => happeningLines(one, columns))) print(line);
@@ -84,7 +84,7 @@ function blockOf(
   return [...headLines(frame, [], columns), ...nodeTable(frame, frame.nodes, columns), ""];
 }
 
-/** Differs where there is something to tell: who is what, and not figures alone. */
+/** A summary that changes with roles and states, but not with counters. */
 function stateOf(frame: MeshFrame | undefined, trouble: string | undefined): string {
   if (trouble !== undefined || frame === undefined) return trouble ?? "";
   const { term, leaderId, health, redis, nodes } = frame;

@@ -1,7 +1,7 @@
-// Dates as people write them: RFC 3339, and beside it offsets without a colon (+0100, +01) and times
-// without seconds. One place for whoever takes one as text.
+// Parses dates for every text input. It accepts RFC 3339, plus offsets without a colon (+0100, +01) and times
+// without seconds.
 
-/** Years that a date can have. */
+/** The range of valid years. */
 const FIRST_YEAR = 1970;
 const LAST_YEAR = 9_999;
 
@@ -15,12 +15,12 @@ export const INSTANT_RULE: string = `must be an ISO 8601 time with a time zone s
 
 export type ParsedDateTime =
   | { readonly kind: "time"; readonly atMs: number }
-  /** What is wrong and what to write, to stand behind the name of a field. */
+  /** The problem and its fix, worded to follow a field name. */
   | { readonly kind: "refused"; readonly reason: string };
 
 /**
- * The moment that a text names, in milliseconds since the epoch; the part of a millisecond counts up,
- * so that nothing is early. A leap second (23:59:60 UTC at the end of a month) is the second after it.
+ * Parses a date into milliseconds since the epoch. Fractions of a millisecond round up, so that nothing runs
+ * early. A leap second (23:59:60 UTC at the end of a month) maps to the following second.
  */
 export function parseDateTime(text: string): ParsedDateTime {
   const parts = FORM.exec(text)?.groups;

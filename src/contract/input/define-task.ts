@@ -1,5 +1,4 @@
-// From what a client asked for to a task with every default resolved, or to the refusal that names
-// the field at fault.
+// Validates a submission and resolves its defaults into a task definition. Each error names the invalid field.
 import type { EditCommand } from "../../gen/mesh/v1/command.js";
 import type { Complete } from "../resources/fields.js";
 import {
@@ -30,7 +29,7 @@ const MAX_SHOWN_LENGTH = 40;
 const MAX_TRACEPARENT_LENGTH = 256;
 const MAX_SCOPE_LENGTH = 65_536;
 
-/** Said of many fields of many tasks: made once. */
+/** Built once, because every submission passes these messages. */
 const TYPE_LENGTH_RULE = `must have 1 to ${LIMITS.typeLength} characters`;
 const PRIORITY_RULE = `must be 0 to ${MAX_PRIORITY}`;
 const ATTEMPTS_RULE = `must be 1 to ${LIMITS.attempts}`;
@@ -40,18 +39,18 @@ const DEPENDENCIES_RULE = `must name at most ${LIMITS.dependencies} tasks`;
 const LABELS_RULE = `must have at most ${LIMITS.labels} labels`;
 const METADATA_RULE = `must have at most ${LIMITS.metadata} keys`;
 
-/** What a submission that says nothing gets, and what it may not exceed. */
+/** The defaults and limits for submissions. */
 export interface SubmissionDefaults {
   readonly maxAttempts: number;
   readonly backoff: Backoff;
-  /** Bound of `data` as JSON text, in bytes. */
+  /** Maximum size of `data` as JSON text. */
   readonly maxDataBytes: number;
 }
 
 /**
- * Resolves a submission.
+ * Validates a submission and resolves its defaults.
  *
- * @param id a ULID, chosen where the request names none
+ * @param id a ULID, generated if the request has none
  * @throws QueueError "invalid_field" naming the field
  */
 export function defineTask(
@@ -108,7 +107,7 @@ export function defineTask(
     idempotencyKey,
     createdAtMs: nowMs,
     runAtMs,
-    // A bad one is dropped, not refused: so the W3C standard has it.
+    // The W3C standard requires dropping an invalid traceparent instead of rejecting the request.
     traceparent: request.traceparent.length > MAX_TRACEPARENT_LENGTH ? "" : request.traceparent,
     tracestate: request.traceparent === "" ? undefined : boundedTracestate(request.tracestate),
     deadlineMs,
@@ -196,7 +195,7 @@ function checkDuration(field: string, ms: number): void {
   requireThat(ms >= 0 && ms <= LIMITS.aheadMs, field, `must be 0 to ${LIMITS.aheadMs} (ten years)`);
 }
 
-/** Undefined for the whole mesh. */
+/** Returns undefined for mesh scope. */
 function checkedKeyScope(scope: KeyScope = KeyScope.MESH): KeyScope | undefined {
   if (scope === KeyScope.MESH || scope === KeyScope.UNSPECIFIED) return undefined;
   const isKnown = scope === KeyScope.QUEUE || scope === KeyScope.TYPE;
@@ -240,7 +239,7 @@ function checkedDeadline(deadlineMs: number | undefined, waitMs: number): number
   return deadlineMs;
 }
 
-/** Each task that it waits for, once. */
+/** Returns the dependencies without duplicates. */
 function checkedAfter(asked: string[], id: string): string[] {
   if (asked.length === 0) return asked;
   requireThat(asked.length <= LIMITS.dependencies, "after", DEPENDENCIES_RULE);
@@ -268,7 +267,7 @@ function dependencyFailure(
   return OnDependencyFailure.UNSPECIFIED;
 }
 
-/** A client's text as a message shows it: cut to a bounded length. */
+/** Truncates client text for an error message. */
 function cut(text: string): string {
   return text.length <= MAX_SHOWN_LENGTH ? text : `${text.slice(0, MAX_SHOWN_LENGTH)}…`;
 }

@@ -1,5 +1,5 @@
-// Where something listens or is reached, as people and processes write it: host:port, the host a name, an
-// IPv4 address, or an IPv6 address in brackets, as its own colons would be taken for that of the port.
+// Parses and formats host:port addresses. The host is a name, an IPv4 address, or an IPv6 address in brackets,
+// which separate its colons from the port's.
 import { isIPv6 } from "node:net";
 
 export interface HostPort {
@@ -11,12 +11,12 @@ export interface HostPort {
 const HIGHEST_PORT = 65_535;
 const WILDCARDS: readonly string[] = ["0.0.0.0", "[::]", "[::ffff:0:0]"];
 
-/** @param host an IPv6 address with brackets or without */
+/** @param host an IPv6 address may be given with or without brackets */
 export function joinHostPort(host: string, port: number): string {
   return `${inBrackets(host)}:${port}`;
 }
 
-/** Undefined for what is none, as an IPv6 address without brackets. */
+/** Returns undefined for invalid text, such as an IPv6 address without brackets. */
 export function parseHostPort(text: string): HostPort | undefined {
   const [, inner, plain = "", digits = ""] =
     /^(?:\[([^[\]]+)\]|([^\s:[\]/]+)):(\d{1,5})$/.exec(text) ?? [];
@@ -26,19 +26,19 @@ export function parseHostPort(text: string): HostPort | undefined {
   return isIPv6(inner) ? { host: inner, port } : undefined;
 }
 
-/** Whether it can be the host of an address: a name or an IP address, without port and brackets. */
+/** Whether the text is a host name or IP address, without a port or brackets. */
 export function isHost(text: string): boolean {
   return /^[^\s[\]/]{1,255}$/.test(text) && (!text.includes(":") || isIPv6(text));
 }
 
-/** Whether it stands for every address of the machine: one can listen on it, and nobody reach it. */
+/** Whether the host is a wildcard address, which can be listened on but not connected to. */
 export function isWildcard(host: string): boolean {
-  // That knows every way of writing it.
+  // The URL parser normalizes every spelling.
   const url = `http://${inBrackets(host)}/`;
   return URL.canParse(url) && WILDCARDS.includes(new URL(url).hostname);
 }
 
-/** Whether only processes of this machine can call what listens on it. */
+/** Whether the host is reachable only from this machine. */
 export function isLoopback(host: string): boolean {
   const url = `http://${inBrackets(host)}/`;
   if (!URL.canParse(url)) return false;

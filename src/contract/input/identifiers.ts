@@ -1,11 +1,11 @@
 // The syntax of names and IDs.
 import { isPlain } from "./text-rule.js";
 
-// What the names of queues look like, for the node and the gateway alike.
+// The syntax of queue names, shared by nodes and gateways.
 
 export const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 
-/** The rule in words, to stand behind the name of a field. */
+/** Follows a field name in an error message. */
 export const NAME_RULE =
   "must be 1 to 63 letters, digits, '.', '_' or '-', starting with a letter or digit";
 
@@ -13,25 +13,25 @@ export function isName(text: string): boolean {
   return NAME.test(text);
 }
 
-/** The queue of tasks that name none. */
+/** The queue for tasks that do not specify one. */
 export const DEFAULT_QUEUE = "default";
 
 /** The types of the example handlers that nodes run unless `worker.builtinTypes` is false. */
 export const BUILTIN_TYPE_NAMES: readonly string[] = ["process", "sleep", "fail", "cpu"];
 
-// What the id of a call that changes something looks like, wherever it is read.
+// The syntax of operation IDs, which identify mutating calls.
 
 const MAX_OPERATION_ID_LENGTH = 64;
 
-/** The rule in words, to stand behind the name of a field. */
+/** Follows a field name in an error message. */
 export const OPERATION_ID_RULE = `must have 1 to ${MAX_OPERATION_ID_LENGTH} plain characters`;
 
 export function isOperationId(text: string): boolean {
   return text !== "" && text.length <= MAX_OPERATION_ID_LENGTH && isPlain(text);
 }
 
-// What the ids of tasks look like, for the node and the gateway alike. The package that makes them checks one
-// letter by letter, which was a twentieth of what a submission costs the leader.
+// The syntax of task IDs, shared by nodes and gateways. The ULID package validates character by character,
+// which took 5% of the leader's time per submission.
 
 const ULID = /^[0-9A-HJKMNP-TV-Z]{26}$/i;
 
@@ -39,19 +39,19 @@ export function isUlid(text: string): boolean {
   return ULID.test(text);
 }
 
-// How workers outside of the mesh's nodes are called: what the mesh keeps of them is bounded by that, in
-// the log's tables too, as each process of theirs has an id of its own.
+// The syntax of external worker IDs. Each worker process has its own ID, so the length limit bounds what the
+// mesh stores for them, including in the log's tables.
 
-/** No node's id has it. */
+/** Never occurs in a node ID. */
 const SEPARATOR = "~";
 const SESSION = /^[a-z0-9]{8,32}$/;
 
 export const WORKER_NAME_RULE = NAME_RULE;
-/** To stand behind the name of a field. */
+/** Follows a field name in an error message. */
 export const SESSION_RULE =
   "must be 8 to 32 characters from a-z and 0-9, chosen at random by each process";
 
-/** Id of a node or of an external worker. */
+/** The ID of a node or an external worker. */
 export const WORKER_ID = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}(~[a-z0-9]{8,32})?$/;
 export const WORKER_ID_RULE = `${NAME_RULE}, or the id of an external worker`;
 
@@ -61,7 +61,7 @@ export function isWorkerSession(text: string): boolean {
   return SESSION.test(text);
 }
 
-/** The id by which tasks and `GET /workers` name the worker. */
+/** The worker's ID in tasks and in `GET /workers`. */
 export function externalWorkerId(name: string, session: string): string {
   return `${name}${SEPARATOR}${session}`;
 }

@@ -1,26 +1,26 @@
-// JSON text from outside, read by one rule wherever it comes in: as a body, as the data of a task, as
-// the result of a handler. What would come back as something else than was sent is refused.
+// Parses all external JSON by the same rules: request bodies, task data and handler results. It rejects text
+// that would not survive a round trip.
 import { tokenFault } from "./json-tokens.js";
 import { illFormedIn, WELL_FORMED_RULE } from "./text-rule.js";
 
-/** Deepest nesting of the data and of the result of a task: what reads them may do so by recursion. */
+/** Maximum nesting of task data and results, because their readers may be recursive. */
 export const MAX_JSON_DEPTH = 100;
 
-/** Also read with where handlers run, which may change JSON for themselves. */
+/** Captured at load, because this also runs alongside handlers, which may replace `JSON.parse`. */
 const { parse } = JSON;
 
-/** Steps of a path that are told. */
+/** Maximum number of path segments in an error. */
 const SHOWN_DEPTH = 10;
 
-/** What is wrong with a JSON text. */
+/** A problem in a JSON text. */
 export interface JsonFault {
-  /** Keys and indexes down to the value; empty: the text as a whole. */
+  /** Keys and indexes that lead to the value. Empty for the whole text. */
   readonly path: readonly string[];
-  /** To stand behind the name of the value. */
+  /** Worded to follow the value's name. */
   readonly problem: string;
   /** The duplicate key in the object at `path`, if that is the fault. */
   readonly key?: string;
-  /** True where it is no JSON at all. */
+  /** Whether the text is not valid JSON at all. */
   readonly isSyntax: boolean;
 }
 
@@ -29,8 +29,8 @@ export type JsonReading =
   | { readonly kind: "fault"; readonly fault: JsonFault };
 
 /**
- * The value of a JSON text: numbers are as they stand in it, no key stands twice, and keys such as
- * `__proto__` are plain keys. Whether its strings are well formed is left to `illFormedIn`.
+ * Parses JSON, rejecting rounded integers and duplicate keys. Keys such as `__proto__` are ordinary keys.
+ * `illFormedIn` separately checks that strings are well formed.
  */
 export function readJson(text: string, maxDepth: number): JsonReading {
   let value: unknown;
@@ -49,7 +49,7 @@ export function readJson(text: string, maxDepth: number): JsonReading {
     : { kind: "fault", fault: { ...fault, isSyntax: false } };
 }
 
-/** What is wrong with the data or the result of a task; undefined: nothing. */
+/** Validates task data or a result. Returns undefined if it is valid. */
 export function jsonFaultOf(text: string): JsonFault | undefined {
   const reading = readJson(text, MAX_JSON_DEPTH);
   if (reading.kind === "fault") return reading.fault;
@@ -59,7 +59,7 @@ export function jsonFaultOf(text: string): JsonFault | undefined {
   return path === undefined ? undefined : { path, problem: WELL_FORMED_RULE, isSyntax: false };
 }
 
-/** What a look at a value tells of its text. */
+/** Statistics collected while walking a value. */
 interface Seen {
   readonly maxDepth: number;
   keys: number;
@@ -91,14 +91,14 @@ function valueFault(value: unknown, depth: number, seen: Seen): ValueFault | und
   return undefined;
 }
 
-/** A path that is as long as the nesting is deep helps nobody. */
+/** Prepends a segment to the fault's path, up to `SHOWN_DEPTH` segments. */
 function within(step: string, fault: ValueFault, depth: number): ValueFault {
   return depth >= SHOWN_DEPTH ? fault : { ...fault, path: [step, ...fault.path] };
 }
 
 function numberFault(value: number, seen: Seen): ValueFault | undefined {
   if (Number.isSafeInteger(value)) return undefined;
-  // It would be written as null.
+  // It would be serialized as null.
   if (!Number.isFinite(value)) {
     const problem = "is outside the supported number range (±1.8e308): send it as a string";
     return { path: [], problem };
@@ -109,20 +109,20 @@ function numberFault(value: number, seen: Seen): ValueFault | undefined {
 
 const KEY_END = /"[ \t\r\n]*:/g;
 
-/** Whether a token may have been read as another; few texts have to be looked through for it. */
+/** Whether the text may have a rounded integer or a duplicate key. Few texts need the token scan. */
 function isSuspect(text: string, { keys, hasLargeInteger }: Seen): boolean {
   if (hasLargeInteger) return true;
-  // Never fewer than there are keys, and more where one stands twice.
+  // This count is at least the number of keys, and higher if a key is duplicated.
   let ends = 0;
   KEY_END.lastIndex = 0;
   while (KEY_END.test(text)) ends += 1;
   return ends !== keys;
 }
 
-/** Handlers may replace it. */
+/** Captured at load, because handlers may replace it. */
 const { stringify } = JSON;
 
-/** As JSON.stringify, but the error for a BigInt gives its path below `field`. */
+/** Like JSON.stringify, but the error for a BigInt gives its path below `field`. */
 export function stringifyField(field: string, value: unknown): string | undefined {
   try {
     return stringify(value);

@@ -1,26 +1,26 @@
-// Looks through JSON text token by token for what JSON.parse takes in silence: a key that stands twice,
-// of which it keeps the last, and an integer that no double holds, which it rounds.
+// Scans JSON tokens for what JSON.parse silently accepts: duplicate keys, of which it keeps the last, and
+// integers that it rounds to fit a double.
 
-/** Where one was found, and in words that stand behind its name. */
+/** The location of a fault, and a description worded to follow the value's name. */
 export interface TokenFault {
   readonly path: readonly string[];
   readonly problem: string;
   readonly key?: string;
 }
 
-/** An object or an array that is open. */
+/** An object or array that is not yet closed. */
 interface Open {
-  /** Undefined: an array. */
+  /** Undefined for an array. */
   readonly keys: Set<string> | undefined;
   awaitsKey: boolean;
-  /** Where in it the text stands. */
+  /** The current key or index. */
   step: string | number;
 }
 
 const NUMBER = /-?\d[\d.eE+-]*/y;
 const INTEGER = /^-?\d+$/;
 
-/** @param text is JSON */
+/** @param text must be valid JSON */
 export function tokenFault(text: string): TokenFault | undefined {
   const open: Open[] = [];
   const path = (): string[] => open.map(({ step }) => String(step));
@@ -73,7 +73,7 @@ function goOn(open: Open): void {
   else open.awaitsKey = true;
 }
 
-/** Notes the key; true where it is there already. */
+/** Records the key, and returns true if it is a duplicate. */
 function isRepeated(object: Open, literal: string): boolean {
   const key = JSON.parse(literal) as string;
   const isKnown = object.keys?.has(key) === true;
@@ -83,7 +83,7 @@ function isRepeated(object: Open, literal: string): boolean {
   return isKnown;
 }
 
-/** Behind the closing quote of the string that begins at `start`. */
+/** Returns the index after the closing quote of the string that begins at `start`. */
 export function endOfString(text: string, start: number): number {
   for (let at = start + 1; ; at += 1) {
     const character = text[at];
@@ -92,7 +92,7 @@ export function endOfString(text: string, start: number): number {
   }
 }
 
-/** True where the integer is read as another one. */
+/** Whether parsing would round the integer. */
 function isRounded(token: string): boolean {
   if (!INTEGER.test(token)) return false;
   const value = Number(token);

@@ -1,13 +1,13 @@
-// Reads protobuf messages, and stops where they would take too much memory: a record of two bytes on the wire can be
-// an object of some hundred, and so a message of 64 MiB more than a process has.
+// A protobuf reader that limits the memory of a decoded message. A two-byte record on the wire can become an
+// object of hundreds of bytes, so a 64 MiB message could exhaust the heap.
 import { WireReader } from "../../wire/reader.js";
 
 const MIB = 1_048_576;
 
-/** Of what one message is decoded to, besides the bytes that it has on the wire. */
+/** Maximum decoded size of one message, in addition to its wire bytes. */
 export const MAX_DECODED_BYTES = 256 * MIB;
 
-/** What one of each takes about, measured with those that messages of the mesh have. */
+/** Approximate memory cost of each item, measured on the mesh's messages. */
 const RECORD_BYTES = 256;
 const BYTES_FIELD_BYTES = 192;
 const STRING_BYTES = 32;
@@ -16,12 +16,15 @@ export class TooManyRecords extends Error {
   override readonly name = "TooManyRecords";
 }
 
-/** The generated code decodes a reader as well as bytes. @throws TooManyRecords while it is read */
+/**
+ * The generated decoders accept a reader in place of bytes.
+ * @throws TooManyRecords during decoding
+ */
 export class MeteredReader extends WireReader {
   #depth = 0;
   #bytes = 0;
 
-  /** Like the bytes that it reads, for whoever looks at their length first. */
+  /** Mimics a byte array, for callers that check the length first. */
   get length(): number {
     return this.len;
   }
@@ -36,7 +39,7 @@ export class MeteredReader extends WireReader {
     return super.string(strict);
   }
 
-  /** The generated code counts here how deep it is: one more with each record that begins. */
+  /** The generated code tracks its nesting depth here, and increments it for each record. */
   get __tsProtoDecodeDepth(): number {
     return this.#depth;
   }

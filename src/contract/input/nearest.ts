@@ -1,9 +1,9 @@
-// Finds what a mistyped name most likely meant.
+// Suggests the intended name for a typo.
 import leven from "leven";
 
-/** The candidate nearest to `name` by edit distance, if near enough to be a typing error. */
+/** Returns the candidate nearest to `name` by edit distance, if it is close enough to be a typo. */
 export function nearest(name: string, candidates: Iterable<string>): string | undefined {
-  // Of a short name two letters are most of it: anything would be near.
+  // With two edits, a short name would match almost anything.
   const bound = name.length < 4 ? 1 : Math.max(2, Math.floor(name.length / 3));
   let best: { candidate: string; distance: number } | undefined;
   for (const candidate of candidates) {

@@ -1,4 +1,4 @@
-// `taskmesh node`: one node of the mesh, in this process.
+// `taskmesh node`: runs one node of the mesh in this process.
 import type { Command } from "commander";
 import type { Override } from "../../../platform/config/environment.js";
 import type { RunningNode } from "../../../node/assembly/node.js";
@@ -14,7 +14,6 @@ interface NodeOptions extends CommonOptions {
 
 const NO_ID = "a node requires a unique ID: set --id n4, TASKMESH_NODE_ID or nodes.id";
 
-/** The command `node`. */
 export function nodeCommand(): Command {
   return baseCommand("node", "run one node of the mesh")
     .option("--id <name>", "node ID, such as n4 (default: TASKMESH_NODE_ID or nodes.id)")
@@ -27,7 +26,7 @@ export function nodeCommand(): Command {
       const { config } = serverConfigOf(options, flagsOf(options));
       const { id, grpcPort: port } = config.nodes;
       if (id === undefined) throw new ExitError(NO_ID, exitCode.usage);
-      // Loaded here: the client commands need none of it.
+      // Imported lazily because client commands do not need it.
       const { captureGrpcLog, createLogger, logField } =
         await import("../../../platform/telemetry/logger.js");
       const { startNode } = await import("../../../node/assembly/node.js");
@@ -47,7 +46,7 @@ export function nodeCommand(): Command {
     });
 }
 
-/** `up --watch` says when there is newer code. */
+/** Reloads the handlers when `up --watch` reports a code change. */
 function renewOnRequest({ renewHandlers }: Pick<RunningNode, "renewHandlers">): void {
   const tell = (fault: string | undefined): void => {
     const message: ChildMessage = { kind: "handlers-renewed", fault };

@@ -1,5 +1,5 @@
-// `taskmesh probe`: whether the node or gateway of this machine does its work, for health checks of containers
-// and scripts. It says nothing where all is well, and the exit code is the answer.
+// `taskmesh probe`: checks the local node or gateway, for container health checks and scripts. It prints
+// nothing on success, and the exit code is the result.
 import { type Command, Option } from "commander";
 import type { Config } from "../../../platform/config/schema.js";
 import { baseCommand, type CommonOptions, configOf } from "../../context.js";
@@ -9,9 +9,9 @@ import { channelOf, fetchOf } from "../../connect/credentials.js";
 import { gatewayUrl, nodeAddress } from "../../connect/places.js";
 import { withProgress } from "../../terminal/progress.js";
 
-/** Docker gives a health check 30 s, the kubelet one second unless told otherwise. */
+/** By default, Docker allows a health check 30 s and the kubelet allows 1 s. */
 const WAIT_LIMIT_MS = 5_000;
-/** A node that waits for a leader lives; what it does for clients it does not do then. */
+/** A node that is waiting for a leader is alive but not ready to serve clients. */
 const SERVICE_OF = { alive: "raft.v1.RaftService", ready: "" } as const;
 
 type Part = "node" | "gateway";
@@ -21,7 +21,6 @@ interface ProbeOptions extends CommonOptions {
   readonly ready?: boolean;
 }
 
-/** The command `probe`. */
 export function probeCommand(): Command {
   return baseCommand(
     "probe",
@@ -49,7 +48,7 @@ async function probe(options: ProbeOptions): Promise<void> {
   } else await probeNode(config, isReady ? SERVICE_OF.ready : SERVICE_OF.alive);
 }
 
-/** In a container there is one of the two. */
+/** Detects whether a node or a gateway runs here. A container runs only one of them. */
 async function partHere(config: Config): Promise<Part> {
   const { connect } = await import("node:net");
   const url = new URL(gatewayUrl(config));
@@ -65,7 +64,7 @@ async function partHere(config: Config): Promise<Part> {
   });
 }
 
-/** @throws ExitError where it does not answer, or not with SERVING */
+/** @throws ExitError if the node does not respond with SERVING */
 async function probeNode(config: Config, service: string): Promise<void> {
   const { methodNamed } = await import("../../connect/grpc-call.js");
   const { callOnce } = await import("../../connect/grpc-call.js");

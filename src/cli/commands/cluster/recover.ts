@@ -1,4 +1,4 @@
-// `taskmesh recover`: makes a mesh of one node again where a majority of the disks is lost.
+// `taskmesh recover`: rebuilds a single-node mesh after a majority of the disks is lost.
 import path from "node:path";
 import type { Command } from "commander";
 import { joinHostPort } from "../../../contract/input/host-port.js";
@@ -22,7 +22,6 @@ interface RecoverOptions extends CommonOptions {
   readonly json?: boolean;
 }
 
-/** The command `recover`. */
 export function recoverCommand(): Command {
   return baseCommand("recover", "rebuild a single-node mesh after losing a majority of the disks")
     .option("--id <node>", "surviving node, such as n2; with --from-redis, the node to create")
@@ -72,7 +71,7 @@ async function fromBackup(options: RecoverOptions, file: string, config: Config)
 
 interface Survivor {
   readonly folder: string;
-  /** Puts it where its node will look for it, if it is not there. */
+  /** Moves the folder to the node's data directory, if it is not already there. */
   readonly place?: () => Promise<void>;
 }
 
@@ -157,7 +156,7 @@ async function fromRedis(options: RecoverOptions, config: Config, nodes: string)
   print("Start it: taskmesh up, or taskmesh node --id " + id);
 }
 
-/** The folder of the node that is named, or the only one that there is. */
+/** Returns the folder of the named node, or of the only node present. */
 async function survivorIn(nodes: string, id: string | undefined): Promise<string> {
   if (id !== undefined) return path.join(nodes, id);
   const { disksIn } = await import("../../../node/recovery/disks.js");
@@ -197,11 +196,10 @@ function nextSteps(config: Config, plan: SurvivorPlan, recovered: Recovered): st
   ];
 }
 
-// What a recovery would keep and lose, in words.
 
 /**
- * The plan, for whoever has to decide.
- * @param mesh what the new mesh will be called
+ * Describes what a recovery would keep and lose.
+ * @param mesh the name of the new mesh
  */
 function planLines(plan: SurvivorPlan, mesh: string): string[] {
   const { nodeId, folder, meshId, meshName = mesh, remains } = plan;

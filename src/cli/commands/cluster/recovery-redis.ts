@@ -1,5 +1,5 @@
-// The Redis of a mesh that does not run: the one that the configuration names, or the one in its data folder,
-// which is started for the time that it is needed.
+// Provides the Redis of a stopped mesh: either the configured one, or a temporary server started from the data
+// folder.
 import path from "node:path";
 import { existsSync } from "node:fs";
 import type { Config } from "../../../platform/config/schema.js";
@@ -9,7 +9,7 @@ import { createLogger } from "../../../platform/telemetry/logger.js";
 import { MeshLauncher } from "../../launcher/mesh-launcher.js";
 import { printError } from "../../terminal/output.js";
 
-/** @param work is given undefined where there is no Redis to be had */
+/** @param work receives undefined if no Redis is available */
 export async function withRedis<T>(
   config: Config,
   work: (place: RedisPlace | undefined) => Promise<T>,

@@ -1,4 +1,4 @@
-// `taskmesh status`: health, workers and queues at a glance, once or again and again.
+// `taskmesh status`: shows health, workers and queues, once or continuously.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 import type { WorkerJson, WorkersJson } from "../../../contract/resources/cluster.js";
@@ -15,7 +15,6 @@ interface StatusOptions extends ClientOptions {
 
 const WATCH_INTERVAL_MS = 1_000;
 
-/** The command `status`. */
 export function statusCommand(): Command {
   return clientCommand("status", "show health, leader, workers and queues")
     .option(
@@ -35,12 +34,12 @@ async function once(options: StatusOptions): Promise<void> {
 async function watch(options: StatusOptions): Promise<void> {
   const gateway = gatewayOf(options);
   if (options.json === true) return tellEverySecond(gateway);
-  // Loaded here: the status at a glance needs none of it.
+  // Imported lazily because only `--watch` needs it.
   const { watchMesh } = await import("../../watch/watch.js");
   return watchMesh(gateway);
 }
 
-// A mesh that cannot be reached for a while is what one watches for: it is told, not given up.
+// Reports errors and continues, because outages are what the user is watching for.
 async function tellEverySecond(gateway: GatewayClient): Promise<never> {
   for (;;) {
     try {
@@ -64,7 +63,7 @@ async function look(gateway: GatewayClient): Promise<Seen> {
   const workers = await askGateway<WorkersJson>(gateway, "/workers")
     .then((answer) => objectsOf(answer.workers))
     .catch((error: unknown) => {
-      // No leader, no list: the health above says why.
+      // Listing workers fails without a leader. The health report shows the cause.
       if (exitLineOf(error) === undefined) throw error;
       return [];
     });
@@ -103,7 +102,7 @@ function plain(value: unknown): string {
   return entries.map(([name, part]) => `${name} ${textOf(part)}`).join("   ");
 }
 
-// `taskmesh workers`: the nodes that run tasks.
+// `taskmesh workers`: lists the nodes that run tasks.
 
 const COLUMNS: readonly (string | Column)[] = [
   { title: "ID", min: 6 },
@@ -118,7 +117,6 @@ const COLUMNS: readonly (string | Column)[] = [
   { title: "PID", isOptional: true },
 ];
 
-/** The command `workers`. */
 export function workersCommand(): Command {
   return clientCommand("workers", "list the nodes and what they run").action(
     async (options: ClientOptions) => {
@@ -129,7 +127,6 @@ export function workersCommand(): Command {
   );
 }
 
-/** Lines of a table of workers. */
 export function workerTable(workers: readonly WorkerJson[]): string[] {
   const rows = workers.map((worker) => [
     textOf(worker.id),
@@ -146,5 +143,5 @@ export function workerTable(workers: readonly WorkerJson[]): string[] {
   return table(COLUMNS, rows);
 }
 
-/** A node that fell silent before the leader was elected has told it neither slots nor process. */
+/** The leader knows neither the slots nor the PID of a node that has been silent since before the election. */
 const known = (figure: unknown): string => (figure === 0 ? "?" : textOf(figure));

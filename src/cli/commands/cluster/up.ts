@@ -1,9 +1,8 @@
-// `taskmesh up`: its options.
+// Defines the options of `taskmesh up`.
 import { type Command, Option } from "commander";
 import { baseCommand } from "../../context.js";
 import type { UpOptions } from "../../launcher/run-up.js";
 
-/** The command `up`. */
 export function upCommand(): Command {
   return baseCommand("up", "run Redis, the nodes and the gateway locally until Ctrl+C")
     .option("--nodes <count>", "nodes to start")
@@ -23,7 +22,7 @@ export function upCommand(): Command {
         await runTemporaryMesh(options.config);
         return;
       }
-      // Loaded here: the client commands need none of it.
+      // Imported lazily because client commands do not need it.
       const { up } = await import("../../launcher/run-up.js");
       await up(options);
     });

@@ -1,4 +1,4 @@
-// How the commands that look into Redis find it, and read it. They write nothing.
+// Finds and connects to Redis for the read-only inspection commands.
 import path from "node:path";
 import type { Redis } from "ioredis";
 import type { Config } from "../../../platform/config/schema.js";
@@ -21,15 +21,18 @@ export interface RedisOptions extends CommonOptions {
   readonly json?: boolean;
 }
 
-/** A Redis to be looked into. */
+/** An open connection for inspection. */
 export interface OpenRedis {
   readonly redis: Redis;
   readonly mesh: string;
-  /** Where it is, without its password. */
+  /** The address, without the password. */
   readonly place: string;
 }
 
-/** The Redis that `--redis`, the configuration or the `up` of the data folder names; undefined: none does. */
+/**
+ * Returns the Redis named by `--redis` or the configuration, or the one that `up` started in the data folder.
+ * Undefined if there is none.
+ */
 export function knownRedis(options: RedisOptions, config: Config): RedisEndpoint | undefined {
   if (options.redis !== undefined) {
     if (!URL.canParse(options.redis) || !/^rediss?:/.test(options.redis)) {
@@ -40,7 +43,10 @@ export function knownRedis(options: RedisOptions, config: Config): RedisEndpoint
   return endpointOf(config) ?? redisOfUp(config.nodes.dataDir);
 }
 
-/** Lets `look` read. @throws ExitError where there is no Redis, or none that answers */
+/**
+ * Calls `look` with an open connection.
+ * @throws ExitError if Redis is not configured or does not respond
+ */
 export async function withRedis(
   options: RedisOptions,
   look: (open: OpenRedis) => Promise<void>,
@@ -58,7 +64,7 @@ export async function withRedis(
     requireRedis(endpoint, TIMEOUT_MS, undefined, printError),
   );
   const redis = createClient(endpoint, TIMEOUT_MS, { retryStrategy: () => null });
-  // What it throws is told by the call that is under way.
+  // The call in flight reports the error.
   redis.on("error", () => undefined);
   try {
     const keys = new RedisKeys(config.mesh);

@@ -1,4 +1,4 @@
-// Reads everything that Redis has of one task, as it is stored, and decodes it.
+// Reads and decodes everything that Redis stores for one task.
 import type { Redis } from "ioredis";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import {
@@ -21,24 +21,27 @@ import { table, timeOfDay } from "../../terminal/table.js";
 import type { OpenRedis } from "./redis-access.js";
 import { payloadText } from "../../../wire/payload.js";
 
-/** Where a part of a task is stored. */
+/** A part of a task and the key that stores it. */
 export interface StoredPart {
   readonly key: string;
   readonly bytes: number;
-  /** What it says, as it is stored. */
+  /** The raw stored content. */
   readonly text: string;
 }
 
-/** A set in which the task stands, and by what. */
+/** A sorted set that contains the task, with the task's score. */
 export interface Membership {
   readonly key: string;
   readonly score: number;
 }
 
-/** What Redis has of a task. */
+/** Everything that Redis stores for a task. */
 export type TaskRecord = Awaited<ReturnType<typeof recordOf>>;
 
-/** Undefined where there is no such task. @throws Error for a record that no version of ours wrote */
+/**
+ * Returns undefined if the task does not exist.
+ * @throws Error if the record has an unknown format
+ */
 export async function readRecord(
   { redis, mesh }: OpenRedis,
   id: string,
@@ -140,11 +143,10 @@ function timeOf(ms: number): string | undefined {
   return ms === 0 ? undefined : new Date(ms).toISOString();
 }
 
-// The record of a task in words, each with where it is stored.
 
 const TEXT_LENGTH = 200;
 
-/** Lines for people. */
+/** Formats the record for display, showing where each part is stored. */
 export function recordLines(record: TaskRecord): string[] {
   const { definition } = record;
   const { debounce } = definition;
@@ -218,7 +220,7 @@ function storedText(text: string): string {
   return isSealed(text) ? `encrypted with the key ${keyIdOf(text)}` : textOf(text);
 }
 
-/** Without the prefix that all keys of the mesh share. */
+/** Strips the prefix that all keys of the mesh share. */
 function shortKey(key: string): string {
   return key.slice(key.indexOf("}:") + 2);
 }

@@ -1,4 +1,4 @@
-// `taskmesh redis`: explains the keys of the mesh, and decodes the record of a task. It only reads.
+// `taskmesh redis`: describes the mesh's keys and decodes task records. It is read-only.
 import { Command } from "commander";
 import type { Redis } from "ioredis";
 import { registryKeyKinds } from "../../../platform/discovery/keys.js";
@@ -9,7 +9,7 @@ import { paint, pairs, print, printJson } from "../../terminal/output.js";
 import type { OpenRedis, RedisOptions } from "./redis-access.js";
 import { readRecord, recordLines } from "./redis-record.js";
 
-/** The command `redis`; its options follow the name of what is to be done. */
+/** Options follow the subcommand name. */
 export function redisCommand(): Command {
   return new Command("redis")
     .description("inspect the keys and task records in Redis")
@@ -41,7 +41,7 @@ async function lookInto(
   options: RedisOptions,
   look: (open: OpenRedis) => Promise<void>,
 ): Promise<void> {
-  // Loaded here: the other commands need no client of Redis.
+  // Imported lazily because other commands need no Redis client.
   const { withRedis } = await import("./redis-access.js");
   await withRedis(options, look);
 }
@@ -66,7 +66,7 @@ async function showKeys({ redis, mesh, place }: OpenRedis, options: RedisOptions
   for (const line of pairs(rows)) print(line);
 }
 
-/** Entries or bytes that the key has now; undefined where its name varies, or it is no key. */
+/** Returns the key's size in entries or bytes. Undefined for a key pattern or a channel. */
 async function sizeOf(redis: Redis, { key, type }: KeyKind): Promise<number | undefined> {
   if (key.includes("<")) return undefined;
   switch (type) {

@@ -1,4 +1,4 @@
-// `taskmesh certs`: a private CA, and the certificates of nodes, gateways and clients.
+// `taskmesh certs`: manages a private CA and the certificates of nodes, gateways and clients.
 import path from "node:path";
 import { Command } from "commander";
 import type { Config } from "../../../platform/config/schema.js";
@@ -24,7 +24,7 @@ interface CertsOptions extends CommonOptions {
   readonly json?: boolean;
 }
 
-/** The command `certs`; its options follow the name of what is to be done. */
+/** Options follow the subcommand name. */
 export function certsCommand(): Command {
   return new Command("certs")
     .description("create and renew TLS certificates")
@@ -139,7 +139,7 @@ async function issue(
   }
 }
 
-/** Nodes and gateways are known by their role; the names serve clients that check nothing else. */
+/** Nodes and gateways are identified by role. The host names are for clients that verify only the name. */
 function hostsOf(role: string, { mesh, nodes, gateway }: Config, { host }: CertsOptions): string[] {
   if (role === "client") return [...host];
   const listening = role === "node" ? [nodes.host, nodes.advertise.host ?? ""] : [gateway.host];

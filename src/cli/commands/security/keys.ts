@@ -1,4 +1,4 @@
-// `taskmesh keys`: the keys by which tasks are encrypted at rest, made, listed, changed over and removed.
+// `taskmesh keys`: creates, lists, rotates and removes the keys for encryption at rest.
 import path from "node:path";
 import { Command } from "commander";
 import { baseCommand, type CommonOptions, unfinishedConfigOf } from "../../context.js";
@@ -14,7 +14,7 @@ interface KeysOptions extends CommonOptions {
   readonly json?: boolean;
 }
 
-/** The command `keys`; its options follow the name of what is to be done. */
+/** Options follow the subcommand name. */
 export function keysCommand(): Command {
   return new Command("keys")
     .description("create and rotate the keys for encryption at rest")

@@ -1,4 +1,4 @@
-// `taskmesh tokens`: who may call, made, listed and removed.
+// `taskmesh tokens`: creates, lists and revokes access tokens.
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { Command } from "commander";
@@ -19,7 +19,7 @@ interface TokensOptions extends CommonOptions {
   readonly json?: boolean;
 }
 
-/** The command `tokens`; its options follow the name of what is to be done. */
+/** Options follow the subcommand name. */
 export function tokensCommand(): Command {
   return new Command("tokens")
     .description("create, list and revoke authentication tokens")
@@ -84,7 +84,7 @@ async function add(name: string, options: TokensOptions): Promise<void> {
         `${file} already has a token for ${name}: remove it first, or choose another name`,
       );
     }
-    // First: one that cannot be handed over is not kept either.
+    // Write the token first, so that it is not registered if it cannot be delivered.
     if (options.to !== undefined) writeToken(options.to, token);
     return [...tokens, kept];
   });

@@ -1,5 +1,4 @@
-// `taskmesh bench`: how many tasks the running mesh takes and completes in a second, and how long its
-// answers take, as clients of the gateway see it.
+// `taskmesh bench`: measures the throughput and latency of a running mesh, as seen by gateway clients.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 import type { ClusterJson } from "../../../contract/resources/cluster.js";
@@ -14,9 +13,9 @@ import { perSecond, quantile } from "../../scenario/statistics.js";
 import { parseData } from "./submit.js";
 import { withProgress } from "../../terminal/progress.js";
 
-/** How often it is looked whether the tasks have ended, in milliseconds. */
+/** Interval between checks for finished tasks. */
 const POLL_MS = 50;
-/** How long nothing may end before the rest is given up, in milliseconds. */
+/** The benchmark fails if no task finishes for this long. */
 const STALL_MS = 60_000;
 const UNFINISHED = ["scheduled", "pending", "running"] as const;
 const FAILED = ["dead", "cancelled"] as const;
@@ -32,18 +31,17 @@ interface BenchOptions extends ClientOptions {
   readonly queue: string;
 }
 
-/** What was submitted, as its answers tell. */
+/** Totals from the submission responses. */
 interface Tally {
   acknowledged: number;
   refused: number;
   firstRejection: string | undefined;
-  /** Entry of the log that has the last of them. */
+  /** Log index of the last acknowledged task. */
   index: number;
-  /** Of each call, in milliseconds. */
+  /** Latency of each call. */
   readonly responsesMs: number[];
 }
 
-/** The command `bench`. */
 export function benchCommand(): Command {
   return clientCommand("bench", "measure the throughput of the running mesh")
     .option("--tasks <count>", "tasks to submit", integer("--tasks", 1, 1_000_000), 2_000)
@@ -131,7 +129,7 @@ async function submitAll(
   await Promise.all(Array.from({ length: clients }, client));
 }
 
-/** The answer for each of `size` tasks, sent in one call. */
+/** Submits `size` tasks in one call and returns the result for each. */
 async function submit(
   gateway: GatewayClient,
   task: object,
@@ -158,7 +156,7 @@ function count(result: BatchResult, tally: Tally): void {
   tally.index = Math.max(tally.index, result.task.durability.index);
 }
 
-/** The counts of the queue once all that was acknowledged has ended. */
+/** Waits until every acknowledged task has finished, and returns the queue's counts. */
 async function untilEnded(
   gateway: GatewayClient,
   queue: string,
@@ -173,7 +171,7 @@ async function untilEnded(
   });
   return withProgress(ended, async () => {
     for (;;) {
-      // Only once Redis reflects the last submission do its counts tell of all.
+      // The counts are complete only once Redis has applied the last submission.
       const cluster = await gateway.call<ClusterJson>("/cluster");
       const isSeen = cluster.redisAppliedIndex >= index;
       const counts = await countsOf(gateway, queue);
@@ -189,7 +187,7 @@ async function untilEnded(
   });
 }
 
-/** Undefined while Redis does not answer. */
+/** Undefined while Redis is unavailable. */
 async function countsOf(gateway: GatewayClient, queue: string): Promise<Counts | undefined> {
   const { counts } = await gateway.call<QueueJson>(`/queues/${encodeURIComponent(queue)}`);
   return counts ?? undefined;

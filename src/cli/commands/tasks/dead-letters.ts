@@ -1,4 +1,4 @@
-// `taskmesh dead-letters`: what has failed for good, looked at, run again or dropped.
+// `taskmesh dead-letters`: lists, retries or drops permanently failed tasks.
 import { Argument, type Command } from "commander";
 import { commonCauses, commonMessage } from "../../../contract/error-groups.js";
 import { messageWithCodes } from "../../../contract/error-text.js";
@@ -25,7 +25,7 @@ import { cut, print, printJson, printMore } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
 
-/** What one call takes, and the default of the gateway. */
+/** Maximum tasks per call, which is also the gateway's default. */
 const MAX_TAKEN = 1_000;
 
 interface DeadLetterOptions extends ClientOptions {
@@ -52,7 +52,6 @@ const COLUMNS: readonly (string | Column)[] = [
 ];
 const ERROR_LENGTH = 60;
 
-/** The command `dead-letters`. */
 export function deadLettersCommand(): Command {
   return clientCommand("dead-letters", "list, group, retry or drop permanently failed tasks")
     .addArgument(new Argument("[action]", "action to perform").choices(ACTIONS).default("list"))
@@ -159,7 +158,7 @@ function tell(
   if (isMore) print("more tasks match: run the command again, or use --all");
 }
 
-// `taskmesh dead-letters groups`: what tasks died of, the most frequent first.
+// `taskmesh dead-letters groups`: groups dead tasks by error, most frequent first.
 
 const GROUP_COLUMNS: readonly (string | Column)[] = [
   "COUNT",
@@ -176,7 +175,7 @@ interface GroupOptions extends ClientOptions {
   readonly cursor?: string;
 }
 
-/** Lists all groups of the tasks that match. */
+/** Lists all groups of the matching tasks. */
 async function listGroups({ type, queue, ...options }: GroupOptions): Promise<void> {
   if (options.limit !== undefined || options.cursor !== undefined) {
     throw new ExitError("groups is not paginated: omit --limit and --cursor", exitCode.usage);
@@ -202,7 +201,7 @@ async function listGroups({ type, queue, ...options }: GroupOptions): Promise<vo
   else for (const line of table(GROUP_COLUMNS, groups.map(groupRow))) print(line);
 }
 
-/** A later answer is of tasks that were submitted earlier. */
+/** Merges a group into the totals. Later pages cover tasks that were submitted earlier. */
 function add(byId: Map<string, DeadLetterGroupJson>, group: DeadLetterGroupJson): void {
   const id = textOf(group.id);
   const known = byId.get(id);

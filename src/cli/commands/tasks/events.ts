@@ -1,5 +1,5 @@
-// `taskmesh events`: what happens in the mesh, line by line, until Ctrl+C. Where the gateway goes away
-// it comes back behind the last change that it has shown.
+// `taskmesh events`: prints the mesh's events until Ctrl+C. After losing the gateway, it reconnects and resumes
+// after the last event shown.
 import { setTimeout as pause } from "node:timers/promises";
 import { type Command, Option } from "commander";
 import type { CLUSTER_EVENT } from "../../../contract/resources/cluster.js";
@@ -20,7 +20,6 @@ interface EventsOptions extends ClientOptions {
   readonly only?: string;
 }
 
-/** The command `events`. */
 export function eventsCommand(): Command {
   return clientCommand("events", "stream events until Ctrl+C")
     .option("--type <type>", "filter by task type")
@@ -45,7 +44,7 @@ async function follow(options: EventsOptions): Promise<never> {
       }
     } catch (error) {
       const line = exitLineOf(error);
-      // What was refused at once is refused again.
+      // Do not retry if the request failed before any event arrived: it would fail again.
       if (line === undefined || !isServed) throw error;
       printError(paint("red", line, process.stderr));
     }

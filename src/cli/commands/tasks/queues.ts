@@ -1,4 +1,4 @@
-// `taskmesh queues` and `taskmesh queue`: what named queues hold, and what is set for them.
+// `taskmesh queues` and `taskmesh queue`: show and change the counts and settings of named queues.
 import { Argument, type Command } from "commander";
 import { QUEUE_LIMITS } from "../../../contract/input/request-limits.js";
 import { retentionText } from "../../../contract/option-text.js";
@@ -60,7 +60,6 @@ const HEAD: readonly (string | Column)[] = [
   { title: "WEIGHT", isOptional: true },
 ];
 
-/** The command `queues`. */
 export function queuesCommand(): Command {
   return clientCommand("queues", "list the queues by name, with their tasks and limits")
     .option("--limit <count>", "queues to list", integer("--limit", 1, 1_000))
@@ -68,7 +67,6 @@ export function queuesCommand(): Command {
     .action((options: ListOptions) => list(options));
 }
 
-/** The command `queue`. */
 export function queueCommand(): Command {
   return clientCommand("queue", "show, pause or resume a queue, or set its limits")
     .addArgument(new Argument("<action>", "action to perform").choices(ACTIONS))
@@ -265,7 +263,7 @@ function row(one: QueueJson): string[] {
   ];
 }
 
-/** As `--rate` takes it: "1s", "1m", "1500ms". */
+/** Formats a period as `--rate` accepts it: "1s", "1m", "1500ms". */
 function perText(perMs: number): string {
   for (const [unitMs, unit] of [
     [3_600_000, "h"],

@@ -1,4 +1,4 @@
-// `taskmesh schedules` and `taskmesh schedule`: what is submitted again and again.
+// `taskmesh schedules` and `taskmesh schedule`: manage recurring tasks.
 import { readFileSync } from "node:fs";
 import type { Command } from "commander";
 import type { ProblemJson, SchedulePage } from "../../../contract/resources/responses.js";
@@ -87,7 +87,6 @@ const COLUMNS: readonly (string | Column)[] = [
   "SKIPPED",
 ];
 
-/** The command `schedules`. */
 export function schedulesCommand(): Command {
   return clientCommand("schedules", "list the schedules by name, or sync those of an application")
     .option("--limit <count>", "schedules to list", integer("--limit", 1, 1_000))
@@ -102,7 +101,6 @@ export function schedulesCommand(): Command {
     );
 }
 
-/** The command `schedule`. */
 export function scheduleCommand(): Command {
   return clientCommand("schedule", "show, create, edit, pause, resume, run or delete a schedule")
     .argument("<schedule>", "schedule name")

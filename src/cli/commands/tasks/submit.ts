@@ -1,4 +1,4 @@
-// `taskmesh submit`: hands a task to the mesh, and waits for its end where asked to.
+// `taskmesh submit`: submits a task and optionally waits for it to finish.
 import { type Command, Option } from "commander";
 import type { SubmittedTaskJson } from "../../../contract/resources/schemas.js";
 import { KEY_SCOPES } from "../../../contract/resources/submission.js";
@@ -50,10 +50,9 @@ interface SubmitOptions extends ClientOptions {
 
 const ENDED = ["completed", "dead", "cancelled"];
 const DEFAULT_WAIT_MS = 60_000;
-/** Longest wait of one call; a longer one is made of several. */
+/** Maximum wait per call. Longer waits use several calls. */
 const CALL_WAIT_MS = 10_000;
 
-/** The command `submit`. */
 export function submitCommand(): Command {
   return clientCommand("submit", "submit a task")
     .argument("<type>", "task type, such as process")
@@ -202,9 +201,9 @@ function debounceOf(options: SubmitOptions): object | undefined {
 }
 
 /**
- * JSON as what it says, any other text as itself.
+ * Parses valid JSON, and returns any other text as a string.
  *
- * @throws ExitError for JSON that would come back as something else
+ * @throws ExitError for JSON that would not survive a round trip
  */
 export function parseData(text: string): unknown {
   const fault = jsonFaultOf(text);
@@ -217,7 +216,7 @@ export function parseData(text: string): unknown {
   throw new ExitError(`${["data", ...fault.path].join(".")} ${fault.problem}`, exitCode.usage);
 }
 
-/** @throws ExitError for what has no key */
+/** @throws ExitError if the text is not key=value */
 function metadataOption(
   text: string,
   before: Readonly<Record<string, string>> = {},

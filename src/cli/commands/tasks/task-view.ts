@@ -1,4 +1,4 @@
-// How a task looks on a terminal.
+// Formats tasks for the terminal.
 import type { AttemptJson, TaskJson } from "../../../contract/resources/task.js";
 import { errorLines } from "../../../contract/error-text.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
@@ -32,7 +32,6 @@ const ATTEMPT_COLUMNS: readonly (string | Column)[] = [
   { title: "ERROR", min: 10 },
 ];
 
-/** Lines of a table of tasks. */
 export function taskTable(tasks: readonly TaskJson[]): string[] {
   const rows = tasks.map((task) => [
     textOf(task.id),
@@ -47,7 +46,7 @@ export function taskTable(tasks: readonly TaskJson[]): string[] {
   return table(TASK_COLUMNS, rows);
 }
 
-/** Lines that show one task with all that is known of it. */
+/** Formats every known field of one task. */
 export function taskDetails(task: TaskJson): string[] {
   const shown = Object.entries(task).filter(
     ([name, value]) => !NOT_LISTED.includes(name) && textOf(value) !== "",
@@ -82,7 +81,7 @@ function historyLines(task: TaskJson): string[] {
   return ["", ...table(ATTEMPT_COLUMNS, rows), ...stackLines(attempts)];
 }
 
-/** Of the last attempt that failed with one. */
+/** The stack trace of the last attempt that has one. */
 function stackLines(attempts: readonly AttemptJson[]): string[] {
   const failed = attempts.findLast((attempt) => textOf(attempt.stack) !== "");
   if (failed === undefined) return [];

@@ -14,14 +14,13 @@ import {
 import { print, printJson, status, paint, printMore } from "../../terminal/output.js";
 import { taskDetails } from "./task-view.js";
 
-// `taskmesh task`: one task with all that is known of it.
+// `taskmesh task`: shows the details of one task.
 
 interface TaskOptions extends ClientOptions {
   readonly wait?: number;
   readonly linearizable?: boolean;
 }
 
-/** The command `task`. */
 export function taskCommand(): Command {
   return clientCommand("task", "show one task")
     .argument("<id>", "task ID")
@@ -41,9 +40,8 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
   else for (const line of taskDetails(task)) print(line);
 }
 
-// `taskmesh cancel`: takes a task back.
+// `taskmesh cancel`: cancels a task.
 
-/** The command `cancel`. */
 export function cancelCommand(): Command {
   return clientCommand(
     "cancel",
@@ -58,7 +56,6 @@ export function cancelCommand(): Command {
 
 // `taskmesh retry`: runs one task again; `taskmesh dead-letters retry` runs many.
 
-/** The command `retry`. */
 export function retryCommand(): Command {
   return clientCommand("retry", "retry a dead or cancelled task, resetting its attempt count")
     .argument("<id>", "task ID")
@@ -68,12 +65,11 @@ export function retryCommand(): Command {
     );
 }
 
-// What `cancel` and `retry` have in common: one call for one task, and what has become of it in a line.
 
 /**
- * Makes the call and shows the task.
+ * Makes the call for `cancel` or `retry`, and prints the task's new status.
  *
- * @param below path below that of the task, with its slash; empty for the task itself
+ * @param below suffix of the task's path, including its slash; empty for the task itself
  */
 async function changeTask(
   id: string,
@@ -119,7 +115,7 @@ async function showResults(id: string, options: ResultsOptions): Promise<void> {
   printMore(textOf(page.nextCursor));
 }
 
-// `taskmesh logs`: what the handlers of a task have written down.
+// `taskmesh logs`: shows what a task's handlers have logged.
 
 interface LogsOptions extends ClientOptions {
   readonly attempt?: number;
@@ -127,7 +123,6 @@ interface LogsOptions extends ClientOptions {
   readonly cursor?: string;
 }
 
-/** The command `logs`. */
 export function logsCommand(): Command {
   return clientCommand("logs", "show a task's handler logs, oldest first")
     .argument("<id>", "task ID")
@@ -157,9 +152,8 @@ function lineText(line: TaskLogJson["lines"][number]): string {
   return `${head} ${textOf(line.message)}${fields}`;
 }
 
-// `taskmesh why`: what holds a task up, why its attempts ran where they ran, and how they ended.
+// `taskmesh why`: explains why a task is waiting, where its attempts were placed, and how they finished.
 
-/** The command `why`. */
 export function whyCommand(): Command {
   return clientCommand("why", "explain why a task is waiting, where it ran and how it finished")
     .argument("<id>", "task ID")

@@ -1,4 +1,4 @@
-// `taskmesh tasks`: tasks that match a filter, listed, or retried, cancelled or deleted together.
+// `taskmesh tasks`: lists the tasks that match a filter, or retries, cancels or deletes them in bulk.
 import { Argument, type Command } from "commander";
 import type { ActionPage, TaskPage } from "../../../contract/resources/responses.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
@@ -21,7 +21,6 @@ interface TasksOptions extends ClientOptions, TaskFilterOptions {
   readonly yes?: boolean;
 }
 
-/** The command `tasks`. */
 export function tasksCommand(): Command {
   const command = clientCommand("tasks", "list tasks, newest first, or change them in bulk")
     .addArgument(new Argument("[action]", "action to perform").choices(ACTIONS).default("list"))
@@ -72,7 +71,7 @@ async function listTasks(options: TasksOptions): Promise<void> {
       tasks.push(...objectsOf(answer.tasks));
       searched += answer.searched ?? 0;
       cursor = textOf(answer.nextCursor) || undefined;
-      // A search says after a while how far it came.
+      // A long search returns early with a cursor.
     } while (cursor !== undefined && tasks.length < limit);
   });
   if (options.json === true) {
@@ -91,7 +90,7 @@ async function listTasks(options: TasksOptions): Promise<void> {
 
 const DONE = { retry: "retried", cancel: "cancelled", delete: "deleted", drop: "dropped" } as const;
 
-/** As POST /tasks/actions takes it. */
+/** The request body of POST /tasks/actions. */
 export interface TaskChange {
   readonly action: keyof typeof DONE;
   readonly ids: readonly string[] | undefined;
@@ -100,7 +99,7 @@ export interface TaskChange {
   readonly descendants: boolean | undefined;
 }
 
-/** @param isMeant false: it is only said how many tasks would be changed */
+/** @param isMeant false for a dry run, which only counts the tasks */
 async function changeTasks(
   change: TaskChange,
   isMeant: boolean,
@@ -147,7 +146,7 @@ async function step(
   }
 }
 
-// Which tasks a command means: the options are those of GET /tasks.
+// Task filter options. They mirror the parameters of GET /tasks.
 
 export interface TaskFilterOptions {
   readonly status?: string;
@@ -166,7 +165,6 @@ export interface TaskFilterOptions {
   readonly group?: string;
 }
 
-/** Adds them to a command. */
 function withTaskFilter(command: Command): Command {
   return command
     .option("--status <list>", "scheduled, pending, running, completed, dead, cancelled")
@@ -188,7 +186,7 @@ function withTaskFilter(command: Command): Command {
     .option("--group <group>", "filter by dead-letter group (see taskmesh dead-letters groups)");
 }
 
-/** Names and values as the gateway takes them. */
+/** Converts the options to the gateway's filter parameters. */
 function filterOf({ search, ...options }: TaskFilterOptions): Record<string, string> {
   const { status, type, queue, worker, concurrencyKey, parent, from, to, error, group } = options;
   const { uniqueKey, debounceKey, idempotencyKey } = options;

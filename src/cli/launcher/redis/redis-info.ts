@@ -1,5 +1,5 @@
-// What is noted of the Redis that `up` starts, in its data folder: which process it is, to find one that
-// was left behind, and where it listens, so that its port stays the same.
+// Records the Redis that `up` starts in its data folder. The PID identifies a leftover server, and the URL
+// keeps the port stable across runs.
 import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { isAlive } from "../../../bootstrap/process-lock.mjs";
@@ -8,12 +8,12 @@ const INFO_FILE = "redis.json";
 
 export interface RedisInfo {
   readonly pid: number;
-  /** When it started, as the system tells it: a pid alone is used again. */
+  /** The start time reported by the OS, needed because PIDs are reused. */
   readonly startedAt: string;
   readonly url: string;
 }
 
-/** What was noted last; undefined where nothing was, or what is there says nothing. */
+/** Returns undefined if the file is missing or invalid. */
 export function readRedisInfo(folder: string): RedisInfo | undefined {
   let info: unknown;
   try {
@@ -24,14 +24,14 @@ export function readRedisInfo(folder: string): RedisInfo | undefined {
   return isInfo(info) ? info : undefined;
 }
 
-/** Notes it, as a whole or not at all. */
+/** Writes the file atomically. */
 export function writeRedisInfo(folder: string, info: RedisInfo): void {
   const file = path.join(folder, INFO_FILE);
   writeFileSync(`${file}.new`, `${JSON.stringify(info)}\n`);
   renameSync(`${file}.new`, file);
 }
 
-/** Whether it runs now. */
+/** Whether the recorded process is still running. */
 export function runsStill({ pid, startedAt }: RedisInfo): boolean {
   return isAlive({ pid, startedAt });
 }

@@ -1,6 +1,6 @@
-// A small process that stands between `up` and the Redis it starts: Redis watches no parent, so this
-// one does, and stops it when the parent is gone, by kill -9 too. Run as
-// `node redis-keeper.js <program> <folder> <port>` with an IPC channel.
+// Supervises the Redis that `up` starts. Redis does not watch its parent, so this process does, and stops Redis
+// when `up` exits, even by `kill -9`. Run as `node redis-keeper.js <program> <folder> <port>` with an IPC
+// channel.
 import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync, renameSync } from "node:fs";
 import path from "node:path";
@@ -26,7 +26,7 @@ async function keep(program: string, folder: string, port: string): Promise<void
   if (existsSync(log)) renameSync(log, `${log}.1`);
   const redis = spawn(program, serverArgs(folder, port, log), {
     stdio: ["ignore", "ignore", "ignore"],
-    // A group of its own: Ctrl+C at the terminal must not stop Redis before the nodes.
+    // Use a separate process group, so that Ctrl+C does not stop Redis before the nodes.
     detached: true,
   });
   watchParent(redis);
@@ -54,7 +54,7 @@ function watchParent(redis: ChildProcess): void {
   };
   process.on("disconnect", stop);
   process.on("SIGTERM", stop);
-  // Comes from the terminal to everyone; `up` decides what it means.
+  // The terminal sends SIGINT to every process, and `up` handles it.
   process.on("SIGINT", () => undefined);
 }
 
@@ -75,13 +75,13 @@ function serverArgs(folder: string, port: string, log: string): string[] {
     save: "",
     appendonly: "yes",
     appendfsync: "everysec",
-    // Queue state is no cache: a write that does not fit is refused, nothing is thrown out.
+    // Queue state is not a cache, so Redis must reject writes instead of evicting keys.
     "maxmemory-policy": "noeviction",
   };
   return Object.entries(settings).flatMap(([name, value]) => [`--${name}`, value]);
 }
 
-// A keeper that was killed cannot stop its Redis. Two servers on one append-only file would ruin it.
+// Stops a Redis left behind by a killed keeper. Two servers would corrupt the append-only file.
 async function stopLeftBehind(folder: string): Promise<void> {
   const info = readRedisInfo(folder);
   if (info === undefined) return;

@@ -1,9 +1,9 @@
-// Asks a Redis whether it is there, ready and fit to be used, within a bound.
+// Checks, with a timeout, that a Redis is reachable and usable.
 import { describeEndpoint, type RedisEndpoint } from "../../../platform/redis/endpoint.js";
 import { inspectRedis } from "../../../platform/redis/inspection.js";
 import { ExitError } from "../../exit.js";
 
-/** Answer of a ping: undefined means that it answers, else the reason why not. */
+/** Returns undefined if Redis responds, or else the reason why it does not. */
 export async function pingRedis(
   url: string,
   timeoutMs: number,
@@ -14,9 +14,9 @@ export async function pingRedis(
 }
 
 /**
- * Throws ExitError that names the Redis, without its password, if it does not answer or cannot be used.
- * @param prefix of the keys of the mesh that is to use it; undefined where it is only looked into
- * @param say is told what is amiss with one that can
+ * Throws an ExitError if Redis is unreachable or unusable. The message omits the password.
+ * @param prefix the mesh's key prefix; undefined for read-only inspection
+ * @param say receives warnings about a usable Redis
  */
 export async function requireRedis(
   endpoint: RedisEndpoint,

@@ -1,15 +1,15 @@
-// The port of the Redis that `up` starts: the configured one, else one that is chosen once and stays
-// that of its data folder, so that whoever looks into Redis finds it where it was.
+// Chooses the port of the Redis that `up` starts. Without a configured port, it picks one once and reuses it
+// for that data folder, so that tools find Redis at the same address.
 import { checkPorts, freePortRun } from "../ports.js";
 import { type RedisInfo, readRedisInfo, runsStill } from "./redis-info.js";
 
 const HOST = "127.0.0.1";
 
 /**
- * @param folder data folder of that Redis
+ * @param folder the Redis data folder
  * @param configured `redis.port`
- * @param say told where the port is waited for
- * @throws ExitError where something else listens on the port
+ * @param say reports any wait for the port
+ * @throws ExitError if another process listens on the port
  */
 export async function redisPort(
   folder: string,
@@ -19,7 +19,7 @@ export async function redisPort(
   const known = readRedisInfo(folder);
   const before = known === undefined ? undefined : portOf(known);
   const port = configured ?? before ?? (await freePortRun(1));
-  // One that was left behind is stopped before the new one starts.
+  // A leftover Redis of ours is stopped before the new one starts.
   const isOwn = known !== undefined && port === before && runsStill(known);
   const setting = `TASKMESH_REDIS_PORT or redis.port`;
   if (!isOwn) await checkPorts([{ host: HOST, port, setting }], say);

@@ -1,4 +1,4 @@
-// Finds the Redis server that can be started here, or has it installed where that is possible.
+// Finds a local Redis server program, or installs one if possible.
 import { accessSync, constants, statSync } from "node:fs";
 import path from "node:path";
 import type { Environment } from "../../../platform/config/environment.js";
@@ -6,13 +6,13 @@ import { ExitError } from "../../exit.js";
 import { installRedisServer, userRedisDirectory } from "./redis-install.js";
 
 const NAMES = ["redis-server", "valkey-server"];
-// brew may put its programs where PATH does not look.
+// Homebrew may install outside PATH.
 const MORE_FOLDERS = ["/opt/homebrew/bin", "/usr/local/bin"];
 
 /**
- * Path of the server to start: TASKMESH_REDIS_SERVER, else redis-server or valkey-server on PATH,
- * else the one that was installed for this user.
- * @throws ExitError if TASKMESH_REDIS_SERVER names no program.
+ * Returns the path of the server to start: TASKMESH_REDIS_SERVER, else redis-server or valkey-server on PATH,
+ * else the one installed for this user.
+ * @throws ExitError if TASKMESH_REDIS_SERVER is not an executable
  */
 export function findRedisServer(env: Environment = process.env): string | undefined {
   const named = env["TASKMESH_REDIS_SERVER"];
@@ -27,9 +27,9 @@ export function findRedisServer(env: Environment = process.env): string | undefi
 }
 
 /**
- * As findRedisServer, and installs Redis where there is none and the package manager can do it.
- * @param say is told what is done before it is done
- * @throws ExitError that says what to install.
+ * Like `findRedisServer`, but installs Redis with a package manager if it is missing.
+ * @param say announces each step before it runs
+ * @throws ExitError with installation instructions
  */
 export async function ensureRedisServer(
   say: (line: string) => void,
